@@ -4,10 +4,11 @@
 use std::fmt::Display;
 
 use crate::bank::command::{self, Command, Transaction, TransferRecords};
-use crate::bank::validate;
+use crate::bank::{Bank, validate};
+use crate::config::Topology;
 use crate::config::limits::VALUE_BYTES;
 use crate::config::rules::{EXTENDED, LEDGER, RECOVERABLE};
-use crate::shard::Shard;
+use crate::shard::requests::ProposalQueue;
 use crate::shard::session_expiry::kept_for_coordinators;
 use crate::two_phase::message::Refusal;
 use crate::types::{ShardId, Transfer, Value};
@@ -18,7 +19,7 @@ pub(super) fn malformed<T>(what: impl Display) -> Result<T, Refusal> {
 }
 
 /// Describes the effect of a block, if clients may not send it.
-fn act_of_leaders(block: &Command<'_>) -> Option<&'static str> {
+fn leader_only_action(block: &Command<'_>) -> Option<&'static str> {
     Some(match block {
         Command::Rejoin { .. } => "readmit servers",
         Command::Level { .. } => "change the rules of a shard",
@@ -31,19 +32,25 @@ fn act_of_leaders(block: &Command<'_>) -> Option<&'static str> {
     })
 }
 
-impl Shard {
-    /// How many more sessions clients may open, apart from those in open slots. The remaining ones
-    /// are reserved for coordinators, because no client is served without one.
-    pub(super) fn free_client_sessions(&self) -> usize {
-        let places = self.bank.sessions().places();
-        let most = places - kept_for_coordinators(places);
-        most.saturating_sub(self.bank.sessions().taken_places() + self.requests.opens())
-    }
+/// How many more sessions clients may open, apart from those in open slots. The remaining ones
+/// are reserved for coordinators, because no client is served without one.
+pub(super) fn free_client_sessions(bank: &Bank, queue: &ProposalQueue) -> usize {
+    let places = bank.sessions().places();
+    let most = places - kept_for_coordinators(places);
+    most.saturating_sub(bank.sessions().taken_places() + queue.opens())
+}
 
-    /// Whether clients are told nothing about this server's state, because others contradict it
-    /// (P4).
-    pub(crate) fn is_silent(&self) -> bool {
-        self.comparison.is_silent()
+/// The checks of one shard for the blocks of a request.
+pub(super) struct Admission<'a> {
+    shard: ShardId,
+    topology: &'a Topology,
+    /// The level of the rules that are in force.
+    level: u32,
+}
+
+impl<'a> Admission<'a> {
+    pub(super) fn new(shard: ShardId, topology: &'a Topology, level: u32) -> Admission<'a> {
+        Admission { shard, topology, level }
     }
 
     /// Returns the size of these blocks if they are well formed and belong to this shard.
@@ -79,8 +86,7 @@ impl Shard {
                     return malformed("only leaders search for keys");
                 }
                 Command::Ledger(block)
-                    if self.bank.rules().level < RECOVERABLE
-                        && block.entries().any(|entry| entry.is_dry_run()) =>
+                    if self.level < RECOVERABLE && block.entries().any(|entry| entry.is_dry_run()) =>
                 {
                     return malformed(format!("{} has rules without dry runs", self.shard));
                 }
@@ -90,13 +96,13 @@ impl Shard {
                     continue;
                 }
                 // A server of an older release could not apply this block.
-                Command::Outcome { stamps: [_, ..], .. } if self.bank.rules().level < LEDGER => {
+                Command::Outcome { stamps: [_, ..], .. } if self.level < LEDGER => {
                     return malformed(format!("{} has rules without stamps", self.shard));
                 }
-                _ if let Some(act) = act_of_leaders(&block) => {
+                _ if let Some(act) = leader_only_action(&block) => {
                     return malformed(format!("only leaders {act}"));
                 }
-                Command::Expire { expired: Some(_), .. } if self.bank.rules().level == 0 => {
+                Command::Expire { expired: Some(_), .. } if self.level == 0 => {
                     return malformed(format!("{} has rules of level 0", self.shard));
                 }
                 _ => continue,
@@ -109,7 +115,7 @@ impl Shard {
     /// Checks that this shard can take these transfers, as local ones or as prepares.
     fn check_transfers(&self, records: TransferRecords<'_>, is_prepare: bool) -> Result<(), Refusal> {
         // A server of an older release could not decode this block.
-        if records.is_narrow() && self.bank.rules().level < LEDGER {
+        if records.is_narrow() && self.level < LEDGER {
             return malformed(format!("{} has rules without narrow blocks", self.shard));
         }
         let own = self.topology.placement().first_accounts(self.shard);
@@ -124,7 +130,7 @@ impl Shard {
                 continue;
             }
             // An invalid transfer aborts in every shard with the same reason, so it may be here.
-            let Ok((from, to)) = validate(&self.topology, &transfer) else { continue };
+            let Ok((from, to)) = validate(self.topology, &transfer) else { continue };
             if (from != self.shard && to != self.shard) || (from != to) != is_prepare {
                 return malformed(format!("{transfer} came to {} as the wrong kind", self.shard));
             }
@@ -134,10 +140,11 @@ impl Shard {
 
     /// Checks that this shard has the level of a transaction, and is one of its participants.
     fn check_participants(&self, level: u32, shards: impl Iterator<Item = ShardId>) -> Result<(), Refusal> {
-        if self.bank.rules().level < level {
-            return malformed(format!("{} has rules of level {}", self.shard, self.bank.rules().level));
+        if self.level < level {
+            return malformed(format!("{} has rules of level {}", self.shard, self.level));
         }
-        let (mut takes_part, mut are_known) = (false, true);
+        let mut takes_part = false;
+        let mut are_known = true;
         for shard in shards {
             takes_part |= shard == self.shard;
             are_known &= shard.0 <= self.topology.clusters;
@@ -166,7 +173,7 @@ impl Shard {
             return if fits { Ok(()) } else { malformed("a reservation has its payer's shard only") };
         }
         for transfer in transaction.transfers() {
-            let Ok((from, to)) = validate(&self.topology, &transfer) else { continue };
+            let Ok((from, to)) = validate(self.topology, &transfer) else { continue };
             let takes_part = [from, to].into_iter().all(|shard| transaction.includes(shard));
             if !takes_part || ![from, to].contains(&self.shard) {
                 return malformed(format!("{transfer} came to {} in the wrong transaction", self.shard));

@@ -9,7 +9,11 @@ use std::time::Duration;
 
 use crate::bank::{Ledger, Rows, command};
 use crate::ledger::{Account, Query, Stamp, Unread};
-use crate::shard::{Piece, Shard};
+use crate::shard::Piece;
+use crate::shard::journal::JournalState;
+use crate::shard::reads::ReadView;
+use crate::shard::requests::ProposalQueue;
+use crate::shard::settings::Settings;
 use crate::two_phase::message::{Ask, Told};
 use crate::types::{ClientId, Time};
 
@@ -37,7 +41,7 @@ pub(crate) struct Task {
 
 /// A question that waits at a leader.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Waiting {
+pub(super) struct BooksQuery {
     ask: Ask,
     arrived: Time,
     /// The time up to which its accounts have to be settled, and whether another wait follows.
@@ -51,36 +55,34 @@ pub(super) enum Step {
     Wait,
     /// Wait, but no longer than this.
     WaitUntil(Time),
+    /// Wait, and propose to raise the shard's time to this one.
+    RaiseTime(u64),
     Tell(Result<Told, Unread>),
     /// The reader of the journal answers.
     Reading,
 }
 
-impl Waiting {
-    pub(super) fn new(now: Time, ask: Ask) -> Waiting {
-        Waiting { ask, arrived: now, goal: None, positions: None }
+impl BooksQuery {
+    pub(super) fn new(now: Time, ask: Ask) -> BooksQuery {
+        BooksQuery { ask, arrived: now, goal: None, positions: None }
     }
-}
 
-/// The time up to which these accounts are settled, or all if there is no list.
-fn settled(ledger: &Ledger, positions: Option<&[Option<u32>]>) -> u64 {
-    let Some(positions) = positions else { return ledger.all_settled() };
-    positions.iter().flatten().map(|position| ledger.settled(*position)).min().unwrap_or(ledger.time())
-}
-
-impl Shard {
     /// Takes a question as far as the state allows. Its heartbeat round is confirmed (P5).
-    pub(super) fn settle_question(
+    pub(super) fn advance(
         &mut self,
         now: Time,
-        asker: (ClientId, u64),
-        waiting: &mut Waiting,
+        (client, request): (ClientId, u64),
+        view: &ReadView<'_>,
+        journal: &mut JournalState,
     ) -> Step {
-        let (time, wall) = (self.bank.ledger().time(), self.wall.agreed.unwrap_or_default());
-        let (query, first_goal) = match &waiting.ask {
+        let ledger = view.bank.ledger();
+        let time = ledger.time();
+        let wall = view.wall_time.unwrap_or_default();
+        let (query, first_goal) = match &self.ask {
             Ask::Watch { from, wait_ms } => {
                 // A client takes a longer silence for a sign of trouble.
-                let until = waiting.arrived + Duration::from_millis(*wait_ms).min(self.pace.unreachable / 2);
+                let until =
+                    self.arrived + Duration::from_millis(*wait_ms).min(view.settings.pace.unreachable / 2);
                 let is_over = Stamp::last_of(time) >= *from || until <= now;
                 return if is_over {
                     Step::Tell(Ok(Told::Time { time, wall }))
@@ -98,98 +100,88 @@ impl Shard {
             // The first wait raises the time in the same way, and the second one settles that time.
             Ask::Read { query, .. } => (query, (time, true)),
         };
-        let (query, (goal, waits_again)) = (query.clone(), *waiting.goal.get_or_insert(first_goal));
+        let query = query.clone();
+        let (goal, waits_again) = *self.goal.get_or_insert(first_goal);
         // No clock reaches such a time, and the stamps behind it would soon run out.
         if goal > time.max(Stamp::MAX_WALL_NANOS) {
             return Step::Tell(Err(Unread::Future));
         }
         if time < goal {
-            self.raise_time(now, goal);
-            return Step::Wait;
+            return Step::RaiseTime(goal);
         }
-        let positions = match waiting.positions.take().map_or_else(|| self.positions_of(&query), Ok) {
-            Ok(positions) => waiting.positions.insert(positions),
-            Err(unknown) => return Step::Tell(Err(unknown)),
-        };
-        if settled(self.bank.ledger(), query.accounts().and(Some(positions))) < goal {
-            return Step::Wait;
-        }
-        match waiting.ask {
-            Ask::Read { .. } if waits_again => {
-                waiting.goal = Some((time, false));
-                self.settle_question(now, asker, waiting)
-            }
-            Ask::Read { at, .. } => {
-                let at = at.unwrap_or(Stamp::last_of(goal));
-                self.begin_reading(asker, query, at, false, std::mem::take(positions));
-                Step::Reading
-            }
-            Ask::Resume { at, .. } => {
-                self.begin_reading(asker, query, at, true, std::mem::take(positions));
-                Step::Reading
-            }
-            _ => Step::Tell(Ok(Told::Time { time, wall })),
-        }
-    }
-
-    /// A shard has no part of `world` before its first account of that currency.
-    fn positions_of(&self, query: &Query) -> Result<Vec<Option<u32>>, Unread> {
-        let position = |account: &Account| match account.home(&self.topology.placement()) {
-            Some(home) if home != self.shard => Ok(None),
-            Some(_) => self
-                .bank
-                .ledger()
-                .position(account)
-                .map(Some)
-                .ok_or_else(|| Unread::UnknownAccount(account.clone())),
-            None => Ok(self.bank.ledger().position(account)),
-        };
-        query.accounts().unwrap_or_default().iter().map(position).collect()
-    }
-
-    /// Proposes a time that the wall clock or another shard has reached. The proposal may be lost,
-    /// for lack of space or with a leadership.
-    fn raise_time(&mut self, now: Time, time: u64) {
-        let (proposed, due) = self.wall.raising;
-        // One block serves all readers who wait.
-        self.wall.wanted = self.wall.wanted.max(time);
-        let time = self.wall.wanted;
-        let is_full = self.replica.lacks_space_for_work(now);
-        if (time > proposed && !is_full || due <= now) && self.leaves(now).is_none() {
-            let pause = if is_full {
-                self.timeouts.read() / RAISES_PER_READ_TIMEOUT
-            } else {
-                self.timeouts.election()
+        let positions =
+            match self.positions.take().map_or_else(|| positions_of(&query, ledger, view.settings), Ok) {
+                Ok(positions) => self.positions.insert(positions),
+                Err(unknown) => return Step::Tell(Err(unknown)),
             };
-            self.wall.raising = (time, now + pause);
-            let mut block = Vec::new();
-            command::put_raise(&mut block, time);
-            self.requests.push_for_journal(block);
+        if settled(ledger, query.accounts().and(Some(positions))) < goal {
+            return Step::Wait;
         }
-    }
-
-    fn begin_reading(
-        &mut self,
-        (client, request): (ClientId, u64),
-        query: Arc<Query>,
-        at: Stamp,
-        checks_cursor: bool,
-        positions: Vec<Option<u32>>,
-    ) {
-        let ledger = self.bank.ledger();
+        let (at, checks_cursor) = match self.ask {
+            Ask::Read { .. } if waits_again => {
+                self.goal = Some((time, false));
+                return self.advance(now, (client, request), view, journal);
+            }
+            Ask::Read { at, .. } => (at.unwrap_or(Stamp::last_of(goal)), false),
+            Ask::Resume { at, .. } => (at, true),
+            _ => return Step::Tell(Ok(Told::Time { time, wall })),
+        };
+        let positions = std::mem::take(positions);
         let needs_rows = matches!(*query, Query::Books | Query::Accounts { .. });
         let rows = if needs_rows { ledger.rows().clone() } else { Rows::default() };
-        let (head, tail) = (ledger.head().position, self.unwritten_events().cloned().collect());
-        self.journal.0.orders.tasks.push(Task {
-            client,
-            request,
-            query,
-            at,
-            checks_cursor,
-            positions,
-            rows,
-            head,
-            tail,
-        });
+        let head = ledger.head().position;
+        let tail = journal.unwritten_events().cloned().collect();
+        journal.read(Task { client, request, query, at, checks_cursor, positions, rows, head, tail });
+        Step::Reading
+    }
+}
+
+/// The time up to which these accounts are settled, or all if there is no list.
+fn settled(ledger: &Ledger, positions: Option<&[Option<u32>]>) -> u64 {
+    let Some(positions) = positions else { return ledger.all_settled() };
+    positions.iter().flatten().map(|position| ledger.settled(*position)).min().unwrap_or(ledger.time())
+}
+
+/// A shard has no part of `world` before its first account of that currency.
+fn positions_of(query: &Query, ledger: &Ledger, settings: &Settings) -> Result<Vec<Option<u32>>, Unread> {
+    let position = |account: &Account| match account.home(&settings.topology.placement()) {
+        Some(home) if home != settings.shard => Ok(None),
+        Some(_) => ledger.position(account).map(Some).ok_or_else(|| Unread::UnknownAccount(account.clone())),
+        None => Ok(ledger.position(account)),
+    };
+    query.accounts().unwrap_or_default().iter().map(position).collect()
+}
+
+/// A server's proposals to raise the shard's time for queries that wait for it.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(super) struct TimeRaises {
+    /// The highest time that a query has waited for.
+    wanted: u64,
+    /// The last time that was proposed.
+    proposed: u64,
+    /// When that proposal may be repeated.
+    retry_at: Time,
+}
+
+impl TimeRaises {
+    /// Proposes a time that the wall clock or another shard has reached. The proposal may be lost,
+    /// for lack of space or with a leadership.
+    pub(super) fn propose(&mut self, now: Time, time: u64, view: &ReadView<'_>, queue: &mut ProposalQueue) {
+        // One block serves all readers who wait.
+        self.wanted = self.wanted.max(time);
+        let time = self.wanted;
+        let is_full = view.replica.lacks_space_for_work(now);
+        if (time > self.proposed && !is_full || self.retry_at <= now) && !view.is_stepping_down {
+            let pause = if is_full {
+                view.settings.timeouts.read() / RAISES_PER_READ_TIMEOUT
+            } else {
+                view.settings.timeouts.election()
+            };
+            self.proposed = time;
+            self.retry_at = now + pause;
+            let mut block = Vec::new();
+            command::put_raise(&mut block, time);
+            queue.push_for_journal(block);
+        }
     }
 }

@@ -4,7 +4,7 @@
 //! one record of the log, once a majority has confirmed the state there (P4). Otherwise a server
 //! that computed a wrong state would preserve its mistake. The record is written together with
 //! others and never synced for its own sake. A crash before that loses nothing, because a restart
-//! applies these slots again. A snapshot would end that possibility, so it waits until the history
+//! applies these slots again. A snapshot would end that possibility, so it waits until the list
 //! before it is written.
 
 use std::collections::VecDeque;
@@ -13,10 +13,10 @@ use crate::config::limits::{RECORD_BYTES, VALUE_BYTES};
 use crate::types::{Record, Slot, Value};
 
 /// A run of slots ends before its agreed slot if it reaches this many bytes.
-const LONG: usize = 64 * 1024;
+const MAX_RUN_BYTES: usize = 64 * 1024;
 /// The most bytes that may wait. A server that applies slots for so long without hearing from a
 /// majority drops the oldest runs from its list.
-const WAITING: u64 = 64 * 1024 * 1024;
+const MAX_UNWRITTEN_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The transactions that a run of slots committed, encoded by [`crate::bank::commit_list`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -42,8 +42,9 @@ impl Run {
     }
 }
 
+/// The end of the list of committed transactions, which is not in the log yet.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct History {
+pub(crate) struct CommitList {
     digest_slots: u64,
     /// The first slot of the open run, and its transactions so far.
     from: Slot,
@@ -54,11 +55,11 @@ pub(crate) struct History {
     secured: usize,
 }
 
-impl History {
+impl CommitList {
     /// Starts after the slot `noted`. Everything up to there is in the log, or will never be.
-    pub(crate) fn new(noted: Slot, digest_slots: u64) -> History {
+    pub(crate) fn new(noted: Slot, digest_slots: u64) -> CommitList {
         let (bytes, closed) = (Vec::new(), VecDeque::new());
-        History { digest_slots, from: noted.next(), bytes, closed, secured: 0 }
+        CommitList { digest_slots, from: noted.next(), bytes, closed, secured: 0 }
     }
 
     /// Adds the transactions of the next slot.
@@ -67,7 +68,7 @@ impl History {
             return;
         }
         self.bytes.extend_from_slice(bytes);
-        if slot.0.is_multiple_of(self.digest_slots) || self.bytes.len() >= LONG {
+        if slot.0.is_multiple_of(self.digest_slots) || self.bytes.len() >= MAX_RUN_BYTES {
             self.close(slot);
         }
     }
@@ -77,7 +78,7 @@ impl History {
             let bytes = std::mem::take(&mut self.bytes);
             self.closed.push_back(Run { from: self.from, to, bytes });
             self.from = to.next();
-            while self.demand() > WAITING {
+            while self.demand() > MAX_UNWRITTEN_BYTES {
                 self.closed.pop_front();
             }
         }
@@ -96,8 +97,8 @@ impl History {
         self.closed.iter().map(Run::cost).sum()
     }
 
-    /// Notes that the log has space for all waiting runs, or that [`History::write`] will receive
-    /// the space that is left.
+    /// Notes that the log has space for all waiting runs, or that [`CommitList::write`] will
+    /// receive the space that is left.
     pub(crate) fn secure(&mut self) {
         self.secured = self.closed.len();
     }
@@ -135,10 +136,10 @@ impl History {
 mod tests {
     use super::*;
 
-    fn written(history: &mut History, confirmed: u64) -> Vec<(u64, u64)> {
+    fn written(list: &mut CommitList, confirmed: u64) -> Vec<(u64, u64)> {
         let mut records = Vec::new();
-        history.secure();
-        history.write(Slot(confirmed), u64::MAX, &mut records);
+        list.secure();
+        list.write(Slot(confirmed), u64::MAX, &mut records);
         let run = |record| match record {
             Record::History { from, to, more: 0, .. } => (from.0, to.0),
             other => panic!("{other:?}"),
@@ -146,48 +147,48 @@ mod tests {
         records.into_iter().map(run).collect()
     }
 
-    fn apply(history: &mut History, slots: std::ops::RangeInclusive<u64>) {
-        slots.for_each(|slot| history.applied(Slot(slot), &[slot as u8]));
+    fn apply(list: &mut CommitList, slots: std::ops::RangeInclusive<u64>) {
+        slots.for_each(|slot| list.applied(Slot(slot), &[slot as u8]));
     }
 
     /// After a jump, a later confirmation refers to another state than the one that was computed
     /// here.
     #[test]
     fn what_was_not_confirmed_before_a_snapshot_never_is() {
-        let mut history = History::new(Slot(2), 4);
-        apply(&mut history, 3..=14);
-        assert_eq!(written(&mut history, 4), [(3, 4)]);
-        history.jump(Slot(8), Slot(40));
-        apply(&mut history, 41..=45);
-        assert_eq!(written(&mut history, 44), [(5, 8), (41, 44)]);
-        assert_eq!(history.written(), Slot(44));
-        let left: Vec<_> = history.unwritten(Slot(45)).map(|run| (run.from.0, run.to.0, run.bytes)).collect();
+        let mut list = CommitList::new(Slot(2), 4);
+        apply(&mut list, 3..=14);
+        assert_eq!(written(&mut list, 4), [(3, 4)]);
+        list.jump(Slot(8), Slot(40));
+        apply(&mut list, 41..=45);
+        assert_eq!(written(&mut list, 44), [(5, 8), (41, 44)]);
+        assert_eq!(list.written(), Slot(44));
+        let left: Vec<_> = list.unwritten(Slot(45)).map(|run| (run.from.0, run.to.0, run.bytes)).collect();
         assert_eq!(left, [(45, 45, vec![45])]);
     }
 
     /// A full disk receives the runs that fit, in order.
     #[test]
     fn no_more_is_written_than_there_is_room_for() {
-        let mut history = History::new(Slot::ZERO, 4);
-        apply(&mut history, 1..=12);
-        history.secure();
-        let cost = history.demand() / 3;
+        let mut list = CommitList::new(Slot::ZERO, 4);
+        apply(&mut list, 1..=12);
+        list.secure();
+        let cost = list.demand() / 3;
         for (space, written) in [(cost - 1, 0), (cost, 4), (2 * cost - 1, 8), (2 * cost, 12)] {
             let mut records = Vec::new();
-            history.write(Slot(12), space, &mut records);
-            assert_eq!(history.written(), Slot(written), "{space}");
+            list.write(Slot(12), space, &mut records);
+            assert_eq!(list.written(), Slot(written), "{space}");
         }
     }
 
     #[test]
     fn what_waits_is_bounded_and_the_oldest_goes() {
-        let mut history = History::new(Slot::ZERO, 64);
+        let mut list = CommitList::new(Slot::ZERO, 64);
         let long = vec![7; 1024 * 1024];
         for slot in 1..=100 {
-            history.applied(Slot(slot), &long);
+            list.applied(Slot(slot), &long);
         }
-        assert!(history.demand() <= WAITING);
-        assert!(history.unwritten(Slot(100)).next().is_some_and(|run| run.from.0 > 30));
-        assert_eq!(history.unwritten(Slot(100)).last().map(|run| run.to), Some(Slot(100)));
+        assert!(list.demand() <= MAX_UNWRITTEN_BYTES);
+        assert!(list.unwritten(Slot(100)).next().is_some_and(|run| run.from.0 > 30));
+        assert_eq!(list.unwritten(Slot(100)).last().map(|run| run.to), Some(Slot(100)));
     }
 }

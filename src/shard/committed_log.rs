@@ -180,14 +180,14 @@ pub(crate) fn check_snapshot<D: Disk>(
 
 /// Lists the transactions of a running server up to a slot, one segment of its log at a time.
 pub struct Replay {
-    audit: Audit,
+    log_cursor: Audit,
     to: Slot,
     with_phases: bool,
 }
 
 impl Replay {
     pub fn new<D: Disk>(wal: &Wal<D>, to: Slot) -> Replay {
-        Replay { audit: wal.audit(), to, with_phases: false }
+        Replay { log_cursor: wal.audit(), to, with_phases: false }
     }
 
     /// Chooses whether the list has the entries of two-phase commits, too.
@@ -197,7 +197,7 @@ impl Replay {
 
     /// Describes the first damage in the log so far. It may have caused a gap.
     pub(crate) fn damage(&self) -> Option<&str> {
-        self.audit.damage()
+        self.log_cursor.damage()
     }
 
     /// Returns the next part of the list, and whether it is the last one.
@@ -207,7 +207,8 @@ impl Replay {
     /// The disk cannot be read, or is damaged.
     pub fn advance<D: Disk>(&mut self, wal: &Wal<D>, shard: &Shard) -> Result<(Listing, bool), StorageError> {
         let mut listing = Listing::default();
-        let on_disk = if self.audit.covered() < self.to { wal.audit_on(&mut self.audit)? } else { None };
+        let on_disk =
+            if self.log_cursor.covered() < self.to { wal.audit_on(&mut self.log_cursor)? } else { None };
         let last = on_disk.is_none();
         match on_disk {
             Some(entries) => self.extend(&mut listing, entries)?,
@@ -230,8 +231,8 @@ impl Replay {
     }
 
     fn unwritten(&mut self, shard: &Shard, listing: &mut Listing) -> Result<(), StorageError> {
-        for run in shard.unwritten_history() {
-            let covered = self.audit.covered();
+        for run in shard.unwritten_commits() {
+            let covered = self.log_cursor.covered();
             // Above the requested slot, values in memory may be newer than those read from the log.
             if run.from <= covered || covered >= self.to {
                 continue;
@@ -239,7 +240,7 @@ impl Replay {
             if covered.next() < run.from {
                 listing.gap(covered.next(), Slot(run.from.0 - 1));
             }
-            match self.audit.take_values(run.from, run.to) {
+            match self.log_cursor.take_values(run.from, run.to) {
                 Some(values) => {
                     self.extend(listing, vec![Entry::History { from: run.from, values, bytes: run.bytes }])?;
                 }
@@ -247,8 +248,8 @@ impl Replay {
                 None => listing.gap(run.from, run.to),
             }
         }
-        if self.audit.covered() < self.to {
-            listing.gap(self.audit.covered().next(), self.to);
+        if self.log_cursor.covered() < self.to {
+            listing.gap(self.log_cursor.covered().next(), self.to);
         }
         Ok(())
     }

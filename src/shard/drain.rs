@@ -15,24 +15,56 @@
 //!   hold a vote that an earlier leader has sent.
 //! * A drain soon ends, even if the reads still wait: the leaders of two shards may each keep
 //!   back the vote that the other one waits for. Then both pause for a random time. An account
-//!   whose drain was in vain is not drained again before the transactions that outlived the drain
+//!   whose drain timed out is not drained again before the transactions that outlived the drain
 //!   have ended. Otherwise, a participant without a majority would slow down all payments to its
 //!   partners.
-//! * After a drain in vain, the next one of that account may last twice as long. Transactions may
-//!   have become slower, and the leader cannot measure that while its drains disturb all of them.
+//! * After a drain that timed out, the next one of that account may last twice as long.
+//!   Transactions may have become slower, and the leader cannot measure that while its drains
+//!   disturb all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::bank::command::Command;
 use crate::bank::{AccountRef, Bank, Effects};
+use crate::shard::jitter::Jitter;
 use crate::shard::later_locks::LaterLocks;
-use crate::shard::{Event, Output, Requester, Shard};
+use crate::shard::pace::Pace;
+use crate::shard::requests::Requester;
+use crate::shard::{Event, Output};
 use crate::two_phase::message::Response;
 use crate::types::{ClientId, Time, TxnId};
 
 /// The shortest limit of a drain, for shards that have not seen a transaction end yet.
-const SHORTEST: Duration = Duration::from_millis(2);
+const MIN_DRAIN_LIMIT: Duration = Duration::from_millis(2);
+
+/// The accounts that the reads of one turn ask for.
+#[derive(Default)]
+pub(super) struct ReadAccounts {
+    /// Reads still wait for these.
+    pub waiting: BTreeSet<AccountRef>,
+    /// The balances of these were just sent.
+    pub served: BTreeSet<AccountRef>,
+}
+
+/// The facts about a leader that decide whether it may drain, and for how long.
+pub(super) struct DrainConditions {
+    pub is_phase1_decided: bool,
+    pub is_stepping_down: bool,
+    /// The longest time for which a recent transaction was in doubt.
+    pub longest_in_doubt: Duration,
+    pub pace: Pace,
+}
+
+impl DrainConditions {
+    /// The limit of a drain: time enough for what is in progress, but less than it takes others to
+    /// suspect that a transaction or this leader is lost. `too_short` is the limit of an earlier
+    /// drain that timed out.
+    fn longest_drain(&self, too_short: Option<Duration>) -> Duration {
+        let most = (self.pace.in_doubt / 2).min(self.pace.unreachable / 4);
+        (self.longest_in_doubt.max(too_short.unwrap_or(MIN_DRAIN_LIMIT)) * 2).min(most)
+    }
+}
 
 /// The drain of a leader, if there is one, and what it remembers of earlier ones.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
@@ -51,8 +83,8 @@ pub(super) struct Drain {
     pauses_until: Time,
     /// When a drain was last active.
     last_active: Time,
-    /// The accounts whose last drain was in vain, with the limit of that drain.
-    in_vain: BTreeMap<AccountRef, Duration>,
+    /// The accounts whose last drain timed out, with the limit of that drain.
+    timed_out: BTreeMap<AccountRef, Duration>,
 }
 
 impl Drain {
@@ -122,98 +154,76 @@ impl Drain {
     }
 
     #[cfg(test)]
-    pub(crate) fn accounts_in_vain(&self) -> Vec<AccountRef> {
-        self.in_vain.keys().copied().collect()
+    pub(crate) fn timed_out_accounts(&self) -> Vec<AccountRef> {
+        self.timed_out.keys().copied().collect()
     }
 
     /// Ends the drain although reads still wait for its accounts.
     fn give_up(&mut self, waiting: &BTreeSet<AccountRef>, bank: &Bank) {
         let ended =
             |account: &AccountRef| !waiting.contains(account) && !self.later.has_earlier(*account, bank);
-        for account in self.in_vain.keys().copied().filter(ended).collect::<Vec<_>>() {
-            self.in_vain.remove(&account);
+        for account in self.timed_out.keys().copied().filter(ended).collect::<Vec<_>>() {
+            self.timed_out.remove(&account);
             self.later.unwatch(account);
         }
         let limit = self.limit;
-        self.in_vain.extend(std::mem::take(&mut self.awaited).into_iter().map(|account| (account, limit)));
+        self.timed_out.extend(std::mem::take(&mut self.awaited).into_iter().map(|account| (account, limit)));
     }
-}
 
-impl Shard {
-    /// Continues or ends the drain, or begins one. `waiting` has the accounts whose balances are
-    /// asked for, and `served` those whose balances were just sent.
-    pub(super) fn drain(
+    /// Continues or ends the drain, or begins one. Returns the responses that may leave now.
+    pub(super) fn advance(
         &mut self,
         now: Time,
-        waiting: &BTreeSet<AccountRef>,
-        served: &BTreeSet<AccountRef>,
+        ReadAccounts { waiting, served }: &ReadAccounts,
+        bank: &Bank,
+        conditions: &DrainConditions,
+        jitter: &mut Jitter,
         out: &mut Output,
-    ) {
-        let mut drain = std::mem::take(&mut self.drain);
-        if drain.is_active() {
+    ) -> Vec<(Requester, Response)> {
+        if self.is_active() {
             let is_over = |account: &AccountRef| !waiting.contains(account) || served.contains(account);
-            drain.awaited.extract_if(.., is_over).for_each(|account| drain.later.unwatch(account));
-            drain.last_active = now;
-            if drain.is_active() && (drain.ends <= now || self.leaves(now).is_some()) {
-                drain.give_up(waiting, &self.bank);
+            self.awaited.extract_if(.., is_over).for_each(|account| self.later.unwatch(account));
+            self.last_active = now;
+            if self.is_active() && (self.ends <= now || conditions.is_stepping_down) {
+                self.give_up(waiting, bank);
                 // Two leaders that each keep back what the other one waits for must not begin again
                 // at the same time.
-                drain.pauses_until = now + drain.limit.mul_f64(self.random_share());
+                self.pauses_until = now + self.limit.mul_f64(jitter.fraction());
             }
         }
         let mut kept = Vec::new();
-        if !drain.is_active() {
+        if !self.is_active() {
             // The next drain awaits the transactions whose votes leave now.
-            kept = drain.take_kept();
-            if drain.pauses_until <= now && self.replica.phase1_decided() && self.leaves(now).is_none() {
-                self.begin_drain(now, &mut drain, waiting, out);
+            kept = self.take_kept();
+            if self.pauses_until <= now && conditions.is_phase1_decided && !conditions.is_stepping_down {
+                self.begin(now, waiting, bank, conditions, out);
             }
         }
-        self.drain = drain;
-        self.send_kept(now, kept, out);
+        kept
     }
 
     /// Begins a drain of the accounts for which reads wait.
-    fn begin_drain(
+    fn begin(
         &mut self,
         now: Time,
-        drain: &mut Drain,
         waiting: &BTreeSet<AccountRef>,
+        bank: &Bank,
+        conditions: &DrainConditions,
         out: &mut Output,
     ) {
-        for account in waiting.iter().filter(|account| self.bank.is_locked(**account)) {
+        for account in waiting.iter().filter(|account| bank.is_locked(**account)) {
             // A transaction that has outlived the last drain would outlive this one, too.
-            if !drain.later.has_earlier(*account, &self.bank) {
-                drain.awaited.insert(*account);
-                drain.later.watch(*account, &self.bank);
+            if !self.later.has_earlier(*account, bank) {
+                self.awaited.insert(*account);
+                self.later.watch(*account, bank);
             }
         }
-        if !drain.is_active() {
+        if !self.is_active() {
             return;
         }
-        let failed = drain.awaited.iter().filter_map(|account| drain.in_vain.remove(account));
-        drain.limit = self.longest_drain(failed.max());
-        drain.ends = now + drain.limit;
-        out.events.push(Event::Draining { accounts: drain.awaited.len() });
-    }
-
-    /// Sends the votes that a drain has kept back.
-    pub(super) fn send_kept(&mut self, now: Time, kept: Vec<(Requester, Response)>, out: &mut Output) {
-        for (requester, response) in kept {
-            // P4: others may contradict the results by now.
-            let response = match self.comparison.is_silent() {
-                true => Response::Unsure { request: response.number() },
-                false => response,
-            };
-            self.reply(now, requester, response, out);
-        }
-    }
-
-    /// The limit of a drain: time enough for what is in progress, but less than it takes others to
-    /// suspect that a transaction or this leader is lost. `too_short` is the limit of an earlier
-    /// drain in vain.
-    fn longest_drain(&self, too_short: Option<Duration>) -> Duration {
-        let most = (self.pace.in_doubt / 2).min(self.pace.unreachable / 4);
-        (self.in_doubt.longest_recent().max(too_short.unwrap_or(SHORTEST)) * 2).min(most)
+        let failed = self.awaited.iter().filter_map(|account| self.timed_out.remove(account));
+        self.limit = conditions.longest_drain(failed.max());
+        self.ends = now + self.limit;
+        out.events.push(Event::Draining { accounts: self.awaited.len() });
     }
 }

@@ -18,7 +18,7 @@ use crate::paxos::disk_space::record_bytes;
 use crate::paxos::{self, DurableState, Membership, Message, ReadLog, RejoinCodec, Replica};
 use crate::shard::witness::{DiskMark, Memory, Start, Testimony};
 use crate::shard::{
-    self, Divergence, Event, History, Input, Output, ReadPiece, Replayed, Shard, SnapshotSchedule, Tail,
+    self, CommitList, Divergence, Event, Input, Output, ReadPiece, Replayed, Shard, SnapshotSchedule, Tail,
 };
 use crate::two_phase::message::{Request, Response};
 use crate::types::{ClientId, NodeId, Origin, Record, ShardId, Slot, SnapshotInfo, Time, Value};
@@ -319,7 +319,7 @@ fn refused_snapshot(slot: Slot, error: ImageError) -> StorageError {
 /// agreed slot and its digest.
 fn replay(
     bank: &mut Bank,
-    Replayed { snapshot_schedule, history, tail }: &mut Replayed,
+    Replayed { snapshot_schedule, commit_list, tail }: &mut Replayed,
     decided: Slot,
     ServerConfig { limits: Limits { digest_slots, .. }, journal_held, .. }: ServerConfig,
     wal: &impl StableLog,
@@ -345,7 +345,7 @@ fn replay(
                     return Err(StorageError::Unusable(newer_rules.to_string()));
                 }
                 snapshot_schedule.applied(bank, &value);
-                history.applied(slot, &effects.history);
+                commit_list.applied(slot, &effects.history);
                 tail.replayed(slot, head, bank.ledger().head(), effects.events.bytes(), journal_held);
                 last = agreed(bank).or(last);
             }
@@ -394,7 +394,7 @@ pub fn restore(
     bank.check_rules().map_err(|newer_rules| StorageError::Unusable(newer_rules.to_string()))?;
     let mut replayed = Replayed {
         snapshot_schedule: SnapshotSchedule::new(&limits, &bank),
-        history: History::new(recovered.noted.max(bank.applied()), limits.digest_slots),
+        commit_list: CommitList::new(recovered.noted.max(bank.applied()), limits.digest_slots),
         tail: Tail::default(),
     };
     replayed.tail.jump(Slot::ZERO, bank.ledger().head());

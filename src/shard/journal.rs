@@ -7,16 +7,18 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::bank::{Anchor, command};
-use crate::config::Limits;
-use crate::paxos::Message;
-use crate::shard::Shard;
+use crate::bank::{Anchor, Ledger, command};
+use crate::config::{Limits, Timeouts};
+use crate::paxos::{Message, Replica};
+use crate::shard::SnapshotSchedule;
 use crate::shard::books::Task;
-use crate::shard::requests::KeySearch;
+use crate::shard::leadership::Role;
+use crate::shard::requests::ProposalQueue;
+use crate::shard::settings::Settings;
 use crate::types::{NodeId, Slot, Time, Value};
 
 /// A report about a peer's index counts for so many election time-outs.
-const REPORT_LIFETIME: u32 = 3;
+const REPORT_LIFETIME_IN_ELECTIONS: u32 = 3;
 
 /// Consecutive events. A piece without any only tells where the journal continues.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -121,9 +123,9 @@ impl Tail {
 /// A server's knowledge of its own journal and of those of its peers.
 #[derive(Clone, Default, Debug)]
 pub(super) struct JournalState {
-    pub tail: Tail,
-    pub progress: Progress,
-    pub orders: Orders,
+    tail: Tail,
+    progress: Progress,
+    orders: Orders,
     /// The position up to which the keeper was asked to sync.
     sync_asked: u64,
     /// The last report of each peer whose journal is whole: when it came, and how far its index is.
@@ -136,65 +138,85 @@ pub(super) struct JournalState {
 }
 
 impl JournalState {
+    pub(super) fn new(tail: Tail) -> JournalState {
+        JournalState { tail, ..JournalState::default() }
+    }
+
+    /// Notes how far a peer's index reaches.
     pub(super) fn reported(&mut self, now: Time, peer: NodeId, indexed: u64) {
         self.reports.insert(peer, (now, indexed));
     }
-}
 
-impl Shard {
+    /// Passes a peer's message on to the keeper.
+    pub(super) fn forward(&mut self, from: NodeId, message: Value) {
+        self.orders.messages.push((from, message));
+    }
+
+    /// Passes a query on to the reader.
+    pub(super) fn read(&mut self, task: Task) {
+        self.orders.tasks.push(task);
+    }
+
+    /// See [`Tail::applied`].
+    pub(super) fn applied(&mut self, slot: Slot, start: Anchor, end: Anchor, bytes: &[u8]) {
+        self.tail.applied(slot, start, end, bytes);
+    }
+
+    /// See [`Tail::jump`].
+    pub(super) fn jump(&mut self, confirmed: Slot, head: Anchor) {
+        self.tail.jump(confirmed, head);
+    }
+
     /// The newest events, in order. The files have all earlier ones, unless they lack some.
-    pub fn unwritten_events(&self) -> impl Iterator<Item = &Piece> {
-        self.journal.0.tail.pieces.iter().map(|(_, piece)| piece)
+    pub(super) fn unwritten_events(&self) -> impl Iterator<Item = &Piece> {
+        self.tail.pieces.iter().map(|(_, piece)| piece)
     }
 
     /// How far the journal is written and indexed.
-    pub fn journal_progress(&self) -> Progress {
-        self.journal.0.progress
+    pub(super) fn progress(&self) -> Progress {
+        self.progress
     }
 
     /// Whether this server has its whole journal, and finds every key that the state has forgotten.
-    pub fn has_whole_journal(&self) -> bool {
-        let JournalState { tail, progress, .. } = &self.journal.0;
+    pub(super) fn is_whole(&self, ledger: &Ledger) -> bool {
+        let JournalState { tail, progress, .. } = self;
         // The keeper may not have heard of a snapshot's gap yet.
         let follows = |end: u64, (_, piece): &(Slot, Piece)| {
             (piece.start.position <= end).then_some(piece.end.position)
         };
         tail.pieces.iter().try_fold(progress.written, follows).is_some()
             && progress.lacking == 0
-            && progress.indexed >= self.bank.ledger().forgotten()
+            && progress.indexed >= ledger.forgotten()
     }
 
     /// Notes the progress of the keeper, and takes out the work for it and for the reader.
-    pub(crate) fn journal_orders(&mut self, progress: Progress) -> Orders {
-        let confirmed = self.confirmed_slot();
-        let journal = &mut self.journal.0;
-        journal.progress = progress;
-        journal.tail.release(progress.written);
+    pub(super) fn take_orders(
+        &mut self,
+        progress: Progress,
+        confirmed: Slot,
+        schedule: &SnapshotSchedule,
+    ) -> Orders {
+        self.progress = progress;
+        self.tail.release(progress.written);
         let mut orders =
-            Orders { pieces: journal.tail.hand_over(confirmed), ..std::mem::take(&mut journal.orders) };
+            Orders { pieces: self.tail.hand_over(confirmed), ..std::mem::take(&mut self.orders) };
         // J2: a restart computes no event before its snapshot again.
-        if let Some(needed) = self
-            .snapshot_schedule
+        if let Some(needed) = schedule
             .needs_journal(confirmed)
-            .filter(|end| (journal.sync_asked + 1..=progress.written).contains(end))
+            .filter(|end| (self.sync_asked + 1..=progress.written).contains(end))
         {
-            (journal.sync_asked, orders.syncs) = (needed, true);
+            (self.sync_asked, orders.syncs) = (needed, true);
         }
         orders
-    }
-
-    /// The waiting requests whose keys have yet to be searched for in the index, in order (J3).
-    pub(crate) fn key_searches(&mut self) -> impl Iterator<Item = (&Value, &mut KeySearch)> {
-        self.requests.key_searches()
     }
 
     /// Limits the space that the log reports while too many events wait for their files. Nothing
     /// else would keep them from filling the memory.
     /// The reserve still takes outcomes. It is offered anew in each turn, so at twice the limit
     /// only the part for promises is left.
-    pub(super) fn space_beside_journal(&self, free: Option<u64>) -> Option<u64> {
-        let Limits { unwritten_bytes, reserve_bytes, .. } = self.limits;
-        let most = match self.journal.0.tail.handed_bytes {
+    pub(super) fn limit_free_space(&self, free: Option<u64>, limits: &Limits) -> Option<u64> {
+        let Limits { unwritten_bytes, reserve_bytes, .. } = *limits;
+        let most = match self.tail.handed_bytes {
             waiting if waiting <= unwritten_bytes => return free,
             waiting if waiting <= 2 * unwritten_bytes => reserve_bytes,
             _ => reserve_bytes / 4,
@@ -203,42 +225,60 @@ impl Shard {
     }
 
     /// The report about this server's index, if its peers may rely on it.
-    pub(super) fn index_report(&self) -> Option<Message> {
-        let is_useful = self.bank.ledger().head().position > 0 && self.has_whole_journal();
-        is_useful.then_some(Message::Indexed(self.journal.0.progress.indexed))
+    pub(super) fn index_report(&self, ledger: &Ledger) -> Option<Message> {
+        let is_useful = ledger.head().position > 0 && self.is_whole(ledger);
+        is_useful.then_some(Message::Indexed(self.progress.indexed))
     }
 
     /// Whether a peer has lately reported a whole journal and a sufficient index.
-    pub(super) fn has_reported_index(&self, now: Time, peer: NodeId) -> bool {
-        self.journal.0.reports.get(&peer).is_some_and(|(at, indexed)| {
-            now.since(*at) <= self.timeouts.election() * REPORT_LIFETIME
-                && *indexed >= self.bank.ledger().forgotten()
+    pub(super) fn has_reported_index(
+        &self,
+        now: Time,
+        peer: NodeId,
+        ledger: &Ledger,
+        timeouts: &Timeouts,
+    ) -> bool {
+        self.reports.get(&peer).is_some_and(|(at, indexed)| {
+            now.since(*at) <= timeouts.election() * REPORT_LIFETIME_IN_ELECTIONS
+                && *indexed >= ledger.forgotten()
         })
     }
 
     /// Whether this leader's journal has been insufficient for a while, and another server could do
     /// better. Without such a server it leads on, because outcomes need a leader, too.
-    pub(super) fn leaves_for_journal(&self, now: Time) -> bool {
-        self.journal.0.behind_since.is_some_and(|since| now.since(since) >= self.timeouts.election())
-            && self.replica.successor(now, |peer| self.has_reported_index(now, peer)).is_some()
+    pub(super) fn should_step_down(
+        &self,
+        now: Time,
+        replica: &Replica,
+        ledger: &Ledger,
+        timeouts: &Timeouts,
+    ) -> bool {
+        self.behind_since.is_some_and(|since| now.since(since) >= timeouts.election())
+            && replica.successor(now, |peer| self.has_reported_index(now, peer, ledger, timeouts)).is_some()
     }
 
     /// Lets a leader drop the keys from the state that its own index has (J3).
-    pub(super) fn follow_index(&mut self, now: Time) {
-        let is_behind = self.leading.is_some() && !self.has_whole_journal();
-        let (ledger, is_leading) = (self.bank.ledger(), self.leading.is_some() && self.leaves(now).is_none());
-        let journal = &mut self.journal.0;
-        journal.behind_since = is_behind.then(|| journal.behind_since.unwrap_or(now));
+    pub(super) fn follow_index(
+        &mut self,
+        now: Time,
+        role: Role,
+        ledger: &Ledger,
+        settings: &Settings,
+        queue: &mut ProposalQueue,
+    ) {
+        let is_behind = role.leads && !self.is_whole(ledger);
+        let is_leading = role.leads && !role.is_stepping_down;
+        self.behind_since = is_behind.then(|| self.behind_since.unwrap_or(now));
         // A restart or a snapshot ends one server's file early. The others index the same events
         // only when their file is full, which it never gets while they can execute no key.
-        let indexed = journal.progress.indexed.min(ledger.head().position);
-        let (position, (proposed, due)) =
-            (indexed - indexed % self.limits.journal_file_bytes, journal.forgetting);
+        let indexed = self.progress.indexed.min(ledger.head().position);
+        let position = indexed - indexed % settings.limits.journal_file_bytes;
+        let (proposed, due) = self.forgetting;
         if is_leading && position > ledger.forgotten() && (position > proposed || due <= now) {
-            journal.forgetting = (position, now + self.timeouts.election());
+            self.forgetting = (position, now + settings.timeouts.election());
             let mut block = Vec::new();
             command::put_forget(&mut block, position);
-            self.requests.push_for_journal(block);
+            queue.push_for_journal(block);
         }
     }
 }

@@ -18,21 +18,25 @@
 
 use std::time::Duration;
 
-use crate::bank::command;
 use crate::bank::numbered::keys::{ShardTime, hash_key};
 use crate::bank::numbered::reservations::Intent;
-use crate::shard::Shard;
+use crate::bank::{Bank, command};
+use crate::config::Limits;
+use crate::shard::key_limit::keys_in_use;
+use crate::shard::leadership::Role;
+use crate::shard::requests::ProposalQueue;
+use crate::shard::settings::Settings;
 use crate::two_phase::message::Response;
 use crate::types::{Time, Value};
 
 /// The longest time between two ticks is the time limit of an attempt divided by this number.
 const TICKS_PER_ATTEMPT: u64 = 10;
 /// While the time matters to reservations, ticks are this many times as frequent.
-const SHORT_PER_LONG: u32 = 120;
+const SHORT_INTERVALS_PER_LONG: u32 = 120;
 
 /// What a leader knows about the time of its shard.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(super) struct ShardClock {
+pub(super) struct KeyClock {
     /// The moment for which the time in the log stands. `None` while the time stands still.
     logged_at: Option<Time>,
     /// The same for the tick that is under way, if there is one.
@@ -45,7 +49,7 @@ pub(super) struct ShardClock {
     wanted: ShardTime,
 }
 
-impl ShardClock {
+impl KeyClock {
     /// Handles the response to the tick that was under way.
     pub(crate) fn answered(&mut self, now: Time, response: &Response) {
         let proposed_at = self.proposed_at.take();
@@ -56,107 +60,124 @@ impl ShardClock {
             self.logged_at = proposed_at;
         }
     }
-}
-
-impl Shard {
-    fn long_interval(&self) -> Duration {
-        Duration::from_millis(self.limits.attempt_ms / TICKS_PER_ATTEMPT)
-    }
-
-    fn short_interval(&self) -> Duration {
-        self.long_interval() / SHORT_PER_LONG
-    }
-
-    fn logged_time(&self) -> ShardTime {
-        self.bank.keys().clock().now
-    }
 
     /// What this leader has measured since the time in the log.
-    fn unlogged(&self, now: Time) -> Duration {
-        self.clock.logged_at.map_or(Duration::ZERO, |at| now.since(at).min(2 * self.long_interval()))
+    fn unlogged(&self, now: Time, limits: &Limits) -> Duration {
+        self.logged_at.map_or(Duration::ZERO, |at| now.since(at).min(2 * long_interval(limits)))
     }
 
     /// The time in the log, and what a leader has measured since.
-    pub(super) fn shard_time(&self, now: Time) -> ShardTime {
-        self.logged_time() + self.unlogged(now).as_millis() as ShardTime
+    pub(super) fn shard_time(&self, now: Time, bank: &Bank, limits: &Limits) -> ShardTime {
+        logged_time(bank) + self.unlogged(now, limits).as_millis() as ShardTime
     }
 
-    /// Has the present time written to the log at once.
-    pub(super) fn log_present_time(&mut self, now: Time) {
-        self.clock.wanted = self.clock.wanted.max(self.shard_time(now));
+    /// Requests an immediate tick with the present time.
+    pub(super) fn log_present_time(&mut self, now: Time, bank: &Bank, limits: &Limits) {
+        self.wanted = self.wanted.max(self.shard_time(now, bank, limits));
     }
 
     /// Prepares the answer to a question for the time. Returns the time that the log needs first.
-    pub(super) fn log_recent_time(&mut self, now: Time) -> ShardTime {
-        let recent = self.shard_time(now).saturating_sub(self.short_interval().as_millis() as ShardTime);
-        self.clock.wanted = self.clock.wanted.max(recent);
+    pub(super) fn log_recent_time(&mut self, now: Time, bank: &Bank, limits: &Limits) -> ShardTime {
+        let recent = self
+            .shard_time(now, bank, limits)
+            .saturating_sub(short_interval(limits).as_millis() as ShardTime);
+        self.wanted = self.wanted.max(recent);
         recent
     }
 
     /// Whether the log has the time that a question waits for, or will not get it soon.
-    pub(super) fn may_tell_time(&self, logged: ShardTime) -> bool {
-        self.logged_time() >= logged || self.clock.is_stalled || self.clock.logged_at.is_none()
+    pub(super) fn may_tell_time(&self, logged: ShardTime, bank: &Bank) -> bool {
+        logged_time(bank) >= logged || self.is_stalled || self.logged_at.is_none()
     }
 
     /// Has the reservations ended that these blocks would spend although their time is over.
     /// Returns the last of their ends, for which the blocks have to wait.
-    pub(super) fn end_overdue(&mut self, now: Time, blocks: &Value) -> Option<ShardTime> {
+    pub(super) fn end_overdue(
+        &mut self,
+        now: Time,
+        blocks: &Value,
+        bank: &Bank,
+        limits: &Limits,
+    ) -> Option<ShardTime> {
         let attempts = command::blocks(&blocks.0).flatten().filter_map(|block| block.attempt());
         let posts = attempts.filter(|attempt| attempt.intent == Intent::Post);
-        let spent = posts.filter_map(|post| self.bank.reservations().get(hash_key(post.account, post.text)));
-        let time = self.shard_time(now);
+        let spent = posts.filter_map(|post| bank.reservations().get(hash_key(post.account, post.text)));
+        let time = self.shard_time(now, bank, limits);
         let last = spent.map(|reservation| reservation.until).filter(|until| *until <= time).max()?;
-        self.clock.wanted = self.clock.wanted.max(last);
+        self.wanted = self.wanted.max(last);
         Some(last)
     }
 
-    /// Whether nothing new can spend a reservation that ends by this time. One that a transaction
-    /// in doubt spends ends with an abort, once the log has passed its end.
-    pub(super) fn have_ended(&self, time: ShardTime) -> bool {
-        let reservations = self.bank.reservations();
-        reservations.table().is_empty() || self.logged_time() >= time && reservations.ended(time).is_none()
-    }
-
     /// When the next regular tick is due.
-    pub(super) fn next_clock(&self) -> Option<Time> {
-        self.clock.logged_at.filter(|_| self.clock.proposed_at.is_none())?;
-        let is_short = self.clock.is_stalled || !self.bank.reservations().table().is_empty();
-        let interval = if is_short { self.short_interval() } else { self.long_interval() };
-        Some(self.clock.last_tick + interval.max(self.timeouts.heartbeat()))
+    pub(super) fn next_deadline(&self, bank: &Bank, settings: &Settings) -> Option<Time> {
+        self.logged_at.filter(|_| self.proposed_at.is_none())?;
+        let limits = &settings.limits;
+        let is_short = self.is_stalled || !bank.reservations().table().is_empty();
+        let interval = if is_short { short_interval(limits) } else { long_interval(limits) };
+        Some(self.last_tick + interval.max(settings.timeouts.heartbeat()))
     }
 
     /// Whether a tick is needed before the next regular one.
-    fn is_tick_urgent(&self, now: Time) -> bool {
-        // A leader can hand over only while no slot is open.
-        let hands_over = self.leaves(now).is_some() && self.requests.is_empty();
-        let is_overdue = !hands_over && !self.have_ended(self.logged_time());
-        !self.clock.is_stalled && (is_overdue || self.logged_time() < self.clock.wanted)
+    fn is_tick_urgent(&self, hands_over: bool, bank: &Bank) -> bool {
+        let is_overdue = !hands_over && !have_reservations_ended(bank, logged_time(bank));
+        !self.is_stalled && (is_overdue || logged_time(bank) < self.wanted)
     }
 
     /// Proposes a tick if one is due.
-    pub(super) fn propose_clock(&mut self, now: Time) {
-        if self.clock.proposed_at.is_some() {
+    pub(super) fn propose_tick(
+        &mut self,
+        now: Time,
+        role: Role,
+        bank: &Bank,
+        settings: &Settings,
+        queue: &mut ProposalQueue,
+    ) {
+        if self.proposed_at.is_some() {
             return;
         }
-        if self.keys_in_use() == 0 || self.leading.is_none() || !self.replica.phase1_decided() {
-            self.clock = ShardClock::default();
+        if keys_in_use(bank) == 0 || !role.is_established {
+            *self = KeyClock::default();
             return;
         }
-        if self.clock.logged_at.is_none() {
-            (self.clock.logged_at, self.clock.last_tick) = (Some(now), now);
+        if self.logged_at.is_none() {
+            (self.logged_at, self.last_tick) = (Some(now), now);
         }
-        if !self.is_tick_urgent(now) && self.next_clock().is_none_or(|due| due > now) {
+        // A leader can hand over only while no slot is open.
+        let hands_over = role.is_stepping_down && queue.is_empty();
+        if !self.is_tick_urgent(hands_over, bank)
+            && self.next_deadline(bank, settings).is_none_or(|due| due > now)
+        {
             return;
         }
+        let limits = &settings.limits;
         // The log has whole milliseconds, and the rest counts for the next tick.
-        let rest = self.unlogged(now).subsec_micros() % 1000;
-        self.clock.proposed_at = Some(Time(now.0 - u64::from(rest)));
-        let later = self.shard_time(now).max(self.clock.wanted);
+        let rest = self.unlogged(now, limits).subsec_micros() % 1000;
+        self.proposed_at = Some(Time(now.0 - u64::from(rest)));
+        let later = self.shard_time(now, bank, limits).max(self.wanted);
         // A client that asks just before its key may be forgotten has one attempt's time to learn
         // the shard's time, and another one to reach the shard.
-        let kept = self.limits.key_ms + 2 * self.limits.attempt_ms;
+        let kept = limits.key_ms + 2 * limits.attempt_ms;
         let mut bytes = Vec::new();
         command::put_clock(&mut bytes, later, later.saturating_sub(kept));
-        self.requests.push_tick(bytes);
+        queue.push_tick(bytes);
     }
+}
+
+fn long_interval(limits: &Limits) -> Duration {
+    Duration::from_millis(limits.attempt_ms / TICKS_PER_ATTEMPT)
+}
+
+fn short_interval(limits: &Limits) -> Duration {
+    long_interval(limits) / SHORT_INTERVALS_PER_LONG
+}
+
+fn logged_time(bank: &Bank) -> ShardTime {
+    bank.keys().clock().now
+}
+
+/// Whether nothing new can spend a reservation that ends by this time. One that a transaction
+/// in doubt spends ends with an abort, once the log has passed its end.
+pub(super) fn have_reservations_ended(bank: &Bank, time: ShardTime) -> bool {
+    let reservations = bank.reservations();
+    reservations.table().is_empty() || logged_time(bank) >= time && reservations.ended(time).is_none()
 }

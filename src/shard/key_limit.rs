@@ -5,45 +5,38 @@
 //! from each attempt that finds no room. Such an attempt still learns what became of earlier ones
 //! with its key, and the other blocks of its request take effect as usual.
 
+use crate::bank::Bank;
 use crate::bank::command::{self, Command, Keyed};
 use crate::bank::numbered::keys::ONLY_KNOWN;
-use crate::shard::Shard;
 use crate::types::Value;
 
-impl Shard {
-    /// The number of keys that count towards [`Shard::key_limit`], those of reservations included.
-    pub(crate) fn keys_in_use(&self) -> usize {
-        self.bank.keys().table.len() + self.bank.reservations().table().len()
-    }
+/// The number of keys that count towards the limit, those of reservations included.
+pub(super) fn keys_in_use(bank: &Bank) -> usize {
+    bank.keys().table.len() + bank.reservations().table().len()
+}
 
-    /// The most keys that this server lets its shard remember while it leads.
-    pub(crate) fn key_limit(&self) -> usize {
-        self.limits.keys
+/// Lets at most `room` attempts in these blocks take new keys, and returns their number.
+/// `wanted`
+/// is the number of attempts that ask for one.
+pub(super) fn admit_keys(blocks: &mut Value, wanted: usize, room: usize) -> usize {
+    if wanted <= room {
+        return wanted;
     }
-
-    /// Lets as many attempts in these blocks take keys as there is room for, and returns their
-    /// number. `wanted` is the number of all such attempts, and `promised` that of earlier ones
-    /// which are not applied yet.
-    pub(super) fn admit_keys(&self, blocks: &mut Value, wanted: usize, promised: usize) -> usize {
-        let room = self.key_limit().saturating_sub(self.keys_in_use() + promised);
-        if wanted <= room {
-            return wanted;
-        }
-        let (mut limited, mut seen) = (Vec::with_capacity(blocks.len()), 0);
-        for (block, bytes) in command::blocks(&blocks.0).flatten().zip(command::encoded_blocks(&blocks.0)) {
-            let attempt = block.attempt().filter(Keyed::may_take_key);
-            seen += usize::from(attempt.is_some());
-            match (block, attempt) {
-                (Command::Transaction { id, transaction, name }, Some(attempt)) if seen > room => {
-                    let participants: Vec<_> = transaction.participants().collect();
-                    let transfers: Vec<_> = transaction.transfers().collect();
-                    let key = Some(Keyed { until: ONLY_KNOWN, ..attempt });
-                    command::put_transaction(&mut limited, id, &participants, &transfers, name, key);
-                }
-                _ => limited.extend_from_slice(bytes),
+    let mut limited = Vec::with_capacity(blocks.len());
+    let mut seen = 0;
+    for (block, bytes) in command::blocks(&blocks.0).flatten().zip(command::encoded_blocks(&blocks.0)) {
+        let attempt = block.attempt().filter(Keyed::may_take_key);
+        seen += usize::from(attempt.is_some());
+        match (block, attempt) {
+            (Command::Transaction { id, transaction, name }, Some(attempt)) if seen > room => {
+                let participants: Vec<_> = transaction.participants().collect();
+                let transfers: Vec<_> = transaction.transfers().collect();
+                let key = Some(Keyed { until: ONLY_KNOWN, ..attempt });
+                command::put_transaction(&mut limited, id, &participants, &transfers, name, key);
             }
+            _ => limited.extend_from_slice(bytes),
         }
-        *blocks = Value(limited.into());
-        room
     }
+    *blocks = Value(limited.into());
+    room
 }

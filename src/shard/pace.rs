@@ -10,8 +10,6 @@
 use std::time::Duration;
 
 use crate::config::Timeouts;
-use crate::shard::Shard;
-use crate::types::Time;
 
 /// The times that suit a server and all servers that are connected to it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -36,25 +34,6 @@ impl Pace {
             in_doubt: shortest(Timeouts::in_doubt),
             unreachable: shortest(Timeouts::unreachable),
             session_idle: own.session_idle().map(|own| idle.fold(own, Duration::max)),
-        }
-    }
-}
-
-impl Shard {
-    /// Adapts to the time-outs of the servers that are connected now.
-    pub(super) fn keep_pace(&mut self, now: Time, others: &[Timeouts]) {
-        let pace = Pace::new(&self.timeouts, others);
-        let before = std::mem::replace(&mut self.pace, pace);
-        if pace == before {
-            return;
-        }
-        self.replica.set_heartbeat_interval(now, pace.heartbeat);
-        self.comparison.set_pace(pace.heartbeat);
-        self.witness_mut().into_iter().for_each(|witness| witness.set_pace(now, pace.heartbeat));
-        self.wall.report_at_once();
-        if let Some(after) = pace.session_idle.filter(|_| pace.session_idle < before.session_idle) {
-            // The last signs of life came at the slower pace.
-            self.idle_sessions.count_all_as_used(now, after);
         }
     }
 }

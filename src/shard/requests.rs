@@ -4,8 +4,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::bank::numbered::keys::ShardTime;
-use crate::bank::{Finding, command};
-use crate::shard::{Output, Shard};
+use crate::bank::{Bank, Finding, command};
+use crate::config::Limits;
+use crate::paxos::Replica;
+use crate::shard::key_clock::have_reservations_ended;
+use crate::shard::key_limit::{admit_keys, keys_in_use};
 use crate::two_phase::message::{Refusal, Response};
 use crate::types::{ClientId, Slot, Time, Value};
 
@@ -52,6 +55,24 @@ impl Queued {
     fn own(requester: Requester, block: Vec<u8>) -> Queued {
         let size = command::check(&block).expect("it was just encoded");
         Queued { requester, request: 0, blocks: Value(block.into()), size, overdue: None, search: None }
+    }
+
+    /// Whether a request may be in the next slot. The leader forgets unused sessions only if
+    /// every
+    /// slot before is decided (T7): another leader may replace an undecided one by the first use of
+    /// such a session.
+    fn is_ready(&self, bank: &Bank, replica: &Replica, wall_time: Option<u64>) -> bool {
+        // The slots of an election may take keys, which nobody has counted.
+        let is_uncounted = self.size.new_keys > 0 && !replica.phase1_decided();
+        let lacks_time = self.size.needs_wall_time && wall_time.is_none();
+        if is_uncounted
+            || lacks_time
+            || self.awaits_search()
+            || self.overdue.is_some_and(|end| !have_reservations_ended(bank, end))
+        {
+            return false;
+        }
+        self.requester != Requester::Nobody || replica.entry(bank.applied().next()).is_none()
     }
 
     fn awaits_search(&self) -> bool {
@@ -129,10 +150,6 @@ impl ProposalQueue {
         waiting.filter_map(|queued| Some((&queued.blocks, queued.search.as_mut()?)))
     }
 
-    pub(crate) fn front(&self) -> Option<&Queued> {
-        self.queue.front()
-    }
-
     pub(crate) fn push(&mut self, queued: Queued) {
         self.bytes += queued.blocks.len();
         self.queue.push_back(queued);
@@ -164,20 +181,20 @@ impl ProposalQueue {
         self.queue.push_front(Queued::own(Requester::Clock, block));
     }
 
-    fn pop(&mut self) -> Option<Queued> {
+    pub(super) fn pop(&mut self) -> Option<Queued> {
         let queued = self.queue.pop_front()?;
         self.bytes -= queued.blocks.len();
         Some(queued)
     }
 
-    /// Removes each request for which `judge` returns a refusal.
+    /// Removes each request for which `refusal_for` returns a refusal.
     pub(crate) fn refuse(
         &mut self,
-        mut judge: impl FnMut(&Queued) -> Option<Refusal>,
+        mut refusal_for: impl FnMut(&Queued) -> Option<Refusal>,
     ) -> Vec<(Requester, Response)> {
         let (mut refused, mut bytes) = (Vec::new(), 0);
         self.queue.retain(|queued| {
-            let Some(why) = judge(queued) else { return true };
+            let Some(why) = refusal_for(queued) else { return true };
             bytes += queued.blocks.len();
             refused.push((queued.requester, Response::Refused { request: queued.request, why }));
             false
@@ -205,115 +222,92 @@ impl ProposalQueue {
             self.bytes = self.blocks().map(Value::len).sum();
         }
     }
+
+    /// The first request, if it may be in the next slot.
+    pub(super) fn next_ready(
+        &self,
+        bank: &Bank,
+        replica: &Replica,
+        wall_time: Option<u64>,
+    ) -> Option<&Queued> {
+        self.queue.front().filter(|queued| queued.is_ready(bank, replica, wall_time))
+    }
+
+    /// Remembers the requests of a proposed slot until it is applied.
+    pub(super) fn proposed(&mut self, slot: Slot, batch: Batch) {
+        self.batches.insert(slot, batch);
+    }
+
+    /// Gives up all requests. Returns those that were still queued, and those that were proposed.
+    pub(super) fn abandon(self) -> (impl Iterator<Item = Queued>, impl Iterator<Item = Proposed>) {
+        (self.queue.into_iter(), self.batches.into_values().flat_map(|batch| batch.requests))
+    }
 }
 
-impl Shard {
-    /// The number of requests that wait for a slot, and the size of their blocks. Only a leader has
-    /// any.
-    pub fn queue(&self) -> (usize, usize) {
-        (self.requests.len(), self.requests.bytes())
+/// Joins requests into the value of one slot.
+pub(super) struct BatchBuilder {
+    batch: Batch,
+    bytes: Vec<u8>,
+    /// The blocks of the request that was added last.
+    last: Option<Value>,
+    sequences: u64,
+    /// The wall time to write into the blocks, if one of them needs it.
+    wall_time: Option<u64>,
+}
+
+impl BatchBuilder {
+    pub(super) fn new(now: Time) -> BatchBuilder {
+        let batch = Batch { proposed: now, requests: Vec::new(), opens: 0, new_keys: 0 };
+        BatchBuilder { batch, bytes: Vec::new(), last: None, sequences: 0, wall_time: None }
     }
 
-    /// Whether the next turn could propose waiting requests at once.
-    pub(crate) fn has_backlog(&self) -> bool {
-        self.replica.can_propose() && self.requests.front().is_some_and(|next| self.may_follow(next))
+    /// Counts a request towards the slot's limits, and returns whether it fits. The first one
+    /// always does.
+    pub(super) fn reserve(&mut self, next: &Queued, limits: &Limits) -> bool {
+        self.sequences += next.size.sequences;
+        let is_full = self.sequences > command::MAX_SEQUENCES
+            || self.bytes.len() + next.blocks.len() > limits.batch_bytes;
+        !is_full || self.batch.requests.is_empty()
     }
 
-    /// Whether a request may be in the next slot. The leader forgets unused sessions only if every
-    /// slot before is decided (T7): another leader may replace an undecided one by the first use of
-    /// such a session.
-    fn may_follow(&self, next: &Queued) -> bool {
-        // The slots of an election may take keys, which nobody has counted.
-        let is_uncounted = next.size.new_keys > 0 && !self.replica.phase1_decided();
-        let lacks_time = next.size.needs_wall_time && self.wall.agreed.is_none();
-        if is_uncounted
-            || lacks_time
-            || next.awaits_search()
-            || next.overdue.is_some_and(|end| !self.have_ended(end))
-        {
-            return false;
-        }
-        next.requester != Requester::Nobody || self.replica.entry(self.bank.applied().next()).is_none()
-    }
-
-    /// Proposes the waiting requests in as few slots as possible, and in no more than the window
-    /// allows.
-    pub(super) fn propose_queue(&mut self, now: Time, out: &mut Output) {
-        // Computed when the first request opens a session for a client.
-        let mut free_sessions = None;
-        while self.has_backlog() {
-            let Some((batch, value)) = self.next_batch(now, &mut free_sessions, out) else { continue };
-            let slot = self.replica.propose(value, &mut out.paxos);
-            self.requests.batches.insert(slot, batch);
-        }
-    }
-
-    /// Takes as many requests as fit into one slot. `None` if all of them had to be refused.
-    fn next_batch(
+    /// Adds a request that was taken from `queue`, whose open slots count towards the limit on
+    /// keys.
+    pub(super) fn add(
         &mut self,
-        now: Time,
-        free_sessions: &mut Option<usize>,
-        out: &mut Output,
-    ) -> Option<(Batch, Value)> {
-        let mut batch = Batch { proposed: now, requests: Vec::new(), opens: 0, new_keys: 0 };
-        let mut bytes = Vec::new();
-        let mut single = None;
-        let (mut sequences, mut wall) = (0, None);
-        while let Some(next) = self.requests.front().filter(|next| self.may_follow(next)) {
-            sequences += next.size.sequences;
-            let is_full = sequences > command::MAX_SEQUENCES
-                || bytes.len() + next.blocks.len() > self.limits.batch_bytes;
-            if is_full && !batch.requests.is_empty() {
-                break;
-            }
-            let next = self.requests.pop().expect("the front was just read");
-            let opens = next.size.opens;
-            if opens > 0 {
-                let free = free_sessions.get_or_insert_with(|| self.free_client_sessions());
-                // `apply` decides about opens in one request with other blocks.
-                if opens == next.size.blocks && opens > *free {
-                    self.idle_sessions.crowded(now, self.pace.session_idle);
-                    let refused = Response::Refused { request: next.request, why: Refusal::Busy };
-                    self.reply(now, next.requester, refused, out);
-                    continue;
-                }
-                *free = free.saturating_sub(opens);
-                batch.opens += opens;
-            }
-            let Queued { requester, request, mut blocks, size, search, .. } = next;
-            if size.new_keys > 0 {
-                let promised = self.requests.new_keys() + batch.new_keys;
-                batch.new_keys += self.admit_keys(&mut blocks, size.new_keys, promised);
-            }
-            wall = wall.or(self.wall.agreed.filter(|_| size.needs_wall_time));
-            batch.requests.push(Proposed { requester, request, blocks: size.blocks });
-            let start = bytes.len();
-            bytes.extend_from_slice(&blocks.0);
-            if let Some(KeySearch { reach: Some(reach), findings, .. }) = search {
-                command::set_findings(&mut bytes[start..], reach, &findings);
-            }
-            single = Some(blocks);
+        next: Queued,
+        wall_time: Option<u64>,
+        queue: &ProposalQueue,
+        bank: &Bank,
+        limits: &Limits,
+    ) {
+        let Queued { requester, request, mut blocks, size, search, .. } = next;
+        let batch = &mut self.batch;
+        batch.opens += size.opens;
+        if size.new_keys > 0 {
+            let promised = queue.new_keys() + batch.new_keys;
+            let room = limits.keys.saturating_sub(keys_in_use(bank) + promised);
+            batch.new_keys += admit_keys(&mut blocks, size.new_keys, room);
         }
-        wall.into_iter().for_each(|wall| command::set_wall_time(&mut bytes, wall));
-        let value = match single? {
-            // A single request needs no copy.
-            blocks if batch.requests.len() == 1 && wall.is_none() => blocks,
-            _ => Value::from_slice(&bytes),
-        };
-        Some((batch, value))
+        self.wall_time = self.wall_time.or(wall_time.filter(|_| size.needs_wall_time));
+        batch.requests.push(Proposed { requester, request, blocks: size.blocks });
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(&blocks.0);
+        if let Some(KeySearch { reach: Some(reach), findings, .. }) = search {
+            command::set_findings(&mut self.bytes[start..], reach, &findings);
+        }
+        self.last = Some(blocks);
     }
 
-    /// Answers everybody who waits for this server, because it no longer leads.
-    pub(super) fn answer_waiting(&mut self, now: Time, why: &Refusal, out: &mut Output) {
-        let ProposalQueue { queue, batches, .. } = std::mem::take(&mut self.requests);
-        let refused = queue.into_iter().map(|queued| (queued.requester, queued.request));
-        let reads = std::mem::take(&mut self.reads).into_iter().map(|read| (read.requester, read.request));
-        for (requester, request) in refused.chain(reads).collect::<Vec<_>>() {
-            self.reply(now, requester, Response::Refused { request, why: why.clone() }, out);
+    /// The batch and the value to propose, or `None` if no request was added.
+    pub(super) fn finish(mut self) -> Option<(Batch, Value)> {
+        if let Some(wall_time) = self.wall_time {
+            command::set_wall_time(&mut self.bytes, wall_time);
         }
-        // T8: these were proposed, so the next leader may still decide them.
-        for request in batches.into_values().flat_map(|batch| batch.requests) {
-            self.reply(now, request.requester, Response::Unsure { request: request.request }, out);
-        }
+        let value = match self.last? {
+            // A single request needs no copy.
+            blocks if self.batch.requests.len() == 1 && self.wall_time.is_none() => blocks,
+            _ => Value::from_slice(&self.bytes),
+        };
+        Some((self.batch, value))
     }
 }

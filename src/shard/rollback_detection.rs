@@ -12,19 +12,21 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use crate::paxos::{Message, Standing};
-use crate::shard::witness::{Condition, Start, Testimony, Witness};
-use crate::shard::{Event, Input, Output, Shard};
+use crate::paxos::{Message, Replica, Standing};
+use crate::shard::settings::Settings;
+use crate::shard::witness::{Condition, Testimony, Witness};
+use crate::shard::{Event, Output};
 use crate::two_phase::message::Refusal;
 use crate::types::{Ballot, NodeId, ShardId, Slot, Time};
 
 /// The most messages that wait while a server stands aside.
-const DEFERRED: usize = 32;
+const MAX_DEFERRED_MESSAGES: usize = 32;
 
 /// A server's witness, and the state of acting on its findings.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Guard {
-    pub witness: Witness,
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(super) struct RollbackDetector {
+    /// Without a witness, nothing is detected and the server always takes part.
+    witness: Option<Witness>,
     /// The latest small messages while the server stays out of its cluster, and `None` while it
     /// takes part. Without them, an election that begins while servers start would have to wait for
     /// a time-out.
@@ -33,9 +35,9 @@ pub(super) struct Guard {
     suspicion: Option<(Ballot, u64)>,
 }
 
-/// What has come back from the past.
+/// What was rolled back to an earlier state.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Past {
+pub(crate) enum Rollback {
     /// The disk of this server, which waits for its readmission.
     Disk(NodeId),
     /// The log of this server belongs to another founding.
@@ -44,21 +46,21 @@ pub(crate) enum Past {
     Shard { shard: ShardId, decided: Slot },
 }
 
-impl fmt::Display for Past {
+impl fmt::Display for Rollback {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Past::Disk(server) => write!(
+            Rollback::Disk(server) => write!(
                 f,
                 "the directory of {server} is older than other servers remember it; {server} does not vote \
                  until a majority of its cluster has readmitted it, so start all of its peers"
             ),
-            Past::Founding(server) => write!(
+            Rollback::Founding(server) => write!(
                 f,
                 "the directory of {server} comes from another founding or restoration of the bank than other \
                  servers remember, so {server} takes no part; give it its latest directory, or an empty one \
                  with --rejoin"
             ),
-            Past::Shard { shard, decided } => write!(
+            Rollback::Shard { shard, decided } => write!(
                 f,
                 "{shard} had decided slot {decided}, but most of its directories are empty or from the past, \
                  so it serves nobody; start its servers on their latest directories, or else stop all servers \
@@ -68,29 +70,27 @@ impl fmt::Display for Past {
     }
 }
 
-impl Shard {
-    /// Makes this server a witness. It stands aside until its own witnesses have answered.
-    pub(crate) fn with_witness(mut self, start: Start) -> Shard {
-        let witness = Witness::new(self.me, self.topology, &self.timeouts, start);
-        self.guard = Some(Guard { witness, deferred: Some(VecDeque::new()), suspicion: None });
-        self
+impl RollbackDetector {
+    /// The server stands aside until its own witnesses have answered.
+    pub(super) fn new(witness: Witness) -> RollbackDetector {
+        RollbackDetector { witness: Some(witness), deferred: Some(VecDeque::new()), suspicion: None }
     }
 
     pub(crate) fn witness(&self) -> Option<&Witness> {
-        self.guard.as_ref().map(|guard| &guard.witness)
+        self.witness.as_ref()
     }
 
     pub(crate) fn witness_mut(&mut self) -> Option<&mut Witness> {
-        self.guard.as_mut().map(|guard| &mut guard.witness)
+        self.witness.as_mut()
     }
 
     /// Whether this server neither votes nor campaigns, because its disk may be from the past.
     pub(super) fn stands_aside(&self) -> bool {
-        self.guard.as_ref().is_some_and(|guard| guard.deferred.is_some())
+        self.deferred.is_some()
     }
 
     /// When the witness needs the next turn.
-    pub(super) fn next_testimony(&self) -> Option<Time> {
+    pub(super) fn next_deadline(&self) -> Option<Time> {
         let witness = self.witness()?;
         let may_enter = self.stands_aside() && !witness.stands_aside();
         Some(if may_enter { Time::default() } else { witness.next_deadline() })
@@ -98,134 +98,128 @@ impl Shard {
 
     /// Returns the message unless this server stands aside. A message with values is dropped then,
     /// because it would need space in the log later.
-    pub(super) fn unless_aside(&mut self, from: NodeId, message: Message) -> Option<Message> {
-        let Some(Guard { deferred: Some(deferred), .. }) = &mut self.guard else { return Some(message) };
+    pub(super) fn pass_or_defer(&mut self, from: NodeId, message: Message) -> Option<Message> {
+        let Some(deferred) = &mut self.deferred else { return Some(message) };
         if message.values().next().is_none() {
             deferred.push_back((from, message));
         }
-        if deferred.len() > DEFERRED {
+        if deferred.len() > MAX_DEFERRED_MESSAGES {
             deferred.pop_front();
         }
         None
     }
 
-    pub(super) fn on_testimony(&mut self, now: Time, testimony: &Testimony, out: &mut Output) {
-        let Some(Guard { witness, .. }) = &mut self.guard else { return };
+    /// Gives the replica a new incarnation if the testimony shows that its disk was rolled back.
+    pub(super) fn on_testimony(
+        &mut self,
+        now: Time,
+        testimony: &Testimony,
+        replica: &mut Replica,
+        out: &mut Output,
+    ) {
+        let Some(witness) = &mut self.witness else { return };
         if witness.hear(now, testimony) {
-            self.replica.reincarnate(now, witness.disk().incarnation, &mut out.paxos);
+            replica.reincarnate(now, witness.disk().incarnation, &mut out.paxos);
             out.events.push(Event::DiskFromThePast { witness: testimony.from });
         }
-        self.step_aside(now, out);
     }
 
-    /// Takes this server out of its cluster if its witness demands that.
-    fn step_aside(&mut self, now: Time, out: &mut Output) {
-        if let Some(Guard { witness, deferred: deferred @ None, .. }) = &mut self.guard
-            && witness.stands_aside()
-        {
-            *deferred = Some(VecDeque::new());
-            self.replica.withdraw(now, &mut out.paxos);
-            self.follow_leadership(now, out);
+    /// Withdraws the replica from its cluster if the witness demands that. Returns whether it did.
+    pub(super) fn step_aside(&mut self, now: Time, replica: &mut Replica, out: &mut Output) -> bool {
+        let must_withdraw = !self.stands_aside() && self.witness().is_some_and(Witness::stands_aside);
+        if must_withdraw {
+            self.deferred = Some(VecDeque::new());
+            replica.withdraw(now, &mut out.paxos);
         }
+        must_withdraw
     }
 
-    /// Lets this server leave or enter its cluster, as its witness demands.
-    pub(super) fn follow_witness(&mut self, now: Time, out: &mut Output) {
-        let Some(Guard { witness, deferred, .. }) = &mut self.guard else { return };
-        if witness.mark().decided > Slot::ZERO {
-            self.replica.forbid_founding();
-        }
-        let Some(deferred) = deferred.take_if(|_| !witness.stands_aside()) else {
-            return self.step_aside(now, out);
-        };
-        self.compare_digests();
-        deferred.into_iter().for_each(|(from, message)| self.step(now, Input::Peer { from, message }, out));
+    /// Whether witnesses remember a decided slot, so that the shard must not be founded again.
+    pub(super) fn was_founded(&self) -> bool {
+        self.witness().is_some_and(|witness| witness.mark().decided > Slot::ZERO)
     }
 
-    /// Asks the peers to compare their digests with that of the present state (P4).
-    pub(super) fn compare_digests(&mut self) {
-        if self.guard.is_some() && !self.stands_aside() {
-            self.comparison.report(self.bank.applied(), self.bank.digest());
+    /// Stops standing aside if the witness allows that, and then returns the deferred messages.
+    pub(super) fn enter_cluster(&mut self) -> Option<VecDeque<(NodeId, Message)>> {
+        let witness = self.witness.as_ref()?;
+        self.deferred.take_if(|_| !witness.stands_aside())
+    }
+
+    /// Starts the heartbeat round that shows whether a leader behind the mark still leads (P5). One
+    /// round is enough for each ballot.
+    pub(super) fn verify_leadership(&mut self, replica: &mut Replica, out: &mut Output) {
+        let ballot = replica.promised();
+        if self.suspicion.is_none_or(|(earlier, _)| earlier != ballot) {
+            self.suspicion = Some((ballot, replica.begin_round(&mut out.paxos)));
         }
     }
 
     /// Whether this server leads although its log ends before a slot that is known as decided.
-    pub(super) fn leads_behind(&self) -> bool {
-        self.replica.is_leader() && self.witness().is_some_and(|w| self.replica.position() < w.mark().decided)
-    }
-
-    /// Keeps a leader that is behind the mark of its shard from proposing or answering anything.
-    pub(super) fn hold_still(&mut self, now: Time, out: &mut Output) {
-        if !self.leads_behind() {
-            return;
-        }
-        self.answer_waiting(now, &Refusal::NoQuorum, out);
-        let ballot = self.replica.promised();
-        if let Some(guard) = &mut self.guard
-            && guard.suspicion.is_none_or(|(earlier, _)| earlier != ballot)
-        {
-            guard.suspicion = Some((ballot, self.replica.begin_round(&mut out.paxos)));
-        }
+    pub(super) fn leads_behind(&self, replica: &Replica) -> bool {
+        replica.is_leader() && self.witness().is_some_and(|w| replica.position() < w.mark().decided)
     }
 
     /// Why this server accepts no request, if the reason is rule W4.
-    pub(super) fn refusal_for_the_past(&self, now: Time) -> Option<Refusal> {
+    pub(super) fn refusal(&self, now: Time, replica: &Replica) -> Option<Refusal> {
         let witness = self.witness()?;
-        if witness.is_foreign() || self.leads_behind() || self.follows_behind(now) {
+        if witness.is_foreign() || self.leads_behind(replica) || self.follows_behind(now, replica) {
             return Some(Refusal::NoQuorum);
         }
         self.stands_aside().then_some(Refusal::NotLeader(None))
     }
 
     /// Whether the leader of this server has reported that their shard is behind its mark.
-    fn follows_behind(&self, now: Time) -> bool {
+    fn follows_behind(&self, now: Time, replica: &Replica) -> bool {
         let Some(witness) = self.witness() else { return false };
         let mut behind = witness.peers_in(now, Condition::LeadsBehind);
-        behind.any(|leader| self.replica.standing(now) == Standing::Following(leader))
+        behind.any(|leader| replica.standing(now) == Standing::Following(leader))
     }
 
-    /// Whether this server may answer reads as of this heartbeat round (P5).
-    fn is_confirmed(&self, round: u64) -> bool {
-        self.replica.phase1_decided() && self.replica.confirmed_round() >= round
-    }
-
-    pub(crate) fn condition(&self) -> Condition {
-        let Some(Guard { witness, suspicion, .. }) = &self.guard else { return Condition::Sound };
-        let is_proved = |(ballot, round)| ballot == self.replica.promised() && self.is_confirmed(round);
-        if witness.is_foreign() || witness.mark().decided > Slot::ZERO && !self.replica.votes() {
+    /// What this server reports about itself to its witnesses.
+    pub(super) fn condition(&self, replica: &Replica) -> Condition {
+        let Some(witness) = &self.witness else { return Condition::Sound };
+        let is_proved = |(ballot, round)| ballot == replica.promised() && is_confirmed(replica, round);
+        if witness.is_foreign() || witness.mark().decided > Slot::ZERO && !replica.votes() {
             Condition::Unfit
-        } else if suspicion.is_some_and(is_proved) {
+        } else if self.suspicion.is_some_and(is_proved) {
             Condition::LeadsBehind
         } else {
             Condition::Sound
         }
     }
 
-    pub(super) fn testify(&mut self, now: Time, out: &mut Output) {
+    /// Sends the testimonies that are due.
+    pub(super) fn testify(&mut self, now: Time, replica: &Replica, out: &mut Output) {
         if !self.witness().is_some_and(|witness| witness.has_work(now)) {
             return;
         }
-        let condition = self.condition();
-        let led = (self.is_confirmed(1) && !self.leads_behind()).then(|| self.replica.decided());
+        let condition = self.condition(replica);
+        let led = (is_confirmed(replica, 1) && !self.leads_behind(replica)).then(|| replica.decided());
         if let Some(witness) = self.witness_mut() {
             witness.testify(now, condition, led, &mut out.testimonies);
         }
     }
 
-    /// What this server knows to have come back from the past, if anything. A shard comes first,
+    /// What this server knows to have been rolled back, if anything. A shard comes first,
     /// because its remedy replaces those for single servers.
-    pub(crate) fn past(&self, now: Time) -> Option<Past> {
-        let (witness, condition) = (self.witness()?, self.condition());
-        let spare = self.topology.roster().spare();
+    pub(super) fn detected(&self, now: Time, replica: &Replica, settings: &Settings) -> Option<Rollback> {
+        let witness = self.witness()?;
+        let condition = self.condition(replica);
+        let spare = settings.topology.roster().spare();
         let is_lost = condition == Condition::Unfit
-            && !matches!(self.replica.standing(now), Standing::Following(_))
+            && !matches!(replica.standing(now), Standing::Following(_))
             && witness.peers_in(now, Condition::Unfit).count() >= spare;
         if is_lost || condition == Condition::LeadsBehind {
-            Some(Past::Shard { shard: self.shard, decided: witness.remembered() })
+            Some(Rollback::Shard { shard: settings.shard, decided: witness.remembered() })
         } else if witness.is_foreign() {
-            Some(Past::Founding(self.me))
+            Some(Rollback::Founding(settings.me))
         } else {
-            (witness.reincarnation().is_some() && !self.replica.votes()).then_some(Past::Disk(self.me))
+            (witness.reincarnation().is_some() && !replica.votes()).then_some(Rollback::Disk(settings.me))
         }
     }
+}
+
+/// Whether this server may answer reads as of this heartbeat round (P5).
+fn is_confirmed(replica: &Replica, round: u64) -> bool {
+    replica.phase1_decided() && replica.confirmed_round() >= round
 }

@@ -22,30 +22,34 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::bank::Bank;
+use crate::bank::{Bank, command};
 use crate::config::limits::RECOVERIES;
+use crate::paxos::Replica;
+use crate::shard::requests::ProposalQueue;
 use crate::two_phase::SIGNS_OF_LIFE;
-use crate::types::{Session, Time};
+use crate::types::{Session, Slot, Time, Value};
 
 /// If places are needed, an unused session expires after the usual time divided by this number: 9 s
 /// instead of ten minutes.
-const UNUSED: u32 = 64;
+const UNUSED_TIMEOUT_DIVISOR: u32 = 64;
 /// If places are needed, a used session expires after the usual time divided by this number: 75 s.
 /// The bank then forgets the outcomes of its transfers.
-const USED: u32 = 8;
+const USED_TIMEOUT_DIVISOR: u32 = 8;
 /// The shortest time between two checks is the usual time divided by this number.
-const CHECKS: u32 = 256;
+const CHECK_INTERVAL_DIVISOR: u32 = 256;
 /// While more sessions should expire than one check handles, the shortest time between two checks
 /// is the usual time divided by this number.
-const NEXT_CHECKS: u32 = 4096;
+const BACKLOG_INTERVAL_DIVISOR: u32 = 4096;
 
 /// The most sessions that one check lets expire with the help of other shards: as many as a
 /// recoverer handles at a time.
-const RETIRED: usize = RECOVERIES;
+const MAX_RETIRED_PER_CHECK: usize = RECOVERIES;
 /// The most sessions that one check forgets. They fit into one slot.
-const FORGOTTEN: usize = 2048;
+const MAX_FORGOTTEN_PER_CHECK: usize = 2048;
 /// The most sessions whose last use one check looks up. This takes about a millisecond.
-const LOOKED_UP: usize = 4096;
+const MAX_LOOKUPS_PER_CHECK: usize = 4096;
+/// An upper bound on the log space that forgetting one session takes.
+const BYTES_PER_FORGOTTEN_SESSION: usize = 128;
 
 /// A leader's observations of its shard's sessions. Empty while the server does not lead, and if
 /// sessions never expire.
@@ -53,7 +57,7 @@ const LOOKED_UP: usize = 4096;
 /// A check looks only at the sessions that were idle the longest, because there may be tens of
 /// thousands.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct IdleSessions {
+pub(crate) struct SessionExpiry {
     /// When each session was last used.
     used: BTreeMap<Session, Time>,
     /// The sessions that other shards may know, each by some time at which it was used. It may have
@@ -117,34 +121,52 @@ impl Check {
     }
 }
 
-impl IdleSessions {
+impl SessionExpiry {
     /// Starts a new leader's observations. It knows neither how long a session has been idle nor
     /// which shards know it.
-    pub(crate) fn begin(now: Time, after: Option<Duration>, bank: &Bank) -> IdleSessions {
-        let Some(after) = after else { return IdleSessions::default() };
+    pub(crate) fn begin(now: Time, after: Option<Duration>, bank: &Bank) -> SessionExpiry {
+        let Some(after) = after else { return SessionExpiry::default() };
         // An expiry that has begun is completed, whatever its client does. The sessions of a copied
         // bank are closed from the beginning, and remembered as long as others.
         let ends = |(session, closed): &(Session, bool)| *closed && !bank.sessions().is_restored(*session);
         let issued: Vec<(Session, bool)> = bank.sessions().issued().collect();
         let (closed, open): (Vec<_>, Vec<_>) = issued.iter().copied().partition(ends);
-        IdleSessions {
+        SessionExpiry {
             used: issued.into_iter().map(|(session, _)| (session, now)).collect(),
             queue: open.into_iter().map(|(session, _)| (now, session)).collect(),
             retiring: closed.into_iter().map(|(session, _)| session).collect(),
-            check_at: Some(now + after / USED),
-            ..IdleSessions::default()
+            check_at: Some(now + after / USED_TIMEOUT_DIVISOR),
+            ..SessionExpiry::default()
         }
     }
 
-    pub(crate) fn next_check(&self) -> Option<Time> {
-        self.check_at
+    /// When this leader looks for idle sessions next. It waits until every slot that phase 1 of its
+    /// election found is applied. Such a slot may forget sessions of which no other shard has heard
+    /// (T7), and an expiry would tell the other shards about them.
+    pub(super) fn next_deadline(&self, replica: &Replica) -> Option<Time> {
+        self.check_at.filter(|_| replica.phase1_decided())
+    }
+
+    /// Returns the sessions that should expire now. `after` is the idle timeout.
+    pub(super) fn poll(
+        &mut self,
+        now: Time,
+        after: Option<Duration>,
+        bank: &Bank,
+        replica: &Replica,
+        queue: &ProposalQueue,
+    ) -> Expiring {
+        if self.next_deadline(replica).is_none_or(|at| at > now) || self.discount_pause(now, after) {
+            return Expiring::default();
+        }
+        self.due(now, after, bank, |sessions| mentioned(sessions, bank, replica, queue))
     }
 
     /// If the next check comes so late that this machine must have slept, counts all sessions as
     /// used now, because clients could not use them meanwhile.
-    pub(crate) fn discount_pause(&mut self, now: Time, after: Option<Duration>) -> bool {
+    fn discount_pause(&mut self, now: Time, after: Option<Duration>) -> bool {
         let Some((at, after)) = self.check_at.zip(after) else { return false };
-        let has_slept = now.since(at) >= after / USED;
+        let has_slept = now.since(at) >= after / USED_TIMEOUT_DIVISOR;
         if has_slept {
             self.count_all_as_used(now, after);
         }
@@ -154,12 +176,12 @@ impl IdleSessions {
     /// Lets the idle time of every session begin now.
     pub(crate) fn count_all_as_used(&mut self, now: Time, after: Duration) {
         self.used.values_mut().for_each(|used| *used = now);
-        self.check_at = self.check_at.map(|_| now + after / USED);
+        self.check_at = self.check_at.map(|_| now + after / USED_TIMEOUT_DIVISOR);
     }
 
     /// The most bytes of log that forgetting sessions may take at any moment.
     pub(crate) fn demand(&self) -> u64 {
-        self.unheard.len().min(FORGOTTEN) as u64 * 128
+        (self.unheard.len().min(MAX_FORGOTTEN_PER_CHECK) * BYTES_PER_FORGOTTEN_SESSION) as u64
     }
 
     /// Notes that these sessions were opened or used in a slot. `is_own` says whether this leader
@@ -200,12 +222,12 @@ impl IdleSessions {
 
     /// Brings the next check forward, because places are needed for more sessions.
     pub(crate) fn crowded(&mut self, now: Time, after: Option<Duration>) {
-        self.check_at = self.check_at.min(after.map(|after| now + after / CHECKS));
+        self.check_at = self.check_at.min(after.map(|after| now + after / CHECK_INTERVAL_DIVISOR));
     }
 
     /// If a check is due, returns the sessions that should expire now. `mentioned` returns which of
     /// the given sessions are named by values that are queued or proposed and not applied.
-    pub(crate) fn due(
+    fn due(
         &mut self,
         now: Time,
         after: Option<Duration>,
@@ -219,7 +241,7 @@ impl IdleSessions {
         let leaving: usize = self.retiring.iter().map(|session| bank.sessions().places_of(*session)).sum();
         let taken = bank.sessions().taken_places().saturating_sub(leaving);
         let wanted = wanted(taken, bank.sessions().places());
-        let mut check = Check { now, after, wanted, next: now + after / USED, more: false };
+        let mut check = Check { now, after, wanted, next: now + after / USED_TIMEOUT_DIVISOR, more: false };
 
         let mut forget = self.idle_and_unheard(&mut check, bank);
         let nothing = self.unheard.is_empty() || forget.is_empty() && self.forgetting.is_empty();
@@ -233,7 +255,12 @@ impl IdleSessions {
         let mut retire = Vec::new();
         if !names_others || self.forgetting.is_empty() {
             self.retire_idle(&mut check, bank);
-            retire = self.retiring.iter().take(RETIRED).map(|session| (*session, Vec::new())).collect();
+            retire = self
+                .retiring
+                .iter()
+                .take(MAX_RETIRED_PER_CHECK)
+                .map(|session| (*session, Vec::new()))
+                .collect();
         }
         if names_others && !retire.is_empty() {
             let issued: Vec<Session> = bank.sessions().issued().map(|(session, _)| session).collect();
@@ -242,7 +269,7 @@ impl IdleSessions {
                 live.iter().for_each(|session| self.is_heard_of(*session));
             }
         }
-        let pause = if check.more { NEXT_CHECKS } else { CHECKS };
+        let pause = if check.more { BACKLOG_INTERVAL_DIVISOR } else { CHECK_INTERVAL_DIVISOR };
         self.check_at = Some(if check.more { now } else { check.next }.max(now + after / pause));
         Expiring { forget, retire }
     }
@@ -270,10 +297,10 @@ impl IdleSessions {
                 continue;
             }
             let used = self.used.get(session).copied().unwrap_or(check.now);
-            if !check.should_expire(used, check.after / UNUSED, check.after) {
+            if !check.should_expire(used, check.after / UNUSED_TIMEOUT_DIVISOR, check.after) {
                 break;
             }
-            if forget.len() == FORGOTTEN {
+            if forget.len() == MAX_FORGOTTEN_PER_CHECK {
                 check.more = true;
                 break;
             }
@@ -291,7 +318,7 @@ impl IdleSessions {
     fn retire_idle(&mut self, check: &mut Check, bank: &Bank) {
         // The sessions of a copied bank receive no more transactions, so they make room first.
         for session in bank.sessions().restored() {
-            if check.wanted == 0 || self.retiring.len() >= RETIRED {
+            if check.wanted == 0 || self.retiring.len() >= MAX_RETIRED_PER_CHECK {
                 break;
             }
             if self.retiring.insert(session) {
@@ -302,9 +329,9 @@ impl IdleSessions {
         let most = check.after + check.after / SIGNS_OF_LIFE;
         let mut looked_up = 0;
         while let Some((noted, session)) = self.queue.first().copied()
-            && check.should_expire(noted, check.after / USED, most)
+            && check.should_expire(noted, check.after / USED_TIMEOUT_DIVISOR, most)
         {
-            if self.retiring.len() >= RETIRED || looked_up == LOOKED_UP {
+            if self.retiring.len() >= MAX_RETIRED_PER_CHECK || looked_up == MAX_LOOKUPS_PER_CHECK {
                 check.more = true;
                 break;
             }
@@ -339,6 +366,33 @@ impl IdleSessions {
     }
 }
 
+/// Those of the given sessions that are named by a queued request, or by a proposal that is not
+/// applied.
+fn mentioned(
+    sessions: &BTreeSet<Session>,
+    bank: &Bank,
+    replica: &Replica,
+    queue: &ProposalQueue,
+) -> BTreeSet<Session> {
+    let slots = (bank.applied().next().0..).map(Slot);
+    let proposed = slots.map_while(|slot| replica.entry(slot)).map(|(_, value)| value);
+    let values = proposed.chain(queue.blocks());
+    let named = values.flat_map(|value| command::blocks(&value.0)).filter_map(|block| block.ok()?.session());
+    named.filter(|session| sessions.contains(session)).collect()
+}
+
+/// Encodes the requests that close and expire these sessions, each small enough for one slot.
+pub(super) fn blocks_to_forget(sessions: &[Session], batch_bytes: usize) -> impl Iterator<Item = Value> {
+    sessions.chunks((batch_bytes / BYTES_PER_FORGOTTEN_SESSION).max(1)).map(|sessions| {
+        let mut blocks = Vec::new();
+        for session in sessions {
+            command::put_close(&mut blocks, *session);
+            command::put_expire(&mut blocks, *session, &[]);
+        }
+        Value(blocks.into())
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -351,10 +405,10 @@ mod tests {
 
     /// A bank with places for 33 sessions. 31 were opened at the beginning, and each was last used
     /// at the given second.
-    fn crowd(used: impl Fn(u64) -> u64) -> (IdleSessions, Bank) {
+    fn crowd(used: impl Fn(u64) -> u64) -> (SessionExpiry, Bank) {
         let limits = Limits { sessions: 33, ..Limits::default() };
         let mut bank = Bank::new(Topology::default(), ShardId(1)).with_limits(&limits);
-        let mut idle = IdleSessions::begin(Time(0), Some(AFTER), &bank);
+        let mut idle = SessionExpiry::begin(Time(0), Some(AFTER), &bank);
         let (mut open, mut effects) = (Vec::new(), Effects::default());
         command::put_open(&mut open);
         for number in 1..=31 {
@@ -395,7 +449,7 @@ mod tests {
     #[test]
     fn sleep_is_no_idleness() {
         let (mut idle, bank) = crowd(|_| 0);
-        let check = idle.next_check().expect("a check").since(Time(0)).as_secs();
+        let check = idle.check_at.expect("a check").since(Time(0)).as_secs();
         let mut has_slept = |seconds| idle.discount_pause(at(seconds), Some(AFTER));
         assert_eq!([check, check + 60, check + 3600].map(&mut has_slept), [false, false, true]);
         let nothing = idle.due(at(check + 3670), Some(AFTER), &bank, |_| BTreeSet::new());
@@ -433,7 +487,7 @@ mod tests {
     #[test]
     fn what_is_being_forgotten_holds_up_expiries_until_it_is_gone() {
         let (mut idle, mut bank) = crowd(|number| 60 - number);
-        let apply = |idle: &mut IdleSessions, bank: &mut Bank, seconds, put: &dyn Fn(&mut Vec<u8>)| {
+        let apply = |idle: &mut SessionExpiry, bank: &mut Bank, seconds, put: &dyn Fn(&mut Vec<u8>)| {
             let (mut blocks, mut effects) = (Vec::new(), Effects::default());
             put(&mut blocks);
             bank.apply(bank.applied().next(), &Value::from_slice(&blocks), &mut effects);
@@ -441,7 +495,7 @@ mod tests {
         };
         apply(&mut idle, &mut bank, 60, &command::named::put_open);
         let fresh = Session::new(ShardId(1), 32);
-        let due = |idle: &mut IdleSessions, bank: &Bank, seconds, in_the_log: bool| {
+        let due = |idle: &mut SessionExpiry, bank: &Bank, seconds, in_the_log: bool| {
             let mentioned =
                 |unheard: &BTreeSet<Session>| unheard.iter().copied().filter(|_| in_the_log).collect();
             idle.due(at(seconds), Some(AFTER), bank, mentioned)
@@ -465,8 +519,8 @@ mod tests {
     fn sessions_that_are_about_to_expire_free_all_their_places() {
         let limits = Limits { more_sessions: 64, ..Limits::default() };
         let mut bank = Bank::new(Topology::default(), ShardId(1)).with_limits(&limits).with_shipped_rules();
-        let mut idle = IdleSessions::begin(Time(0), Some(AFTER), &bank);
-        let apply = |idle: &mut IdleSessions, bank: &mut Bank, blocks: &[u8], seconds| {
+        let mut idle = SessionExpiry::begin(Time(0), Some(AFTER), &bank);
+        let apply = |idle: &mut SessionExpiry, bank: &mut Bank, blocks: &[u8], seconds| {
             let mut effects = Effects::default();
             bank.apply(bank.applied().next(), &Value::from_slice(blocks), &mut effects);
             idle.used(at(seconds), Some(AFTER), &effects.used, true, bank);
@@ -486,7 +540,7 @@ mod tests {
             (bank.sessions().taken_places(), bank.sessions().places_of(Session::new(ShardId(1), 1))),
             (60, 3)
         );
-        let retired = |idle: &mut IdleSessions, bank: &Bank, seconds| {
+        let retired = |idle: &mut SessionExpiry, bank: &Bank, seconds| {
             let Expiring { retire, .. } = idle.due(at(seconds), Some(AFTER), bank, |_| BTreeSet::new());
             retire.into_iter().map(|(session, _)| session.number()).collect::<Vec<_>>()
         };
@@ -507,15 +561,16 @@ mod tests {
         (0..5_000).for_each(|_| command::put_open(&mut blocks));
         (0..5_000).for_each(|_| command::named::put_open(&mut blocks));
         bank.apply(bank.applied().next(), &Value::from_slice(&blocks), &mut effects);
-        let mut idle = IdleSessions::begin(Time(0), Some(AFTER), &Bank::new(Topology::default(), ShardId(1)));
+        let mut idle =
+            SessionExpiry::begin(Time(0), Some(AFTER), &Bank::new(Topology::default(), ShardId(1)));
         idle.used(at(0), Some(AFTER), &effects.used, true, &bank);
-        assert_eq!(idle.demand(), FORGOTTEN as u64 * 128);
+        assert_eq!(idle.demand(), MAX_FORGOTTEN_PER_CHECK as u64 * 128);
         let mut due = |seconds| idle.due(at(seconds), Some(AFTER), &bank, |_| BTreeSet::new());
         assert_eq!(due(80), Expiring::default(), "nobody needs a place");
         let Expiring { forget, retire } = due(700);
-        assert_eq!((forget.len(), retire.len()), (FORGOTTEN, RETIRED));
+        assert_eq!((forget.len(), retire.len()), (MAX_FORGOTTEN_PER_CHECK, MAX_RETIRED_PER_CHECK));
         assert!(retire.iter().all(|(_, live)| live.is_empty()), "a span tells of them");
-        assert_eq!(idle.next_check(), Some(at(700) + AFTER / NEXT_CHECKS));
+        assert_eq!(idle.check_at, Some(at(700) + AFTER / BACKLOG_INTERVAL_DIVISOR));
     }
 
     /// The sessions of a copied bank are closed, but their expiry has not begun. Without that
@@ -529,15 +584,15 @@ mod tests {
         let mut banks: Vec<Bank> = std::iter::once(bank).chain(others).collect();
         begin_anew(&mut banks, 1_800_000_000).expect("numbers are left");
         let mut bank = banks.remove(0);
-        let retired = |idle: &mut IdleSessions, bank: &Bank, seconds| {
+        let retired = |idle: &mut SessionExpiry, bank: &Bank, seconds| {
             idle.due(at(seconds), Some(AFTER), bank, |_| BTreeSet::new()).retire.len()
         };
-        let mut idle = IdleSessions::begin(at(0), Some(AFTER), &bank);
+        let mut idle = SessionExpiry::begin(at(0), Some(AFTER), &bank);
         let roomy = bank.clone().with_limits(&Limits::default());
         assert_eq!([100, 600, 700].map(|seconds| retired(&mut idle, &roomy, seconds)), [0, 0, 31]);
 
         // These sessions receive no more transactions, so they expire before any other.
-        let mut idle = IdleSessions::begin(at(0), Some(AFTER), &bank);
+        let mut idle = SessionExpiry::begin(at(0), Some(AFTER), &bank);
         let (mut open, mut effects) = (Vec::new(), Effects::default());
         command::put_open(&mut open);
         bank.apply(bank.applied().next(), &Value::from_slice(&open), &mut effects);

@@ -17,8 +17,9 @@
 use std::time::Duration;
 
 use crate::bank::{Bank, Image, ImageError, Incoming};
-use crate::paxos::Message;
-use crate::shard::{Event, Output, Shard};
+use crate::paxos::{Message, Replica};
+use crate::shard::settings::Settings;
+use crate::shard::{Event, Output};
 use crate::types::{NodeId, Slot, SnapshotInfo, Time, Value};
 
 /// The snapshots that a server has saved, receives and installs.
@@ -55,9 +56,11 @@ pub struct ReadPiece {
 
 /// After this many election time-outs without an answer, a newer snapshot replaces the one that is
 /// being received.
-const GIVE_UP: u32 = 4;
+const GIVE_UP_AFTER_ELECTIONS: u32 = 4;
+/// A request for a piece is resent after this many heartbeat intervals without an answer.
+const RETRY_AFTER_HEARTBEATS: u32 = 2;
 /// How long a server that had no space for a snapshot asks for no other.
-const AFTER_LOSS: Duration = Duration::from_secs(5);
+const NO_SPACE_BACKOFF: Duration = Duration::from_secs(5);
 
 impl SnapshotTransfer {
     pub(crate) fn new(saved: Option<SnapshotInfo>) -> SnapshotTransfer {
@@ -68,57 +71,61 @@ impl SnapshotTransfer {
     pub(crate) fn free_replaced(&mut self) {
         self.replaced.take_if(|image| !image.free_some());
     }
-}
 
-impl Shard {
+    /// Keeps the state that a snapshot has replaced, to free it over several turns.
+    pub(super) fn free_later(&mut self, replaced: Image) {
+        self.replaced = Some(replaced);
+    }
+
+    pub(super) fn set_saved(&mut self, saved: Option<SnapshotInfo>) {
+        self.saved = saved;
+    }
+
+    /// Takes the bank of a received snapshot, if the snapshot on disk for slot `durable` covers it.
+    pub(super) fn take_received(&mut self, durable: Slot) -> Option<Bank> {
+        self.installing.take_if(|bank| bank.applied() <= durable)
+    }
+
     /// The newest durable snapshot on this server's disk.
-    pub(crate) fn snapshot_saved(&self) -> Option<SnapshotInfo> {
-        self.snapshots.saved
+    pub(super) fn saved(&self) -> Option<SnapshotInfo> {
+        self.saved
     }
 
     /// The server that sends this one a snapshot.
     pub(crate) fn receives_from(&self) -> Option<NodeId> {
-        self.snapshots.receiving.as_ref().map(|transfer| transfer.from)
+        self.receiving.as_ref().map(|transfer| transfer.from)
     }
 
     /// Whether a snapshot from another server has arrived completely and is not durable yet.
     pub(crate) fn is_installing(&self) -> bool {
-        self.snapshots.installing.is_some()
-    }
-
-    /// Hands out the snapshot of this server's own state once it may be written.
-    pub(super) fn begin_snapshot(&mut self, out: &mut Output) {
-        let Some((confirmed, _)) = self.comparison.confirmed() else { return };
-        if out.snapshot.is_none()
-            && let Some(image) = self
-                .snapshot_schedule
-                .take_confirmed(confirmed.min(self.history.written()), self.journal.0.progress.synced)
-        {
-            out.snapshot = Some((image, false));
-        }
+        self.installing.is_some()
     }
 
     /// Offers the newest snapshot to the servers whose entries are gone.
-    pub(super) fn offer_snapshots(&mut self, out: &mut Output) {
+    pub(super) fn offer(&self, out: &mut Output) {
         for to in std::mem::take(&mut out.paxos.gone) {
-            if let Some(info) = self.snapshots.saved {
+            if let Some(info) = self.saved {
                 out.paxos.now.push((to, Message::Snapshot(info)));
             }
         }
     }
 
     /// Handles a message about snapshots. Returns any other message, which is for the replica.
-    pub(super) fn snapshot_message(
+    pub(super) fn on_message(
         &mut self,
         now: Time,
         from: NodeId,
         message: Message,
+        replica: &mut Replica,
+        settings: &Settings,
         out: &mut Output,
     ) -> Option<Message> {
         match message {
-            Message::Snapshot(info) => self.on_offer(now, from, info, out),
+            Message::Snapshot(info) => self.on_offer(now, from, info, replica, settings, out),
             Message::GetPiece { slot, n } => out.pieces.push(ReadPiece { to: from, slot, n }),
-            Message::Piece { slot, n, bytes } => self.on_piece(now, from, slot, n, &bytes, out),
+            Message::Piece { slot, n, bytes } => {
+                self.on_piece(now, from, (slot, n, &bytes), replica, settings, out)
+            }
             other => return Some(other),
         }
         None
@@ -126,50 +133,54 @@ impl Shard {
 
     /// Sends the piece that a [`ReadPiece`] asked for. `None` means that the snapshot no longer
     /// exists.
-    pub(super) fn send_piece(&mut self, read: ReadPiece, bytes: Option<Value>, out: &mut Output) {
+    pub(super) fn send_piece(&self, read: ReadPiece, bytes: Option<Value>, out: &mut Output) {
         let ReadPiece { to, slot, n } = read;
         match bytes {
             Some(bytes) => out.paxos.now.push((to, Message::Piece { slot, n, bytes })),
             // The transfer began at another server, or long ago. There is a newer snapshot.
             None => {
                 out.paxos.gone.push(to);
-                self.offer_snapshots(out);
+                self.offer(out);
             }
         }
     }
 
-    fn on_offer(&mut self, now: Time, from: NodeId, info: SnapshotInfo, out: &mut Output) {
-        let early = now < self.snapshots.not_before;
-        if info.slot <= self.replica.decided() || self.snapshots.installing.is_some() || early {
+    fn on_offer(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        info: SnapshotInfo,
+        replica: &Replica,
+        settings: &Settings,
+        out: &mut Output,
+    ) {
+        let early = now < self.not_before;
+        if info.slot <= replica.decided() || self.installing.is_some() || early {
             return;
         }
-        let give_up = self.timeouts.election() * GIVE_UP;
-        if let Some(transfer) = &self.snapshots.receiving {
+        let retry = settings.timeouts.heartbeat() * RETRY_AFTER_HEARTBEATS;
+        let give_up = settings.timeouts.election() * GIVE_UP_AFTER_ELECTIONS;
+        if let Some(transfer) = &self.receiving {
             let idle = now.since(transfer.active);
             let same = transfer.incoming.info() == info;
             // The last request or its answer may be lost, or no server may have the snapshot any
             // more.
-            if same && idle < self.patience() || !same && idle < give_up {
+            if same && idle < retry || !same && idle < give_up {
                 return;
             }
         }
-        if self.snapshots.receiving.as_ref().is_none_or(|transfer| transfer.incoming.info() != info) {
-            match Incoming::new(info, &self.topology, self.shard) {
-                Ok(incoming) => self.snapshots.receiving = Some(Receiving { incoming, from, active: now }),
+        if self.receiving.as_ref().is_none_or(|transfer| transfer.incoming.info() != info) {
+            match Incoming::new(info, &settings.topology, settings.shard) {
+                Ok(incoming) => self.receiving = Some(Receiving { incoming, from, active: now }),
                 Err(why) => return out.events.push(Event::SnapshotRefused { from, slot: info.slot, why }),
             }
             out.events.push(Event::SnapshotBegun { from, slot: info.slot });
         }
-        self.ask(now, from, out);
+        self.request_piece(now, from, out);
     }
 
-    /// How long to wait for an answer before asking again.
-    fn patience(&self) -> Duration {
-        self.timeouts.heartbeat() * 2
-    }
-
-    fn ask(&mut self, now: Time, from: NodeId, out: &mut Output) {
-        let Some(transfer) = &mut self.snapshots.receiving else { return };
+    fn request_piece(&mut self, now: Time, from: NodeId, out: &mut Output) {
+        let Some(transfer) = &mut self.receiving else { return };
         let Some(n) = transfer.incoming.wanted() else { return };
         transfer.active = now;
         if std::mem::replace(&mut transfer.from, from) != from {
@@ -178,30 +189,38 @@ impl Shard {
         out.paxos.now.push((from, Message::GetPiece { slot: transfer.incoming.info().slot, n }));
     }
 
-    fn on_piece(&mut self, now: Time, from: NodeId, slot: Slot, n: u64, bytes: &Value, out: &mut Output) {
+    fn on_piece(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        (slot, n, bytes): (Slot, u64, &Value),
+        replica: &mut Replica,
+        settings: &Settings,
+        out: &mut Output,
+    ) {
         // Entries may have arrived since, from a server that still had them.
-        let decided = self.replica.decided();
-        self.snapshots.receiving.take_if(|transfer| transfer.incoming.info().slot <= decided);
-        let Some(transfer) = &mut self.snapshots.receiving else { return };
+        let decided = replica.decided();
+        self.receiving.take_if(|transfer| transfer.incoming.info().slot <= decided);
+        let Some(transfer) = &mut self.receiving else { return };
         let wanted = transfer.incoming.wanted();
         if transfer.incoming.info().slot != slot || wanted != Some(n) || !transfer.incoming.push(&bytes.0) {
             return;
         }
         // The campaign waits for this transfer, which makes progress.
-        self.replica.catching_up(now);
+        replica.catching_up(now);
         if transfer.incoming.wanted().is_some() {
-            return self.ask(now, from, out);
+            return self.request_piece(now, from, out);
         }
-        let Some(Receiving { incoming, .. }) = self.snapshots.receiving.take() else { return };
+        let Some(Receiving { incoming, .. }) = self.receiving.take() else { return };
         let received = incoming.finish().and_then(|bank| {
-            let bank = bank.with_limits(&self.limits);
+            let bank = bank.with_limits(&settings.limits);
             bank.check_rules()?;
             Ok(bank)
         });
         match received {
             Ok(bank) => {
-                out.snapshot = Some((bank.image(self.limits.piece_bytes), true));
-                self.snapshots.installing = Some(bank);
+                out.snapshot = Some((bank.image(settings.limits.piece_bytes), true));
+                self.installing = Some(bank);
             }
             Err(ImageError::NewerRules(newer_rules)) => out.newer_rules = Some(newer_rules),
             Err(why) => out.events.push(Event::SnapshotRefused { from, slot, why }),
@@ -209,40 +228,8 @@ impl Shard {
     }
 
     /// Gives up a snapshot for which there was no space. Entries may still arrive.
-    pub(super) fn on_snapshot_lost(&mut self, now: Time) {
-        self.snapshots.installing = None;
-        self.snapshots.not_before = now + AFTER_LOSS;
-    }
-
-    /// Notes that the newest durable snapshot has changed. If it came from another server, this
-    /// server continues from it; P1 forbids that any earlier. `None` means that a snapshot turned
-    /// out to be damaged.
-    pub(super) fn on_snapshot(&mut self, now: Time, info: Option<SnapshotInfo>, out: &mut Output) {
-        self.snapshots.saved = info;
-        let Some(info) = info else { return };
-        let Some(bank) = self.snapshots.installing.take_if(|bank| bank.applied() <= info.slot) else {
-            return;
-        };
-        // Entries may have arrived since, from a server that still had them.
-        if bank.applied() > self.replica.decided() && !self.replica.is_leader() {
-            self.install(now, bank, out);
-        }
-    }
-
-    fn install(&mut self, now: Time, bank: Bank, out: &mut Output) {
-        let slot = bank.applied();
-        let confirmed = self.confirmed_slot();
-        self.history.jump(confirmed, slot);
-        self.journal.0.tail.jump(confirmed, bank.ledger().head());
-        self.comparison.applied(slot, bank.digest());
-        self.snapshots.replaced =
-            Some(std::mem::replace(&mut self.bank, bank).image(self.limits.piece_bytes));
-        self.snapshot_schedule.jumped(&self.bank);
-        let members: Vec<_> = self.bank.members().iter().map(|(server, member)| (*server, *member)).collect();
-        for (server, member) in members {
-            self.replica.readmit(now, server, member, &mut out.paxos);
-        }
-        self.replica.install(now, slot, &mut out.paxos);
-        out.events.push(Event::SnapshotInstalled { slot });
+    pub(super) fn on_lost(&mut self, now: Time) {
+        self.installing = None;
+        self.not_before = now + NO_SPACE_BACKOFF;
     }
 }

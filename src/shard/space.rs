@@ -2,9 +2,11 @@
 
 use crate::bank::command::{self, Command};
 use crate::ledger::Kind;
+use crate::paxos::Replica;
 use crate::paxos::disk_space::record_bytes;
-use crate::shard::{Input, Output, Shard};
-use crate::two_phase::message::{Refusal, Request};
+use crate::shard::requests::{ProposalQueue, Requester};
+use crate::shard::{Input, Output};
+use crate::two_phase::message::{Refusal, Request, Response};
 use crate::types::{Time, Value};
 
 impl Input {
@@ -53,42 +55,34 @@ fn urgency(blocks: &Value) -> Urgency {
     command::blocks(&blocks.0).flatten().map(of_block).min().unwrap_or(Urgency::Release)
 }
 
-impl Shard {
-    /// The most bytes that this server can write in a turn, apart from the turn's inputs. The
-    /// reserve covers promises, notes and the server's own recoveries, which are small.
-    pub(crate) fn demand(&self) -> u64 {
-        let queued: u64 = self.requests.blocks().map(record_bytes).sum();
-        let sessions = self.recoverer.retiring_bytes() + self.idle_sessions.demand();
-        let own = sessions + self.history.demand() + self.replica.demand();
-        self.limits.reserve_bytes + queued + own
-    }
-
-    /// T8: a request that is refused here is never proposed, so the client may be told that it has
-    /// no effect.
-    pub(super) fn refuse_for_space(&mut self, now: Time, out: &mut Output) {
-        let Some(space) = self.replica.space_to_propose(now, &out.paxos) else { return };
-        let reserve = self.limits.reserve_bytes;
-        let mut spent = 0;
-        let refused = self.requests.refuse(|queued| {
-            let cost = record_bytes(&queued.blocks);
-            // The last request that finds space may use part of the reserve.
-            let may = spent < space.new_work
-                || match urgency(&queued.blocks) {
-                    Urgency::NewWork => false,
-                    Urgency::Reading => spent + cost + reserve / 4 <= space.shared,
-                    Urgency::Restriction => spent + cost + reserve / 6 <= space.shared,
-                    Urgency::Release => true,
-                };
-            if may && spent + cost <= space.total {
-                spent += cost;
-                return None;
-            }
-            // A server with space will lead soon.
-            let busy = space.transfers_leadership && spent >= space.new_work;
-            Some(if busy { Refusal::Busy } else { Refusal::StorageFull })
-        });
-        for (requester, response) in refused {
-            self.reply(now, requester, response, out);
+/// Removes the requests for which there is no space, and returns their refusals. Such a request
+/// is
+/// never proposed, so the client may be told that it has no effect (T8).
+pub(super) fn refuse_for_space(
+    now: Time,
+    queue: &mut ProposalQueue,
+    replica: &Replica,
+    reserve: u64,
+    out: &Output,
+) -> Vec<(Requester, Response)> {
+    let Some(space) = replica.space_to_propose(now, &out.paxos) else { return Vec::new() };
+    let mut spent = 0;
+    queue.refuse(|queued| {
+        let cost = record_bytes(&queued.blocks);
+        // The last request that finds space may use part of the reserve.
+        let may = spent < space.new_work
+            || match urgency(&queued.blocks) {
+                Urgency::NewWork => false,
+                Urgency::Reading => spent + cost + reserve / 4 <= space.shared,
+                Urgency::Restriction => spent + cost + reserve / 6 <= space.shared,
+                Urgency::Release => true,
+            };
+        if may && spent + cost <= space.total {
+            spent += cost;
+            return None;
         }
-    }
+        // A server with space will lead soon.
+        let busy = space.transfers_leadership && spent >= space.new_work;
+        Some(if busy { Refusal::Busy } else { Refusal::StorageFull })
+    })
 }

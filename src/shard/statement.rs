@@ -172,16 +172,16 @@ impl Lines<'_> {
         segment: u32,
         last: Slot,
     ) -> Result<Option<Vec<Entry>>, StorageError> {
-        let (mut entries, mut audit) = log.read_from(segment, last)?;
+        let (mut entries, mut log_cursor) = log.read_from(segment, last)?;
         for run in &self.wanted.unwritten {
-            let covered = audit.covered();
+            let covered = log_cursor.covered();
             if run.from <= covered || covered >= last {
                 continue;
             }
             if covered.next() < run.from {
                 entries.push(Entry::Gap { from: covered.next(), to: Slot(run.from.0 - 1) });
             }
-            let Some(values) = audit.take_values(run.from, run.to) else { return Ok(None) };
+            let Some(values) = log_cursor.take_values(run.from, run.to) else { return Ok(None) };
             entries.push(Entry::History { from: run.from, values, bytes: run.bytes.clone() });
         }
         Ok(Some(entries))

@@ -17,16 +17,18 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use crate::bank::command;
+use crate::bank::{Bank, command};
 use crate::config::rules::LEDGER;
 use crate::ledger::Stamp;
 use crate::paxos::Message;
-use crate::shard::{Output, Shard};
+use crate::shard::leadership::Role;
+use crate::shard::requests::ProposalQueue;
+use crate::shard::settings::Settings;
 use crate::types::{NodeId, Time};
 
 /// Servers send a reading once in the shortest election time-out, and it counts for so many of the
 /// receiver's.
-const READING_LIFETIME: u32 = 5;
+const READING_LIFETIME_IN_ELECTIONS: u32 = 5;
 /// Readings agree if they differ by at most this, or by two heartbeat intervals.
 const MIN_TOLERANCE: Duration = Duration::from_millis(100);
 
@@ -50,17 +52,13 @@ pub(super) struct WallClocks {
     /// The last reading of each clock, this server's own included.
     readings: BTreeMap<NodeId, Reading>,
     /// Readings that may be stale, and wait for a confirmation.
-    suspects: BTreeMap<NodeId, Reading>,
+    unconfirmed: BTreeMap<NodeId, Reading>,
     /// When this server tells the others next.
     report_due: Time,
     /// When this leader may next propose to end reservations.
     tick_due: Time,
-    /// The last time that this leader proposed for a reader, and when it may repeat that.
-    pub raising: (u64, Time),
-    /// The highest time that a reader has waited for.
-    pub wanted: u64,
     /// The time for the slots of this turn, if this server leads and knows it.
-    pub agreed: Option<u64>,
+    agreed: Option<u64>,
 }
 
 impl WallClocks {
@@ -68,97 +66,101 @@ impl WallClocks {
     pub(super) fn report_at_once(&mut self) {
         self.report_due = Time::default();
     }
-}
 
-impl Shard {
+    /// The wall time for the slots of this turn, if this server leads and knows it.
+    pub(super) fn agreed(&self) -> Option<u64> {
+        self.agreed
+    }
+
     /// Notes what this server's clock shows. If it has leapt, the machine may have slept while its
     /// timers stood still, so the other readings are older than they seem.
-    pub(super) fn read_own_clock(&mut self, now: Time, wall: u64) {
-        let before = self.wall.readings.insert(self.me, Reading { wall, at: now });
+    pub(super) fn read_own(&mut self, now: Time, wall: u64, settings: &Settings) {
+        let before = self.readings.insert(settings.me, Reading { wall, at: now });
         let leap =
             before.map_or(0, |before| wall.min(Stamp::MAX_WALL_NANOS).saturating_sub(before.advanced(now)));
-        if Duration::from_nanos(leap) > self.timeouts.election() {
-            self.wall.readings.retain(|server, _| *server == self.me);
-            self.wall.suspects.clear();
+        if Duration::from_nanos(leap) > settings.timeouts.election() {
+            self.readings.retain(|server, _| *server == settings.me);
+            self.unconfirmed.clear();
         }
     }
 
-    pub(super) fn read_peer_clock(&mut self, now: Time, peer: NodeId, wall: u64) {
-        let tolerance = MIN_TOLERANCE.max(2 * self.timeouts.heartbeat()).as_nanos() as u64;
-        let WallClocks { readings, suspects, .. } = &mut self.wall;
-        let expected = readings.get(&peer).or(readings.get(&self.me)).map(|last| last.advanced(now));
+    /// Notes what a peer's clock shows. A reading that may be stale needs a confirmation.
+    pub(super) fn read_peer(&mut self, now: Time, peer: NodeId, wall: u64, settings: &Settings) {
+        let tolerance = MIN_TOLERANCE.max(2 * settings.timeouts.heartbeat()).as_nanos() as u64;
+        let WallClocks { readings, unconfirmed, .. } = self;
+        let expected = readings.get(&peer).or(readings.get(&settings.me)).map(|last| last.advanced(now));
         let reading = Reading { wall, at: now };
         if expected.is_some_and(|expected| wall.saturating_add(tolerance) < expected) {
-            let is_recent =
-                |first: &&Reading| now.since(first.at) <= self.timeouts.election() * READING_LIFETIME;
-            let first = suspects
+            let is_recent = |first: &&Reading| {
+                now.since(first.at) <= settings.timeouts.election() * READING_LIFETIME_IN_ELECTIONS
+            };
+            let first = unconfirmed
                 .get(&peer)
                 .filter(is_recent)
                 .filter(|first| first.advanced(now).abs_diff(wall) <= tolerance);
             match first {
                 None => {
-                    suspects.insert(peer, reading);
+                    unconfirmed.insert(peer, reading);
                     return;
                 }
                 // Both may have waited in the socket together.
-                Some(first) if now.since(first.at) < self.pace.election / 2 => return,
+                Some(first) if now.since(first.at) < settings.pace.election / 2 => return,
                 Some(_) => {}
             }
         }
-        suspects.remove(&peer);
+        unconfirmed.remove(&peer);
         readings.insert(peer, reading);
     }
 
     /// What the clock of each server of the cluster shows now, as far as recent readings tell.
-    pub fn wall_clocks(&self, now: Time) -> impl Iterator<Item = (NodeId, u64)> + '_ {
-        let lifetime = self.timeouts.election() * READING_LIFETIME;
-        let is_recent = move |server: NodeId, at: Time| server == self.me || now.since(at) <= lifetime;
-        let recent = self.wall.readings.iter().filter(move |(server, last)| is_recent(**server, last.at));
+    pub(super) fn times(&self, now: Time, settings: &Settings) -> impl Iterator<Item = (NodeId, u64)> {
+        let lifetime = settings.timeouts.election() * READING_LIFETIME_IN_ELECTIONS;
+        let is_recent = move |server: NodeId, at: Time| server == settings.me || now.since(at) <= lifetime;
+        let recent = self.readings.iter().filter(move |(server, last)| is_recent(**server, last.at));
         recent.map(move |(server, last)| (*server, last.advanced(now)))
     }
 
-    /// How far the two clocks of the cluster are apart that differ most.
-    pub fn clock_difference(&self, now: Time) -> Duration {
-        let times = || self.wall_clocks(now).map(|(_, wall)| wall);
-        Duration::from_nanos(times().max().unwrap_or_default() - times().min().unwrap_or_default())
-    }
-
     /// The latest time that a majority of the clocks has reached.
-    pub(crate) fn agreed_wall_time(&self, now: Time) -> Option<u64> {
-        let mut times: SmallVec<[u64; 8]> = self.wall_clocks(now).map(|(_, wall)| wall).collect();
+    pub(super) fn majority_time(&self, now: Time, settings: &Settings) -> Option<u64> {
+        let mut times: SmallVec<[u64; 8]> = self.times(now, settings).map(|(_, wall)| wall).collect();
         times.sort_unstable_by(|one, other| other.cmp(one));
-        times.get(self.topology.roster().majority() - 1).copied()
+        times.get(settings.topology.roster().majority() - 1).copied()
     }
 
     /// When this server tells the others what its clock shows. Servers of earlier releases would
     /// not understand that, and a shard with this level has none.
-    pub(super) fn next_clock_report(&self) -> Option<Time> {
-        let is_needed = self.bank.rules().level >= LEDGER && self.topology.roster().cluster_size() > 1;
-        (is_needed && self.wall.readings.contains_key(&self.me)).then_some(self.wall.report_due)
+    pub(super) fn next_report(&self, bank: &Bank, settings: &Settings) -> Option<Time> {
+        let is_needed = bank.rules().level >= LEDGER && settings.topology.roster().cluster_size() > 1;
+        (is_needed && self.readings.contains_key(&settings.me)).then_some(self.report_due)
     }
 
-    /// Reports this server's clock if that is due. A leader fixes the wall time of this turn, and
-    /// has the reservations ended whose time is over. It has a turn for each heartbeat, so that
-    /// needs no deadline of its own.
-    pub(super) fn follow_wall_clocks(&mut self, now: Time, out: &mut Output) {
-        if self.next_clock_report().is_some_and(|due| due <= now) {
-            self.wall.report_due = now + self.pace.election;
-            let wall = self.wall.readings[&self.me].advanced(now);
-            for report in [Message::WallTime(wall)].into_iter().chain(self.index_report()) {
-                let peers = self.topology.roster().peers_of(self.me);
-                out.paxos.now.extend(peers.map(|peer| (peer, report.clone())));
-            }
-        }
-        self.wall.agreed = self.leading.and_then(|_| self.agreed_wall_time(now));
+    /// The report of this server's clock for its peers, if one is due.
+    pub(super) fn take_report(&mut self, now: Time, bank: &Bank, settings: &Settings) -> Option<Message> {
+        self.next_report(bank, settings).filter(|due| *due <= now)?;
+        self.report_due = now + settings.pace.election;
+        Some(Message::WallTime(self.readings[&settings.me].advanced(now)))
+    }
+
+    /// Fixes a leader's wall time for this turn, and proposes to end the reservations that have
+    /// expired. A leader has a turn for each heartbeat, so this needs no deadline of its own.
+    pub(super) fn end_turn(
+        &mut self,
+        now: Time,
+        role: Role,
+        bank: &Bank,
+        settings: &Settings,
+        queue: &mut ProposalQueue,
+    ) {
+        self.agreed = if role.leads { self.majority_time(now, settings) } else { None };
         let is_overdue = |(deadline, wall)| deadline <= wall;
-        if self.bank.ledger().next_deadline().zip(self.wall.agreed).is_some_and(is_overdue)
-            && self.wall.tick_due <= now
-            && self.leaves(now).is_none()
+        if bank.ledger().next_deadline().zip(self.agreed).is_some_and(is_overdue)
+            && self.tick_due <= now
+            && !role.is_stepping_down
         {
-            self.wall.tick_due = now + self.timeouts.heartbeat();
+            self.tick_due = now + settings.timeouts.heartbeat();
             let mut block = Vec::new();
             command::put_wall_time(&mut block);
-            self.requests.push_own(block);
+            queue.push_own(block);
         }
     }
 }

@@ -19,7 +19,7 @@ impl World {
             let account = AccountId(*topology.placement().first_accounts(shard.shard()).start());
             let (Some(balance), slot) = (bank.balance(account), bank.applied()) else { continue };
             let money = balance + bank.reservations().of(account);
-            let (count, unwritten) = (1 + slot.0 as usize % 40, shard.unwritten_history().collect());
+            let (count, unwritten) = (1 + slot.0 as usize % 40, shard.unwritten_commits().collect());
             let wanted = Wanted { account, count, money, slot, unwritten };
             let statement = Reader::default().read(&wal.reader(), &wanted, || true);
             let statement = statement.unwrap_or_else(|e| panic!("B3: {}: {}", server.id, e.what()));
@@ -86,7 +86,7 @@ impl World {
             let hole = listing.gaps.iter().find(|(from, _)| !retired(from.0) && !excused);
             assert_eq!(hole, None, "B3: {} does not know what committed there", server.id);
             self.coverage.see_if(!listing.gaps.is_empty(), Seen::ListedInPart);
-            let written = shard.unwritten_history().next().is_none_or(|run| run.from.0 > 1);
+            let written = shard.unwritten_commits().next().is_none_or(|run| run.from.0 > 1);
             self.coverage.see_if(written && !expected.is_empty(), Seen::HistoryWritten);
         }
     }

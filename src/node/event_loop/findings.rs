@@ -15,7 +15,7 @@ use crate::node::event_loop::state::State;
 use crate::node::health::list;
 use crate::paxos::Standing;
 use crate::security::Condition;
-use crate::shard::Past;
+use crate::shard::Rollback;
 use crate::types::{NodeId, Time};
 use crate::wal::SharedDisk;
 
@@ -105,9 +105,11 @@ impl<D: SharedDisk> Node<D> {
                         it answers no client until a majority has settled whose is right";
             findings.push(Finding::new(Kind::StatesDiffer, text));
         }
-        findings.extend(state.shard.past(now).map(|past| match past {
-            Past::Disk(_) | Past::Founding(_) => Finding::new(Kind::DiskFromThePast, past.to_string()),
-            Past::Shard { .. } => Finding::new(Kind::ShardFromThePast, past.to_string()),
+        findings.extend(state.shard.rollback(now).map(|rollback| match rollback {
+            Rollback::Disk(_) | Rollback::Founding(_) => {
+                Finding::new(Kind::DiskFromThePast, rollback.to_string())
+            }
+            Rollback::Shard { .. } => Finding::new(Kind::ShardFromThePast, rollback.to_string()),
         }));
         findings.extend(self.storage_findings(state));
         findings.extend(self.config_news.iter().flat_map(|news| news.findings.iter().cloned()));

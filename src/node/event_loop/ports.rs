@@ -12,7 +12,7 @@ use crate::node::turn_log::TurnLog;
 use crate::paxos::{self, Message};
 use crate::shard::drive::Ports;
 use crate::shard::witness::Testimony;
-use crate::shard::{self, Notice, Past, Shard};
+use crate::shard::{self, Notice, Rollback, Shard};
 use crate::two_phase::{self, message};
 use crate::types::{ClientId, NodeId, Time};
 use crate::wal::CommitStats;
@@ -130,7 +130,7 @@ impl Ports for NodePorts<'_> {
             TooSlow => {
                 log::warn!("{me} is too slow to lead; it transfers its leadership if another server can lead")
             }
-            DiskFromThePast { witness } => log::error!("{me}: {witness} reports that {}", Past::Disk(me)),
+            DiskFromThePast { witness } => log::error!("{me}: {witness} reports that {}", Rollback::Disk(me)),
             Recovering { id } => log::info!("{me} finishes {id}, which has been in doubt for too long"),
             SnapshotBegun { from, slot } => {
                 log::info!("{me} lags: {from} sends it the snapshot of slot {slot}")

@@ -66,7 +66,7 @@ impl Asked {
     /// Remembers the state of the core, whose answers are about to leave.
     pub(crate) fn stepped(&mut self, shard: &Shard) {
         if !self.waiting.is_empty() {
-            self.state = (shard.bank().applied(), shard.unwritten_history().collect());
+            self.state = (shard.bank().applied(), shard.unwritten_commits().collect());
         }
     }
 

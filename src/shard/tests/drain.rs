@@ -1,5 +1,7 @@
 //! Reads of accounts on which transactions are in progress (T6).
 
+use std::collections::BTreeMap;
+
 use super::*;
 use crate::bank::Status;
 use crate::config::Locks;
@@ -245,9 +247,9 @@ fn a_leader_forgets_drains_in_vain_that_matter_no_more() {
         turn(&mut shard, now, read(2, account));
         now = now + Duration::from_millis(100);
         turn(&mut shard, now, Input::Timer { random: 1 });
-        assert_eq!(shard.drain.accounts_in_vain(), [AccountId(account).into()]);
+        assert_eq!(shard.reads.drain().timed_out_accounts(), [AccountId(account).into()]);
         turn(&mut shard, now, submit(3, commit(account)));
-        assert!(shard.drain.watches_nothing());
+        assert!(shard.reads.drain().watches_nothing());
         now = now + Duration::from_millis(100);
     }
 }
@@ -274,5 +276,5 @@ fn later_transactions_do_not_hide_an_earlier_one() {
     assert_eq!(answers(&turn(&mut shard, now, submit(5, two_payments(3)))), []);
     let out = turn(&mut shard, now, submit(6, commit(1)));
     assert_eq!(answers(&out)[..2], [(6, Err(Status::Done)), (2, Ok(12))]);
-    assert!(shard.drain.watches_nothing());
+    assert!(shard.reads.drain().watches_nothing());
 }

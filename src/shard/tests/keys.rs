@@ -207,7 +207,8 @@ fn the_time_keeps_pace_with_the_clock_of_its_leader() {
     let start = leader.now;
     leader.latency = Duration::from_micros(20_700);
     leader.wait(600_000);
-    assert_eq!(leader.shard.shard_time(leader.now), leader.now.since(start).as_millis() as ShardTime);
+    let time = leader.shard.key_clock.shard_time(leader.now, leader.shard.bank(), leader.shard.limits());
+    assert_eq!(time, leader.now.since(start).as_millis() as ShardTime);
 }
 
 #[test]

@@ -32,7 +32,7 @@ fn mark(decided: u64) -> Input {
 fn watched((shard, now): (Shard, Time)) -> (Shard, Time) {
     let start = Start { memory: Memory::default(), disk: OWN, process: PROCESS, reach: 1 };
     let mut shard = shard.with_witness(start);
-    let topology = shard.topology;
+    let topology = shard.settings.topology;
     for from in witnesses(&topology, S1, 1) {
         shard.witness_mut().expect("a witness").hear(now, &testimony(from, 0));
     }
@@ -56,9 +56,9 @@ fn a_leader_behind_the_mark_serves_nobody_and_names_its_shard_once_it_is_confirm
     assert_eq!(turn(&mut shard, now, open()).replies, [(ClientId(1), refused)]);
     turn(&mut shard, now, Input::Grow { total: 100 });
     assert_eq!(shard.replica().position(), Slot::ZERO, "W4: new slots would hide the loss");
-    assert_eq!(shard.past(now), None, "W4: another leader may have decided these slots");
+    assert_eq!(shard.rollback(now), None, "W4: another leader may have decided these slots");
     confirm(&mut shard, now, 2, 0);
-    assert_eq!(shard.past(now), Some(Past::Shard { shard: ShardId(1), decided: Slot(3) }));
+    assert_eq!(shard.rollback(now), Some(Rollback::Shard { shard: ShardId(1), decided: Slot(3) }));
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn slots_that_an_election_has_found_count_towards_the_mark() {
     turn(&mut shard, now, mark(3));
     assert_eq!(turn(&mut shard, now, open()).replies, []);
     confirm(&mut shard, now, 1, 4);
-    assert_eq!((shard.past(now), shard.replica().decided()), (None, Slot(4)));
+    assert_eq!((shard.rollback(now), shard.replica().decided()), (None, Slot(4)));
 }
 
 #[test]
@@ -111,6 +111,6 @@ fn an_empty_disk_founds_no_shard_that_a_witness_remembers() {
             watched((Shard::new(S1, topology, Timeouts::default(), now, replica, bank), now));
         turn(&mut shard, now, Input::Testimony(Box::new(testimony(S2, decided))));
         turn(&mut shard, now, Input::Timer { random: 1 });
-        assert_eq!((shard.replica().is_leader(), shard.past(now).is_none()), (founds, founds));
+        assert_eq!((shard.replica().is_leader(), shard.rollback(now).is_none()), (founds, founds));
     }
 }

@@ -48,14 +48,15 @@ fn a_silent_server_counts_with_the_founding_level() {
 #[test]
 fn a_snapshot_under_newer_rules_stops_the_server() {
     let (shard, now) = alone();
-    let mut ahead = Bank::new(shard.topology, ShardId(1));
+    let mut ahead = Bank::new(shard.settings.topology, ShardId(1));
     let mut bytes = Vec::new();
     command::put_level(&mut bytes, SHARED, "0.2.0");
     ahead.apply(Slot(1), &Value(bytes.into()), &mut Effects::default());
     for highest_level in [0, HIGHEST_LEVEL] {
-        let replica = Replica::new(S1, vec![S1, S2], shard.timeouts, now, 1, DurableState::default());
-        let bank = Bank::new(shard.topology, ShardId(1));
-        let lagging = Shard::new(S1, shard.topology, shard.timeouts, now, replica, bank);
+        let replica =
+            Replica::new(S1, vec![S1, S2], shard.settings.timeouts, now, 1, DurableState::default());
+        let bank = Bank::new(shard.settings.topology, ShardId(1));
+        let lagging = Shard::new(S1, shard.settings.topology, shard.settings.timeouts, now, replica, bank);
         let mut lagging = lagging.with_limits(Limits { highest_level, ..Limits::default() });
         let (mut image, mut out) = (ahead.image(limits::PIECE_BYTES), Output::default());
         lagging.step(now, from_s2(Message::Snapshot(image.info())), &mut out);
@@ -74,7 +75,7 @@ fn a_shard_issues_more_sessions_once_all_shards_have_the_rules_for_it() {
     assert_eq!((shard.bank().rules(), shard.bank().sessions().issues_more()), (SHARED, false));
     let mut now = start;
     for level in [0, HIGHEST_LEVEL] {
-        now = now + shard.timeouts.unreachable() * 8;
+        now = now + shard.settings.timeouts.unreachable() * 8;
         let out = turn(&mut shard, now, Input::Timer { random: 1 });
         assert_eq!(out.connect, [S2], "the leader of the other shard");
         turn(&mut shard, now, Input::Remote(two_phase::Input::Connected(S2)));
@@ -113,6 +114,6 @@ fn only_the_directory_tells_the_founding_level() {
         let (mut wal, recovered) = Wal::open(disk, expected).expect("it was just formatted");
         let shard =
             drive::restore(ServerConfig::new(S1, THREES), Time(0), 1, &mut wal, recovered).expect("a server");
-        assert_eq!(shard.levels, shard.clone().with_founding_level(recorded.unwrap_or(0)).levels);
+        assert_eq!(shard.rule_changes, shard.clone().with_founding_level(recorded.unwrap_or(0)).rule_changes);
     }
 }

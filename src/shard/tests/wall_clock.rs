@@ -60,9 +60,10 @@ fn a_slot_has_the_latest_time_that_a_majority_has_reached() {
 fn a_request_waits_for_recent_readings_of_a_majority() {
     let (mut shard, now) = leader_of_three();
     turn(&mut shard, now, clock(S2, TODAY));
-    shard.read_own_clock(now + Duration::from_secs(2), TODAY + YEAR);
-    shard.follow_wall_clocks(now + Duration::from_secs(2), &mut Output::default());
-    assert_eq!(shard.wall.agreed, None, "the reading of S2 is too old");
+    shard.wall_clocks.read_own(now + Duration::from_secs(2), TODAY + YEAR, &shard.settings);
+    let later = now + Duration::from_secs(2);
+    shard.wall_clocks.end_turn(later, shard.role(later), &shard.bank, &shard.settings, &mut shard.requests);
+    assert_eq!(shard.wall_clocks.agreed(), None, "the reading of S2 is too old");
 
     let (mut shard, now) = leader_of_three();
     turn_of_many(&mut shard, now, vec![clock(S1, TODAY + YEAR), open()]);
@@ -156,12 +157,12 @@ fn readings_that_waited_during_a_pause_date_nothing() {
         let (mut shard, start) = leader_of_three();
         turn_of_many(&mut shard, start, [S1, S2, S3].map(|server| clock(server, TODAY)).into());
         let now = start + Duration::from_secs(timer_seconds);
-        shard.read_own_clock(now, TODAY + 9 * SECOND);
+        shard.wall_clocks.read_own(now, TODAY + 9 * SECOND, &shard.settings);
         for (peer, wall) in [(S2, TODAY + 1), (S2, TODAY + 2), (S3, TODAY + SECOND)] {
-            shard.read_peer_clock(now, peer, wall);
+            shard.wall_clocks.read_peer(now, peer, wall, &shard.settings);
         }
         assert_eq!(shard.agreed_wall_time(now), None, "L4");
-        shard.read_peer_clock(now, S2, TODAY + 9 * SECOND);
+        shard.wall_clocks.read_peer(now, S2, TODAY + 9 * SECOND, &shard.settings);
         assert_eq!(shard.agreed_wall_time(now), Some(TODAY + 9 * SECOND));
     }
 }
@@ -184,7 +185,7 @@ fn a_slow_clock_of_the_leader_vouches_for_no_reading() {
     let (mut shard, start) = leader_of_three();
     turn_of_many(&mut shard, start, vec![clock(S1, TODAY - 300 * SECOND), clock(S2, TODAY)]);
     let now = start + Duration::from_secs(60);
-    shard.read_own_clock(now, TODAY - 240 * SECOND);
-    shard.read_peer_clock(now, S2, TODAY + 1);
+    shard.wall_clocks.read_own(now, TODAY - 240 * SECOND, &shard.settings);
+    shard.wall_clocks.read_peer(now, S2, TODAY + 1, &shard.settings);
     assert_eq!(shard.agreed_wall_time(now), None, "L4");
 }

@@ -1,0 +1,151 @@
+//! Advances the bank, by decided slots or by a snapshot, together with the parts that follow it.
+
+use crate::bank::{Bank, Effects, command};
+use crate::shard::requests::{Batch, Requester};
+use crate::shard::{Event, Output, Shard};
+use crate::two_phase::message::Response;
+use crate::types::{Slot, SnapshotInfo, Time, Value};
+
+impl Shard {
+    /// Applies all decided slots to the bank, and answers the requests in them.
+    pub(super) fn apply_decided(&mut self, now: Time, out: &mut Output) {
+        if self.bank.applied() == self.replica.decided() {
+            return;
+        }
+        let mut effects = std::mem::take(&mut self.scratch.0);
+        let (mut committed, mut half_commits) = (0, 0);
+        let mut aborted = Vec::new();
+        while self.bank.applied() < self.replica.decided() {
+            let slot = self.bank.applied().next();
+            let (_, value) = self.replica.entry(slot).expect("P2: a decided slot has its value in the log");
+            let value = value.clone();
+            let head = self.bank.ledger().head();
+            self.bank.apply(slot, &value, &mut effects);
+            if effects.newer_rules.is_some() {
+                out.newer_rules = effects.newer_rules.take();
+                return;
+            }
+            self.comparison.applied(slot, self.bank.digest());
+            if let Some(witness) = self.rollback.witness_mut().filter(|_| slot == Slot(1)) {
+                witness.founded(self.bank.digest());
+            }
+            self.snapshot_schedule.applied(&self.bank, &value);
+            self.commit_list.applied(slot, &effects.history);
+            self.journal.0.applied(slot, head, self.bank.ledger().head(), effects.events.bytes());
+            committed += effects.commits;
+            half_commits += self.half_commits(&effects);
+            aborted.append(&mut effects.aborted);
+            // There is none for a slot that this leader found in its election.
+            let batch = self.requests.take_batch(slot);
+            if self.leading.is_some() {
+                self.note_effects(now, batch.is_some(), &effects);
+            }
+            if let Some(batch) = batch {
+                self.answer_batch(now, slot, &value, batch, &mut effects, out);
+            }
+        }
+        self.scratch.0 = effects;
+        if committed > 0 || !aborted.is_empty() {
+            out.events.push(Event::Applied { committed, half_commits, aborted });
+        }
+        self.replica.trim();
+    }
+
+    /// This shard's part in the commits of a slot, in halves; see [`Event::Applied`].
+    fn half_commits(&self, effects: &Effects) -> u64 {
+        let shard = self.settings.shard;
+        let of_others =
+            effects.transactions.iter().filter(|(_, participants)| participants[0] != shard).count();
+        2 * (effects.commits - of_others as u64) - effects.singles_across
+    }
+
+    /// Updates a leader's view of transactions in doubt and of idle sessions. `is_own` says whether
+    /// this leader proposed the slot.
+    fn note_effects(&mut self, now: Time, is_own: bool, effects: &Effects) {
+        // What a drain prolongs tells nothing about the time that transactions need.
+        let undisturbed = self.reads.drain().undisturbed_since(now);
+        self.recovery_timers.applied(now, effects, undisturbed, &self.settings, &mut self.jitter);
+        self.reads.applied(&self.bank, effects);
+        let after = self.settings.pace.session_idle;
+        self.session_expiry.used(now, after, &effects.used, is_own, &self.bank);
+        if effects.crowded {
+            self.session_expiry.crowded(now, after);
+        }
+    }
+
+    /// Answers the requests in a slot that was just applied. `value` holds their blocks.
+    fn answer_batch(
+        &mut self,
+        now: Time,
+        slot: Slot,
+        value: &Value,
+        batch: Batch,
+        effects: &mut Effects,
+        out: &mut Output,
+    ) {
+        let mut blocks = command::blocks(&value.0).flatten();
+        let mut results = std::mem::take(&mut effects.results).into_iter();
+        let mut transactions = 0;
+        for answered in batch.requests {
+            let request = answered.request;
+            let results: Vec<_> = results.by_ref().take(answered.blocks).collect();
+            transactions += results.iter().map(|result| result.transactions()).sum::<u64>();
+            // P4, T8: the request is decided, but others contradict its results. The clock must
+            // know all the same, or it would count the time of its tick again.
+            let response = match self.comparison.is_silent() && answered.requester != Requester::Clock {
+                true => Response::Unsure { request },
+                false => Response::Done { request, results },
+            };
+            let blocks = blocks.by_ref().take(answered.blocks);
+            if let Some(response) = self.reads.pass_or_keep(answered.requester, response, blocks) {
+                self.reply(now, answered.requester, response, out);
+            }
+        }
+        out.events.push(Event::Led { slot, transactions, latency: now.since(batch.proposed) });
+    }
+
+    /// Hands out the snapshot of this server's own state once it may be written.
+    pub(super) fn begin_snapshot(&mut self, out: &mut Output) {
+        let Some((confirmed, _)) = self.comparison.confirmed() else { return };
+        if out.snapshot.is_none()
+            && let Some(image) = self
+                .snapshot_schedule
+                .take_confirmed(confirmed.min(self.commit_list.written()), self.journal.0.progress().synced)
+        {
+            out.snapshot = Some((image, false));
+        }
+    }
+
+    /// Notes that the newest durable snapshot has changed. If it came from another server, this
+    /// server continues from it; P1 forbids that any earlier. `None` means that a snapshot turned
+    /// out to be damaged.
+    pub(super) fn on_snapshot(&mut self, now: Time, info: Option<SnapshotInfo>, out: &mut Output) {
+        self.snapshots.set_saved(info);
+        let Some(info) = info else { return };
+        let Some(bank) = self.snapshots.take_received(info.slot) else {
+            return;
+        };
+        // Entries may have arrived since, from a server that still had them.
+        if bank.applied() > self.replica.decided() && !self.replica.is_leader() {
+            self.install(now, bank, out);
+        }
+    }
+
+    /// Replaces the bank by that of a snapshot from another server.
+    pub(super) fn install(&mut self, now: Time, bank: Bank, out: &mut Output) {
+        let slot = bank.applied();
+        let confirmed = self.confirmed_slot();
+        self.commit_list.jump(confirmed, slot);
+        self.journal.0.jump(confirmed, bank.ledger().head());
+        self.comparison.applied(slot, bank.digest());
+        let replaced = std::mem::replace(&mut self.bank, bank);
+        self.snapshots.free_later(replaced.image(self.settings.limits.piece_bytes));
+        self.snapshot_schedule.jumped(&self.bank);
+        let members: Vec<_> = self.bank.members().iter().map(|(server, member)| (*server, *member)).collect();
+        for (server, member) in members {
+            self.replica.readmit(now, server, member, &mut out.paxos);
+        }
+        self.replica.install(now, slot, &mut out.paxos);
+        out.events.push(Event::SnapshotInstalled { slot });
+    }
+}

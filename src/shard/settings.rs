@@ -1,0 +1,17 @@
+//! The identity and configuration of a server, which the parts of its core only read.
+
+use crate::config::{Limits, Timeouts, Topology};
+use crate::shard::pace::Pace;
+use crate::types::{NodeId, ShardId};
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Settings {
+    pub me: NodeId,
+    pub shard: ShardId,
+    pub topology: Topology,
+    pub limits: Limits,
+    /// This server's own timeouts.
+    pub timeouts: Timeouts,
+    /// The timeouts that also suit the connected servers. Only these change while a server runs.
+    pub pace: Pace,
+}

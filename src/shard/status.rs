@@ -1,0 +1,153 @@
+//! What drivers, monitoring and tests can read from the core of a server.
+
+use std::time::Duration;
+
+use crate::bank::Bank;
+use crate::config::{Limits, Timeouts, Topology};
+use crate::paxos::Replica;
+use crate::paxos::disk_space::record_bytes;
+use crate::shard::key_limit::keys_in_use;
+use crate::shard::witness::{Condition, Witness};
+use crate::shard::{Piece, Progress, Rollback, Run, Shard};
+use crate::types::{NodeId, ShardId, Slot, SnapshotInfo, Time};
+
+impl Shard {
+    pub fn id(&self) -> NodeId {
+        self.settings.me
+    }
+
+    pub fn shard(&self) -> ShardId {
+        self.settings.shard
+    }
+
+    pub fn topology(&self) -> &Topology {
+        &self.settings.topology
+    }
+
+    pub(crate) fn timeouts(&self) -> &Timeouts {
+        &self.settings.timeouts
+    }
+
+    pub(crate) fn limits(&self) -> &Limits {
+        &self.settings.limits
+    }
+
+    pub fn replica(&self) -> &Replica {
+        &self.replica
+    }
+
+    pub fn bank(&self) -> &Bank {
+        &self.bank
+    }
+
+    /// The last agreed slot at which a majority had the same digest as this server, and the digest
+    /// (P4).
+    pub fn confirmed_digest(&self) -> Option<(Slot, u64)> {
+        self.comparison.confirmed()
+    }
+
+    /// The committed transactions that are not in the log yet.
+    pub(crate) fn unwritten_commits(&self) -> impl Iterator<Item = Run> + '_ {
+        self.commit_list.unwritten(self.bank.applied())
+    }
+
+    /// Whether clients are told nothing about this server's state, because others contradict it
+    /// (P4).
+    pub(crate) fn is_silent(&self) -> bool {
+        self.comparison.is_silent()
+    }
+
+    /// The number of keys that count towards [`Shard::key_limit`], those of reservations included.
+    pub(crate) fn keys_in_use(&self) -> usize {
+        keys_in_use(&self.bank)
+    }
+
+    /// The most keys that this server lets its shard remember while it leads.
+    pub(crate) fn key_limit(&self) -> usize {
+        self.settings.limits.keys
+    }
+
+    /// Whether this server leads, and its state has everything that its shard has decided.
+    pub(crate) fn leads_up_to_date(&self) -> bool {
+        self.is_established_leader() && !self.rollback.leads_behind(&self.replica) && !self.is_silent()
+    }
+
+    /// The most bytes that this server can write in a turn, apart from the turn's inputs. The
+    /// reserve covers promises, notes and the server's own recoveries, which are small.
+    pub(crate) fn demand(&self) -> u64 {
+        let queued: u64 = self.requests.blocks().map(record_bytes).sum();
+        let sessions = self.recoverer.retiring_bytes() + self.session_expiry.demand();
+        let own = sessions + self.commit_list.demand() + self.replica.demand();
+        self.settings.limits.reserve_bytes + queued + own
+    }
+
+    /// What the clock of each server of the cluster shows now, as far as recent readings tell.
+    pub fn wall_clocks(&self, now: Time) -> impl Iterator<Item = (NodeId, u64)> + '_ {
+        self.wall_clocks.times(now, &self.settings)
+    }
+
+    /// The latest time that a majority of the clocks has reached.
+    pub(crate) fn agreed_wall_time(&self, now: Time) -> Option<u64> {
+        self.wall_clocks.majority_time(now, &self.settings)
+    }
+
+    /// How far the two clocks of the cluster are apart that differ most.
+    pub fn clock_difference(&self, now: Time) -> Duration {
+        let times = || self.wall_clocks(now).map(|(_, wall)| wall);
+        Duration::from_nanos(times().max().unwrap_or_default() - times().min().unwrap_or_default())
+    }
+
+    /// The newest events, in order. The files have all earlier ones, unless they lack some.
+    pub fn unwritten_events(&self) -> impl Iterator<Item = &Piece> {
+        self.journal.0.unwritten_events()
+    }
+
+    /// How far the journal is written and indexed.
+    pub fn journal_progress(&self) -> Progress {
+        self.journal.0.progress()
+    }
+
+    /// Whether this server has its whole journal, and finds every key that the state has forgotten.
+    pub fn has_whole_journal(&self) -> bool {
+        self.journal.0.is_whole(self.bank.ledger())
+    }
+
+    /// The newest durable snapshot on this server's disk.
+    pub(crate) fn snapshot_saved(&self) -> Option<SnapshotInfo> {
+        self.snapshots.saved()
+    }
+
+    /// The server that sends this one a snapshot.
+    pub(crate) fn receives_from(&self) -> Option<NodeId> {
+        self.snapshots.receives_from()
+    }
+
+    /// Whether a snapshot from another server has arrived completely and is not durable yet.
+    pub(crate) fn is_installing(&self) -> bool {
+        self.snapshots.is_installing()
+    }
+
+    pub(crate) fn witness(&self) -> Option<&Witness> {
+        self.rollback.witness()
+    }
+
+    pub(crate) fn condition(&self) -> Condition {
+        self.rollback.condition(&self.replica)
+    }
+
+    /// The rollback that this server has detected, if any (W4).
+    pub(crate) fn rollback(&self, now: Time) -> Option<Rollback> {
+        self.rollback.detected(now, &self.replica, &self.settings)
+    }
+
+    /// The number of requests that wait for a slot, and the size of their blocks. Only a leader has
+    /// any.
+    pub fn queue(&self) -> (usize, usize) {
+        (self.requests.len(), self.requests.bytes())
+    }
+
+    /// Whether the next turn could propose waiting requests at once.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.replica.can_propose() && self.next_request().is_some()
+    }
+}
