@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use shardpaxosbank::client::{Bank, ClusterConfig};
 use shardpaxosbank::config::{Settings, Topology};
 use shardpaxosbank::internal::admin::command::AdminCommand;
+use shardpaxosbank::internal::metrics::{median, quantile};
 use shardpaxosbank::internal::runner::cluster::{Cluster, DataDir, Fleet};
 use shardpaxosbank::internal::runner::report::Change;
 use shardpaxosbank::lab::workload::SplitMix64;
@@ -68,13 +69,12 @@ fn transfer(from: &Account, others: &[Account], random: &mut SplitMix64) -> Requ
     Request::transfer(&format!("{:016x}", random.next_u64()), from, to, Amount(1))
 }
 
-fn quantile(all: &mut [Duration], share: f64) -> f64 {
-    all.sort_unstable();
-    all[((all.len() - 1) as f64 * share) as usize].as_secs_f64() * 1e3
+fn milliseconds(time: Option<&Duration>) -> f64 {
+    time.expect("a sample").as_secs_f64() * 1e3
 }
 
-fn print_latencies(what: &str, mut all: Vec<Duration>) {
-    let [p50, p99, max] = [0.5, 0.99, 1.0].map(|share| quantile(&mut all, share));
+fn print_latencies(what: &str, all: Vec<Duration>) {
+    let [p50, p99, max] = [0.5, 0.99, 1.0].map(|share| milliseconds(quantile(&all, share)));
     println!("{what:<46} p50 {p50:6.2} ms, p99 {p99:6.2} ms, max {max:6.2} ms");
 }
 
@@ -208,7 +208,7 @@ fn long_history(transfers: usize, early: usize, questions: usize) {
     let mean = |last: usize| memory[last - RESTARTS..last].iter().sum::<f64>() / RESTARTS as f64;
     let growth = (mean(PAGE) - mean(early_stages)) / ((PAGE - early_stages) * stage) as f64;
     println!("memory: {growth:.1} bytes a key on each server, from {} keys on", early_stages * stage);
-    let [first, last] = restarts.map(|mut times| quantile(&mut times, 0.5));
+    let [first, last] = restarts.map(|times| milliseconds(median(&times)));
     println!("restart: {first:.0} ms early, {last:.0} ms at the end, ratio {:.2}", last / first);
     let [journal, index, all] =
         ["journal-", "index-", ""].map(|prefix| file_bytes(&dir.join("S1"), prefix) / (stage * PAGE) as f64);

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use shardpaxosbank::config::{Settings, Topology};
+use shardpaxosbank::internal::metrics::{median, quantile};
 use shardpaxosbank::internal::net::Address;
 use shardpaxosbank::internal::runner::cluster::{Cluster, DataDir, Fleet};
 use shardpaxosbank::types::NodeId;
@@ -127,16 +128,8 @@ fn burst(cluster: &Cluster) -> usize {
     payments.iter().filter(|_| connection.reply().starts_with("+OK")).count()
 }
 
-fn percentile(all: &[Duration], share: f64) -> f64 {
-    let mut all = all.to_vec();
-    all.sort_unstable();
-    let at = ((all.len() as f64 * share) as usize).min(all.len().saturating_sub(1));
-    all.get(at).map_or(f64::NAN, |took| took.as_secs_f64() * 1e3)
-}
-
-fn median(mut all: Vec<f64>) -> f64 {
-    all.sort_by(f64::total_cmp);
-    all[all.len() / 2]
+fn milliseconds(time: Option<&Duration>) -> f64 {
+    time.map_or(f64::NAN, |took| took.as_secs_f64() * 1e3)
 }
 
 pub fn run() {
@@ -145,7 +138,7 @@ pub fn run() {
     // The first requests wait for leaders and for the newest rules.
     pay(&cluster, |n| 1001 + n, &[]);
     let committed = (0..RUNS).map(|_| burst(&cluster) as f64).collect();
-    println!("payments that commit, of 100 at once      {:>8.0}", median(committed));
+    println!("payments that commit, of 100 at once      {:>8.0}", median(committed).expect("a run"));
     let (mut shares, mut aborted, mut runs) = (Vec::new(), 0, Vec::new());
     for _ in 0..RUNS {
         let (one, many) = (pay(&cluster, |_| MERCHANT, &[]), pay(&cluster, |n| 2001 + n, &[]));
@@ -154,14 +147,17 @@ pub fn run() {
         aborted += one.failed + run.failed;
         runs.push(run);
     }
-    println!("rate to one account, of that to many      {:>8.0} %", median(shares));
+    println!("rate to one account, of that to many      {:>8.0} %", median(shares).expect("a run"));
     println!("aborted payments                          {aborted:>8}");
     for (what, of) in [
-        ("payment meanwhile, p50", (|run| percentile(&run.paid, 0.5)) as fn(&Run) -> f64),
-        ("balance of the account, p50", |run| percentile(&run.read[0], 0.5)),
-        ("balance of the account, p99", |run| percentile(&run.read[0], 0.99)),
-        ("balance of an idle account, p50", |run| percentile(&run.read[1], 0.5)),
+        ("payment meanwhile, p50", (|run| milliseconds(quantile(&run.paid, 0.5))) as fn(&Run) -> f64),
+        ("balance of the account, p50", |run| milliseconds(quantile(&run.read[0], 0.5))),
+        ("balance of the account, p99", |run| milliseconds(quantile(&run.read[0], 0.99))),
+        ("balance of an idle account, p50", |run| milliseconds(quantile(&run.read[1], 0.5))),
     ] {
-        println!("{what:<41} {:>8.2} ms", median(runs.iter().map(of).collect()));
+        println!(
+            "{what:<41} {:>8.2} ms",
+            median(runs.iter().map(of).filter(|ms| !ms.is_nan())).unwrap_or(f64::NAN)
+        );
     }
 }

@@ -13,6 +13,7 @@ use shardpaxosbank::internal::bank::command::{self, Range};
 use shardpaxosbank::internal::bank::{Bank, Effects};
 use shardpaxosbank::internal::codec::{self, kind};
 use shardpaxosbank::internal::metrics::Latencies;
+use shardpaxosbank::internal::metrics::quantile;
 use shardpaxosbank::internal::net;
 use shardpaxosbank::internal::paxos::message::{Accept, Accepted, PreVoteReply, Promise};
 use shardpaxosbank::internal::paxos::{DurableState, Message, Replica};
@@ -221,9 +222,8 @@ fn time<I, O>(name: &str, mut input: impl FnMut() -> I, mut step: impl FnMut(I) 
         black_box(step(input));
         times.push(begun.elapsed());
     }
-    times.sort_unstable();
-    let [low, median, high] =
-        [1, 2, 3].map(|quarter| times[RUNS * quarter / 4].as_nanos() as f64 / BATCH as f64);
+    let [low, median, high] = [0.25, 0.5, 0.75]
+        .map(|share| quantile(&times, share).expect("a run").as_nanos() as f64 / BATCH as f64);
     println!("{name}: {median:.2} ns a transfer (quartiles {low:.2} and {high:.2})");
 }
 

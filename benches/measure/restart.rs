@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use shardpaxosbank::config::{Limits, Topology};
 use shardpaxosbank::internal::bank::command::{self, Range};
 use shardpaxosbank::internal::bank::{Bank, BlockResult, Effects};
+use shardpaxosbank::internal::metrics::median;
 use shardpaxosbank::internal::shard::drive::{self, ServerConfig};
 use shardpaxosbank::internal::wal::{Expected, FileDisk, Identity, Pieces, Wal};
 use shardpaxosbank::types::{
@@ -32,11 +33,6 @@ fn identity(topology: Topology) -> Identity {
 
 fn expected(topology: Topology) -> Expected {
     Expected { cluster_id: Some(1), topology, server: ME }
-}
-
-fn median(mut times: Vec<Duration>) -> Duration {
-    times.sort_unstable();
-    times[times.len() / 2]
 }
 
 fn print(what: &str, figure: String) {
@@ -127,15 +123,18 @@ fn log_of_transfers() {
     }
     let rate = |n: f64, time: Duration| n / time.as_secs_f64() / 1e6;
     print("log", format!("{:.0} MB, {TRANSFERS} transfers, {BATCH} in a slot", bytes as f64 / 1e6));
-    print("log verified at a start", format!("{:.0} MB/s", rate(bytes as f64, median(verified))));
+    print(
+        "log verified at a start",
+        format!("{:.0} MB/s", rate(bytes as f64, median(verified).expect("a run"))),
+    );
     let count = f64::from(TRANSFERS);
     print(
         "log read again and applied at a start",
-        format!("{:.2} M transfers/s", rate(count, median(applied))),
+        format!("{:.2} M transfers/s", rate(count, median(applied).expect("a run"))),
     );
     print(
         "applied, from memory",
-        format!("{:.2} M transfers/s", rate(500.0 * f64::from(BATCH), median(alone))),
+        format!("{:.2} M transfers/s", rate(500.0 * f64::from(BATCH), median(alone).expect("a run"))),
     );
     let framing = (bytes - values) as f64 / f64::from(TRANSFERS / BATCH);
     print("log beyond the value, for each slot", format!("{framing:.1} bytes"));
@@ -185,7 +184,7 @@ fn first_slots_after_a_cut(bank: &Bank, count: u32) {
         drop(image);
         ends.push(begun.elapsed());
     }
-    let ms = |times| median(times).as_secs_f64() * 1e3;
+    let ms = |times: Vec<Duration>| median(times).expect("a run").as_secs_f64() * 1e3;
     print(
         &format!("first slot after a cut, {count} transfers"),
         format!("{:.2} ms, the next {:.2} ms, end of the cut {:.2} ms", ms(firsts), ms(seconds), ms(ends)),
@@ -220,7 +219,7 @@ fn many_accounts() {
         cuts.push(begun.elapsed());
         drop(image);
     }
-    print("a cut of them", format!("{:.2} ms", median(cuts).as_secs_f64() * 1e3));
+    print("a cut of them", format!("{:.2} ms", median(cuts).expect("a run").as_secs_f64() * 1e3));
     first_slots_after_a_cut(&bank, BATCH);
     first_slots_after_a_cut(&bank, 8190);
     wal.begin_snapshot(Box::new(Source(bank.image(Limits::default().piece_bytes))), false).expect("space");
@@ -235,7 +234,11 @@ fn many_accounts() {
     print("written as a snapshot", format!("{:.0} ms in {} steps", took.as_secs_f64() * 1e3, steps.len()));
     print(
         "a step",
-        format!("{:.2} ms (longest {:.1} ms)", median(steps).as_secs_f64() * 1e3, worst.as_secs_f64() * 1e3),
+        format!(
+            "{:.2} ms (longest {:.1} ms)",
+            median(steps).expect("a run").as_secs_f64() * 1e3,
+            worst.as_secs_f64() * 1e3
+        ),
     );
     drop((wal, bank));
     let (mut opened, mut loaded) = (Vec::new(), Vec::new());
@@ -249,7 +252,7 @@ fn many_accounts() {
         drive::restore(config, Time(0), 1, &mut wal, recovered).expect("sound");
         loaded.push(begun.elapsed());
     }
-    let (opened, loaded) = (median(opened), median(loaded));
+    let (opened, loaded) = (median(opened).expect("a run"), median(loaded).expect("a run"));
     print("snapshot verified, and its log", format!("{:.0} ms", opened.as_secs_f64() * 1e3));
     print("loaded, digest computed anew", format!("{:.0} ms", loaded.as_secs_f64() * 1e3));
 }

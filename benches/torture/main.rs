@@ -23,6 +23,7 @@ use clap::Parser;
 use hdrhistogram::Histogram;
 use rustix::process::Signal;
 use shardpaxosbank::config::Topology;
+use shardpaxosbank::internal::metrics::median;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::ShardId;
 
@@ -334,9 +335,8 @@ fn throttle(servers: &mut Servers, load: &Load) -> Result<Vec<String>, String> {
             );
             before = after;
         }
-        shares.sort_by(f64::total_cmp);
         let who = if leads { "leader" } else { "follower" };
-        let median = shares[shares.len() / 2];
+        let median = *median(&shares).expect("a run");
         println!("one throttled {who} leaves {median:.0} % (median of {})", shares.len());
         if median < LEAST_LEFT {
             missed.push(format!("{LEAST_LEFT} % with one throttled {who}"));

@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::admin::findings::{Finding, Kind};
 use crate::admin::status::ClockDifferences;
 use crate::config::{Roster, Timeouts};
+use crate::metrics::median;
 use crate::node::health::list;
 use crate::shard::Shard;
 use crate::types::{NodeId, ShardId, Time};
@@ -76,13 +77,6 @@ pub(super) fn stamps_ahead(now: Time, shard: &Shard) -> Option<Finding> {
         );
         Finding::new(Kind::StampsAhead, text)
     })
-}
-
-/// The middle one of these times, or the earlier one of the two in the middle.
-fn median(times: impl Iterator<Item = u64>) -> Option<u64> {
-    let mut times: Vec<u64> = times.collect();
-    times.sort_unstable();
-    times.get(times.len().checked_sub(1)? / 2).copied()
 }
 
 /// The largest difference between the time of the cluster of `home` and that of another cluster.
