@@ -16,3 +16,4 @@ pub(crate) mod listeners;
 pub(crate) mod passwords;
 pub(crate) mod turn_log;
 pub(crate) mod usage;
+mod worker;

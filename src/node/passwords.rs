@@ -9,12 +9,13 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, unbounded};
+use crossbeam::channel::{Receiver, RecvTimeoutError};
 use mio::Waker;
 use sha2::{Digest, Sha256};
 
 use crate::config::limits::CONNECTIONS;
 use crate::net::connections::refusals::LOGINS;
+use crate::node::worker::Worker;
 use crate::resp::command::Credentials;
 use crate::security::users::verify_password;
 
@@ -26,8 +27,8 @@ const PAUSE: Duration = Duration::from_millis(250);
 pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(16);
 /// Checks that may wait at the same time, in all and from one [`site`]. Others are refused.
 /// A program may open all connections of a server at once.
-const WAITING: usize = 16 * WAITING_TOGETHER;
-const WAITING_TOGETHER: usize = CONNECTIONS as usize;
+const MAX_QUEUED_CHECKS: usize = 16 * MAX_QUEUED_PER_SITE;
+const MAX_QUEUED_PER_SITE: usize = CONNECTIONS as usize;
 /// Wrong passwords are forgotten after this time.
 const FORGOTTEN: Duration = Duration::from_secs(600);
 
@@ -62,19 +63,13 @@ struct Check {
 
 /// A handle to the thread, which starts with the first password.
 pub(crate) struct Passwords {
-    waker: Arc<Waker>,
-    thread: Option<Thread>,
-}
-
-struct Thread {
-    checks: Sender<Check>,
-    results: Receiver<(usize, Verdict)>,
+    worker: Worker<Check, (usize, Verdict)>,
 }
 
 impl Passwords {
     /// `waker` wakes the owner when a result is there.
     pub(crate) fn new(waker: Arc<Waker>) -> Passwords {
-        Passwords { waker, thread: None }
+        Passwords { worker: Worker::new(None, "passwords", waker) }
     }
 
     /// Begins a check, whose result [`Passwords::results`] returns under `number`.
@@ -89,29 +84,17 @@ impl Passwords {
         Credentials { user, password }: Credentials,
         hash: Option<String>,
     ) -> io::Result<()> {
-        if self.thread.is_none() {
-            let ((checks, waiting), (done, results)) = (unbounded(), unbounded());
-            let waker = self.waker.clone();
-            let tell = move |number, verdict| {
-                // This fails only if the owner is gone.
-                let _ = done.send((number, verdict));
-                let _ = waker.wake();
-            };
-            std::thread::Builder::new()
-                .name("passwords".into())
-                .spawn(move || Checker::default().run(&waiting, tell))?;
-            self.thread = Some(Thread { checks, results });
-        }
-        if let Some(thread) = &self.thread {
-            // This fails only if the thread has panicked. The client then gets no answer.
-            let _ = thread.checks.send(Check { number, remote: network(remote), user, password, hash });
-        }
+        self.worker.ensure_started(|checks, results| {
+            Checker::default().run(checks, |number, verdict| results.send((number, verdict)));
+        })?;
+        // This fails only if the thread has panicked. The client then gets no answer.
+        self.worker.submit(Check { number, remote: network(remote), user, password, hash });
         Ok(())
     }
 
     /// The checks that are done.
     pub(crate) fn results(&self) -> Vec<(usize, Verdict)> {
-        self.thread.as_ref().map_or(Vec::new(), |thread| thread.results.try_iter().collect())
+        self.worker.results().collect()
     }
 }
 
@@ -266,7 +249,7 @@ impl Checker {
     /// from each network may wait. Room does not depend on the password, because a refusal would
     /// otherwise tell a guesser something without a pause.
     fn enqueue(&mut self, check: Check, now: Instant) -> Result<(), Check> {
-        if self.waiting.iter().map(|(_, queue)| queue.len()).sum::<usize>() >= WAITING {
+        if self.waiting.iter().map(|(_, queue)| queue.len()).sum::<usize>() >= MAX_QUEUED_CHECKS {
             return Err(check);
         }
         let own = site(check.remote);
@@ -276,7 +259,7 @@ impl Checker {
         };
         let has_pause =
             |other: &Check| other.remote == check.remote && self.failures.pause(other, now).is_some();
-        if queue.len() >= WAITING_TOGETHER || has_pause(&check) && queue.iter().any(has_pause) {
+        if queue.len() >= MAX_QUEUED_PER_SITE || has_pause(&check) && queue.iter().any(has_pause) {
             return Err(check);
         }
         queue.push_back(check);
@@ -327,6 +310,8 @@ impl Checker {
 
 #[cfg(test)]
 mod tests {
+    use crossbeam::channel::unbounded;
+
     use super::*;
     use crate::security::users::hash_password;
 
@@ -465,12 +450,12 @@ mod tests {
             let check = Check { number, ..from(remote, user, "", None) };
             checker.enqueue(check, now).is_ok()
         };
-        assert_eq!((0..5000).filter(|n| wait(1000 + n, flood, "eve")).count(), WAITING_TOGETHER);
+        assert_eq!((0..5000).filter(|n| wait(1000 + n, flood, "eve")).count(), MAX_QUEUED_PER_SITE);
         assert!((0..10).all(|number| wait(number, shop, "till")));
         assert!(wait(10, shop, "default") && !wait(11, shop, "default"), "one that has a pause");
         let order: Vec<usize> = std::iter::from_fn(|| checker.take_next(now)).map(|c| c.number).collect();
         assert_eq!(order[..6], [1000, 0, 1001, 1, 1002, 2]);
-        assert_eq!((order.len(), checker.waiting.len()), (WAITING_TOGETHER + 10, 1));
+        assert_eq!((order.len(), checker.waiting.len()), (MAX_QUEUED_PER_SITE + 10, 1));
         for _ in 0..FREE_FAILURES {
             checker.failures.note(&from(flood, "eve", "", None), Some(WRONG), now);
         }

@@ -3,11 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::thread::JoinHandle;
 
-use crossbeam::channel::{Receiver, Sender, unbounded};
+use crossbeam::channel::Receiver;
 use mio::Waker;
 
 use super::admin::ReplyTo;
@@ -16,13 +15,14 @@ use crate::admin::backup::BackupQuestion;
 use crate::admin::command::Report;
 use crate::journal::{AuditAnswer, AuditQuestion, Disclosure, Pages};
 use crate::net::connections::Context;
+use crate::node::worker::{ResultSender, Worker};
 use crate::security::users;
 use crate::shard::Shard;
 use crate::types::{NodeId, Value};
 use crate::wal::{Disk, SharedDisk};
 
 /// The number of questions that may wait. An auditor asks one at a time.
-const WAITING: usize = 64;
+const MAX_QUEUED_QUESTIONS: usize = 64;
 
 enum Question {
     /// With the state that the question takes.
@@ -39,19 +39,15 @@ enum Job {
 /// The thread for audits. It starts with the first question.
 pub(super) struct Audits {
     me: NodeId,
-    waker: Arc<Waker>,
     /// The path of `users.toml`, in a secured bank.
     users: Option<PathBuf>,
-    thread: Option<(Sender<Job>, JoinHandle<()>)>,
-    answered: Sender<(ReplyTo, Report)>,
-    answers: Receiver<(ReplyTo, Report)>,
+    worker: Worker<Job, (ReplyTo, Report)>,
 }
 
 impl Audits {
     pub(super) fn new(me: NodeId, waker: Arc<Waker>, context: &Context) -> Audits {
         let users = context.security().map(|security| security.dir().join(users::FILE));
-        let (answered, answers) = unbounded();
-        Audits { me, waker, users, thread: None, answered, answers }
+        Audits { me, users, worker: Worker::new(Some(me), "audits", waker) }
     }
 
     /// Passes a question to the thread. Its report comes from [`Audits::next_report`].
@@ -81,59 +77,55 @@ impl Audits {
     }
 
     fn pass(&mut self, reply: ReplyTo, question: Question, disk: &impl SharedDisk) {
-        let started = if self.thread.is_none() { self.start(disk.clone()) } else { Ok(()) };
-        let why = match (&self.thread, started) {
-            (Some((jobs, _)), _) if jobs.len() < WAITING => {
-                // The thread ends only after this sender.
-                let _ = jobs.send(Job::Answer(reply, question));
+        let me = self.me;
+        let disk = disk.clone();
+        let users = self.users.clone();
+        let started =
+            self.worker.ensure_started(move |jobs, reports| run(me, &disk, users.as_deref(), jobs, reports));
+        let why = match started {
+            Ok(()) if self.worker.queued() < MAX_QUEUED_QUESTIONS => {
+                self.worker.submit(Job::Answer(reply, question));
                 return;
             }
-            (_, Err(e)) => format!("no thread for audits: {e}"),
-            _ => "too many audits and backups run at once; try again later".into(),
+            Ok(()) => "too many audits and backups run at once; try again later".into(),
+            Err(e) => format!("no thread for audits: {e}"),
         };
-        // The receiver is in this struct.
-        let _ = self.answered.send((reply, Report::Failed(format!("{}: {why}", self.me))));
+        self.worker.refuse((reply, Report::Failed(format!("{me}: {why}"))));
     }
 
     /// Frees the state that a connection has taken.
     pub(super) fn forget(&self, token: usize) {
-        self.thread.iter().for_each(|(jobs, _)| _ = jobs.send(Job::Forget(token)));
+        self.worker.submit(Job::Forget(token));
     }
 
     pub(super) fn next_report(&self) -> Option<(ReplyTo, Report)> {
-        self.answers.try_recv().ok()
+        self.worker.results().next()
     }
+}
 
-    fn start(&mut self, disk: impl SharedDisk) -> io::Result<()> {
-        let (jobs, waiting) = unbounded();
-        let (me, waker, answered) = (self.me, self.waker.clone(), self.answered.clone());
-        let users = self.users.clone();
-        let works = move || {
-            let mut states: BTreeMap<Option<usize>, Option<Pages>> = BTreeMap::new();
-            for job in waiting {
-                match job {
-                    Job::Forget(token) => _ = states.remove(&Some(token)),
-                    Job::Answer(reply, question) => {
-                        let token = if let ReplyTo::Connection(token) = reply { Some(token) } else { None };
-                        let answer = match question {
-                            Question::Audit(question, state) => {
-                                answer(&disk, question, state, states.entry(token).or_default())
-                                    .map(Report::Audit)
-                            }
-                            Question::Backup(question) => {
-                                backups::answer(&disk, users.as_deref(), question).map(Report::Backup)
-                            }
-                        };
-                        let report = answer.unwrap_or_else(|e| Report::Failed(format!("{me}: {e}")));
-                        // These fail only if the event loop has ended.
-                        let _ = answered.send((reply, report));
-                        let _ = waker.wake();
+/// The loop of the thread.
+fn run(
+    me: NodeId,
+    disk: &impl SharedDisk,
+    users: Option<&Path>,
+    jobs: &Receiver<Job>,
+    reports: &ResultSender<(ReplyTo, Report)>,
+) {
+    let mut states: BTreeMap<Option<usize>, Option<Pages>> = BTreeMap::new();
+    for job in jobs {
+        match job {
+            Job::Forget(token) => _ = states.remove(&Some(token)),
+            Job::Answer(reply, question) => {
+                let token = if let ReplyTo::Connection(token) = reply { Some(token) } else { None };
+                let report = match question {
+                    Question::Audit(question, state) => {
+                        answer(disk, question, state, states.entry(token).or_default()).map(Report::Audit)
                     }
-                }
+                    Question::Backup(question) => backups::answer(disk, users, question).map(Report::Backup),
+                };
+                reports.send((reply, report.unwrap_or_else(|e| Report::Failed(format!("{me}: {e}")))));
             }
-        };
-        self.thread = Some((jobs, std::thread::Builder::new().name(format!("{me} audits")).spawn(works)?));
-        Ok(())
+        }
     }
 }
 
@@ -155,16 +147,4 @@ fn answer(
         *pages = None;
     }
     Ok(page.unwrap_or(AuditAnswer::End))
-}
-
-/// The thread uses the directory, which may be opened again at once.
-impl Drop for Audits {
-    fn drop(&mut self) {
-        if let Some((jobs, handle)) = self.thread.take() {
-            drop(jobs);
-            if handle.join().is_err() {
-                log::error!("{}: the thread for audits has panicked; see its message above", self.me);
-            }
-        }
-    }
 }

@@ -6,13 +6,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crossbeam::channel::{Receiver, Sender, bounded, unbounded};
+use crossbeam::channel::Receiver;
 use mio::Waker;
 
 use crate::bank::numbered::statement::{End, Statement};
+use crate::node::worker::{ResultSender, Worker};
 use crate::shard::statement::{Reader, Wanted};
 use crate::shard::{Run, Shard};
 use crate::two_phase::message::{Request, Response};
@@ -20,11 +20,11 @@ use crate::types::{AccountId, ClientId, MAX_HISTORY, NodeId, Slot};
 use crate::wal::{LogReader, SharedDisk, Wal};
 
 /// How long reading a statement may take. It then has the transfers that were found.
-const PATIENCE: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a request may wait for the thread. Its client sends a new one soon after.
-const WAIT: Duration = Duration::from_secs(4);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Requests that wait for the thread. Further ones get an answer without transfers.
-const WAITING: usize = 64;
+const MAX_QUEUED_REQUESTS: usize = 64;
 
 /// A request whose transfers are to be read.
 struct Task {
@@ -91,89 +91,69 @@ impl Asked {
 /// The thread that reads statements. It starts with the first one.
 pub(super) struct Statements<D> {
     me: NodeId,
-    waker: Arc<Waker>,
-    thread: Option<Thread<D>>,
-    answered: Sender<Answer>,
-    answers: Receiver<Answer>,
+    worker: Worker<(Task, LogReader<D>), Answer>,
+    is_stopping: Arc<AtomicBool>,
 }
 
 type Answer = (ClientId, Response);
 
-struct Thread<D> {
-    tasks: Sender<(Task, LogReader<D>)>,
-    stops: Arc<AtomicBool>,
-    handle: JoinHandle<()>,
-}
-
 impl<D: SharedDisk> Statements<D> {
     pub(crate) fn new(me: NodeId, waker: Arc<Waker>) -> Statements<D> {
-        let (answered, answers) = unbounded();
-        Statements { me, waker, thread: None, answered, answers }
+        Statements { me, worker: Worker::new(Some(me), "statements", waker), is_stopping: Arc::default() }
     }
 
     /// Gives the requests that the core has answered to the thread.
     pub(crate) fn begin(&mut self, asked: &mut Asked, wal: &Wal<D>) {
+        let me = self.me;
         for task in std::mem::take(&mut asked.answered) {
-            let (client, request) = (task.client, task.request);
-            if self.thread.is_none() {
-                self.start();
+            let Task { client, request, .. } = task;
+            let is_stopping = self.is_stopping.clone();
+            let started =
+                self.worker.ensure_started(move |tasks, answers| run(me, &is_stopping, tasks, answers));
+            if let Err(e) = started {
+                log::error!("{me}: no thread for statements: {e}");
+                self.worker.refuse((client, nothing(request, End::Unreadable)));
+            } else if self.worker.queued() >= MAX_QUEUED_REQUESTS || !self.worker.submit((task, wal.reader()))
+            {
+                self.worker.refuse((client, nothing(request, End::TimeUp)));
             }
-            let answer = match &self.thread {
-                Some(thread) if thread.tasks.try_send((task, wal.reader())).is_ok() => continue,
-                Some(_) => nothing(request, End::TimeUp),
-                None => nothing(request, End::Unreadable),
-            };
-            // The receiver is in this struct.
-            let _ = self.answered.send((client, answer));
         }
     }
 
     /// The answers that are ready.
     pub(crate) fn answers(&self) -> impl Iterator<Item = Answer> + '_ {
-        self.answers.try_iter()
-    }
-
-    fn start(&mut self) {
-        let (tasks, waiting) = bounded::<(Task, LogReader<D>)>(WAITING);
-        let (me, waker, answers) = (self.me, self.waker.clone(), self.answered.clone());
-        let stops = Arc::new(AtomicBool::new(false));
-        let stopped = stops.clone();
-        let reads = move || {
-            let mut reader = Reader::default();
-            for (Task { client, request, wanted, since }, log) in waiting {
-                let until = Instant::now() + PATIENCE;
-                let goes_on = || Instant::now() < until && !stopped.load(Ordering::Relaxed);
-                let response = match since.elapsed() < WAIT && goes_on() {
-                    true => reader.read(&log, &wanted, goes_on).map_or_else(
-                        |e| {
-                            log::error!("{me}: no statement of account {}: {}", wanted.account, e.what());
-                            nothing(request, End::Unreadable)
-                        },
-                        |statement| Response::Statement { request, statement },
-                    ),
-                    false => nothing(request, End::TimeUp),
-                };
-                let _ = answers.send((client, response));
-                let _ = waker.wake();
-            }
-        };
-        let started = std::thread::Builder::new().name(format!("{me} statements")).spawn(reads);
-        match started {
-            Ok(handle) => self.thread = Some(Thread { tasks, stops, handle }),
-            Err(e) => log::error!("{me}: no thread for statements: {e}"),
-        }
+        self.worker.results()
     }
 }
 
-/// The thread uses the directory, which may be opened again at once.
+/// Cuts the remaining tasks short, because the worker is dropped next and waits for them.
 impl<D> Drop for Statements<D> {
     fn drop(&mut self) {
-        if let Some(Thread { tasks, stops, handle }) = self.thread.take() {
-            stops.store(true, Ordering::Relaxed);
-            drop(tasks);
-            if handle.join().is_err() {
-                log::error!("{}: the thread for statements has panicked; see its message above", self.me);
-            }
-        }
+        self.is_stopping.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The loop of the thread.
+fn run<D: SharedDisk>(
+    me: NodeId,
+    is_stopping: &AtomicBool,
+    tasks: &Receiver<(Task, LogReader<D>)>,
+    answers: &ResultSender<Answer>,
+) {
+    let mut reader = Reader::default();
+    for (Task { client, request, wanted, since }, log) in tasks {
+        let deadline = Instant::now() + READ_TIMEOUT;
+        let has_time = || Instant::now() < deadline && !is_stopping.load(Ordering::Relaxed);
+        let response = match since.elapsed() < QUEUE_TIMEOUT && has_time() {
+            true => reader.read(&log, &wanted, has_time).map_or_else(
+                |e| {
+                    log::error!("{me}: no statement of account {}: {}", wanted.account, e.what());
+                    nothing(request, End::Unreadable)
+                },
+                |statement| Response::Statement { request, statement },
+            ),
+            false => nothing(request, End::TimeUp),
+        };
+        answers.send((client, response));
     }
 }
