@@ -7,7 +7,7 @@
 //! The paying clients are spread over all servers, and the reader asks all of them in turn. For
 //! comparison, it also reads an account that nobody uses.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufReader, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use shardpaxosbank::config::{Settings, Topology};
 use shardpaxosbank::internal::metrics::{median, quantile};
 use shardpaxosbank::internal::net::Address;
+use shardpaxosbank::internal::resp::reply_reader::read_reply;
 use shardpaxosbank::internal::runner::cluster::{Cluster, DataDir, Fleet};
 use shardpaxosbank::types::NodeId;
 
@@ -47,9 +48,7 @@ impl Connection {
     }
 
     fn reply(&mut self) -> String {
-        let mut line = String::new();
-        self.0.read_line(&mut line).expect("the server replies");
-        line
+        read_reply(&mut self.0).expect("the server replies").to_string()
     }
 
     fn ask(&mut self, line: &str) -> (String, Duration) {

@@ -8,6 +8,7 @@ use crate::client::{Bank, Error, TIMEOUT};
 use crate::exit::{CommandError, ResultExt};
 use crate::ledger::{Account, Amount, Cause, Request};
 use crate::net::connections::Endpoints;
+use crate::resp::reply_reader::{Token, read_token};
 use crate::two_phase::Outcome;
 use crate::types::Reason;
 
@@ -108,24 +109,27 @@ fn pipeline(stream: &mut BufReader<TcpStream>, payments: &[Payment]) -> io::Resu
         part.iter().for_each(|payment| payment.put(&mut bytes));
         stream.get_mut().write_all(&bytes)?;
         for _ in part {
-            outcomes.push(read_reply(stream, &mut bytes)?);
+            let reply = read_token(stream, &mut bytes).map_err(|e| match e.kind() {
+                io::ErrorKind::UnexpectedEof => io::Error::other("the server has closed the connection"),
+                _ => e,
+            })?;
+            outcomes.push(outcome_of(reply).ok_or_else(|| io::Error::other(reply.to_string()))?);
         }
     }
     Ok(outcomes)
 }
 
-/// Reads a stamp, or an error. `line` is a buffer.
-fn read_reply(stream: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<Outcome> {
-    line.clear();
-    stream.read_until(b'\n', line)?;
-    match line.split(|byte| *byte == b' ').next().unwrap_or_default() {
-        [] => Err(io::Error::other("the server has closed the connection")),
-        [b'$', ..] => stream.skip_until(b'\n').map(|_| Outcome::Committed),
-        b"-UNKNOWN" => Ok(Outcome::Unknown),
-        b"-INSUFFICIENT" => Ok(Outcome::Aborted(Reason::InsufficientBalance)),
+/// The outcome that a stamp or an error code stands for. `None` if no load explains the reply.
+fn outcome_of(reply: Token<'_>) -> Option<Outcome> {
+    let Token::Error(text) = reply else {
+        return matches!(reply, Token::Bulk(_)).then_some(Outcome::Committed);
+    };
+    match text.split(' ').next()? {
+        "UNKNOWN" => Some(Outcome::Unknown),
+        "INSUFFICIENT" => Some(Outcome::Aborted(Reason::InsufficientBalance)),
         // A server that refuses work counts as one that cannot reach its shard in time.
-        b"-NOQUORUM" | b"-BUSY" => Ok(Outcome::Aborted(Reason::NoQuorum)),
-        b"-LOCKED" => Ok(Outcome::Aborted(Reason::LockContention)),
-        _ => Err(io::Error::other(String::from_utf8_lossy(line).trim().to_string())),
+        "NOQUORUM" | "BUSY" => Some(Outcome::Aborted(Reason::NoQuorum)),
+        "LOCKED" => Some(Outcome::Aborted(Reason::LockContention)),
+        _ => None,
     }
 }

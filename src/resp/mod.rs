@@ -12,6 +12,7 @@
 //! * [`outcome`] has the replies with the outcome of a request. An error begins with a code in
 //!   capitals for programs, by which [`errors`] counts it.
 //! * [`reading`] has the replies with entries of the journal, and with balances of the past.
+//! * [`reply_reader`] is the client's side: it turns bytes back into replies.
 //!
 //! A driver stores the received bytes and the protocol version of the connection. It decodes until
 //! no complete request is left, answers in the order of the requests, and closes the connection
@@ -29,6 +30,7 @@ pub(crate) mod errors;
 pub(crate) mod outcome;
 pub(crate) mod parameters;
 pub(crate) mod reading;
+pub mod reply_reader;
 pub(crate) mod transaction;
 
 pub(crate) use codec::ProtocolError;

@@ -7,6 +7,8 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use shardpaxosbank::client::Bank;
+use shardpaxosbank::internal::resp::Reply;
+use shardpaxosbank::internal::resp::reply_reader::read_reply;
 use shardpaxosbank::ledger::{Account, Amount, Request, Stamp};
 
 use crate::requests::three_running_shards;
@@ -14,15 +16,17 @@ use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{LIMIT, Running, eventually, run};
 use crate::typed_requests::script;
 
-/// Reads a reply. Arrays and maps become arrays, and all other replies but null become strings.
 fn reply(guest: &mut Guest) -> Value {
-    let line = guest.reply();
-    let mut items = |count: usize| (0..count).map(|_| reply(guest)).collect();
-    match line.split_at_checked(1).map(|(kind, count)| (kind, count.parse::<usize>())) {
-        Some(("*", Ok(count))) => items(count),
-        Some(("%", Ok(count))) => items(2 * count),
-        Some(("*" | "_", Err(_))) => Value::Null,
-        _ => line.into(),
+    to_json(read_reply(&mut guest.0).expect("a reply"))
+}
+
+/// Arrays and maps become arrays, and all other replies but null become strings.
+fn to_json(reply: Reply) -> Value {
+    match reply {
+        Reply::Array(items) => items.into_iter().map(to_json).collect(),
+        Reply::Map(pairs) => pairs.into_iter().flat_map(|(key, value)| [key, value]).map(to_json).collect(),
+        Reply::Null => Value::Null,
+        value => value.to_string().into(),
     }
 }
 

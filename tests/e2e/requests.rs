@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::{Duration, SystemTime};
 
+use shardpaxosbank::internal::resp::reply_reader::read_reply;
 use shardpaxosbank::ledger::Stamp;
 
 use crate::resp::talk;
@@ -27,9 +28,7 @@ pub fn three_running_shards() -> Processes {
 
 /// Reads a reply. The items of an array are joined by spaces.
 fn reply(guest: &mut Guest) -> String {
-    let first = guest.reply();
-    let Some(count) = first.strip_prefix('*') else { return first };
-    (0..count.parse().expect("a length")).map(|_| reply(guest)).collect::<Vec<_>>().join(" ")
+    read_reply(&mut guest.0).expect("a reply").to_string()
 }
 
 /// Sends a request as an array, as libraries do, and returns the reply.

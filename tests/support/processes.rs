@@ -1,6 +1,6 @@
 //! A bank of `bank node` processes, and a Redis client for it.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,6 +11,7 @@ use shardpaxosbank::internal::admin::command::{AdminCommand, Report};
 use shardpaxosbank::internal::admin::connection;
 use shardpaxosbank::internal::admin::status::Role;
 use shardpaxosbank::internal::admin::status::Status;
+use shardpaxosbank::internal::resp::reply_reader::read_token;
 use shardpaxosbank::ledger::{Account, Stamp};
 use shardpaxosbank::types::{NodeId, ShardId};
 use tempfile::TempDir;
@@ -248,10 +249,11 @@ impl Guest {
         reply.parse().unwrap_or_else(|_| panic!("{request}: {reply}"))
     }
 
-    /// Reads the next reply.
+    /// Reads the next reply, or only the header of an array. It is empty if the connection is closed.
     pub fn reply(&mut self) -> String {
-        let line = self.line();
-        // A bulk string consists of its length and its content.
-        if line.starts_with('$') { self.line() } else { line }
+        match read_token(&mut self.0, &mut Vec::new()) {
+            Err(e) if e.kind() == ErrorKind::UnexpectedEof => String::new(),
+            token => token.expect("a reply").to_string().trim_end().into(),
+        }
     }
 }

@@ -192,9 +192,7 @@ fn interop_a_full_disk_under_the_journal_stops_no_server() {
     let length = paid.bank.metric(1, "_journal_bytes");
     assert!(length > 0.0 && paid.bank.metric(1, "unwritten_bytes") == length);
     let mut guest = Guest::of(&paid.bank.all, 1);
-    guest.ask("INFO server");
-    let mut lines = std::iter::repeat_with(|| guest.line()).take_while(|line| !line.is_empty());
-    assert!(lines.any(|line| line == format!("journal_unwritten_bytes:{length}")));
+    assert!(guest.ask("INFO server").lines().any(|line| line == format!("journal_unwritten_bytes:{length}")));
 
     paid.bank.restart_with(1, &[]);
     let is_written = || fs::metadata(paid.file(1)).is_ok_and(|file| file.len() as f64 > length);

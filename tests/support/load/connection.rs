@@ -1,10 +1,11 @@
 //! A blocking RESP connection.
 
-use std::io::{self, BufRead, BufReader, ErrorKind, Write};
+use std::io::{self, BufReader, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
 use shardpaxosbank::internal::net::connections::Context;
+use shardpaxosbank::internal::resp::reply_reader::read_reply;
 use shardpaxosbank::types::NodeId;
 
 /// The time in which a server must accept a connection.
@@ -35,17 +36,6 @@ impl Connection {
     /// Reads a reply. Returns a line with its sign, the content of a bulk string, or the elements
     /// of an array with spaces between them.
     pub fn reply(&mut self) -> io::Result<String> {
-        let line = self.line()?;
-        match line.strip_prefix('*').and_then(|count| count.parse::<usize>().ok()) {
-            Some(count) => Ok((0..count).map(|_| self.reply()).collect::<io::Result<Vec<_>>>()?.join(" ")),
-            None if line.starts_with('$') => self.line(),
-            None => Ok(line),
-        }
-    }
-
-    fn line(&mut self) -> io::Result<String> {
-        let mut line = String::new();
-        self.0.read_line(&mut line)?;
-        line.strip_suffix("\r\n").map(String::from).ok_or(ErrorKind::UnexpectedEof.into())
+        read_reply(&mut self.0).map(|reply| reply.to_string())
     }
 }

@@ -14,6 +14,8 @@ use crate::admin::status::Status;
 use crate::codec::Opener;
 use crate::net::Line;
 use crate::net::connections::Context;
+use crate::resp::Reply;
+use crate::resp::reply_reader::{malformed, read_reply};
 use crate::types::{AccountId, NodeId};
 
 /// How long a connection, and each answer, may take.
@@ -23,8 +25,6 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const LOOKUP_PATIENCE: Duration = Duration::from_secs(20);
 /// The maximum size of a reply. It suffices for a page of the largest transactions.
 const REPLY_BYTES: u64 = 16 << 20;
-/// How deep the arrays of a reply are nested at most.
-const REPLY_DEPTH: usize = 4;
 
 /// A gateway's reply, made of texts and arrays, or what was derived from its replies.
 pub(super) type Found = Result<Value, AskError>;
@@ -105,32 +105,15 @@ fn connect(context: &Context, server: NodeId) -> io::Result<BufReader<Line>> {
 fn exchange(gateway: &mut BufReader<Line>, words: &[&str]) -> io::Result<Found> {
     let bulks: String = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
     gateway.get_mut().write_all(format!("*{}\r\n{bulks}", words.len()).as_bytes())?;
-    read_reply(&mut gateway.take(REPLY_BYTES), REPLY_DEPTH)
+    to_json(read_reply(&mut gateway.take(REPLY_BYTES))?)
 }
 
-fn read_reply(reply: &mut impl BufRead, depth: usize) -> io::Result<Found> {
-    Ok(match read_line(reply)?.split_at_checked(1) {
-        Some(("-", refusal)) => Err(AskError::Refused(refusal.into())),
-        Some(("+", text)) => Ok(text.into()),
-        // A key or a memo may contain line breaks.
-        Some(("$", length)) if let Ok(length) = length.parse() => {
-            let mut text = String::new();
-            reply.by_ref().take(length).read_to_string(&mut text)?;
-            read_line(reply)?;
-            Ok(text.into())
-        }
-        Some(("*", count)) if let (Ok(count), 1..) = (count.parse::<usize>(), depth) => {
-            (0..count).map(|_| read_reply(reply, depth - 1)).collect::<io::Result<Found>>()?
-        }
-        _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "its reply makes no sense")),
-    })
-}
-
-fn read_line(reply: &mut impl BufRead) -> io::Result<String> {
-    let mut line = String::new();
-    reply.read_line(&mut line)?;
-    match line.strip_suffix("\r\n") {
-        Some(line) => Ok(line.to_string()),
-        None => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the connection was closed")),
+fn to_json(reply: Reply) -> io::Result<Found> {
+    match reply {
+        Reply::Error(refusal) => Ok(Err(AskError::Refused(refusal))),
+        Reply::Simple(text) => Ok(Ok(text.into())),
+        Reply::Bulk(bytes) => Ok(Ok(String::from_utf8(bytes).map_err(|_| malformed())?.into())),
+        Reply::Array(items) => items.into_iter().map(to_json).collect(),
+        _ => Err(malformed()),
     }
 }
