@@ -1,13 +1,13 @@
-//! The requests of `bank client` for numbered accounts. The grammar has all others.
+//! The flags and the help of `bank client` for numbered accounts. They fill in the requests of the
+//! grammar.
 
 use clap::Subcommand;
-use shardpaxosbank::internal::bank::numbered::reservations::{Intent, Ttl};
+use shardpaxosbank::internal::bank::numbered::reservations::Intent;
 use shardpaxosbank::internal::cli::client::ClientRequest;
+use shardpaxosbank::internal::grammar::{DEFAULT_HISTORY_COUNT, Numbered, parse_key};
 use shardpaxosbank::internal::two_phase::Op;
 use shardpaxosbank::testset;
-use shardpaxosbank::types::{
-    AccountId, MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer, TxnId,
-};
+use shardpaxosbank::types::{AccountId, KeyText, MAX_HISTORY, MAX_RESERVATION_SECONDS, Transfer, TxnId};
 
 use crate::BadValue;
 
@@ -28,7 +28,7 @@ pub enum Request {
         #[arg(long, value_parser = transaction)]
         id: Option<TxnId>,
         #[arg(long, help = KEY_HELP, conflicts_with = "id", value_parser = key)]
-        key: Option<String>,
+        key: Option<KeyText>,
     },
     /// Make several transfers together or not at all. The exit codes are those of `transfer`.
     Transaction {
@@ -39,7 +39,7 @@ pub enum Request {
         #[arg(long, value_parser = transaction)]
         id: Option<TxnId>,
         #[arg(long, help = KEY_HELP, conflicts_with = "id", value_parser = key)]
-        key: Option<String>,
+        key: Option<KeyText>,
     },
     /// Reserve money for a transfer. `post` spends it, `void` gives it back, and so does the end of
     /// its time.
@@ -49,7 +49,7 @@ pub enum Request {
         #[arg(allow_negative_numbers = true)]
         amount: i64,
         #[arg(long, help = KEY_HELP, value_parser = key)]
-        key: String,
+        key: KeyText,
         #[arg(help = format!("Seconds until the money comes back, from 1 to {MAX_RESERVATION_SECONDS}"))]
         #[arg(long, value_parser = clap::value_parser!(u64).range(1..=MAX_RESERVATION_SECONDS))]
         ttl: u64,
@@ -62,20 +62,21 @@ pub enum Request {
         amount: i64,
         /// The key under which the money was reserved.
         #[arg(long, value_parser = key)]
-        key: String,
+        key: KeyText,
     },
     /// Give reserved money back to the account that would have paid.
     Void {
         from: u64,
         /// The key under which the money was reserved.
         #[arg(long, value_parser = key)]
-        key: String,
+        key: KeyText,
     },
     /// List the last transfers of an account, newest first, with the balance after each.
     History {
         account: u64,
         /// How many transfers to list.
-        #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_HISTORY)))]
+        #[arg(long, default_value_t = DEFAULT_HISTORY_COUNT)]
+        #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_HISTORY)))]
         count: u32,
     },
     /// Open a session, whose ids can name transfers, and print its name.
@@ -105,11 +106,8 @@ pub enum Consistency {
     Local,
 }
 
-fn key(text: &str) -> Result<String, BadValue> {
-    match text.len() {
-        1..=MAX_KEY_BYTES => Ok(text.into()),
-        length => Err(BadValue::KeyLength(length)),
-    }
+fn key(text: &str) -> Result<KeyText, BadValue> {
+    parse_key(text.as_bytes()).map_err(|_| BadValue::KeyLength(text.len()))
 }
 
 fn transaction(text: &str) -> Result<TxnId, BadValue> {
@@ -119,32 +117,33 @@ fn transaction(text: &str) -> Result<TxnId, BadValue> {
 impl Request {
     pub fn into_request(self) -> ClientRequest {
         let transfer = |from, to, amount| Transfer { from: AccountId(from), to: AccountId(to), amount };
-        let keyed = |transfers: &[Transfer], key: String, intent| Op::Keyed {
-            key: key.as_bytes().into(),
-            transfers: transfers.into(),
-            intent,
-        };
         ClientRequest::Op(match self {
-            Request::Transfer { from, to, amount, id, key } => match (transfer(from, to, amount), id, key) {
-                (transfer, _, Some(key)) => keyed(&[transfer], key, Intent::Pay),
-                (transfer, Some(id), None) => Op::Named { id, transfer },
-                (transfer, None, None) => Op::Transfer(transfer),
-            },
-            Request::Transaction { transfers, key: Some(key), .. } => keyed(&transfers, key, Intent::Pay),
+            Request::Transfer { from, to, amount, id, key } => {
+                Numbered::Transfer { transfer: transfer(from, to, amount), id, key }.into()
+            }
+            Request::Transaction { transfers, key: Some(key), .. } => {
+                Op::Keyed { key, transfers: transfers.into(), intent: Intent::Pay }
+            }
             Request::Transaction { transfers, id, .. } => Op::Transaction { id, transfers: transfers.into() },
             Request::Hold { from, to, amount, key, ttl } => {
-                keyed(&[transfer(from, to, amount)], key, Intent::Hold(Ttl(ttl * 1000)))
+                Numbered::Hold { transfer: transfer(from, to, amount), key, seconds: ttl }.into()
             }
             Request::Post { from, to, amount, key } => {
-                keyed(&[transfer(from, to, amount)], key, Intent::Post)
+                Numbered::Post { transfer: transfer(from, to, amount), key }.into()
             }
-            Request::Void { from, key } => keyed(&[transfer(from, from, 0)], key, Intent::Void),
-            Request::History { account, count } => Op::Statement(AccountId(account), count),
+            Request::Void { from, key } => Numbered::Void { account: AccountId(from), key }.into(),
+            Request::History { account, count } => {
+                Numbered::History { account: AccountId(account), count }.into()
+            }
             Request::Session => Op::Open,
             Request::Txn { id } => Op::Lookup(id),
-            Request::Balance { account, reserved: true, .. } => Op::ReadFull(AccountId(account)),
+            Request::Balance { account, reserved: true, .. } => {
+                Numbered::FullBalance(AccountId(account)).into()
+            }
             Request::Balance { account, consistency, .. } => match consistency {
-                Consistency::Linearizable => Op::Read(AccountId(account)),
+                Consistency::Linearizable => {
+                    Numbered::Balance { account: AccountId(account), local: false }.into()
+                }
                 Consistency::Local => return ClientRequest::LocalBalances(AccountId(account)),
             },
         })

@@ -109,6 +109,9 @@ pub mod internal {
     }
     expose!(admin, bank, bench, cli, clock, codec, exit, journal, metrics, node, operate, paxos, print);
     expose!(resp, runner, security, shard, sim, trace, two_phase, wal, relay in client);
+    pub mod grammar {
+        pub use crate::ledger::grammar::numbered::{DEFAULT_HISTORY_COUNT, Numbered, parse_key};
+    }
     pub mod net {
         pub use crate::net::{address::*, connection::*, frame::*, line::*, listen::*};
         pub use crate::net::{call, connections};

@@ -7,6 +7,8 @@
 
 use std::borrow::Cow;
 
+use crate::ledger::grammar::word::{is_word, number};
+
 /// Maximum number of arguments of a request, its name included.
 pub(crate) const MAX_ARGS: usize = 16;
 /// Maximum number of arguments of `TRANSACT` and `BALANCES`. It leaves room for a list that is
@@ -192,19 +194,6 @@ fn take_inline<'a>(rest: &mut &'a [u8]) -> Result<Args<'a>, Stop> {
         return Err(ProtocolError::Quoted.into());
     }
     Ok(args)
-}
-
-/// Parses decimal digits, with leading zeros allowed. Returns `None` for anything else and for
-/// overflow.
-pub(super) fn number(digits: &[u8]) -> Option<u64> {
-    let append =
-        |number: u64, byte: &u8| number.checked_mul(10)?.checked_add(char::from(*byte).to_digit(10)?.into());
-    digits.iter().try_fold(0, append).filter(|_| !digits.is_empty())
-}
-
-/// Compares bytes with a word and ignores the letter case.
-pub(super) fn is_word(bytes: &[u8], word: &str) -> bool {
-    bytes.eq_ignore_ascii_case(word.as_bytes())
 }
 
 /// Version of the protocol, which decides the form of replies.

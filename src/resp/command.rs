@@ -1,21 +1,18 @@
 //! Parses arguments into commands. Names and keywords may be in either letter case.
-//! [`catalog`] lists the requests and their forms.
+//! [`catalog`] lists the requests and their forms. The [`grammar`] parses those about accounts.
 //!
 //! Numbers are decimal, with leading zeros allowed. A session is written as the bank shows it
 //! (`D1-2`) or as a plain number.
 
 use std::fmt;
 
-use crate::ledger::grammar;
+use crate::ledger::grammar::numbered::{self, Numbered, SyntaxError};
+use crate::ledger::grammar::word::{SHOWN_BYTES, is_word, number, show};
+use crate::ledger::grammar::{self, Verb};
 use crate::resp::catalog::{self, Query, REQUESTS};
-use crate::resp::codec::{MAX_WORD_BYTES, Protocol, Reply, is_word, number};
+use crate::resp::codec::{MAX_WORD_BYTES, Protocol, Reply};
 use crate::resp::outcome;
-use crate::types::{
-    AccountId, KeyText, MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer, TxnId,
-};
-
-/// The transfers that `HISTORY` lists without `COUNT`.
-const HISTORY_COUNT: u32 = 10;
+use crate::types::TxnId;
 
 /// The user whom Redis means if a login names none.
 const DEFAULT_USER: &[u8] = b"default";
@@ -24,42 +21,8 @@ const DEFAULT_USER: &[u8] = b"default";
 pub enum Command {
     /// Open a session.
     Session,
-    /// The amount is from 0 to `i64::MAX`. Nothing else about the transfer is checked.
-    Transfer {
-        transfer: Transfer,
-        /// The transaction's id, if the client has a session.
-        id: Option<TxnId>,
-        /// The client's own key, not empty.
-        key: Option<KeyText>,
-    },
-    /// Reserve money for a transfer.
-    Hold {
-        transfer: Transfer,
-        key: KeyText,
-        seconds: u64,
-    },
-    /// Make a transfer with reserved money.
-    Post {
-        transfer: Transfer,
-        key: KeyText,
-    },
-    /// Give reserved money back.
-    Void {
-        account: AccountId,
-        key: KeyText,
-    },
-    /// Return the balance and what is reserved beside it.
-    FullBalance(AccountId),
-    Balance {
-        account: AccountId,
-        /// Read what one server has applied, instead of a linearizable read.
-        local: bool,
-    },
-    /// List the last transfers of an account, newest first.
-    History {
-        account: AccountId,
-        count: u32,
-    },
+    /// A request that numbered accounts have in a form of their own.
+    Numbered(Numbered),
     /// A request for named accounts, or `TRANSACT` or `CANCEL` for numbered ones.
     Ledger(grammar::Command),
     /// Return the outcome of a transfer.
@@ -132,29 +95,14 @@ pub fn parse(args: &[&[u8]]) -> Result<Command, Reply> {
     if let Some(long) = rest.iter().find(|arg| arg.len() > MAX_WORD_BYTES) {
         return Err(error(&format!("an argument has at most {MAX_WORD_BYTES} bytes, not {}", long.len())));
     }
+    if let Some(verb) = Verb::of(name) {
+        return numbered::parse(verb, rest).map(Command::Numbered).map_err(|e| syntax_error(verb.name(), e));
+    }
     match (lower(name).as_str(), rest) {
         ("session", []) => Ok(Command::Session),
-        ("transfer", [from, to, amount]) => transfer(from, to, amount, None, None),
-        ("transfer", [from, to, amount, keyword, key]) if is_word(keyword, "KEY") => {
-            transfer(from, to, amount, None, Some(parse_key(key)?))
+        ("txn", [id]) => {
+            numbered::parse_id(id).map(Command::Txn).map_err(|mistake| outcome::invalid(&mistake))
         }
-        ("transfer", [from, to, amount, keyword, id]) => {
-            expect_word("transfer", keyword, "ID")?;
-            transfer(from, to, amount, Some(id), None)
-        }
-        (name @ ("hold" | "post" | "void"), _) => parse_pending(name, rest),
-        ("balance", [account, keyword]) if is_word(keyword, "FULL") => {
-            Ok(Command::FullBalance(parse_account(account, "account")?))
-        }
-        ("balance", [account]) => {
-            Ok(Command::Balance { account: parse_account(account, "account")?, local: false })
-        }
-        ("balance", [account, keyword]) => {
-            expect_word("balance", keyword, "LOCAL")?;
-            Ok(Command::Balance { account: parse_account(account, "account")?, local: true })
-        }
-        ("history", _) => parse_history(rest),
-        ("txn", [id]) => Ok(Command::Txn(parse_id(id)?)),
         ("ping", []) => Ok(Command::Ping(None)),
         ("ping", [message]) => Ok(Command::Ping(Some(message.to_vec()))),
         ("hello", []) => Ok(Command::Hello { protocol: None, credentials: None, name: None }),
@@ -206,69 +154,6 @@ fn absent_stream_request(name: &[u8]) -> Option<&'static str> {
         is_among(&["XLEN", "XINFO"])
             .then_some("XRANGE journal - + COUNT 1 gives the first entry, and XREVRANGE the last")
     }
-}
-
-/// Parses a request for the last transfers of an account.
-fn parse_history(rest: &[&[u8]]) -> Result<Command, Reply> {
-    let (account, count) = match rest {
-        [account] => (account, HISTORY_COUNT),
-        [account, keyword, count] => {
-            expect_word("history", keyword, "COUNT")?;
-            let most = u64::from(MAX_HISTORY);
-            let wanted = number(count).filter(|count| (1..=most).contains(count));
-            let wrong = || error(&format!("COUNT is 1 to {most}, not '{}'", show(count)));
-            (account, wanted.ok_or_else(wrong)? as u32)
-        }
-        _ => return Err(wrong_count("history")),
-    };
-    Ok(Command::History { account: parse_account(account, "account")?, count })
-}
-
-/// Parses a request for a reservation.
-fn parse_pending(name: &str, rest: &[&[u8]]) -> Result<Command, Reply> {
-    match (name, rest) {
-        ("hold", [from, to, amount, keyword, key, ttl, seconds]) => {
-            expect_word(name, keyword, "KEY")?;
-            expect_word(name, ttl, "TTL")?;
-            let (transfer, key) = (parse_transfer(from, to, amount)?, parse_key(key)?);
-            Ok(Command::Hold { transfer, key, seconds: parse_seconds(seconds)? })
-        }
-        ("post", [from, to, amount, keyword, key]) => {
-            expect_word(name, keyword, "KEY")?;
-            Ok(Command::Post { transfer: parse_transfer(from, to, amount)?, key: parse_key(key)? })
-        }
-        ("void", [account, keyword, key]) => {
-            expect_word(name, keyword, "KEY")?;
-            Ok(Command::Void { account: parse_account(account, "from")?, key: parse_key(key)? })
-        }
-        _ => Err(wrong_count(name)),
-    }
-}
-
-fn transfer(
-    from: &[u8],
-    to: &[u8],
-    amount: &[u8],
-    id: Option<&[u8]>,
-    key: Option<KeyText>,
-) -> Result<Command, Reply> {
-    let transfer = parse_transfer(from, to, amount)?;
-    Ok(Command::Transfer { transfer, id: id.map(parse_id).transpose()?, key })
-}
-
-fn parse_transfer(from: &[u8], to: &[u8], amount: &[u8]) -> Result<Transfer, Reply> {
-    let (from, to) = (parse_account(from, "from")?, parse_account(to, "to")?);
-    let amount = number(amount)
-        .and_then(|amount| i64::try_from(amount).ok())
-        .ok_or_else(|| not_a_number("amount", i64::MAX as u64, amount))?;
-    Ok(Transfer { from, to, amount })
-}
-
-fn parse_seconds(word: &[u8]) -> Result<u64, Reply> {
-    let seconds = number(word).filter(|seconds| (1..=MAX_RESERVATION_SECONDS).contains(seconds));
-    seconds.ok_or_else(|| {
-        error(&format!("a TTL is 1 to {MAX_RESERVATION_SECONDS} seconds, not '{}'", show(word)))
-    })
 }
 
 fn hello(version: &[u8], options: &[&[u8]]) -> Result<Command, Reply> {
@@ -332,23 +217,6 @@ fn query(asked: &[&[u8]]) -> Result<Query, Reply> {
 
 // ---- Arguments --------------------------------------------------------------------------------
 
-fn parse_account(word: &[u8], what: &str) -> Result<AccountId, Reply> {
-    number(word).map(AccountId).ok_or_else(|| not_a_number(what, u64::MAX, word))
-}
-
-fn parse_id(word: &[u8]) -> Result<TxnId, Reply> {
-    let shape = "ID must be SESSION:SEQUENCE as in D1-2:7, with a sequence from 1";
-    let id = std::str::from_utf8(word).ok().and_then(|text| text.parse().ok());
-    id.ok_or_else(|| error(&format!("{shape}, not '{}'", show(word))))
-}
-
-fn parse_key(word: &[u8]) -> Result<KeyText, Reply> {
-    match word.len() {
-        1..=MAX_KEY_BYTES => Ok(KeyText::from_slice(word)),
-        length => Err(error(&format!("a KEY has 1 to {MAX_KEY_BYTES} bytes, not {length}"))),
-    }
-}
-
 /// Checks a name by the rule of Redis: lists show one client per line with its name.
 fn parse_name(word: &[u8]) -> Result<String, Reply> {
     let name = String::from_utf8(word.to_vec()).ok();
@@ -362,19 +230,8 @@ fn lower(word: &[u8]) -> String {
 
 // ---- Errors --------------------------------------------------------------------------------
 
-/// Maximum length of a client's text that an error repeats.
-const SHOWN_BYTES: usize = MAX_WORD_BYTES / 2;
-
-fn show(word: &[u8]) -> String {
-    String::from_utf8_lossy(&word[..word.len().min(SHOWN_BYTES)]).into_owned()
-}
-
 fn error(text: &str) -> Reply {
     Reply::Error(format!("ERR {text}"))
-}
-
-fn not_a_number(what: &str, max: u64, word: &[u8]) -> Reply {
-    error(&format!("{what} must be a whole number from 0 to {max}, not '{}'", show(word)))
 }
 
 /// The whole form of a request for money, as part of an error.
@@ -382,14 +239,14 @@ fn form(name: &str) -> String {
     catalog::form(name).map_or(String::new(), |form| format!("; the form is {form}"))
 }
 
-fn expect_word(name: &str, word: &[u8], expected: &str) -> Result<(), Reply> {
-    let all = match name {
-        "transfer" => "ID or KEY",
-        "balance" => "FULL or LOCAL",
-        _ => expected,
-    };
-    let text = || format!("syntax error: expected {all}, not '{}'{}", show(word), form(name));
-    is_word(word, expected).then_some(()).ok_or_else(|| error(&text()))
+fn syntax_error(name: &str, mistake: SyntaxError) -> Reply {
+    match mistake {
+        SyntaxError::ArgumentCount => wrong_count(name),
+        SyntaxError::Keyword { expected, found } => {
+            error(&format!("syntax error: expected {expected}, not '{found}'{}", form(name)))
+        }
+        SyntaxError::Value(invalid) => outcome::invalid(&invalid),
+    }
 }
 
 fn wrong_count(name: &str) -> Reply {

@@ -6,6 +6,7 @@
 //! too: it would have to be read at the very moment at which the transfers take effect.
 
 use crate::ledger::grammar;
+use crate::ledger::grammar::numbered::Numbered;
 use crate::resp::codec::Reply;
 use crate::resp::command::Command;
 use crate::types::{KeyText, Transfer, TxnId};
@@ -95,7 +96,9 @@ impl Transaction {
                 Step::Answer(Reply::OK)
             }
             Ok(Command::Exec) => self.queue.take().map_or(Step::Single, Queue::finish),
-            Ok(Command::Transfer { transfer, id, key }) => Step::Answer(queue.add(*transfer, *id, key)),
+            Ok(Command::Numbered(Numbered::Transfer { transfer, id, key })) => {
+                Step::Answer(queue.add(*transfer, *id, key))
+            }
             Ok(Command::Ledger(command)) if !matches!(command, grammar::Command::Read(_)) => {
                 Step::Answer(queue.spoil(misplaced(NOT_QUEUED)))
             }

@@ -7,9 +7,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::bank::numbered::reservations::Intent;
+use crate::bank::numbered::reservations::{Intent, Ttl};
 use crate::bank::numbered::statement::Statement;
 use crate::bank::{Fingerprint, Span};
+use crate::ledger::grammar::numbered::Numbered;
 use crate::ledger::{self, Account, AccountInfo, Decline, Query, Reading, Stamp, Unread, grammar};
 use crate::two_phase::message::{Request, Response};
 use crate::two_phase::servers::Reach;
@@ -136,6 +137,27 @@ impl Op {
 }
 
 /// The operation for a command that has passed its check. A read of the past may need more.
+/// A local read needs no coordinator. If it gets here nevertheless, it becomes a linearizable one.
+impl From<Numbered> for Op {
+    #[inline]
+    fn from(request: Numbered) -> Op {
+        let keyed = |key, transfer: Transfer, intent| Op::Keyed { key, transfers: [transfer].into(), intent };
+        match request {
+            Numbered::Transfer { transfer, key: Some(key), .. } => keyed(key, transfer, Intent::Pay),
+            Numbered::Transfer { transfer, id: Some(id), .. } => Op::Named { id, transfer },
+            Numbered::Transfer { transfer, .. } => Op::Transfer(transfer),
+            Numbered::Hold { transfer, key, seconds } => {
+                keyed(key, transfer, Intent::Hold(Ttl(seconds * 1000)))
+            }
+            Numbered::Post { transfer, key } => keyed(key, transfer, Intent::Post),
+            Numbered::Void { account, key } => Op::on_key(account, key, Intent::Void),
+            Numbered::FullBalance(account) => Op::ReadFull(account),
+            Numbered::Balance { account, .. } => Op::Read(account),
+            Numbered::History { account, count } => Op::Statement(account, count),
+        }
+    }
+}
+
 impl From<grammar::Command> for Op {
     fn from(command: grammar::Command) -> Op {
         match command {

@@ -1,21 +1,23 @@
 //! Parses the words of a request. Redis clients, `bank client` and the prompts share this grammar.
 //!
-//! Keywords may be in either letter case, and the options of a request in any order. Requests that
-//! numbered accounts had before named ones existed keep their own parsers, so [`parse`] leaves
-//! those alone.
+//! Keywords may be in either letter case, and the options of a request in any order. [`parse`] leaves
+//! to [`numbered`] the requests that numbered accounts have in a stricter form.
 
+pub(crate) mod numbered;
 mod read;
 #[cfg(test)]
 mod tests;
+pub(crate) mod word;
 
 use std::sync::Arc;
 
 use smol_str::SmolStr;
 
+use crate::ledger::grammar::word::is_word;
 use crate::ledger::invalid::shown;
 use crate::ledger::read::Read;
 use crate::ledger::{Account, Amount, Direction, Invalid, Kind, Limit, NamedTransfer, Request};
-use crate::types::{AccountId, KeyText, MAX_KEY_BYTES, Transfer, Transfers, digits, named_enum};
+use crate::types::{AccountId, KeyText, Transfer, Transfers, digits, named_enum};
 
 named_enum! {
     /// The first word of a request.
@@ -48,6 +50,10 @@ named_enum! {
 }
 
 impl Verb {
+    pub(crate) fn of(word: &[u8]) -> Option<Verb> {
+        Verb::ALL.into_iter().find(|verb| is_word(word, verb.name()))
+    }
+
     /// The form of the request for named accounts, without the memo and the date that may follow.
     pub(crate) fn form(self) -> &'static str {
         match self {
@@ -144,16 +150,16 @@ impl Verb {
         matches!(self, Statement | Balances | Books | Lookup | Xrange | Xrevrange | Xread)
     }
 
-    /// Whether the request is one for numbered accounts that has a parser of its own.
+    /// Whether the request is one for [`numbered::parse`].
     fn is_for_numbers(self, words: &[&[u8]]) -> bool {
         let accounts = match self {
             Verb::Transfer | Verb::Hold | Verb::Post => 2,
             Verb::Void | Verb::Balance | Verb::History => 1,
             _ => return false,
         };
-        // Those parsers show the form of a request whose keyword comes too early.
+        // That parser shows the form of a request whose keyword comes too early.
         let is_keyword =
-            |word: &&[u8]| ["KEY", "ID", "FULL", "LOCAL"].iter().any(|keyword| is(word, keyword));
+            |word: &&[u8]| ["KEY", "ID", "FULL", "LOCAL"].iter().any(|keyword| is_word(word, keyword));
         words.iter().take(accounts).all(|word| looks_numbered(word)) || words.first().is_some_and(is_keyword)
     }
 }
@@ -193,10 +199,10 @@ impl Command {
     }
 }
 
-/// Parses a request. Returns `None` if it is not one of this grammar.
+/// Parses a request. Returns `None` if its verb is unknown, or if it is one for [`numbered::parse`].
 pub(crate) fn parse(words: &[&[u8]]) -> Option<Result<Command, Invalid>> {
     let (first, rest) = words.split_first()?;
-    let verb = Verb::ALL.into_iter().find(|verb| first.eq_ignore_ascii_case(verb.name().as_bytes()))?;
+    let verb = Verb::of(first)?;
     (!verb.is_for_numbers(rest)).then(|| Words { verb, rest }.command())
 }
 
@@ -260,7 +266,7 @@ impl<'a> Words<'a> {
             (Verb::History, _) => Err(syntax("named accounts have no HISTORY; STATEMENT lists their lines")),
             (Verb::Balance, []) => Ok(Command::Balance(account)),
             (_, []) => Ok(Command::Account(account)),
-            (_, [word, ..]) if is(word, "FULL") || is(word, "LOCAL") => Err(syntax(
+            (_, [word, ..]) if is_word(word, "FULL") || is_word(word, "LOCAL") => Err(syntax(
                 "named accounts take neither FULL nor LOCAL; ACCOUNT shows what is reserved, and is never out of date",
             )),
             (_, [word, ..]) => Err(self.unexpected(word)),
@@ -305,10 +311,7 @@ impl<'a> Words<'a> {
         if options.memo.is_some() || options.date.is_some() || options.is_forced {
             return Err(syntax("only named accounts, such as alice/EUR, take MEMO, DATE and FORCE"));
         }
-        let key = match options.key.ok_or(Invalid::NoKey)? {
-            key if (1..=MAX_KEY_BYTES).contains(&key.len()) => KeyText::from_slice(key),
-            key => return Err(Invalid::KeyLength { bytes: key.len() }),
-        };
+        let key = numbered::parse_key(options.key.ok_or(Invalid::NoKey)?)?;
         if self.verb == Verb::Cancel {
             return Ok(Command::Cancel { account, key });
         }
@@ -323,11 +326,11 @@ impl<'a> Words<'a> {
         while let Some((word, rest)) = self.rest.split_first() {
             self.rest = rest;
             let value = match self.verb {
-                _ if is(word, "KEY") => &mut options.key,
-                _ if is(word, "MEMO") => &mut options.memo,
-                _ if is(word, "DATE") => &mut options.date,
-                Verb::Open if is(word, "LIMIT") => &mut options.limit,
-                Verb::Hold if is(word, "TTL") => &mut options.ttl,
+                _ if is_word(word, "KEY") => &mut options.key,
+                _ if is_word(word, "MEMO") => &mut options.memo,
+                _ if is_word(word, "DATE") => &mut options.date,
+                Verb::Open if is_word(word, "LIMIT") => &mut options.limit,
+                Verb::Hold if is_word(word, "TTL") => &mut options.ttl,
                 _ => {
                     self.other_option(word, &mut options)?;
                     continue;
@@ -352,18 +355,22 @@ impl<'a> Words<'a> {
     /// Reads an option that has no value, or a transfer.
     fn other_option(&mut self, word: &[u8], options: &mut Options<'a>) -> Result<(), Invalid> {
         match self.verb {
-            Verb::Transfer | Verb::Withdraw | Verb::Transact if is(word, "FORCE") => options.is_forced = true,
-            Verb::Freeze if is(word, "IN") => options.directions[0] = true,
-            Verb::Freeze if is(word, "OUT") => options.directions[1] = true,
-            Verb::Transact if is(word, "POST") && !options.transfers.is_empty() => {
+            Verb::Transfer | Verb::Withdraw | Verb::Transact if is_word(word, "FORCE") => {
+                options.is_forced = true
+            }
+            Verb::Freeze if is_word(word, "IN") => options.directions[0] = true,
+            Verb::Freeze if is_word(word, "OUT") => options.directions[1] = true,
+            Verb::Transact if is_word(word, "POST") && !options.transfers.is_empty() => {
                 return Err(syntax("a TRANSACT has one POST at most, before its transfers"));
             }
-            Verb::Transact if is(word, "POST") || is(word, "TRANSFER") => {
-                options.posts |= is(word, "POST");
+            Verb::Transact if is_word(word, "POST") || is_word(word, "TRANSFER") => {
+                options.posts |= is_word(word, "POST");
                 let words = [self.next("a sender")?, self.next("a receiver")?, self.next("an amount")?];
                 options.transfers.push(words);
             }
-            _ if is(word, "ID") => return Err(syntax("this request takes no ID; give it a KEY of its own")),
+            _ if is_word(word, "ID") => {
+                return Err(syntax("this request takes no ID; give it a KEY of its own"));
+            }
             _ if options.memo.is_some() => {
                 return Err(syntax(&format!(
                     "{}, and a MEMO with spaces needs quotes",
@@ -455,10 +462,6 @@ fn text(word: &[u8]) -> std::borrow::Cow<'_, str> {
 fn utf8(word: &[u8], what: &str) -> Result<SmolStr, Invalid> {
     let wrong = |_| syntax(&format!("a {what} is text in UTF-8, and '{}' is not; convert it", shown(word)));
     str::from_utf8(word).map(SmolStr::new).map_err(wrong)
-}
-
-fn is(word: &[u8], keyword: &str) -> bool {
-    word.eq_ignore_ascii_case(keyword.as_bytes())
 }
 
 fn syntax(text: &str) -> Invalid {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Verb, Words, is, looks_numbered, syntax, text, utf8};
+use super::{Verb, Words, is_word, looks_numbered, syntax, text, utf8};
 use crate::ledger::invalid::shown;
 use crate::ledger::read::{JOURNAL, Read};
 use crate::ledger::{Account, Invalid, Moment, Query, Selection, Stamp};
@@ -64,7 +64,7 @@ impl<'a> Words<'a> {
             return Err(self.rest.first().map_or(self.missing("STREAMS"), |word| self.unexpected(word)));
         }
         let from = match self.rest {
-            [stream, ..] if !is(stream, JOURNAL) => return Err(unknown_stream(stream)),
+            [stream, ..] if !is_word(stream, JOURNAL) => return Err(unknown_stream(stream)),
             [] | [_] => return Err(self.missing("the stamp of the last entry that was read, or 0,")),
             [_, b"$"] => None,
             [_, b"+"] => {
@@ -143,7 +143,7 @@ impl<'a> Words<'a> {
 
     /// Reads the next word if it is this one.
     fn skip(&mut self, keyword: &str) -> bool {
-        self.rest.first().is_some_and(|word| is(word, keyword)) && self.rest.split_off_first().is_some()
+        self.rest.first().is_some_and(|word| is_word(word, keyword)) && self.rest.split_off_first().is_some()
     }
 }
 

@@ -208,14 +208,8 @@ impl RespClient {
             Command::Command(query) => resp::catalog::answer(&query),
             Command::Session
             | Command::Txn(_)
-            | Command::FullBalance(_)
-            | Command::History { .. }
-            | Command::Hold { .. }
-            | Command::Post { .. }
-            | Command::Void { .. }
+            | Command::Numbered(_)
             | Command::Ledger(_)
-            | Command::Transfer { .. }
-            | Command::Balance { .. }
             | Command::Info(_)
             | Command::Auth(_)
             | Command::ConfigGet(_) => unreachable!("the gateway answers these"),

@@ -13,10 +13,11 @@ use mio::Waker;
 use mio::event::Event;
 
 use crate::admin::failures::Failures;
-use crate::bank::numbered::reservations::{Intent, Ttl};
+use crate::bank::numbered::reservations::Intent;
 use crate::clock::uptime;
 use crate::config::{Settings, Topology};
 use crate::ledger::grammar;
+use crate::ledger::grammar::numbered::Numbered;
 use crate::metrics::Served;
 use crate::net::connections::coordinator_io::{CoordinatorIo, Refusals};
 use crate::net::connections::login::Visitor;
@@ -28,7 +29,7 @@ use crate::resp::{self, Command, ErrorCounts, Reply};
 use crate::security::Security;
 use crate::shard::Shard;
 use crate::two_phase::{Coordinator, Input, Op, Outcome, Output};
-use crate::types::{AccountId, KeyText, NodeId, Time, Transfer};
+use crate::types::{AccountId, NodeId, Time};
 
 mod access;
 mod calls;
@@ -75,10 +76,6 @@ fn names_bytes(op: &Op) -> usize {
         }
         op => size_of_val(op.transfers()),
     }
-}
-
-fn keyed(key: KeyText, transfer: Transfer, intent: Intent) -> Op {
-    Op::Keyed { key, transfers: [transfer].into(), intent }
 }
 
 /// How many requests each connection may have in progress while all connections together have
@@ -355,27 +352,16 @@ impl Gateway {
     /// Returns the reply, or `None` if the coordinator executes the request.
     fn carry_out(&mut self, now: Time, from: RequestId, command: Command, shard: &Shard) -> Option<Reply> {
         match command {
-            Command::Transfer { id: None, key: None, .. } if self.settings.require_id => {
+            Command::Numbered(Numbered::Transfer { id: None, key: None, .. }) if self.settings.require_id => {
                 Some(resp::outcome::id_required())
             }
-            Command::Transfer { transfer, id, key } => {
-                let op = match (id, key) {
-                    (_, Some(key)) => keyed(key, transfer, Intent::Pay),
-                    (Some(id), None) => Op::Named { id, transfer },
-                    (None, None) => Op::Transfer(transfer),
-                };
-                self.submit(now, from, op, Form::One)
+            Command::Numbered(Numbered::History { account, count }) => {
+                self.submit_history(now, from, account, count)
             }
-            Command::Hold { transfer, key, seconds } => {
-                let hold = Intent::Hold(Ttl(seconds * 1000));
-                self.submit(now, from, keyed(key, transfer, hold), Form::One)
-            }
-            Command::Post { transfer, key } => {
-                self.submit(now, from, keyed(key, transfer, Intent::Post), Form::One)
-            }
-            Command::Void { account, key } => {
-                self.submit(now, from, Op::on_key(account, key, Intent::Void), Form::One)
-            }
+            Command::Numbered(Numbered::Balance { account, local: true }) => self
+                .forbid(from.token, &Op::Read(account))
+                .or_else(|| Some(replies::local_balance(account, shard))),
+            Command::Numbered(request) => self.submit(now, from, request.into(), Form::One),
             Command::Ledger(grammar::Command::Read(read)) => self.queue_read(from, *read),
             Command::Ledger(command) => {
                 let form =
@@ -384,14 +370,6 @@ impl Gateway {
             }
             Command::Session => self.submit(now, from, Op::Open, Form::One),
             Command::Txn(id) => self.submit(now, from, Op::Lookup(id), Form::One),
-            Command::Balance { account, local: false } => {
-                self.submit(now, from, Op::Read(account), Form::One)
-            }
-            Command::FullBalance(account) => self.submit(now, from, Op::ReadFull(account), Form::One),
-            Command::History { account, count } => self.submit_history(now, from, account, count),
-            Command::Balance { account, local: true } => self
-                .forbid(from.token, &Op::Read(account))
-                .or_else(|| Some(replies::local_balance(account, shard))),
             Command::Auth(credentials) => self.log_in(from, credentials, None),
             Command::Hello { credentials: Some(credentials), protocol, name } => {
                 self.log_in(from, credentials, Some(Command::Hello { credentials: None, protocol, name }))

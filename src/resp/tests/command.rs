@@ -5,6 +5,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::{error, parse, words};
+use crate::ledger::grammar::numbered::Numbered;
 use crate::resp::catalog::Query;
 use crate::resp::command::Credentials;
 use crate::resp::{Client, Command, Protocol, Reply, outcome};
@@ -15,22 +16,26 @@ const ID: TxnId = TxnId { session: SESSION, seq: 7 };
 
 fn transfer(from: u64, to: u64, amount: i64, id: Option<TxnId>) -> Command {
     let transfer = Transfer { from: AccountId(from), to: AccountId(to), amount };
-    Command::Transfer { transfer, id, key: None }
+    Command::Numbered(Numbered::Transfer { transfer, id, key: None })
 }
 
 const ONE_TO_TWO: Transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 3 };
 const KEY: &[u8] = b"order-1";
 
 fn keyed(amount: i64) -> Command {
-    Command::Transfer { transfer: Transfer { amount, ..ONE_TO_TWO }, id: None, key: Some(KEY.into()) }
+    Command::Numbered(Numbered::Transfer {
+        transfer: Transfer { amount, ..ONE_TO_TWO },
+        id: None,
+        key: Some(KEY.into()),
+    })
 }
 
 fn hold(seconds: u64) -> Command {
-    Command::Hold { transfer: ONE_TO_TWO, key: KEY.into(), seconds }
+    Command::Numbered(Numbered::Hold { transfer: ONE_TO_TWO, key: KEY.into(), seconds })
 }
 
 fn balance(account: u64, local: bool) -> Command {
-    Command::Balance { account: AccountId(account), local }
+    Command::Numbered(Numbered::Balance { account: AccountId(account), local })
 }
 
 fn login(user: &str, password: &str) -> Credentials {
@@ -54,11 +59,14 @@ fn every_command_in_each_spelling() {
         ("TRANSFER 1 2 3 ID 281474976710658:7", transfer(1, 2, 3, Some(ID))),
         ("TRANSFER 1 2 3 ID D01-02:007", transfer(1, 2, 3, Some(ID))),
         ("BALANCE 5", balance(5, false)),
-        ("BALANCE 5 FULL", Command::FullBalance(AccountId(5))),
+        ("BALANCE 5 FULL", Command::Numbered(Numbered::FullBalance(AccountId(5)))),
         ("TRANSFER 1 2 3 KEY order-1", keyed(3)),
         ("HOLD 1 2 3 KEY order-1 TTL 60", hold(60)),
-        ("POST 1 2 3 KEY order-1", Command::Post { transfer: ONE_TO_TWO, key: KEY.into() }),
-        ("VOID 1 KEY order-1", Command::Void { account: AccountId(1), key: KEY.into() }),
+        (
+            "POST 1 2 3 KEY order-1",
+            Command::Numbered(Numbered::Post { transfer: ONE_TO_TWO, key: KEY.into() }),
+        ),
+        ("VOID 1 KEY order-1", Command::Numbered(Numbered::Void { account: AccountId(1), key: KEY.into() })),
         ("BALANCE 000000000005 LOCAL", balance(5, true)),
         ("TXN D1-2:7", Command::Txn(ID)),
         ("TXN 281474976710658:7", Command::Txn(ID)),
