@@ -1,7 +1,7 @@
 //! The two ways in which a program sends batches of transfers between named accounts: through the
 //! library, or as a pipeline of Redis' protocol.
 
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{self, BufReader, Write};
 use std::net::TcpStream;
 
 use crate::client::{Bank, Error, TIMEOUT};

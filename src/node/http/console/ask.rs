@@ -1,7 +1,7 @@
 //! The questions of the console to one server. Each blocks for a limited time, on a thread of its
 //! own.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufReader, Read, Write};
 use std::time::Duration;
 
 use serde_json::Value;
