@@ -136,7 +136,7 @@ pub fn run() {
     let cluster = Cluster::start(TOPOLOGY, Settings::default(), data).expect("nine servers");
     // The first requests wait for leaders and for the newest rules.
     pay(&cluster, |n| 1001 + n, &[]);
-    let committed = (0..RUNS).map(|_| burst(&cluster) as f64).collect();
+    let committed: Vec<f64> = (0..RUNS).map(|_| burst(&cluster) as f64).collect();
     println!("payments that commit, of 100 at once      {:>8.0}", median(committed).expect("a run"));
     let (mut shares, mut aborted, mut runs) = (Vec::new(), 0, Vec::new());
     for _ in 0..RUNS {

@@ -37,6 +37,18 @@ pub enum AskError {
     Refused(String),
 }
 
+/// The setting that a server names when it takes no admin commands. A rejection travels as text, so
+/// this name serves as its code in all releases.
+pub(crate) const ALLOW_ADMIN: &str = "allow_admin";
+
+impl AskError {
+    /// Whether the server takes no admin commands. It checks that only after the configurations
+    /// agree.
+    pub(crate) fn is_admin_disabled(&self) -> bool {
+        matches!(self, AskError::Refused(why) if why.contains(ALLOW_ADMIN))
+    }
+}
+
 /// The message of a server that has no room for another connection, if `said` is that.
 fn turned_away(said: &[u8]) -> Option<String> {
     let line = said.strip_prefix(b"-ERR ")?.split(|byte| *byte == b'\r').next()?;

@@ -24,7 +24,7 @@ use crate::runner::json::Json;
 use crate::runner::report::{RowOutcome, RowReport, ServerState, SetReport};
 use crate::runner::tracing;
 use crate::runner::{Factory, Options, Runner};
-use crate::set_file::{self, Commas, Note, SetFile, parse_with, shape};
+use crate::set_file::{self, Commas, Mistake, Note, ParseError, SetFile, parse_sets, shape};
 use crate::signals;
 use crate::wal::{FileDisk, read_identity};
 
@@ -129,15 +129,11 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<Prepared, Comm
     let is_tour = bytes == tour::FILE.as_bytes();
     let needs_page_dir = is_tour && args.trace.is_none() && config.is_none();
     let (topology, reason) = choose_bank(args, &bytes, config.as_ref().map(|c| c.context.topology))?;
-    let file = if is_tour {
-        tour::parse(&name, &topology)
-    } else {
-        parse_with(&name, &bytes, &topology, args.commas)
-    };
-    let file = file.map_err(|e| {
-        let is_too_small = config.is_none() && e.message.starts_with("unknown server");
+    let file = if is_tour { tour::parse(&topology) } else { parse_sets(&bytes, &topology, args.commas) };
+    let file = file.map_err(|fault| {
+        let is_too_small = config.is_none() && matches!(fault, (_, Mistake::UnknownServer { .. }));
         let advice = if is_too_small { "; --clusters and --servers choose another bank" } else { "" };
-        CommandError::usage(format!("{e}{advice}"))
+        CommandError::usage(format!("{}{advice}", ParseError::new(&name, fault)))
     })?;
     file.warnings.iter().for_each(|warning| print::note(format_args!("warning: {name}:{warning}")));
     reason.iter().for_each(|why| announce_bank(&name, &topology, why));

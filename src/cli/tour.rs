@@ -14,7 +14,7 @@ use crate::print;
 use crate::print::layout::{Tone, stack};
 use crate::runner::Runner;
 use crate::runner::report::SetReport;
-use crate::set_file::{self, Note, ParseError, SetFile};
+use crate::set_file::{self, Commas, Fault, Note, SetFile};
 
 /// The set file of `bank demo`.
 pub(super) const FILE: &str = include_str!("../../data/demo.csv");
@@ -39,8 +39,8 @@ pub(super) const PAYMENT: [(&str, &str); 4] = [
 
 /// Parses the tour. Flags may choose a bank that has its accounts in one shard, where `CF` is an
 /// error. Users cannot change the tour, so it then runs without that word.
-pub(super) fn parse(name: &str, topology: &Topology) -> Result<SetFile, ParseError> {
-    let parse = |text: &str| set_file::parse(name, text.as_bytes(), topology);
+pub(super) fn parse(topology: &Topology) -> Result<SetFile, Fault> {
+    let parse = |text: &str| set_file::parse_sets(text.as_bytes(), topology, Commas::default());
     let file = parse(FILE).or_else(|_| parse(&FILE.replace("\"CF ", "\"")))?;
     if *topology != Topology::default() {
         print::note(

@@ -295,5 +295,5 @@ impl<D: Disk> Index<D> {
 }
 
 fn damaged(name: &str) -> Notice {
-    Notice::Damaged(format!("{name}: damaged (J3); the index is built again from there"))
+    Notice::IndexDamaged(format!("{name}: damaged (J3); the index is built again from there"))
 }

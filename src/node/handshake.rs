@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::admin::connection::ALLOW_ADMIN;
 use crate::codec::{Hello, Mismatch, Opener};
 use crate::net::connections::login::{Login, LoginError};
 use crate::net::connections::{Audience, Context, Role};
@@ -25,7 +26,7 @@ pub(crate) enum Rejection {
     Impostor { claimed: NodeId, proved: Login },
     #[error("another {server} runs, with {} data directory", if *.is_copy { "a copy of this" } else { "another" })]
     Twin { server: NodeId, is_copy: bool },
-    #[error("admin commands over the wire are not allowed here (allow_admin in the configuration)")]
+    #[error("admin commands over the wire are not allowed here ({ALLOW_ADMIN} in the configuration)")]
     NoAdminCommands,
     #[error("it shows no certificate; every user of this bank needs one")]
     NoCertificate,

@@ -26,6 +26,21 @@ const REPORTED_FAULTS: usize = 1000;
 /// The time between two looks at the transactions in doubt.
 const DOUBTS_EVERY: Duration = Duration::from_secs(1);
 
+/// A fault of the disk, with its description.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Damage {
+    /// It is in a file of the journal, which the server fetches again from a peer.
+    Journal(String),
+    Other(String),
+}
+
+impl Damage {
+    fn text(&self) -> &str {
+        let (Damage::Journal(text) | Damage::Other(text)) = self;
+        text
+    }
+}
+
 /// What the event loop reports. Counters run from the start of the server, and each publication
 /// empties the lists.
 #[derive(Default)]
@@ -37,7 +52,7 @@ pub(crate) struct TurnLog {
     pub led: Vec<(u64, Duration)>,
     /// The duration of each commit to the log.
     pub commits: Vec<Duration>,
-    pub damage: Vec<String>,
+    pub damage: Vec<Damage>,
     /// The loss of data that stops the cluster (W2), if there is one.
     pub lost: Option<String>,
     /// Whether a snapshot has replaced the state since the last inspection.
@@ -81,7 +96,7 @@ impl TurnLog {
         metrics.counts = self.counts;
         (metrics.messages_in, metrics.messages_out) = (self.messages_in, self.messages_out);
         metrics.wal_bytes = self.wal_bytes;
-        self.damage.drain(..).for_each(|what| metrics.record_damage(&what));
+        self.damage.drain(..).for_each(|what| metrics.record_damage(what.text()));
         self.commits.drain(..).for_each(|took| metrics.record_sync(took));
         for (transactions, latency) in self.led.drain(..) {
             metrics.record_led(transactions, now.since(Time::default()), latency);
@@ -138,7 +153,7 @@ pub(crate) struct StatusPublisher {
     known_decided: Slot,
     /// Every fault of the disk that was reported since the start. Those of the journal are left out
     /// once they are repaired, so that they count again if they return.
-    damage: BTreeSet<String>,
+    damage: BTreeSet<Damage>,
     samples: Samples,
     failures: Failures,
     doubts: Doubts,
@@ -201,11 +216,11 @@ impl StatusPublisher {
     /// the same ones again.
     fn report_damage(&mut self, server: NodeId) {
         let damage = &mut self.turn.damage;
-        damage.extend(self.turn.lost.take());
+        damage.extend(self.turn.lost.take().map(Damage::Other));
         damage.retain(|what| self.damage.len() < REPORTED_FAULTS && self.damage.insert(what.clone()));
-        damage.iter().for_each(|what| log::error!("{server}: {what}"));
+        damage.iter().for_each(|what| log::error!("{server}: {}", what.text()));
         if std::mem::take(&mut self.turn.has_fetched) {
-            self.damage.retain(|what| !what.starts_with("journal-"));
+            self.damage.retain(|what| !matches!(what, Damage::Journal(_)));
         }
     }
 

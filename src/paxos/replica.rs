@@ -39,6 +39,8 @@ pub(super) enum Role {
 
 /// Why a healthy leader steps down and campaigns again.
 pub(crate) const STEP_DOWN_FOR_FORGOTTEN_VOTES: &str = "a server has forgotten votes of this ballot (W2)";
+pub(crate) const STEP_DOWN_FOR_SPACE: &str = "its log has no space, and those of a majority have";
+pub(crate) const STEP_DOWN_FOR_NO_QUORUM: &str = "a majority was not heard for an election time-out";
 
 /// The state of a replica on its disk.
 #[derive(Clone, Default, Debug)]
@@ -331,14 +333,14 @@ impl Replica {
         let renews = remembers_votes && leader.should_renew(me, majority, now, timeout);
         let hears_majority = leader.hears_majority(me, majority, now, timeout);
         if transfers_leadership {
-            self.step_down(now, "its log has no space, and those of a majority have", out);
+            self.step_down(now, STEP_DOWN_FOR_SPACE, out);
         } else if renews {
             self.step_down(now, STEP_DOWN_FOR_FORGOTTEN_VOTES, out);
             self.begin_pre_vote(now, out);
         } else if hears_majority {
             self.begin_round(out);
         } else {
-            self.step_down(now, "a majority was not heard for an election time-out", out);
+            self.step_down(now, STEP_DOWN_FOR_NO_QUORUM, out);
         }
     }
 

@@ -168,7 +168,7 @@ pub(crate) fn server(text: &str, topology: &Topology) -> Result<NodeId, Mistake>
     let digits = digits.ok_or_else(|| malformed("server", name, accepted()))?;
     // A number that overflows the type is reported like one that is too large for the topology.
     let server = digits.parse().ok().map(NodeId).filter(|server| topology.roster().has_server(*server));
-    server.ok_or_else(|| invalid(format!("unknown server {}", excerpt(name)), accepted()))
+    server.ok_or_else(|| Mistake::UnknownServer { name: name.into(), accepted: accepted() })
 }
 
 /// Returns the digits in the name of a server.

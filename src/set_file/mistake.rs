@@ -21,10 +21,13 @@ pub enum Mistake {
         excerpt(.0)
     )]
     NamedAccount(String),
+    /// The name is well formed, but the bank has no such server.
+    #[error("unknown server {}; accepted: {accepted}", excerpt(name))]
+    UnknownServer { name: String, accepted: String },
 }
 
 /// A mistake with its line.
-pub(super) type Fault = (usize, Mistake);
+pub(crate) type Fault = (usize, Mistake);
 
 pub(super) fn malformed(kind: &str, text: &str, accepted: impl Display) -> Mistake {
     Mistake::Malformed { kind: kind.into(), text: text.into(), accepted: accepted.to_string() }

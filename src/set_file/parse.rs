@@ -29,6 +29,12 @@ pub struct ParseError {
     pub message: String,
 }
 
+impl ParseError {
+    pub(crate) fn new(file_name: &str, (line, mistake): Fault) -> ParseError {
+        ParseError { file: file_name.into(), line, message: mistake.to_string() }
+    }
+}
+
 /// Parses a whole file. Servers must belong to `topology`, but accounts need not (see
 /// [`SetFile::unknown_accounts`]).
 pub fn parse(file_name: &str, bytes: &[u8], topology: &Topology) -> Result<SetFile, ParseError> {
@@ -42,23 +48,26 @@ pub fn parse_with(
     topology: &Topology,
     commas: Commas,
 ) -> Result<SetFile, ParseError> {
-    let fail =
-        |(line, mistake): Fault| ParseError { file: file_name.into(), line, message: mistake.to_string() };
-    let text = text::decode(bytes).map_err(|mistake| fail((1, mistake)))?;
+    parse_sets(bytes, topology, commas).map_err(|fault| ParseError::new(file_name, fault))
+}
+
+/// Like [`parse_with`], for callers that need to know the kind of a mistake.
+pub(crate) fn parse_sets(bytes: &[u8], topology: &Topology, commas: Commas) -> Result<SetFile, Fault> {
+    let text = text::decode(bytes).map_err(|mistake| (1, mistake))?;
     if let Some(before) = lone_carriage_return(&text) {
         let mistake = invalid(
             "a line ends in a lone carriage return, as on old Macs",
             "LF or CRLF at the end of lines",
         );
-        return Err(fail((before.matches('\n').count() + 1, mistake)));
+        return Err((before.matches('\n').count() + 1, mistake));
     }
     let mut sets = Sets { topology: *topology, commas, ..Sets::default() };
     let mut layout = Layout::new(&text, topology);
-    while let Some(row) = layout.next_row(&mut sets.warnings).map_err(fail)? {
-        sets.check_comments(&row).map_err(fail)?;
-        sets.add_row(&row).map_err(|mistake| fail((row.line, mistake)))?;
+    while let Some(row) = layout.next_row(&mut sets.warnings)? {
+        sets.check_comments(&row)?;
+        sets.add_row(&row).map_err(|mistake| (row.line, mistake))?;
     }
-    sets.finish().map_err(fail)
+    sets.finish()
 }
 
 /// Returns the text before a carriage return that alone ends a line. Programs disagree whether a

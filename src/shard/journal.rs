@@ -49,12 +49,14 @@ pub struct Progress {
 /// Something that the keeper of a journal tells the operator.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Notice {
-    /// A file of the journal or of its index is damaged. The text names it.
+    /// A file of the journal is damaged. The text names it.
     Damaged(String),
     /// A peer has sent these positions of the journal.
     Fetched { from: NodeId, start: u64, end: u64 },
     /// Writing has to wait, usually for space. The text says why.
     Blocked(String),
+    /// A file of the journal's index is damaged. The text names it.
+    IndexDamaged(String),
 }
 
 /// The core's requests to the keeper and to the reader of its journal.

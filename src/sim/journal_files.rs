@@ -163,11 +163,11 @@ impl World {
     pub(super) fn see_notice(&mut self, id: NodeId, notice: &Notice) {
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         match notice {
-            Notice::Damaged(text) => {
+            Notice::Damaged(text) | Notice::IndexDamaged(text) => {
                 // A power failure may tear events that a snapshot from a peer has left behind.
                 let is_caused = server.journal_faults.has_occurred || server.was_sent_snapshot;
                 assert!(is_caused, "J1: {id} reports damage on a sound disk: {text}");
-                self.coverage.see_if(text.starts_with("index-"), Seen::IndexDamaged);
+                self.coverage.see_if(matches!(notice, Notice::IndexDamaged(_)), Seen::IndexDamaged);
             }
             Notice::Fetched { start, end, .. } => {
                 self.coverage.see(Seen::JournalFetched);

@@ -6,7 +6,7 @@ use crate::paxos::leadership_transfer::{
     STEP_DOWN_FOR_INDEX, STEP_DOWN_FOR_SHUTDOWN, STEP_DOWN_FOR_SLOWNESS,
 };
 use crate::paxos::membership::{LOST_DISK_PROMISED, LOST_DISK_VOUCHED};
-use crate::paxos::replica::STEP_DOWN_FOR_FORGOTTEN_VOTES;
+use crate::paxos::replica::{STEP_DOWN_FOR_FORGOTTEN_VOTES, STEP_DOWN_FOR_NO_QUORUM, STEP_DOWN_FOR_SPACE};
 use crate::paxos::{self, Message};
 use crate::shard;
 use crate::sim::coverage::Seen;
@@ -135,12 +135,8 @@ impl World {
         let situation = match event {
             paxos::Event::PreVoteRefused { .. } => Seen::PreVoteRefused,
             paxos::Event::Leading { decided, phase1_end, .. } if phase1_end > decided => Seen::OldTail,
-            paxos::Event::LostLeadership { why, .. } if why.contains("majority was not heard") => {
-                Seen::CheckQuorum
-            }
-            paxos::Event::LostLeadership { why, .. } if why.contains("those of a majority have") => {
-                Seen::HandedOver
-            }
+            paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_NO_QUORUM => Seen::CheckQuorum,
+            paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_SPACE => Seen::HandedOver,
             paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_SHUTDOWN => Seen::Resigned,
             paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_SLOWNESS => Seen::TooSlow,
             paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_INDEX => {

@@ -4,17 +4,12 @@ use std::time::{Duration, Instant};
 
 use crate::cli::local::readiness::{self, Readiness};
 use crate::net::connections::Context;
+use crate::node::http::readyz::Cause;
 use crate::types::NodeId;
 
 /// How long servers may take to find the leader that their cluster has.
 const PATIENCE: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
-
-/// Reasons for which a server is not ready although it is connected. They end by themselves, after
-/// a time that depends on the size of the bank.
-const CATCHING_UP: [&str; 4] = ["learner:", "repairing:", "journal-incomplete:", "index-behind:"];
-/// The reason that only an operator ends.
-const DISCONNECTED: &str = "failed:";
 
 /// Waits until every server takes part in its cluster. Returns one line for each that does not.
 pub(super) fn wait_for_all(context: &Context) -> Vec<String> {
@@ -22,10 +17,10 @@ pub(super) fn wait_for_all(context: &Context) -> Vec<String> {
     let mut servers: Vec<NodeId> = context.roster().servers().collect();
     loop {
         let judge = |server: &NodeId| Some((*server, why_unready(context, *server)?));
-        let mut cut_off: Vec<(NodeId, String)> = servers.iter().filter_map(judge).collect();
-        cut_off.retain(|(_, why)| !CATCHING_UP.iter().any(|reason| why.starts_with(reason)));
-        if begun.elapsed() > PATIENCE || cut_off.iter().all(|(_, why)| why.starts_with(DISCONNECTED)) {
-            let line = |(server, why)| format!("{server} is cut off ({why}); `bank status` says more");
+        let mut cut_off: Vec<(NodeId, (Cause, String))> = servers.iter().filter_map(judge).collect();
+        cut_off.retain(|(_, (cause, _))| *cause != Cause::CatchingUp);
+        if begun.elapsed() > PATIENCE || cut_off.iter().all(|(_, (cause, _))| *cause == Cause::Disconnected) {
+            let line = |(server, (_, why))| format!("{server} is cut off ({why}); `bank status` says more");
             return cut_off.into_iter().map(line).collect();
         }
         servers = cut_off.into_iter().map(|(server, _)| server).collect();
@@ -34,10 +29,10 @@ pub(super) fn wait_for_all(context: &Context) -> Vec<String> {
 }
 
 /// Why a server is not ready. `None` if it is, or if it does not tell.
-fn why_unready(context: &Context, server: NodeId) -> Option<String> {
+fn why_unready(context: &Context, server: NodeId) -> Option<(Cause, String)> {
     let said = match readiness::ask(context, server) {
         Readiness::Refuses(_) => readiness::ask_page(context, server),
         said => said,
     };
-    if let Readiness::Unready(why) = said { Some(why) } else { None }
+    if let Readiness::Unready(cause, why) = said { Some((cause, why)) } else { None }
 }

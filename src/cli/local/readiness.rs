@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use crate::admin::command::{AdminCommand, Report};
 use crate::admin::connection::{self, AskError};
+use crate::admin::status::Role;
 use crate::net::Address;
 use crate::net::connections::Context;
 use crate::node::http::readiness;
+use crate::node::http::readyz::{self, Cause};
 use crate::types::NodeId;
 
 /// Limits for the page `/readyz`.
@@ -19,7 +21,7 @@ const PAGE_BYTES: u64 = 4096;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Readiness {
     /// It does not answer, or names a reason.
-    Unready(String),
+    Unready(Cause, String),
     /// It turns away everybody who has this configuration.
     Refuses(String),
     /// It takes no admin commands, and has no pages.
@@ -30,11 +32,13 @@ pub(super) enum Readiness {
 
 pub(super) fn ask(context: &Context, server: NodeId) -> Readiness {
     match connection::ask(context, server, &AdminCommand::Status) {
-        Ok(Report::Status(status)) => readiness(&status, status.uptime)
-            .map_or_else(|why| Readiness::Unready(why.to_string()), |how| ready(&how)),
-        Err(AskError::Unreachable(why)) => Readiness::Unready(why),
-        // A refusal is only text. Servers compare the configurations before they look at this key.
-        Err(AskError::Refused(why)) if !why.contains("allow_admin") => Readiness::Refuses(why),
+        Ok(Report::Status(status)) => match readiness(&status, status.uptime) {
+            Ok(_) => ready(status.role),
+            Err(why) => Readiness::Unready(Cause::of(&why.kind), why.to_string()),
+        },
+        Err(e) if e.is_admin_disabled() => ask_page(context, server),
+        Err(AskError::Unreachable(why)) => Readiness::Unready(Cause::Other, why),
+        Err(AskError::Refused(why)) => Readiness::Refuses(why),
         _ => ask_page(context, server),
     }
 }
@@ -43,15 +47,15 @@ pub(super) fn ask(context: &Context, server: NodeId) -> Readiness {
 pub(super) fn ask_page(context: &Context, server: NodeId) -> Readiness {
     match context.addresses[&server].admin.as_ref().map(read_readyz) {
         None => Readiness::Hidden,
-        Some(Ok(page)) if page.starts_with("HTTP/1.1 200") => ready(&page),
-        Some(Ok(page)) => Readiness::Unready(page.lines().last().unwrap_or("its page is empty").into()),
-        Some(Err(e)) => Readiness::Unready(format!("its page /readyz cannot be read: {e}")),
+        Some(Ok(page)) => {
+            readyz::decode(&page).map_or_else(|(cause, why)| Readiness::Unready(cause, why.into()), ready)
+        }
+        Some(Err(e)) => Readiness::Unready(Cause::Other, format!("its page /readyz cannot be read: {e}")),
     }
 }
 
-/// The role in the explanation that a ready server gives.
-fn ready(how: &str) -> Readiness {
-    if how.contains("leads") { Readiness::Leads } else { Readiness::Follows }
+fn ready(role: Role) -> Readiness {
+    if role == Role::Leader { Readiness::Leads } else { Readiness::Follows }
 }
 
 /// The response to a request for `/readyz`, which needs neither encryption nor a login.

@@ -23,6 +23,7 @@ use crate::client::config_file::ClusterConfig;
 use crate::exit::{CommandError, Exit, ResultExt};
 use crate::net::Address;
 use crate::net::connections::Context;
+use crate::node::http::readyz::Cause;
 use crate::operate::configuration;
 use crate::os::{self, ends_within};
 use crate::print;
@@ -213,7 +214,10 @@ impl Restart {
     fn readiness(&self, server: NodeId) -> Readiness {
         let peer = &self.context.addresses[&server].peer;
         match self.left.contains(&server) && is_free(peer).unwrap_or(false) {
-            true => Readiness::Unready(format!("it does not listen on {peer}, its address from now on")),
+            true => Readiness::Unready(
+                Cause::Other,
+                format!("it does not listen on {peer}, its address from now on"),
+            ),
             false => readiness::ask(&self.context, server),
         }
     }
@@ -255,7 +259,7 @@ impl Restart {
             started.listens |= self.launcher.ready.hear().contains(&started.child.id());
             let why = match started.listens.then(|| readiness::ask(&self.context, server)) {
                 Some(Readiness::Follows | Readiness::Leads) => return Ok(()),
-                Some(Readiness::Unready(why) | Readiness::Refuses(why)) => why,
+                Some(Readiness::Unready(_, why) | Readiness::Refuses(why)) => why,
                 Some(Readiness::Hidden) => HIDDEN.into(),
                 None => "it does not listen yet".into(),
             };
@@ -300,7 +304,7 @@ fn order(
     for (server, readiness) in said {
         match readiness {
             Readiness::Follows | Readiness::Leads => ready.push(*server),
-            Readiness::Unready(why) => reasons += &format!("{server} is not ready: {why}\n"),
+            Readiness::Unready(_, why) => reasons += &format!("{server} is not ready: {why}\n"),
             Readiness::Hidden => reasons += &format!("{server} may not be ready: {HIDDEN}\n"),
             Readiness::Refuses(why) => {
                 return Err(Obstacle::Lasting(CommandError::usage(format!(
@@ -337,7 +341,7 @@ mod tests {
             'F' => Readiness::Follows,
             'H' => Readiness::Hidden,
             'R' => Readiness::Refuses("why".into()),
-            _ => Readiness::Unready("why".into()),
+            _ => Readiness::Unready(Cause::Other, "why".into()),
         };
         let servers = || (1..).map(NodeId).zip(cluster.chars());
         let said = servers().map(|(server, letter)| (server, readiness(letter))).collect();

@@ -94,7 +94,7 @@ fn no_flipped_bit_in_the_index_pays_twice() {
         assert!([PENDING, REPEATED].contains(&first), "{first:?} with a flip at {offset}");
         assert_eq!(server.execute(&request).0, REPEATED, "the index is built again");
         assert!(
-            matches!(server.outbox.notices[..], [Notice::Damaged(_)]),
+            matches!(server.outbox.notices[..], [Notice::IndexDamaged(_)]),
             "{offset}: {:?}",
             server.outbox.notices
         );

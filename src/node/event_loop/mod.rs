@@ -47,7 +47,7 @@ use crate::net::connections::{Audience, Conns, Context, Item, Received, Role};
 use crate::node::gateway::Gateway;
 use crate::node::handshake::{Handshake, Rejection};
 use crate::node::listeners::Listeners;
-use crate::node::turn_log::{LoopState, StatusPublisher};
+use crate::node::turn_log::{Damage, LoopState, StatusPublisher};
 use crate::shard::Input;
 use crate::shard::drive;
 use crate::shard::witness::Testimony;
@@ -388,7 +388,7 @@ impl<D: SharedDisk> Node<D> {
 
     fn publish(&mut self, state: &mut State<D>, now: Time) {
         let ((bytes_in, bytes_out), (own_in, own_out)) = (self.conns.bytes(), self.gateway.bytes());
-        self.publisher.turn().damage.append(&mut state.damage);
+        self.publisher.turn().damage.extend(state.damage.drain(..).map(Damage::Other));
         let figures = LoopState {
             uptime: uptime(self.clock.now()),
             failed: self.failed,

@@ -8,7 +8,7 @@ use crate::codec::{Opener, kind};
 use crate::config::Rules;
 use crate::net::connections::Conns;
 use crate::node::event_loop::statements::Asked;
-use crate::node::turn_log::TurnLog;
+use crate::node::turn_log::{Damage, TurnLog};
 use crate::paxos::{self, Message};
 use crate::shard::drive::Ports;
 use crate::shard::witness::Testimony;
@@ -141,13 +141,16 @@ impl Ports for NodePorts<'_> {
             }
             SnapshotDamaged { slot, why } => {
                 log::warn!("{me} cannot send the snapshot of slot {slot}: {why}");
-                self.turn.damage.push(why.clone());
+                self.turn.damage.push(Damage::Other(why.clone()));
             }
             LogDamaged { slot, why } => {
                 log::debug!("{me} cannot read slot {slot} back: {why}");
-                self.turn.damage.push(format!("slot {slot} is decided and cannot be read back (W2): {why}"));
+                self.turn.damage.push(Damage::Other(format!(
+                    "slot {slot} is decided and cannot be read back (W2): {why}"
+                )));
             }
-            Journal(Notice::Damaged(why)) => self.turn.damage.push(why.clone()),
+            Journal(Notice::Damaged(why)) => self.turn.damage.push(Damage::Journal(why.clone())),
+            Journal(Notice::IndexDamaged(why)) => self.turn.damage.push(Damage::Other(why.clone())),
             Journal(Notice::Fetched { from, start, end }) => {
                 log::info!("{me} has fetched bytes {start} to {end} of its journal from {from}")
             }

@@ -31,6 +31,7 @@ mod access;
 mod console;
 mod exposition;
 mod pages;
+pub(crate) mod readyz;
 pub mod request;
 
 use access::Entry;

@@ -18,6 +18,7 @@ use crate::net::connections::Context;
 use crate::net::connections::login::Login;
 use crate::node::http::console::{self, Console};
 use crate::node::http::exposition;
+use crate::node::http::readyz::{FAILED, LEADS, LEARNER, REPAIRING};
 use crate::security::Security;
 use crate::types::{NodeId, ShardId};
 
@@ -181,13 +182,13 @@ pub(crate) fn readiness(status: &Status, now: Duration) -> Result<String, Unread
     let finding = status.findings.iter().find(|finding| finding.is_unready);
     let (kind, text) = match status.role {
         _ if status.leaving => ("leaving", "it is about to stop"),
-        _ if status.failed => ("failed", "an operator has disconnected it"),
+        _ if status.failed => (FAILED, "an operator has disconnected it"),
         _ if !status.awaited.is_empty() => return unready("founding", awaits(&status.awaited)),
         Role::Learner if finding.is_none() => {
-            ("learner", "its disk is new or from the past, and it does not vote until the others readmit it")
+            (LEARNER, "its disk is new or from the past, and it does not vote until the others readmit it")
         }
         _ if status.repairing && finding.is_none() => {
-            ("repairing", "damage destroyed some of its votes, and the others do not all count")
+            (REPAIRING, "damage destroyed some of its votes, and the others do not all count")
         }
         _ if status.disputed => {
             ("disputed", "other servers report a different state, and no majority has settled whose is right")
@@ -197,7 +198,7 @@ pub(crate) fn readiness(status: &Status, now: Duration) -> Result<String, Unread
         Role::Leader if !led => ("unconfirmed", "it leads, but no majority has confirmed that lately"),
         Role::Follower if !led => ("leader-silent", "its leader has been silent for an election time-out"),
         _ if let Some(Finding { kind, text, .. }) = finding => return unready(kind, text),
-        Role::Leader => return Ok(format!("leads in ballot {}", status.ballot)),
+        Role::Leader => return Ok(format!("{LEADS} in ballot {}", status.ballot)),
         _ if let Some(leader) = status.leader => return Ok(format!("follows {leader}")),
         Role::Follower | Role::Learner => return Ok("follows its leader".into()),
     };

@@ -34,6 +34,10 @@ fn hold(seconds: u64) -> Command {
     Command::Numbered(Numbered::Hold { transfer: ONE_TO_TWO, key: KEY.into(), seconds })
 }
 
+fn post() -> Command {
+    Command::Numbered(Numbered::Post { transfer: ONE_TO_TWO, key: KEY.into() })
+}
+
 fn balance(account: u64, local: bool) -> Command {
     Command::Numbered(Numbered::Balance { account: AccountId(account), local })
 }
@@ -62,10 +66,7 @@ fn every_command_in_each_spelling() {
         ("BALANCE 5 FULL", Command::Numbered(Numbered::FullBalance(AccountId(5)))),
         ("TRANSFER 1 2 3 KEY order-1", keyed(3)),
         ("HOLD 1 2 3 KEY order-1 TTL 60", hold(60)),
-        (
-            "POST 1 2 3 KEY order-1",
-            Command::Numbered(Numbered::Post { transfer: ONE_TO_TWO, key: KEY.into() }),
-        ),
+        ("POST 1 2 3 KEY order-1", post()),
         ("VOID 1 KEY order-1", Command::Numbered(Numbered::Void { account: AccountId(1), key: KEY.into() })),
         ("BALANCE 000000000005 LOCAL", balance(5, true)),
         ("TXN D1-2:7", Command::Txn(ID)),
