@@ -41,7 +41,7 @@ impl<Job: Send + 'static, Output: Send + 'static> Worker<Job, Output> {
         Worker { server, purpose, waker, thread: None, result_sender, results }
     }
 
-    /// Starts the thread unless it runs already. `run` must return once the queue of jobs is closed.
+    /// Starts the thread unless it runs already. `run` must return once the job queue is closed.
     ///
     /// # Errors
     ///

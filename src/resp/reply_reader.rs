@@ -68,8 +68,8 @@ fn read_nested(input: &mut impl BufRead, buffer: &mut Vec<u8>, depth: usize) -> 
     })
 }
 
-/// Reads up to the first line end after `min_length` bytes, and drops that line end. A key or a memo
-/// may contain earlier ones.
+/// Reads up to the first line end after `min_length` bytes, and drops that line end. A key or a
+/// memo may contain earlier ones.
 fn read_line(input: &mut impl BufRead, min_length: usize, line: &mut Vec<u8>) -> io::Result<()> {
     line.clear();
     while !line.ends_with(b"\r\n") || line.len() - 2 < min_length {

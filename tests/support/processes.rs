@@ -249,7 +249,7 @@ impl Guest {
         reply.parse().unwrap_or_else(|_| panic!("{request}: {reply}"))
     }
 
-    /// Reads the next reply, or only the header of an array. It is empty if the connection is closed.
+    /// Reads the next reply, or only the header of an array. A closed connection gives "".
     pub fn reply(&mut self) -> String {
         match read_token(&mut self.0, &mut Vec::new()) {
             Err(e) if e.kind() == ErrorKind::UnexpectedEof => String::new(),

@@ -1,7 +1,7 @@
 //! Parses the words of a request. Redis clients, `bank client` and the prompts share this grammar.
 //!
-//! Keywords may be in either letter case, and the options of a request in any order. [`parse`] leaves
-//! to [`numbered`] the requests that numbered accounts have in a stricter form.
+//! Keywords may be in either letter case, and the options of a request in any order. [`parse`]
+//! leaves to [`numbered`] the requests that numbered accounts have in a stricter form.
 
 pub(crate) mod numbered;
 mod read;
@@ -199,7 +199,7 @@ impl Command {
     }
 }
 
-/// Parses a request. Returns `None` if its verb is unknown, or if it is one for [`numbered::parse`].
+/// Parses a request. Returns `None` if its verb is unknown, or if it is for [`numbered::parse`].
 pub(crate) fn parse(words: &[&[u8]]) -> Option<Result<Command, Invalid>> {
     let (first, rest) = words.split_first()?;
     let verb = Verb::of(first)?;
