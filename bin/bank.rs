@@ -261,7 +261,7 @@ fn slots(text: &str) -> Result<(u64, u64), BadValue> {
 
 #[derive(Args)]
 struct Run {
-    /// The set file; see below, and docs/set-files.md. Without one, a short tour runs.
+    /// The set file; see below, and docs/start/set-files.md. Without one, a short tour runs.
     file: Option<PathBuf>,
     /// Number of clusters; each holds one shard. By default 3. Without this flag and the next two,
     /// the data directory or the file may choose another bank.

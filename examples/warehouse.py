@@ -1,4 +1,4 @@
-"""Copies the journal of a bank into SQLite, each entry exactly once. docs/books.md explains it.
+"""Copies the journal of a bank into SQLite, each entry exactly once. docs/guides/books.md explains it.
 
 BANK_URLS=redis://127.0.0.1:7101,redis://127.0.0.1:7104 python3 warehouse.py books.db [--follow]
 """

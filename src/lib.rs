@@ -1,6 +1,6 @@
 //! ShardPaxosBank: a bank whose accounts are cut into shards. Every shard is replicated by
 //! Multi-Paxos on a cluster of servers of its own, and a transfer across two shards is a two-phase
-//! commit between their logs. `README.md` tells how to run it, `docs/architecture.md` how it works.
+//! commit between their logs. `README.md` tells how to run it, `docs/internals/architecture.md` how it works.
 //!
 //! Programs use the module [`client`], with [`ledger`], [`config`] and [`types`]. Everything
 //! else is private.
@@ -36,7 +36,7 @@
 //! # Rules
 //!
 //! Each module imports only from the layers below it, which `tests/core/tidy` enforces. Comments
-//! and assertions name safety rules by their numbers, such as T4. `docs/safety.md` states each
+//! and assertions name safety rules by their numbers, such as T4. `docs/internals/safety.md` states each
 //! rule, with the schedule that loses money without it.
 
 #![warn(unreachable_pub)]

@@ -1,4 +1,4 @@
-//! Makes the pictures of the README from a running bank, and the plots of `docs/performance.md`
+//! Makes the pictures of the README from a running bank, and the plots of `docs/reference/performance.md`
 //! from its tables, and writes them to `docs/pictures`.
 //!
 //! Run it with `make pictures`, which needs chromium. Arguments such as `console` select pictures.
@@ -51,7 +51,8 @@ fn main() {
 }
 
 fn plot(table: &str) -> Vec<u8> {
-    bars::draw(&std::fs::read_to_string("docs/performance.md").expect("a checkout"), table).into_bytes()
+    bars::draw(&std::fs::read_to_string("docs/reference/performance.md").expect("a checkout"), table)
+        .into_bytes()
 }
 
 /// Draws the clusters after one transfer across two of them.

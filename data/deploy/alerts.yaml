@@ -217,7 +217,7 @@ groups:
         expr: min(shardpaxosbank_authority_expiry_timestamp_seconds) - time() < 30 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "The authority of the bank expires soon. docs/security.md says how to replace it."
+          summary: "The authority of the bank expires soon. docs/operating/security.md says how to replace it."
           runbook: docs/runbooks.md#bankauthorityexpires
       - alert: BankLoginsFail
         expr: increase(shardpaxosbank_failed_logins_total[10m]) > 10

@@ -1,4 +1,4 @@
-//! The wallet of `docs/wallet.md` with the Rust library. A second run changes nothing.
+//! The wallet of `docs/guides/wallet.md` with the Rust library. A second run changes nothing.
 //!
 //! ```sh
 //! bank init mybank

@@ -1,4 +1,4 @@
-// The wallet of docs/wallet.md with ioredis. A second run changes nothing.
+// The wallet of docs/guides/wallet.md with ioredis. A second run changes nothing.
 //
 // npm ci && BANK_URL=redis://127.0.0.1:7101 node wallet.js
 

@@ -1,4 +1,4 @@
-"""The wallet of docs/wallet.md with redis-py. A second run changes nothing.
+"""The wallet of docs/guides/wallet.md with redis-py. A second run changes nothing.
 
 BANK_URL=redis://127.0.0.1:7101 python3 wallet.py
 """

@@ -398,7 +398,7 @@ mod tests {
         }
     }
 
-    /// `docs/configuration.md` states how much memory an idle session takes.
+    /// `docs/reference/configuration.md` states how much memory an idle session takes.
     #[test]
     fn an_idle_session_takes_little_memory() {
         assert!(size_of::<SessionState>() <= 112);

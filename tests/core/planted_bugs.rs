@@ -15,7 +15,8 @@ use plant::Product;
 
 /// The numbers of the rules in the manual.
 fn rules() -> BTreeSet<&'static str> {
-    let headings = include_str!("../../docs/safety.md").lines().filter_map(|line| line.strip_prefix("### "));
+    let headings =
+        include_str!("../../docs/internals/safety.md").lines().filter_map(|line| line.strip_prefix("### "));
     headings
         .filter_map(|heading| heading.split(' ').next())
         .filter(|word| word.ends_with(char::is_numeric))

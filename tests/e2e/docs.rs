@@ -16,6 +16,21 @@ fn read(page: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(page)).expect("a page")
 }
 
+/// The pages in a folder and in all folders below it.
+fn pages_below(folder: &str) -> Vec<String> {
+    let mut pages = Vec::new();
+    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)).expect("a folder") {
+        let entry = entry.expect("an entry");
+        let path = format!("{folder}/{}", entry.file_name().display());
+        if entry.path().is_dir() {
+            pages.extend(pages_below(&path));
+        } else if path.ends_with(".md") {
+            pages.push(path);
+        }
+    }
+    pages
+}
+
 /// The shell commands of a page by block, each with its info string.
 pub fn blocks(page: &str) -> Vec<(String, String)> {
     let text = read(page);
@@ -84,11 +99,10 @@ fn interop_the_readme_moves_money() {
 
 #[cfg_attr(feature = "full", test)]
 fn interop_the_commands_of_the_manual_run() {
-    let docs = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs")).expect("the manual");
-    let names = docs.map(|entry| format!("docs/{}", entry.expect("a page").file_name().display()));
-    let pages: Vec<String> = names.filter(|page| page.ends_with(".md") && !blocks(page).is_empty()).collect();
+    let mut pages = pages_below("docs");
+    pages.retain(|page| !blocks(page).is_empty());
     assert!(pages.len() >= 5, "{pages:?}");
-    for page in ["docs/recovery.md", "docs/runbooks.md"] {
+    for page in ["docs/operating/recovery.md", "docs/runbooks.md"] {
         assert!(pages.iter().any(|found| found == page), "{page} has no commands that run");
     }
     for page in pages {
@@ -99,7 +113,7 @@ fn interop_the_commands_of_the_manual_run() {
 /// People attach profilers and debuggers by these names.
 #[test]
 fn the_manual_lists_the_threads_of_a_server() {
-    let page = read("docs/architecture.md");
+    let page = read("docs/internals/architecture.md");
     let (_, table) = page.split_once("\n## Threads\n").expect("a section on threads");
     let listed: BTreeSet<&str> =
         table.lines().filter_map(|row| row.strip_prefix("| `")?.split('`').next()).collect();
@@ -121,5 +135,5 @@ fn the_manual_lists_the_threads_of_a_server() {
         listed.iter().filter(|name| name.starts_with("S1")).all(|name| running.contains(*name)).then_some(())
     });
     running.retain(|name| name != "bank" && !listed.contains(name.as_str()));
-    assert!(running.is_empty(), "docs/architecture.md does not list {running:?}");
+    assert!(running.is_empty(), "docs/internals/architecture.md does not list {running:?}");
 }

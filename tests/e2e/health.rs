@@ -367,6 +367,6 @@ fn every_alert_has_a_test_and_every_kind_of_finding_is_documented() {
     }
     for (name, severity) in Kind::ALL.iter().map(|kind| (kind.name(), kind.severity())) {
         let row = format!("| `{name}` | {} |", severity.name());
-        assert!(include_str!("../../docs/monitoring.md").contains(&row), "{row}");
+        assert!(include_str!("../../docs/operating/monitoring.md").contains(&row), "{row}");
     }
 }

@@ -5,7 +5,7 @@
 //! machines may be slow.
 //!
 //! Tests with a heavy load, and those whose names begin with `interop_` because they need another
-//! program, exist only with the feature `full`; see `docs/testing.md`.
+//! program, exist only with the feature `full`; see `docs/internals/testing.md`.
 
 // Without the feature, the long tests are compiled as functions that nobody calls.
 #![cfg_attr(not(feature = "full"), allow(dead_code))]

@@ -1,4 +1,4 @@
-//! The requests of `docs/accounts.md`, and `TRANSACT` and `CANCEL` for numbered accounts, as Redis
+//! The requests of `docs/reference/named-accounts.md`, and `TRANSACT` and `CANCEL` for numbered accounts, as Redis
 //! clients send them.
 
 use std::collections::BTreeMap;

@@ -30,7 +30,7 @@ fn restart_all(bank: &Local) {
     assert!(pids(bank).iter().all(|pid| !before.contains(pid)), "{said}");
 }
 
-/// The steps are those of docs/security.md.
+/// The steps are those of docs/operating/security.md.
 #[test]
 fn a_bank_without_pages_is_secured_by_two_restarts() {
     let bank = Local::new();

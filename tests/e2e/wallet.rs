@@ -1,4 +1,4 @@
-//! The steps of `docs/wallet.md`, typed into redis-cli and run as the programs in
+//! The steps of `docs/guides/wallet.md`, typed into redis-cli and run as the programs in
 //! `examples/wallet`.
 
 use std::fs::File;
@@ -84,7 +84,7 @@ impl Setting {
 
     /// Types the lines of the page that have their reply in a comment, and returns the stamps.
     fn type_page(&self) -> Vec<Stamp> {
-        let code: String = blocks("docs/wallet.md").into_iter().map(|(code, _)| code + "\n").collect();
+        let code: String = blocks("docs/guides/wallet.md").into_iter().map(|(code, _)| code + "\n").collect();
         let mut stamps = Vec::new();
         for line in code.replace("\\\n", "").lines() {
             let Some((typed, expected)) = line.split_once(" # ") else { continue };

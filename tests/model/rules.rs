@@ -1,4 +1,4 @@
-//! The rules of `docs/safety.md`: what must never happen, what must happen in some state, and the
+//! The rules of `docs/internals/safety.md`: what must never happen, what must happen in some state, and the
 //! memory that the checks need.
 
 use shardpaxosbank::config::Topology;

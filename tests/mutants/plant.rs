@@ -1,4 +1,4 @@
-//! Reads the record of a planted bug, and applies it to the sources. `docs/testing.md` has the
+//! Reads the record of a planted bug, and applies it to the sources. `docs/internals/testing.md` has the
 //! format.
 //!
 //! The tests include this file. `run.sh` compiles it alone, so it uses only the standard library.

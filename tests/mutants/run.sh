@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Plants each bug of this folder in a copy of the sources and runs something that should detect it;
-# see docs/testing.md.
+# see docs/internals/testing.md.
 #
 #   run.sh [--with sim|tests|model|compiler] [--seeds A..B] [--jobs N] [--from NAME] [--limit
 #   SECONDS] [NAME...]

@@ -63,7 +63,7 @@ impl Completeness {
             let text = format!(
                 "{lacking} bytes of its journal are missing or damaged, and it asks the other servers of its \
                  cluster for them; if none of those has them, copy the journal's files from a backup, as \
-                 docs/operations.md describes"
+                 docs/operating/operations.md describes"
             );
             (Kind::JournalIncomplete, text)
         } else if indexed < forgotten && written > 0 {

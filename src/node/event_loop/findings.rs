@@ -199,7 +199,11 @@ impl<D: SharedDisk> Node<D> {
 fn security_findings(condition: Condition, date: i64) -> impl Iterator<Item = Finding> {
     let ends = [
         (condition.expires, "its certificate", "`bank cert renew` makes a new one"),
-        (condition.authority_expires, "the bank's authority", "replace it as docs/security.md describes"),
+        (
+            condition.authority_expires,
+            "the bank's authority",
+            "replace it as docs/operating/security.md describes",
+        ),
     ];
     let near_its_end = move |(expires, what, remedy): (Option<i64>, &str, &str)| {
         let when = match (expires? - date).div_euclid(DAY_SECONDS) {

@@ -152,7 +152,10 @@ pub fn create_certificates(path: &Path) -> Result<String, CommandError> {
     let shown = bank.dir.display();
     let next = match context.security() {
         Some(_) => String::new(),
-        None => format!("; tls = \"optional\" in {} puts them to use, see docs/security.md", path.display()),
+        None => format!(
+            "; tls = \"optional\" in {} puts them to use, see docs/operating/security.md",
+            path.display()
+        ),
     };
     Ok(format!(
         "Created {} for servers and the user {OPERATOR} in {shown}; keep {shown}/ca.key off the servers' machines{next}",
@@ -239,8 +242,7 @@ pub fn revoke_certificate(path: &Path, which: &str, reach: Reach) -> Result<Stri
     let listed = here.into_iter().find(|(_, _, listed)| *listed == serial).map(|(subject, ..)| subject);
     let is_foreign = matches!(&subject, Some(Subject::User(name)) if check_name(name).is_err());
     if listed == Some(None) || is_foreign || certificate::parse_serial(&serial).is_none() {
-        let why =
-            "is the certificate of no server or user; docs/security.md says how to replace an authority";
+        let why = "is the certificate of no server or user; docs/operating/security.md says how to replace an authority";
         return Err(CommandError::usage(format!("{which} {why}")));
     }
     let mut change = Change::begin(&bank, reach)?;

@@ -308,7 +308,7 @@ fn each_command_is_explained_with_examples_that_work() {
 /// The table of commands has one row for each, with its usage and its other names.
 #[test]
 fn the_reference_has_the_words_of_the_prompt() {
-    let page = include_str!("../../../docs/prompt.md");
+    let page = include_str!("../../../docs/start/prompt.md");
     let section = page.split("\n## ").find(|section| section.starts_with("Commands\n")).expect("a section");
     let rows = section.lines().filter_map(|line| line.strip_prefix("| `"));
     let cells =
@@ -322,7 +322,10 @@ fn the_reference_has_the_words_of_the_prompt() {
     let mut offered: Vec<Vec<String>> = language().completions("").1.into_iter().map(words).collect();
     // The requests of the grammar have a list of their own.
     for usage in MANUAL.iter().map(Page::usage) {
-        assert!(include_str!("../../../docs/commands.md").contains(&format!("\n{usage}\n")), "{usage}");
+        assert!(
+            include_str!("../../../docs/reference/commands.md").contains(&format!("\n{usage}\n")),
+            "{usage}"
+        );
         offered.retain(|row| !usage.starts_with(&row[0]));
     }
     documented.sort();

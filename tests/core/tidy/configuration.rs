@@ -1,4 +1,4 @@
-//! Compares the tables of `docs/configuration.md` with the parser of `cluster.toml`: the keys,
+//! Compares the tables of `docs/reference/configuration.md` with the parser of `cluster.toml`: the keys,
 //! their defaults, and their values.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +26,7 @@ struct Key {
 }
 
 fn documented_keys() -> Vec<Key> {
-    let page = fs::read_to_string(root().join("docs/configuration.md")).expect("a page");
+    let page = fs::read_to_string(root().join("docs/reference/configuration.md")).expect("a page");
     let section = page.split("\n## ").find(|section| section.starts_with("Keys\n")).expect("the keys");
     let mut keys = Vec::new();
     for table in section.split("\n### ") {

@@ -6,7 +6,7 @@ use std::fs;
 
 use super::{SOURCES, assert_clean, files, relative, root};
 
-/// Every page by its path, such as `docs/tour.md`.
+/// Every page by its path, such as `docs/internals/code-walk.md`.
 fn pages() -> BTreeMap<String, String> {
     let all = ["README.md", "docs"].iter().flat_map(|place| files(&root().join(place)));
     let pages = all.filter(|path| path.extension().is_some_and(|e| e == "md"));
@@ -46,21 +46,33 @@ fn anchors(text: &str) -> Vec<String> {
     headings.map(|line| anchor(line.trim_start_matches('#').trim())).collect()
 }
 
+/// The path from the root of the repository to the `file` that a link in `page` names.
+fn resolve(page: &str, file: &str) -> String {
+    if file.is_empty() {
+        return page.to_string();
+    }
+    let mut path: Vec<&str> = page.split('/').collect();
+    path.pop();
+    for part in file.split('/') {
+        if part == ".." && path.last().is_some_and(|last| *last != "..") {
+            path.pop();
+        } else {
+            path.push(part);
+        }
+    }
+    path.join("/")
+}
+
 /// Complains about every link from `page` to a file or heading that does not exist.
 fn check_links(page: &str, pages: &BTreeMap<String, String>, exists: impl Fn(&str) -> bool) -> Vec<String> {
     let (prose, _) = split(&pages[page]);
-    let folder = page.rsplit_once('/').map_or("", |(folder, _)| folder);
     let mut complaints = Vec::new();
     for target in prose.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
         if target.contains("://") {
             continue;
         }
         let (file, heading) = target.split_once('#').unwrap_or((target, ""));
-        let path = match (file, file.strip_prefix("../")) {
-            ("", _) => page.to_string(),
-            (_, Some(above)) => above.to_string(),
-            _ => format!("{folder}/{file}").trim_start_matches('/').to_string(),
-        };
+        let path = resolve(page, file);
         let leads = match pages.get(&path) {
             Some(text) => heading.is_empty() || anchors(text).iter().any(|anchor| anchor == heading),
             None => heading.is_empty() && exists(&path),
@@ -130,9 +142,9 @@ fn every_arrow_of_a_trace_is_matched_with_the_textbook() {
     let names: Vec<&str> =
         rows.filter_map(|row| Some(row.split_once(": [")?.0.trim_matches([' ', '"']))).collect();
     assert!(names.contains(&"Accept"), "{names:?}");
-    let page = &pages()["docs/textbook.md"];
+    let page = &pages()["docs/start/textbook.md"];
     let missing = names.into_iter().filter(|name| !page.contains(&format!("`{name}`")));
-    assert_clean(missing.map(|name| format!("docs/textbook.md lacks the arrow {name}")).collect());
+    assert_clean(missing.map(|name| format!("docs/start/textbook.md lacks the arrow {name}")).collect());
 }
 
 /// Threads whose names are computed are checked on a running server, in `tests/e2e/docs.rs`.
@@ -142,9 +154,11 @@ fn threads_with_a_fixed_name_are_listed() {
     let calls = product.flat_map(|source| source.text.split(".name(\"").skip(1));
     let names: Vec<&str> = calls.filter_map(|call| call.split('"').next()).collect();
     assert!(names.contains(&"signals"), "{names:?}");
-    let page = &pages()["docs/architecture.md"];
+    let page = &pages()["docs/internals/architecture.md"];
     let missing = names.into_iter().filter(|name| !page.contains(&format!("| `{name}` |")));
-    assert_clean(missing.map(|name| format!("docs/architecture.md lacks the thread {name}")).collect());
+    assert_clean(
+        missing.map(|name| format!("docs/internals/architecture.md lacks the thread {name}")).collect(),
+    );
 }
 
 #[test]
@@ -156,7 +170,9 @@ fn broken_links_are_found() {
             "docs/d.md",
             "## E f\n```\n# No heading\n[x](none)\n```\n[x](../README.md) [x](d.md#no-heading) [x](e.md)",
         ),
+        page("docs/g/h.md", "[x](../d.md#e-f) [x](../../README.md) [x](../README.md) [x](../../../LICENSE)"),
     ]);
     let complaints = |name| check_links(name, &pages, |path| path == "LICENSE").len();
     assert_eq!((complaints("README.md"), complaints("docs/d.md")), (0, 2));
+    assert_eq!(complaints("docs/g/h.md"), 2);
 }

@@ -1,4 +1,4 @@
-//! The project's rules for its sources. `docs/architecture.md` gives the reasons.
+//! The project's rules for its sources. `docs/internals/architecture.md` gives the reasons.
 //!
 //! Each check is a function from a source file to a list of complaints, with tests at the end that
 //! show it complaining. Code under `#[cfg(test)]` may use all of the standard library.
@@ -337,10 +337,10 @@ fn nothing_refers_to_one_machine() {
 /// Two pages of the manual name files and functions, which may move or get other names.
 #[test]
 fn the_manual_names_what_there_is() {
-    let page = |name: &str| fs::read_to_string(root().join("docs").join(name)).expect("a page");
-    let tour = page("tour.md") + &page("architecture.md").replace("```", "");
+    let page = |name: &str| fs::read_to_string(root().join("docs/internals").join(name)).expect("a page");
+    let text = page("code-walk.md") + &page("architecture.md").replace("```", "");
     let code: String = SOURCES.iter().map(|source| source.shipped.as_str()).collect();
-    let names: Vec<&str> = tour.split('`').skip(1).step_by(2).collect();
+    let names: Vec<&str> = text.split('`').skip(1).step_by(2).collect();
     let is_there = |name: &&str| match name.rsplit_once("::") {
         Some((_, function)) => code.contains(&format!("fn {function}(")),
         None => {
