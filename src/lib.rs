@@ -1,6 +1,7 @@
 //! ShardPaxosBank: a bank whose accounts are cut into shards. Every shard is replicated by
 //! Multi-Paxos on a cluster of servers of its own, and a transfer across two shards is a two-phase
-//! commit between their logs. `README.md` tells how to run it, `docs/internals/architecture.md` how it works.
+//! commit between their logs. `README.md` tells how to run it, `docs/internals/architecture.md` how
+//! it works.
 //!
 //! Programs use the module [`client`], with [`ledger`], [`config`] and [`types`]. Everything
 //! else is private.
@@ -36,8 +37,8 @@
 //! # Rules
 //!
 //! Each module imports only from the layers below it, which `tests/core/tidy` enforces. Comments
-//! and assertions name safety rules by their numbers, such as T4. `docs/internals/safety.md` states each
-//! rule, with the schedule that loses money without it.
+//! and assertions name safety rules by their numbers, such as T4. `docs/internals/safety/` states
+//! each rule, with the schedule that loses money without it.
 
 #![warn(unreachable_pub)]
 // Without the feature, the long tests are compiled as functions that nobody calls.

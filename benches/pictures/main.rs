@@ -1,5 +1,5 @@
-//! Makes the pictures of the README from a running bank, and the plots of `docs/reference/performance.md`
-//! from its tables, and writes them to `docs/pictures`.
+//! Makes the pictures of the README from a running bank, and the plots of
+//! `docs/reference/performance.md` from its tables, and writes them to `docs/pictures`.
 //!
 //! Run it with `make pictures`, which needs chromium. Arguments such as `console` select pictures.
 

@@ -10,13 +10,18 @@ mod plant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
+use std::sync::LazyLock;
 
 use plant::Product;
 
 /// The numbers of the rules in the manual.
 fn rules() -> BTreeSet<&'static str> {
-    let headings =
-        include_str!("../../docs/internals/safety.md").lines().filter_map(|line| line.strip_prefix("### "));
+    static PAGES: LazyLock<Vec<String>> = LazyLock::new(|| {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/internals/safety");
+        let pages = fs::read_dir(folder).expect("the safety rules");
+        pages.map(|page| fs::read_to_string(page.expect("an entry").path()).expect("a page")).collect()
+    });
+    let headings = PAGES.iter().flat_map(|page| page.lines()).filter_map(|line| line.strip_prefix("## "));
     headings
         .filter_map(|heading| heading.split(' ').next())
         .filter(|word| word.ends_with(char::is_numeric))

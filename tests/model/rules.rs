@@ -1,5 +1,5 @@
-//! The rules of `docs/internals/safety.md`: what must never happen, what must happen in some state, and the
-//! memory that the checks need.
+//! The rules of `docs/internals/safety/`: what must never happen, what must happen in some state,
+//! and the memory that the checks need.
 
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::bank::command::{self, Command, Range};

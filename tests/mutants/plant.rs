@@ -1,5 +1,5 @@
-//! Reads the record of a planted bug, and applies it to the sources. `docs/internals/testing.md` has the
-//! format.
+//! Reads the record of a planted bug, and applies it to the sources. `docs/internals/testing.md`
+//! has the format.
 //!
 //! The tests include this file. `run.sh` compiles it alone, so it uses only the standard library.
 

@@ -242,7 +242,8 @@ pub fn revoke_certificate(path: &Path, which: &str, reach: Reach) -> Result<Stri
     let listed = here.into_iter().find(|(_, _, listed)| *listed == serial).map(|(subject, ..)| subject);
     let is_foreign = matches!(&subject, Some(Subject::User(name)) if check_name(name).is_err());
     if listed == Some(None) || is_foreign || certificate::parse_serial(&serial).is_none() {
-        let why = "is the certificate of no server or user; docs/operating/security.md says how to replace an authority";
+        let why = "is the certificate of no server or user; docs/operating/security.md says how to \
+                   replace an authority";
         return Err(CommandError::usage(format!("{which} {why}")));
     }
     let mut change = Change::begin(&bank, reach)?;

@@ -86,7 +86,7 @@ fn describe(violation: &Violation) {
     say(violation.story());
     say(violation);
     if let Some(rule) = violation.rule() {
-        say(format_args!("rule {rule} broke; docs/internals/safety.md says what goes wrong without it"));
+        say(format_args!("rule {rule} broke; docs/internals/safety/ says what goes wrong without it"));
     }
     say(format_args!("repeat it with: bank sim --seed {} --log", violation.seed));
 }

@@ -1,5 +1,5 @@
-//! Compares the tables of `docs/reference/configuration.md` with the parser of `cluster.toml`: the keys,
-//! their defaults, and their values.
+//! Compares the tables of `docs/reference/configuration.md` with the parser of `cluster.toml`: the
+//! keys, their defaults, and their values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -89,8 +89,24 @@ fn links_lead_somewhere() {
     let pages = pages();
     let exists = |path: &str| root().join(path).exists();
     assert_clean(pages.keys().flat_map(|page| check_links(page, &pages, exists)).collect());
-    let unlisted = pages.keys().filter(|page| page.contains('/') && !pages["README.md"].contains(*page));
-    assert_clean(unlisted.map(|page| format!("README.md does not list {page}")).collect());
+}
+
+/// An index is a `README.md` in a folder above the page.
+#[test]
+fn every_page_is_in_an_index() {
+    let pages = pages();
+    let is_listed = |page: &str| {
+        let mut splits = page.match_indices('/').map(|(at, _)| page.split_at(at + 1));
+        splits.any(|(folder, rest)| {
+            pages
+                .get(&format!("{folder}README.md"))
+                .is_some_and(|index| index.contains(&format!("]({rest})")))
+        })
+    };
+    assert!(pages["README.md"].contains("](docs/README.md)"));
+    let listable = pages.keys().filter(|page| !["README.md", "docs/README.md"].contains(&page.as_str()));
+    let unlisted = listable.filter(|page| !is_listed(page));
+    assert_clean(unlisted.map(|page| format!("docs/README.md does not list {page}")).collect());
 }
 
 /// `tests/e2e/docs.rs` runs the commands.
