@@ -174,7 +174,7 @@ fn a_cluster_of_older_copies_is_shut_out() {
     all.topology().roster().servers().for_each(|server| all.kill(server.0.into()));
     let report = run(&["recover", "--config", &all.path, &dir, "--to", &to, "--yes"]).with_code(0).out;
     assert!(
-        report.contains("D1: reaches slot") && report.contains("(1, 11, 60); D1 has lost the debit"),
+        report.contains("D1: reaches slot") && report.contains("(1, 11, 60); D1 has lost its side"),
         "{report}"
     );
 }

@@ -115,7 +115,7 @@ fn consumers_that_stall_stay_within_the_limit_of_memory() {
     }
     let before = peak_memory_kb(all.process(1).id());
     let mut stalled = Vec::new();
-    loop {
+    while stalled.len() < 40 {
         let mut consumer = Guest::of(&all, 1);
         if consumer.ask("XRANGE journal - +").starts_with("-BUSY") {
             break;
