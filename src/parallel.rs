@@ -16,7 +16,7 @@ const AT_ONCE: usize = 16;
 /// # Errors
 ///
 /// The error of the first item that failed. Items that were not started by then are skipped.
-pub(crate) fn side_by_side<I: Send, T: Send>(
+pub(crate) fn in_parallel<I: Send, T: Send>(
     what: &str,
     items: impl IntoIterator<Item = I>,
     work: impl Fn(I) -> Result<T, CommandError> + Sync,
@@ -59,10 +59,10 @@ mod tests {
 
     #[test]
     fn results_keep_their_order_and_an_error_ends_the_work() {
-        assert_eq!(side_by_side("", 0..100, |n| Ok(2 * n)), Ok((0..100).map(|n| 2 * n).collect()));
-        assert_eq!(side_by_side("", Vec::<u8>::new(), Ok), Ok(vec![]));
+        assert_eq!(in_parallel("", 0..100, |n| Ok(2 * n)), Ok((0..100).map(|n| 2 * n).collect()));
+        assert_eq!(in_parallel("", Vec::<u8>::new(), Ok), Ok(vec![]));
         let begun = AtomicUsize::new(0);
-        let failed = side_by_side("", 0..10_000, |n| {
+        let failed = in_parallel("", 0..10_000, |n| {
             begun.fetch_add(1, Ordering::Relaxed);
             if n == 3 { Err(CommandError::failure(n)) } else { Ok(()) }
         });

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use shardpaxosbank::config::{Locks, Rules, Topology, limits};
 use shardpaxosbank::internal::bank::command::{self, Keyed, Range};
 use shardpaxosbank::internal::bank::numbered::reservations::Intent;
-use shardpaxosbank::internal::bank::{Bank, Effects, Image, Incoming, Verifier, named_window};
+use shardpaxosbank::internal::bank::{Bank, Effects, Image, Incoming, Verifier, client_id_window};
 use shardpaxosbank::types::{AccountId, Session, ShardId, Transfer, TxnId, Value};
 
 const RUNS: u64 = 5;
@@ -57,7 +57,7 @@ fn put_named(out: &mut Vec<u8>, session: Session, first: u64, count: u64) {
     let account = |n: u64| AccountId(1 + (session.0 + n) % 1_000_000);
     let transfer = |seq| Transfer { from: account(seq), to: account(seq + 1), amount: 1 };
     let transfers: Vec<Transfer> = (first..first + count).map(transfer).collect();
-    command::named::put_transfers(out, Range { session, first, count: count as u32 }, &transfers);
+    command::with_client_id::put_transfers(out, Range { session, first, count: count as u32 }, &transfers);
 }
 
 fn apply(bank: &mut Bank, bytes: Vec<u8>) -> Duration {
@@ -76,7 +76,7 @@ fn bank_after(before: Use) -> Bank {
     for session in before.all() {
         let mut bytes = Vec::new();
         if session.shard() == SHARD {
-            command::named::put_open(&mut bytes);
+            command::with_client_id::put_open(&mut bytes);
         }
         put_named(&mut bytes, session, 1, before.ids);
         apply(&mut bank, bytes);
@@ -138,7 +138,7 @@ fn write_and_read(mut image: Image) -> (Duration, Duration, Bank) {
 }
 
 pub fn run() {
-    let window = named_window(limits::SESSION_WINDOW);
+    let window = client_id_window(limits::SESSION_WINDOW);
     for before in [
         Use { sessions: limits::SESSIONS as u64, ids: window - RUNS },
         Use { sessions: limits::MORE_SESSIONS as u64, ids: 4 },

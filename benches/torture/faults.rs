@@ -16,7 +16,7 @@ use crate::journal::{self, Damage};
 use crate::load::flood::{Flood, long_name};
 use crate::net::{self, Drop};
 use crate::proxy::Mode;
-use crate::servers::{PATIENCE, PROXIED, SERVERS, Servers};
+use crate::servers::{PROXIED, RECOVERY_TIMEOUT, SERVERS, Servers};
 
 /// Faults of one server while the others of its cluster are healthy.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -279,7 +279,7 @@ pub fn flood(servers: &mut Servers, shard: ShardId) -> Result<(), String> {
     servers.signal(leader, Signal::STOP)?;
     let sent = TcpStream::connect(Servers::client_address(follower))
         .and_then(|stream| Flood::send(stream, &accounts));
-    let replies = sent.and_then(|flood| flood.replies(PATIENCE));
+    let replies = sent.and_then(|flood| flood.replies(RECOVERY_TIMEOUT));
     servers.signal(leader, Signal::CONT)?;
     match replies.map_err(|e| format!("Q2: S{follower} does not answer the largest requests: {e}"))? {
         codes if codes.iter().any(|code| code == "-UNKNOWNACCOUNT") => Ok(()),

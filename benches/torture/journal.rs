@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use shardpaxosbank::lab::workload::SplitMix64;
 
-use crate::servers::{PATIENCE, Servers};
+use crate::servers::{RECOVERY_TIMEOUT, Servers};
 
 /// The events of a file begin behind its header.
 const HEADER_BYTES: u64 = 128;
@@ -60,7 +60,7 @@ pub fn damage(
         file.write_all_at(&[byte[0] ^ 1 << rng.below(8)], at).map_err(failed)?;
     }
     // A server checks one file in a second.
-    let end = Instant::now() + PATIENCE + Duration::from_secs(all.len() as u64);
+    let end = Instant::now() + RECOVERY_TIMEOUT + Duration::from_secs(all.len() as u64);
     while found(servers).is_none_or(|count| count == before) {
         if Instant::now() > end {
             return Err(format!("S{server} does not notice {damage:?} in {}", path.display()));

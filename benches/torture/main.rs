@@ -31,7 +31,7 @@ use faults::Tally;
 use load::record::{Answer, Entry, Record};
 use load::state::State;
 use load::{CLIENTS, Load, pause, verdict};
-use servers::{CLUSTERS, PATIENCE, SERVERS, Servers};
+use servers::{CLUSTERS, RECOVERY_TIMEOUT, SERVERS, Servers};
 
 const ACCOUNTS: u64 = 3000;
 /// Enough accounts to make lock conflicts rare.
@@ -146,7 +146,7 @@ fn in_place(
 
 fn attack(servers: &mut Servers, seed: u64, time: Duration) -> Result<ExitCode, String> {
     servers.heal()?;
-    let load = Load::start(servers.context(), seed, PATIENCE)?;
+    let load = Load::start(servers.context(), seed, RECOVERY_TIMEOUT)?;
     let mut rng = SplitMix64::new(seed);
     let mut missed = throttle(servers, &load)?;
     load.pace(USUAL_RATE);
@@ -163,7 +163,7 @@ fn attack(servers: &mut Servers, seed: u64, time: Duration) -> Result<ExitCode, 
     let records = load.end()?;
     servers.heal()?;
     tally.print();
-    let state = State::read(servers.context(), &records, PATIENCE)?;
+    let state = State::read(servers.context(), &records, RECOVERY_TIMEOUT)?;
     let wrong = verdict::judge(&servers.topology(), &records, &state);
     for (blow, name) in Blow::ALL {
         let mut back: Histogram<u64> = Histogram::new(3).map_err(|e| e.to_string())?;

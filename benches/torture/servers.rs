@@ -35,7 +35,7 @@ const DISK: &str = "1g";
 const KEEP: &str = "[keep]\nsnapshot_mib = 8\naudit_mib = 32\n";
 
 /// The time in which all servers must recover from any fault.
-pub const PATIENCE: Duration = Duration::from_secs(40);
+pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(40);
 
 pub struct Servers {
     dir: PathBuf,
@@ -199,7 +199,7 @@ impl Servers {
     ///
     /// # Errors
     ///
-    /// That did not happen within [`PATIENCE`], or a server has ended.
+    /// That did not happen within [`RECOVERY_TIMEOUT`], or a server has ended.
     pub fn heal(&mut self) -> Result<Duration, String> {
         let since = Instant::now();
         loop {
@@ -222,8 +222,8 @@ impl Servers {
             });
             match ill {
                 None => return Ok(since.elapsed()),
-                Some(ill) if since.elapsed() > PATIENCE => {
-                    return Err(format!("after {} s without harm, {ill}", PATIENCE.as_secs()));
+                Some(ill) if since.elapsed() > RECOVERY_TIMEOUT => {
+                    return Err(format!("after {} s without harm, {ill}", RECOVERY_TIMEOUT.as_secs()));
                 }
                 Some(_) => crate::pause(Duration::from_millis(50)),
             }

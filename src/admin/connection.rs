@@ -17,11 +17,11 @@ use crate::net::{Address, FrameReader, Line, encode};
 use crate::types::NodeId;
 
 /// How long a server may take to answer. `AwaitApplied` includes the time to catch up.
-const PATIENCE: Duration = Duration::from_secs(60);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The limit for a status, which servers have ready. The caller wants to know at once whether a
 /// server is up.
-const STATUS_PATIENCE: Duration = Duration::from_secs(5);
-const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection is used again only for so long after its last report. If a host has vanished
 /// meanwhile, a new connection finds that out much sooner.
 const REUSE: Duration = Duration::from_secs(1);
@@ -61,7 +61,7 @@ pub fn ask(context: &Context, server: NodeId, command: &AdminCommand) -> Result<
 }
 
 fn patience(command: &AdminCommand) -> Duration {
-    if matches!(command, AdminCommand::Status) { STATUS_PATIENCE } else { PATIENCE }
+    if matches!(command, AdminCommand::Status) { STATUS_TIMEOUT } else { ANSWER_TIMEOUT }
 }
 
 /// The connections of a program that sends many commands in quick succession. In a secured bank,
@@ -133,7 +133,7 @@ impl AdminConnection {
             .cloned()
             .ok_or_else(|| AskError::Refused(format!("{server} has no address in the configuration")))?;
         let begun = Instant::now();
-        let stream = Line::open(&address, server, CONNECT_PATIENCE.min(patience));
+        let stream = Line::open(&address, server, CONNECT_TIMEOUT.min(patience));
         let stream = stream.map_err(|e| failed(server, &address, begun, patience, e))?;
         let mut greeting = Vec::new();
         let hello = context.hello(server, opener);
@@ -252,7 +252,7 @@ mod tests {
             let report = connections.ask(&context, NodeId(1), &AdminCommand::Accounts { at_least: 0 });
             assert!(matches!(report, Ok(Report::Accounts(number)) if number == expected), "{report:?}");
             // However slow the machine is, the connection counts as just used.
-            connections.0.values_mut().for_each(|connection| connection.begun += PATIENCE);
+            connections.0.values_mut().for_each(|connection| connection.begun += ANSWER_TIMEOUT);
         }
         server.join().expect("the server has answered");
     }

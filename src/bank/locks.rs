@@ -78,7 +78,7 @@ pub struct PlainRecord {
     pub transfer: Transfer,
     pub participants: [ShardId; 2],
     /// Whether a client chose the id. The transfer is then part of the transaction's identity.
-    pub named: bool,
+    pub has_client_id: bool,
 }
 
 /// The stored form of a lock for any other transaction.
@@ -97,7 +97,7 @@ impl PlainRecord {
     /// The encoded size of such a record.
     fn image_bytes() -> u64 {
         let transfer = Transfer { from: AccountId(0), to: AccountId(0), amount: 0 };
-        let record = PlainRecord { transfer, participants: [ShardId(0); 2], named: false };
+        let record = PlainRecord { transfer, participants: [ShardId(0); 2], has_client_id: false };
         Part::Lock(TxnId { session: Session(0), seq: 0 }, record).bytes()
     }
 
@@ -109,7 +109,7 @@ impl PlainRecord {
     fn share_with(&self, stem: u64, seq: u64) -> u64 {
         let Transfer { from, to, amount } = self.transfer;
         let [a, b] = self.participants.map(|shard| u64::from(shard.0));
-        let how = u64::from(self.named) << 32 | a << 16 | b;
+        let how = u64::from(self.has_client_id) << 32 | a << 16 | b;
         // A plain sum of these fields would be the same for different locks.
         let what = fold(fold(from.0, to.0), fold(amount.unsigned_abs(), how));
         share_of(share_of(stem, seq), what)
@@ -196,7 +196,7 @@ impl Lock {
     /// The name of the transaction, if a client chose its id.
     pub fn name(&self) -> Option<Fingerprint> {
         match &self.0 {
-            Form::Plain(record, _) => record.named.then_some(record.transfer.into()),
+            Form::Plain(record, _) => record.has_client_id.then_some(record.transfer.into()),
             Form::General(record, _) => record.name,
             Form::Ledger(_) => None,
         }
@@ -510,7 +510,7 @@ mod tests {
             (Transfer { from: AccountId(1), to: AccountId(9), amount }, [1, 2].map(ShardId));
         let leg = Leg { index: 0, change: -amount };
         if amount % 3 != 0 {
-            return Lock::plain(PlainRecord { transfer, participants, named: amount % 2 == 0 }, leg);
+            return Lock::plain(PlainRecord { transfer, participants, has_client_id: amount % 2 == 0 }, leg);
         }
         let record = GeneralRecord {
             transfers: vec![transfer],

@@ -51,7 +51,7 @@ pub use named::{Anchor, Details, Event, Events, Finding, Ledger, Line, Row, Rows
 pub(crate) use named::{Unadoptable, index_hashes};
 pub use notes::Note;
 pub(crate) use prefetch::prefetch;
-pub use session::named_window;
+pub use session::client_id_window;
 pub use sessions::Sessions;
 pub use status::{BlockResult, Status};
 pub(crate) use users::UserRecords;

@@ -19,7 +19,7 @@ use crate::types::{Reason, Value};
 /// How many sequence numbers of a session clients may choose themselves, for a session window of
 /// `window`. These transactions stay remembered as long as the session, because only the client
 /// knows which of them it will repeat.
-pub fn named_window(window: u64) -> u64 {
+pub fn client_id_window(window: u64) -> u64 {
     (window / 16).max(4).min(window)
 }
 
@@ -162,8 +162,8 @@ impl SessionState {
 
     /// Whether a client may choose this sequence number. Named transactions take more memory, so
     /// their window is smaller.
-    pub(crate) fn in_named_window(&self, seq: u64) -> bool {
-        seq < self.mark + named_window(self.window)
+    pub(crate) fn in_client_id_window(&self, seq: u64) -> bool {
+        seq < self.mark + client_id_window(self.window)
     }
 
     /// The transaction to which a register belongs, if a client chose its id.

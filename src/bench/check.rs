@@ -15,7 +15,7 @@ use crate::types::{AccountId, NodeId, ShardId, Slot};
 /// Balances that are requested in one command.
 const AT_ONCE: usize = 50_000;
 /// The time that servers get to reach the same state after the load has ended.
-const PATIENCE: Duration = Duration::from_secs(30);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the balances of all accounts, read from one running server of each shard.
 ///
@@ -68,7 +68,7 @@ pub(crate) fn agreement(fleet: &mut dyn Fleet, shard: ShardId) -> Result<Slot, C
         if all.iter().all(|status| (status.applied, status.digest) == (furthest, all[0].digest)) {
             return Ok(furthest);
         }
-        if begun.elapsed() > PATIENCE {
+        if begun.elapsed() > CATCH_UP_TIMEOUT {
             let state = |s: &Status| format!("{} slot {} digest {:016x}", s.server, s.applied, s.digest);
             let what = format!("the servers of {shard} are in different states");
             return Err(CommandError::failure(joined(all.iter().map(state))).about(what));

@@ -36,7 +36,7 @@ const LAST: u64 = u64::MAX;
 /// The longest sleep, and so the longest delay until an interrupt is noticed.
 pub(crate) const MAX_SLEEP: Duration = Duration::from_millis(100);
 /// The time for finding all leaders at the beginning, and for the last answers at the end.
-const PATIENCE: Duration = Duration::from_secs(60);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval of the throughput over time.
 pub(crate) const INTERVAL: Duration = Duration::from_millis(100);
 
@@ -342,8 +342,8 @@ impl Driver<'_> {
     }
 
     fn check_patience(&self, since: Time, what: &str) -> Result<(), CommandError> {
-        let is_over = self.clock.now().since(since) >= PATIENCE;
-        if is_over { Err(CommandError::failure(format!("{what} after {PATIENCE:?}"))) } else { Ok(()) }
+        let is_over = self.clock.now().since(since) >= ANSWER_TIMEOUT;
+        if is_over { Err(CommandError::failure(format!("{what} after {ANSWER_TIMEOUT:?}"))) } else { Ok(()) }
     }
 
     /// Ends the measurement when its time or its number of operations is reached.

@@ -110,7 +110,7 @@ fn refused(op: &Op, reason: Reason) -> CommandError {
 pub(super) fn next_step(op: &Op) -> String {
     let with_key = |key: &[u8]| format!("send it again with the key {}", key_text(key));
     match op {
-        Op::Named { id, .. } | Op::Transaction { id: Some(id), .. } => {
+        Op::WithClientId { id, .. } | Op::Transaction { id: Some(id), .. } => {
             format!("send it again under the id {id}, or ask with txn {id}")
         }
         Op::Keyed { key, .. } | Op::KeyedBy { key, .. } => with_key(key),

@@ -22,7 +22,7 @@ use crate::two_phase::{Op, Outcome};
 use crate::types::{AccountId, NodeId, Reason, Transfer};
 
 /// Longer than the bank's own time-outs together.
-const PATIENCE: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request of `bank client`.
 pub enum ClientRequest {
@@ -99,7 +99,7 @@ fn ask<T>(
 /// Why a transfer aborted, in numbers.
 fn explain(config: &ClusterConfig, op: &Op, outcome: &Outcome) -> Option<String> {
     let transfer = match op {
-        Op::Transfer(transfer) | Op::Named { transfer, .. } => transfer,
+        Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => transfer,
         Op::Keyed { transfers, .. } | Op::KeyedBy { transfers, .. } if transfers.len() == 1 => &transfers[0],
         _ => return None,
     };
@@ -144,9 +144,9 @@ fn submit(config: &ClusterConfig, op: Op) -> Result<Reply, CommandError> {
 /// Executes an operation at the first of these servers that answers.
 fn submit_at(config: &ClusterConfig, servers: Vec<NodeId>, op: &Op) -> Result<Reply, CommandError> {
     let relay = Relay::start_at(&config.context, servers).or_failure("error: the client cannot start")?;
-    relay.ask(op.clone(), PATIENCE).map_err(|e| {
+    relay.ask(op.clone(), REQUEST_TIMEOUT).map_err(|e| {
         let what = match e {
-            RecvTimeoutError::Timeout => format!("nothing happened for {} s", PATIENCE.as_secs()),
+            RecvTimeoutError::Timeout => format!("nothing happened for {} s", REQUEST_TIMEOUT.as_secs()),
             RecvTimeoutError::Disconnected => "the client has stopped; see the log above".into(),
         };
         match op.is_transaction() {

@@ -21,7 +21,9 @@ use crate::print::layout::{count, joined, key_text};
 use crate::shard::committed_log::{self, Listing, Replay};
 use crate::shard::drive::{self, ServerConfig};
 use crate::types::{AccountId, Loss, Slot, Time, Transfer, TxnId};
-use crate::wal::{Audit, Expected, FileDisk, Identity, Overlay, Seen, StorageError, Survey, Wal, survey};
+use crate::wal::{
+    DecidedReader, Expected, FileDisk, Identity, Overlay, Seen, StorageError, Survey, Wal, survey,
+};
 
 /// A command that reads data directories.
 pub enum Look {
@@ -144,7 +146,7 @@ fn verify_journal(disk: &FileDisk, place: &str, out: &mut impl Write) -> Result<
 }
 
 fn check_history(disk: &FileDisk) -> Result<(), StorageError> {
-    let (mut audit, _) = Audit::open(disk)?;
+    let (mut audit, _) = DecidedReader::open(disk)?;
     while let Some(entries) = audit.advance(disk)? {
         Listing::default().extend(entries)?;
     }
@@ -246,7 +248,7 @@ struct Missing {
 /// Prints the committed transactions that the server would list if it were started. Returns whether
 /// damage has cost the list nothing.
 fn log(disk: &FileDisk, place: &str, form: Form, out: &mut impl Write) -> Result<bool, Problem> {
-    let (mut audit, identity) = Audit::open(disk)?;
+    let (mut audit, identity) = DecidedReader::open(disk)?;
     let Identity { cluster_id, topology, server, .. } = identity;
     if form.names && !form.json {
         writeln!(out, "{server}:")?;

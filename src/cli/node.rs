@@ -2,7 +2,6 @@
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +15,7 @@ use parking_lot::Mutex;
 use crate::admin::config_changes::{ConfigNews, LatestNews};
 use crate::admin::status::Status;
 use crate::client::config_file::{self, ClusterConfig};
-use crate::client::config_reload::FollowedConfig;
+use crate::client::config_reload::ReloadedConfig;
 use crate::clock::Clock;
 use crate::config::{Settings, limits};
 use crate::exit::{CommandError, Exit, ResultExt};
@@ -36,7 +35,7 @@ use crate::wal::FileDisk;
 
 /// How long a server waits for an address or a directory that another process uses. A process that
 /// was killed a moment ago may still hold them.
-const PATIENCE: Duration = Duration::from_secs(5);
+const IN_USE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(20);
 
 /// The environment variable that names the supervisor's socket; see sd_notify(3).
@@ -139,8 +138,8 @@ fn teller(latest: LatestNews, control: Sender<Control>, waker: Arc<Waker>) -> im
 pub(super) fn configure(
     path: &Path,
     name: &str,
-) -> Result<(NodeId, ClusterConfig, Option<FollowedConfig>), CommandError> {
-    let (mut config, file) = FollowedConfig::open(path).map_err(CommandError::usage)?;
+) -> Result<(NodeId, ClusterConfig, Option<ReloadedConfig>), CommandError> {
+    let (mut config, file) = ReloadedConfig::open(path).map_err(CommandError::usage)?;
     let server = config_file::parse_server(name, &config.context.topology).or_usage("--server")?;
     config.context.act_as(Subject::Server(server));
     if let Some(security) = config.context.security() {
@@ -222,9 +221,9 @@ fn when_free<T>(attempt: impl Fn() -> io::Result<T>) -> io::Result<T> {
     let mut told = false;
     loop {
         match attempt() {
-            Err(e) if is_taken(&e) && begun.elapsed() < PATIENCE => {
+            Err(e) if is_taken(&e) && begun.elapsed() < IN_USE_TIMEOUT => {
                 if !std::mem::replace(&mut told, true) {
-                    log::info!("waiting up to {PATIENCE:?}: {e}");
+                    log::info!("waiting up to {IN_USE_TIMEOUT:?}: {e}");
                 }
                 // The system does not notify anybody when an address or a lock becomes free.
                 std::thread::park_timeout(RETRY);

@@ -20,14 +20,14 @@ use crate::set_file::SetFile;
 use crate::types::{AccountId, NodeId, ShardId, Slot, Transfer, TxnId};
 
 /// How long `total` looks for a moment in which no shard changes.
-const QUIET_PATIENCE: Duration = Duration::from_secs(2);
+const QUIET_TIMEOUT: Duration = Duration::from_secs(2);
 /// A count takes each server through all of its accounts, and delays its clients. So `total` pauses
 /// this many times as long as it has counted, which leaves a large bank with two tries.
 const QUIET_PAUSE: u32 = 10;
 /// How long `performance` watches the work of other clients.
 const WATCHED: Duration = Duration::from_millis(500);
 /// How long `log` waits for servers that are behind, and how often it looks.
-const LAG_PATIENCE: Duration = Duration::from_secs(1);
+const LAG_TIMEOUT: Duration = Duration::from_secs(1);
 const LAG_POLL: Duration = Duration::from_millis(10);
 
 /// The balances of accounts on each of their servers.
@@ -155,7 +155,7 @@ fn present_slots(servers: &mut Servers) -> BTreeMap<ShardId, Slot> {
     let (begun, mut rows) = (Instant::now(), servers.server_rows());
     let ends = highest(&rows, |row| row.applied);
     let is_behind = |row: &ServerRow| row.up == ServerState::Live && row.applied < ends[&row.shard];
-    while rows.iter().any(is_behind) && begun.elapsed() < LAG_PATIENCE {
+    while rows.iter().any(is_behind) && begun.elapsed() < LAG_TIMEOUT {
         sleep(LAG_POLL);
         rows = servers.server_rows();
     }
@@ -213,7 +213,7 @@ pub(crate) fn total(runner: &mut Runner) -> Result<String, CommandError> {
 /// The sum holds only if no shard has changed between two counts, so this may try several times.
 fn numbered_total(runner: &mut Runner) -> Result<String, CommandError> {
     runner.catch_up()?;
-    let (end, statuses) = (Instant::now() + QUIET_PATIENCE, runner.servers.statuses());
+    let (end, statuses) = (Instant::now() + QUIET_TIMEOUT, runner.servers.statuses());
     let mut alarm = None;
     loop {
         let begun = Instant::now();
@@ -229,7 +229,7 @@ fn numbered_total(runner: &mut Runner) -> Result<String, CommandError> {
         if begun >= end {
             return Ok(alarm.unwrap_or_else(|| total.text()));
         }
-        sleep((begun.elapsed() * QUIET_PAUSE).min(QUIET_PATIENCE));
+        sleep((begun.elapsed() * QUIET_PAUSE).min(QUIET_TIMEOUT));
     }
 }
 

@@ -17,22 +17,22 @@ use crate::types::{Reason, Transfer, TxnId};
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// A transfer under an id, or several that take effect together.
-pub(super) struct NamedOp {
+pub(super) struct ClientIdOp {
     pub id: TxnId,
     op: Op,
 }
 
-impl NamedOp {
-    pub(crate) fn transfer((id, transfer): (TxnId, Transfer)) -> NamedOp {
-        NamedOp { id, op: Op::Named { id, transfer } }
+impl ClientIdOp {
+    pub(crate) fn transfer((id, transfer): (TxnId, Transfer)) -> ClientIdOp {
+        ClientIdOp { id, op: Op::WithClientId { id, transfer } }
     }
 
     /// # Errors
     ///
     /// [`Error::TransactionSize`].
-    pub(crate) fn transaction(id: TxnId, transfers: &[Transfer]) -> Result<NamedOp, Error> {
+    pub(crate) fn transaction(id: TxnId, transfers: &[Transfer]) -> Result<ClientIdOp, Error> {
         check_size(transfers)?;
-        Ok(NamedOp { id, op: Op::Transaction { id: Some(id), transfers: transfers.into() } })
+        Ok(ClientIdOp { id, op: Op::Transaction { id: Some(id), transfers: transfers.into() } })
     }
 }
 
@@ -111,7 +111,7 @@ impl Bank {
     }
 
     /// Executes orders under their ids; see [`Session::submit_all`](super::Session::submit_all).
-    pub(super) fn carry_out(&self, orders: &[NamedOp], deadline: Instant) -> Vec<Result<Receipt, Error>> {
+    pub(super) fn carry_out(&self, orders: &[ClientIdOp], deadline: Instant) -> Vec<Result<Receipt, Error>> {
         let ops: Vec<&Op> = orders.iter().map(|order| &order.op).collect();
         let id = |op: &Op| op.id().expect("these operations have ids");
         let judge = |op: &Op, reply: &Reply, _| result_of(id(op), &reply.outcome);

@@ -18,7 +18,7 @@ use crate::security::reloaded::{Reloaded, TRUSTED};
 use crate::types::NodeId;
 
 /// A configuration file, and its last valid contents.
-pub(crate) struct FollowedConfig {
+pub(crate) struct ReloadedConfig {
     /// Absolute, because a program may change its working directory.
     path: PathBuf,
     contents: Reloaded<ClusterConfig>,
@@ -30,16 +30,16 @@ pub(crate) struct Watcher {
     _alive: Sender<()>,
 }
 
-impl FollowedConfig {
+impl ReloadedConfig {
     /// Reads the configuration. Also returns its file, unless that is a pipe or the like, which
     /// cannot be read again.
-    pub(crate) fn open(path: &Path) -> Result<(ClusterConfig, Option<FollowedConfig>), String> {
+    pub(crate) fn open(path: &Path) -> Result<(ClusterConfig, Option<ReloadedConfig>), String> {
         let Some(whole) = std::path::absolute(path).ok().filter(|whole| whole.is_file()) else {
             return Ok((config_file::load(path)?, None));
         };
         let contents = Reloaded::new(vec![whole.clone()]);
         let config = ClusterConfig::clone(&*contents.get(|_| config_file::load(path))?);
-        Ok((config, Some(FollowedConfig { path: whole, contents })))
+        Ok((config, Some(ReloadedConfig { path: whole, contents })))
     }
 
     /// The last valid contents. This looks at the file at most once a second.

@@ -110,8 +110,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::client::call::NamedOp;
-use crate::client::config_reload::FollowedConfig;
+use crate::client::call::ClientIdOp;
+use crate::client::config_reload::ReloadedConfig;
 use crate::client::relay::{Relay, Reply};
 use crate::two_phase::{Op, Outcome};
 use crate::types::MAX_HISTORY;
@@ -171,7 +171,7 @@ impl Bank {
     /// [`Error::Config`] if the file cannot be read or is invalid, and the errors of
     /// [`Bank::connect_to`].
     pub fn connect(config: impl AsRef<Path>) -> Result<Bank, Error> {
-        let (config, file) = FollowedConfig::open(config.as_ref()).map_err(Error::Config)?;
+        let (config, file) = ReloadedConfig::open(config.as_ref()).map_err(Error::Config)?;
         Bank::start(&config, file)
     }
 
@@ -187,7 +187,7 @@ impl Bank {
         Bank::start(config, None)
     }
 
-    fn start(config: &ClusterConfig, file: Option<FollowedConfig>) -> Result<Bank, Error> {
+    fn start(config: &ClusterConfig, file: Option<ReloadedConfig>) -> Result<Bank, Error> {
         if let Some(security) = config.context.security() {
             security.check().map_err(|e| Error::Config(e.to_string()))?;
         }
@@ -293,7 +293,7 @@ impl Bank {
 
     /// Repeats many transfers; see [`Session::submit_all`].
     pub fn repeat_all(&self, orders: &[(TxnId, Transfer)]) -> Vec<Result<Receipt, Error>> {
-        let orders: Vec<NamedOp> = orders.iter().copied().map(NamedOp::transfer).collect();
+        let orders: Vec<ClientIdOp> = orders.iter().copied().map(ClientIdOp::transfer).collect();
         self.carry_out(&orders, self.deadline())
     }
 
@@ -303,7 +303,7 @@ impl Bank {
     ///
     /// Those of [`Session::submit_transaction`].
     pub fn repeat_transaction(&self, id: TxnId, transfers: &[Transfer]) -> Result<Receipt, Error> {
-        self.carry_out(&[NamedOp::transaction(id, transfers)?], self.deadline()).remove(0)
+        self.carry_out(&[ClientIdOp::transaction(id, transfers)?], self.deadline()).remove(0)
     }
 
     fn deadline(&self) -> Instant {

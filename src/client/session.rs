@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::bank::named_window;
-use crate::client::call::NamedOp;
+use crate::bank::client_id_window;
+use crate::client::call::ClientIdOp;
 use crate::client::{Bank, Error, Receipt};
 use crate::clock::Clock;
 use crate::config::Limits;
@@ -31,7 +31,7 @@ pub struct Session {
 
 /// How long to wait for the answer whether a session is still open. A session does not expire while
 /// a shard is unavailable.
-const PATIENCE: Duration = Duration::from_secs(1);
+const SESSION_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The unused ids of the current session.
 struct Ids {
@@ -95,7 +95,7 @@ impl Session {
     pub fn batch(&self, transfers: &[Transfer]) -> Result<Vec<Result<Receipt, Error>>, Error> {
         let deadline = self.bank.deadline();
         let ids = self.take_ids(transfers.len(), deadline)?;
-        let orders = ids.into_iter().zip(transfers.iter().copied()).map(NamedOp::transfer);
+        let orders = ids.into_iter().zip(transfers.iter().copied()).map(ClientIdOp::transfer);
         Ok(self.carry_out(&orders.collect::<Vec<_>>(), deadline))
     }
 
@@ -115,7 +115,7 @@ impl Session {
     /// waits for them, so the outcomes are as if the transfers ran one after the other. The
     /// time-out applies to the whole call.
     pub fn submit_all(&self, orders: &[(TxnId, Transfer)]) -> Vec<Result<Receipt, Error>> {
-        let orders: Vec<NamedOp> = orders.iter().copied().map(NamedOp::transfer).collect();
+        let orders: Vec<ClientIdOp> = orders.iter().copied().map(ClientIdOp::transfer).collect();
         self.carry_out(&orders, self.bank.deadline())
     }
 
@@ -129,7 +129,7 @@ impl Session {
     pub fn transaction(&self, transfers: &[Transfer]) -> Result<Receipt, Error> {
         let deadline = self.bank.deadline();
         let id = self.take_ids(1, deadline)?[0];
-        self.carry_out(&[NamedOp::transaction(id, transfers)?], deadline).remove(0)
+        self.carry_out(&[ClientIdOp::transaction(id, transfers)?], deadline).remove(0)
     }
 
     /// Executes several transfers together under an id that this session handed out. The id stands
@@ -140,10 +140,10 @@ impl Session {
     /// Those of [`Session::submit`]; [`Error::TransactionSize`]; and [`Error::Unsupported`] during
     /// an upgrade from a release without such transactions.
     pub fn submit_transaction(&self, id: TxnId, transfers: &[Transfer]) -> Result<Receipt, Error> {
-        self.carry_out(&[NamedOp::transaction(id, transfers)?], self.bank.deadline()).remove(0)
+        self.carry_out(&[ClientIdOp::transaction(id, transfers)?], self.bank.deadline()).remove(0)
     }
 
-    fn carry_out(&self, orders: &[NamedOp], deadline: Instant) -> Vec<Result<Receipt, Error>> {
+    fn carry_out(&self, orders: &[ClientIdOp], deadline: Instant) -> Vec<Result<Receipt, Error>> {
         let begun = self.clock.now();
         let results = self.bank.carry_out(orders, deadline);
         let failed = results.iter().find_map(|result| match result {
@@ -189,7 +189,7 @@ impl Ids {
             Outcome::Opened(session) => Ok(Ids {
                 session,
                 next: 1,
-                last: named_window(Limits::default().session_window),
+                last: client_id_window(Limits::default().session_window),
                 used_at,
                 is_unusable: false,
             }),
@@ -201,7 +201,9 @@ impl Ids {
     /// have recorded the last use up to a sixteenth of the time-out too early.
     fn lives(&self, bank: &Bank, now: Time) -> bool {
         // The program's own configuration may be older than that of the servers.
-        let Some(idle) = bank.shared.relay.gateway_timeouts(PATIENCE).session_idle() else { return true };
+        let Some(idle) = bank.shared.relay.gateway_timeouts(SESSION_CHECK_TIMEOUT).session_idle() else {
+            return true;
+        };
         let unused = now.since(self.used_at);
         if self.is_unusable || unused >= idle * 7 / 16 {
             return false;
@@ -209,7 +211,7 @@ impl Ids {
         // The bank may have expired the session early to make room for others.
         unused < idle / 16 || {
             let next = TxnId { session: self.session, seq: self.next };
-            let reply = bank.shared.relay.ask(Op::Lookup(next), PATIENCE);
+            let reply = bank.shared.relay.ask(Op::Lookup(next), SESSION_CHECK_TIMEOUT);
             !matches!(
                 reply.map(|reply| reply.outcome),
                 Ok(Outcome::Found(Found::Finished | Found::Aborted(_)))

@@ -21,7 +21,7 @@ const SETTLING: Duration = Duration::from_secs(1);
 /// The time between two looks at a bank that settles.
 const SETTLING_PAUSE: Duration = Duration::from_millis(50);
 
-const CONNECT_PATIENCE: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Looks at a bank, and again for a moment while its servers answer but have no leader yet.
 pub(crate) fn settled<T>(mut look: impl FnMut() -> (T, Health)) -> (T, Health) {
@@ -76,6 +76,6 @@ pub(crate) fn is_down(context: &Context) -> bool {
 
 /// Whether anything accepts connections at the address of a server. This needs no login.
 pub(crate) fn listens(context: &Context, server: NodeId) -> bool {
-    let connect = |found| TcpStream::connect_timeout(&found, CONNECT_PATIENCE).map(drop);
+    let connect = |found| TcpStream::connect_timeout(&found, CONNECT_TIMEOUT).map(drop);
     context.addresses[&server].client.first(connect).is_ok()
 }

@@ -69,7 +69,7 @@ use keeper::{Job, News};
 use view::View;
 
 /// The number of questions that may wait for the reader. Further ones are answered *busy*.
-const WAITING_TASKS: usize = 256;
+const MAX_QUEUED_TASKS: usize = 256;
 
 /// The event loop's end of a journal.
 pub struct Journal<D: Disk> {
@@ -88,7 +88,8 @@ pub struct Journal<D: Disk> {
 ///
 /// The directory cannot be read.
 pub fn open<D: Disk + Clone>(disk: &D, shard: &Shard) -> io::Result<(Journal<D>, Keeper<D>, Reader<D>)> {
-    let ((jobs, taken), (told, news), (tasks, waiting)) = (unbounded(), unbounded(), bounded(WAITING_TASKS));
+    let ((jobs, taken), (told, news), (tasks, waiting)) =
+        (unbounded(), unbounded(), bounded(MAX_QUEUED_TASKS));
     let reader = Reader::new(disk.clone(), shard.shard(), waiting, told.clone(), jobs.clone());
     let keeper = Keeper::open(disk, shard, taken, told)?;
     let view = Arc::new(keeper.view());

@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 
 use crate::security::Security;
 
-/// `host:port`, where the host is a name, an IPv4 address, or an IPv6 address in brackets; and how
-/// to protect connections with this place.
+/// `host:port`, where the host is a name, an IPv4 address, or an IPv6 address in brackets, with
+/// its TLS settings.
 #[derive(Clone)]
 pub struct Address {
     text: String,
@@ -88,12 +88,12 @@ impl fmt::Debug for Address {
 }
 
 impl Address {
-    /// How connections with this place are protected; `None` if they are not.
+    /// The TLS settings for this address, or `None` for plain connections.
     pub fn security(&self) -> Option<&Arc<Security>> {
         self.security.as_ref()
     }
 
-    /// Sets how connections with this place are protected.
+    /// Sets the TLS settings for this address.
     pub fn secure(&mut self, security: Arc<Security>) {
         self.security = Some(security);
     }

@@ -11,7 +11,7 @@ use crate::net::connections::{Audience, Context, Role};
 use crate::types::{NodeId, Time};
 
 /// While a peer has been silent for less than this, a second server with its name is refused.
-const TWIN_PATIENCE: Duration = Duration::from_secs(2);
+const TWIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a connection is turned away, in words that make sense in the logs of both ends.
 #[derive(Debug, thiserror::Error)]
@@ -87,7 +87,7 @@ impl Handshake {
             }
             (Opener::Peer { server, incarnation: disk, process }, _) => {
                 // A peer is refused while another server of the same name is connected.
-                let recent = self.heard.get(&server).filter(|heard| now.since(heard.at) < TWIN_PATIENCE);
+                let recent = self.heard.get(&server).filter(|heard| now.since(heard.at) < TWIN_TIMEOUT);
                 if let Some(heard) = recent
                     && (heard.disk != disk || heard.from.is_some_and(|(other, _)| other != process))
                 {

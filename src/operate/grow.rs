@@ -17,7 +17,7 @@ use crate::operate::configuration::{self, advise_start};
 use crate::types::{NodeId, ShardId};
 
 /// How long a cluster may take to add accounts, or to elect a leader first.
-const PATIENCE: Duration = Duration::from_secs(30);
+const GROW_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time between two polls of a cluster that adds accounts, or is about to follow new rules.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The request is sent again after this many polls, because the leader may change.
@@ -93,7 +93,7 @@ fn check_rules(context: &Context, path: &Path) -> Result<u64, CommandError> {
         }
         match older {
             None => return Ok(max_accounts),
-            Some(_) if is_new && begun.elapsed() < PATIENCE => {
+            Some(_) if is_new && begun.elapsed() < GROW_TIMEOUT => {
                 _ = crossbeam::channel::after(POLL_INTERVAL).recv()
             }
             Some((shard, down)) => return Err(CommandError::failure(advise_new_rules(shard, &down))),
@@ -128,8 +128,8 @@ fn add(context: &Context, shard: ShardId, accounts: u64) -> Result<(), CommandEr
         });
     }
     let (mut since, mut most, mut why) = (Instant::now(), 0, "no server answers".to_string());
-    while let Ok(answer) = answers.recv_deadline(since + PATIENCE)
-        && since.elapsed() < PATIENCE
+    while let Ok(answer) = answers.recv_deadline(since + GROW_TIMEOUT)
+        && since.elapsed() < GROW_TIMEOUT
     {
         match answer {
             Ok(known) if known >= accounts => return Ok(()),

@@ -10,7 +10,7 @@ use crate::config::{Locks, Topology};
 use crate::exit::{CommandError, ResultExt, cannot_be};
 use crate::operate::access::create_certificates;
 use crate::operate::configuration;
-use crate::parallel::side_by_side;
+use crate::parallel::in_parallel;
 use crate::runner::cluster::{format_log, server_dir};
 use crate::security::Tls;
 use crate::types::{NodeId, Origin};
@@ -59,7 +59,7 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
         let advice = "format each directory where its server runs: `bank node --format`";
         return Ok(format!("Created {shown} for {servers} servers; {advice}"));
     }
-    side_by_side("formatting", args.topology.roster().servers(), |server| {
+    in_parallel("formatting", args.topology.roster().servers(), |server| {
         let dir = server_dir(&args.dir, server);
         let disk = FileDisk::open(&dir).map_err(CommandError::usage)?;
         let incarnation = rand::random();

@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use super::{Ask, PATIENCE, Runner, SetRun, start_client};
+use super::{Ask, BARRIER_TIMEOUT, Runner, SetRun, start_client};
 use crate::exit::CommandError;
 use crate::runner::report::{CoordinatorFailure, Scope};
 use crate::two_phase::{Op, Outcome};
@@ -66,8 +66,8 @@ impl Runner {
     fn await_release(&mut self, account: AccountId) -> Result<(), CommandError> {
         let begun = Instant::now();
         while self.op(Op::Read(account))? == Outcome::Aborted(Reason::LockContention) {
-            if begun.elapsed() > PATIENCE {
-                let seconds = PATIENCE.as_secs();
+            if begun.elapsed() > BARRIER_TIMEOUT {
+                let seconds = BARRIER_TIMEOUT.as_secs();
                 let what =
                     format!("account {account} is still locked {seconds} s after its coordinator died");
                 return Err(CommandError::failure(format!("{what}; giving up")));

@@ -51,7 +51,7 @@ use rows::{add, for_coordinator, outcome_of};
 pub(crate) use servers::Servers;
 
 /// Longer than any barrier takes unless something is broken.
-const PATIENCE: Duration = Duration::from_secs(120);
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(120);
 /// The most transfers that the prompt lists for an account.
 const HISTORY: u32 = 20;
 
@@ -394,8 +394,8 @@ impl Runner {
                 Err(_) => Err(CommandError::failure("the coordinator has stopped; see the log above")),
             },
             recv(self.interrupt) -> _ => Err(CommandError::new(Exit::Interrupted, "interrupted")),
-            recv(after(PATIENCE)) -> _ => {
-                Err(CommandError::failure(format!("nothing happened for {} s; giving up", PATIENCE.as_secs())))
+            recv(after(BARRIER_TIMEOUT)) -> _ => {
+                Err(CommandError::failure(format!("nothing happened for {} s; giving up", BARRIER_TIMEOUT.as_secs())))
             }
         }
     }

@@ -81,7 +81,7 @@ impl Authority {
     ///
     /// # Errors
     ///
-    /// A host is no valid name, or a file cannot be written.
+    /// A host name is invalid, or a file cannot be written.
     pub fn issue(&self, dir: &Path, wanted: &Certificate) -> Result<(), SecurityError> {
         let Certificate { subject, hosts, generation, expires, .. } = wanted;
         let mut names: Vec<String> = hosts.clone();

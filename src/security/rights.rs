@@ -54,7 +54,7 @@ pub(crate) fn check(user: &User, op: &Op) -> Result<(), Lack> {
         }
         // The account of a key is one of the payers, so this covers the right to use the key.
         Op::Transfer(_)
-        | Op::Named { .. }
+        | Op::WithClientId { .. }
         | Op::Transaction { .. }
         | Op::Keyed { .. }
         | Op::KeyedBy { .. } => {
@@ -263,7 +263,7 @@ mod tests {
             Op::Lookup(id),
             Op::Open,
             Op::Transfer(transfer),
-            Op::Named { id, transfer },
+            Op::WithClientId { id, transfer },
             Op::Transaction { id: None, transfers: [transfer].into() },
             Op::Keyed { key: key(), transfers: [transfer].into(), intent: Intent::Post },
             Op::KeyedBy { account, key: key(), transfers: [transfer].into(), intent: Intent::Pay },

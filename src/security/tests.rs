@@ -18,7 +18,7 @@ use crate::net::{Connection, Limits, ReadStatus, accept, listen};
 const S1: NodeId = NodeId(1);
 const S2: NodeId = NodeId(2);
 const LIMITS: Limits = Limits { frame_bytes: 1 << 20, send_bytes: 1 << 20 };
-const PATIENCE: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn a_minute_ago() -> i64 {
     UNIX_EPOCH.elapsed().expect("a clock").as_secs() as i64 - 60
@@ -100,7 +100,7 @@ impl Pair {
             if done(&mut self.ends) || failed.iter().all(Option::is_some) {
                 break;
             }
-            self.poll.poll(&mut events, Some(PATIENCE)).expect("a poll");
+            self.poll.poll(&mut events, Some(TEST_TIMEOUT)).expect("a poll");
             assert!(!events.is_empty(), "nothing happens any more: {failed:?}");
             events.iter().for_each(|event| self.ends[event.token().0].announce(event));
         }
@@ -174,7 +174,7 @@ fn changed_secrets_are_read_again() {
     users.store(dir.path()).expect("users");
     let began = Instant::now();
     while *security.users().expect("users") != users {
-        assert!(began.elapsed() < PATIENCE);
+        assert!(began.elapsed() < TEST_TIMEOUT);
     }
     std::fs::write(dir.path().join(users::FILE), "[alice]\nrole = \"king\"\n").expect("a file");
     let e = of(&dir, Subject::Server(S1)).users().expect_err("there is no such role").to_string();
@@ -190,7 +190,7 @@ fn condition_when(security: &Security, is_wanted: impl Fn(&Condition) -> bool) -
         if is_wanted(&condition) {
             return condition;
         }
-        assert!(began.elapsed() < PATIENCE, "{condition:?}");
+        assert!(began.elapsed() < TEST_TIMEOUT, "{condition:?}");
         std::thread::park_timeout(Duration::from_millis(20));
     }
 }
@@ -208,7 +208,7 @@ fn a_refused_file_is_tried_again_although_it_has_not_changed() {
         if attempts < 3 { Err("no access") } else { Ok(2) }
     };
     while reloaded.get(&mut read) == Ok(1.into()) {
-        assert!(began.elapsed() < PATIENCE);
+        assert!(began.elapsed() < TEST_TIMEOUT);
         std::thread::park_timeout(Duration::from_millis(20));
     }
     assert_eq!(reloaded.refusal(), (None, 1), "two attempts with one result count once");

@@ -11,7 +11,7 @@ use crate::bank::{Committed, ImageError, Verifier, commit_list};
 use crate::ledger::NamedTransfer;
 use crate::shard::Shard;
 use crate::types::{Ballot, Slot, SnapshotInfo, Transfer, TxnId, Value};
-use crate::wal::{Audit, Disk, Entry, Identity, StorageError, Wal, snapshot_pieces};
+use crate::wal::{DecidedReader, Disk, Entry, Identity, StorageError, Wal, snapshot_pieces};
 
 /// A part of the list.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -180,7 +180,7 @@ pub(crate) fn check_snapshot<D: Disk>(
 
 /// Lists the transactions of a running server up to a slot, one segment of its log at a time.
 pub struct Replay {
-    log_cursor: Audit,
+    log_cursor: DecidedReader,
     to: Slot,
     with_phases: bool,
 }

@@ -462,7 +462,7 @@ mod tests {
     fn the_first_use_of_a_session_holds_up_no_expiry() {
         let (mut idle, mut bank) = crowd(|number| 60 - number);
         let (mut open, mut effects) = (Vec::new(), Effects::default());
-        command::named::put_open(&mut open);
+        command::with_client_id::put_open(&mut open);
         bank.apply(bank.applied().next(), &Value::from_slice(&open), &mut effects);
         idle.used(at(60), Some(AFTER), &effects.used, true, &bank);
         let fresh = effects.used[0];
@@ -493,7 +493,7 @@ mod tests {
             bank.apply(bank.applied().next(), &Value::from_slice(&blocks), &mut effects);
             idle.used(at(seconds), Some(AFTER), &effects.used, true, bank);
         };
-        apply(&mut idle, &mut bank, 60, &command::named::put_open);
+        apply(&mut idle, &mut bank, 60, &command::with_client_id::put_open);
         let fresh = Session::new(ShardId(1), 32);
         let due = |idle: &mut SessionExpiry, bank: &Bank, seconds, in_the_log: bool| {
             let mentioned =
@@ -559,7 +559,7 @@ mod tests {
         let mut effects = Effects::default();
         let mut blocks = Vec::new();
         (0..5_000).for_each(|_| command::put_open(&mut blocks));
-        (0..5_000).for_each(|_| command::named::put_open(&mut blocks));
+        (0..5_000).for_each(|_| command::with_client_id::put_open(&mut blocks));
         bank.apply(bank.applied().next(), &Value::from_slice(&blocks), &mut effects);
         let mut idle =
             SessionExpiry::begin(Time(0), Some(AFTER), &Bank::new(Topology::default(), ShardId(1)));

@@ -152,13 +152,13 @@ mod tests {
     fn what_is_remembered_counts_like_balances() {
         let (mut bank, mut snapshot_schedule, limits) = shard(10, 5_000);
         let session = Session::new(ShardId(1), 1);
-        until_a_snapshot(&mut bank, &mut snapshot_schedule, command::named::put_open);
+        until_a_snapshot(&mut bank, &mut snapshot_schedule, command::with_client_id::put_open);
         let (mut next, mut last) = (1, 0);
         for _ in 0..5 {
             let (decided, bytes) = until_a_snapshot(&mut bank, &mut snapshot_schedule, |out| {
                 let transfers = [Transfer { from: AccountId(1), to: AccountId(2), amount: 0 }; 10];
                 let range = Range { session, first: next, count: 10 };
-                command::named::put_transfers(out, range, &transfers);
+                command::with_client_id::put_transfers(out, range, &transfers);
                 next += 10;
             });
             let due = 5_000.max(4 * last);

@@ -62,7 +62,7 @@ impl WithKey<'_> {
 /// The fingerprint of the transfers that an operation asks for.
 pub(crate) fn name_of(op: &Op) -> Option<Fingerprint> {
     match op {
-        Op::Transfer(transfer) | Op::Named { transfer, .. } => Some((*transfer).into()),
+        Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => Some((*transfer).into()),
         Op::Transaction { transfers, .. } | Op::Keyed { transfers, .. } | Op::KeyedBy { transfers, .. } => {
             Some(Fingerprint::of(transfers))
         }
@@ -383,7 +383,9 @@ impl World {
             }
             Op::Query(query) => format!("K{id} {query:?} {}", outcome_text(&outcome)),
             Op::Read(a) => format!("K{id} ({a}) {}", outcome_text(&outcome)),
-            Op::Named { id: txn, transfer } => format!("K{id} {txn} {transfer} {}", outcome_text(&outcome)),
+            Op::WithClientId { id: txn, transfer } => {
+                format!("K{id} {txn} {transfer} {}", outcome_text(&outcome))
+            }
             Op::Lookup(txn) => format!("K{id} {txn}? {}", outcome_text(&outcome)),
             _ => format!("K{id} {}", outcome_text(&outcome)),
         });
@@ -409,7 +411,7 @@ impl World {
             (Op::Account(account), Outcome::Account(_)) => {
                 self.coverage.see_if(account.is_world(), Seen::WorldRead)
             }
-            (Op::Transfer(_) | Op::Named { .. } | Op::Transaction { .. }, outcome) => {
+            (Op::Transfer(_) | Op::WithClientId { .. } | Op::Transaction { .. }, outcome) => {
                 let transfer = name_of(op).expect("all of these move money");
                 match op.id() {
                     None => self.checker.told(id, transfer, &outcome),
@@ -445,7 +447,7 @@ impl World {
     fn found(&mut self, id: TxnId, committed: bool, found: Found) {
         self.coverage.see_if(matches!(found, Found::Committed | Found::Aborted(_)), Seen::LookedUp);
         self.coverage.see_if(found == Found::InDoubt, Seen::LookedUpInDoubt);
-        let agrees = self.checker.bears_out(id, committed, found);
+        let agrees = self.checker.is_lookup_consistent(id, committed, found);
         assert!(agrees, "T2: {id} was found {found}; it had committed before: {committed}");
     }
 }

@@ -26,8 +26,8 @@ fn block(command: Command<'_>) -> String {
         format!("{} {}", first(range), all.join(" "))
     };
     match command {
-        Command::Open { named: false } => "open".into(),
-        Command::Open { named: true } => "open for names".into(),
+        Command::Open { has_client_ids: false } => "open".into(),
+        Command::Open { has_client_ids: true } => "open for names".into(),
         Command::Touch { session } => format!("touch {session}"),
         Command::Mark { session, mark } => format!("mark {session}:{mark}"),
         Command::Transfers { range, records, .. } => format!("transfer {}", list(range, records)),

@@ -38,7 +38,9 @@ fn operation(client: u32, asked: &Asked, reservations: &Reservations) -> Option<
             reservations.call(key, transfers, *intent)?
         }
         // `joint_operation` handles transactions whose ids clients chose.
-        Op::Named { .. } | Op::Transaction { .. } | Op::Keyed { .. } | Op::KeyedBy { .. } => return None,
+        Op::WithClientId { .. } | Op::Transaction { .. } | Op::Keyed { .. } | Op::KeyedBy { .. } => {
+            return None;
+        }
         Op::Ledger { .. } | Op::Account(_) | Op::Query(_) => return None,
         Op::Open | Op::Lookup(_) | Op::Statement(..) | Op::Confirm { .. } | Op::Settle => return None,
     };
@@ -66,7 +68,7 @@ enum Joint {
 /// What a client asked for under an id that it chose, or with a key.
 fn joint_call(asked: &Asked, reservations: &Reservations) -> Option<(Joint, Call)> {
     match &asked.op {
-        Op::Named { id, transfer } => Some((Joint::Id(*id), Call::Transfer(*transfer))),
+        Op::WithClientId { id, transfer } => Some((Joint::Id(*id), Call::Transfer(*transfer))),
         Op::Transaction { id: Some(id), transfers } => {
             Some((Joint::Id(*id), Call::Transaction(transfers[..].into())))
         }

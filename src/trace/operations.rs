@@ -52,7 +52,7 @@ pub fn operations(topology: &Topology, record: &Record) -> Vec<(Value, Subject)>
 fn described(topology: &Topology, op: &Op) -> Option<Value> {
     let transfers = op.transfers();
     let key = match op {
-        Op::Transfer(_) | Op::Named { .. } | Op::Transaction { .. } => None,
+        Op::Transfer(_) | Op::WithClientId { .. } | Op::Transaction { .. } => None,
         Op::Keyed { key, intent, .. } | Op::KeyedBy { key, intent, .. } => Some((key, intent)),
         Op::Read(account) | Op::ReadFull(account) => {
             return Some(json!({"kind": "balance", "account": account.0}));

@@ -273,19 +273,21 @@ fn alone(command: &Command<'_>, i: usize, id: TxnId) -> Vec<u8> {
     let (name, transfers) = (command.name(i), transfers(command, i));
     let commit = |commits| command::bits([command::bit(commits, i)]);
     match (*command, name) {
-        (Command::Transfers { .. }, Some(_)) => command::named::put_transfers(&mut out, range, &transfers),
+        (Command::Transfers { .. }, Some(_)) => {
+            command::with_client_id::put_transfers(&mut out, range, &transfers)
+        }
         (Command::Transfers { .. }, None) => command::put_transfers(&mut out, range, &transfers),
         (Command::Prepare { participants, .. }, Some(_)) => {
-            command::named::put_prepare(&mut out, range, participants, &transfers);
+            command::with_client_id::put_prepare(&mut out, range, participants, &transfers);
         }
         (Command::Prepare { participants, .. }, None) => {
             command::put_prepare(&mut out, range, participants, &transfers);
         }
         (Command::Outcome { commits, .. }, Some(name)) => {
-            command::named::put_outcome(&mut out, range, &commit(commits), &[name]);
+            command::with_client_id::put_outcome(&mut out, range, &commit(commits), &[name]);
         }
         (Command::Outcome { commits, .. }, None) => command::put_outcome(&mut out, range, &commit(commits)),
-        (_, Some(name)) => command::named::put_fence(&mut out, range, &[name]),
+        (_, Some(name)) => command::with_client_id::put_fence(&mut out, range, &[name]),
         (_, None) => command::put_fence(&mut out, range),
     }
     out

@@ -218,7 +218,7 @@ impl<'a> Joiner<'a> {
     fn submitted(&mut self, at: Time, place: Place, tag: u64, op: &Op) {
         let operation = self.operations.entry(tag).or_default();
         operation.submitted.get_or_insert((at, place));
-        if let Op::Named { id, .. } | Op::Transaction { id: Some(id), .. } = op {
+        if let Op::WithClientId { id, .. } | Op::Transaction { id: Some(id), .. } = op {
             operation.ids.push(*id);
         }
         let read = if let Op::Read(account) | Op::ReadFull(account) = op { Some(*account) } else { None };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use crate::bank::command::Range;
-use crate::bank::{check_form, named_window};
+use crate::bank::{check_form, client_id_window};
 use crate::config::rules::{LEDGER, RECOVERABLE};
 use crate::config::{Limits, Placement, Timeouts, Topology};
 use crate::ledger::Request;
@@ -146,7 +146,7 @@ impl Coordinator {
 
     /// The highest sequence number that a client may choose in a session.
     pub(crate) fn max_client_seq(&self) -> u64 {
-        named_window(self.limits.session_window)
+        client_id_window(self.limits.session_window)
     }
 
     /// Whether a shard of this bank may have issued the session.
@@ -261,7 +261,7 @@ impl Coordinator {
         };
         let work = match op {
             Op::Transfer(transfer) => Txn::transfer(topology, None, transfer).map(Work::Txn),
-            Op::Named { id, transfer } => Txn::transfer(topology, Some(id), transfer).map(Work::Txn),
+            Op::WithClientId { id, transfer } => Txn::transfer(topology, Some(id), transfer).map(Work::Txn),
             Op::Transaction { id, transfers } => Txn::transfers(topology, id, transfers).map(Work::Txn),
             Op::Keyed { key, transfers, intent } => {
                 Txn::keyed(topology, None, key, transfers, intent).map(Work::Txn)

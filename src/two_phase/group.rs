@@ -312,7 +312,7 @@ impl Group {
     pub(crate) fn put_fence(&self, out: &mut Vec<u8>) {
         match self.fingerprint {
             None => command::put_fence(out, self.range),
-            Some(fingerprint) => command::named::put_fence(out, self.range, &[fingerprint]),
+            Some(fingerprint) => command::with_client_id::put_fence(out, self.range, &[fingerprint]),
         }
     }
 
@@ -327,7 +327,9 @@ impl Group {
         let commits = command::bits(commits.iter().copied());
         match self.fingerprint {
             None => command::put_outcome(out, self.range, &commits),
-            Some(fingerprint) => command::named::put_outcome(out, self.range, &commits, &[fingerprint]),
+            Some(fingerprint) => {
+                command::with_client_id::put_outcome(out, self.range, &commits, &[fingerprint])
+            }
         }
     }
 

@@ -31,7 +31,7 @@ pub enum Op {
     /// number is at most [`Coordinator::max_client_seq`].
     ///
     /// [`Coordinator::max_client_seq`]: crate::two_phase::Coordinator::max_client_seq
-    Named {
+    WithClientId {
         id: TxnId,
         transfer: Transfer,
     },
@@ -91,7 +91,7 @@ impl Op {
     /// The id that the client gave to its transaction, if it gave one.
     pub(crate) fn id(&self) -> Option<TxnId> {
         match self {
-            Op::Named { id, .. } => Some(*id),
+            Op::WithClientId { id, .. } => Some(*id),
             Op::Transaction { id, .. } => *id,
             _ => None,
         }
@@ -127,7 +127,7 @@ impl Op {
     /// as well.
     pub fn transfers(&self) -> &[Transfer] {
         match self {
-            Op::Transfer(transfer) | Op::Named { transfer, .. } => std::slice::from_ref(transfer),
+            Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => std::slice::from_ref(transfer),
             Op::Transaction { transfers, .. }
             | Op::Keyed { transfers, .. }
             | Op::KeyedBy { transfers, .. } => transfers,
@@ -144,7 +144,7 @@ impl From<Numbered> for Op {
         let keyed = |key, transfer: Transfer, intent| Op::Keyed { key, transfers: [transfer].into(), intent };
         match request {
             Numbered::Transfer { transfer, key: Some(key), .. } => keyed(key, transfer, Intent::Pay),
-            Numbered::Transfer { transfer, id: Some(id), .. } => Op::Named { id, transfer },
+            Numbered::Transfer { transfer, id: Some(id), .. } => Op::WithClientId { id, transfer },
             Numbered::Transfer { transfer, .. } => Op::Transfer(transfer),
             Numbered::Hold { transfer, key, seconds } => {
                 keyed(key, transfer, Intent::Hold(Ttl(seconds * 1000)))

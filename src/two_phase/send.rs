@@ -84,7 +84,7 @@ impl Coordinator {
     fn put_blocks(&self, index: usize, kind: TaskKind, out: &mut Vec<u8>) -> usize {
         match kind {
             TaskKind::Open => command::put_open(out),
-            TaskKind::OpenFor { .. } => command::named::put_open(out),
+            TaskKind::OpenFor { .. } => command::with_client_id::put_open(out),
             TaskKind::Touch { session } => command::put_touch(out, session),
             TaskKind::Fence { group } => self.groups[&group].put_fence(out),
             TaskKind::Outcome { group } => self.groups[&group].put_outcome(out),

@@ -331,9 +331,11 @@ impl Txn {
         let key = self.key().filter(|key| key.home() == shard).map(Key::encoded);
         match (&self.body, fingerprint, shards) {
             (Body::Transfer(one), Some(_), &[a, b]) => {
-                command::named::put_prepare(out, Range::one(id), [a, b], &[*one]);
+                command::with_client_id::put_prepare(out, Range::one(id), [a, b], &[*one]);
             }
-            (Body::Transfer(one), Some(_), _) => command::named::put_transfers(out, Range::one(id), &[*one]),
+            (Body::Transfer(one), Some(_), _) => {
+                command::with_client_id::put_transfers(out, Range::one(id), &[*one])
+            }
             (Body::Transfers(all) | Body::Post(all), ..) => {
                 let is_own = |account| topology.placement().home_of(account) == Some(shard);
                 let own: Vec<_> = all.iter().copied().filter(|t| is_own(t.from) || is_own(t.to)).collect();

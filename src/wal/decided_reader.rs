@@ -26,7 +26,7 @@ pub enum Entry {
 
 /// The state of a reader.
 #[derive(Debug)]
-pub struct Audit {
+pub struct DecidedReader {
     segment_bytes: u64,
     at: Position,
     /// The latest value of each slot whose history is still to come.
@@ -53,9 +53,9 @@ struct Pending {
     payload: Value,
 }
 
-impl Audit {
-    fn new(segment_bytes: u64, oldest: u32) -> Audit {
-        Audit {
+impl DecidedReader {
+    fn new(segment_bytes: u64, oldest: u32) -> DecidedReader {
+        DecidedReader {
             segment_bytes,
             at: Position::start_of(oldest),
             values: BTreeMap::new(),
@@ -71,14 +71,14 @@ impl Audit {
     /// # Errors
     ///
     /// The directory does not belong to a server, or cannot be read.
-    pub fn open<D: Disk>(disk: &D) -> Result<(Audit, Identity), StorageError> {
+    pub fn open<D: Disk>(disk: &D) -> Result<(DecidedReader, Identity), StorageError> {
         let (identity, segment_bytes) = read_identity(disk)?;
         let names = disk.list().map_err(io_error(".", "list the directory"))?;
         let numbers = names.iter().filter_map(|name| segment_number(name)).collect();
         let Some(run) = gapless(numbers) else {
             return Err(damaged_file(&segment_name(1), None, "missing"));
         };
-        Ok((Audit::new(segment_bytes, *run.start()), identity))
+        Ok((DecidedReader::new(segment_bytes, *run.start()), identity))
     }
 
     /// Returns the last slot of those that were returned.
@@ -251,8 +251,12 @@ impl<D: Disk> LogReader<D> {
     /// # Errors
     ///
     /// The disk cannot be read.
-    pub(crate) fn read_from(&self, segment: u32, to: Slot) -> Result<(Vec<Entry>, Audit), StorageError> {
-        let mut audit = Audit::new(self.segment_bytes, segment);
+    pub(crate) fn read_from(
+        &self,
+        segment: u32,
+        to: Slot,
+    ) -> Result<(Vec<Entry>, DecidedReader), StorageError> {
+        let mut audit = DecidedReader::new(self.segment_bytes, segment);
         let mut entries = Vec::new();
         while audit.covered() < to
             && let Some(more) = audit.read(&self.disk, Some(self.end))?
@@ -273,16 +277,16 @@ impl<D: Disk + Clone> Wal<D> {
 
 impl<D: Disk> Wal<D> {
     /// Creates a reader for this log that begins at the oldest segment.
-    pub fn audit(&self) -> Audit {
-        Audit::new(self.segment_bytes, self.oldest)
+    pub fn audit(&self) -> DecidedReader {
+        DecidedReader::new(self.segment_bytes, self.oldest)
     }
 
     /// Reads up to the end of the segment, or of the committed log. Returns `None` at that end.
     ///
     /// # Errors
     ///
-    /// Those of [`Audit::advance`].
-    pub fn audit_on(&self, audit: &mut Audit) -> Result<Option<Vec<Entry>>, StorageError> {
+    /// Those of [`DecidedReader::advance`].
+    pub fn audit_on(&self, audit: &mut DecidedReader) -> Result<Option<Vec<Entry>>, StorageError> {
         audit.read(&self.disk, Some(self.end))
     }
 }

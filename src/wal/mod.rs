@@ -58,7 +58,7 @@ mod witness;
 mod writer;
 
 pub(crate) use decided_reader::LogReader;
-pub use decided_reader::{Audit, Entry};
+pub use decided_reader::{DecidedReader, Entry};
 use format::{OLDEST_VERSION, VERSION};
 
 pub(crate) use disk::SharedDisk;

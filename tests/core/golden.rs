@@ -255,7 +255,7 @@ fn operation(name: &str, args: &mut Arguments) -> Result<Op, Box<dyn Error>> {
             if let Some(key) = args.0.take_key("key") {
                 keyed(transfer, key, Intent::Pay)
             } else if let Some(id) = args.0.take_key("id") {
-                Op::Named { id: txn(id)?, transfer }
+                Op::WithClientId { id: txn(id)?, transfer }
             } else {
                 Op::Transfer(transfer)
             }

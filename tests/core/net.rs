@@ -17,7 +17,7 @@ use shardpaxosbank::internal::net::{
 };
 use shardpaxosbank::internal::net::{HEADER_BYTES, READ_BYTES};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 const LIMITS: Limits = Limits { frame_bytes: 8 << 20, send_bytes: 1 << 20 };
 
 type Sent = Vec<(u8, Vec<u8>)>;
@@ -198,7 +198,7 @@ impl Driver {
         Driver {
             poll: Poll::new().expect("a poll"),
             events: Events::with_capacity(16),
-            until: Instant::now() + PATIENCE,
+            until: Instant::now() + TEST_TIMEOUT,
         }
     }
 
@@ -210,7 +210,7 @@ impl Driver {
     fn wait(&mut self) {
         loop {
             let left = self.until.saturating_duration_since(Instant::now());
-            assert!(!left.is_zero(), "nothing happened for {PATIENCE:?}");
+            assert!(!left.is_zero(), "nothing happened for {TEST_TIMEOUT:?}");
             match self.poll.poll(&mut self.events, Some(left)) {
                 Ok(()) if self.events.is_empty() => {}
                 Ok(()) => return,
@@ -232,8 +232,8 @@ fn with_raw_peer(driver: &mut Driver, limits: Limits) -> (Connection, StdStream)
     let (mut listener, addr) = listen(any_port()).expect("a port");
     driver.poll.registry().register(&mut listener, Token(99), Interest::READABLE).expect("registered");
     let peer = StdStream::connect(addr).expect("connected");
-    peer.set_read_timeout(Some(PATIENCE)).expect("set");
-    peer.set_write_timeout(Some(PATIENCE)).expect("set");
+    peer.set_read_timeout(Some(TEST_TIMEOUT)).expect("set");
+    peer.set_write_timeout(Some(TEST_TIMEOUT)).expect("set");
     loop {
         match accept(&listener) {
             Accepted::Stream(stream, from) => {
@@ -349,7 +349,7 @@ fn frames_queued_before_the_connection_stands_are_sent_once_it_does() {
         driver.wait();
     }
     let (mut peer, _) = listener.accept().expect("accepted");
-    peer.set_read_timeout(Some(PATIENCE)).expect("set");
+    peer.set_read_timeout(Some(TEST_TIMEOUT)).expect("set");
     let expected = encoded(&[(1, vec![42])]);
     let mut got = vec![0; expected.len()];
     peer.read_exact(&mut got).expect("sent");
@@ -549,7 +549,7 @@ fn without_descriptors_accepting_pauses_and_the_spare_one_turns_callers_away() {
     }
     let turned_away = spare.turn_away(&listener).expect("the spare one sufficed");
     assert_eq!(turned_away, Some(first.local_addr().expect("bound")));
-    first.set_read_timeout(Some(PATIENCE)).expect("set");
+    first.set_read_timeout(Some(TEST_TIMEOUT)).expect("set");
     assert_eq!(first.read(&mut [0]).expect("closed by the server"), 0);
     assert!(matches!(accept(&listener), Accepted::Pause(_)), "the descriptor is reserved again");
 

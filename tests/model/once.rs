@@ -19,7 +19,7 @@ use super::pair::{Pair, transfer};
 use super::state::first_of_each_connection;
 
 /// The time within which a client is answered if nothing is lost.
-const PATIENCE: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The outcomes of both clients, and the balances of payer and payee. Reserved money is in neither.
 type Ending = ([Outcome; 2], [u64; 2]);
@@ -96,7 +96,7 @@ impl Model for Race {
                 ending(pair).is_none() || !pair.has_locks()
             }),
             Property::always("every client is answered in time", |_, pair: &Pair| {
-                pair.clients.iter().all(|client| client.clock <= Time::default() + PATIENCE)
+                pair.clients.iter().all(|client| client.clock <= Time::default() + ANSWER_TIMEOUT)
             }),
             Property::sometimes("the first ending", Race::ends_with::<0>),
             Property::sometimes("the second ending", Race::ends_with::<1>),
@@ -153,7 +153,7 @@ fn two_clients_with_one_key() {
 fn two_clients_with_one_id() {
     let mut start = ready();
     let Outcome::Opened(session) = start.complete(0, Op::Open) else { panic!("there is room for a session") };
-    let pay = |amount| Op::Named { id: TxnId { session, seq: 1 }, transfer: transfer(amount) };
+    let pay = |amount| Op::WithClientId { id: TxnId { session, seq: 1 }, transfer: transfer(amount) };
     race("One transfer twice", start.clone(), [pay(3), pay(3)], vec![([Committed, Committed], [7, 13])]);
     let endings = vec![
         ([Committed, Aborted(IdReused)], [7, 13]),

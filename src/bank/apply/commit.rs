@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use super::keys::KeyChange;
-use super::plan::{Partner, Refusal};
+use super::numbered::keys::KeyChange;
+use super::numbered::plan::{Partner, Refusal};
 use super::{Bank, Effects, TxnRef, check_form};
 use crate::bank::apply::rules::TRANSACTIONS;
 use crate::bank::command::{Range, Transaction};
@@ -83,11 +83,11 @@ impl Bank {
         &self,
         transfer: Transfer,
         partner: &Partner,
-        named: bool,
+        has_client_id: bool,
     ) -> Result<Lock, Reason> {
         let leg = self.plan_prepare(&transfer, partner)?;
         self.check(&[leg])?;
-        Ok(Lock::plain(PlainRecord { transfer, participants: partner.participants, named }, leg))
+        Ok(Lock::plain(PlainRecord { transfer, participants: partner.participants, has_client_id }, leg))
     }
 
     /// Executes any other transaction, or votes on it if other shards take part, too. `key` is the
@@ -350,7 +350,7 @@ pub(super) fn existing_answer(session: &ActiveSession, txn: TxnRef, within_windo
     if state.is_closed() {
         return register.or(Some(Status::Closed));
     }
-    let fits = state.in_window(id.seq) && (txn.name.is_none() || state.in_named_window(id.seq));
+    let fits = state.in_window(id.seq) && (txn.name.is_none() || state.in_client_id_window(id.seq));
     if within_window && !fits {
         return Some(Status::Busy);
     }

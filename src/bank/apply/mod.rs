@@ -13,14 +13,11 @@
 //! `prefetch` hides cache misses, `parts` lists the state for digests and snapshots, and `restored`
 //! turns a copy into a new bank with the help of `stopped`.
 
-mod batches;
 mod commit;
 mod effects;
-mod keys;
 mod named;
+mod numbered;
 mod parts;
-mod plan;
-mod prefetch;
 mod restored;
 mod rules;
 mod state;
@@ -49,10 +46,10 @@ use crate::hash::crc32c;
 use crate::ledger::Stamp;
 use crate::types::{NodeId, Reason, Rejoined, ShardId, Slot, Transfer, TxnId, Value};
 
-use batches::Batch;
 pub(crate) use effects::NewerRules;
 pub use effects::{Committed, Effects};
-use prefetch::KeyHashes;
+use numbered::batches::Batch;
+use numbered::prefetch::KeyHashes;
 pub(crate) use restored::{NumbersUsedUp, begin_anew, begin_mended};
 pub(crate) use stopped::StoppedShards;
 
@@ -208,11 +205,11 @@ impl Bank {
         let txns = range.seqs().enumerate().map(txn);
         let is_unused = session.state().is_unused(&range.seqs());
         match *command {
-            Command::Transfers { records, named: false, .. } if is_unused => {
+            Command::Transfers { records, has_client_ids: false, .. } if is_unused => {
                 let batch = Batch { range, records, session, statuses, effects };
                 self.run_batch(batch, Register::Committed, |bank, _, transfer| bank.execute(&transfer));
             }
-            Command::Prepare { participants, records, named: false, .. } if is_unused => {
+            Command::Prepare { participants, records, has_client_ids: false, .. } if is_unused => {
                 let (batch, partner) =
                     (Batch { range, records, session, statuses, effects }, self.partner(participants));
                 self.run_batch(batch, Register::Yes, |bank, id, transfer| {
@@ -252,8 +249,8 @@ impl Bank {
     fn apply_other(&mut self, command: &Command<'_>, effects: &mut Effects) -> BlockResult {
         let level = self.rules.level;
         let status = match *command {
-            Command::Open { named } => {
-                if let Some(session) = self.sessions.open(named) {
+            Command::Open { has_client_ids } => {
+                if let Some(session) = self.sessions.open(has_client_ids) {
                     effects.used.push(session);
                     return BlockResult::Opened(session);
                 }

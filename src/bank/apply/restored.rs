@@ -209,7 +209,7 @@ mod tests {
         let range = Range { session, first: 1, count: 1 };
         for (bank, amount) in bank.iter_mut().zip([3, 4]) {
             let transfer = Transfer { from: AccountId(1), to: AccountId(5), amount };
-            let vote = apply(bank, |out| command::named::put_prepare(out, range, BOTH, &[transfer]));
+            let vote = apply(bank, |out| command::with_client_id::put_prepare(out, range, BOTH, &[transfer]));
             assert_eq!(vote.unpack(), Some(vec![Status::Yes]));
         }
         begin_anew(&mut bank, SECONDS).expect("numbers are left");

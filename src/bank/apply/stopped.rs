@@ -39,7 +39,7 @@ impl StoppedShards<'_> {
         let in_doubt: Vec<Doubt> = self.banks.iter().flat_map(|bank| bank.locks.iter().map(doubt)).collect();
         for (id, participants, name) in in_doubt {
             let fence = |out: &mut Vec<u8>| match name {
-                Some(name) => command::named::put_fence(out, Range::one(id), &[name]),
+                Some(name) => command::with_client_id::put_fence(out, Range::one(id), &[name]),
                 None => command::put_fence(out, Range::one(id)),
             };
             let votes: Vec<_> = participants.iter().map(|shard| self.apply(*shard, fence)).collect();
@@ -150,7 +150,7 @@ impl StoppedShards<'_> {
 fn put_outcome(out: &mut Vec<u8>, id: TxnId, name: Option<Fingerprint>, commits: bool, stamp: Option<Stamp>) {
     let (range, bits) = (Range::one(id), command::bits([commits]));
     match name {
-        Some(name) => command::named::put_outcome(out, range, &bits, &[name]),
+        Some(name) => command::with_client_id::put_outcome(out, range, &bits, &[name]),
         None if commits && stamp.is_some() => command::put_stamped_outcome(out, range, &[stamp]),
         None => command::put_outcome(out, range, &bits),
     }

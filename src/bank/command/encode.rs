@@ -10,17 +10,17 @@ use super::*;
 #[derive(Clone, Copy)]
 struct Kind {
     code: u8,
-    named: bool,
+    has_client_ids: bool,
     widths: Widths,
 }
 
 impl Kind {
     fn plain(code: u8) -> Kind {
-        Kind { code, named: false, widths: Widths::FULL }
+        Kind { code, has_client_ids: false, widths: Widths::FULL }
     }
 
-    fn named(code: u8) -> Kind {
-        Kind { code, named: true, widths: Widths::FULL }
+    fn with_client_ids(code: u8) -> Kind {
+        Kind { code, has_client_ids: true, widths: Widths::FULL }
     }
 }
 
@@ -51,7 +51,7 @@ fn put_header(out: &mut Vec<u8>, kind: Kind, participants: [ShardId; 2], range: 
     let header = Header {
         bytes: U32::new(bytes as u32),
         kind: kind.code,
-        named: u8::from(kind.named),
+        has_client_ids: u8::from(kind.has_client_ids),
         participants: participants.map(|p| U16::new(p.0)),
         widths: U16::new(kind.widths.code()),
         count: U32::new(range.count),
@@ -113,7 +113,7 @@ pub fn put_transaction(
         intent: key.intent.encode().map(U64::new),
     });
     let text = key.map_or(&[][..], |key| key.text);
-    let kind = Kind { named: name.is_some(), ..Kind::plain(TRANSACTION) };
+    let kind = Kind { has_client_ids: name.is_some(), ..Kind::plain(TRANSACTION) };
     let range = Range { session: id.session, first: id.seq, count: transfers.len() as u32 };
     let key = key_record.as_ref().map_or(&[][..], KeyRecord::as_bytes);
     let records = (name.iter().len() + transfers.len()) * size_of::<TransferRecord>();
@@ -171,16 +171,16 @@ pub fn put_fence(out: &mut Vec<u8>, range: Range) {
     put(out, FENCE, NOBODY, range, &[]);
 }
 
-/// Blocks of named transactions, which include their fingerprints.
-pub mod named {
+/// Blocks of transactions whose ids clients chose. They include the fingerprints.
+pub mod with_client_id {
     use super::*;
 
     pub fn put_open(out: &mut Vec<u8>) {
-        put_header(out, Kind::named(OPEN), NOBODY, NOTHING, 0);
+        put_header(out, Kind::with_client_ids(OPEN), NOBODY, NOTHING, 0);
     }
 
     pub fn put_transfers(out: &mut Vec<u8>, range: Range, transfers: &[Transfer]) {
-        put_block(out, Kind::named(TRANSFERS), NOBODY, range, &[], transfers);
+        put_block(out, Kind::with_client_ids(TRANSFERS), NOBODY, range, &[], transfers);
     }
 
     pub(crate) fn put_prepare(
@@ -189,15 +189,15 @@ pub mod named {
         participants: [ShardId; 2],
         transfers: &[Transfer],
     ) {
-        put_block(out, Kind::named(PREPARE), participants, range, &[], transfers);
+        put_block(out, Kind::with_client_ids(PREPARE), participants, range, &[], transfers);
     }
 
     pub(crate) fn put_outcome(out: &mut Vec<u8>, range: Range, commits: &[u8], names: &[Fingerprint]) {
-        put_block(out, Kind::named(OUTCOME), NOBODY, range, commits, names);
+        put_block(out, Kind::with_client_ids(OUTCOME), NOBODY, range, commits, names);
     }
 
     pub(crate) fn put_fence(out: &mut Vec<u8>, range: Range, names: &[Fingerprint]) {
-        put_block(out, Kind::named(FENCE), NOBODY, range, &[], names);
+        put_block(out, Kind::with_client_ids(FENCE), NOBODY, range, &[], names);
     }
 }
 

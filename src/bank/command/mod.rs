@@ -49,7 +49,7 @@ struct Header {
     kind: u8,
     /// 1 if clients chose the ids of the transactions, so the block also has their transfers, or if
     /// it opens a session for such transactions. Otherwise 0.
-    named: u8,
+    has_client_ids: u8,
     /// The participants of the transactions, or 0 for kinds without participants.
     participants: [U16; 2],
     /// The [`Widths`] of transfers and prepares, and 0 in all other blocks.
@@ -206,7 +206,7 @@ impl<'a> Transaction<'a> {
 pub enum Command<'a> {
     /// Issues a new session of this shard. If it is `named`, clients choose the ids of all its
     /// transactions, and no mark passes them.
-    Open { named: bool },
+    Open { has_client_ids: bool },
     /// A client uses a session of this shard for named transactions. The answer tells whether the
     /// session exists.
     Touch { session: Session },
@@ -215,9 +215,9 @@ pub enum Command<'a> {
     Mark { session: Session, mark: u64 },
     /// Executes transfers inside this shard. If transactions are `named`, here and below, a client
     /// chose their ids, and the transfer is part of their identity.
-    Transfers { range: Range, records: TransferRecords<'a>, named: bool },
+    Transfers { range: Range, records: TransferRecords<'a>, has_client_ids: bool },
     /// Asks for this shard's votes on transfers across two shards (T1).
-    Prepare { range: Range, participants: [ShardId; 2], records: TransferRecords<'a>, named: bool },
+    Prepare { range: Range, participants: [ShardId; 2], records: TransferRecords<'a>, has_client_ids: bool },
     /// Executes several transfers as one transaction, or asks for this shard's vote on it if others
     /// take part, too (T1). `name` stands for the whole transaction if a client chose its id.
     Transaction { id: TxnId, transaction: Transaction<'a>, name: Option<Fingerprint> },
@@ -296,8 +296,8 @@ impl<'a> Command<'a> {
     /// The fingerprint of transaction `i`, if the transaction is named.
     pub fn name(&self, i: usize) -> Option<Fingerprint> {
         let names: &[TransferRecord] = match self {
-            Command::Transfers { records, named: true, .. }
-            | Command::Prepare { records, named: true, .. } => {
+            Command::Transfers { records, has_client_ids: true, .. }
+            | Command::Prepare { records, has_client_ids: true, .. } => {
                 return (i < records.len()).then(|| records.get(i).into());
             }
             Command::Outcome { names, .. } | Command::Fence { names, .. } => names,
@@ -479,7 +479,7 @@ pub fn check(value: &[u8]) -> Result<Size, ValueError> {
         size.entries += if let Command::Ledger(block) = block { block.range.count as usize } else { 0 };
         size.needs_wall_time |= matches!(block, Command::Ledger(_) | Command::WallTime(_));
         size.sequences += block.work();
-        size.opens += usize::from(matches!(block, Command::Open { named: true }));
+        size.opens += usize::from(matches!(block, Command::Open { has_client_ids: true }));
         size.new_keys += usize::from(block.attempt().is_some_and(|attempt| attempt.may_take_key()));
         size.posts += usize::from(block.attempt().is_some_and(|attempt| attempt.intent == Intent::Post));
     }
@@ -499,7 +499,9 @@ fn take<'a>(rest: &mut &'a [u8]) -> Result<Command<'a>, BlockError> {
     let can_be_named = matches!(header.kind, OPEN | TRANSFERS | PREPARE | OUTCOME | FENCE | TRANSACTION);
     let can_be_narrow = matches!(header.kind, TRANSFERS | PREPARE);
     let command = match header.kind {
-        _ if header.named > u8::from(can_be_named) || header.widths.get() != 0 && !can_be_narrow => None,
+        _ if header.has_client_ids > u8::from(can_be_named) || header.widths.get() != 0 && !can_be_narrow => {
+            None
+        }
         TRANSFERS | PREPARE | OUTCOME | FENCE | LEDGER | STAMPED_OUTCOME => {
             header.batch(header.range(MAX_COUNT)?, body)
         }
@@ -545,7 +547,7 @@ impl Header {
     fn shard_command<'a>(&self, body: &'a [u8]) -> Option<Command<'a>> {
         let participants = self.participants.map(|n| n.get());
         Some(match (self.kind, self.session.get(), self.first.get(), self.count.get(), participants, body) {
-            (OPEN, 0, 0, 0, _, []) => Command::Open { named: self.named == 1 },
+            (OPEN, 0, 0, 0, _, []) => Command::Open { has_client_ids: self.has_client_ids == 1 },
             (MORE_SESSIONS, 0, 0, 0, [0, 0], []) => Command::MoreSessions,
             (CLOCK, forgotten, now, 0, [0, 0], []) if forgotten <= now => Command::Clock { now, forgotten },
             (GROW, 0, total, 0, [0, 0], []) => Command::Grow { total },
@@ -593,7 +595,8 @@ impl Header {
     fn transaction<'a>(&self, range: Range, body: &'a [u8]) -> Option<Command<'a>> {
         let [shards, key_bytes] = self.participants.map(|n| usize::from(n.get()));
         let (participants, rest) = <[U16]>::ref_from_prefix_with_elems(body, shards).ok()?;
-        let (name, rest) = <[TransferRecord]>::ref_from_prefix_with_elems(rest, self.named.into()).ok()?;
+        let (name, rest) =
+            <[TransferRecord]>::ref_from_prefix_with_elems(rest, self.has_client_ids.into()).ok()?;
         let (key, rest) = if key_bytes == 0 { (None, rest) } else { take_key(rest, key_bytes)? };
         let transaction = Transaction { participants, records: records(rest, range.count)?, key };
         let ascends = participants.first()?.get() > 0 && participants.is_sorted_by(|one, next| one < next);
@@ -604,13 +607,14 @@ impl Header {
     }
 
     fn batch<'a>(&self, range: Range, body: &'a [u8]) -> Option<Command<'a>> {
-        let (named, participants) = (self.named == 1, self.participants.map(|p| ShardId(p.get())));
-        let names = |bytes| records(bytes, if named { range.count } else { 0 });
+        let (has_client_ids, participants) =
+            (self.has_client_ids == 1, self.participants.map(|p| ShardId(p.get())));
+        let names = |bytes| records(bytes, if has_client_ids { range.count } else { 0 });
         let transfers = || TransferRecords::decode(body, Widths::from_code(self.widths.get())?, range.count);
         Some(match self.kind {
-            TRANSFERS => Command::Transfers { range, records: transfers()?, named },
+            TRANSFERS => Command::Transfers { range, records: transfers()?, has_client_ids },
             PREPARE if participants[0].0 > 0 && participants[0] < participants[1] => {
-                Command::Prepare { range, participants, records: transfers()?, named }
+                Command::Prepare { range, participants, records: transfers()?, has_client_ids }
             }
             OUTCOME => {
                 let (commits, rest) = body.split_at_checked((range.count as usize).div_ceil(8))?;

@@ -41,7 +41,7 @@ fn samples() -> [Vec<u8>; 10] {
         block(|out| put_fence(out, range(1 << 60, 5))),
         block(|out| put_close(out, SESSION)),
         block(|out| put_expire(out, SESSION, &[Session(1 << 48 | 2), Session(1 << 48 | 6)])),
-        block(named::put_open),
+        block(with_client_id::put_open),
         block(|out| put_touch(out, SESSION)),
     ]
 }
@@ -53,17 +53,20 @@ fn blocks_survive_the_way_to_bytes_and_back() {
     assert_eq!(check(&[]), Ok(Size::default()), "the no-op");
     let all: Vec<Command> = blocks(&value).map(|b| b.expect("what was put")).collect();
     let got = |records: &TransferRecords<'_>| records.iter().collect::<Vec<_>>();
-    let [Command::Open { named: false }, Command::Mark { session: SESSION, mark: 9 }, rest @ ..] = &all[..]
+    let [Command::Open { has_client_ids: false }, Command::Mark { session: SESSION, mark: 9 }, rest @ ..] =
+        &all[..]
     else {
         panic!("an open and a mark")
     };
-    let [Command::Transfers { range: a, records: moved, named: false }, rest @ ..] = rest else {
+    let [Command::Transfers { range: a, records: moved, has_client_ids: false }, rest @ ..] = rest else {
         panic!("transfers")
     };
     assert_eq!((*a, got(moved)), (range(1, 3), transfers(3)));
     assert_eq!(a.seqs(), 1..4);
-    let [Command::Prepare { range: b, participants: BOTH, records: prepared, named: false }, rest @ ..] =
-        rest
+    let [
+        Command::Prepare { range: b, participants: BOTH, records: prepared, has_client_ids: false },
+        rest @ ..,
+    ] = rest
     else {
         panic!("a prepare")
     };
@@ -84,7 +87,7 @@ fn blocks_survive_the_way_to_bytes_and_back() {
     else {
         panic!("a close and an expiry")
     };
-    let [Command::Open { named: true }, Command::Touch { session: SESSION }] = rest else {
+    let [Command::Open { has_client_ids: true }, Command::Touch { session: SESSION }] = rest else {
         panic!("an open for names and a touch")
     };
     assert_eq!(live.iter().map(|n| n.get()).collect::<Vec<_>>(), [2, 6]);
@@ -215,10 +218,10 @@ fn named_blocks_carry_their_transfers() {
     let two = transfers(2);
     let names = [two[0].into(), two[1].into()];
     let samples = [
-        block(|out| named::put_transfers(out, range(1, 2), &two)),
-        block(|out| named::put_prepare(out, range(1, 2), BOTH, &two)),
-        block(|out| named::put_outcome(out, range(1, 2), &[0b10], &names)),
-        block(|out| named::put_fence(out, range(1, 2), &names)),
+        block(|out| with_client_id::put_transfers(out, range(1, 2), &two)),
+        block(|out| with_client_id::put_prepare(out, range(1, 2), BOTH, &two)),
+        block(|out| with_client_id::put_outcome(out, range(1, 2), &[0b10], &names)),
+        block(|out| with_client_id::put_fence(out, range(1, 2), &names)),
     ];
     for sample in &samples {
         assert_eq!(check(sample).map(|size| (size.blocks, size.sequences)), Ok((1, 2)));

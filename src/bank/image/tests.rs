@@ -26,7 +26,7 @@ fn apply(bank: &mut Bank, accounts: u64, session: Session, (kind, seq, n): (u8, 
     let (from, to) = (AccountId(n % 8 + 1), AccountId((n + seq) % 8 + 1));
     let across = Transfer { from, to: AccountId(accounts / 2 + to.0), amount: 3 };
     match kind {
-        0 if n.is_multiple_of(2) => command::named::put_open(&mut bytes),
+        0 if n.is_multiple_of(2) => command::with_client_id::put_open(&mut bytes),
         0 => command::put_open(&mut bytes),
         1 => command::put_transfers(&mut bytes, range, &[Transfer { from, to, amount: 2 }]),
         2 => command::put_prepare(&mut bytes, range, BOTH, &[across]),
@@ -201,14 +201,14 @@ fn full_sessions_are_read_back() {
     {
         let mut bytes = Vec::new();
         if session.shard() == D1 {
-            command::named::put_open(&mut bytes);
+            command::with_client_id::put_open(&mut bytes);
         }
         for seq in 1..=200 {
             let range = command::Range { session, first: seq, count: 1 };
             let transfer = Transfer { from: AccountId(11), to: AccountId(1), amount: 1 };
             match seq {
                 ..=64 => command::put_prepare(&mut bytes, range, BOTH, &[transfer]),
-                _ => command::named::put_fence(&mut bytes, range, &[transfer.into()]),
+                _ => command::with_client_id::put_fence(&mut bytes, range, &[transfer.into()]),
             }
         }
         apply(bytes);

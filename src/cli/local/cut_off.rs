@@ -8,7 +8,7 @@ use crate::node::http::readyz::Cause;
 use crate::types::NodeId;
 
 /// How long servers may take to find the leader that their cluster has.
-const PATIENCE: Duration = Duration::from_secs(10);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Waits until every server takes part in its cluster. Returns one line for each that does not.
@@ -19,7 +19,9 @@ pub(super) fn wait_for_all(context: &Context) -> Vec<String> {
         let judge = |server: &NodeId| Some((*server, why_unready(context, *server)?));
         let mut cut_off: Vec<(NodeId, (Cause, String))> = servers.iter().filter_map(judge).collect();
         cut_off.retain(|(_, (cause, _))| *cause != Cause::CatchingUp);
-        if begun.elapsed() > PATIENCE || cut_off.iter().all(|(_, (cause, _))| *cause == Cause::Disconnected) {
+        if begun.elapsed() > LEADER_TIMEOUT
+            || cut_off.iter().all(|(_, (cause, _))| *cause == Cause::Disconnected)
+        {
             let line = |(server, (_, why))| format!("{server} is cut off ({why}); `bank status` says more");
             return cut_off.into_iter().map(line).collect();
         }

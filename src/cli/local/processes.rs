@@ -26,7 +26,7 @@ use crate::two_phase::{Op, Outcome, Reach};
 use crate::types::{NodeId, ShardId};
 
 /// How long to wait until every cluster has a leader, or until all servers have stopped.
-const PATIENCE: Duration = Duration::from_secs(30);
+const START_STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// After this time, the user is told what the command waits for.
 const SILENCE: Duration = Duration::from_secs(2);
 /// How often to check whether the started processes still run.
@@ -125,13 +125,13 @@ impl Starting {
     fn outcome(mut self) -> Result<(), CommandError> {
         for started in self.started.iter().filter(|s| !s.listens) {
             let (server, said) = (started.server, started.last_words(&self.data));
-            self.failed.push(format!("{server} does not listen after {PATIENCE:?}: {said}"));
+            self.failed.push(format!("{server} does not listen after {START_STOP_TIMEOUT:?}: {said}"));
         }
         for cluster in &self.leaderless {
             let shown = self.data.display();
             self.failed.push(match self.has_majority(*cluster) {
                 true => format!(
-                    "{cluster} has no leader after {PATIENCE:?}; see `bank status`, and the logs in {shown}"
+                    "{cluster} has no leader after {START_STOP_TIMEOUT:?}; see `bank status`, and the logs in {shown}"
                 ),
                 false => format!("{cluster} has no leader: too few of its servers run"),
             });
@@ -199,7 +199,7 @@ pub fn up(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
 }
 
 /// Waits until all started servers listen and all clusters with a majority have a leader, or for
-/// `PATIENCE`.
+/// `START_STOP_TIMEOUT`.
 fn wait_for_leaders(config: &ClusterConfig, all: &mut Starting, begun: Instant) -> Result<(), CommandError> {
     let client = CoordinatorThread::start(config.context.clone())
         .map_err(|e| CommandError::failure(format!("no coordinator: {e}")))?;
@@ -209,7 +209,7 @@ fn wait_for_leaders(config: &ClusterConfig, all: &mut Starting, begun: Instant) 
     loop {
         all.look();
         let Some(awaited) = all.awaited() else { return Ok(()) };
-        if begun.elapsed() > PATIENCE {
+        if begun.elapsed() > START_STOP_TIMEOUT {
             return Ok(());
         }
         if begun.elapsed() > SILENCE && !std::mem::replace(&mut told, true) {
@@ -312,9 +312,10 @@ pub fn down(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> 
     let count = ending.len();
     let begun = Instant::now();
     for (server, (_, process)) in ending {
-        if !ends_within(&process, PATIENCE.saturating_sub(begun.elapsed())) {
+        if !ends_within(&process, START_STOP_TIMEOUT.saturating_sub(begun.elapsed())) {
             let log = log_file(&data, server);
-            let message = format!("{server} has not ended after {PATIENCE:?}; see {}", log.display());
+            let message =
+                format!("{server} has not ended after {START_STOP_TIMEOUT:?}; see {}", log.display());
             return Err(CommandError::failure(message));
         }
         let _ = fs::remove_file(pid_file(&data, server));

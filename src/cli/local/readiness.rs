@@ -14,7 +14,7 @@ use crate::node::http::readyz::{self, Cause};
 use crate::types::NodeId;
 
 /// Limits for the page `/readyz`.
-const PAGE_PATIENCE: Duration = Duration::from_secs(2);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 const PAGE_BYTES: u64 = 4096;
 
 /// A server's own report of its readiness.
@@ -60,8 +60,8 @@ fn ready(role: Role) -> Readiness {
 
 /// The response to a request for `/readyz`, which needs neither encryption nor a login.
 fn read_readyz(address: &Address) -> io::Result<String> {
-    let mut stream = address.first(|found| TcpStream::connect_timeout(&found, PAGE_PATIENCE))?;
-    stream.set_read_timeout(Some(PAGE_PATIENCE))?;
+    let mut stream = address.first(|found| TcpStream::connect_timeout(&found, PAGE_TIMEOUT))?;
+    stream.set_read_timeout(Some(PAGE_TIMEOUT))?;
     stream.write_all(format!("GET /readyz HTTP/1.1\r\nHost: {address}\r\n\r\n").as_bytes())?;
     let mut page = String::new();
     stream.take(PAGE_BYTES).read_to_string(&mut page)?;

@@ -30,7 +30,7 @@ use parking_lot::Mutex;
 use rand::seq::SliceRandom;
 
 use crate::bank::numbered::reservations::Intent;
-use crate::client::config_reload::FollowedConfig;
+use crate::client::config_reload::ReloadedConfig;
 use crate::codec::{Opener, kind};
 use crate::config::Timeouts;
 use crate::net::call::named::{self, Stamped};
@@ -105,7 +105,7 @@ impl Relay {
     }
 
     /// Like [`Relay::start`]. Whenever a server fails, the relay looks for new addresses in `file`.
-    pub(super) fn following(context: &Context, file: Option<FollowedConfig>) -> io::Result<Relay> {
+    pub(super) fn following(context: &Context, file: Option<ReloadedConfig>) -> io::Result<Relay> {
         Relay::spawn(context, shuffled_servers(context), file)
     }
 
@@ -114,7 +114,7 @@ impl Relay {
         Relay::spawn(context, servers, None)
     }
 
-    fn spawn(context: &Context, servers: Vec<NodeId>, file: Option<FollowedConfig>) -> io::Result<Relay> {
+    fn spawn(context: &Context, servers: Vec<NodeId>, file: Option<ReloadedConfig>) -> io::Result<Relay> {
         let told = GatewayTimeouts::shared(context);
         let shared = told.clone();
         let run = |mut poller, conns, batches| {
@@ -227,7 +227,7 @@ struct RelayLoop {
     servers: Vec<NodeId>,
     gateway: Gateway,
     told: Arc<Mutex<GatewayTimeouts>>,
-    file: Option<FollowedConfig>,
+    file: Option<ReloadedConfig>,
     /// Replays come first.
     unsent: VecDeque<Pending>,
     sent: Tagged<Pending>,

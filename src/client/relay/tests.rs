@@ -10,13 +10,13 @@ use crate::config::{Timeouts, Topology};
 use crate::net::{Address, FrameReader, encode};
 use crate::types::{AccountId, Transfer};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 const PAYMENT: Transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 3 };
 const READ: Op = Op::Read(AccountId(1));
 const NO_QUORUM: Outcome = Outcome::Aborted(Reason::NoQuorum);
 
 fn named(seq: u64) -> Op {
-    Op::Named { id: format!("D1-1:{seq}").parse().expect("an id"), transfer: PAYMENT }
+    Op::WithClientId { id: format!("D1-1:{seq}").parse().expect("an id"), transfer: PAYMENT }
 }
 
 fn keyed() -> Op {
@@ -51,7 +51,7 @@ impl Program {
 
     /// The outcomes that the relay reports next.
     fn outcomes(&self) -> Vec<Outcome> {
-        let replies = self.replies.1.recv_timeout(PATIENCE).expect("replies");
+        let replies = self.replies.1.recv_timeout(TEST_TIMEOUT).expect("replies");
         replies.into_iter().map(|reply| reply.outcome).collect()
     }
 
@@ -64,7 +64,7 @@ impl Program {
 
     fn accept(&self, server: usize) -> Server {
         let (stream, _) = self.listeners[server - 1].accept().expect("the relay dials");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("a socket");
         Server { stream, reader: FrameReader::new() }
     }
 

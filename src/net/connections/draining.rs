@@ -14,7 +14,7 @@ use crate::types::Time;
 
 /// How long sending the queued data may take; then, how long and how much incoming data is
 /// discarded.
-const PATIENCE: Duration = Duration::from_secs(5);
+const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 const LINGER: Duration = Duration::from_secs(1);
 const LINGER_BYTES: usize = 1 << 20;
 
@@ -29,7 +29,7 @@ impl Conns {
     /// Closes a connection once its queued data is sent. The owner sees it as closed at once.
     pub(crate) fn drain(&mut self, token: usize, why: &str, received: &mut Vec<Item>) {
         let Some(conn) = self.forget(token, why, received) else { return };
-        let until = self.now + PATIENCE;
+        let until = self.now + SEND_TIMEOUT;
         self.draining.insert(token, Draining { connection: conn.connection, until, behind: None });
         self.step_draining(token);
     }

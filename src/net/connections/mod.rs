@@ -42,10 +42,10 @@ pub(crate) use received::{Item, Received};
 
 /// A connection is given up after four time-outs for unreachable servers without an
 /// acknowledgement, but not before this.
-const SHORTEST_PATIENCE: Duration = Duration::from_secs(5);
+const MIN_DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same limit for clients. It is longer because a client that reads nothing for a while, and so
 /// acknowledges nothing, may be healthy.
-const CLIENT_PATIENCE: Duration = Duration::from_secs(60);
+const CLIENT_DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Unanswered requests of one RESP connection, at most. The connection is not read while it has so
 /// many.
@@ -128,7 +128,7 @@ struct Conn {
 impl Conn {
     /// Gives a client that does not read its replies more time than a peer.
     fn allow_pauses(&mut self) {
-        if let Err(e) = self.connection.give_up_after(CLIENT_PATIENCE) {
+        if let Err(e) = self.connection.give_up_after(CLIENT_DELIVERY_TIMEOUT) {
             log::debug!("{}: {e}", self.remote);
         }
     }
@@ -274,7 +274,7 @@ impl Conns {
     ) -> Option<usize> {
         let token = self.next_token;
         self.next_token += 1;
-        let patience = (4 * self.context.timeouts.unreachable()).max(SHORTEST_PATIENCE);
+        let patience = (4 * self.context.timeouts.unreachable()).max(MIN_DELIVERY_TIMEOUT);
         let watched = connection.give_up_after(patience);
         if let Err(e) = watched.and_then(|()| connection.register(&self.registry, Token(token))) {
             log::warn!("a connection could not be watched: {e}");

@@ -14,7 +14,7 @@ use crate::config::{Timeouts, Topology};
 use crate::net::Address;
 use crate::paxos::Message;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 const TOPOLOGY: Topology = Topology { clusters: 2, servers_per_cluster: 3, accounts: 6, initial_balance: 10 };
 const START: Time = Time(10_000_000);
 const S2: NodeId = NodeId(2);
@@ -68,8 +68,8 @@ impl End {
             if received.iter().any(|i| matches!(i.received, Received::Closed)) {
                 return received;
             }
-            assert!(start.elapsed() < PATIENCE, "nothing was closed");
-            self.poll.poll(&mut events, Some(PATIENCE)).expect("a poll");
+            assert!(start.elapsed() < TEST_TIMEOUT, "nothing was closed");
+            self.poll.poll(&mut events, Some(TEST_TIMEOUT)).expect("a poll");
             events.iter().for_each(|event| self.conns.wake(event));
         }
     }
@@ -408,7 +408,7 @@ fn a_peer_that_nothing_reaches_is_dialled_anew_after_an_election_time_out() {
         let election = Timeouts::default().election();
         let unanswered = |end: &End| end.conns.conns[&dialled].connection.unanswered();
         while cut_later && unanswered(&end).is_none_or(|time| time <= election) {
-            assert!(start.elapsed() < PATIENCE, "what nobody answers is sent once");
+            assert!(start.elapsed() < TEST_TIMEOUT, "what nobody answers is sent once");
             std::thread::yield_now();
         }
         end.conns.close_silent_peers(START + election, &[S2], &mut received);
@@ -486,7 +486,7 @@ fn what_is_queued_leaves_before_a_connection_ends() {
         });
         let (start, mut events) = (Instant::now(), Events::with_capacity(16));
         while !reader.is_finished() {
-            assert!(start.elapsed() < PATIENCE, "the end does not come");
+            assert!(start.elapsed() < TEST_TIMEOUT, "the end does not come");
             end.poll.poll(&mut events, Some(Duration::from_millis(20))).expect("a poll");
             events.iter().for_each(|event| end.conns.wake(event));
         }
@@ -545,8 +545,8 @@ fn what_stands_behind_a_short_read_is_met() {
         other.write_all(b"PING\r\n").expect("room");
         let (mut events, start) = (Events::with_capacity(16), Instant::now());
         while received.is_empty() {
-            assert!(start.elapsed() < PATIENCE, "the first request does not come");
-            end.poll.poll(&mut events, Some(PATIENCE)).expect("a poll");
+            assert!(start.elapsed() < TEST_TIMEOUT, "the first request does not come");
+            end.poll.poll(&mut events, Some(TEST_TIMEOUT)).expect("a poll");
             events.iter().for_each(|event| end.conns.wake(event));
             end.conns.receive(START, &mut received);
             end.conns.receive(START, &mut received);
@@ -562,7 +562,7 @@ fn what_stands_behind_a_short_read_is_met() {
             other.write_all(b"PING\r\n").expect("room");
         }
         // On loopback, data arrives before `send` returns, so one event covers everything.
-        end.poll.poll(&mut events, Some(PATIENCE)).expect("a poll");
+        end.poll.poll(&mut events, Some(TEST_TIMEOUT)).expect("a poll");
         events.iter().for_each(|event| end.conns.wake(event));
         received.clear();
         while end.conns.has_more() {

@@ -75,9 +75,9 @@ fn is_pending(op: &Op) -> bool {
     op.intent().is_some_and(|intent| !matches!(intent, Intent::Pay | Intent::Cancel))
 }
 
-/// For each transfer: what the account got, or negative, what it paid; the other account; the key,
-/// or else the id; and the money after it. Null at the end stands for older transfers that could
-/// not be read.
+/// Each transfer has its amount, which is positive for a credit and negative for a debit, the other
+/// account, its key or id, and the balance afterwards. Null at the end stands for older transfers
+/// that could not be read.
 fn listed(statement: &Statement) -> Reply {
     let line = |movement: &Movement| {
         let name = movement.key.clone().unwrap_or_else(|| movement.id.to_string().into_bytes());

@@ -17,7 +17,7 @@ impl Timing {
     /// `None` if there are no statistics for such an operation.
     pub(super) fn of(topology: &Topology, op: &Op) -> Option<Timing> {
         let is_within = match op {
-            Op::Transfer(transfer) | Op::Named { transfer, .. } => {
+            Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => {
                 Scope::of(transfer, topology)? == Scope::IntraShard
             }
             Op::Transaction { transfers, .. }

@@ -13,30 +13,34 @@ use crate::security::Security;
 
 const UNGUARDED: [&str; 2] = ["/livez", "/readyz"];
 
-/// The result of a look at a request.
-pub(super) enum Entry {
+/// Whether a request may see its page.
+pub(super) enum Access {
     Granted(Login),
     Refused(Answer),
-    /// If this password is right.
-    Asked(Credentials),
+    /// Access is granted if this password is right.
+    CheckPassword(Credentials),
 }
 
-/// Judges a request by its connection and its login.
-pub(super) fn judge(security: Option<&Arc<Security>>, connection: &Connection, request: &Request) -> Entry {
+/// Identifies the user of a request by its certificate or its login.
+pub(super) fn authenticate(
+    security: Option<&Arc<Security>>,
+    connection: &Connection,
+    request: &Request,
+) -> Access {
     if UNGUARDED.contains(&path_of(request)) {
-        return Entry::Granted(Login::Missing);
+        return Access::Granted(Login::Missing);
     }
     match Login::of(security.map(|security| &**security), connection.is_encrypted(), connection.peer()) {
         Ok(Login::Missing) => {}
-        Ok(login) => return Entry::Granted(login),
+        Ok(login) => return Access::Granted(login),
         Err(LoginError::Unencrypted) => {
-            return Entry::Refused(Answer::new(403, "this bank encrypts its pages: use https"));
+            return Access::Refused(Answer::new(403, "this bank encrypts its pages: use https"));
         }
-        Err(why) => return Entry::Refused(Answer::new(403, &why.to_string())),
+        Err(why) => return Access::Refused(Answer::new(403, &why.to_string())),
     }
     match &request.credentials {
-        Some(credentials) => Entry::Asked(credentials.clone()),
-        None => Entry::Refused(no_login()),
+        Some(credentials) => Access::CheckPassword(credentials.clone()),
+        None => Access::Refused(no_login()),
     }
 }
 

@@ -34,7 +34,7 @@ mod pages;
 pub(crate) mod readyz;
 pub mod request;
 
-use access::Entry;
+use access::Access;
 use pages::Answer;
 pub(crate) use pages::{Pages, Unready, describe, describe_finding, readiness};
 use request::{HEAD_BYTES, Request};
@@ -48,7 +48,7 @@ const CONNECTIONS: usize = 16;
 /// A response may be larger, because the buffer takes anything while it is empty.
 const LIMITS: Limits = Limits { frame_bytes: HEAD_BYTES, send_bytes: 1 };
 /// How long a request may take to arrive, and its response to be sent.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long, and how much, incoming data is discarded after the response. Closing at once could
 /// reset the connection and lose the response if the client is still sending.
 const LINGER: Duration = Duration::from_secs(1);
@@ -70,7 +70,7 @@ pub(crate) struct Http {
 ///
 /// The address cannot be used (the error names it), or the system has no event loop or thread left.
 pub(crate) fn serve(address: SocketAddr, pages: Pages) -> io::Result<Http> {
-    serve_within(address, pages, PATIENCE)
+    serve_within(address, pages, REQUEST_TIMEOUT)
 }
 
 fn serve_within(address: SocketAddr, pages: Pages, patience: Duration) -> io::Result<Http> {
@@ -252,10 +252,10 @@ impl Server {
     fn admit(&mut self, token: usize, now: Instant, request: Request) -> io::Result<()> {
         let Some(conn) = self.conns.get_mut(&token) else { return Ok(()) };
         let security = self.pages.security();
-        let answer = match access::judge(security, &conn.connection, &request) {
-            Entry::Granted(login) => self.pages.answer(&request.method, &request.target, &login),
-            Entry::Refused(answer) => answer,
-            Entry::Asked(credentials) => {
+        let answer = match access::authenticate(security, &conn.connection, &request) {
+            Access::Granted(login) => self.pages.answer(&request.method, &request.target, &login),
+            Access::Refused(answer) => answer,
+            Access::CheckPassword(credentials) => {
                 let hash = access::hash_of(security, &credentials.user);
                 self.passwords.check(token, conn.remote.ip(), credentials, hash.clone())?;
                 (conn.stage, conn.deadline) =

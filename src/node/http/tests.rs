@@ -411,7 +411,7 @@ fn get(address: SocketAddr, path: &str) -> (u16, String) {
 
 #[test]
 fn each_path_has_its_page() {
-    let http = start(leader(), PATIENCE);
+    let http = start(leader(), REQUEST_TIMEOUT);
     let at = http.address();
     let (code, head, metrics) = ask(at, "GET /metrics HTTP/1.1\r\n\r\n");
     assert!(code == 200 && head.contains("\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\n"));
@@ -432,7 +432,7 @@ fn each_path_has_its_page() {
 
 #[test]
 fn what_is_no_request_for_a_page_is_refused() {
-    let http = start(leader(), PATIENCE);
+    let http = start(leader(), REQUEST_TIMEOUT);
     let at = http.address();
     let (code, head, line) = ask(at, "POST /metrics HTTP/1.1\r\nContent-Length: 3\r\n\r\nabc");
     assert!(code == 405 && head.contains("\r\nAllow: GET, HEAD\r\n") && line.ends_with('\n'), "{head}");
@@ -446,7 +446,7 @@ fn what_is_no_request_for_a_page_is_refused() {
 
 #[test]
 fn long_requests_are_refused() {
-    let http = start(leader(), PATIENCE);
+    let http = start(leader(), REQUEST_TIMEOUT);
     let at = http.address();
     let long = "a".repeat(100_000);
     for request in [

@@ -14,7 +14,7 @@ use crate::types::records::Records;
 
 /// How long a server may take to answer, and its cluster to store a change. One that has just
 /// started lets users wait for some seconds.
-const PATIENCE: Duration = Duration::from_secs(10);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a server may report that its cluster has no majority. One that has stalled does so for
 /// a moment.
 const WITHOUT_MAJORITY: Duration = Duration::from_secs(3);
@@ -63,7 +63,7 @@ fn at_once<I: Send, T: Send>(items: impl IntoIterator<Item = I>, work: impl Fn(I
 impl Servers {
     pub(super) fn ask(context: &Context) -> Servers {
         let read = |server| -> Result<_, AskError> {
-            let mut connection = UsersConnection::open(context, server, PATIENCE)?;
+            let mut connection = UsersConnection::open(context, server, ANSWER_TIMEOUT)?;
             Ok((connection.ask(&UsersRequest::Read)?, connection))
         };
         let mut servers = Servers::default();
@@ -105,7 +105,7 @@ impl Servers {
         let tell = |(server, connection)| {
             // A server ends the connection of an operator whose own rights change.
             let stored = store(connection, records).or_else(|lack| match lack {
-                Lack::Down => store(UsersConnection::open(context, server, PATIENCE)?, records),
+                Lack::Down => store(UsersConnection::open(context, server, ANSWER_TIMEOUT)?, records),
                 lack => Err(lack),
             });
             stored.err().map(|lack| (server, lack))
@@ -127,7 +127,7 @@ fn store(mut connection: UsersConnection, records: &Records) -> Result<(), Lack>
                 if has_majority {
                     with_majority = Instant::now();
                 }
-                if begun.elapsed() > PATIENCE || with_majority.elapsed() > WITHOUT_MAJORITY {
+                if begun.elapsed() > ANSWER_TIMEOUT || with_majority.elapsed() > WITHOUT_MAJORITY {
                     return Err(Lack::Unstored);
                 }
                 let _ = crossbeam::channel::after(PAUSE).recv();

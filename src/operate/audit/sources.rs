@@ -26,7 +26,7 @@ use crate::types::{NodeId, ShardId};
 use crate::wal::{Disk, FileDisk, read_identity};
 
 /// How long a server may take for one answer.
-const PATIENCE: Duration = Duration::from_secs(60);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The facts that the state of one server claims.
 #[derive(Default)]
@@ -76,7 +76,8 @@ impl Source {
     /// Asks a running server. Below the level of named accounts, it has no journal, and may be of a
     /// release that knows no audits.
     fn of_server(context: &Context, server: NodeId, status: &Status) -> io::Result<Source> {
-        let mut connection = AdminConnection::open(context, server, PATIENCE).map_err(io::Error::other)?;
+        let mut connection =
+            AdminConnection::open(context, server, ANSWER_TIMEOUT).map_err(io::Error::other)?;
         let hides_votes = !status.speaks(SLOTS_VERSION);
         let mut question = if hides_votes { AuditQuestion::Begin } else { AuditQuestion::BeginWithVotes };
         let mut pages = Vec::new();

@@ -24,7 +24,7 @@ use crate::types::{NodeId, ShardId};
 use crate::wal::{Disk, DiskFile, FrozenContent, FrozenFile};
 
 /// How long a server may take for one answer.
-const PATIENCE: Duration = Duration::from_secs(30);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// A server that takes so long to fail is not asked again. One that fails at once may be
 /// restarting.
 const SLOW_FAILURE: Duration = Duration::from_secs(1);
@@ -69,7 +69,8 @@ impl Server {
         }
         let (begun, kept) = (Instant::now(), self.connection.take());
         let is_new = kept.is_none();
-        let connection = kept.map_or_else(|| AdminConnection::open(&self.context, self.id, PATIENCE), Ok);
+        let connection =
+            kept.map_or_else(|| AdminConnection::open(&self.context, self.id, ANSWER_TIMEOUT), Ok);
         match connection.and_then(|mut connection| Ok((connection.ask(command)?, connection))) {
             Ok((report, connection)) => {
                 self.connection.replace(Some(connection));

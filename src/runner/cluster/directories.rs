@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::{Blank, open_log, server_dir, unusable};
 use crate::config::Topology;
 use crate::exit::{CommandError, ResultExt};
-use crate::parallel::side_by_side;
+use crate::parallel::in_parallel;
 use crate::runner::capacity::check_space;
 use crate::types::{NodeId, Origin};
 use crate::wal::{Expected, FileDisk, Identity, Recovered, StorageError, Wal, expect_identity, holds_log};
@@ -81,7 +81,7 @@ pub(super) fn open_logs(topology: Topology, data: &Path) -> Result<Found, Comman
         }
     };
     let mut logs = BTreeMap::new();
-    for (server, log) in side_by_side("opening", identities.iter().map(|(server, _)| *server), open)? {
+    for (server, log) in in_parallel("opening", identities.iter().map(|(server, _)| *server), open)? {
         match log {
             Ok(log) => _ = logs.insert(server, log),
             Err(why) => _ = excluded.insert(server, why),
@@ -98,7 +98,7 @@ fn found(topology: Topology, data: &Path) -> Result<Found, CommandError> {
     let open = |server| {
         Ok((server, open_log(&server_dir(data, server), server, topology, Some(cluster_id), blank)?))
     };
-    let logs = BTreeMap::from_iter(side_by_side("opening", topology.roster().servers(), open)?);
+    let logs = BTreeMap::from_iter(in_parallel("opening", topology.roster().servers(), open)?);
     Ok(Found { cluster_id, logs, excluded: BTreeMap::new() })
 }
 

@@ -55,7 +55,7 @@ pub(crate) use processes::Processes;
 /// This machine, with a port that the system chooses.
 const ANY_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 /// Longer than any catch-up takes. A server that takes longer is reported as an error.
-const PATIENCE: Duration = Duration::from_secs(60);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of a change: the new path of the server's old directory, if [`Change::Rejoin`] has
 /// set one aside.
@@ -235,7 +235,7 @@ impl Running {
 
     fn ask(&self, command: AdminCommand) -> Result<Report, Unreadable> {
         if command.reads_state() {
-            match self.state.read(command.clone(), PATIENCE) {
+            match self.state.read(command.clone(), CATCH_UP_TIMEOUT) {
                 // The channel below closes once the server has published why it stopped.
                 Err(Unreadable::Stopped) => {}
                 result => return result,
@@ -244,7 +244,7 @@ impl Running {
         let (reply, report) = bounded(1);
         // A loop that has ended drops the command, and so closes the channel for the report.
         self.tell(Control::Admin(command, reply));
-        report.recv_timeout(PATIENCE).map_err(|e| match e {
+        report.recv_timeout(CATCH_UP_TIMEOUT).map_err(|e| match e {
             RecvTimeoutError::Timeout => Unreadable::TimedOut,
             RecvTimeoutError::Disconnected => Unreadable::Stopped,
         })

@@ -12,7 +12,7 @@ use crate::net::{Address, FrameReader, encode};
 use crate::two_phase::message::{Request, Response};
 use crate::types::{Ballot, Session, ShardId, Slot, Transfer};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 const TOPOLOGY: Topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 10 };
 const S1: NodeId = NodeId(1);
 
@@ -29,7 +29,7 @@ fn next_request(
                 return codec::decode(frame.payload).expect("a request");
             }
         }
-        assert!(start.elapsed() < PATIENCE, "no request came");
+        assert!(start.elapsed() < TEST_TIMEOUT, "no request came");
         turn_of_the_loop();
         match stream.read(reader.space(1 << 20)) {
             Ok(0) => panic!("the coordinator closed the connection"),
@@ -95,7 +95,7 @@ fn an_answer_that_arrives_with_the_end_of_its_connection_counts() {
     let outcome = loop {
         match news.try_recv() {
             Ok(News::Row { outcome, .. }) => break outcome,
-            _ => assert!(start.elapsed() < PATIENCE, "no outcome came"),
+            _ => assert!(start.elapsed() < TEST_TIMEOUT, "no outcome came"),
         }
         turn();
     };

@@ -18,7 +18,7 @@
 //! * *Hopeless*: the digests differ, and no missing report can lead to a majority. The server stops
 //!   at once.
 //! * *Disputed*: the digests differ, and the missing reports may still lead to a majority. The
-//!   server waits for [`PATIENCE`] election time-outs, and meanwhile tells clients nothing about
+//!   server waits for three election time-outs, and meanwhile tells clients nothing about
 //!   its state ([`Comparison::is_silent`]). Then it stops if a majority of the servers has reported
 //!   and shown exactly this view: all of these wait for the same news, and stop as well. Otherwise
 //!   it continues until the next agreed slot. Either it is disconnected and cannot serve anybody,
@@ -58,7 +58,7 @@ const KEPT: usize = 8;
 const AHEAD: usize = 1024;
 /// The longest dispute, in election time-outs. Within one, a live server answers, but it may have
 /// to catch up first.
-const PATIENCE: u32 = 3;
+const VERDICT_WAIT_ELECTIONS: u32 = 3;
 
 /// The reported digests, by server.
 type Reports = BTreeMap<NodeId, u64>;
@@ -191,7 +191,7 @@ impl Comparison {
             servers,
             every,
             pace: timeouts.heartbeat(),
-            patience: timeouts.election() * PATIENCE,
+            patience: timeouts.election() * VERDICT_WAIT_ELECTIONS,
             views: BTreeMap::new(),
             reached: Slot::ZERO,
             news: false,

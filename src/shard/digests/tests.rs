@@ -11,7 +11,7 @@ fn timeouts() -> Timeouts {
 }
 
 fn patience() -> Duration {
-    timeouts().election() * PATIENCE
+    timeouts().election() * VERDICT_WAIT_ELECTIONS
 }
 
 /// The servers of one cluster, and the messages on their way.

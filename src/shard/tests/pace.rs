@@ -41,7 +41,7 @@ fn a_session_lives_for_the_longest_time_out_of_any_server() {
     for session_idle_timeout_ms in [0, 10 * idle.as_millis() as u64] {
         let (mut shard, mut now) = alone();
         let mut blocks = Vec::new();
-        command::named::put_open(&mut blocks);
+        command::with_client_id::put_open(&mut blocks);
         let request = Request::Submit { request: 1, blocks: Value(blocks.into()) };
         turn(&mut shard, now, Input::Request { client: ClientId(1), request });
         let mut is_open_after = |sixteenths: u32, others: Vec<Timeouts>| {

@@ -44,9 +44,10 @@ fn a_burst_of_sessions_leaves_room_for_coordinators_and_soon_for_others() {
     let (mut shard, start) = alone();
     let mut out = Output::default();
     for number in 0..limits::SESSIONS as u64 {
-        shard.step(start, request(number, command::named::put_open), &mut out);
+        shard.step(start, request(number, command::with_client_id::put_open), &mut out);
     }
-    let (burst, refused) = opened(&turn(&mut shard, start, request(2_000, command::named::put_open)));
+    let (burst, refused) =
+        opened(&turn(&mut shard, start, request(2_000, command::with_client_id::put_open)));
     assert_eq!((burst.len(), refused), (960, 65));
     for number in 0..64 {
         let out = turn(&mut shard, start, request(3_000 + number, command::put_open));
@@ -71,7 +72,7 @@ fn a_burst_of_sessions_leaves_room_for_coordinators_and_soon_for_others() {
     assert!(left.contains(&burst[0]) && !left.contains(&burst[1]), "the others go, the oldest first");
     assert_eq!(left.len(), limits::SESSIONS - 127);
     for number in 0..63 {
-        let out = turn(&mut shard, now, request(6_000 + number, command::named::put_open));
+        let out = turn(&mut shard, now, request(6_000 + number, command::with_client_id::put_open));
         assert_eq!(opened(&out), (vec![Session::new(ShardId(1), 1_025 + number)], 0));
     }
     // Without the other shard, a used session does not expire, however long it is idle.
@@ -90,7 +91,7 @@ fn a_burst_of_sessions_leaves_room_for_coordinators_and_soon_for_others() {
 #[test]
 fn a_session_is_forgotten_behind_decided_slots_only() {
     let (mut shard, start) = leader_of_three();
-    turn(&mut shard, start, request(1, command::named::put_open));
+    turn(&mut shard, start, request(1, command::with_client_id::put_open));
     let (sessions, _) = opened(&decide(&mut shard, start, 1));
     turn(&mut shard, start, request(2, command::put_open));
     let now = start + after(1);
@@ -114,7 +115,7 @@ fn a_session_is_forgotten_behind_decided_slots_only() {
 #[test]
 fn a_session_that_is_about_to_be_used_is_not_forgotten() {
     let (mut shard, start) = leader_of_three();
-    turn(&mut shard, start, request(1, command::named::put_open));
+    turn(&mut shard, start, request(1, command::with_client_id::put_open));
     let (sessions, _) = opened(&decide(&mut shard, start, 1));
     let now = start + after(1);
     // S2 is slow to accept the slot.
@@ -130,7 +131,7 @@ fn a_session_that_is_about_to_be_used_is_not_forgotten() {
 #[test]
 fn a_session_that_an_election_found_expires_in_every_shard() {
     let mut open = Vec::new();
-    command::named::put_open(&mut open);
+    command::with_client_id::put_open(&mut open);
     let (mut shard, start) = leader_with(vec![(Ballot::ZERO, Value(open.into()))]);
     decide(&mut shard, start, 1);
     assert_eq!(shard.bank().sessions().issued().count(), 1);

@@ -15,7 +15,7 @@
 //! ```
 //!
 //! A server that starts takes no part in its cluster until all of its witnesses have answered, or
-//! for [`PATIENCE`] election time-outs. It compares each witness's first answer with the end that
+//! for two election time-outs. It compares each witness's first answer with the end that
 //! its log had *at the start*. A witness that was away therefore exposes the disk later, however
 //! far the log has grown meanwhile.
 //!
@@ -37,7 +37,7 @@ pub use marks::{Memory, Testimony};
 /// Heartbeat intervals between two testimonies, and between two writes of the memory.
 const PACE: u32 = 10;
 /// Election time-outs for which a server that starts waits for its witnesses.
-const PATIENCE: u32 = 2;
+const START_WAIT_ELECTIONS: u32 = 2;
 /// The condition of another server is outdated after so many testimonies have failed to arrive.
 const MISSED: u32 = 4;
 
@@ -109,7 +109,7 @@ impl Witness {
     pub(crate) fn new(me: NodeId, topology: Topology, timeouts: &Timeouts, start: Start) -> Witness {
         let Start { memory, disk, process, reach } = start;
         let heartbeat = timeouts.heartbeat();
-        let rounds = (timeouts.election() * PATIENCE).as_micros() / heartbeat.as_micros().max(1);
+        let rounds = (timeouts.election() * START_WAIT_ELECTIONS).as_micros() / heartbeat.as_micros().max(1);
         Witness {
             me,
             topology,

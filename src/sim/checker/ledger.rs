@@ -93,7 +93,7 @@ impl Followed {
         coverage.see_if(lines(event).any(is_overtaken), Seen::YesStood);
         coverage.see_if(event.stamp.nanos() > self.time && event.stamp != vote.stamp, Seen::TimeRaised);
         coverage.see_if(event.stamp.nanos() < self.time, Seen::AppliedOutOfOrder);
-        coverage.see_if(event.details.is_expiry, Seen::NamedExpired);
+        coverage.see_if(event.details.is_expiry, Seen::ClientIdExpired);
         coverage.see_if(
             event.details.is_expiry && event.stamp.nanos() > vote.wall + YEAR_NANOS,
             Seen::ExpiredYearsAhead,

@@ -16,7 +16,7 @@ impl Checker {
 
     /// Whether the logs justify the answer to a lookup (T2). `committed` says whether a transfer
     /// with this id had committed when the lookup was submitted.
-    pub(crate) fn bears_out(&self, id: TxnId, committed: bool, found: Found) -> bool {
+    pub(crate) fn is_lookup_consistent(&self, id: TxnId, committed: bool, found: Found) -> bool {
         let votes = |vote| self.all_of(id).any(|txn| txn.votes.values().any(|yes| *yes == vote));
         let closed = |shard| self.sessions.is_closed(shard, id.session);
         match found {
@@ -25,7 +25,7 @@ impl Checker {
             Found::InDoubt => !committed && votes(true),
             Found::Finished => {
                 self.topology.roster().shards().any(|shard| self.sessions.is_expired(shard, id.session))
-                    || !self.named.contains(&id)
+                    || !self.client_ids.contains(&id)
             }
             Found::NeverSeen => !committed,
         }

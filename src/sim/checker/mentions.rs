@@ -49,7 +49,7 @@ impl Txn {
         coverage.see_if(asks && vote.is_some(), Seen::RetryRecorded);
         let refuses = matches!(command, Command::Transaction { .. }) && matches!(status, Status::Aborted(_));
         coverage.see_if(refuses && self.votes.values().any(|yes| *yes), Seen::TransactionRefused);
-        coverage.see_if(asks && vote.is_some() && is_named, Seen::NamedAgain);
+        coverage.see_if(asks && vote.is_some() && is_named, Seen::ClientIdAgain);
         coverage.see_if(is_fence && vote == Some(true), Seen::FenceAfterYes);
         coverage.see_if(status == Status::Finished, Seen::Finished);
         coverage.see_if(status == Status::Busy, Seen::BeyondWindow);
@@ -131,7 +131,7 @@ impl Checker {
         for (i, (seq, status)) in range.seqs().zip(statuses).enumerate() {
             let id = TxnId { session: range.session, seq };
             let name = block.name(i);
-            self.named.extend(name.map(|_| id));
+            self.client_ids.extend(name.map(|_| id));
             let txn = self.txns.entry((id, name)).or_default();
             if txn.participants.is_empty() {
                 txn.participants = participants.clone();

@@ -78,7 +78,7 @@ pub struct Checker {
     unchecked: BTreeSet<(ShardId, Slot)>,
     txns: BTreeMap<Key, Txn>,
     /// Ids that clients chose.
-    named: BTreeSet<TxnId>,
+    client_ids: BTreeSet<TxnId>,
     /// Those that were submitted before the bank had all accounts of their transfers.
     premature: BTreeSet<TxnId>,
     /// The transfers of each transaction, by its name.
@@ -135,7 +135,7 @@ impl Checker {
             acceptances: Acceptances::new(topology.roster()),
             unchecked: BTreeSet::new(),
             txns: BTreeMap::new(),
-            named: BTreeSet::new(),
+            client_ids: BTreeSet::new(),
             premature: BTreeSet::new(),
             transfers_of: BTreeMap::new(),
             transaction_of: BTreeMap::new(),
@@ -341,7 +341,7 @@ impl Checker {
         self.coverage.see_if(effects.crowded, Seen::NoRoom);
         for (block, result) in command::blocks(&value.0).zip(&effects.results) {
             let Ok(block) = block else { panic!("P4: slot {slot} of {shard} holds malformed bytes") };
-            if let (Command::Open { named: true }, BlockResult::Opened(session)) = (block, result) {
+            if let (Command::Open { has_client_ids: true }, BlockResult::Opened(session)) = (block, result) {
                 self.sessions.opened_for_names(*session);
             }
             self.mentions(shard, block, &result.unpack().unwrap_or_default());
@@ -437,8 +437,8 @@ impl Checker {
         for block in command::blocks(&blocks.0) {
             let (range, fingerprints): (_, Vec<Fingerprint>) = match block {
                 Ok(
-                    Command::Transfers { range, records, named: false }
-                    | Command::Prepare { range, records, named: false, .. },
+                    Command::Transfers { range, records, has_client_ids: false }
+                    | Command::Prepare { range, records, has_client_ids: false, .. },
                 ) => (range, records.iter().map(Into::into).collect()),
                 Ok(Command::Transaction { id, transaction, name: None }) => {
                     let one = transaction.transfers().next().expect("a transaction has transfers");
@@ -509,9 +509,16 @@ impl Checker {
         self.told_of(client, id, true, fingerprint, commit);
     }
 
-    fn told_of(&mut self, client: u32, id: TxnId, named: bool, fingerprint: Fingerprint, commit: bool) {
+    fn told_of(
+        &mut self,
+        client: u32,
+        id: TxnId,
+        has_client_ids: bool,
+        fingerprint: Fingerprint,
+        commit: bool,
+    ) {
         let parts = self.parts(fingerprint);
-        let txn = self.txns.entry((id, named.then_some(fingerprint))).or_default();
+        let txn = self.txns.entry((id, has_client_ids.then_some(fingerprint))).or_default();
         assert!(txn.told.is_none_or(|t| t == commit), "T2: K{client} was told two outcomes of {id}: {txn:?}");
         txn.told = Some(commit);
         if commit {

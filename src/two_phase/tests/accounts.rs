@@ -58,7 +58,7 @@ fn only_its_shard_tells_whether_an_account_exists() {
 #[test]
 fn a_transfer_with_a_name_is_refused_by_the_shards() {
     let mut world = client();
-    let op = Op::Named { id: txn(1), transfer: Transfer { from: AccountId(3), to: NEW, amount: 1 } };
+    let op = Op::WithClientId { id: txn(1), transfer: Transfer { from: AccountId(3), to: NEW, amount: 1 } };
     let out = world.turn([Input::Submit { tag: 7, op }]);
     let out = deny(&mut world, &out);
     // The shard of its session hears first that somebody uses it.
@@ -126,7 +126,8 @@ fn without_an_answer_nothing_is_sent() {
         world.leading.clear();
         world.turn([Input::Disconnected(S1), Input::Disconnected(S2)]);
         world.later(Timeouts::default().election() * 2, []);
-        let op = Op::Named { id: txn(1), transfer: Transfer { from: AccountId(1), to: NEW, amount: 1 } };
+        let op =
+            Op::WithClientId { id: txn(1), transfer: Transfer { from: AccountId(1), to: NEW, amount: 1 } };
         let out = world.turn([submit(7, 1, 5), Input::Submit { tag: 8, op }]);
         assert_eq!((outcomes(&out), &out.send[..]), (vec![(7, transfer), (8, with_client_id)], &[][..]));
     }

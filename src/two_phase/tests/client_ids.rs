@@ -14,7 +14,7 @@ fn id(seq: u64) -> TxnId {
 }
 
 fn with_client_id(tag: u64, seq: u64) -> Input {
-    Input::Submit { tag, op: Op::Named { id: id(seq), transfer: TRANSFER } }
+    Input::Submit { tag, op: Op::WithClientId { id: id(seq), transfer: TRANSFER } }
 }
 
 fn look_up(tag: u64, seq: u64) -> Input {
@@ -61,9 +61,9 @@ fn a_session_that_was_never_opened_is_not_mentioned() {
     assert_eq!((outcomes(&out), out.send), (forgotten, vec![]));
     let nowhere = TxnId { session: Session::new(ShardId(9), 1), seq: 1 };
     for (op, outcome) in [
-        (Op::Named { id: nowhere, transfer: TRANSFER }, Outcome::Forgotten),
+        (Op::WithClientId { id: nowhere, transfer: TRANSFER }, Outcome::Forgotten),
         (
-            Op::Named { id: id(world.coordinator.max_client_seq() + 1), transfer: TRANSFER },
+            Op::WithClientId { id: id(world.coordinator.max_client_seq() + 1), transfer: TRANSFER },
             Outcome::SessionFull,
         ),
         (Op::Lookup(nowhere), Outcome::Found(Found::NeverSeen)),
@@ -232,7 +232,7 @@ fn the_issuer_of_a_session_hears_that_it_is_in_use() {
     let mut world = world();
     let elsewhere = |tag, seq| {
         let transfer = Transfer { from: AccountId(3), to: AccountId(4), amount: 1 };
-        Input::Submit { tag, op: Op::Named { id: id(seq), transfer } }
+        Input::Submit { tag, op: Op::WithClientId { id: id(seq), transfer } }
     };
     let out = world.turn([elsewhere(1, 1)]);
     let out = world.turn([done(&out.send, S1, vec![one(Status::Done)])]);
@@ -259,7 +259,8 @@ fn nobody_waits_for_a_shard_that_is_known_to_have_no_majority() {
     begun(&mut world);
     world.lose_s2();
     let elsewhere = TxnId { session: Session::new(ShardId(2), 3), seq: 1 };
-    let out = world.turn([Input::Submit { tag: 5, op: Op::Named { id: elsewhere, transfer: TRANSFER } }]);
+    let out =
+        world.turn([Input::Submit { tag: 5, op: Op::WithClientId { id: elsewhere, transfer: TRANSFER } }]);
     assert_eq!(outcomes(&out), [(5, Outcome::Unknown)], "its session is not known to be one");
     world.leading.clear();
     world.turn([Input::Disconnected(S1)]);
@@ -269,7 +270,8 @@ fn nobody_waits_for_a_shard_that_is_known_to_have_no_majority() {
     let out = world.turn([Input::Connected(S1)]);
     let opens = |(to, request): &(NodeId, Request)| {
         let Request::Submit { blocks, .. } = request else { return false };
-        *to == S1 && matches!(command::blocks(&blocks.0).next(), Some(Ok(Command::Open { named: true })))
+        *to == S1
+            && matches!(command::blocks(&blocks.0).next(), Some(Ok(Command::Open { has_client_ids: true })))
     };
     assert!(out.send.iter().any(opens), "not at S2, which would not answer");
 }

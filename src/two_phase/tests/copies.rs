@@ -195,7 +195,7 @@ fn a_name_refused_under_old_rules_stays_refused() {
     else {
         panic!("no session")
     };
-    let op = Op::Named { id: TxnId { session, seq: 1 }, transfer: transfer(1, 5, 1) };
+    let op = Op::WithClientId { id: TxnId { session, seq: 1 }, transfer: transfer(1, 5, 1) };
     let refused = |tag| vec![(tag, Outcome::Aborted(Reason::UnknownAccount))];
     assert_eq!(banks.run(&mut first, vec![Input::Submit { tag: 2, op: op.clone() }]), refused(2));
     banks.set_level(HIGHEST_LEVEL);

@@ -159,8 +159,8 @@ fn frame(sent: &[(NodeId, Request)], to: NodeId) -> (u64, &Value) {
 fn kinds(sent: &[(NodeId, Request)], to: NodeId) -> Vec<&'static str> {
     let (_, blocks) = frame(sent, to);
     let kind = |block: Result<Command<'_>, _>| match block.expect("blocks of our own") {
-        Command::Open { named: false } => "open",
-        Command::Open { named: true } => "open for client ids",
+        Command::Open { has_client_ids: false } => "open",
+        Command::Open { has_client_ids: true } => "open for client ids",
         Command::Touch { .. } => "touch",
         Command::Mark { .. } => "mark",
         Command::Transfers { .. } => "transfers",

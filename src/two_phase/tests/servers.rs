@@ -136,7 +136,7 @@ fn another_server_campaigns_at_once_if_the_preferred_one_is_said_to_be_down() {
 }
 
 #[test]
-fn a_search_ends_at_once_if_it_bears_out_that_a_majority_is_down() {
+fn a_search_ends_at_once_if_it_is_lookup_consistent_that_a_majority_is_down() {
     let lacks = |absent: &[NodeId], unconnected: &[NodeId], refusing: &[NodeId]| {
         let mut link = three();
         link.servers.note_absent(absent);

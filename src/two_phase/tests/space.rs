@@ -95,7 +95,7 @@ fn a_client_hears_why_it_gets_no_session() {
 #[test]
 fn a_transfer_with_a_client_id_does_not_wait_for_space() {
     let mut world = World::new(Coordinator::hosted(TOPOLOGY, Timeouts::default(), START));
-    let with_client_id = Op::Named {
+    let with_client_id = Op::WithClientId {
         id: TxnId { session: Session::new(ShardId(1), 7), seq: 1 },
         transfer: Transfer { from: AccountId(1), to: AccountId(3), amount: 1 },
     };

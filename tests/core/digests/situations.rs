@@ -61,8 +61,8 @@ pub const KINDS: [&str; 43] = [
 pub fn kind(block: &Command<'_>) -> &'static str {
     let by_id = |plain, with_id| if block.name(0).is_some() { with_id } else { plain };
     match block {
-        Command::Open { named: false } => "open",
-        Command::Open { named: true } => "open for ids",
+        Command::Open { has_client_ids: false } => "open",
+        Command::Open { has_client_ids: true } => "open for ids",
         Command::Touch { .. } => "touch",
         Command::Mark { .. } => "mark",
         Command::Transfers { records, .. } if records.is_narrow() => "narrow transfers",

@@ -2,7 +2,7 @@
 
 use super::damage::older_sync_point;
 use super::*;
-use shardpaxosbank::internal::wal::{Audit, Entry, holds_log, survey};
+use shardpaxosbank::internal::wal::{DecidedReader, Entry, holds_log, survey};
 
 fn history(from: u64, to: u64, more: u16, bytes: &[u8]) -> Record {
     Record::History { from: Slot(from), to: Slot(to), more, bytes: Value::from_slice(bytes) }
@@ -231,7 +231,7 @@ fn an_audit_gives_back_what_was_noted_and_says_what_is_missing() {
     drop(wal);
     // Without the first segment, the list begins later.
     disk.remove("wal-00000001.seg").expect("remove");
-    let (mut audit, _) = Audit::open(&disk).expect("a directory");
+    let (mut audit, _) = DecidedReader::open(&disk).expect("a directory");
     let mut entries = Vec::new();
     while let Some(more) = audit.advance(&disk).expect("sound") {
         entries.extend(more);
@@ -243,7 +243,7 @@ fn an_audit_gives_back_what_was_noted_and_says_what_is_missing() {
     let mut bytes = disk.contents(&last).expect("a segment");
     bytes.truncate(4096);
     disk.overwrite(&last, bytes);
-    let (mut audit, _) = Audit::open(&disk).expect("a directory");
+    let (mut audit, _) = DecidedReader::open(&disk).expect("a directory");
     let text = loop {
         match audit.advance(&disk) {
             Ok(more) => assert!(more.is_some(), "{last} was cut"),

@@ -1,9 +1,9 @@
 //! Properties of the state machine that need no log around it.
 
 mod batches;
+mod client_ids;
 mod growth;
 mod keys;
-mod named;
 mod reservations;
 mod shared;
 mod spans;

@@ -19,8 +19,8 @@ fn at_level_1(shard: ShardId, limits: &Limits) -> Log {
 }
 
 impl Log {
-    fn open_named(&mut self) -> Option<Session> {
-        self.put(command::named::put_open);
+    fn open_for_client_ids(&mut self) -> Option<Session> {
+        self.put(command::with_client_id::put_open);
         match self.effects.results[0] {
             BlockResult::Opened(session) => Some(session),
             _ => None,
@@ -91,15 +91,15 @@ fn level_0_knows_neither_spans_nor_more_sessions() {
     let mut log = empty(D1, &Limits { sessions: 1, ..Limits::default() });
     assert_eq!((log.issue_more(), log.close(foreign(6))), (Status::Invalid, Status::Done));
     assert_eq!(log.expire_span(foreign(6), 6, 6), Status::Invalid);
-    assert!(log.open_named().is_some() && log.open_named().is_none());
+    assert!(log.open_for_client_ids().is_some() && log.open_for_client_ids().is_none());
     assert_eq!(log.close(foreign(7)), Status::Busy, "the issuer has one session at most");
     assert_eq!(log.bank.digest(), log.bank.compute_digest());
     // The rules alone give room for those of others. They do not tell what these shards know.
     log.put(|out| command::put_level(out, SHARED, ""));
-    assert_eq!((log.open_named(), log.close(foreign(7))), (None, Status::Done));
+    assert_eq!((log.open_for_client_ids(), log.close(foreign(7))), (None, Status::Done));
     assert_eq!(log.expire_span(foreign(6), 6, 6), Status::Done);
     assert_eq!((log.issue_more(), log.issue_more()), (Status::Done, Status::Done));
-    assert!(log.open_named().is_some());
+    assert!(log.open_for_client_ids().is_some());
     assert_eq!(log.bank.digest(), log.bank.compute_digest());
 }
 
@@ -109,15 +109,19 @@ fn level_0_knows_neither_spans_nor_more_sessions() {
 fn sessions_take_places_by_their_number_and_by_what_they_remember() {
     let limits = Limits { sessions: 2, more_sessions: 6, ..Limits::default() };
     let mut log = at_level_1(D1, &limits);
-    let first = log.open_named().expect("a place");
-    assert!(log.open_named().is_some() && log.open_named().is_none());
+    let first = log.open_for_client_ids().expect("a place");
+    assert!(log.open_for_client_ids().is_some() && log.open_for_client_ids().is_none());
     assert_eq!(log.issue_more(), Status::Done);
     assert_eq!((log.bank.sessions().taken_places(), log.bank.sessions().places()), (2, 6));
     let transfers = vec![t(1, 2, 0); SESSION_PLACE_BYTES / 16];
     let range = Range { session: first, first: 1, count: transfers.len() as u32 };
-    log.put(|out| command::named::put_transfers(out, range, &transfers));
+    log.put(|out| command::with_client_id::put_transfers(out, range, &transfers));
     assert_eq!((log.bank.sessions().taken_places(), log.bank.sessions().places_of(first)), (4, 3));
-    assert!(log.open_named().is_some() && log.open_named().is_some() && log.open_named().is_none());
+    assert!(
+        log.open_for_client_ids().is_some()
+            && log.open_for_client_ids().is_some()
+            && log.open_for_client_ids().is_none()
+    );
     assert_eq!((log.close(first), log.expire_span(first, 1, 1)), (Status::Done, Status::Done));
     assert_eq!(log.bank.sessions().taken_places(), 3);
 }
@@ -126,12 +130,12 @@ fn sessions_take_places_by_their_number_and_by_what_they_remember() {
 #[test]
 fn what_clients_sessions_remember_takes_no_place_of_a_coordinator() {
     let mut log = at_level_1(D1, &Limits { sessions: 2, more_sessions: 6, ..Limits::default() });
-    let session = log.open_named().expect("a place");
+    let session = log.open_for_client_ids().expect("a place");
     assert_eq!(log.issue_more(), Status::Done);
     let transfers = vec![t(1, 2, 0); SESSION_PLACE_BYTES / 4];
     let range = Range { session, first: 1, count: transfers.len() as u32 };
-    log.put(|out| command::named::put_transfers(out, range, &transfers));
-    assert!(log.bank.sessions().taken_places() >= 6 && log.open_named().is_none());
+    log.put(|out| command::with_client_id::put_transfers(out, range, &transfers));
+    assert!(log.bank.sessions().taken_places() >= 6 && log.open_for_client_ids().is_none());
     log.put(command::put_open);
     assert!(matches!(log.effects.results[0], BlockResult::Opened(_)));
 }
@@ -152,7 +156,7 @@ proptest! {
         for (kind, index) in steps {
             let live: Vec<Session> = issuer.bank.sessions().issued().map(|(session, _)| session).collect();
             match kind {
-                0 | 1 => _ = issuer.open_named(),
+                0 | 1 => _ = issuer.open_for_client_ids(),
                 _ if live.is_empty() => {}
                 // The other shard has never heard of it.
                 2 if !other.bank.sessions.table().contains(*index.get(&live)) => {

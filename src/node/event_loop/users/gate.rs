@@ -8,7 +8,7 @@ use crate::types::{ShardId, Time};
 
 /// How long the server waits for further leaders after the first one. A cluster that is down must
 /// not keep the others from serving.
-const PATIENCE: Duration = Duration::from_secs(2);
+const LEADER_WAIT: Duration = Duration::from_secs(2);
 /// How long the requests of users wait for the first leader, before they are refused.
 const HOLD: Duration = Duration::from_secs(5);
 
@@ -52,7 +52,7 @@ impl Gate {
 
     pub(super) fn entry(&self, now: Time) -> Entry {
         match self.first_leader {
-            Some(first) if self.awaited.is_empty() || now.since(first) >= PATIENCE => Entry::Served,
+            Some(first) if self.awaited.is_empty() || now.since(first) >= LEADER_WAIT => Entry::Served,
             Some(_) => Entry::Held,
             None if now.since(self.started) < HOLD => Entry::Held,
             None if self.had_older_rules => Entry::Served,

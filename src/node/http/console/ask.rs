@@ -19,10 +19,10 @@ use crate::resp::reply_reader::{malformed, read_reply};
 use crate::types::{AccountId, NodeId};
 
 /// How long a connection, and each answer, may take.
-const PATIENCE: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same limit for a look-up. The gateway may ask every shard, and waits for those that have no
 /// leader.
-const LOOKUP_PATIENCE: Duration = Duration::from_secs(20);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
 /// The maximum size of a reply. It suffices for a page of the largest transactions.
 const REPLY_BYTES: u64 = 16 << 20;
 
@@ -45,7 +45,7 @@ pub(super) fn ask(
     after: Option<Duration>,
 ) -> Result<Answers, AskError> {
     let odd = || AskError::Refused(format!("{server} answered another question"));
-    let mut connection = AdminConnection::open(context, server, PATIENCE)?;
+    let mut connection = AdminConnection::open(context, server, REQUEST_TIMEOUT)?;
     let Report::Status(status) = connection.ask(&AdminCommand::Status)? else { return Err(odd()) };
     let mut balances = Vec::new();
     if !accounts.is_empty() {
@@ -96,8 +96,8 @@ fn look_up_at(context: &Context, server: NodeId, sought: &Sought) -> Found {
 
 fn connect(context: &Context, server: NodeId) -> io::Result<BufReader<Line>> {
     let address = context.address(server, &Opener::Client).ok_or(io::ErrorKind::NotFound)?;
-    let stream = Line::open(address, server, PATIENCE)?;
-    stream.set_read_timeout(LOOKUP_PATIENCE)?;
+    let stream = Line::open(address, server, REQUEST_TIMEOUT)?;
+    stream.set_read_timeout(LOOKUP_TIMEOUT)?;
     Ok(BufReader::new(stream))
 }
 

@@ -12,7 +12,7 @@ use crate::exit::CommandError;
 use crate::operate::backup::GivenBackup;
 use crate::shard::Piece;
 use crate::types::{NodeId, ShardId, Slot, Value};
-use crate::wal::{Audit, Disk, Entry, Identity};
+use crate::wal::{DecidedReader, Disk, Entry, Identity};
 
 /// The remains of one shard.
 pub(crate) struct Remains {
@@ -92,7 +92,9 @@ impl Remains {
     ) -> Slot {
         let mut first = self.log.base.applied().next();
         for disk in sources.iter().map(|source| (source.open)()) {
-            let own = Audit::open(&disk).ok().filter(|(_, identity)| self.servers.contains(&identity.server));
+            let own = DecidedReader::open(&disk)
+                .ok()
+                .filter(|(_, identity)| self.servers.contains(&identity.server));
             let Some((mut audit, _)) = own else { continue };
             while let Ok(Some(entries)) = audit.advance(&disk) {
                 for entry in entries {

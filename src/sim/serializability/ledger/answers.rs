@@ -67,8 +67,8 @@ impl Judge<'_> {
             ensure!(!is_denied, "L5", "{request} was told {reply:?}, although it repeats {stamp}");
         }
         if let Reply::Declined(decline @ Decline { cause, .. }) = reply {
-            let is_true = self.key_bears_out(request, cause, invoked, answered)
-                || self.account_bears_out(request, decline, invoked, answered);
+            let is_true = self.key_is_lookup_consistent(request, cause, invoked, answered)
+                || self.account_is_lookup_consistent(request, decline, invoked, answered);
             ensure!(
                 is_true,
                 "H1",
@@ -79,7 +79,7 @@ impl Judge<'_> {
     }
 
     /// Whether the key of a request gave this cause at some moment between the two.
-    fn key_bears_out(&self, request: &Request, cause: Cause, invoked: u64, answered: u64) -> bool {
+    fn key_is_lookup_consistent(&self, request: &Request, cause: Cause, invoked: u64, answered: u64) -> bool {
         let home = request.account.home(&self.placement);
         let uses = |until: u64| {
             let was_applied =
@@ -101,7 +101,13 @@ impl Judge<'_> {
     }
 
     /// Whether the account that a refusal names gave its cause at some moment between the two.
-    fn account_bears_out(&self, request: &Request, decline: Decline, invoked: u64, answered: u64) -> bool {
+    fn account_is_lookup_consistent(
+        &self,
+        request: &Request,
+        decline: Decline,
+        invoked: u64,
+        answered: u64,
+    ) -> bool {
         let account = request.account_at(decline.mention);
         let Some(home) = account.home(&self.placement) else { return false };
         let sum = |side: fn(&NamedTransfer) -> &Account| -> i128 {

@@ -126,10 +126,10 @@ fn another_transfer_with_the_same_id_is_no_half_of_this_one() {
     let transfer = |from, to| Transfer { from: AccountId(from), to: AccountId(to), amount: 3 };
     let (held, done) = (transfer(1, 5), transfer(6, 9));
     let prepare = |shards: [u16; 2], transfer| {
-        value(|out| command::named::put_prepare(out, one(1, 1), shards.map(ShardId), &[transfer]))
+        value(|out| command::with_client_id::put_prepare(out, one(1, 1), shards.map(ShardId), &[transfer]))
     };
-    let commit = || value(|out| command::named::put_outcome(out, one(1, 1), &[1], &[done.into()]));
-    let open = value(command::named::put_open);
+    let commit = || value(|out| command::with_client_id::put_outcome(out, one(1, 1), &[1], &[done.into()]));
+    let open = value(command::with_client_id::put_open);
     let (one, others) = ([open, prepare([1, 2], held)], [prepare([2, 3], done), commit()]);
     let logs = [log_of(topology, 1, &one), log_of(topology, 2, &others), log_of(topology, 3, &others)];
     let banks = consistent(&topology, &logs).expect("all money is there");

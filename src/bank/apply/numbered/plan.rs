@@ -1,14 +1,14 @@
 //! Decides what a transaction would do to this shard, and whether it may. Nothing here changes the
 //! state.
 //!
-//! The checks of a transfer are those of [`validate`](super::validate), in the same order. Of
-//! several reasons against a transaction, the first one in order of precedence counts.
+//! The checks of a transfer are those of [`validate`](crate::bank::apply::validate), in the same
+//! order. Of several reasons against a transaction, the first one in order of precedence counts.
 
 use std::ops::RangeInclusive;
 
 use super::keys::{Attempt, KeyChange};
-use super::{Bank, check_form};
 use crate::bank::apply::rules::GROWTH;
+use crate::bank::apply::{Bank, check_form};
 use crate::bank::command::Transaction;
 use crate::bank::locks::Leg;
 use crate::bank::numbered::accounts::Account;
@@ -18,7 +18,7 @@ use crate::bank::numbered::reservations::{Deadline, Intent, Reservation};
 use crate::types::{AccountId, Reason, ShardId, Transfer};
 
 /// Why a transaction changes nothing.
-pub(super) enum Refusal {
+pub(in crate::bank::apply) enum Refusal {
     Key(KeyAnswer),
     Reason(Reason),
 }
@@ -36,7 +36,7 @@ impl From<Reason> for Refusal {
 }
 
 /// The other shard of a block of plain transfers across shards.
-pub(super) struct Partner {
+pub(in crate::bank::apply) struct Partner {
     pub participants: [ShardId; 2],
     /// The accounts with which it began. The range is empty if this shard does not take part.
     first_accounts: RangeInclusive<u64>,
@@ -44,7 +44,7 @@ pub(super) struct Partner {
 
 impl Bank {
     /// Pushes the legs of a transaction, and returns what it does to its key.
-    pub(super) fn plan(
+    pub(in crate::bank::apply) fn plan(
         &self,
         transaction: &Transaction<'_>,
         attempt: Option<Attempt<'_>>,
@@ -88,7 +88,11 @@ impl Bank {
     /// Returns the leg of a plain transfer across shards. Its other account has to belong to the
     /// partner.
     #[inline]
-    pub(super) fn plan_prepare(&self, transfer: &Transfer, partner: &Partner) -> Result<Leg, Reason> {
+    pub(in crate::bank::apply) fn plan_prepare(
+        &self,
+        transfer: &Transfer,
+        partner: &Partner,
+    ) -> Result<Leg, Reason> {
         let leg = self.cross_shard_leg(transfer)?;
         let other = if leg.is_debit() { transfer.to } else { transfer.from };
         let is_known = partner.first_accounts.contains(&other.0)
@@ -98,7 +102,7 @@ impl Bank {
 
     /// Checks that the accounts allow these legs now (B1, T5).
     #[inline(always)]
-    pub(super) fn check(&self, legs: &[Leg]) -> Result<(), Reason> {
+    pub(in crate::bank::apply) fn check(&self, legs: &[Leg]) -> Result<(), Reason> {
         if legs.iter().any(|leg| self.excludes_others(self.balances.get(leg.index))) {
             return Err(Reason::LockContention);
         }
@@ -108,21 +112,21 @@ impl Bank {
 
     /// Whether an undecided transaction keeps all others away from an account (T5).
     #[inline]
-    pub(super) fn excludes_others(&self, account: Account) -> bool {
+    pub(in crate::bank::apply) fn excludes_others(&self, account: Account) -> bool {
         account.is_locked() && self.rules.excludes()
     }
 
     /// The reason why an account cannot pay an amount that exceeds its available balance. It tells
     /// a lack of money that undecided transactions may end from one that they cannot.
     #[cold]
-    pub(super) fn shortage(&self, index: usize, amount: u64) -> Reason {
+    pub(in crate::bank::apply) fn shortage(&self, index: usize, amount: u64) -> Reason {
         let Sums { debits, credits, .. } = self.undecided(index);
         let most = u128::from(self.balances.get(index).available()) + u128::from(debits) + credits;
         if u128::from(amount) <= most { Reason::LockContention } else { Reason::InsufficientBalance }
     }
 
     /// The effect of all undecided transactions on an account.
-    pub(super) fn undecided(&self, index: usize) -> Sums {
+    pub(in crate::bank::apply) fn undecided(&self, index: usize) -> Sums {
         if !self.balances.get(index).is_locked() {
             return Sums::default();
         }
@@ -130,7 +134,7 @@ impl Bank {
     }
 
     /// Fills `legs` with the net change of each account of this shard, in order of accounts.
-    pub(super) fn net_legs(
+    pub(in crate::bank::apply) fn net_legs(
         &self,
         transfers: impl Iterator<Item = Transfer>,
         takes_part: impl Fn(AccountId) -> bool,
@@ -153,7 +157,7 @@ impl Bank {
 
     /// Like [`Bank::net_legs`], for transfers that spend a reservation. Its money has left the
     /// payer's account before, so it comes back first.
-    pub(super) fn post_legs(
+    pub(in crate::bank::apply) fn post_legs(
         &self,
         reservation: &Reservation,
         transfers: impl Iterator<Item = Transfer>,
@@ -166,7 +170,7 @@ impl Bank {
 
     /// The leg of a transfer with one account in this shard.
     #[inline]
-    pub(super) fn cross_shard_leg(&self, transfer: &Transfer) -> Result<Leg, Reason> {
+    pub(in crate::bank::apply) fn cross_shard_leg(&self, transfer: &Transfer) -> Result<Leg, Reason> {
         check_form(transfer)?;
         let Transfer { from, to, amount } = *transfer;
         self.leg(from, -amount).or_else(|| self.leg(to, amount)).ok_or(Reason::UnknownAccount)
@@ -199,7 +203,7 @@ impl Bank {
         })
     }
 
-    pub(super) fn partner(&self, participants: [ShardId; 2]) -> Partner {
+    pub(in crate::bank::apply) fn partner(&self, participants: [ShardId; 2]) -> Partner {
         let first_accounts = match participants {
             [a, b] if a == self.shard && b.0 <= self.topology.clusters => {
                 self.topology.placement().first_accounts(b)

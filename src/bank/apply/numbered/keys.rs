@@ -9,9 +9,9 @@
 //! entry follows, so that a late copy of any request finds it.
 
 use super::plan::Refusal;
-use super::{Bank, check_form};
 use crate::bank::Status;
 use crate::bank::apply::rules::{DECIDED_KEYS, GROWTH};
+use crate::bank::apply::{Bank, check_form};
 use crate::bank::command::Keyed;
 use crate::bank::numbered::keys::{KeyAnswer, KeyEntry, Keys, ShardTime, hash_contents};
 use crate::bank::numbered::reservations::{Deadline, Intent, Reservation, Reservations};
@@ -27,7 +27,7 @@ const MAX_ENDED: usize = 4096;
 
 /// The effect of a transaction on its key.
 #[derive(Clone, Copy)]
-pub(super) enum KeyChange {
+pub(in crate::bank::apply) enum KeyChange {
     /// Takes the key, with this undecided entry.
     Pay(KeyEntry),
     Reserve(Reservation),
@@ -51,7 +51,7 @@ impl KeyChange {
 }
 
 /// An attempt with a key, and everything that the shard knows of that key.
-pub(super) struct Attempt<'a> {
+pub(in crate::bank::apply) struct Attempt<'a> {
     keyed: Keyed<'a>,
     key: u128,
     entry: Option<KeyEntry>,
@@ -167,13 +167,13 @@ impl Bank {
     }
 
     /// Looks the key of an attempt up by its hash.
-    pub(super) fn attempt<'a>(&self, keyed: Keyed<'a>, key: u128) -> Attempt<'a> {
+    pub(in crate::bank::apply) fn attempt<'a>(&self, keyed: Keyed<'a>, key: u128) -> Attempt<'a> {
         let (entry, reservation) = (self.keys.get(key).copied(), self.reservations.get(key).copied());
         Attempt { keyed, key, entry, reservation, now: self.keys.clock().now, level: self.rules.level }
     }
 
     /// Changes a key for good.
-    pub(super) fn commit_key(&mut self, change: KeyChange) {
+    pub(in crate::bank::apply) fn commit_key(&mut self, change: KeyChange) {
         match change {
             KeyChange::Pay(entry) => self.finish_key(entry.key, entry.contents),
             KeyChange::Reserve(reservation) => self.reservations.insert(reservation),
@@ -187,7 +187,7 @@ impl Bank {
     }
 
     /// Keeps other attempts away from a key until [`Bank::settle_key`].
-    pub(super) fn lock_key(&mut self, change: KeyChange) {
+    pub(in crate::bank::apply) fn lock_key(&mut self, change: KeyChange) {
         match change {
             KeyChange::Pay(entry) => _ = self.keys.table.insert(entry),
             KeyChange::Post(reservation, _, contents) => {
@@ -205,7 +205,7 @@ impl Bank {
     }
 
     /// Applies the outcome of the transaction that has locked a key. `transfer` is its first one.
-    pub(super) fn settle_key(&mut self, key: u128, transfer: Transfer, commit: bool) {
+    pub(in crate::bank::apply) fn settle_key(&mut self, key: u128, transfer: Transfer, commit: bool) {
         let undecided = self.keys.get(key).copied().filter(|entry| !entry.is_done);
         if !commit && undecided.is_some() {
             self.keys.table.remove(key);
@@ -244,7 +244,7 @@ impl Bank {
     }
 
     /// Advances the time, and gives reserved money back whose time is over.
-    pub(super) fn advance_clock(&mut self, now: ShardTime, forgotten: ShardTime) -> Status {
+    pub(in crate::bank::apply) fn advance_clock(&mut self, now: ShardTime, forgotten: ShardTime) -> Status {
         self.keys.tick(now, forgotten);
         for _ in 0..MAX_ENDED {
             let Some(key) = self.reservations.ended(self.keys.clock().now) else { break };

@@ -4,15 +4,15 @@
 //! succeed then gets its registers and answers at once.
 
 use super::prefetch::TransfersAhead;
-use super::{Bank, Effects, TxnRef};
 use crate::bank::Status;
+use crate::bank::apply::{Bank, Effects, TxnRef};
 use crate::bank::command::{Range, TransferRecords};
 use crate::bank::session::Register;
 use crate::bank::session_table::ActiveSession;
 use crate::types::{Reason, Transfer, TxnId};
 
 /// Such a block, and the places of its results.
-pub(super) struct Batch<'a> {
+pub(in crate::bank::apply) struct Batch<'a> {
     pub range: Range,
     pub records: TransferRecords<'a>,
     pub session: &'a mut ActiveSession,
@@ -24,7 +24,7 @@ impl Bank {
     /// Calls `step` for each transfer. One that succeeds gets the register `success`, which is
     /// either a commit or a YES.
     #[inline(always)]
-    pub(super) fn run_batch(
+    pub(in crate::bank::apply) fn run_batch(
         &mut self,
         Batch { range, records, session, statuses, effects }: Batch<'_>,
         success: Register,

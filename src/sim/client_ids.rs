@@ -44,7 +44,7 @@ impl Run {
     /// A transfer with this id, or several.
     fn something_under(&mut self, id: TxnId) -> Op {
         if !self.chance(self.plan.swarm.transactions) {
-            return Op::Named { id, transfer: self.some_transfer() };
+            return Op::WithClientId { id, transfer: self.some_transfer() };
         }
         let count = 2 + self.below(3);
         let transfers = (0..count).map(|_| self.some_transfer()).collect();

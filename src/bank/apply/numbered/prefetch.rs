@@ -4,7 +4,7 @@
 //! once, but a processor limits how many are outstanding, so accounts are requested in batches of
 //! [`BATCH`] transactions, [`DISTANCE`] transactions ahead.
 
-use super::Bank;
+use crate::bank::apply::Bank;
 use crate::bank::command::{self, Range, TransferRecords};
 use crate::bank::numbered::keys::hash_key;
 use crate::types::Transfer;
@@ -24,7 +24,7 @@ fn batch(index: usize, count: usize) -> std::ops::Range<usize> {
 }
 
 /// Decodes the transfers of a block ahead of their turn, and prefetches their accounts.
-pub(super) struct TransfersAhead<'a> {
+pub(in crate::bank::apply) struct TransfersAhead<'a> {
     records: TransferRecords<'a>,
     /// By their index modulo the length.
     next: [Transfer; 2 * DISTANCE],
@@ -32,13 +32,13 @@ pub(super) struct TransfersAhead<'a> {
 
 impl<'a> TransfersAhead<'a> {
     #[inline(always)]
-    pub(super) fn new(records: TransferRecords<'a>) -> TransfersAhead<'a> {
+    pub(in crate::bank::apply) fn new(records: TransferRecords<'a>) -> TransfersAhead<'a> {
         TransfersAhead { records, next: [records.get(0); 2 * DISTANCE] }
     }
 
     /// Returns a transfer. The indices count up from 0.
     #[inline(always)]
-    pub(super) fn take(&mut self, bank: &Bank, index: usize) -> Transfer {
+    pub(in crate::bank::apply) fn take(&mut self, bank: &Bank, index: usize) -> Transfer {
         let later = batch(index, self.records.len());
         if !later.is_empty() {
             self.load(bank, later);
@@ -60,7 +60,7 @@ impl<'a> TransfersAhead<'a> {
 impl Bank {
     /// Prefetches the locked accounts of later transactions of a block of outcomes.
     #[inline]
-    pub(super) fn prefetch_locks(&mut self, range: Range, index: usize, has_stamps: bool) {
+    pub(in crate::bank::apply) fn prefetch_locks(&mut self, range: Range, index: usize, has_stamps: bool) {
         let later = batch(index, range.count as usize);
         if has_stamps && !later.is_empty() {
             let [start, end] = [later.start, later.end].map(|index| range.id(range.first + index as u64));
@@ -76,7 +76,7 @@ impl Bank {
 
 /// Hashes the keys of a slot, [`DISTANCE`] at a time, and prefetches their places in the tables. A
 /// slot without keys costs nothing.
-pub(super) struct KeyHashes<'a> {
+pub(in crate::bank::apply) struct KeyHashes<'a> {
     /// The blocks whose keys are not hashed yet.
     rest: command::Blocks<'a>,
     hashes: [u128; DISTANCE],
