@@ -114,7 +114,11 @@ pub mod internal {
         pub use crate::ledger::grammar::numbered::{DEFAULT_HISTORY_COUNT, Numbered, parse_key};
     }
     pub mod net {
-        pub use crate::net::{address::*, connection::*, frame::*, line::*, listen::*};
+        pub use crate::net::address::*;
+        pub use crate::net::blocking_connection::*;
+        pub use crate::net::connection::*;
+        pub use crate::net::frame::*;
+        pub use crate::net::listen::*;
         pub use crate::net::{call, connections};
     }
 }

@@ -1,4 +1,4 @@
-//! The locks of undecided YES votes (T5), by transaction.
+//! The lock table: the locks of undecided YES votes (T5), by transaction.
 //!
 //! Blocks prepare and decide thousands of consecutive plain transfers of a session at once. Their
 //! locks are therefore kept in chunks of consecutive sequence numbers, in which no search, no move
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::bank::Fingerprint;
 use crate::bank::digest::{GENERAL_LOCK, LOCK, Shares, fold, halves, share, share_of, stem};
 use crate::bank::named::LedgerLock;
-use crate::bank::part::{Part, StateTable};
+use crate::bank::state_parts::{Part, StateTable};
 use crate::config::limits::LOCK_BYTES;
 use crate::types::{AccountId, Session, ShardId, Transfer, TxnId};
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bank::ImageError;
 use crate::bank::digest::{NOTE, Shares, fold, share_of, stem};
-use crate::bank::part::{Part, StateTable};
+use crate::bank::state_parts::{Part, StateTable};
 use crate::ledger::{Cause, Decline, Mention, Stamp};
 use crate::types::{Session, ShardId, TxnId};
 

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use super::Fingerprint;
 use super::digest::{CLOSED, MARK, NAMING, Shares, name_share, register_stem, run_share, share, share_of};
-use super::part::{Part, StateTable};
 use super::session::{Register, SessionState};
+use super::state_parts::{Part, StateTable};
 use crate::types::{Session, ShardId, TxnId};
 
 /// Sessions whose numbers differ in their last bits only are in one chunk.

@@ -33,10 +33,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::expired::{Expired, Span};
-use super::part::{Part, StateTable};
+use super::expired_sessions::{Expired, Span};
 use super::session::SessionState;
 use super::session_table::{ActiveSession, SessionTable, Totals};
+use super::state_parts::{Part, StateTable};
 use super::{Fingerprint, ImageError, LockTable, Status};
 use crate::config::Limits;
 use crate::config::limits::{MORE_SESSIONS, SESSION_PLACE_BYTES, SESSION_WINDOW, SESSIONS};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::bank::digest::{Shares, USER, bytes_share, share};
-use crate::bank::part::{Part, StateTable};
+use crate::bank::state_parts::{Part, StateTable};
 use crate::types::records::Records;
 
 /// Records together with their share of the digest, which every slot needs.

@@ -25,8 +25,8 @@
 //!
 //! Deliberately absent: clocks and threads.
 
+mod audit_view;
 mod copies;
-mod disclosure;
 mod durable;
 mod fetch;
 mod files;
@@ -54,10 +54,10 @@ use crate::shard::{Event, Shard, Task};
 use crate::two_phase::message::Response;
 use crate::wal::Disk;
 
+pub use audit_view::{AuditAnswer, AuditQuestion};
+pub(crate) use audit_view::{Disclosure, Pages};
 pub use copies::Extent;
 pub(crate) use copies::{JournalCopy, Part, Stretch, trace, trace_back};
-pub use disclosure::{AuditAnswer, AuditQuestion};
-pub(crate) use disclosure::{Disclosure, Pages};
 pub use files::{Files, Span, held};
 pub use keeper::Keeper;
 pub use reader::Reader;

@@ -7,7 +7,9 @@
 //! * [`connection`] is a socket with two bounded buffers, driven by an edge-triggered `mio::Poll`.
 //! * [`address`] names the place of a server, and looks up host names outside of the event loop.
 //! * [`listen`] accepts connections, and copes with a lack of file descriptors.
-//! * [`line`] is a blocking connection to a server, for commands.
+//! * [`blocking_connection`] connects commands to a server.
+//!
+//! Above them, [`connections`] keeps all connections of an event loop and decodes their messages.
 //!
 //! Two rules hold everywhere. No input makes a server allocate more than a limit that was set
 //! before the input arrived. And no peer affects the connections of others by garbage, silence, a
@@ -22,20 +24,20 @@
 //! may be lost with its connection. Paxos and the exactly-once ids tolerate that.
 
 pub(crate) mod address;
+pub(crate) mod blocking_connection;
 pub mod call;
 mod channel;
 pub(crate) mod connection;
 pub mod connections;
 pub(crate) mod context;
 pub(crate) mod frame;
-pub(crate) mod line;
 pub(crate) mod listen;
 
 pub use address::Address;
 pub(crate) use address::Resolver;
+pub(crate) use blocking_connection::Line;
 pub(crate) use connection::{Connection, Limits, ReadStatus};
 pub(crate) use frame::{Frame, FrameReader, encode};
-pub(crate) use line::Line;
 pub(crate) use listen::{Accepted, SpareFd, accept, listen};
 
 /// Decides when a buffer frees memory: at once if it is far too large, otherwise after a period in

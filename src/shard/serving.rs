@@ -3,7 +3,7 @@
 use crate::config::rules::LEDGER;
 use crate::paxos::Standing;
 use crate::shard::books::BooksQuery;
-use crate::shard::drain::{DrainConditions, ReadAccounts};
+use crate::shard::read_drain::{DrainConditions, ReadAccounts};
 use crate::shard::reads::{Question, ReadView};
 use crate::shard::requests::Requester;
 use crate::shard::{Event, Output, Shard};

@@ -1,7 +1,7 @@
 //! The identity and configuration of a server, which the parts of its core only read.
 
 use crate::config::{Limits, Timeouts, Topology};
-use crate::shard::pace::Pace;
+use crate::shard::peer_timeouts::Pace;
 use crate::types::{NodeId, ShardId};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

@@ -5,7 +5,7 @@
 //! * [`World`] runs servers and coordinators. Scripts and random runs inject faults: `power` into
 //!   servers, `network` into messages, `partition` into links, `disk` between two operations,
 //!   `clock` into timers, `wall_clocks` into the time of day, `journal_files` into journals and
-//!   indexes. `plot` combines faults into targeted attacks on one rule.
+//!   indexes. `fault_scenarios` combines faults into targeted attacks on one rule.
 //! * [`Checker`] sees everything at once and panics with the number of the violated rule.
 //!   `promises` checks P1 for servers that restart, and `acceptances` checks P2 for servers that
 //!   lead and decide. At the end, [`serializability`] judges the transcript of the clients, and

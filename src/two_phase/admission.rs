@@ -2,21 +2,21 @@
 //!
 //! An operation may need these things, in this order:
 //!
-//! 1. the knowledge that its accounts exist (`known_accounts.rs`),
+//! 1. the knowledge that its accounts exist (`account_discovery.rs`),
 //! 2. if its client chose the id, the knowledge that the session exists (`client_sessions.rs`),
 //! 3. participants that have a majority and disk space (`unavailable.rs`),
-//! 4. participants whose rules have a sufficient level (`levels.rs`),
+//! 4. participants whose rules have a sufficient level (`level_gate.rs`),
 //! 5. if it has the key of a numbered account, the time of the key's shard (`keyed.rs`),
 //! 6. a sequence number in the coordinator's session (`own_session.rs`).
 //!
 //! A transaction that is retried needs a pause (`retry.rs`), and then begins at step 3.
 
+use crate::two_phase::account_discovery::AccountCheck;
 use crate::two_phase::admission_queue::{Stop, Unsent, Wait, Work};
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::io::{Outcome, Output};
-use crate::two_phase::known_accounts::AccountCheck;
 use crate::two_phase::link::Question;
-use crate::two_phase::{keyed, levels, prepare, reads};
+use crate::two_phase::{keyed, level_gate, prepare, reads};
 use crate::types::{AccountId, Reason, ShardId, Time, TxnId};
 
 impl Coordinator {
@@ -135,7 +135,7 @@ impl Coordinator {
             match result {
                 Ok(()) => self.dispatch(now, unsent, out),
                 Err(Stop::NotYet) => {
-                    keeps_order |= levels::awaits_newer_rules(now, &unsent, &self.links, &self.timeouts);
+                    keeps_order |= level_gate::awaits_newer_rules(now, &unsent, &self.links, &self.timeouts);
                     staying.push(unsent);
                 }
                 Err(Stop::Refused(why)) => match unsent.work {
@@ -162,7 +162,7 @@ impl Coordinator {
                 return Err(Stop::Refused(why));
             }
         }
-        levels::await_level(now, unsent, &mut self.links, &self.timeouts, out)?;
+        level_gate::await_level(now, unsent, &mut self.links, &self.timeouts, out)?;
         keyed::await_clock(now, unsent, &mut self.links, &self.timeouts, &self.limits, out)
     }
 

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use crate::config::Timeouts;
 use crate::ledger::{Account, Query};
+use crate::two_phase::account_discovery::AccountCheck;
 use crate::two_phase::batch::{Batch, Batches};
 use crate::two_phase::io::Outcome;
-use crate::two_phase::known_accounts::AccountCheck;
 use crate::two_phase::link::Question;
 use crate::two_phase::links::Links;
 use crate::two_phase::transaction::{Participants, Txn};
-use crate::two_phase::{keyed, levels};
+use crate::two_phase::{keyed, level_gate};
 use crate::types::{AccountId, Reason, Session, ShardId, Time, Transfer};
 
 /// A valid operation on accounts.
@@ -215,8 +215,8 @@ impl AdmissionQueue {
     /// transaction is given up.
     pub(super) fn next_deadline(&self, links: &Links, timeouts: &Timeouts) -> Option<Time> {
         let due = |unsent: &Unsent| {
-            let ask = match levels::links_below_level(unsent, links).next() {
-                Some(_) => levels::next_level_request(unsent, links),
+            let ask = match level_gate::links_below_level(unsent, links).next() {
+                Some(_) => level_gate::next_level_request(unsent, links),
                 None => keyed::next_clock_request(unsent, links),
             }?;
             let give_up = unsent.routed_txn().map(|_| unsent.since + timeouts.read());

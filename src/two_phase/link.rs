@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::bank::{BlockResult, Status};
 use crate::config::Timeouts;
 use crate::two_phase::clock::ShardClock;
-use crate::two_phase::levels::KnownLevel;
+use crate::two_phase::level_gate::KnownLevel;
 use crate::two_phase::servers::Servers;
 use crate::types::{AccountId, NodeId, Session, ShardId, Time, TxnId};
 

@@ -41,7 +41,7 @@
 //! | part | file | state |
 //! |---|---|---|
 //! | `AdmissionQueue` | `admission_queue.rs` | operations that were not sent yet |
-//! | `KnownAccounts` | `known_accounts.rs` | the numbered accounts that are known to exist |
+//! | `KnownAccounts` | `account_discovery.rs` | the numbered accounts that are known to exist |
 //! | `OwnSession` | `own_session.rs` | the coordinator's session and its sequence numbers |
 //! | `ClientSessions` | `client_sessions.rs` | sessions in which clients choose the ids |
 //! | `Groups` | `groups.rs` | transactions in progress, and their votes |
@@ -73,6 +73,7 @@
 //! coordinators. Deliberately absent: sockets, clocks, and a list of servers that an operator
 //! believes to be up. The servers themselves are the only source for that.
 
+mod account_discovery;
 mod admission;
 mod admission_queue;
 mod batch;
@@ -85,8 +86,7 @@ mod group;
 mod groups;
 mod io;
 mod keyed;
-mod known_accounts;
-mod levels;
+mod level_gate;
 mod link;
 mod links;
 pub mod message;

@@ -15,7 +15,7 @@ use crate::two_phase::io::{Event, Op, Outcome, Output};
 use crate::two_phase::link::{Question, SentRequest, TaskId, TaskKind};
 use crate::two_phase::servers::Reach;
 use crate::two_phase::transaction::Txn;
-use crate::two_phase::{levels, named, reads};
+use crate::two_phase::{level_gate, named, reads};
 use crate::types::{Reason, ShardId, Time, TxnId};
 
 /// How long a coordinator sends no new work to a shard without disk space.
@@ -130,7 +130,7 @@ impl Coordinator {
             self.session.request_failed();
         }
         // The shard may have reached the level at which keys can be read.
-        levels::ask_for_level(now, shard, RECOVERABLE, &mut self.links, &self.timeouts, out);
+        level_gate::ask_for_level(now, shard, RECOVERABLE, &mut self.links, &self.timeouts, out);
         self.requeue(now, index, sent, true, out);
         clients.into_iter().for_each(|(_, kind)| {
             self.client_sessions.on_unavailable(now, shard, kind, &mut self.admission, &mut self.links, out)

@@ -18,7 +18,7 @@
 //! page clean, so a later successful sync proves nothing. For the same reason, recovery rewrites
 //! everything above the sync point.
 //!
-//! The identity and the sync point are stored in two files each, see `spare.rs`.
+//! The identity and the sync point are stored in two files each, see `metadata_copies.rs`.
 //!
 //! *Snapshots* limit what a restart reads and what the disk holds, see `snapshot.rs`. Recovery does
 //! not need the segments before the older of two snapshots. They are kept as an audit log, up to a
@@ -41,20 +41,20 @@ mod direct;
 mod disk;
 mod format;
 mod founding_level;
-mod frozen;
 mod memdisk;
+mod metadata_copies;
 mod next_group;
 mod overlay;
+mod point_in_time_view;
 mod preallocation;
 mod recover;
 mod retention;
 mod scan;
 mod snapshot;
-mod spare;
 mod stable_log;
 mod survey;
 mod sync_point;
-mod witness;
+mod witness_marks;
 mod writer;
 
 pub(crate) use decided_reader::LogReader;
@@ -63,21 +63,21 @@ use format::{OLDEST_VERSION, VERSION};
 
 pub(crate) use disk::SharedDisk;
 pub use disk::{Disk, DiskFile, FileDisk, RealFile};
-pub use frozen::{FrozenContent, FrozenFile};
-pub(crate) use frozen::{freeze, read_frozen};
 pub(crate) use memdisk::MemFile;
 pub use memdisk::{Kept, MemDisk, Unsynced};
+pub(crate) use metadata_copies::SPARE;
 pub use overlay::Overlay;
+pub use point_in_time_view::{FrozenContent, FrozenFile};
+pub(crate) use point_in_time_view::{freeze, read_frozen};
 pub(crate) use recover::expect_identity;
 pub use recover::read_identity;
 pub use retention::Retention;
 pub use snapshot::Pieces;
 pub(crate) use snapshot::newest_snapshot;
-pub(crate) use spare::SPARE;
 pub use stable_log::StableLog;
 pub use survey::{Fault, Seen, survey};
 pub(crate) use survey::{Survey, snapshot_pieces};
-pub use witness::WITNESS;
+pub use witness_marks::WITNESS;
 pub use writer::{CommitStats, Wal, holds_log, is_formatted};
 pub(crate) use writer::{final_error, is_full};
 

@@ -15,9 +15,11 @@ use super::format::{
     BLOCK, Block, BlockError, IDENTITY, IDENTITY_NEW, Position, segment_name, segment_number,
 };
 use super::founding_level::founding_level;
+use super::metadata_copies::{
+    FoundIdentity, SPARE, SPARE_NEW, find_identity, raise_version, restore_identity,
+};
 use super::scan::Scan;
 use super::snapshot::{self, Snapshot, Start};
-use super::spare::{FoundIdentity, SPARE, SPARE_NEW, find_identity, raise_version, restore_identity};
 use super::sync_point::{Jump, SYNC_POINT, SyncPoint, SyncPointFiles, read_sync_point};
 use super::writer::{Tail, Wal, io_error, names_identity};
 use super::{Expected, Identity, Recovered, StorageError};

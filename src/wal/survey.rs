@@ -11,10 +11,10 @@ use super::disk::{Disk, DiskFile};
 use super::format::{
     BLOCK, Bad, Block, Kind, Position, RecordHeader, first_nonzero, record_at, segment_name, segment_number,
 };
+use super::metadata_copies::{FoundIdentity, find_identity};
 use super::recover::{check_names, check_segment, damaged_file, gapless, read_block};
 use super::scan::{Unreadable, read_sectors};
 use super::snapshot::{self, Snapshot};
-use super::spare::{FoundIdentity, find_identity};
 use super::sync_point::{FoundSyncPoint, SYNC_POINT, SyncPoint, read_sync_point};
 use super::writer::io_error;
 use super::{Identity, StorageError};

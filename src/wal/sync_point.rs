@@ -1,8 +1,8 @@
 //! The sync point: the last group known to be on disk, and where it ends (W1).
 //!
 //! Its file is called `mark`. It has two slots that are written in turn, so a failed write leaves
-//! the previous sync point. Both slots also exist in [`SPARE`](super::spare::SPARE). Both files are
-//! written after each sync, so a bad sector in one of them loses nothing.
+//! the previous sync point. Both slots also exist in [`SPARE`](super::metadata_copies::SPARE). Both
+//! files are written after each sync, so a bad sector in one of them loses nothing.
 
 use std::io;
 
@@ -11,9 +11,9 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::disk::{Disk, DiskFile};
 use super::format::{BLOCK, Block, Position, mend_bit};
+use super::metadata_copies::{self, SPARE};
 use super::recover::damaged_file;
 use super::scan::{Unreadable, read_sectors};
-use super::spare::{self, SPARE};
 use super::writer::{io_error, is_full};
 use super::{Fault, StorageError};
 use crate::hash::crc32c;
@@ -195,7 +195,7 @@ pub(super) struct FoundSyncPoint {
 /// No sync point is left, or a file belongs to another directory.
 pub(super) fn read_sync_point<D: Disk>(disk: &D, incarnation: u128) -> Result<FoundSyncPoint, StorageError> {
     let own = read_copy(disk, SYNC_POINT, 0, incarnation)?;
-    let spare = match spare::exists(disk)? {
+    let spare = match metadata_copies::exists(disk)? {
         true => Some(read_copy(disk, SPARE, BLOCK, incarnation)?),
         false => None,
     };
@@ -233,7 +233,7 @@ impl<F: DiskFile> SyncPointFiles<F> {
         sync_point: &SyncPoint,
     ) -> io::Result<SyncPointFiles<F>> {
         let own = SyncPointFiles::create_own(disk, block, sync_point)?;
-        Ok(SyncPointFiles { own, spare: Some(spare::make(disk, block, sync_point)?) })
+        Ok(SyncPointFiles { own, spare: Some(metadata_copies::make(disk, block, sync_point)?) })
     }
 
     fn create_own<D: Disk<File = F>>(disk: &D, block: &Block, sync_point: &SyncPoint) -> io::Result<F> {
@@ -275,8 +275,8 @@ impl<F: DiskFile> SyncPointFiles<F> {
             }
             own
         };
-        let spare = if faulty(SPARE) || !spare::is_whole(disk, block) {
-            match spare::make(disk, block, sync_point) {
+        let spare = if faulty(SPARE) || !metadata_copies::is_whole(disk, block) {
+            match metadata_copies::make(disk, block, sync_point) {
                 // The log works without the second file.
                 Err(e) if is_full(&e) => None,
                 made => Some(made?),

@@ -10,13 +10,13 @@ use super::format::{
     BLOCK, Block, HEADER, IDENTITY, IDENTITY_NEW, Kind, Position, RecordHeader, record_bytes, segment_name,
     segment_name_new, segment_number,
 };
+use super::metadata_copies::SPARE;
 use super::next_group::{Chunk, NextGroup};
 use super::preallocation::{Filling, SegmentsAhead};
 use super::retention::{KeptSnapshots, Retention};
 use super::snapshot::{self, Snapshot, Start, Writing};
-use super::spare::SPARE;
 use super::sync_point::{Jump, SYNC_POINT, SyncPoint, SyncPointFiles};
-use super::witness::WitnessFiles;
+use super::witness_marks::WitnessFiles;
 use super::{Identity, StorageError};
 use crate::config::limits;
 use crate::hash::crc32c;

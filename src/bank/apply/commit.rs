@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::numbered::keys::KeyChange;
 use super::numbered::plan::{Partner, Refusal};
 use super::{Bank, Effects, TxnRef, check_form};
-use crate::bank::apply::rules::TRANSACTIONS;
+use crate::bank::apply::rule_upgrade::TRANSACTIONS;
 use crate::bank::command::{Range, Transaction};
 use crate::bank::locks::{GeneralRecord, Leg, Lock, PlainRecord};
 use crate::bank::numbered::keys::KeyAnswer;

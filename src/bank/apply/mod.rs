@@ -19,7 +19,7 @@ mod named;
 mod numbered;
 mod parts;
 mod restored;
-mod rules;
+mod rule_upgrade;
 mod state;
 mod stopped;
 #[cfg(test)]
@@ -27,7 +27,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use crate::bank::apply::rules::GROWTH;
+use crate::bank::apply::rule_upgrade::GROWTH;
 use crate::bank::command::{self, Command, Range};
 use crate::bank::digest::{TRAIL, share};
 use crate::bank::locks::LockTable;

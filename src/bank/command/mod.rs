@@ -19,7 +19,7 @@ use zerocopy::little_endian::{I64, U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::bank::Fingerprint;
-use crate::bank::expired::Span;
+use crate::bank::expired_sessions::Span;
 use crate::bank::numbered::keys::{ONLY_KNOWN, ShardTime};
 use crate::bank::numbered::reservations::{Deadline, Intent};
 use crate::bank::status::Bytes;

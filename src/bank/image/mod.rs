@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use crate::bank::apply::{Bank, NewerRules};
 use crate::bank::numbered::accounts::Account;
-use crate::bank::part::{Part, StateTable};
+use crate::bank::state_parts::{Part, StateTable};
 use crate::config::{Topology, limits};
 use crate::types::{ShardId, Slot, SnapshotInfo, TxnId};
 

@@ -3,10 +3,10 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::bank::hash_table::Table;
 use crate::bank::numbered::keys::KeyEntry;
 use crate::bank::numbered::reservations::Reservation;
 use crate::bank::session::SessionState;
-use crate::bank::table::Table;
 use crate::bank::{Effects, Span, command};
 use crate::config::{Limits, Locks, Rules};
 use crate::types::{AccountId, Session, Slot, Transfer, TxnId, Value};

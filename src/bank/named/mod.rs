@@ -45,7 +45,7 @@ pub(super) use plan::{Leg, Refusal};
 pub(super) use reservations::NamedReservation;
 
 use crate::bank::ImageError;
-use crate::bank::part::{Part, StateTable};
+use crate::bank::state_parts::{Part, StateTable};
 use crate::config::Placement;
 use crate::ledger::{Account, AccountInfo, Stamp};
 use crate::types::ShardId;

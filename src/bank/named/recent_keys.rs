@@ -11,8 +11,8 @@ use std::sync::Arc;
 use super::keys::KeyUse;
 use crate::bank::ImageError;
 use crate::bank::digest::Shares;
-use crate::bank::part::{Part, StateTable};
 use crate::bank::prefetch::prefetch;
+use crate::bank::state_parts::{Part, StateTable};
 
 /// The number of uses in a chunk, and in a part of an image.
 const CHUNK: usize = 512;

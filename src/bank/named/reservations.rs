@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::bank::command::{EntryTransfer, LedgerEntry, MAX_SINGLE_ENTRY_BYTES};
 use crate::bank::digest::{NAMED_RESERVATION, bytes_share, halves, share_of, stem};
-use crate::bank::part::Part;
-use crate::bank::table::{Entry, Stored, Table};
+use crate::bank::hash_table::{Entry, Stored, Table};
+use crate::bank::state_parts::Part;
 use crate::ledger::Kind;
 use crate::types::Value;
 

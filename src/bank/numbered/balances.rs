@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::accounts::{Account, Accounts};
 use crate::bank::ImageError;
 use crate::bank::digest::{BALANCE, Shares, digest_balances, share_of, stem, vectorised};
-use crate::bank::part::Part;
+use crate::bank::state_parts::Part;
 use crate::config::Topology;
 use crate::types::{AccountId, ShardId};
 

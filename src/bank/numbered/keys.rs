@@ -13,8 +13,8 @@ use zerocopy::IntoBytes;
 
 use crate::bank::command::TransferRecord;
 use crate::bank::digest::{CLOCK, KEY, halves, share_of, stem};
-use crate::bank::part::Part;
-use crate::bank::table::{Entry, Stored, Table};
+use crate::bank::hash_table::{Entry, Stored, Table};
+use crate::bank::state_parts::Part;
 use crate::hash::sha256;
 use crate::types::{AccountId, Transfer};
 

@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::bank::ImageError;
 use crate::bank::digest::{RESERVATION, halves, share_of, stem};
+use crate::bank::hash_table::{Entry, Stored, Table};
 use crate::bank::numbered::balances::Balances;
 use crate::bank::numbered::keys::ShardTime;
-use crate::bank::part::Part;
-use crate::bank::table::{Entry, Stored, Table};
+use crate::bank::state_parts::Part;
 use crate::config::rules::{EXTENDED, LEDGER};
 use crate::types::{AccountId, Transfer};
 

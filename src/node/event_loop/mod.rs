@@ -5,9 +5,9 @@
 //! thread reads its [`State`], which it locks once for each turn. A connection that fails is closed
 //! and logged, and does not affect the others.
 //!
-//! [`admin`] carries out the commands of operators, [`ports`] sends what the core has to say,
+//! [`admin`] carries out the commands of operators, [`outputs`] sends what the core has to say,
 //! [`findings`] and [`clocks`] look for what is wrong, [`settings`] follows changes of addresses
-//! and time-outs, [`users`] those of users, and [`leaving`] stops the server in good order.
+//! and time-outs, [`users`] those of users, and [`graceful_shutdown`] stops the server.
 
 mod admin;
 mod audits;
@@ -15,10 +15,10 @@ mod backups;
 mod clocks;
 mod completeness;
 mod findings;
+mod graceful_shutdown;
 mod journal;
-mod leaving;
 mod listing;
-mod ports;
+mod outputs;
 mod settings;
 mod state;
 mod statements;
@@ -63,9 +63,9 @@ pub(crate) use backups::last_backup;
 use clocks::Clocks;
 use completeness::Completeness;
 use findings::Probes;
+use graceful_shutdown::Leaving;
 use journal::JournalThreads;
-use leaving::Leaving;
-use ports::NodePorts;
+use outputs::NodePorts;
 use settings::OtherTimeouts;
 pub use state::State;
 pub(crate) use state::{StateReader, Unreadable};

@@ -36,7 +36,7 @@ mod calls;
 mod client;
 mod deadlines;
 mod info;
-mod programs;
+mod program_quotas;
 mod reads;
 mod replies;
 mod timing;
@@ -45,7 +45,7 @@ use calls::Stamps;
 use client::RespClient;
 use deadlines::Progress;
 use info::Load;
-use programs::Programs;
+use program_quotas::Programs;
 use reads::Questions;
 use timing::Timing;
 

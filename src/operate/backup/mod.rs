@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! backup.json       the bank's identity; the slot, digest and file of each shard; checksums
-//! shard-1.image     the state of shard 1 (`protocol::bank::image`). Its digest covers every byte.
+//! shard-1.image     the state of shard 1 (`bank::image`). Its digest covers every byte.
 //! shard-1.journal/  the files of its journal, if it has one. They lead to the hash in the state.
 //! cluster.toml      the configuration and the users, where they are known
 //! users.toml

@@ -1,6 +1,6 @@
 //! The disk of a running server, read over the network.
 //!
-//! Each opening sees the log of one moment (`storage::freeze`). Its files are fetched block by
+//! Each opening sees the log of one moment (`wal::freeze`). Its files are fetched block by
 //! block when they are read, and kept in a temporary file. A block that any opening has fetched
 //! before, also from another server of the cluster, is only compared by its fingerprint.
 

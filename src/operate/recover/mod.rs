@@ -3,7 +3,7 @@
 //!
 //! The result is a new bank, like a restored one, so no disk, server or vote of the old bank counts
 //! in it (R1). A shard with a majority of its directories loses nothing. Any other shard continues
-//! from the last state that a disk or a backup has, and `protocol::reconcile` settles the
+//! from the last state that a disk or a backup has, and `bank::reconcile` settles the
 //! transactions that it shares with other shards. The old directories are only read.
 
 mod report;

@@ -4,7 +4,7 @@
 //! A disk cannot tell that it is an older copy of itself. Each server is therefore a *witness* for
 //! the servers of its own cluster and of other ones, and sends each of them a [`Testimony`] at a
 //! steady pace. It says how far the sender has got, and what the sender remembers of the receiver.
-//! The receiver alone draws the conclusions, which [`past`](super::rollback_detection) carries out.
+//! The receiver alone draws the conclusions, which [`super::rollback_detection`] carries out.
 //!
 //! ```text
 //! S2 (starts, log ends at byte 900)          S4 (remembers 1500)

@@ -16,7 +16,7 @@ use crate::config::rules::{EXTENDED, RECOVERABLE};
 use crate::ledger::{Account, AccountInfo, Query, Stamp, Unread};
 use crate::two_phase::group::{Group, Told};
 use crate::two_phase::io::{Answer, Outcome, Output, Retries};
-use crate::two_phase::levels::KnownLevel;
+use crate::two_phase::level_gate::KnownLevel;
 use crate::two_phase::link::{Question, TaskKind};
 use crate::two_phase::links::Links;
 use crate::two_phase::message;

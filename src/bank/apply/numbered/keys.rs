@@ -10,7 +10,7 @@
 
 use super::plan::Refusal;
 use crate::bank::Status;
-use crate::bank::apply::rules::{DECIDED_KEYS, GROWTH};
+use crate::bank::apply::rule_upgrade::{DECIDED_KEYS, GROWTH};
 use crate::bank::apply::{Bank, check_form};
 use crate::bank::command::Keyed;
 use crate::bank::numbered::keys::{KeyAnswer, KeyEntry, Keys, ShardTime, hash_contents};

@@ -7,7 +7,7 @@
 use std::ops::RangeInclusive;
 
 use super::keys::{Attempt, KeyChange};
-use crate::bank::apply::rules::GROWTH;
+use crate::bank::apply::rule_upgrade::GROWTH;
 use crate::bank::apply::{Bank, check_form};
 use crate::bank::command::Transaction;
 use crate::bank::locks::Leg;

@@ -17,8 +17,8 @@ use crate::bank::digest::{
     BALANCE, CLOSED, EXPIRED, FLOOR, ISSUED, MARK, MORE_SESSIONS, RULES, Shares, register_stem, share_of,
 };
 use crate::bank::numbered::accounts::Account;
-use crate::bank::part::StateTable;
 use crate::bank::session::Register;
+use crate::bank::state_parts::StateTable;
 use crate::config::limits::SESSION_WINDOW;
 use crate::config::{Limits, Locks};
 use crate::types::{AccountId, Session};

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::bank::Incoming;
-use crate::bank::apply::rules::GROWTH;
+use crate::bank::apply::rule_upgrade::GROWTH;
 use crate::bank::command::Keyed;
 use crate::bank::numbered::keys::{KeyAnswer, hash_contents};
 use crate::bank::numbered::reservations::{Deadline, Intent};

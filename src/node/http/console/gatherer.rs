@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::ask::{Answers, Found, look_up};
 use super::books::Question;
-use super::course::{Course, Seconds};
+use super::time_series::{Course, Seconds};
 use super::{Rights, Search, Sought, overview};
 use crate::admin::config_changes::ConfigNews;
 use crate::admin::connection::AskError;

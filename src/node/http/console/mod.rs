@@ -11,10 +11,10 @@
 
 mod ask;
 mod books;
-mod course;
 mod gatherer;
 mod overview;
 mod search;
+mod time_series;
 
 use std::sync::Arc;
 

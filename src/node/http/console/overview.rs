@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::ask::Found;
 use super::books;
-use super::course::{self, Change, Seconds, quantile};
 use super::gatherer::{Doubt, Known};
+use super::time_series::{self, Change, Seconds, quantile};
 use crate::admin::activity::{Sample, WINDOW};
 use crate::admin::connection::AskError;
 use crate::admin::failures::Failures;
@@ -53,7 +53,7 @@ pub(super) fn bank(
         servers.iter().filter_map(|(server, known)| Some((*server, known.status()?))).collect();
     let clusters: Vec<Cluster> = shown.iter().map(|shard| Cluster::new(*shard, topology, &answers)).collect();
     let first = servers.values().filter_map(|known| known.course.begin()).fold(now, f64::min);
-    let (step, steps) = course::steps(first, now - DELAY);
+    let (step, steps) = time_series::steps(first, now - DELAY);
     let boxes = clusters.iter().map(|cluster| describe(context, cluster, servers, accounts, now));
     json!({
         "server": me.to_string(),

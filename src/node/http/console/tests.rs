@@ -9,8 +9,8 @@ use crossbeam::channel::{Receiver, bounded};
 use serde_json::{Value, json};
 
 use super::ask::Answers;
-use super::course::{Change, Course, quantile, steps};
 use super::gatherer::{Ask, Gatherer, SERVERS};
+use super::time_series::{Change, Course, quantile, steps};
 use super::*;
 use crate::admin::activity::{Activity, Sample, Tally};
 use crate::admin::connection::AskError;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::bank::digest::Shares;
-use crate::bank::part::{Part, StateTable};
+use crate::bank::state_parts::{Part, StateTable};
 use crate::types::{Session, ShardId};
 
 /// Consecutive numbers of sessions of one shard.

@@ -13,6 +13,7 @@ use crate::bank::digest::{
     EXPIRED, FLOOR, ISSUED, LEDGER_HEAD, MORE_SESSIONS, RULES, Shares, TOTAL, TRAIL, bytes_share,
     digest_balances, member_share, share, share_of,
 };
+use crate::bank::hash_table::Entry;
 use crate::bank::image::ImageError;
 use crate::bank::locks::{GeneralRecord, PlainRecord};
 use crate::bank::named::{Anchor, KeyUse, LedgerLock, NamedReservation, Row, rows_share};
@@ -21,7 +22,6 @@ use crate::bank::numbered::keys::{Clock, KeyEntry};
 use crate::bank::numbered::reservations::Reservation;
 use crate::bank::session::SessionState;
 use crate::bank::session_table::session_share;
-use crate::bank::table::Entry;
 use crate::bank::users::records_share;
 use crate::codec;
 use crate::config::Rules;

@@ -11,8 +11,8 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use crate::bank::digest::Shares;
-use crate::bank::part::{Part, StateTable};
 use crate::bank::prefetch::{CACHE_LINE, prefetch};
+use crate::bank::state_parts::{Part, StateTable};
 
 const MAX_CHUNK_ENTRIES: usize = 1024;
 /// A full chunk makes room for at least so many entries.

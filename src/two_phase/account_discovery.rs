@@ -13,7 +13,7 @@ use crate::config::{Limits, Timeouts, Topology};
 use crate::two_phase::admission_queue::{AdmissionQueue, Stop, Unsent, Wait, Work};
 use crate::two_phase::clock::ClockAges;
 use crate::two_phase::io::{Outcome, Output};
-use crate::two_phase::levels;
+use crate::two_phase::level_gate;
 use crate::two_phase::link::{Question, TaskKind};
 use crate::two_phase::links::Links;
 use crate::two_phase::reads::Reads;
@@ -118,7 +118,7 @@ impl KnownAccounts {
         if links.lacks_quorum(check.shard) {
             return Err(Stop::Answer(self.unreachable(&unsent.work)));
         }
-        levels::await_level(now, unsent, links, timeouts, out)
+        level_gate::await_level(now, unsent, links, timeouts, out)
     }
 
     /// Asks whether an account exists. Operations on the same account share the first read.
@@ -132,7 +132,7 @@ impl KnownAccounts {
         out: &mut Output,
     ) {
         let tag = unsent.tag;
-        if levels::links_below_level(&unsent, links).next().is_some() {
+        if level_gate::links_below_level(&unsent, links).next().is_some() {
             // No shard with such rules has grown.
             self.conclude_check(unsent, check, Some(false), admission, reads, out);
         } else if admission.park(Wait::LocalRead(check.account), unsent) {

@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 use super::StorageError;
 use super::disk::{Disk, DiskFile};
 use super::format::{IDENTITY, segment_number};
+use super::metadata_copies::find_identity;
 use super::snapshot;
-use super::spare::find_identity;
 use super::sync_point::{SYNC_POINT, read_sync_point};
-use super::witness::WITNESS;
+use super::witness_marks::WITNESS;
 use super::writer::io_error;
 
 /// One file of a frozen log.
