@@ -32,7 +32,7 @@ use shardpaxosbank::internal::cli::status::{self, Form};
 use shardpaxosbank::internal::exit::{CommandError, Exit};
 use shardpaxosbank::internal::operate::configuration;
 use shardpaxosbank::internal::operate::grow;
-use shardpaxosbank::internal::operate::init::{InitArgs, init};
+use shardpaxosbank::internal::operate::init::{self, InitArgs};
 use shardpaxosbank::internal::print;
 use shardpaxosbank::internal::runner::Options;
 use shardpaxosbank::internal::sim::soak::{self, Plan};
@@ -572,7 +572,7 @@ fn execute(command: Command, typed: Option<Typed>) -> Result<Exit, CommandError>
                 initial_balance: init.balance,
             };
             let Init { dir, hosts, base_port, locks, tls, config_only, .. } = init;
-            done(init(&InitArgs { dir, topology, hosts, base_port, locks, tls, config_only })?)
+            done(init::init(&InitArgs { dir, topology, hosts, base_port, locks, tls, config_only })?)
         }
         Command::Status { bank, json, watch } => {
             let form = if watch { Form::Watch } else { Form::Text };
