@@ -120,6 +120,7 @@ impl Coordinator {
         let mut keeps_order = false;
         // An operation whose accounts turn out to exist is queued again, and goes on in this turn.
         while let Some(mut unsent) = self.admission.pop() {
+            unsent.is_held = keeps_order && unsent.routed_txn().is_some_and(|txn| txn.request().is_some());
             let result = match unsent.check {
                 Some(check) if check.is_answered() => {
                     check.ensure_fresh(now, &unsent, &self.links, &self.limits)
@@ -127,9 +128,7 @@ impl Coordinator {
                 Some(check) => {
                     self.accounts.await_shard(now, &unsent, check, &mut self.links, &self.timeouts, out)
                 }
-                None if keeps_order && unsent.work.txn().is_some_and(|txn| txn.request().is_some()) => {
-                    Err(Stop::NotYet)
-                }
+                None if unsent.is_held => Err(Stop::NotYet),
                 None => self.check_ready(now, &mut unsent, out),
             };
             match result {

@@ -57,12 +57,14 @@ pub(super) struct Unsent {
     pub first_probe: u64,
     /// Set while it is not known whether one of the accounts exists.
     pub check: Option<AccountCheck>,
+    /// Whether it only waits behind an earlier transaction, and so needs no turn of its own.
+    pub is_held: bool,
 }
 
 impl Unsent {
     /// An operation that begins to wait now.
     pub(super) fn new(now: Time, tag: u64, work: Work, links: &Links) -> Unsent {
-        Unsent { tag, work, since: now, first_probe: links.next_request(), check: None }
+        Unsent { tag, work, since: now, first_probe: links.next_request(), check: None, is_held: false }
     }
 
     /// The transaction, once its accounts are known.
@@ -222,6 +224,6 @@ impl AdmissionQueue {
             let give_up = unsent.routed_txn().map(|_| unsent.since + timeouts.read());
             Some(give_up.map_or(ask, |give_up| ask.min(give_up)))
         };
-        self.queue.iter().filter_map(due).chain(self.next_pause_end()).min()
+        self.queue.iter().filter(|unsent| !unsent.is_held).filter_map(due).chain(self.next_pause_end()).min()
     }
 }
