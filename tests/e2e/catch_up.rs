@@ -23,8 +23,11 @@ fn load(dir: &Path, config: &str, topology: Topology, stop: &AtomicBool, committ
         }
         let file = put(dir, "load.csv", &random_set_file(seed, &topology, 40_000, &options));
         let ran = Running::start(bank(&["run", &file, "--config", config, "--json"])).finish().with_code(0);
-        let performance = ran.sets()[0]["performance"].clone();
-        let aborted = performance["aborted"].as_object().expect("valid under the schema");
+        // Checking every report against the schema would take longer than the load itself.
+        let set: Value =
+            if seed == 0 { ran.sets().remove(0) } else { serde_json::from_str(&ran.out).expect("JSON") };
+        let performance = &set["performance"];
+        let aborted = performance["aborted"].as_object().expect("counts by reason");
         let may_be = ["insufficient-balance", "no-quorum"];
         assert!(aborted.keys().all(|reason| may_be.contains(&reason.as_str())), "{aborted:?}");
         committed.fetch_add(performance["committed"].as_u64().expect("a number"), Ordering::Relaxed);

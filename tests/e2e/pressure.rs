@@ -144,9 +144,10 @@ fn a_log_that_nobody_reads_stops_no_server() {
     command.env("RUST_LOG", "shardpaxosbank=debug").stdout(Stdio::null()).stderr(Stdio::piped());
     let mut server = Killed(command.spawn().expect("a process"));
     eventually("a start", || all.status(1));
+    let address = all.client_address(1);
     // Each connection that ends causes a line.
     for _ in 0..10_000 {
-        assert_eq!(Guest::of(&all, 1).ask("QUIT"), "+OK", "Q4");
+        assert_eq!(Guest::at(&address).ask("QUIT"), "+OK", "Q4");
     }
     let mut lines = BufReader::new(server.0.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
     assert!(lines.any(|line| line.contains("lines of the log were dropped")));
