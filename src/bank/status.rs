@@ -49,6 +49,30 @@ pub enum Status {
 }
 
 impl Status {
+    /// Whether a successor may rely on this vote: it gives its coordinator no cause for a retry
+    /// (O2). With `needs_success`, it must not be a refusal either (O4).
+    #[inline]
+    pub(crate) fn is_firm(self, needs_success: bool) -> bool {
+        match self {
+            Status::Committed | Status::Yes | Status::YesCommitted | Status::Keyed(KeyAnswer::Done) => true,
+            Status::Aborted(_) | Status::Keyed(_) | Status::Declined => {
+                !needs_success && !self.is_transient()
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether this is a NO that says nothing about another attempt.
+    pub(crate) fn is_transient(self) -> bool {
+        matches!(
+            self,
+            Status::Contended
+                | Status::Closed
+                | Status::Aborted(Reason::LockContention | Reason::NoQuorum)
+                | Status::Keyed(KeyAnswer::Pending | KeyAnswer::Late)
+        )
+    }
+
     pub fn code(self) -> u8 {
         match self {
             Status::Aborted(reason) => reason as u8,

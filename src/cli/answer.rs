@@ -64,9 +64,13 @@ pub(super) fn describe(op: &Op, outcome: Outcome, trouble: Option<Reason>) -> Re
         Outcome::NotReserved => Err(aborted(NOT_RESERVED)),
         Outcome::KeysFull => Err(CommandError::failure(format!("error: {KEYS_FULL}"))),
         Outcome::Unsupported => Err(CommandError::failure(format!("error: {UNSUPPORTED}"))),
-        Outcome::Declined(_) | Outcome::Read(_) | Outcome::Confirmed(_) | Outcome::Settled => {
-            Err(misplaced())
-        }
+        Outcome::Declined(_)
+        | Outcome::Read(_)
+        | Outcome::Confirmed(_)
+        | Outcome::Settled
+        | Outcome::Repeated(_)
+        | Outcome::Skipped
+        | Outcome::Sequence(_) => Err(misplaced()),
     }
 }
 

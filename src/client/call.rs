@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::unbounded;
 
 use crate::client::relay::{MAX_IN_FLIGHT, Reply};
+use crate::client::schedule::Scheduler;
 use crate::client::{Bank, Error, Receipt};
-use crate::set_file::Scheduler;
 use crate::two_phase::{Op, Outcome};
 use crate::types::{Reason, Transfer, TxnId};
 
 /// Pause before an operation is repeated. A gateway looks for a majority at about the same pace.
-const PAUSE: Duration = Duration::from_millis(100);
+pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
 /// A transfer under an id, or several that take effect together.
 pub(super) struct ClientIdOp {
@@ -132,7 +132,7 @@ impl Bank {
         if let Err(e) = self.check() {
             return vec![Err(e); orders.len()];
         }
-        let mut scheduler = Scheduler::new(MAX_IN_FLIGHT, false);
+        let mut scheduler = Scheduler::new(MAX_IN_FLIGHT);
         let mut accounts = Vec::new();
         for order in orders {
             accounts.clear();
@@ -189,7 +189,7 @@ impl Bank {
         results.into_iter().enumerate().map(|(n, result)| result.unwrap_or_else(|| unknown(n))).collect()
     }
 
-    fn check(&self) -> Result<(), Error> {
+    pub(super) fn check(&self) -> Result<(), Error> {
         if self.shared.relay.has_ended() {
             return Err(Error::Broken("its thread has ended".into()));
         }

@@ -30,7 +30,8 @@ impl Bank {
     }
 
     /// Like [`Bank::execute`], for many independent transactions at once, which is much faster.
-    /// Each has its own result, and they may take effect in any order. All share one time-out.
+    /// Each has its own result, and they may take effect in any order, unlike those of
+    /// [`Bank::execute_in_order`]. All share one time-out.
     pub fn execute_all(&self, requests: impl IntoIterator<Item = Request>) -> Vec<Result<Stamp, Error>> {
         let requests = requests.into_iter();
         let (mut ops, mut mistakes) = (Vec::with_capacity(requests.size_hint().0), BTreeMap::new());
@@ -100,7 +101,7 @@ fn judge(op: &Op, reply: &Reply, is_unsure: bool) -> Option<Result<Stamp, Error>
 
 /// Whether no attempt with this request has taken effect, or ever will. A closed account in another
 /// shard does not show that: an attempt may have paid it after this one had looked at the key.
-fn lasts(request: &Request, Decline { cause, mention }: Decline) -> bool {
+pub(super) fn lasts(request: &Request, Decline { cause, mention }: Decline) -> bool {
     matches!(cause, Cause::Cancelled | Cause::KeyReused | Cause::Exists)
         || cause == Cause::Closed && request.account_at(mention) == request.account()
 }

@@ -20,9 +20,10 @@
 //! # Named accounts
 //!
 //! Applications open accounts with names and currencies, such as `alice/EUR`. [`Bank::execute`]
-//! carries out a transaction of such accounts, [`Bank::execute_all`] many independent ones, and
-//! [`Bank::account`] reads one. The module [`ledger`](crate::ledger) has their types and an
-//! example. The next three sections are about numbered accounts.
+//! carries out a transaction of such accounts, [`Bank::execute_all`] many independent ones,
+//! and [`Bank::execute_in_order`] many that depend on each other. [`Bank::account`] reads one. The
+//! module [`ledger`](crate::ledger) has their types and an example. The next three sections are
+//! about numbered accounts.
 //!
 //! # Exactly once
 //!
@@ -103,7 +104,9 @@ pub(crate) mod config_reload;
 mod error;
 pub(crate) mod keyed;
 pub(crate) mod ledger;
+mod ordered;
 pub(crate) mod relay;
+mod schedule;
 mod session;
 
 use std::path::Path;
@@ -123,6 +126,7 @@ pub use crate::client::config_file::ClusterConfig;
 pub use crate::two_phase::Found;
 pub use crate::types::{AccountId, Reason, Transfer, TxnId};
 pub use error::Error;
+pub use ordered::Executed;
 pub use session::Session;
 
 /// The default time-out of a call. With default settings, a bank whose leader dies answers again

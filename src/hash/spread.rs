@@ -23,6 +23,10 @@ impl Hasher for Spread {
         self.write_usize(number as usize);
     }
 
+    fn write_u64(&mut self, number: u64) {
+        self.write_usize(number as usize);
+    }
+
     fn write_usize(&mut self, number: usize) {
         self.0 = (number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32);
     }

@@ -37,7 +37,7 @@ impl Runner {
         // Only a row has a tag, which tells its second answer from that of a later operation.
         let tag = self.next_tag;
         self.next_tag += 1;
-        let rows = vec![Row { tag, accounts: Vec::new(), op: op.clone() }];
+        let rows = vec![Row { tag, op: op.clone() }];
         self.client.send(Ask::Rows { rows, in_flight: 1, race: false });
         let mut first = Outcome::Unknown;
         loop {

@@ -3,16 +3,12 @@
 use crate::bank::numbered::reservations::{Intent, Ttl};
 use crate::runner::coordinator_thread::{Row, Segment};
 use crate::runner::report::{Performance, Refusal, RowOutcome, RowReport};
-use crate::set_file::{Action, Command, Keyed, accounts_of};
+use crate::set_file::{Action, Command, Keyed};
 use crate::two_phase::{Op, Outcome};
 
 /// A transfer or a read, as the coordinator thread takes it.
 pub(super) fn for_coordinator(row: &RowReport, tag: u64) -> Row {
-    let accounts = match &row.transaction {
-        Some(transfers) => accounts_of(transfers).collect(),
-        None => row.command.accounts().collect(),
-    };
-    Row { tag, accounts, op: op_of(row) }
+    Row { tag, op: op_of(row) }
 }
 
 /// The operation that a row asks for.

@@ -42,6 +42,8 @@ pub(crate) fn check(user: &User, op: &Op) -> Result<(), Lack> {
     require(!writes || user.role >= UserRole::Transfer, || Lack::Role)?;
     match op {
         Op::Confirm { .. } | Op::Settle => Ok(()),
+        // A gateway checks each of its transactions.
+        Op::Sequence { .. } => Ok(()),
         Op::Account(account) => check_read(user, account),
         Op::Query(query) => match query.accounts() {
             Some(accounts) => accounts.iter().try_for_each(|account| check_read(user, account)),

@@ -12,8 +12,6 @@
 //! * [`shape`] guesses the bank for which a file was written.
 //! * [`model`] runs the file row by row on a map of balances. End-to-end tests compare the real
 //!   servers with it.
-//! * [`schedule`] decides which rows may run concurrently so that every outcome still equals that
-//!   of file order.
 //!
 //! Deliberately absent: judgement of transactions. A transfer with a negative amount or between
 //! unknown accounts is a valid row; the servers abort it.
@@ -33,7 +31,6 @@ pub mod model;
 mod notes;
 pub mod parse;
 mod rows;
-pub(crate) mod schedule;
 pub mod shape;
 pub(crate) mod text;
 pub(crate) mod transaction;
@@ -53,7 +50,6 @@ use mistake::{invalid, malformed};
 pub use notes::Note;
 pub(crate) use parse::parse_sets;
 pub use parse::{ParseError, parse, parse_with};
-pub(crate) use schedule::Scheduler;
 pub use text::read;
 pub use transaction::transfer;
 pub(crate) use warnings::Warning;

@@ -90,6 +90,9 @@ impl<'a> Admission<'a> {
                 {
                     return malformed(format!("{} has rules without dry runs", self.shard));
                 }
+                Command::Guards(_) if self.level < RECOVERABLE => {
+                    return malformed(format!("{} has rules without guards", self.shard));
+                }
                 // `apply` looks at the shard of each name.
                 Command::Ledger(block) => {
                     self.check_participants(LEDGER, block.participants())?;

@@ -9,6 +9,7 @@ use crate::sim::fault_scenarios::Plot;
 use crate::sim::keys::KeyedOp;
 use crate::sim::ledger::LedgerLoad;
 use crate::sim::network::{Place, Weather};
+use crate::sim::pipelines::PipelineLoad;
 use crate::sim::plan::{FAST_US, FORGETFUL_MS, Plan};
 use crate::sim::readers::Readers;
 use crate::sim::recovery::Disasters;
@@ -68,6 +69,7 @@ pub(super) struct Run {
     pub ledger: LedgerLoad,
     pub readers: Readers,
     pub disasters: Disasters,
+    pub pipelines: PipelineLoad,
     /// Servers that stay down when everything else heals.
     away: BTreeSet<NodeId>,
 }
@@ -119,10 +121,13 @@ fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
         ledger: LedgerLoad::default(),
         readers: Readers::default(),
         disasters: Disasters::new(seed),
+        pipelines: PipelineLoad::new(seed),
         away: BTreeSet::new(),
     };
     run.set_wall_clocks();
+    run.world.has_pipelines = run.pipelines.is_on();
     run.chaos();
+    run.world.has_pipelines = false;
     run.heal();
     let rest_us = run.rest();
     run.world.reads_back = false;
@@ -131,6 +136,7 @@ fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
     run.finish_journals();
     run.forget();
     run.finish_ledger();
+    run.world.check_pipelines();
     run.world.check_listings();
     run.world.check_statements();
     run.disasters.check(&mut run.world);
@@ -186,6 +192,7 @@ impl Run {
             self.clog();
             self.go_on_plotting();
             self.go_on_reading();
+            self.go_on_pipelining();
             self.disasters.watch(&self.world, self.ledger.submissions);
             if self.plan.swarm.give_up > 0
                 && self.chance(self.plan.swarm.give_up)

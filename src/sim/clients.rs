@@ -14,7 +14,7 @@ use crate::sim::text;
 use crate::sim::world::{Options, SPIN_LIMIT, World};
 use crate::trace;
 use crate::two_phase::message::Request;
-use crate::two_phase::{self, Coordinator, Found, Op, Outcome};
+use crate::two_phase::{self, Coordinator, Found, Op, Outcome, PipelineId, PipelineMode};
 use crate::types::{AccountId, KeyText, NodeId, Reason, Slot, Time, Transfer, TxnId};
 
 /// The size of a request without its blocks, roughly.
@@ -24,6 +24,7 @@ const REQUEST_BYTES: usize = 30;
 #[derive(Debug)]
 pub struct Asked {
     pub op: Op,
+    pub pipeline: Option<PipelineId>,
     /// The decided slot of the account's shard when a read was submitted.
     since: Slot,
     /// Whether a transfer with this id had committed when a lookup was submitted, or a payment with
@@ -75,6 +76,7 @@ pub(crate) fn name_of(op: &Op) -> Option<Fingerprint> {
         | Op::Open
         | Op::Lookup(_)
         | Op::Confirm { .. }
+        | Op::Sequence { .. }
         | Op::Settle => None,
     }
 }
@@ -173,7 +175,12 @@ impl World {
 
     pub fn pause_client(&mut self, id: u32, paused: bool) {
         if let Some(client) = self.clients.get_mut(&id) {
-            let is_keyed = |input: &two_phase::Input| matches!(input, two_phase::Input::Submit { op, .. } if op.intent().is_some());
+            let is_keyed = |input: &two_phase::Input| match input {
+                two_phase::Input::Submit { op, .. } | two_phase::Input::Enqueue { op, .. } => {
+                    op.intent().is_some()
+                }
+                _ => false,
+            };
             if paused && client.inbox.iter().any(is_keyed) {
                 // A coordinator does not know how long a request waited for it, so a key protects
                 // only requests that it has read.
@@ -204,6 +211,17 @@ impl World {
     }
 
     pub fn submit(&mut self, id: u32, op: Op) -> u64 {
+        let is_ordered = self.has_pipelines
+            && id.is_multiple_of(2)
+            && !matches!(op, Op::Query(_) | Op::Settle | Op::Confirm { .. });
+        self.submit_in(
+            id,
+            is_ordered.then_some(PipelineId { number: 0, mode: PipelineMode::Overlapping }),
+            op,
+        )
+    }
+
+    pub(super) fn submit_in(&mut self, id: u32, pipeline: Option<PipelineId>, op: Op) -> u64 {
         let since = match op {
             Op::Read(account) | Op::ReadFull(account) => {
                 self.options.topology.placement().home_of(account).map(|s| self.checker.decided(s))
@@ -231,6 +249,7 @@ impl World {
             tag,
             Asked {
                 op: op.clone(),
+                pipeline,
                 since,
                 committed,
                 had_accounts,
@@ -239,7 +258,10 @@ impl World {
                 answered: None,
             },
         );
-        client.inbox.push(two_phase::Input::Submit { tag, op });
+        client.inbox.push(match pipeline {
+            Some(pipeline) => two_phase::Input::Enqueue { pipeline, tag, op },
+            None => two_phase::Input::Submit { tag, op },
+        });
         self.wake(Place::Client(id), self.now);
         tag
     }
@@ -287,6 +309,7 @@ impl World {
                     self.coverage.see(Seen::ExpiredToldLive)
                 }
                 two_phase::Event::Forgotten { .. } => self.coverage.see(Seen::Forgotten),
+                two_phase::Event::PutOff { .. } => self.coverage.see(Seen::PutOff),
                 two_phase::Event::Repeating { .. } => self.coverage.see(Seen::Repeated),
                 _ => {}
             }
@@ -401,7 +424,8 @@ impl World {
             return self.checker.told_keyed(id, keyed, &outcome);
         }
         match (op, outcome) {
-            (Op::Ledger { request, .. }, Outcome::Stamped(stamp)) => {
+            (_, Outcome::Skipped) => self.coverage.see(Seen::Skipped),
+            (Op::Ledger { request, .. }, Outcome::Stamped(stamp) | Outcome::Repeated(stamp)) => {
                 self.checker.told_stamp(request, stamp);
                 self.read_back(id, request);
             }

@@ -250,6 +250,13 @@ situations! {
     UnreadUnsettled "a question was refused because its accounts were not settled in time (J4)",
     UnreadIncomplete "a question was refused because the leader could not read its journal",
     LedgerRelease "a server of a release without level 6 got a message",
+    // Pipelines.
+    Guarded "a transaction was sent ahead of the answer to its predecessor (O2)",
+    PutOff "a guarded transaction was put off, and sent again (O2)",
+    GateOpened "a transaction waited at its gate for votes of other shards (O3)",
+    GateRefused "a vote of another shard made a guard fail (O3)",
+    Skipped "a pipeline stopped, and skipped a request (O4)",
+    Sequential "an answer in a pipeline was compared with the sequential model (O1)",
     // Full buffers, and recoveries from lost disks.
     BufferFull "a request did not fit into the buffer of its connection (Q1)",
     GaveUp "a gateway gave up the operations of its coordinator (Q2)",

@@ -9,7 +9,9 @@
 //! * [`Checker`] sees everything at once and panics with the number of the violated rule.
 //!   `promises` checks P1 for servers that restart, and `acceptances` checks P2 for servers that
 //!   lead and decide. At the end, [`serializability`] judges the transcript of the clients, and
-//!   for named accounts the events of all shards. `recovery` then lets shards lose
+//!   for named accounts the events of all shards.
+//!   `pipelines` compares ordered requests with a sequential model.
+//!   `recovery` then lets shards lose
 //!   their last slots, and checks what `bank recover` would make of the rest.
 //! * [`Plan`] is drawn from a seed, and [`run`] executes it: faults first, then healing, and then
 //!   everything must come to rest. [`attempt`] catches violations. [`Coverage`] counts the
@@ -41,6 +43,7 @@ mod listing;
 mod network;
 mod outbox;
 mod partition;
+mod pipelines;
 mod plan;
 mod power;
 mod promises;

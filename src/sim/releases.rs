@@ -174,12 +174,14 @@ impl World {
 }
 
 fn needs_level_6(packet: &Packet) -> bool {
-    let has_dry_run =
-        |block| matches!(block, Command::Ledger(block) if block.entries().any(|entry| entry.is_dry_run()));
+    let is_new = |block| match block {
+        Command::Ledger(block) => block.entries().any(|entry| entry.is_dry_run()),
+        other => matches!(other, Command::Guards(_)),
+    };
     match packet {
         Packet::Request(_, Request::Key { .. } | Request::Books { ask: Ask::Resume { .. }, .. }) => true,
         Packet::Request(_, Request::Submit { blocks, .. }) => {
-            command::blocks(&blocks.0).flatten().any(has_dry_run)
+            command::blocks(&blocks.0).flatten().any(is_new)
         }
         _ => false,
     }

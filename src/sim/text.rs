@@ -29,6 +29,7 @@ fn block(command: Command<'_>) -> String {
         Command::Open { has_client_ids: false } => "open".into(),
         Command::Open { has_client_ids: true } => "open for names".into(),
         Command::Touch { session } => format!("touch {session}"),
+        Command::Guards(block) => format!("guard the order from {} on", block.range.id(block.range.first)),
         Command::Mark { session, mark } => format!("mark {session}:{mark}"),
         Command::Transfers { range, records, .. } => format!("transfer {}", list(range, records)),
         Command::Prepare { range, records, .. } => format!("prepare {}", list(range, records)),

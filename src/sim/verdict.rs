@@ -42,7 +42,12 @@ fn operation(client: u32, asked: &Asked, reservations: &Reservations) -> Option<
             return None;
         }
         Op::Ledger { .. } | Op::Account(_) | Op::Query(_) => return None,
-        Op::Open | Op::Lookup(_) | Op::Statement(..) | Op::Confirm { .. } | Op::Settle => return None,
+        Op::Open
+        | Op::Lookup(_)
+        | Op::Statement(..)
+        | Op::Confirm { .. }
+        | Op::Sequence { .. }
+        | Op::Settle => return None,
     };
     let reply = match asked.outcomes.last() {
         Some(Outcome::Committed) => Some(Reply::Committed),
@@ -107,10 +112,10 @@ fn write(asked: &Asked) -> Option<Write> {
     let Op::Ledger { request, .. } = &asked.op else { return None };
     let reply = match asked.outcomes.last() {
         None | Some(Outcome::Unknown) => None,
-        Some(Outcome::Stamped(stamp)) => Some(ledger::Reply::Stamped(*stamp)),
+        Some(Outcome::Stamped(stamp) | Outcome::Repeated(stamp)) => Some(ledger::Reply::Stamped(*stamp)),
         Some(Outcome::Declined(decline)) => Some(ledger::Reply::Declined(*decline)),
         Some(Outcome::Aborted(_)) => Some(ledger::Reply::Aborted),
-        Some(Outcome::Unsupported) => Some(ledger::Reply::Unsent),
+        Some(Outcome::Unsupported | Outcome::Skipped) => Some(ledger::Reply::Unsent),
         Some(other) => panic!("T3: {other:?} is no answer to {request}"),
     };
     Some(Write { request: (**request).clone(), invoked: asked.invoked, replied: asked.answered.zip(reply) })
@@ -135,7 +140,7 @@ fn question(asked: &Asked) -> Option<Question> {
 
 impl World {
     /// The operations of all coordinators, living or not.
-    fn all_asked(&self) -> impl Iterator<Item = (u32, &Asked)> {
+    pub(super) fn all_asked(&self) -> impl Iterator<Item = (u32, &Asked)> {
         let living = self.clients.iter().flat_map(|(id, client)| client.asked.values().map(|a| (*id, a)));
         living.chain(self.departed.iter().map(|(id, asked)| (*id, asked)))
     }

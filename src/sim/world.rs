@@ -87,6 +87,8 @@ pub struct World {
     pub(super) buffer_bytes: usize,
     /// Whether clients ask about their payments of named accounts at once.
     pub(super) reads_back: bool,
+    /// Whether the operations of every second client form a pipeline.
+    pub(super) has_pipelines: bool,
     pub(super) next_client: u32,
     pub(super) next_tag: u64,
     pub(super) recorder: Option<Recorder>,
@@ -117,6 +119,7 @@ impl World {
             thread_lag_us: 0,
             buffer_bytes: CLIENT_BUFFER_BYTES,
             reads_back: false,
+            has_pipelines: false,
             next_client: 1,
             next_tag: 1,
             recorder: None,

@@ -57,7 +57,12 @@ fn described(topology: &Topology, op: &Op) -> Option<Value> {
         Op::Read(account) | Op::ReadFull(account) => {
             return Some(json!({"kind": "balance", "account": account.0}));
         }
-        Op::Open | Op::Lookup(_) | Op::Statement(..) | Op::Confirm { .. } | Op::Settle => return None,
+        Op::Open
+        | Op::Lookup(_)
+        | Op::Statement(..)
+        | Op::Confirm { .. }
+        | Op::Sequence { .. }
+        | Op::Settle => return None,
         Op::Ledger { .. } | Op::Account(_) | Op::Query(_) => return None,
     };
     let fields = |t: &Transfer| json!({"from": t.from.0, "to": t.to.0, "amount": t.amount});

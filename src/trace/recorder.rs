@@ -196,7 +196,9 @@ impl Recorder {
 /// The event of an input of a coordinator, if the page can show it.
 pub(crate) fn coordinator_input(at: Time, place: Place, input: &two_phase::Input) -> Option<Event> {
     let what = match input {
-        two_phase::Input::Submit { tag, op } => What::Submitted { tag: *tag, op: op.clone() },
+        two_phase::Input::Submit { tag, op } | two_phase::Input::Enqueue { tag, op, .. } => {
+            What::Submitted { tag: *tag, op: op.clone() }
+        }
         two_phase::Input::Response { from, response } => {
             What::Received { from: Place::Server(*from), packet: Packet::Response(response.clone()) }
         }

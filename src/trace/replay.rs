@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::recorder::{Event, Packet, Place, What};
 use crate::bank::command::{self, Command, Range};
+use crate::bank::command::{Guard, GuardBlock};
 use crate::bank::numbered::keys::KeyAnswer;
 use crate::bank::{Bank, Effects, Status};
 use crate::config::Topology;
@@ -152,8 +153,12 @@ impl Ledger {
     /// Applies a value. Returns `None` if it needs a later release.
     fn apply(&mut self, value: &[u8]) -> Option<Vec<Entry>> {
         let mut all = Vec::new();
+        let mut guards = None;
         for block in command::encoded_blocks(value) {
             let command = command::blocks(block).next()?.ok()?;
+            if let Command::Guards(block) = command {
+                guards = Some(block);
+            }
             let Some(range) = command.range() else {
                 self.apply_bytes(block)?;
                 if let Command::Clock { .. } = command {
@@ -164,7 +169,10 @@ impl Ledger {
             };
             if is_of_named_accounts(&command) {
                 // No row shows them, so they need not be applied one by one.
-                self.apply_bytes(block)?;
+                let mut guarded = Vec::new();
+                guards.take().into_iter().for_each(|guards| guards.put(&mut guarded));
+                guarded.extend_from_slice(block);
+                self.apply_bytes(&guarded)?;
                 all.extend(entries(block));
                 continue;
             }
@@ -183,6 +191,7 @@ impl Ledger {
                     Command::Transaction { .. } => block.to_vec(),
                     _ => alone(&command, i, id),
                 };
+                let alone = [guards_of(&mut guards, id), alone].concat();
                 let effect = self.apply_one(&alone, purpose, &transfers, has_key)?;
                 all.push(Entry { id, purpose, effect: Some(effect) });
             }
@@ -220,7 +229,7 @@ impl Ledger {
             }
         }
         self.apply_bytes(block)?;
-        let mut status = self.effects.results.first()?.unpack()?.first().copied()?;
+        let mut status = self.effects.results.last()?.unpack()?.first().copied()?;
         let moves = self.effects.commits > 0;
         let mut changes = Vec::new();
         for (account, amount, before) in own {
@@ -291,4 +300,14 @@ fn alone(command: &Command<'_>, i: usize, id: TxnId) -> Vec<u8> {
         (_, None) => command::put_fence(&mut out, range),
     }
     out
+}
+
+/// Takes out the guards of one transaction, as a block of their own.
+fn guards_of(all: &mut Option<GuardBlock<'_>>, id: TxnId) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    if let Some(all) = all {
+        let own: Vec<Guard> = all.take(id).iter().map(|guard| Guard::new(0, guard.distance())).collect();
+        GuardBlock { range: Range::one(id), guards: &own, ..*all }.put(&mut bytes);
+    }
+    bytes
 }

@@ -17,6 +17,7 @@ use crate::two_phase::level_gate;
 use crate::two_phase::link::{Question, TaskKind};
 use crate::two_phase::links::Links;
 use crate::two_phase::reads::Reads;
+use crate::two_phase::transaction::Txn;
 use crate::types::{AccountId, Reason, ShardId, Time};
 
 /// The question whether one account of an operation exists.
@@ -84,15 +85,22 @@ impl KnownAccounts {
 
     /// The last account of an operation that is not known to exist, and its shard.
     pub(super) fn last_unknown(&self, topology: &Topology, work: &Work) -> Option<(AccountId, ShardId)> {
-        let unknown = |account: AccountId| {
-            let (shard, _) = topology.placement().later_place(account)?;
-            self.last.get(&shard).is_none_or(|last| account > *last).then_some((account, shard))
-        };
+        let unknown = |account| self.unknown(topology, account);
         match work {
             Work::Txn(txn) => txn.accounts().filter_map(unknown).max(),
             Work::Read { account, .. } => unknown(*account),
             Work::Account { .. } | Work::Query { .. } => None,
         }
+    }
+
+    /// Whether all accounts of a transaction are known to exist.
+    pub(super) fn has_all(&self, topology: &Topology, txn: &Txn) -> bool {
+        txn.accounts().all(|account| self.unknown(topology, account).is_none())
+    }
+
+    fn unknown(&self, topology: &Topology, account: AccountId) -> Option<(AccountId, ShardId)> {
+        let (shard, _) = topology.placement().later_place(account)?;
+        self.last.get(&shard).is_none_or(|last| account > *last).then_some((account, shard))
     }
 
     fn learn(&mut self, account: AccountId, shard: ShardId) {

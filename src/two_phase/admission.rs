@@ -16,6 +16,7 @@ use crate::two_phase::admission_queue::{Stop, Unsent, Wait, Work};
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::io::{Outcome, Output};
 use crate::two_phase::link::Question;
+use crate::two_phase::order::Held;
 use crate::two_phase::{keyed, level_gate, prepare, reads};
 use crate::types::{AccountId, Reason, ShardId, Time, TxnId};
 
@@ -189,6 +190,9 @@ impl Coordinator {
             Work::Txn(txn) => match txn.client_id() {
                 Some(id) => {
                     _ = prepare::begin_with_client_id(unsent.tag, id, txn, &mut self.groups, &mut self.links)
+                }
+                None if self.pipelines.0.is_arriving(unsent.tag) => {
+                    self.pipelines.0.hold(unsent.tag, Held::Txn(txn))
                 }
                 None => self.admission.push_ready(unsent.tag, txn),
             },

@@ -31,6 +31,7 @@ impl Coordinator {
         let commits = verdicts.iter().all(|verdict| *verdict == Verdict::Commit);
         if !commits {
             let group = self.groups.get_mut(&group_id).expect("it was just read");
+            self.pipelines.0.review(group, out);
             self.retrier.retry_failed(now, group, &mut self.admission, &self.links, &self.timeouts, out);
             for i in (0..verdicts.len()).filter(|i| verdicts[*i] == Verdict::Abort(Reason::StorageFull)) {
                 self.follow_refusal(now, group_id, i, out);
@@ -103,8 +104,8 @@ impl Coordinator {
             return self.recoveries.finish(group_id, &mut self.groups);
         }
         let group = self.groups.remove(group_id);
-        for shard in group.participants {
-            self.links[shard.index()].unfinished.remove(&(group.range.session, group.range.first));
+        for shard in &group.participants {
+            self.links[shard.index()].remove_unfinished(group_id, &group);
         }
     }
 }

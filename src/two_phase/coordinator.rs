@@ -13,9 +13,10 @@ use crate::two_phase::account_discovery::KnownAccounts;
 use crate::two_phase::admission_queue::{AdmissionQueue, Work};
 use crate::two_phase::client_sessions::ClientSessions;
 use crate::two_phase::groups::Groups;
-use crate::two_phase::io::{Found, Input, Op, Outcome, Output};
+use crate::two_phase::io::{Found, Input, Op, Outcome, Output, PipelineId};
 use crate::two_phase::link::{Question, ShardLink, TaskKind};
 use crate::two_phase::links::Links;
+use crate::two_phase::order::{Held, Pipelines, Place};
 use crate::two_phase::own_session::OwnSession;
 use crate::two_phase::reads::{Reads, concerns};
 use crate::two_phase::recovery::{InDoubt, Recoveries};
@@ -23,7 +24,7 @@ use crate::two_phase::retry::Retrier;
 use crate::two_phase::session_expiry::Retirements;
 use crate::two_phase::transaction::{Participants, Txn};
 use crate::two_phase::waiters::Waiters;
-use crate::types::{AccountId, NodeId, Reason, Session, ShardId, Time, Transfer};
+use crate::types::{AccountId, Incidental, NodeId, Reason, Session, ShardId, Time, Transfer};
 
 /// Drives transactions across shards. [`crate::two_phase`] describes the path of a transfer
 /// through it.
@@ -44,6 +45,8 @@ pub struct Coordinator {
     pub(super) groups: Groups,
     pub(super) session: OwnSession,
     pub(super) client_sessions: ClientSessions,
+    /// The model checker submits no pipelines, so it need not compare them.
+    pub(super) pipelines: Incidental<Pipelines>,
     pub(super) admission: AdmissionQueue,
     pub(super) accounts: KnownAccounts,
     pub(super) retrier: Retrier,
@@ -66,6 +69,7 @@ impl Coordinator {
             groups: Groups::default(),
             session: OwnSession::new(),
             client_sessions: ClientSessions::default(),
+            pipelines: Incidental::default(),
             admission: AdmissionQueue::default(),
             accounts: KnownAccounts::default(),
             retrier: Retrier::default(),
@@ -144,6 +148,27 @@ impl Coordinator {
         self.retrier.has_pausing(now, count)
     }
 
+    /// The number of operations that wait in their pipelines.
+    pub(crate) fn waiting_in_pipelines(&self) -> usize {
+        self.pipelines.0.waiting()
+    }
+
+    /// Whether this operation has unanswered predecessors in its pipeline.
+    pub(crate) fn is_behind_others(&self, tag: u64) -> bool {
+        self.pipelines.0.is_behind(tag)
+    }
+
+    /// Keeps a place in a pipeline for a read of several steps, which the caller submits after the
+    /// earlier operations. Later ones do not overtake it until [`Coordinator::release`].
+    pub(crate) fn reserve(&mut self, pipeline: PipelineId, op: &Op) -> Place {
+        self.pipelines.0.reserve(pipeline, op)
+    }
+
+    pub(crate) fn release(&mut self, place: Place) {
+        self.dormant = false;
+        self.pipelines.0.release(place);
+    }
+
     /// The highest sequence number that a client may choose in a session.
     pub(crate) fn max_client_seq(&self) -> u64 {
         client_id_window(self.limits.session_window)
@@ -158,6 +183,9 @@ impl Coordinator {
     pub fn next_deadline(&self) -> Option<Time> {
         if self.dormant {
             return None;
+        }
+        if self.pipelines.0.has_free() {
+            return Some(Time::default());
         }
         let links = self.links.iter().filter_map(|link| link.next_deadline(self.is_idle(link)));
         let wants_session = self.admission.wants_session();
@@ -177,7 +205,9 @@ impl Coordinator {
     pub fn step(&mut self, now: Time, input: Input, out: &mut Output) {
         self.dormant &=
             matches!(input, Input::TurnEnd | Input::Connected(_) | Input::Disconnected(_) | Input::Hint(_));
+        let earlier_answers = out.answers.len();
         match input {
+            Input::Enqueue { pipeline, tag, op } => self.enqueue(now, pipeline, tag, op, out),
             Input::Submit { tag, op: Op::Transfer(transfer) } => {
                 self.submit_transfer(now, tag, transfer, out)
             }
@@ -208,7 +238,37 @@ impl Coordinator {
             Input::TurnEnd if self.dormant => {}
             Input::TurnEnd => self.turn_end(now, out),
         }
-        self.retrier.answered(&mut out.answers);
+        self.retrier.answered(&mut out.answers[earlier_answers..]);
+        self.pipelines.0.answered(&mut out.answers[earlier_answers..]);
+    }
+
+    /// Submits an operation, unless it has to wait for earlier ones of its pipeline (O1).
+    fn enqueue(&mut self, now: Time, pipeline: PipelineId, tag: u64, op: Op, out: &mut Output) {
+        let may_start = self.pipelines.0.push(pipeline, tag, &op);
+        let txn = match op {
+            Op::Transfer(transfer) if may_start => return self.submit_transfer(now, tag, transfer, out),
+            // B4: the time limit of a key counts from now, so such a transaction passes admission
+            // before it waits.
+            op if may_start || op.intent().is_some() => return self.submit(now, tag, op, out),
+            Op::Transfer(transfer) => Txn::transfer(&self.topology, None, transfer),
+            Op::Transaction { id: None, transfers } => Txn::transfers(&self.topology, None, transfers),
+            Op::Ledger { request, user } => Ok(Txn::ledger(&self.topology, request, user)),
+            op => return self.pipelines.0.hold(tag, Held::Op(op)),
+        };
+        match txn {
+            Ok(txn) => self.pipelines.0.hold(tag, Held::Txn(txn)),
+            Err(reason) => out.answer(tag, Outcome::Aborted(reason)),
+        }
+    }
+
+    /// Submits the operations whose predecessors are all answered.
+    pub(super) fn start_free(&mut self, now: Time, out: &mut Output) {
+        while let Some((tag, held)) = self.pipelines.0.next_free(out) {
+            match held {
+                Held::Op(op) => self.submit(now, tag, op, out),
+                Held::Txn(txn) => self.check_accounts_exist(now, tag, Work::Txn(txn), out),
+            }
+        }
     }
 
     /// Does the [step](Coordinator::step) for an [`Op::Transfer`], without building the input. The
@@ -289,6 +349,7 @@ impl Coordinator {
             }
             Op::Lookup(id) => return self.reads.begin_lookup(now, tag, id, &mut self.links, out),
             Op::Confirm { anew } => return self.waiters.confirm(now, tag, anew, &mut self.links),
+            Op::Sequence { .. } => return out.answer(tag, Outcome::Unsupported),
             Op::Settle => return self.waiters.settle(tag),
         };
         match work {

@@ -8,9 +8,10 @@ use std::collections::BTreeSet;
 use smallvec::SmallVec;
 
 use crate::config::{Limits, Timeouts};
+use crate::two_phase::group::Group;
 use crate::two_phase::groups::Groups;
 use crate::two_phase::links::Links;
-use crate::types::Time;
+use crate::types::{ShardId, Time};
 
 /// The load of one shard.
 #[derive(Clone, Copy, Default)]
@@ -33,13 +34,20 @@ pub(super) fn held_groups(
     if executed().map(|(_, group)| group.block_bytes()).sum::<usize>() <= limits.unvoted_bytes {
         return held;
     }
+    // Groups that wait at a gate must leave room for the predecessors that they wait for (O3).
+    let is_asked = |group: &Group, shard: &ShardId| group.shut_gate() != Some(*shard);
     let mut windows = SmallVec::<[Window; 8]>::from_elem(Window::default(), links.len());
     for (_, group) in executed().filter(|(_, group)| group.first_sent.is_some()) {
-        let silent = group.participants.iter().zip(&group.votes).filter(|(_, votes)| votes.is_none());
+        let silent = group
+            .participants
+            .iter()
+            .zip(&group.votes)
+            .filter(|(shard, votes)| votes.is_none() && is_asked(group, shard));
         silent.for_each(|(shard, _)| windows[shard.index()].unvoted_bytes += group.block_bytes());
     }
     for (id, group) in executed().filter(|(_, group)| group.first_sent.is_none()) {
-        let shards = || group.participants.iter().map(|shard| shard.index());
+        let shards =
+            || group.participants.iter().filter(|shard| is_asked(group, shard)).map(|shard| shard.index());
         let is_full = |window: Window| window.is_reserved || window.unvoted_bytes >= limits.unvoted_bytes;
         if shards().all(|index| links[index].leader().is_some() && !is_full(windows[index])) {
             shards().for_each(|index| windows[index].unvoted_bytes += group.block_bytes());

@@ -8,8 +8,9 @@ use crate::bank::{Fingerprint, Note, Status};
 use crate::config::Topology;
 use crate::ledger::{Decline, Stamp};
 use crate::two_phase::io::{Answer, Outcome, Output, Retries};
-use crate::two_phase::link::ShardLink;
+use crate::two_phase::link::{BlockCount, ShardLink};
 use crate::two_phase::links::Links;
+use crate::two_phase::order::Guards;
 use crate::two_phase::transaction::{Contents, Txn};
 use crate::types::{Reason, ShardId, Time};
 
@@ -64,6 +65,8 @@ pub(super) struct Group {
     pub full: bool,
     /// For a recovery: the shard that has the transaction in doubt.
     pub home: Option<ShardId>,
+    /// Set if the transactions were sent ahead of the answers to their predecessors (O2).
+    pub guards: Option<Box<Guards>>,
 }
 
 impl Group {
@@ -86,12 +89,23 @@ impl Group {
             fencing: false,
             full: false,
             home: None,
+            guards: None,
         }
     }
 
     /// Whether the client chose the id of the transaction.
     pub(super) fn has_client_id(&self) -> bool {
         self.fingerprint.is_some()
+    }
+
+    /// The participant that must not be asked for its votes yet (O3).
+    pub(super) fn shut_gate(&self) -> Option<ShardId> {
+        self.guards.as_ref()?.shut_gate()
+    }
+
+    /// Whether a guard may have caused this vote. The shard has then looked at no account or key.
+    fn may_be_put_off(&self, vote: Status) -> bool {
+        self.guards.is_some() && matches!(vote, Status::Contended | Status::Aborted(Reason::LockContention))
     }
 
     pub(crate) fn txn(&self, i: usize) -> Txn {
@@ -139,6 +153,8 @@ impl Group {
             return Some(Verdict::Commit);
         }
         let no = |vote| match vote {
+            // A client hears of such a NO only if a stalled shard prevents the retry.
+            _ if self.may_be_put_off(vote) => Some(Reason::NoQuorum),
             Status::Aborted(reason) => Some(reason),
             Status::Contended => Some(Reason::LockContention),
             // The register belongs to another transaction: one of the two is a transfer inside a
@@ -218,6 +234,7 @@ impl Group {
         match self.votes[self.index(home)].as_ref().map(|votes| votes[i]) {
             None | Some(Status::Closed | Status::Finished | Status::Expired) => false,
             Some(Status::Aborted(Reason::NoQuorum)) => false,
+            Some(vote) if self.may_be_put_off(vote) => false,
             // An id that another client has used, too, says nothing about the key either.
             Some(_) => refusal != Verdict::Abort(Reason::IdReused),
         }
@@ -305,8 +322,12 @@ impl Group {
 
     /// Appends the blocks that ask a participant to execute the transactions, or to vote on them.
     /// Returns their number.
-    pub(crate) fn put_execute(&self, topology: &Topology, link: &ShardLink, out: &mut Vec<u8>) -> usize {
-        self.contents.put(topology, self.range, &self.participants, link, self.is_recoverable, out)
+    pub(crate) fn put_execute(&self, topology: &Topology, link: &ShardLink, out: &mut Vec<u8>) -> BlockCount {
+        if let Some(guards) = &self.guards {
+            guards.put(self.range, self.index(link.shard), out);
+        }
+        let own = self.contents.put(topology, self.range, &self.participants, link, self.is_recoverable, out);
+        BlockCount { guards: self.guards.is_some().into(), own }
     }
 
     pub(crate) fn put_fence(&self, out: &mut Vec<u8>) {
@@ -337,7 +358,7 @@ impl Group {
     pub(crate) fn block_bytes(&self) -> usize {
         let count = self.range.count as usize;
         let outcome = command::transfers_bytes(count) + count.div_ceil(8);
-        outcome.max(self.contents_bytes)
+        outcome.max(self.contents_bytes) + self.guards.as_ref().map_or(0, |guards| guards.bytes())
     }
 
     /// Why the group cannot be executed at present. A group that is fenced for lack of space stays

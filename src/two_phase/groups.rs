@@ -29,6 +29,10 @@ impl Groups {
         self.last_id
     }
 
+    pub(super) fn last_id(&self) -> u64 {
+        self.last_id
+    }
+
     pub(super) fn get_mut(&mut self, group_id: &u64) -> Option<&mut Group> {
         self.by_id.get_mut(group_id)
     }

@@ -15,7 +15,7 @@ use crate::ledger::{self, Account, AccountInfo, Decline, Query, Reading, Stamp, 
 use crate::two_phase::message::{Request, Response};
 use crate::two_phase::servers::Reach;
 use crate::types::{
-    AccountId, Ballot, KeyText, NodeId, Reason, Session, ShardId, Time, Transfer, Transfers, TxnId,
+    AccountId, Ballot, KeyText, NodeId, Reason, Session, ShardId, Time, Transfer, Transfers, TxnId, Value,
 };
 
 /// The operations that clients submit.
@@ -85,6 +85,12 @@ pub enum Op {
     Account(Account),
     /// A valid question about the past of named accounts.
     Query(Arc<Query>),
+    /// Encoded transactions of named accounts, which a program sends to a gateway. The gateway runs
+    /// as many of the first ones as it can take, as a pipeline of their own.
+    Sequence {
+        calls: Value,
+        stops_at_refusal: bool,
+    },
 }
 
 impl Op {
@@ -120,7 +126,24 @@ impl Op {
 
     /// Whether it may change an account or a key.
     pub(crate) fn is_transaction(&self) -> bool {
-        matches!(self, Op::Ledger { .. }) || !self.transfers().is_empty()
+        matches!(self, Op::Ledger { .. } | Op::Sequence { .. }) || !self.transfers().is_empty()
+    }
+
+    /// Whether the bank recognises another copy of it. The library gives a key to every request of
+    /// named accounts that needs one for that.
+    pub(crate) fn is_identified(&self) -> bool {
+        self.id().is_some() || self.has_key() || matches!(self, Op::Ledger { .. } | Op::Sequence { .. })
+    }
+
+    /// The outcome if no server has received it.
+    pub(crate) fn unsent(&self) -> Outcome {
+        match self {
+            // An earlier copy may be under way.
+            _ if self.is_identified() => Outcome::Unknown,
+            Op::Lookup(_) => Outcome::NoAnswer,
+            Op::Open => Outcome::Aborted(Reason::NoSession),
+            _ => Outcome::Aborted(Reason::NoQuorum),
+        }
     }
 
     /// The transfers of numbered accounts that it asks for. Requests for reserved money name them
@@ -175,10 +198,40 @@ impl From<grammar::Command> for Op {
     }
 }
 
+/// Names a pipeline. Its caller chooses the number.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct PipelineId {
+    pub number: u64,
+    pub mode: PipelineMode,
+}
+
+/// The kinds of pipelines. One that can stop has only transactions of named accounts, gets all of
+/// them in one turn, and tells [`Outcome::Repeated`] from a first success.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum PipelineMode {
+    /// As many transactions as possible are sent ahead of the answers to their predecessors.
+    Overlapping,
+    /// None is sent ahead of a transaction across shards. The pipeline never meets its own locks
+    /// then, and the logs show no needless attempts.
+    LocalOverlap,
+    /// It stops when a transaction has to be submitted again, so that the caller can do that in
+    /// order (O4).
+    UntilUnknown,
+    /// Each transaction takes effect only if all earlier ones have, whatever their accounts are
+    /// (O4).
+    UntilRefused,
+}
+
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Input {
     /// The caller chooses `tag`, and the answer returns it.
     Submit {
+        tag: u64,
+        op: Op,
+    },
+    /// Like `Submit`, in order with the earlier operations of a pipeline (O1).
+    Enqueue {
+        pipeline: PipelineId,
         tag: u64,
         op: Op,
     },
@@ -276,6 +329,38 @@ pub enum Outcome {
     Account(Box<AccountInfo>),
     /// The answer to [`Op::Query`], unless that is [`Outcome::Unsupported`].
     Read(Box<Result<Reading, Unread>>),
+    /// An earlier request with the same key has taken effect with this stamp.
+    Repeated(Stamp),
+    /// The operation did nothing, because its pipeline has stopped (O4).
+    Skipped,
+    /// The answer to [`Op::Sequence`]. The transactions behind these were skipped.
+    Sequence(Vec<StepOutcome>),
+}
+
+/// The [`Outcome`] of one transaction of a sequence. A decoder must not find outcomes nested
+/// without a limit, so this is a type of its own.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum StepOutcome {
+    Stamped { stamp: Stamp, is_repeated: bool },
+    Declined(Decline),
+    Aborted(Reason),
+    Unsupported,
+    Skipped,
+    Unknown,
+}
+
+impl From<Outcome> for StepOutcome {
+    fn from(outcome: Outcome) -> StepOutcome {
+        match outcome {
+            Outcome::Stamped(stamp) => StepOutcome::Stamped { stamp, is_repeated: false },
+            Outcome::Repeated(stamp) => StepOutcome::Stamped { stamp, is_repeated: true },
+            Outcome::Declined(decline) => StepOutcome::Declined(decline),
+            Outcome::Aborted(reason) => StepOutcome::Aborted(reason),
+            Outcome::Unsupported => StepOutcome::Unsupported,
+            Outcome::Skipped => StepOutcome::Skipped,
+            _ => StepOutcome::Unknown,
+        }
+    }
 }
 
 /// The answer to a question about a transaction.
@@ -344,6 +429,10 @@ pub enum Event {
     },
     /// These transfers failed only because of others in progress, and are repeated.
     Repeating {
+        transfers: usize,
+    },
+    /// These guarded transactions return to their pipelines (O2).
+    PutOff {
         transfers: usize,
     },
     /// No shard remembers these transactions, so their outcomes are lost for good.

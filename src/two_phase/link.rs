@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::bank::{BlockResult, Status};
 use crate::config::Timeouts;
 use crate::two_phase::clock::ShardClock;
+use crate::two_phase::group::Group;
 use crate::two_phase::level_gate::KnownLevel;
 use crate::two_phase::servers::Servers;
 use crate::types::{AccountId, NodeId, Session, ShardId, Time, TxnId};
@@ -129,13 +130,20 @@ pub(crate) struct SentRequest {
     /// How many blocks with marks precede those of the tasks.
     pub marks: usize,
     /// The number of blocks of each task. The task itself may be gone when the response arrives.
-    pub blocks: Vec<usize>,
+    pub blocks: Vec<BlockCount>,
+}
+
+/// The blocks of one task. A block of guards comes first, and its result says nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct BlockCount {
+    pub guards: usize,
+    pub own: usize,
 }
 
 impl SentRequest {
     /// The number of results that the response must have.
     pub(crate) fn block_count(&self) -> usize {
-        self.marks + self.blocks.iter().sum::<usize>()
+        self.marks + self.blocks.iter().map(|count| count.guards + count.own).sum::<usize>()
     }
 
     /// Pairs each task with its result. A task with one block for each of its transactions gets the
@@ -146,10 +154,11 @@ impl SentRequest {
     ) -> impl Iterator<Item = (TaskId, BlockResult)> {
         let mut results = results.into_iter().skip(self.marks);
         self.tasks.iter().zip(&self.blocks).map_while(move |(id, blocks)| {
-            if *blocks == 1 {
+            results.by_ref().take(blocks.guards).for_each(drop);
+            if blocks.own == 1 {
                 return Some((*id, results.next()?));
             }
-            let statuses: Vec<Status> = results.by_ref().take(*blocks).map(|r| only_status(&r)).collect();
+            let statuses: Vec<Status> = results.by_ref().take(blocks.own).map(|r| only_status(&r)).collect();
             Some((*id, BlockResult::pack(*statuses.first()?, &statuses)))
         })
     }
@@ -195,6 +204,8 @@ pub(super) struct ShardLink {
     pub was_idle: bool,
     /// Groups that are not finished at this shard, by session and first sequence number.
     pub unfinished: BTreeMap<(Session, u64), u64>,
+    /// The first register that the guards of each of them read, with the id of the group (O2).
+    guarded: BTreeSet<(Session, u64, u64)>,
     /// The last mark that was sent for each session. An old session with unfinished transactions
     /// still needs its window to move.
     pub sent_marks: BTreeMap<Session, u64>,
@@ -223,6 +234,7 @@ impl ShardLink {
             outcomes_due: None,
             was_idle: true,
             unfinished: BTreeMap::new(),
+            guarded: BTreeSet::new(),
             sent_marks: BTreeMap::new(),
         }
     }
@@ -280,11 +292,31 @@ impl ShardLink {
         }
     }
 
-    /// The first sequence number and the id of the oldest unfinished group of a session at this
-    /// shard. The sequence number is the session's mark (T7).
+    /// Keeps the mark from passing a group, and the registers that its guards read.
+    pub(super) fn add_unfinished(&mut self, id: u64, group: &Group) {
+        self.unfinished.insert((group.range.session, group.range.first), id);
+        self.guarded.extend(self.first_guarded(id, group));
+    }
+
+    pub(super) fn remove_unfinished(&mut self, id: u64, group: &Group) {
+        self.unfinished.remove(&(group.range.session, group.range.first));
+        if let Some(register) = self.first_guarded(id, group) {
+            self.guarded.remove(&register);
+        }
+    }
+
+    fn first_guarded(&self, id: u64, group: &Group) -> Option<(Session, u64, u64)> {
+        let seq = group.guards.as_ref()?.first_needed(group.index(self.shard));
+        (seq < group.range.first).then_some((group.range.session, seq, id))
+    }
+
+    /// The first sequence number of a session that an unfinished group needs at this shard, and the
+    /// id of that group. The sequence number is the session's mark (T7).
     pub(crate) fn oldest(&self, session: Session) -> Option<(u64, u64)> {
         let mut groups = self.unfinished.range((session, 0)..=(session, u64::MAX));
-        groups.next().map(|((_, first), group)| (*first, *group))
+        let own = groups.next().map(|((_, first), group)| (*first, *group))?;
+        let mut guarded = self.guarded.range((session, 0, 0)..(session, own.0, 0));
+        Some(guarded.next().map_or(own, |(_, seq, group)| (*seq, *group)))
     }
 
     /// Sessions with unfinished groups at this shard.

@@ -40,6 +40,7 @@
 //!
 //! | part | file | state |
 //! |---|---|---|
+//! | `Pipelines` | `order/` | operations that must not overtake each other |
 //! | `AdmissionQueue` | `admission_queue.rs` | operations that were not sent yet |
 //! | `KnownAccounts` | `account_discovery.rs` | the numbered accounts that are known to exist |
 //! | `OwnSession` | `own_session.rs` | the coordinator's session and its sequence numbers |
@@ -91,6 +92,7 @@ mod link;
 mod links;
 pub mod message;
 mod named;
+mod order;
 mod own_session;
 mod prepare;
 mod reads;
@@ -107,7 +109,8 @@ mod waiters;
 
 pub use coordinator::Coordinator;
 pub(crate) use io::Answer;
-pub use io::{Event, Found, Input, Op, Outcome, Output, Retries};
+pub use io::{Event, Found, Input, Op, Outcome, Output, PipelineId, PipelineMode, Retries, StepOutcome};
+pub(crate) use order::Place;
 
 pub(crate) use client_sessions::SIGNS_OF_LIFE;
 pub(crate) use servers::Reach;

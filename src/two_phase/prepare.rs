@@ -142,11 +142,15 @@ fn begin_batch(
         let most = limits.group_max.min(session.window_left(current, participants, links, limits));
         let Some((contents, tags)) = batch.take_group(most, limits.frame_bytes) else { return };
         let range = session.take_range(current, tags.len());
-        let group_id = begin_group(Group::new(range, participants.to_vec(), contents, tags), groups, links);
-        for shard in participants {
-            links[shard.index()].unfinished.insert((current, range.first), group_id);
-        }
+        begin_in_own_session(Group::new(range, participants.to_vec(), contents, tags), groups, links);
     }
+}
+
+/// Begins a group whose ids the coordinator chose. No mark passes it until it is finished (T7).
+pub(super) fn begin_in_own_session(group: Group, groups: &mut Groups, links: &mut Links) {
+    let group_id = begin_group(group, groups, links);
+    let group = &groups[&group_id];
+    group.participants.iter().for_each(|shard| links[shard.index()].add_unfinished(group_id, group));
 }
 
 /// Begins a transaction under the id that its client chose. It forms a group of its own.

@@ -7,9 +7,9 @@ use crate::bank::{BlockResult, command};
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::group::Group;
 use crate::two_phase::io::Output;
-use crate::two_phase::link::{Question, SentRequest, TaskId, TaskKind};
+use crate::two_phase::link::{BlockCount, Question, SentRequest, TaskId, TaskKind};
 use crate::two_phase::message::Request;
-use crate::types::{NodeId, Time, Value};
+use crate::types::{NodeId, ShardId, Time, Value};
 
 /// How long outcomes wait for a request that they can precede (T3).
 const OUTCOME_DELAY: Duration = Duration::from_millis(1);
@@ -81,7 +81,7 @@ impl Coordinator {
     }
 
     /// Appends the blocks of a task, and returns their number.
-    fn put_blocks(&self, index: usize, kind: TaskKind, out: &mut Vec<u8>) -> usize {
+    fn put_blocks(&self, index: usize, kind: TaskKind, out: &mut Vec<u8>) -> BlockCount {
         match kind {
             TaskKind::Open => command::put_open(out),
             TaskKind::OpenFor { .. } => command::with_client_id::put_open(out),
@@ -95,7 +95,7 @@ impl Coordinator {
             }
             TaskKind::Read { .. } => unreachable!("reads are not blocks"),
         }
-        1
+        BlockCount { guards: 0, own: 1 }
     }
 
     fn send_read(
@@ -135,7 +135,7 @@ impl Coordinator {
             .ready
             .iter()
             .copied()
-            .filter(|(kind, _)| self.may_send(*kind, held) && has_room(*kind))
+            .filter(|(kind, _)| self.may_send(*kind, link.shard, held) && has_room(*kind))
             .partition(|(kind, _)| matches!(kind, TaskKind::Outcome { .. }));
         let link = &mut self.links[index];
         if outcomes.is_empty() {
@@ -151,7 +151,7 @@ impl Coordinator {
         [outcomes, others].concat()
     }
 
-    fn may_send(&self, kind: TaskKind, held: &BTreeSet<u64>) -> bool {
+    fn may_send(&self, kind: TaskKind, shard: ShardId, held: &BTreeSet<u64>) -> bool {
         let group = match kind {
             TaskKind::Execute { group } if held.contains(&group) => return false,
             TaskKind::Execute { group } => &self.groups[&group],
@@ -163,6 +163,9 @@ impl Coordinator {
             }
             _ => return true,
         };
+        if group.shut_gate() == Some(shard) {
+            return false;
+        }
         // T8: no part of a transaction is sent until every participant is known to have a majority.
         let reachable = group.first_sent.is_some()
             || group.participants.iter().all(|p| self.links[p.index()].leader().is_some());
@@ -206,7 +209,7 @@ struct Frame {
     blocks: Vec<u8>,
     tasks: Vec<TaskId>,
     /// The number of blocks of each task.
-    counts: Vec<usize>,
+    counts: Vec<BlockCount>,
     marks: usize,
     /// The most bytes of the answers to its fences. They are much longer than the fences, and the
     /// response has to fit into a frame, too.

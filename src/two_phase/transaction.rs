@@ -317,7 +317,7 @@ impl Txn {
     }
 
     /// An upper bound for the size of its block.
-    fn block_bytes(&self) -> usize {
+    pub(super) fn block_bytes(&self) -> usize {
         match &self.body {
             Body::Ledger(body) => body.block_bytes,
             _ => command::transaction_bytes(self.participants.len(), self.body.transfers().len()),

@@ -5,12 +5,14 @@ use crate::two_phase::flow_control;
 use crate::two_phase::io::Output;
 use crate::two_phase::link::ShardLink;
 use crate::two_phase::message::Request;
+use crate::two_phase::order::Sender;
 use crate::types::Time;
 
 impl Coordinator {
     /// Sends everything that this turn has prepared, and acts on answers that did not arrive in
     /// time.
     pub(super) fn turn_end(&mut self, now: Time, out: &mut Output) {
+        let earlier_answers = out.answers.len();
         for index in 0..self.links.len() {
             self.expire_lost(now, index, out);
             if self.is_idle(&self.links[index]) {
@@ -25,15 +27,13 @@ impl Coordinator {
                 self.enter_no_quorum(now, index, out);
             }
         }
-        self.admit(now, out);
-        self.form_groups(now, out);
-        self.reads.begin_key_checks(now, &mut self.links, &self.timeouts, out);
+        self.begin_operations(now, earlier_answers, out);
         let held = flow_control::held_groups(now, &self.groups, &self.links, &self.timeouts, &self.limits);
         for index in 0..self.links.len() {
             self.flush(now, index, &held, out);
             self.probe(now, index, out);
         }
-        self.waiters.answer(&self.links, self.admission.is_at_rest(), out);
+        self.waiters.answer(&self.links, self.admission.is_at_rest() && self.pipelines.0.is_empty(), out);
         self.dormant = self.links.is_lazy()
             && self.admission.is_at_rest()
             && self.waiters.is_empty()
@@ -42,6 +42,32 @@ impl Coordinator {
             // T8: the last waiter may have been answered after the probes, and no turn follows.
             self.links.iter_mut().for_each(|link| link.was_idle = true);
         }
+    }
+
+    /// Turns waiting operations into tasks. One that is refused frees its successors in this turn.
+    /// The pipelines know the first `seen` answers.
+    fn begin_operations(&mut self, now: Time, mut seen: usize, out: &mut Output) {
+        loop {
+            let last_group = self.groups.last_id();
+            self.start_free(now, out);
+            self.admit(now, out);
+            self.form_groups(now, out);
+            self.reads.begin_key_checks(now, &mut self.links, &self.timeouts, out);
+            self.pipelines.0.note_groups(&self.groups, last_group);
+            self.pipelines.0.answered(&mut out.answers[seen..]);
+            seen = out.answers.len();
+            if !self.pipelines.0.has_free() {
+                break;
+            }
+        }
+        let Coordinator { pipelines, session, groups, links, accounts, topology, timeouts, limits, .. } =
+            self;
+        pipelines.0.send_ahead(
+            now,
+            Sender { session, groups, links, accounts, topology, timeouts, limits },
+            out,
+        );
+        pipelines.0.open_gates(groups);
     }
 
     fn probe(&mut self, now: Time, index: usize, out: &mut Output) {

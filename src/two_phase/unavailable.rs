@@ -215,6 +215,7 @@ impl Coordinator {
     /// Refuses the transactions up to this tag that were never sent, and fences the others (T8).
     /// The rest of their groups shares their fate.
     pub(super) fn give_up_overdue(&mut self, now: Time, last_tag: u64, out: &mut Output) {
+        self.pipelines.0.give_up(last_tag, out);
         for (tag, txn) in self.admission.take_overdue(last_tag) {
             out.answer(tag, txn.unsent(Reason::NoQuorum));
         }
@@ -242,6 +243,10 @@ impl Coordinator {
         let group = self.groups.get_mut(&group_id).expect("T3: a group is told before it finishes");
         let tag = group.tags[i];
         let txn = group.txn(i);
+        // O2: a retry must not leave the guards behind.
+        if group.guards.is_some() && group.is_restriction(i) {
+            return self.pipelines.0.put_off(group, i);
+        }
         if group.told[i] == Told::Nothing
             && (group.is_restriction(i) || reads::can_read_key(&txn, &self.links))
         {

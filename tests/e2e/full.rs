@@ -208,12 +208,7 @@ impl Bank {
     fn run(&mut self, ops: Vec<Op>) -> Vec<Outcome> {
         let (first, count) = (self.next_tag, ops.len());
         self.next_tag += count as u64;
-        let accounts = |op: &Op| match op {
-            Op::Transfer(t) => vec![t.from, t.to],
-            Op::Read(account) => vec![*account],
-            _ => vec![],
-        };
-        let rows = (first..).zip(ops).map(|(tag, op)| Row { tag, accounts: accounts(&op), op });
+        let rows = (first..).zip(ops).map(|(tag, op)| Row { tag, op });
         self.client.send(Command::Rows { rows: rows.collect(), in_flight: 8192, race: false });
         let mut outcomes = vec![Outcome::Unknown; count];
         loop {

@@ -37,6 +37,7 @@ mod left_out;
 mod library;
 mod local;
 mod logs;
+mod order;
 mod past;
 mod perf;
 mod power;

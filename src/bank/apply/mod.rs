@@ -9,12 +9,14 @@
 //!    take part. The outcome then settles the lock.
 //!
 //! The other files of this folder serve these steps: [`keys`] uses keys and reservations up,
-//! `ledger` takes the steps for named accounts, `batches` takes the first one for a whole block,
-//! `prefetch` hides cache misses, `parts` lists the state for digests and snapshots, and `restored`
-//! turns a copy into a new bank with the help of `stopped`.
+//! `named` takes the steps for named accounts, `guards` keeps the order of pipelines, `batches`
+//! takes the first one for a whole block, `prefetch` hides cache misses, `parts` lists the state
+//! for digests and snapshots, and `restored` turns a copy into a new bank with the help of
+//! `stopped`.
 
 mod commit;
 mod effects;
+mod guards;
 mod named;
 mod numbered;
 mod parts;
@@ -28,7 +30,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use crate::bank::apply::rule_upgrade::GROWTH;
-use crate::bank::command::{self, Command, Range};
+use crate::bank::command::{self, Command, GuardBlock, Range};
 use crate::bank::digest::{TRAIL, share};
 use crate::bank::locks::LockTable;
 use crate::bank::notes::Notes;
@@ -40,7 +42,7 @@ use crate::bank::session::Register;
 use crate::bank::session_table::ActiveSession;
 use crate::bank::sessions::Sessions;
 use crate::bank::{BlockResult, Fingerprint, Ledger, Status, UserRecords};
-use crate::config::rules::LEDGER;
+use crate::config::rules::{LEDGER, RECOVERABLE};
 use crate::config::{Rules, Topology};
 use crate::hash::crc32c;
 use crate::ledger::Stamp;
@@ -48,6 +50,7 @@ use crate::types::{NodeId, Reason, Rejoined, ShardId, Slot, Transfer, TxnId, Val
 
 pub(crate) use effects::NewerRules;
 pub use effects::{Committed, Effects};
+use guards::check_guards;
 use numbered::batches::Batch;
 use numbered::prefetch::KeyHashes;
 pub(crate) use restored::{NumbersUsedUp, begin_anew, begin_mended};
@@ -129,8 +132,17 @@ impl Bank {
         let mut key_hashes = KeyHashes::new(&value.0);
         // Consecutive blocks of one session look it up once.
         let mut active: Option<ActiveSession> = None;
+        let mut guards = None;
         for block in command::blocks(&value.0) {
             let command = block.expect("P4: the leader checked these bytes before it proposed them");
+            if let Command::Guards(block) = command
+                && self.rules.level >= RECOVERABLE
+            {
+                self.ledger.raise_time(block.not_before);
+                guards = Some(block);
+                effects.results.push(BlockResult::pack(Status::Done, &[Status::Done]));
+                continue;
+            }
             let range = command.range();
             if let Some(other) =
                 active.take_if(|active| range.is_none_or(|range| range.session != active.id()))
@@ -141,7 +153,8 @@ impl Bank {
             let result = match range {
                 Some(range) => {
                     let key = command.attempt().map(|_| key_hashes.next(self));
-                    self.apply_transactions(&command, range, key, &mut active, effects)
+                    guards.take_if(|guards| !guards.covers(range));
+                    self.apply_transactions(&command, range, (key, &mut guards), &mut active, effects)
                 }
                 None => self.apply_other(&command, effects),
             };
@@ -163,7 +176,7 @@ impl Bank {
         &mut self,
         command: &Command<'_>,
         range: Range,
-        key: Option<u128>,
+        (key, guards): (Option<u128>, &mut Option<GuardBlock<'_>>),
         active: &mut Option<ActiveSession>,
         effects: &mut Effects,
     ) -> BlockResult {
@@ -175,7 +188,7 @@ impl Bank {
             None => self.sessions.take(range.session, self.rules.level).map(|session| active.insert(session)),
         };
         match session {
-            Ok(session) => self.execute_block(command, range, key, session, &mut statuses, effects),
+            Ok(session) => self.execute_block(command, range, (key, guards), session, &mut statuses, effects),
             Err(status) => statuses.resize(range.count as usize, status),
         }
         let result = match effects.notes.is_empty() {
@@ -196,14 +209,14 @@ impl Bank {
         &mut self,
         command: &Command<'_>,
         range: Range,
-        key: Option<u128>,
+        (key, guards): (Option<u128>, &mut Option<GuardBlock<'_>>),
         session: &mut ActiveSession,
         statuses: &mut Vec<Status>,
         effects: &mut Effects,
     ) {
         let txn = |(index, seq)| TxnRef { index, id: range.id(seq), name: command.name(index) };
         let txns = range.seqs().enumerate().map(txn);
-        let is_unused = session.state().is_unused(&range.seqs());
+        let is_unused = guards.is_none() && session.state().is_unused(&range.seqs());
         match *command {
             Command::Transfers { records, has_client_ids: false, .. } if is_unused => {
                 let batch = Batch { range, records, session, statuses, effects };
@@ -216,19 +229,24 @@ impl Bank {
                     bank.plan_lock(transfer, &partner, false).map(|lock| bank.take_lock(id, lock))
                 });
             }
-            Command::Transfers { records, .. } => {
-                statuses.extend(txns.map(|txn| self.transfer(session, txn, records.get(txn.index), effects)))
-            }
+            Command::Transfers { records, .. } => statuses.extend(txns.map(|txn| {
+                check_guards(guards, session, txn);
+                self.transfer(session, txn, records.get(txn.index), effects)
+            })),
             Command::Prepare { participants, records, .. } => {
                 let partner = self.partner(participants);
-                statuses.extend(
-                    txns.map(|txn| self.prepare(session, txn, &partner, records.get(txn.index), effects)),
-                );
+                statuses.extend(txns.map(|txn| {
+                    check_guards(guards, session, txn);
+                    self.prepare(session, txn, &partner, records.get(txn.index), effects)
+                }));
             }
             Command::Transaction { ref transaction, .. } => {
-                statuses.extend(txns.map(|txn| self.transact(session, txn, transaction, key, effects)));
+                statuses.extend(txns.map(|txn| {
+                    check_guards(guards, session, txn);
+                    self.transact(session, txn, transaction, key, effects)
+                }));
             }
-            Command::Ledger(ref block) => self.execute_entries(block, session, statuses, effects),
+            Command::Ledger(ref block) => self.execute_entries(block, guards, session, statuses, effects),
             Command::Fence { .. } => {
                 statuses.extend(txns.map(|txn| self.fence(session, txn, effects)));
                 let notes = range.seqs().map(|seq| self.notes.get(range.id(seq)));
@@ -258,6 +276,7 @@ impl Bank {
                 Status::Busy
             }
             Command::Expire { expired: Some(_), .. } | Command::MoreSessions if level == 0 => Status::Invalid,
+            Command::Guards(_) => Status::Invalid,
             Command::MoreSessions => self.sessions.issue_more(),
             Command::Mark { session, mark } => self.sessions.advance_mark(session, mark, level),
             Command::Touch { session } if self.sessions.is_naming(session) => Status::Done,

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::commit::{answer_by_key, existing_answer};
+use super::guards::check_guards;
 use super::{Bank, Effects, TxnRef};
-use crate::bank::command::{LedgerBlock, LedgerEntry, Range};
+use crate::bank::command::{GuardBlock, LedgerBlock, LedgerEntry, Range};
 use crate::bank::locks::Lock;
 use crate::bank::named::{Known, Ledger, Refusal};
 use crate::bank::numbered::keys::KeyAnswer;
@@ -23,6 +24,7 @@ impl Bank {
     pub(super) fn execute_entries(
         &mut self,
         block: &LedgerBlock<'_>,
+        guards: &mut Option<GuardBlock<'_>>,
         session: &mut ActiveSession,
         statuses: &mut Vec<Status>,
         effects: &mut Effects,
@@ -41,6 +43,7 @@ impl Bank {
             self.ledger.look_ahead(&next, &mut known);
             for ((entry, known), seq) in next.iter().zip(&known).zip(&mut seqs) {
                 let txn = TxnRef { index: statuses.len(), id: block.range.id(seq), name: None };
+                check_guards(guards, session, txn);
                 let (status, note) = self.execute_entry(session, txn, block, entry, known, effects);
                 statuses.push(status);
                 effects.notes.push(note);

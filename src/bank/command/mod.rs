@@ -10,6 +10,7 @@
 
 mod encode;
 mod entry;
+mod guards;
 mod ledger;
 mod records;
 #[cfg(test)]
@@ -35,6 +36,7 @@ use crate::types::{
 pub use encode::*;
 pub use entry::{EntryTransfer, LedgerEntry, put_entry};
 pub(crate) use entry::{MAX_SINGLE_ENTRY_BYTES, entry_bytes, put_joined_entry, set_dry_run};
+pub use guards::{Guard, GuardBlock};
 pub(crate) use ledger::ledger_bytes;
 pub use ledger::{LedgerBlock, StampRecord, put_ledger, set_findings, set_wall_time};
 pub use records::TransferRecords;
@@ -262,6 +264,8 @@ pub enum Command<'a> {
     Forget(u64),
     /// Stores changes of the bank's users (U1). Only leaders propose this.
     Users(UsersBlock<'a>),
+    /// Makes the transactions of the next blocks depend on earlier ones (O2).
+    Guards(GuardBlock<'a>),
 }
 
 /// Encoded records, which are known to be well formed.
@@ -354,6 +358,7 @@ const WALL_TIME: u8 = 18;
 const RAISE: u8 = 19;
 const FORGET: u8 = 20;
 const USERS: u8 = 21;
+const GUARDS: u8 = 22;
 
 /// The servers that a value readmits, in order.
 pub(crate) fn rejoined(value: &Value) -> Vec<(NodeId, Rejoined)> {
@@ -476,6 +481,9 @@ pub fn check(value: &[u8]) -> Result<Size, ValueError> {
         if matches!(block, Command::Ledger(block) if !block.is_valid()) {
             return Err(ValueError::Block(size.blocks, BlockError::Fields(LEDGER)));
         }
+        if matches!(block, Command::Guards(block) if !block.is_valid()) {
+            return Err(ValueError::Block(size.blocks, BlockError::Fields(GUARDS)));
+        }
         size.entries += if let Command::Ledger(block) = block { block.range.count as usize } else { 0 };
         size.needs_wall_time |= matches!(block, Command::Ledger(_) | Command::WallTime(_));
         size.sequences += block.work();
@@ -502,7 +510,7 @@ fn take<'a>(rest: &mut &'a [u8]) -> Result<Command<'a>, BlockError> {
         _ if header.has_client_ids > u8::from(can_be_named) || header.widths.get() != 0 && !can_be_narrow => {
             None
         }
-        TRANSFERS | PREPARE | OUTCOME | FENCE | LEDGER | STAMPED_OUTCOME => {
+        TRANSFERS | PREPARE | OUTCOME | FENCE | LEDGER | STAMPED_OUTCOME | GUARDS => {
             header.batch(header.range(MAX_COUNT)?, body)
         }
         TRANSACTION => header.transaction(header.range(Transfer::MAX_PER_TRANSACTION)?, body),
@@ -628,6 +636,9 @@ impl Header {
             }
             LEDGER if participants[1].0 == 0 => {
                 Command::Ledger(LedgerBlock::decode(range, participants[0].0.into(), body)?)
+            }
+            GUARDS if participants[0].0 <= 1 && participants[1].0 == 0 => {
+                Command::Guards(GuardBlock::decode(range, participants[0].0 == 1, body)?)
             }
             FENCE => Command::Fence { range, names: names(body)? },
             _ => return None,

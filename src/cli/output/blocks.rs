@@ -15,6 +15,9 @@ pub(crate) fn blocks(value: &[u8]) -> Vec<String> {
         Ok(Command::Open { has_client_ids: false }) => "open".into(),
         Ok(Command::Open { has_client_ids: true }) => "open for names".into(),
         Ok(Command::Touch { session }) => format!("touch {session}"),
+        Ok(Command::Guards(block)) => {
+            format!("guard the order from {} on", block.range.id(block.range.first))
+        }
         Ok(Command::Mark { session, mark }) => format!("mark {session}:{mark}"),
         Ok(Command::Transfers { range: r, .. }) => format!("transfers {}", range(r)),
         Ok(Command::Prepare { range: r, participants: [a, b], .. }) => {

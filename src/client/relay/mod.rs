@@ -31,14 +31,14 @@ use rand::seq::SliceRandom;
 
 use crate::bank::numbered::reservations::Intent;
 use crate::client::config_reload::ReloadedConfig;
-use crate::codec::{Opener, kind};
+use crate::codec::{OLDEST_VERSION, Opener, VERSION, kind};
 use crate::config::Timeouts;
 use crate::net::call::named::{self, Stamped};
 use crate::net::call::{Call, CallAnswer, CallResult};
 use crate::net::connections::client_loop::{ClientThread, Poller};
 use crate::net::connections::tagged::Tagged;
 use crate::net::connections::{Conns, Context, Item, Received, Role};
-use crate::two_phase::{Op, Outcome};
+use crate::two_phase::{Op, Outcome, StepOutcome};
 use crate::types::{NodeId, Reason, Time};
 
 /// The number of calls in progress that a gateway accepts from its only client.
@@ -174,28 +174,28 @@ pub(crate) fn is_unreached(outcome: &Outcome) -> bool {
 /// Whether another copy of the operation does no harm after this outcome. It would if the outcome
 /// was an abort, or if nothing identifies the transaction.
 pub(crate) fn may_repeat(op: &Op, outcome: &Outcome) -> bool {
-    !op.is_transaction() || is_identified(op) && *outcome == Outcome::Unknown
+    !op.is_transaction() || op.is_identified() && *outcome == Outcome::Unknown
 }
 
-/// Whether a gateway of release 0.2.0 can decode the operation.
-fn is_in_0_2_0(op: &Op) -> bool {
-    !matches!(op, Op::KeyedBy { .. } | Op::Ledger { .. } | Op::Account(_) | Op::Query(_))
-        && op.intent() != Some(Intent::Cancel)
-}
-
-fn is_identified(op: &Op) -> bool {
-    // The library gives a key to every request of named accounts that needs one to be repeated.
-    op.id().is_some() || op.has_key() || matches!(op, Op::Ledger { .. })
-}
-
-/// The outcome of an operation that no server has received.
-fn unsent_outcome(op: &Op) -> Outcome {
+/// The first wire version whose gateways can decode the operation.
+fn first_version(op: &Op) -> u32 {
     match op {
-        // An earlier copy may be under way.
-        _ if is_identified(op) => Outcome::Unknown,
-        Op::Lookup(_) => Outcome::NoAnswer,
-        Op::Open => Outcome::Aborted(Reason::NoSession),
-        _ => Outcome::Aborted(Reason::NoQuorum),
+        Op::Sequence { .. } => 14,
+        Op::KeyedBy { .. } | Op::Ledger { .. } | Op::Account(_) | Op::Query(_) => 13,
+        Op::Keyed { intent: Intent::Cancel, .. } => 13,
+        _ => OLDEST_VERSION,
+    }
+}
+
+/// The call with which to try the next server after this outcome, if that may help.
+fn probe_for(op: &Op, outcome: &Outcome) -> Option<Op> {
+    match (op, outcome) {
+        (Op::Sequence { calls, .. }, Outcome::Sequence(steps))
+            if steps.first() == Some(&StepOutcome::Unknown) =>
+        {
+            Some(Op::ledger(named::decode_calls(&calls.0)?.swap_remove(0).1))
+        }
+        _ => (is_unreached(outcome) && may_repeat(op, outcome)).then(|| op.clone()),
     }
 }
 
@@ -215,8 +215,8 @@ struct Gateway {
     is_pinged: bool,
     /// Whether it has answered its first ping.
     is_ready: bool,
-    /// Whether it runs release 0.2.0, and would close the connection at a call that came later.
-    is_old: bool,
+    /// Its wire version. It would close the connection at a call that came later.
+    version: u32,
     /// It gets no more calls, and has until then to answer the transactions in progress.
     leave_by: Option<Time>,
 }
@@ -344,7 +344,11 @@ impl RelayLoop {
         (self.gateway.silent_since, self.gateway.is_pinged) = (now, false);
         if tag == PING {
             (self.gateway.is_ready, self.failures) = (true, 0);
-            self.gateway.is_old = matches!(result, CallResult::Done(..));
+            self.gateway.version = match result {
+                CallResult::Version(version, _) => version,
+                CallResult::Done(..) => OLDEST_VERSION,
+                _ => VERSION,
+            };
             self.refusals.remove(&self.servers[0]);
             let timeouts = match result {
                 CallResult::Version(_, timeouts) => timeouts,
@@ -357,8 +361,8 @@ impl RelayLoop {
         self.sent_replays -= usize::from(pending.caller.is_none());
         match result {
             CallResult::Done(outcome, trouble) => {
-                if is_unreached(&outcome) && may_repeat(&pending.op, &outcome) {
-                    self.begin_probe(now, &pending.op);
+                if let Some(probe) = probe_for(&pending.op, &outcome) {
+                    self.begin_probe(now, &probe);
                 }
                 self.remember(now, &pending, &outcome);
                 self.reply(pending, outcome, trouble, None);
@@ -487,7 +491,7 @@ impl RelayLoop {
         }
         for pending in std::mem::take(&mut self.unsent) {
             if is_hopeless || now.since(pending.since) >= patience {
-                let outcome = unsent_outcome(&pending.op);
+                let outcome = pending.op.unsent();
                 self.reply(pending, outcome, None, None);
             } else {
                 self.unsent.push_back(pending);
@@ -513,9 +517,10 @@ impl RelayLoop {
         if !gateway.is_ready || gateway.leave_by.is_some() {
             return;
         }
-        if self.gateway.is_old {
+        let version = self.gateway.version;
+        if version < VERSION && self.unsent.iter().any(|next| first_version(&next.op) > version) {
             let (later, known): (VecDeque<_>, _) =
-                self.unsent.drain(..).partition(|next| !is_in_0_2_0(&next.op));
+                self.unsent.drain(..).partition(|next| first_version(&next.op) > version);
             self.unsent = known;
             later.into_iter().for_each(|pending| self.reply(pending, Outcome::Unsupported, None, None));
         }

@@ -15,7 +15,9 @@ use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::bank::command::{LedgerEntry, StampRecord, entry_bytes, put_entry};
+use crate::config::limits::VALUE_BYTES;
 use crate::ledger::{Request, Stamp};
+use crate::types::Value;
 
 /// A frame takes no further call or stamp that would make it larger than this.
 const FRAME_BYTES: usize = 32 * 1024;
@@ -35,6 +37,22 @@ pub(crate) fn put_call(out: &mut Vec<u8>, start: usize, tag: u64, request: &Requ
         put_entry(out, request, "", |_| true);
     }
     fits
+}
+
+/// Encodes as many of the first requests as fit into one sequence, and returns their number. Their
+/// tags are 0.
+pub(crate) fn encode_sequence<'a>(requests: impl Iterator<Item = &'a Request>) -> (Value, usize) {
+    let mut calls = Vec::new();
+    let mut count = 0;
+    for request in requests {
+        let start = calls.len();
+        if start > 0 && start + entry_bytes(request, "") > VALUE_BYTES {
+            break;
+        }
+        put_call(&mut calls, start, 0, request);
+        count += 1;
+    }
+    (Value::from_slice(&calls), count)
 }
 
 pub(crate) fn decode_calls(mut payload: &[u8]) -> Option<Vec<NamedCall>> {

@@ -43,7 +43,7 @@ impl Stamps {
 }
 
 /// Closes the connection of a program, which then knows that an answer is lost.
-fn hang_up(conns: &mut Conns, token: usize) {
+pub(super) fn hang_up(conns: &mut Conns, token: usize) {
     conns.close(token, "it does not read its answers", &mut Vec::new());
 }
 
@@ -51,7 +51,12 @@ impl Gateway {
     /// Carries out an operation for a program.
     pub(crate) fn call(&mut self, now: Time, conns: &mut Conns, token: usize, call: Call) {
         let login = conns.login(token).cloned();
-        self.call_as(now, conns, (token, &login), call);
+        match call.op {
+            Op::Sequence { calls, stops_at_refusal } => {
+                self.call_sequence(now, conns, (token, call.tag), &calls.0, stops_at_refusal)
+            }
+            _ => self.call_as(now, conns, (token, &login), call),
+        }
     }
 
     /// Carries out transactions of named accounts for a program.
@@ -68,9 +73,27 @@ impl Gateway {
         now: Time,
         conns: &mut Conns,
         (token, login): (usize, &Result<Login, LoginError>),
-        Call { tag, mut op }: Call,
+        call: Call,
     ) {
-        let result = match login {
+        let tag = call.tag;
+        if let Some(result) =
+            self.begin_call(now, conns, (token, login), call, Requester::Program { token, tag })
+        {
+            conns.send(token, kind::CALL_ANSWER, &CallAnswer { tag, result });
+        }
+    }
+
+    /// Passes an operation to the coordinator, or returns the answer that needs none.
+    #[inline(always)]
+    pub(super) fn begin_call(
+        &mut self,
+        now: Time,
+        conns: &mut Conns,
+        (token, login): (usize, &Result<Login, LoginError>),
+        Call { tag, mut op }: Call,
+        from: Requester,
+    ) -> Option<CallResult> {
+        Some(match login {
             Err(why) => CallResult::Denied(why.to_string()),
             // RESP and the library check this themselves, and the coordinator relies on it.
             Ok(_) if !is_well_formed(&op) => CallResult::Denied("no such operation exists".into()),
@@ -91,11 +114,11 @@ impl Gateway {
                     shorten_wait(&mut op);
                     self.programs.begun(token, &op);
                     login.sign(&mut op);
-                    return self.begin(now, Requester::Program { token, tag }, op, Form::One);
+                    self.begin(now, from, op, Form::One);
+                    return None;
                 }
             },
-        };
-        conns.send(token, kind::CALL_ANSWER, &CallAnswer { tag, result });
+        })
     }
 
     fn has_room(&self, token: usize, op: &Op) -> bool {

@@ -40,7 +40,10 @@ impl Gateway {
         let limit = self.settings.timeouts.answer();
         let (mut overdue, mut oldest, mut last_tag) = (Vec::new(), now, None);
         for (tag, pending) in self.pending.iter_mut() {
-            oldest = oldest.min(pending.since);
+            // A client that does not read its statement holds its own requests up.
+            if pending.since < oldest && !self.io.coordinator.is_behind_others(tag) {
+                oldest = pending.since;
+            }
             if now.since(pending.since) >= limit && !matches!(pending.from, Requester::Nobody) {
                 last_tag = last_tag.max(Some(tag));
                 overdue.push((

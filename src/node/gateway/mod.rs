@@ -1,10 +1,10 @@
 //! Serves clients that speak RESP. The gateway accepts requests for any shard and executes them as
 //! a client of the bank, in a session of its own.
 //!
-//! Each connection receives its replies in the order of its requests. If a server dies, the clients
-//! of its gateway do not learn the outcomes of their open requests, as after the reply *unknown*.
-//! Without an id, a repeated transfer is a new transfer. With an id it is the same one, at any
-//! server.
+//! Each connection is a pipeline (O1), and receives its replies in the order of its requests. If a
+//! server dies, the clients of its gateway do not learn the outcomes of their open requests, as
+//! after the reply *unknown*. Without an id, a repeated transfer is a new transfer. With an id it
+//! is the same one, at any server.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use crate::resp::transaction::Step;
 use crate::resp::{self, Command, ErrorCounts, Reply};
 use crate::security::Security;
 use crate::shard::Shard;
-use crate::two_phase::{Coordinator, Input, Op, Outcome, Output};
+use crate::two_phase::{Coordinator, Input, Op, Outcome, Output, PipelineId, PipelineMode};
 use crate::types::{AccountId, NodeId, Time};
 
 mod access;
@@ -39,6 +39,7 @@ mod info;
 mod program_quotas;
 mod reads;
 mod replies;
+mod sequences;
 mod timing;
 
 use calls::Stamps;
@@ -47,6 +48,7 @@ use deadlines::Progress;
 use info::Load;
 use program_quotas::Programs;
 use reads::Questions;
+use sequences::Sequences;
 use timing::Timing;
 
 /// The maximum number of transfers and reads in progress, over all connections. Above it, a
@@ -91,6 +93,12 @@ struct RequestId {
     number: u64,
 }
 
+impl RequestId {
+    fn pipeline(self) -> PipelineId {
+        PipelineId { number: self.token as u64, mode: PipelineMode::Overlapping }
+    }
+}
+
 /// Who waits for an outcome.
 #[derive(Clone, Copy)]
 enum Requester {
@@ -101,6 +109,11 @@ enum Requester {
     Program {
         token: usize,
         tag: u64,
+    },
+    /// A program that sent this transaction as part of a sequence.
+    Sequence {
+        pipeline: PipelineId,
+        index: u32,
     },
     /// The request is overdue, and its client has had an answer.
     Nobody,
@@ -141,6 +154,7 @@ pub(crate) struct Gateway {
     /// Connections whose read of the past may be ready for its next question.
     reading: Vec<usize>,
     programs: Programs,
+    sequences: Sequences,
     stamps: Stamps,
     progress: Progress,
     out: Output,
@@ -173,6 +187,7 @@ impl Gateway {
             passwords: Passwords::new(waker),
             is_dismissed: false,
             programs: Programs::default(),
+            sequences: Sequences::default(),
             stamps: Stamps::default(),
             progress: Progress::default(),
             io: CoordinatorIo { conns, coordinator: Coordinator::hosted(topology, settings.timeouts, now) },
@@ -254,7 +269,10 @@ impl Gateway {
 
     /// Notes that a connection is closed. Its requests continue.
     pub(crate) fn disconnected(&mut self, token: usize) {
-        self.clients.remove(&token);
+        self.clients
+            .remove(&token)
+            .into_iter()
+            .for_each(|client| client.reads.abandon(&mut self.io.coordinator));
         self.programs.disconnected(token);
     }
 
@@ -270,7 +288,9 @@ impl Gateway {
     /// Drops all clients, because an operator disconnects the server. Their requests stay
     /// unanswered.
     pub(crate) fn cut_off(&mut self, now: Time) {
-        self.clients.clear();
+        std::mem::take(&mut self.clients)
+            .into_values()
+            .for_each(|client| client.reads.abandon(&mut self.io.coordinator));
         let mut closed = Vec::new();
         self.io.conns.close_all(&mut closed);
         for item in closed {
@@ -446,7 +466,15 @@ impl Gateway {
         self.names_bytes += names_bytes;
         self.questions.count_of(&op).into_iter().for_each(|count| *count += 1);
         let (tag, coordinator) = (self.pending.next_tag(), &mut self.io.coordinator);
+        let pipeline = match from {
+            Requester::Resp(request) => Some(request.pipeline()),
+            Requester::Sequence { pipeline, .. } => Some(pipeline),
+            _ => None,
+        };
         match &op {
+            op if let Some(pipeline) = pipeline => {
+                coordinator.step(now, Input::Enqueue { pipeline, tag, op: op.clone() }, &mut self.out)
+            }
             Op::Ledger { request, user } => {
                 coordinator.submit_request(now, tag, request.clone(), user.clone(), &mut self.out)
             }
@@ -538,6 +566,9 @@ impl Gateway {
             }
             Requester::Reader(from) => self.take_reading(conns, from, outcome),
             Requester::Program { token, tag } => self.answer_call(now, conns, (token, tag), (op, outcome)),
+            Requester::Sequence { pipeline, index } => {
+                self.answer_step(conns, (pipeline, index), op, outcome)
+            }
             Requester::Nobody => {}
         }
     }

@@ -1,8 +1,9 @@
 //! Runs the requests of RESP clients that read the past of named accounts.
 //!
 //! Such a read begins when all earlier replies of its connection have left. So it sees the writes
-//! before it in a pipeline, and a connection has one question and one long reply at most. A blocked
-//! `XREAD` is a series of short waits, between which the gateway looks at its client again.
+//! before it in a pipeline, and a connection has one question and one long reply at most. It keeps
+//! a place in the pipeline, so that it misses the writes behind it (O1). A blocked `XREAD` is a
+//! series of short waits, between which the gateway looks at its client again.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use crate::node::gateway::client::RespClient;
 use crate::node::gateway::{Form, Gateway, RequestId, Requester};
 use crate::resp::reading::{self, Listing};
 use crate::resp::{Reply, outcome};
-use crate::two_phase::{Op, Outcome};
+use crate::two_phase::{Coordinator, Op, Outcome, Place};
 use crate::types::Time;
 
 /// The accounts in the reads that wait on one connection, at most.
@@ -83,6 +84,8 @@ struct Job {
     began: Option<Time>,
     /// Whether the coordinator has a question of it.
     is_asking: bool,
+    /// `None` if it may block. It might wait for a later request of its own connection.
+    place: Option<Place>,
 }
 
 impl Job {
@@ -95,6 +98,11 @@ impl Reads {
     /// Whether this request is a read that is ready for its next question.
     pub(super) fn is_due(&self, number: u64) -> bool {
         self.jobs.front().is_some_and(|job| job.number == number && !job.is_asking)
+    }
+
+    /// Frees the places of a connection that has closed.
+    pub(super) fn abandon(self, coordinator: &mut Coordinator) {
+        self.jobs.into_iter().filter_map(|job| job.place).for_each(|place| coordinator.release(place));
     }
 
     /// Adds a read, unless too much waits already.
@@ -121,15 +129,25 @@ impl Reads {
 impl Gateway {
     /// Accepts a read, or returns the reply that refuses it.
     pub(super) fn queue_read(&mut self, from: RequestId, read: Read) -> Option<Reply> {
-        if let Some(refusal) = self.forbid(from.token, &Op::Query(Arc::new(read.query().clone()))) {
+        let op = Op::Query(Arc::new(read.query().clone()));
+        if let Some(refusal) = self.forbid(from.token, &op) {
             return Some(refusal);
         }
         let client = self.clients.entry(from.token).or_default();
-        let job =
-            Job { number: from.number, read, login: client.login.clone(), began: None, is_asking: false };
+        let job = Job {
+            number: from.number,
+            read,
+            login: client.login.clone(),
+            began: None,
+            is_asking: false,
+            place: None,
+        };
         if !client.reads.push(job) {
             self.served.refused += 1;
             return Some(outcome::overloaded(None));
+        }
+        if let Some(job) = client.reads.jobs.back_mut().filter(|job| !job.read.may_block()) {
+            job.place = Some(self.io.coordinator.reserve(from.pipeline(), &op));
         }
         self.reading.push(from.token);
         None
@@ -227,6 +245,7 @@ impl Gateway {
     fn send_listing(&mut self, token: usize) {
         let Some(client) = self.clients.get_mut(&token) else { return };
         let Some((job, listing)) = client.reads.pop() else { return };
+        job.place.into_iter().for_each(|place| self.io.coordinator.release(place));
         client.answer_in_parts(|protocol| listing.finish(job.read.follows(), protocol));
         self.ready.push(token);
     }
@@ -234,6 +253,7 @@ impl Gateway {
     /// Answers the first read of a connection without entries.
     fn end_read(&mut self, token: usize, reply: Reply) {
         if let Some((job, _)) = self.clients.get_mut(&token).and_then(|client| client.reads.pop()) {
+            job.place.into_iter().for_each(|place| self.io.coordinator.release(place));
             self.answer(token, job.number, reply);
         }
     }
@@ -273,8 +293,14 @@ mod tests {
     #[test]
     fn a_connection_queues_a_limited_number_of_names() {
         let (long, mut reads) = (read(&format!("BALANCES{}", " a/EUR".repeat(1000))), Reads::default());
-        let job =
-            |number| Job { number, read: long.clone(), login: Login::Open, began: None, is_asking: false };
+        let job = |number| Job {
+            number,
+            read: long.clone(),
+            login: Login::Open,
+            began: None,
+            is_asking: false,
+            place: None,
+        };
         assert_eq!((0..20).filter(|number| reads.push(job(*number))).count(), 16);
         assert!(reads.is_due(0) && !reads.is_due(1));
         assert!(reads.pop().is_some() && reads.is_due(1) && reads.push(job(20)));

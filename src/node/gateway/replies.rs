@@ -24,7 +24,8 @@ pub(super) fn to_outcome(
             }
             _ => Reply::OK,
         },
-        Outcome::Stamped(stamp) => resp::outcome::stamped(stamp),
+        Outcome::Skipped | Outcome::Sequence(_) => unreachable!("only programs send sequences"),
+        Outcome::Stamped(stamp) | Outcome::Repeated(stamp) => resp::outcome::stamped(stamp),
         Outcome::Declined(decline) => match op {
             Op::Ledger { request, .. } => {
                 resp::outcome::declined(decline.cause, request.account_at(decline.mention))

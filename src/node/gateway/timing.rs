@@ -43,7 +43,7 @@ impl Timing {
             Op::Read(_) | Op::ReadFull(_) | Op::Statement(..) | Op::Account(_) | Op::Query(_) => {
                 return Some(Timing::Read);
             }
-            Op::Open | Op::Lookup(_) | Op::Confirm { .. } | Op::Settle => return None,
+            Op::Open | Op::Lookup(_) | Op::Confirm { .. } | Op::Sequence { .. } | Op::Settle => return None,
         };
         Some(if is_within { Timing::Within } else { Timing::Across })
     }

@@ -549,7 +549,7 @@ impl Alone {
     fn transfer(&self, tag: u64, amount: i64) -> Outcome {
         let (from, to) = (AccountId(1), AccountId(2));
         let op = Op::Transfer(Transfer { from, to, amount });
-        let rows = vec![Row { tag, op, accounts: vec![from, to] }];
+        let rows = vec![Row { tag, op }];
         self.client.send(Command::Rows { rows, in_flight: 1, race: false });
         let mut outcome = Outcome::Unknown;
         loop {

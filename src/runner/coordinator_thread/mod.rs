@@ -1,5 +1,5 @@
 //! The coordinator thread of `bank run` and its prompt: an event loop around the pure coordinator.
-//! It schedules the rows of a set, drives two-phase commits, and records latencies.
+//! It submits the rows of a set as a pipeline, drives two-phase commits, and records latencies.
 
 mod reporter;
 
@@ -14,13 +14,15 @@ use crate::metrics::Latencies;
 use crate::net::connections::client_loop::{ClientThread, Poller};
 use crate::net::connections::coordinator_io::CoordinatorIo;
 use crate::net::connections::{Context, Received, Role};
-use crate::set_file::Scheduler;
 use crate::trace::{Packet, Place, Recorder, What, coordinator_sends};
-use crate::two_phase::{Answer, Coordinator, Input, Op, Outcome, Output, Retries};
-use crate::types::{AccountId, NodeId, Time};
+use crate::two_phase::{Answer, Coordinator, Input, Op, Outcome, Output, PipelineId, PipelineMode, Retries};
+use crate::types::{NodeId, Time};
 
 /// The first tag for [`Command::Op`], far above the tags of rows.
 const FIRST_OP: u64 = 1 << 63;
+
+/// People read the logs and traces of up to so many rows, which should show no needless attempts.
+const FEW_ROWS: usize = 1000;
 
 /// The longest time between two turns.
 const IDLE_TICK: Duration = Duration::from_secs(1);
@@ -28,7 +30,6 @@ const IDLE_TICK: Duration = Duration::from_secs(1);
 /// A transfer or a read. The thread never sees the same tag twice.
 pub struct Row {
     pub tag: u64,
-    pub accounts: Vec<AccountId>,
     pub op: Op,
 }
 
@@ -129,7 +130,11 @@ type Tap = (Recorder, Place);
 /// The rows in progress.
 struct Run {
     rows: Vec<Row>,
-    scheduler: Scheduler,
+    /// The state of each row that was submitted.
+    states: Vec<RowState>,
+    /// `None` for a race.
+    pipeline: Option<PipelineId>,
+    max_in_flight: usize,
     given: Time,
     left: usize,
     first_sent: Option<Time>,
@@ -137,6 +142,21 @@ struct Run {
     /// The time of the last turn, if it left all rows in progress pausing.
     paused_at: Option<Time>,
     segment: Segment,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RowState {
+    Started,
+    /// It had unanswered predecessors when it was submitted.
+    Queued,
+    Answered,
+}
+
+impl Run {
+    /// The number of rows that were submitted and have no answer.
+    fn unanswered(&self) -> usize {
+        self.states.len() + self.left - self.rows.len()
+    }
 }
 
 struct CoordinatorLoop {
@@ -204,7 +224,9 @@ impl CoordinatorLoop {
         }
         self.turn(now, out);
         if let Some(run) = &mut self.run {
-            run.paused_at = self.io.coordinator.has_pausing(now, run.scheduler.in_flight()).then_some(now);
+            let in_flight = run.unanswered() - self.io.coordinator.waiting_in_pipelines();
+            run.segment.peak_in_flight = run.segment.peak_in_flight.max(in_flight);
+            run.paused_at = self.io.coordinator.has_pausing(now, in_flight).then_some(now);
         }
         self.reporter.report(now, &mut self.io.conns);
         poller.flush(&mut self.io.conns);
@@ -225,14 +247,19 @@ impl CoordinatorLoop {
         loop {
             match self.commands.try_recv() {
                 Ok(Command::Rows { rows, in_flight, race }) => {
-                    let mut scheduler = Scheduler::new(in_flight, race);
-                    rows.iter().for_each(|row| scheduler.push(&row.accounts));
+                    let mode = if rows.len() > FEW_ROWS {
+                        PipelineMode::Overlapping
+                    } else {
+                        PipelineMode::LocalOverlap
+                    };
                     let left = rows.len();
                     let segment = Segment::default();
                     let (first_sent, last_done) = (None, now);
                     self.run = Some(Run {
                         rows,
-                        scheduler,
+                        states: Vec::with_capacity(left),
+                        pipeline: (!race).then_some(PipelineId { number: 0, mode }),
+                        max_in_flight: in_flight,
                         given: now,
                         left,
                         first_sent,
@@ -271,13 +298,23 @@ impl CoordinatorLoop {
     fn turn(&mut self, now: Time, mut out: Output) {
         loop {
             if let Some(run) = &mut self.run {
-                while let Some(index) = run.scheduler.next() {
-                    let (tag, op) = (run.rows[index].tag, run.rows[index].op.clone());
+                while run.unanswered() < run.max_in_flight
+                    && let Some(row) = run.rows.get(run.states.len())
+                {
+                    let (tag, op) = (row.tag, row.op.clone());
                     record(&self.tap, || What::Submitted { tag, op: op.clone() });
-                    run.segment.held_back.record(now.since(run.given));
-                    self.io.coordinator.step(now, Input::Submit { tag, op }, &mut out);
+                    let input = match run.pipeline {
+                        Some(pipeline) => Input::Enqueue { pipeline, tag, op },
+                        None => Input::Submit { tag, op },
+                    };
+                    self.io.coordinator.step(now, input, &mut out);
+                    if self.io.coordinator.is_behind_others(tag) {
+                        run.states.push(RowState::Queued);
+                    } else {
+                        run.states.push(RowState::Started);
+                        run.segment.held_back.record(now.since(run.given));
+                    }
                 }
-                run.segment.peak_in_flight = run.segment.peak_in_flight.max(run.scheduler.in_flight());
             }
             let answers = match recording(&self.tap) {
                 None => self.io.end_turn(now, &mut out),
@@ -303,12 +340,14 @@ impl CoordinatorLoop {
         // The tags of a run are consecutive, so the tag gives the index.
         let index = self.run.as_ref().and_then(|run| {
             let index = tag.checked_sub(run.rows.first()?.tag)? as usize;
-            run.scheduler.is_in_flight(index).then_some(index)
+            (*run.states.get(index)? != RowState::Answered).then_some(index)
         });
         let (Some(run), Some(index)) = (&mut self.run, index) else {
             return self.tell(News::Resolved { tag, outcome });
         };
-        run.scheduler.finish(index);
+        if std::mem::replace(&mut run.states[index], RowState::Answered) == RowState::Queued {
+            run.segment.held_back.record(first_sent.unwrap_or(now).since(run.given));
+        }
         run.left -= 1;
         self.reporter.unsent.count(&run.rows[index].op, &outcome);
         record(&self.tap, || What::Answered { tag, outcome: outcome.clone() });

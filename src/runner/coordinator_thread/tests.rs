@@ -10,7 +10,7 @@ use crate::codec::{self, kind};
 use crate::config::{Timeouts, Topology};
 use crate::net::{Address, FrameReader, encode};
 use crate::two_phase::message::{Request, Response};
-use crate::types::{Ballot, Session, ShardId, Slot, Transfer};
+use crate::types::{AccountId, Ballot, Session, ShardId, Slot, Transfer};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 const TOPOLOGY: Topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 10 };
@@ -60,9 +60,9 @@ fn an_answer_that_arrives_with_the_end_of_its_connection_counts() {
     let coordinator = Coordinator::new(TOPOLOGY, Timeouts::default(), poller.now());
     let mut event_loop = CoordinatorLoop::new(CoordinatorIo { conns, coordinator }, received, reports, None);
 
-    let accounts = vec![AccountId(1), AccountId(2)];
+    let accounts = [AccountId(1), AccountId(2)];
     let op = Op::Transfer(Transfer { from: accounts[0], to: accounts[1], amount: 1 });
-    let rows = vec![Row { tag: 1, accounts, op }];
+    let rows = vec![Row { tag: 1, op }];
     commands.send(Command::Rows { rows, in_flight: 1, race: false }).expect("the loop is there");
     // Each poll waits for the next deadline at most, and there is one while an operation is in
     // progress.

@@ -122,6 +122,12 @@ impl Checker {
             }
             Command::Ledger(block) => (block.range, block.participants().collect(), None),
             Command::WallTime(_) | Command::Raise(_) | Command::Forget(_) | Command::Users(_) => return,
+            Command::Guards(block) => {
+                self.coverage.see_if(block.not_before > 0, Seen::GateOpened);
+                self.coverage
+                    .see_if(block.guards.iter().any(|guard| guard.distance() == 0), Seen::GateRefused);
+                return self.coverage.see(Seen::Guarded);
+            }
             Command::Fence { range, .. } => (range, Vec::new(), None),
             Command::Outcome { range, commits, .. } => (range, Vec::new(), Some(commits)),
         };

@@ -9,6 +9,7 @@ mod copies;
 mod flow_control;
 mod keys;
 mod named;
+mod order;
 mod queries;
 mod recovery;
 mod servers;
@@ -163,6 +164,7 @@ fn kinds(sent: &[(NodeId, Request)], to: NodeId) -> Vec<&'static str> {
         Command::Open { has_client_ids: true } => "open for client ids",
         Command::Touch { .. } => "touch",
         Command::Mark { .. } => "mark",
+        Command::Guards(_) => "guards",
         Command::Transfers { .. } => "transfers",
         Command::Prepare { .. } => "prepare",
         Command::Transaction { .. } => "transaction",

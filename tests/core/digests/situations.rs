@@ -12,7 +12,7 @@ use shardpaxosbank::ledger::{Cause, Kind};
 use super::log::Log;
 
 /// Every name that [`kind`] returns for the logs of the simulator, which has no users.
-pub const KINDS: [&str; 43] = [
+pub const KINDS: [&str; 44] = [
     "open",
     "open for ids",
     "touch",
@@ -56,6 +56,7 @@ pub const KINDS: [&str; 43] = [
     "forget",
     "narrow transfers",
     "narrow prepare",
+    "guards",
 ];
 
 pub fn kind(block: &Command<'_>) -> &'static str {
@@ -65,6 +66,7 @@ pub fn kind(block: &Command<'_>) -> &'static str {
         Command::Open { has_client_ids: true } => "open for ids",
         Command::Touch { .. } => "touch",
         Command::Mark { .. } => "mark",
+        Command::Guards(_) => "guards",
         Command::Transfers { records, .. } if records.is_narrow() => "narrow transfers",
         Command::Prepare { records, .. } if records.is_narrow() => "narrow prepare",
         Command::Transfers { .. } => by_id("transfers", "transfers with ids"),

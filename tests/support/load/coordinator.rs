@@ -48,13 +48,13 @@ pub fn run(shared: &Shared, mut rng: SplitMix64) -> Record {
 /// Adds a request to the record. The tag of its row is its index there.
 fn draw_row(shared: &Shared, rng: &mut SplitMix64, record: &mut Record) -> Row {
     let request = draw::plain_request(shared.topology(), rng);
-    let (accounts, op) = match &request {
-        Request::Read(account) => (vec![*account], Op::Read(*account)),
-        Request::Pay(transfers) => (vec![transfers[0].from, transfers[0].to], Op::Transfer(transfers[0])),
+    let op = match &request {
+        Request::Read(account) => Op::Read(*account),
+        Request::Pay(transfers) => Op::Transfer(transfers[0]),
         other => unreachable!("{other:?} needs a key"),
     };
     record.entries.push(Entry::new(request, Identity::Anonymous, shared.now()));
-    Row { tag: record.entries.len() as u64 - 1, accounts, op }
+    Row { tag: record.entries.len() as u64 - 1, op }
 }
 
 /// Records the outcome of a row. Each row has one, which comes as a resolution exactly if it was

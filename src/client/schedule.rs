@@ -1,12 +1,8 @@
-//! Decides which rows may run concurrently.
+//! Decides which transfers of a call may run concurrently, if the program chose their ids.
 //!
-//! Every outcome must equal that of running the rows one by one in file order. Two rows can
-//! influence each other only through an account that both use. A row therefore waits for the
-//! previous row of each of its accounts. The lowest unfinished row waits for none, so there is no
-//! deadlock and no starvation.
-//!
-//! Deliberately absent: clocks and servers. The scheduler knows no failures and recoveries. The
-//! caller lets all rows finish before it changes which servers are up.
+//! The library repeats such a transfer at any gateway, so no gateway's pipeline can keep its order.
+//! Each *row* of the call therefore waits for the previous row of each of its accounts. The lowest
+//! unfinished row waits for none, so there is no deadlock and no starvation.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, VecDeque};
@@ -15,11 +11,10 @@ use smallvec::SmallVec;
 
 use crate::types::AccountId;
 
-/// Releases rows in file order, as far as they may run concurrently. Rows are numbered from 0.
+/// Releases rows in their order, as far as they may run concurrently. Rows are numbered from 0.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Scheduler {
     max_in_flight: usize,
-    race: bool,
     rows: Vec<Row>,
     /// The last row of each account. Only looked up by key, so the map's own order has no effect.
     last: HashMap<AccountId, usize>,
@@ -46,17 +41,16 @@ enum State {
 }
 
 impl Scheduler {
-    /// Creates a scheduler with at most `max_in_flight` running rows (at least 1). With `race`,
-    /// rows that share an account run concurrently, too.
-    pub(crate) fn new(max_in_flight: usize, race: bool) -> Scheduler {
+    /// Creates a scheduler with at most `max_in_flight` running rows (at least 1).
+    pub(crate) fn new(max_in_flight: usize) -> Scheduler {
         assert!(max_in_flight > 0, "with no row in flight nothing would ever run");
-        Scheduler { max_in_flight, race, ..Scheduler::default() }
+        Scheduler { max_in_flight, ..Scheduler::default() }
     }
 
-    /// Adds the next row of the file with its accounts.
+    /// Adds the next row with its accounts.
     pub(crate) fn push(&mut self, accounts: &[AccountId]) {
         let (index, mut awaited) = (self.rows.len(), 0);
-        for account in accounts.iter().filter(|_| !self.race) {
+        for account in accounts {
             // A row that names an account twice finds itself, and is not among the rows yet.
             let previous = self.last.insert(*account, index).and_then(|row| self.rows.get_mut(row));
             if let Some(previous) = previous.filter(|row| row.state != State::Finished) {
@@ -100,13 +94,8 @@ impl Scheduler {
     }
 
     /// Whether this row is in flight.
-    pub(crate) fn is_in_flight(&self, index: usize) -> bool {
+    fn is_in_flight(&self, index: usize) -> bool {
         self.rows.get(index).is_some_and(|row| row.state == State::InFlight)
-    }
-
-    /// Number of rows in flight.
-    pub(crate) fn in_flight(&self) -> usize {
-        self.in_flight
     }
 }
 
@@ -121,7 +110,7 @@ mod tests {
     #[test]
     fn rows_wait_for_earlier_rows_on_their_accounts() {
         let [a, b, c, d] = [1, 2, 3, 4].map(AccountId);
-        let mut s = Scheduler::new(10, false);
+        let mut s = Scheduler::new(10);
         s.push(&[a, b]);
         s.push(&[b, c]);
         s.push(&[c, d]);
@@ -130,7 +119,7 @@ mod tests {
         assert_eq!(s.next(), Some(0));
         assert_eq!(s.next(), Some(4), "shares nothing");
         assert_eq!(s.next(), None, "1 waits for 0, 2 for 1, 3 for 2");
-        assert_eq!(s.in_flight(), 2);
+        assert_eq!(s.in_flight, 2);
         s.finish(0);
         assert_eq!((s.next(), s.next()), (Some(1), None));
         s.finish(1);
@@ -140,12 +129,12 @@ mod tests {
         s.finish(3);
         assert!(s.is_in_flight(4) && !s.is_in_flight(3));
         s.finish(4);
-        assert_eq!((s.next(), s.in_flight()), (None, 0));
+        assert_eq!((s.next(), s.in_flight), (None, 0));
     }
 
     #[test]
     fn an_account_twice_in_a_row_does_not_wait_for_itself() {
-        let mut s = Scheduler::new(1, false);
+        let mut s = Scheduler::new(1);
         s.push(&[AccountId(1), AccountId(1)]);
         s.push(&[AccountId(1)]);
         assert_eq!((s.next(), s.next()), (Some(0), None));
@@ -153,30 +142,18 @@ mod tests {
         assert_eq!(s.next(), Some(1));
     }
 
-    #[test]
-    fn a_race_is_bounded_but_holds_nothing_back() {
-        let mut s = Scheduler::new(2, true);
-        for _ in 0..3 {
-            s.push(&[AccountId(1)]);
-        }
-        assert_eq!((s.next(), s.next(), s.next()), (Some(0), Some(1), None));
-        s.finish(1);
-        assert_eq!(s.next(), Some(2));
-    }
-
     proptest! {
-        /// In whatever order rows finish, conflicting rows start and finish in file order, the
+        /// In whatever order rows finish, conflicting rows start and finish in their order, the
         /// limit holds, every free row starts at once, and all rows run.
         #[test]
         fn conflicting_rows_keep_file_order(
             rows in proptest::collection::vec(proptest::collection::vec((0..6u64).prop_map(AccountId), 0..3), 1..60),
             bound in 1..8usize,
-            race in any::<bool>(),
             choices in proptest::collection::vec(any::<prop::sample::Index>(), 240),
         ) {
             let mut choices = choices.into_iter();
-            let mut scheduler = Scheduler::new(bound, race);
-            let conflict = |a: usize, b: usize| !race && rows[a].iter().any(|x| rows[b].contains(x));
+            let mut scheduler = Scheduler::new(bound);
+            let conflict = |a: usize, b: usize| rows[a].iter().any(|x| rows[b].contains(x));
             let mut pushed = 0;
             let mut flying: Vec<usize> = Vec::new();
             let mut started = BTreeSet::new();
@@ -196,7 +173,7 @@ mod tests {
                     flying.push(row);
                     prop_assert!(flying.len() <= bound);
                 }
-                prop_assert_eq!(scheduler.in_flight(), flying.len());
+                prop_assert_eq!(scheduler.in_flight, flying.len());
                 if flying.len() < bound {
                     for row in (0..pushed).filter(|r| !started.contains(r)) {
                         let held = (0..row).any(|e| !finished.contains(&e) && conflict(e, row));
@@ -210,7 +187,7 @@ mod tests {
                     finished.insert(row);
                 }
             }
-            prop_assert_eq!((scheduler.next(), scheduler.in_flight()), (None, 0));
+            prop_assert_eq!((scheduler.next(), scheduler.in_flight), (None, 0));
         }
     }
 }

@@ -1,0 +1,92 @@
+//! The block that makes transactions depend on earlier ones of their session (O2).
+//!
+//! ```text
+//! block   header, earliest time u64, then for each guard: index u16, distance u16
+//! ```
+//!
+//! It precedes the blocks of its range in their request. The header's first participant is 1 if the
+//! predecessors have to succeed.
+
+use zerocopy::little_endian::U16;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use super::{GUARDS, HEADER, Range, encode, ledger};
+use crate::ledger::Stamp;
+use crate::types::{ShardId, TxnId};
+
+/// Names one predecessor of one transaction.
+#[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+pub struct Guard {
+    /// The position of the transaction in the block's range.
+    index: U16,
+    /// The difference of the two sequence numbers. A guard with the distance 0 always fails.
+    distance: U16,
+}
+
+impl Guard {
+    pub fn new(index: u16, distance: u16) -> Guard {
+        Guard { index: index.into(), distance: distance.into() }
+    }
+
+    pub(crate) fn distance(self) -> u16 {
+        self.distance.get()
+    }
+}
+
+/// The guards of consecutive transactions at one shard.
+#[derive(Clone, Copy)]
+pub struct GuardBlock<'a> {
+    pub range: Range,
+    /// Whether a refused predecessor stops its successors, too (O4).
+    pub needs_success: bool,
+    /// The votes get stamps beyond these nanoseconds (O3).
+    pub not_before: u64,
+    /// In the order of their transactions.
+    pub guards: &'a [Guard],
+}
+
+impl<'a> GuardBlock<'a> {
+    pub(super) fn decode(range: Range, needs_success: bool, body: &'a [u8]) -> Option<GuardBlock<'a>> {
+        let (time, rest) = body.split_first_chunk()?;
+        let not_before = u64::from_le_bytes(*time);
+        let guards = <[Guard]>::ref_from_bytes(rest).ok()?;
+        (not_before <= Stamp::MAX_NANOS).then_some(GuardBlock { range, needs_success, not_before, guards })
+    }
+
+    /// Whether the guards are in order, and belong to the range.
+    pub(super) fn is_valid(&self) -> bool {
+        self.guards.is_sorted_by_key(|guard| guard.index.get())
+            && self.guards.last().is_none_or(|last| u32::from(last.index.get()) < self.range.count)
+    }
+
+    /// Whether guards are left for transactions of this range.
+    pub(crate) fn covers(&self, range: Range) -> bool {
+        !self.guards.is_empty()
+            && self.range.session == range.session
+            && self.range.seqs().contains(&range.first)
+    }
+
+    /// Takes out the guards of the next transaction.
+    #[inline]
+    pub(crate) fn take(&mut self, id: TxnId) -> &'a [Guard] {
+        let is_own = |guard: &&Guard| self.range.id(self.range.first + u64::from(guard.index.get())) == id;
+        let (own, rest) = self.guards.split_at(self.guards.iter().take_while(is_own).count());
+        self.guards = rest;
+        own
+    }
+
+    /// The size of a block with so many guards.
+    pub(crate) fn bytes(guards: usize) -> usize {
+        HEADER + size_of::<u64>() + guards * size_of::<Guard>()
+    }
+
+    /// Appends the block.
+    pub fn put(&self, out: &mut Vec<u8>) {
+        let start = out.len();
+        let flags = [ShardId(self.needs_success.into()), ShardId(0)];
+        encode::put(out, GUARDS, flags, self.range, &self.not_before.to_le_bytes());
+        out.extend_from_slice(self.guards.as_bytes());
+        ledger::set_length(&mut out[start..]);
+    }
+}

@@ -1,0 +1,130 @@
+//! Judges the pipelines of a run by their answers and by the events of the shards (O1, O4).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::model::{Expected, Sequential};
+use crate::ledger::Account;
+use crate::sim::clients::Asked;
+use crate::sim::coverage::Seen;
+use crate::sim::serializability::ledger::Event;
+use crate::sim::world::World;
+use crate::two_phase::{Op, Outcome, PipelineMode};
+use crate::types::Reason;
+
+/// The events of each submission, by its memo.
+type Events<'a> = BTreeMap<&'a str, Vec<&'a Event>>;
+
+impl World {
+    pub(in crate::sim) fn check_pipelines(&mut self) {
+        let mut pipelines: BTreeMap<(u32, u64), Vec<&Asked>> = BTreeMap::new();
+        for (client, asked) in self.all_asked() {
+            asked
+                .pipeline
+                .into_iter()
+                .for_each(|id| pipelines.entry((client, id.number)).or_default().push(asked));
+        }
+        let mut events = Events::new();
+        for event in self.checker.events.iter().filter(|event| !event.is_expiry) {
+            events.entry(&event.request.memo).or_default().push(event);
+        }
+        let mut compared = 0;
+        for ((_, number), pipeline) in &pipelines {
+            check_votes(pipeline, &events);
+            if pipeline[0].pipeline.is_some_and(|id| id.mode == PipelineMode::UntilRefused) {
+                check_stop(pipeline, &events);
+            }
+            if *number > 0 {
+                compared += compare_with_model(pipeline, &events);
+            }
+        }
+        (0..compared).for_each(|_| self.coverage.see(Seen::Sequential));
+    }
+}
+
+fn events_of<'a>(asked: &Asked, events: &'a Events<'_>) -> &'a [&'a Event] {
+    let Op::Ledger { request, .. } = &asked.op else { return &[] };
+    events.get(request.memo.as_str()).map_or(&[], Vec::as_slice)
+}
+
+/// The first answer, unless it is *unknown*.
+fn definite(asked: &Asked) -> Option<&Outcome> {
+    asked.outcomes.first().filter(|outcome| **outcome != Outcome::Unknown)
+}
+
+/// On each account, no transaction gets its YES before an earlier one that was never unknown.
+fn check_votes(pipeline: &[&Asked], events: &Events<'_>) {
+    let mut last: BTreeMap<&Account, &Event> = BTreeMap::new();
+    for asked in pipeline {
+        for event in events_of(asked, events) {
+            for account in event.lines.keys().filter(|account| !account.is_world()) {
+                if let Some(earlier) = last.get(account) {
+                    let Event { request, vote, .. } = event;
+                    assert!(
+                        earlier.vote.stamp < vote.stamp,
+                        "O1: {request} has overtaken {}",
+                        earlier.request
+                    );
+                }
+                if asked.outcomes.first() != Some(&Outcome::Unknown) {
+                    last.insert(account, event);
+                }
+            }
+        }
+    }
+}
+
+fn check_stop(pipeline: &[&Asked], events: &Events<'_>) {
+    let has_failed = |asked: &Asked| {
+        definite(asked).is_some_and(|outcome| !matches!(outcome, Outcome::Stamped(_) | Outcome::Repeated(_)))
+    };
+    for asked in pipeline.iter().skip_while(|asked| !has_failed(asked)) {
+        assert!(events_of(asked, events).is_empty(), "O4: {:?} took effect behind a refusal", asked.op);
+    }
+}
+
+/// Returns the number of answers that the model could predict. A request without a definite answer
+/// may take effect at any time, which makes its accounts unpredictable.
+fn compare_with_model(pipeline: &[&Asked], events: &Events<'_>) -> usize {
+    let mut model = Sequential::default();
+    let mut unpredictable: BTreeSet<&Account> = BTreeSet::new();
+    let mut compared = 0;
+    for asked in pipeline {
+        let has_effect = !events_of(asked, events).is_empty();
+        match (&asked.op, definite(asked)) {
+            (Op::Account(account), Some(outcome)) if !unpredictable.contains(account) => {
+                let balance = match outcome {
+                    Outcome::Account(info) => Some(info.balance),
+                    Outcome::Aborted(Reason::UnknownAccount) => None,
+                    _ => continue,
+                };
+                assert!(
+                    balance == model.balance(account),
+                    "O1: {account} was read as {balance:?}, out of its turn"
+                );
+            }
+            (Op::Ledger { request, .. }, outcome) => {
+                let all =
+                    request.transfers.iter().flat_map(|one| [&one.from, &one.to]).chain([&request.account]);
+                let accounts: Vec<&Account> = all.filter(|account| !account.is_world()).collect();
+                if outcome.is_none() || accounts.iter().any(|account| unpredictable.contains(account)) {
+                    unpredictable.extend(accounts.into_iter().filter(|_| has_effect));
+                    continue;
+                }
+                let found = match outcome {
+                    Some(Outcome::Stamped(_)) if has_effect => Expected::New,
+                    Some(Outcome::Stamped(_) | Outcome::Repeated(_)) => Expected::Repeated,
+                    Some(Outcome::Declined(_)) => Expected::Declined,
+                    _ => continue,
+                };
+                let expected = model.execute(request);
+                assert!(
+                    found == expected,
+                    "O1: {request} was told {outcome:?}, but in its turn it is {expected:?}"
+                );
+            }
+            _ => continue,
+        }
+        compared += 1;
+    }
+    compared
+}

@@ -1,0 +1,145 @@
+//! The conditions under which the transactions of a group may take effect.
+//!
+//! Every vote on a predecessor has to be firm. The shards that take part in both transactions check
+//! their own votes (O2). The coordinator checks the *foreign* votes, those of all other shards.
+//! Until it has them, it keeps the group from one participant, its *gate* (O3).
+
+use smallvec::SmallVec;
+
+use crate::bank::command::{Guard, GuardBlock, Range};
+use crate::two_phase::group::Group;
+use crate::two_phase::groups::Groups;
+use crate::types::ShardId;
+
+/// The most participants of a guarded transaction.
+pub(super) const MAX_PARTICIPANTS: usize = u32::BITS as usize;
+
+/// One predecessor of one transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct Edge {
+    index: u16,
+    distance: u16,
+    /// A bit for each participant that checks it.
+    parts: u32,
+}
+
+/// A predecessor for which the gate is shut.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct Awaited {
+    edge: usize,
+    group: u64,
+    /// Its position in that group.
+    index: usize,
+    has_foreign_votes: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(in crate::two_phase) struct Guards {
+    needs_success: bool,
+    edges: Vec<Edge>,
+    gate: Option<ShardId>,
+    awaited: SmallVec<[Awaited; 2]>,
+    /// The latest foreign vote, in nanoseconds.
+    not_before: u64,
+    /// For each participant, the first register that it has to keep.
+    first_needed: SmallVec<[u64; 2]>,
+}
+
+impl Guards {
+    pub(super) fn new(group: &Group, gate: Option<ShardId>, needs_success: bool) -> Guards {
+        let first_needed = SmallVec::from_elem(group.range.first, group.participants.len());
+        Guards {
+            needs_success,
+            edges: Vec::new(),
+            gate,
+            awaited: SmallVec::new(),
+            not_before: 0,
+            first_needed,
+        }
+    }
+
+    /// Lets the transaction `seq` of `group` follow an earlier one, given by its group and its
+    /// sequence number. The calls come in the order of `seq`.
+    pub(super) fn add(&mut self, group: &Group, seq: u64, (id, earlier_seq): (u64, u64), groups: &Groups) {
+        let mut parts = u32::MAX;
+        if earlier_seq < group.range.first {
+            let earlier = &groups[&id];
+            parts = 0;
+            for (part, shard) in group.participants.iter().enumerate() {
+                if earlier.participants.contains(shard) {
+                    parts |= 1 << part;
+                    self.first_needed[part] = self.first_needed[part].min(earlier.range.first);
+                }
+            }
+            let has_foreign_votes = earlier.participants.len() > parts.count_ones() as usize;
+            assert!(self.gate.is_some() || !has_foreign_votes, "O3: only a gate checks foreign votes");
+            if self.gate.is_some() {
+                let index = (earlier_seq - earlier.range.first) as usize;
+                self.awaited.push(Awaited { edge: self.edges.len(), group: id, index, has_foreign_votes });
+            }
+        }
+        // The window of a session keeps the distance short wherever a shard checks it.
+        let distance = u16::try_from(seq - earlier_seq).unwrap_or(0);
+        self.edges.push(Edge { index: (seq - group.range.first) as u16, distance, parts });
+    }
+
+    /// The participant that must not get the group yet.
+    pub(in crate::two_phase) fn shut_gate(&self) -> Option<ShardId> {
+        self.gate.filter(|_| !self.awaited.is_empty())
+    }
+
+    /// The mark of this participant must not pass this sequence number.
+    pub(in crate::two_phase) fn first_needed(&self, part: usize) -> u64 {
+        self.first_needed[part]
+    }
+
+    /// An upper bound for the size of the block.
+    pub(in crate::two_phase) fn bytes(&self) -> usize {
+        GuardBlock::bytes(self.edges.len())
+    }
+
+    /// Appends the block for one participant.
+    pub(in crate::two_phase) fn put(&self, range: Range, part: usize, out: &mut Vec<u8>) {
+        let own = self.edges.iter().filter(|edge| edge.parts & (1 << part) != 0);
+        let guards: SmallVec<[Guard; 8]> = own.map(|edge| Guard::new(edge.index, edge.distance)).collect();
+        GuardBlock { range, needs_success: self.needs_success, not_before: self.not_before, guards: &guards }
+            .put(out);
+    }
+
+    /// Whether the foreign votes on a predecessor are firm. `None` while the gate has to wait.
+    fn check(&mut self, awaited: Awaited, own: &[ShardId], groups: &Groups) -> Option<bool> {
+        let Some(earlier) = groups.get(&awaited.group).filter(|earlier| !earlier.fencing) else {
+            return Some(!awaited.has_foreign_votes);
+        };
+        if earlier.shut_gate().is_some() {
+            return None;
+        }
+        let foreign =
+            earlier.participants.iter().zip(&earlier.votes).filter(|(shard, _)| !own.contains(shard));
+        let mut are_firm = true;
+        for (_, votes) in foreign {
+            are_firm &= votes.as_ref()?[awaited.index].is_firm(self.needs_success);
+        }
+        self.not_before = self.not_before.max(earlier.stamp(awaited.index).map_or(0, |stamp| stamp.nanos()));
+        Some(are_firm)
+    }
+}
+
+/// Checks the foreign votes that have arrived for a group, and returns whether any are missing. The
+/// gate has to vote in any case, so it gets a guard that always fails if one of them is not firm.
+pub(super) fn stays_shut(id: u64, groups: &mut Groups) -> bool {
+    let Some(mut guards) = groups.get_mut(&id).and_then(|group| group.guards.take()) else { return false };
+    let own = &groups[&id].participants;
+    for awaited in std::mem::take(&mut guards.awaited) {
+        match guards.check(awaited, own, groups) {
+            None => guards.awaited.push(awaited),
+            Some(false) => {
+                let edge = &mut guards.edges[awaited.edge];
+                *edge = Edge { distance: 0, parts: u32::MAX, ..*edge };
+            }
+            Some(true) => {}
+        }
+    }
+    let group = groups.get_mut(&id).expect("it was just read");
+    group.guards.insert(guards).shut_gate().is_some()
+}

@@ -1,0 +1,208 @@
+//! Pipelines: operations that share an account take effect in their order, and all others run at
+//! once (O1). A RESP connection, the rows of a set file and an ordered call are each a pipeline.
+//!
+//! The *predecessors* of an operation are the earlier ones that it must not overtake
+//! (`predecessors.rs`). The simple way to keep the order is to wait for their answers
+//! (`pipeline.rs`). That costs a round for each operation, so a transaction is usually sent *ahead*
+//! of these answers (`send_ahead.rs`). It then has *guards* (`guards.rs`): a shard puts it off
+//! unless its predecessors have votes that cause no retry (O2). A transaction that was put off
+//! returns to its place in the pipeline.
+
+mod guards;
+mod pipeline;
+mod predecessors;
+mod send_ahead;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::bank::Status;
+use crate::bank::numbered::keys::KeyAnswer;
+use crate::hash::DenseMap;
+use crate::two_phase::group::{Group, Told};
+use crate::two_phase::groups::Groups;
+use crate::two_phase::io::{Answer, Event, Op, Outcome, Output, PipelineId};
+use crate::types::Reason;
+use pipeline::{Pipeline, State};
+
+pub(super) use guards::Guards;
+pub(super) use pipeline::Held;
+pub(super) use send_ahead::Sender;
+
+/// The place of an operation in a pipeline.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Place {
+    pipeline: u64,
+    number: u64,
+}
+
+/// The operations to look at when the turn ends. They may have moved on since they were listed.
+#[derive(Clone, Default, Debug)]
+struct Agenda {
+    /// These wait for nothing.
+    free: VecDeque<Place>,
+    /// These may be fit to be sent ahead.
+    candidates: VecDeque<Place>,
+}
+
+/// All pipelines that have unfinished operations.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Pipelines {
+    all: BTreeMap<u64, Pipeline>,
+    /// The unanswered operations, by tag.
+    places: DenseMap<u64, Place>,
+    agenda: Agenda,
+    /// The groups whose gates are shut, in ascending order (O3).
+    gated: Vec<u64>,
+    /// Whether a vote has shown that locks are exclusive, so that a transaction would only meet the
+    /// lock of its predecessor.
+    locks_exclude: bool,
+    /// A hash of the times of all turns, which no client can guess.
+    salt: u64,
+}
+
+impl Pipelines {
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Whether [`Pipelines::next_free`] may have something to do.
+    pub(super) fn has_free(&self) -> bool {
+        !self.agenda.free.is_empty()
+    }
+
+    /// The number of operations that wait for their predecessors.
+    pub(super) fn waiting(&self) -> usize {
+        self.all.values().map(Pipeline::waiting).sum()
+    }
+
+    /// Whether this operation has unanswered predecessors.
+    pub(super) fn is_behind(&self, tag: u64) -> bool {
+        self.places.get(&tag).is_some_and(|place| self.all[&place.pipeline][place.number].awaited > 0)
+    }
+
+    /// Adds an operation. Returns `true` if it may start. Otherwise the caller has to pass it to
+    /// [`Pipelines::hold`] before it is sent, or to answer it.
+    pub(super) fn push(&mut self, id: PipelineId, tag: u64, op: &Op) -> bool {
+        let pipeline = self.all.entry(id.number).or_insert_with(|| Pipeline::new(id, self.salt));
+        let place = pipeline.push(tag, op);
+        self.places.insert(tag, place);
+        pipeline[place.number].state == State::Started
+    }
+
+    /// Whether this operation has yet to be passed to [`Pipelines::hold`].
+    pub(super) fn is_arriving(&self, tag: u64) -> bool {
+        self.places
+            .get(&tag)
+            .is_some_and(|place| self.all[&place.pipeline][place.number].state == State::Arriving)
+    }
+
+    /// Keeps an operation until its turn has come.
+    pub(super) fn hold(&mut self, tag: u64, held: Held) {
+        let place = self.places[&tag];
+        pipeline_at(&mut self.all, place).hold(place.number, held, &mut self.agenda);
+    }
+
+    /// Adds an operation that the caller runs itself.
+    pub(super) fn reserve(&mut self, id: PipelineId, op: &Op) -> Place {
+        self.all.entry(id.number).or_insert_with(|| Pipeline::new(id, self.salt)).push(0, op)
+    }
+
+    /// Ends an operation, so that its successors can go on.
+    pub(super) fn release(&mut self, place: Place) {
+        let pipeline = pipeline_at(&mut self.all, place);
+        pipeline.end(place.number, &mut self.agenda);
+        if pipeline.is_empty() {
+            self.all.remove(&place.pipeline);
+            self.locks_exclude &= !self.all.is_empty();
+        }
+    }
+
+    /// Ends the operations of these answers. The first answer counts, even if it is *unknown*.
+    pub(super) fn answered(&mut self, answers: &mut [Answer]) {
+        if self.places.is_empty() {
+            return;
+        }
+        for Answer { tag, outcome, .. } in answers {
+            let Some(place) = self.places.remove(tag) else { continue };
+            pipeline_at(&mut self.all, place).judge(place.number, outcome, &mut self.agenda);
+            self.release(place);
+        }
+    }
+
+    /// Takes out an operation whose predecessors are all answered, and skips those of pipelines
+    /// that have stopped.
+    pub(super) fn next_free(&mut self, out: &mut Output) -> Option<(u64, Held)> {
+        loop {
+            let place = self.agenda.free.pop_front()?;
+            let Some(pipeline) = self.all.get_mut(&place.pipeline) else { continue };
+            match pipeline.start(place.number) {
+                Some((tag, _)) if pipeline.is_stopped() => out.answer(tag, Outcome::Skipped),
+                Some(free) => return Some(free),
+                None => {}
+            }
+        }
+    }
+
+    /// Notes the ids that transactions have got in the groups after this one.
+    pub(super) fn note_groups(&mut self, groups: &Groups, after: u64) {
+        if self.places.is_empty() {
+            return;
+        }
+        for (id, group) in groups.range(after + 1..).filter(|(_, group)| !group.has_client_id()) {
+            for (seq, tag) in group.range.seqs().zip(&group.tags) {
+                let Some(place) = self.places.get(tag) else { continue };
+                let pipeline = pipeline_at(&mut self.all, *place);
+                pipeline.set_id(place.number, *id, seq);
+                pipeline.wake_successors(place.number, &mut self.agenda);
+            }
+        }
+    }
+
+    /// Looks at a decided group in which some transactions have not committed. Guarded ones with a
+    /// transient NO return to their pipelines, and count as answered in this group.
+    pub(super) fn review(&mut self, group: &mut Group, out: &mut Output) {
+        let mut transfers = 0;
+        for i in 0..group.tags.len() {
+            let Some(place) = self.places.get(&group.tags[i]).copied() else { continue };
+            let votes = || group.votes.iter().flatten().map(|votes| votes[i]);
+            if group.guards.is_some() && group.may_retry(i) && votes().any(Status::is_transient) {
+                self.locks_exclude |= votes().any(|vote| vote == Status::Aborted(Reason::LockContention));
+                self.put_off(group, i);
+                transfers += 1;
+            } else if group.key_answer(i) == Some(KeyAnswer::Done) {
+                pipeline_at(&mut self.all, place).note_repeated(place.number);
+            }
+        }
+        out.events.extend((transfers > 0).then_some(Event::PutOff { transfers }));
+    }
+
+    /// Returns a guarded transaction that has failed for good to its pipeline, unless it has an
+    /// answer.
+    pub(super) fn put_off(&mut self, group: &mut Group, i: usize) {
+        if group.told[i] == Told::Nothing {
+            group.told[i] = Told::Final;
+            let place = self.places[&group.tags[i]];
+            pipeline_at(&mut self.all, place).take_back(place.number, group.txn(i), &mut self.agenda);
+        }
+    }
+
+    /// Refuses the waiting operations up to this tag (Q2).
+    pub(super) fn give_up(&mut self, last_tag: u64, out: &mut Output) {
+        for (tag, held) in self.all.values_mut().flat_map(|pipeline| pipeline.take_overdue(last_tag)) {
+            let outcome = match held {
+                Held::Txn(txn) => txn.unsent(Reason::NoQuorum),
+                Held::Op(op) => op.unsent(),
+            };
+            out.answer(tag, outcome);
+        }
+    }
+
+    /// Opens the gates whose votes have arrived (O3).
+    pub(super) fn open_gates(&mut self, groups: &mut Groups) {
+        self.gated.retain(|id| guards::stays_shut(*id, groups));
+    }
+}
+
+fn pipeline_at(all: &mut BTreeMap<u64, Pipeline>, place: Place) -> &mut Pipeline {
+    all.get_mut(&place.pipeline).expect("O1: a pipeline lasts until its operations have ended")
+}

@@ -1,0 +1,295 @@
+//! One pipeline: the state of each of its operations, and who waits for whom.
+
+use std::collections::VecDeque;
+use std::ops::Index;
+
+use super::predecessors::{LastUses, Numbers};
+use super::{Agenda, Place};
+use crate::two_phase::io::{Op, Outcome, PipelineId, PipelineMode};
+use crate::two_phase::transaction::Txn;
+
+/// The largest [budget](Pipeline::budget), with which a pipeline begins.
+const MAX_BUDGET: u32 = 8192;
+
+/// An operation that waits in its pipeline.
+#[derive(Clone, Debug)]
+pub(in crate::two_phase) enum Held {
+    /// A transaction that the coordinator may retry, and therefore send ahead.
+    Txn(Txn),
+    Op(Op),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum State {
+    /// It has predecessors, and the pipeline does not hold it yet.
+    Arriving,
+    Waiting,
+    /// It was put off, and waits until no guarded transaction is in progress. The locks of its
+    /// successors could make it fail.
+    PutOff,
+    /// It is on the path of every other operation, and has no id.
+    Started,
+    /// It is about to be sent ahead with this batch.
+    Planned(usize),
+    /// Its latest attempt.
+    Sent {
+        group: u64,
+        seq: u64,
+    },
+    /// It has its answer, but a predecessor has not ended. Its successors wait for that, too.
+    Answered,
+    Ended,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub tag: u64,
+    pub state: State,
+    /// The number of predecessors that have not ended.
+    pub awaited: u32,
+    predecessors: Numbers,
+    successors: Numbers,
+    held: Option<Box<Held>>,
+    is_guarded: bool,
+    is_repeated: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Pipeline {
+    id: PipelineId,
+    /// From the oldest operation on that has not ended, which has the number `first`.
+    entries: VecDeque<Entry>,
+    first: u64,
+    uses: LastUses,
+    /// The number of entries that hold their operation.
+    waiting: usize,
+    /// The number of guarded transactions in progress.
+    guarded: usize,
+    put_off: Vec<u64>,
+    /// How many more transactions may be sent ahead. Each costs one, and earns two unless it is put
+    /// off. Contention therefore wastes about one attempt for each transaction, at most.
+    budget: u32,
+    is_stopped: bool,
+}
+
+impl Index<u64> for Pipeline {
+    type Output = Entry;
+
+    fn index(&self, number: u64) -> &Entry {
+        &self.entries[(number - self.first) as usize]
+    }
+}
+
+impl Pipeline {
+    pub(super) fn new(id: PipelineId, salt: u64) -> Pipeline {
+        Pipeline {
+            id,
+            entries: VecDeque::new(),
+            first: 1,
+            uses: LastUses::new(salt),
+            waiting: 0,
+            guarded: 0,
+            put_off: Vec::new(),
+            budget: MAX_BUDGET,
+            is_stopped: false,
+        }
+    }
+
+    pub(super) fn mode(&self) -> PipelineMode {
+        self.id.mode
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        self.is_stopped
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        self.waiting
+    }
+
+    fn numbers(&self) -> std::ops::Range<u64> {
+        self.first..self.first + self.entries.len() as u64
+    }
+
+    fn state(&self, number: u64) -> State {
+        self.entries.get(number.wrapping_sub(self.first) as usize).map_or(State::Ended, |entry| entry.state)
+    }
+
+    fn entry(&mut self, number: u64) -> &mut Entry {
+        &mut self.entries[(number - self.first) as usize]
+    }
+
+    /// The states of those predecessors that have not ended.
+    pub(super) fn awaited(&self, number: u64) -> impl Iterator<Item = State> {
+        self[number]
+            .predecessors
+            .iter()
+            .map(|earlier| self.state(*earlier))
+            .filter(|state| *state != State::Ended)
+    }
+
+    pub(super) fn push(&mut self, tag: u64, op: &Op) -> Place {
+        let open = self.numbers();
+        let number = open.end;
+        let mut predecessors = match self.id.mode {
+            PipelineMode::UntilRefused => self.uses.add_barrier(open),
+            _ => self.uses.add(op, open),
+        };
+        predecessors.retain(|earlier| self.state(*earlier) != State::Ended);
+        predecessors.iter().for_each(|earlier| self.entry(*earlier).successors.push(number));
+        self.entries.push_back(Entry {
+            tag,
+            state: if predecessors.is_empty() { State::Started } else { State::Arriving },
+            awaited: predecessors.len() as u32,
+            predecessors,
+            successors: Numbers::new(),
+            held: None,
+            is_guarded: false,
+            is_repeated: false,
+        });
+        Place { pipeline: self.id.number, number }
+    }
+
+    pub(super) fn hold(&mut self, number: u64, held: Held, agenda: &mut Agenda) {
+        self.store(number, held, State::Waiting);
+        self.wake(number, agenda);
+    }
+
+    fn store(&mut self, number: u64, held: Held, state: State) {
+        self.waiting += 1;
+        let entry = self.entry(number);
+        entry.held = Some(Box::new(held));
+        entry.state = state;
+    }
+
+    fn take(&mut self, number: u64, state: State) -> (u64, Held) {
+        self.waiting -= 1;
+        let entry = self.entry(number);
+        entry.state = state;
+        (entry.tag, *entry.held.take().expect("O1: an operation starts once"))
+    }
+
+    fn is_free(&self, number: u64) -> bool {
+        self.state(number) == State::Waiting && (self[number].awaited == 0 || self.is_stopped)
+    }
+
+    fn wake(&self, number: u64, agenda: &mut Agenda) {
+        if self.state(number) == State::Waiting {
+            let list = if self.is_free(number) { &mut agenda.free } else { &mut agenda.candidates };
+            list.push_back(Place { pipeline: self.id.number, number });
+        }
+    }
+
+    pub(super) fn wake_successors(&self, number: u64, agenda: &mut Agenda) {
+        self[number].successors.iter().for_each(|later| self.wake(*later, agenda));
+    }
+
+    /// Takes out an operation with its tag, if it waits for nothing.
+    pub(super) fn start(&mut self, number: u64) -> Option<(u64, Held)> {
+        self.is_free(number).then(|| self.take(number, State::Started))
+    }
+
+    /// The transaction at this place, if it waits and the pipeline may send one ahead.
+    pub(super) fn candidate(&self, number: u64) -> Option<&Txn> {
+        let may_send = self.budget > 0 && self.put_off.is_empty() && !self.is_stopped;
+        if !may_send || self.state(number) != State::Waiting {
+            return None;
+        }
+        if let Some(Held::Txn(txn)) = self[number].held.as_deref() { Some(txn) } else { None }
+    }
+
+    /// Takes out a [candidate](Pipeline::candidate) for this batch.
+    pub(super) fn plan(&mut self, number: u64, batch: usize) -> (u64, Txn) {
+        self.budget -= 1;
+        self.guarded += 1;
+        self.entry(number).is_guarded = true;
+        let (tag, Held::Txn(txn)) = self.take(number, State::Planned(batch)) else {
+            unreachable!("candidates are transactions")
+        };
+        (tag, txn)
+    }
+
+    pub(super) fn set_id(&mut self, number: u64, group: u64, seq: u64) {
+        self.entry(number).state = State::Sent { group, seq };
+    }
+
+    pub(super) fn note_repeated(&mut self, number: u64) {
+        self.entry(number).is_repeated = true;
+    }
+
+    /// Returns a guarded transaction to its place.
+    pub(super) fn take_back(&mut self, number: u64, txn: Txn, agenda: &mut Agenda) {
+        self.store(number, Held::Txn(txn), State::PutOff);
+        self.put_off.push(number);
+        self.end_guarded(number, agenda);
+    }
+
+    fn end_guarded(&mut self, number: u64, agenda: &mut Agenda) {
+        self.entry(number).is_guarded = false;
+        self.guarded -= 1;
+        if self.guarded > 0 {
+            return;
+        }
+        for number in std::mem::take(&mut self.put_off) {
+            if self.state(number) == State::PutOff {
+                self.entry(number).state = State::Waiting;
+                self.wake(number, agenda);
+            }
+        }
+    }
+
+    /// Takes out the waiting operations up to this tag.
+    pub(super) fn take_overdue(&mut self, last_tag: u64) -> Vec<(u64, Held)> {
+        let is_overdue = |number: &u64| self[*number].held.is_some() && self[*number].tag <= last_tag;
+        let overdue: Vec<u64> = self.numbers().filter(is_overdue).collect();
+        overdue.into_iter().map(|number| self.take(number, State::Started)).collect()
+    }
+
+    /// Marks the outcome of a repetition, and stops at a failure, if the mode asks for that (O4).
+    pub(super) fn judge(&mut self, number: u64, outcome: &mut Outcome, agenda: &mut Agenda) {
+        match (self.id.mode, &*outcome) {
+            (PipelineMode::Overlapping | PipelineMode::LocalOverlap, _) => {}
+            (_, Outcome::Stamped(stamp)) if self[number].is_repeated => *outcome = Outcome::Repeated(*stamp),
+            (_, Outcome::Stamped(_)) | (PipelineMode::UntilUnknown, Outcome::Declined(_)) => {}
+            _ if self.is_stopped => {}
+            _ => {
+                self.is_stopped = true;
+                self.numbers().for_each(|number| self.wake(number, agenda));
+            }
+        }
+    }
+
+    /// Notes that an operation has its answer. It ends when all of its predecessors have ended.
+    pub(super) fn end(&mut self, number: u64, agenda: &mut Agenda) {
+        if self[number].is_guarded {
+            self.budget = MAX_BUDGET.min(self.budget + 2);
+            self.end_guarded(number, agenda);
+        }
+        self.budget = self.budget.max(1);
+        self.entry(number).state = State::Answered;
+        let mut answered = Numbers::new();
+        answered.push(number);
+        while let Some(number) = answered.pop() {
+            let entry = self.entry(number);
+            if entry.awaited > 0 {
+                continue;
+            }
+            entry.state = State::Ended;
+            for later in std::mem::take(&mut entry.successors) {
+                let entry = self.entry(later);
+                entry.awaited -= 1;
+                match entry.state {
+                    State::Answered => answered.push(later),
+                    _ => self.wake(later, agenda),
+                }
+            }
+        }
+        while self.entries.pop_front_if(|entry| entry.state == State::Ended).is_some() {
+            self.first += 1;
+        }
+    }
+}

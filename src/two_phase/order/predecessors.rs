@@ -1,0 +1,155 @@
+//! Finds the earlier operations of a pipeline that a new one must not overtake (O1).
+//!
+//! A read follows the last write of its account. A write follows that one too, and the reads since.
+//! `world` never refuses a transfer, so it orders nothing. A read of `world` or of the whole bank
+//! is a *barrier*, which follows everything and precedes everything.
+
+use std::ops::Range;
+
+use smallvec::SmallVec;
+
+use crate::hash::DenseMap;
+use crate::hash::crc32c::crc32c;
+use crate::ledger::Account;
+use crate::two_phase::io::Op;
+use crate::types::TxnId;
+
+/// Numbers of operations. They begin at 1.
+pub(super) type Numbers = SmallVec<[u64; 2]>;
+
+/// The size up to which the table keeps accounts that no unfinished operation uses.
+const MIN_ACCOUNTS: usize = 4096;
+
+/// The last operations on one account.
+#[derive(Clone, Default, Debug)]
+struct Uses {
+    write: u64,
+    reads: Vec<u64>,
+}
+
+#[derive(Clone, Default, Debug)]
+pub(super) struct LastUses {
+    /// By a hash of the account or the id. A collision only adds a predecessor.
+    accounts: DenseMap<u64, Uses>,
+    /// Keeps a client from choosing accounts that collide in the table.
+    salt: u64,
+    /// The size of the table when it was last pruned.
+    pruned_len: usize,
+    barrier: u64,
+}
+
+impl LastUses {
+    pub(super) fn new(salt: u64) -> LastUses {
+        LastUses { salt, ..LastUses::default() }
+    }
+
+    /// Adds the operation that comes after the `open` ones, and returns its predecessors. Some of
+    /// them may have ended.
+    pub(super) fn add(&mut self, op: &Op, open: Range<u64>) -> Numbers {
+        if reads_everything(op) {
+            return self.add_barrier(open);
+        }
+        self.prune(open.start);
+        let mut earlier = Numbers::new();
+        let mut follow = |number| {
+            if open.contains(&number) {
+                earlier.push(number);
+            }
+        };
+        follow(self.barrier);
+        let writes = op.is_transaction();
+        for_each_account(op, |account| {
+            let salted = (account ^ self.salt).wrapping_mul(self.salt | 1);
+            let uses = self.accounts.entry(salted ^ (salted >> 32)).or_default();
+            follow(uses.write);
+            if writes {
+                uses.write = open.end;
+                uses.reads.drain(..).for_each(&mut follow);
+                return;
+            }
+            if uses.reads.get(uses.reads.len() / 2).is_some_and(|middle| *middle < open.start) {
+                uses.reads.retain(|read| *read >= open.start);
+            }
+            uses.reads.push(open.end);
+        });
+        earlier.sort_unstable();
+        earlier.dedup();
+        earlier
+    }
+
+    /// Like [`LastUses::add`], for a barrier.
+    pub(super) fn add_barrier(&mut self, open: Range<u64>) -> Numbers {
+        (std::mem::replace(&mut self.barrier, open.end).max(open.start)..open.end).collect()
+    }
+
+    fn prune(&mut self, first_open: u64) {
+        if self.accounts.len() > 2 * self.pruned_len + MIN_ACCOUNTS {
+            self.accounts.retain(|_, uses| *uses.reads.last().unwrap_or(&uses.write) >= first_open);
+            self.pruned_len = self.accounts.len();
+        }
+    }
+}
+
+fn reads_everything(op: &Op) -> bool {
+    match op {
+        Op::Account(account) => account.is_world(),
+        Op::Query(query) => query.accounts().is_none_or(|accounts| accounts.iter().any(Account::is_world)),
+        _ => false,
+    }
+}
+
+/// An id that a client chose counts as an account, so that a lookup follows its transfer.
+fn for_each_account(op: &Op, mut visit: impl FnMut(u64)) {
+    let of_name = |account: &Account| 1 << 63 | u64::from(crc32c(account.as_bytes()));
+    let of_id = |id: TxnId| (1 << 62) ^ id.session.0.rotate_left(16) ^ (id.seq << 40);
+    match op {
+        Op::Ledger { request, .. } if request.transfers().is_empty() => visit(of_name(request.account())),
+        Op::Ledger { request, .. } => {
+            let accounts = request.transfers().iter().flat_map(|transfer| [&transfer.from, &transfer.to]);
+            accounts.filter(|account| !account.is_world()).map(of_name).for_each(visit);
+        }
+        Op::Account(account) => visit(of_name(account)),
+        Op::Query(query) => query.accounts().unwrap_or_default().iter().map(of_name).for_each(visit),
+        Op::Read(account) | Op::ReadFull(account) | Op::Statement(account, _) => visit(account.0),
+        Op::Lookup(id) => visit(of_id(*id)),
+        _ => {
+            let accounts = op.transfers().iter().flat_map(|transfer| [transfer.from.0, transfer.to.0]);
+            accounts.chain(op.id().map(of_id)).for_each(visit);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ledger::{Amount, Request};
+    use crate::types::AccountId;
+
+    #[test]
+    fn an_operation_follows_those_that_could_change_its_result() {
+        let [a, b, c] = ["a/EUR", "b/EUR", "c/EUR"].map(|name| name.parse::<Account>().expect("a name"));
+        let deposit = |account| Op::ledger(Request::deposit("k", account, Amount(1)));
+        let ops: [(Op, &[u64]); 7] = [
+            (deposit(&a), &[]),
+            (deposit(&b), &[]),
+            (Op::Account(a.clone()), &[1]),
+            (Op::Account(a.clone()), &[1]),
+            (Op::ledger(Request::transfer("k", &a, &b, Amount(1))), &[1, 2, 3, 4]),
+            (Op::Account(a.world()), &[1, 2, 3, 4, 5]),
+            (deposit(&c), &[6]),
+        ];
+        let mut uses = LastUses::default();
+        for (number, (op, expected)) in (1..).zip(ops) {
+            assert_eq!(uses.add(&op, 1..number)[..], *expected, "{op:?}");
+        }
+    }
+
+    #[test]
+    fn a_pipeline_that_never_runs_empty_takes_bounded_memory() {
+        let mut uses = LastUses::default();
+        for number in 10..40_000 {
+            uses.add(&Op::Read(AccountId(number % 2 * number)), number - 9..number);
+        }
+        assert!(uses.accounts.len() < 2 * MIN_ACCOUNTS && uses.accounts[&0].reads.len() < 20);
+    }
+}

@@ -1,0 +1,231 @@
+//! Sends transactions ahead of the answers to their predecessors, in groups with guards.
+//!
+//! This only saves time. A transaction that is not fit for it waits for those answers, and then
+//! takes the path of all others.
+
+use super::guards::{Guards, MAX_PARTICIPANTS};
+use super::pipeline::{Pipeline, State};
+use super::{Pipelines, Place, pipeline_at};
+use crate::bank::command::{self, GuardBlock};
+use crate::config::limits::VALUE_BYTES;
+use crate::config::rules::RECOVERABLE;
+use crate::config::{Limits, Timeouts, Topology};
+use crate::two_phase::account_discovery::KnownAccounts;
+use crate::two_phase::group::Group;
+use crate::two_phase::groups::Groups;
+use crate::two_phase::io::{Output, PipelineMode};
+use crate::two_phase::links::Links;
+use crate::two_phase::own_session::OwnSession;
+use crate::two_phase::transaction::{Contents, Participants, Txn};
+use crate::two_phase::{level_gate, prepare};
+use crate::types::{Session, ShardId, Time};
+
+/// The most unanswered predecessors of a guarded transaction.
+const MAX_PREDECESSORS: u32 = 32;
+/// A transaction looks for a batch among so many of the latest ones.
+const SEARCHED_BATCHES: usize = 64;
+
+/// The parts of a coordinator that begin groups.
+pub(in crate::two_phase) struct Sender<'a> {
+    pub session: &'a mut OwnSession,
+    pub groups: &'a mut Groups,
+    pub links: &'a mut Links,
+    pub accounts: &'a KnownAccounts,
+    pub topology: &'a Topology,
+    pub timeouts: &'a Timeouts,
+    pub limits: &'a Limits,
+}
+
+/// The properties that the transactions of a group share.
+#[derive(PartialEq)]
+struct Shape {
+    participants: Participants,
+    is_plain: bool,
+    is_named: bool,
+    needs_success: bool,
+    /// With the number of its pipeline, so that no other client waits at this gate (Q3).
+    gate: Option<(ShardId, u64)>,
+}
+
+/// The transactions of a future group. Batches become groups in their order.
+struct Batch {
+    shape: Shape,
+    places: Vec<Place>,
+    tags: Vec<u64>,
+    contents: Contents,
+    bytes: usize,
+}
+
+/// The batches of one turn.
+struct Planner<'a> {
+    sender: Sender<'a>,
+    session: Session,
+    batches: Vec<Batch>,
+    count: usize,
+    /// The sequence numbers that all participants of these batches accept.
+    window: usize,
+}
+
+impl Pipelines {
+    /// Begins guarded groups for the transactions whose predecessors all have ids.
+    pub(in crate::two_phase) fn send_ahead(&mut self, now: Time, sender: Sender<'_>, out: &mut Output) {
+        self.salt = (self.salt.rotate_left(32) ^ now.0).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let Some(session) = sender.session.current() else { return self.agenda.candidates.clear() };
+        let mut planner = Planner { sender, session, batches: Vec::new(), count: 0, window: usize::MAX };
+        while let Some(place) = self.agenda.candidates.pop_front() {
+            let Some(pipeline) = self.all.get_mut(&place.pipeline) else { continue };
+            let is_local_only = self.locks_exclude || pipeline.mode() == PipelineMode::LocalOverlap;
+            if planner.plan(now, pipeline, place, is_local_only, out).is_some() {
+                pipeline.wake_successors(place.number, &mut self.agenda);
+            }
+        }
+        for batch in planner.batches {
+            self.begin_guarded(batch, session, &mut planner.sender);
+        }
+    }
+
+    fn begin_guarded(&mut self, batch: Batch, session: Session, sender: &mut Sender<'_>) {
+        let Batch { shape, places, tags, contents, .. } = batch;
+        let range = sender.session.take_range(session, tags.len());
+        let mut group = Group::new(range, shape.participants.to_vec(), contents, tags);
+        let mut guards = Guards::new(&group, shape.gate.map(|(shard, _)| shard), shape.needs_success);
+        let id = sender.groups.last_id() + 1;
+        for (seq, place) in range.seqs().zip(places) {
+            let pipeline = pipeline_at(&mut self.all, place);
+            pipeline.set_id(place.number, id, seq);
+            for state in pipeline.awaited(place.number) {
+                let State::Sent { group: earlier, seq: earlier_seq } = state else {
+                    unreachable!("O2: a predecessor gets its id first")
+                };
+                guards.add(&group, seq, (earlier, earlier_seq), sender.groups);
+            }
+        }
+        self.gated.extend(guards.shut_gate().map(|_| id));
+        group.guards = Some(Box::new(guards));
+        prepare::begin_in_own_session(group, sender.groups, sender.links);
+    }
+}
+
+impl Planner<'_> {
+    /// Moves a transaction into a batch, if it is fit to be sent ahead.
+    fn plan(
+        &mut self,
+        now: Time,
+        pipeline: &mut Pipeline,
+        place: Place,
+        is_local_only: bool,
+        out: &mut Output,
+    ) -> Option<()> {
+        let txn = pipeline.candidate(place.number)?;
+        let awaited = pipeline[place.number].awaited;
+        let is_plain = txn.as_plain().is_some();
+        let own_bytes = if is_plain { size_of::<command::TransferRecord>() } else { txn.block_bytes() };
+        let bytes = own_bytes + awaited as usize * size_of::<command::Guard>();
+        let is_fit = awaited <= MAX_PREDECESSORS
+            && bytes <= VALUE_BYTES / 2
+            && self.count < self.window
+            && txn.ledger_body().is_none_or(|body| !body.needs_dry_run)
+            && self.sender.accounts.has_all(self.sender.topology, txn);
+        if !is_fit {
+            return None;
+        }
+        let (first_batch, gate) = self.follow(txn, pipeline.awaited(place.number), is_local_only)?;
+        let shape = Shape {
+            participants: txn.participants().clone(),
+            is_plain,
+            is_named: txn.request().is_some(),
+            needs_success: pipeline.mode() == PipelineMode::UntilRefused,
+            gate: gate.map(|shard| (shard, place.pipeline)),
+        };
+        let index =
+            self.find_batch(first_batch, &shape, bytes).or_else(|| self.add_batch(now, shape, out))?;
+        let (tag, txn) = pipeline.plan(place.number, index);
+        let batch = &mut self.batches[index];
+        batch.places.push(place);
+        batch.tags.push(tag);
+        batch.bytes += bytes;
+        match &mut batch.contents {
+            Contents::Plain(transfers) => transfers.extend(txn.as_plain()),
+            Contents::Txns(txns) => txns.push(txn),
+        }
+        self.count += 1;
+        Some(())
+    }
+
+    /// Returns the first batch that a transaction may join, and its gate if it needs one. `None` if
+    /// guards cannot keep it behind these predecessors.
+    ///
+    /// It shares the gate of its predecessors. All votes that a gate waits for have therefore been
+    /// asked for, and no lock lasts more than one round longer (O3).
+    fn follow(
+        &self,
+        txn: &Txn,
+        predecessors: impl Iterator<Item = State>,
+        is_local_only: bool,
+    ) -> Option<(usize, Option<ShardId>)> {
+        let own = &txn.participants()[..];
+        let mut first_batch = 0;
+        let mut shared_gate = None;
+        let mut new_gate = None;
+        for state in predecessors {
+            let (shards, gate) = match state {
+                State::Planned(index) => {
+                    first_batch = first_batch.max(index);
+                    let Shape { participants, gate, .. } = &self.batches[index].shape;
+                    (&participants[..], gate.map(|(shard, _)| shard))
+                }
+                State::Sent { group, .. } => {
+                    let is_open = |group: &&Group| {
+                        group.range.session == self.session && !group.fencing && !group.all_voted()
+                    };
+                    let group = self.sender.groups.get(&group).filter(is_open)?;
+                    (&group.participants[..], group.shut_gate())
+                }
+                _ => return None,
+            };
+            let has_other_gate =
+                gate.is_some_and(|gate| !own.contains(&gate) || *shared_gate.get_or_insert(gate) != gate);
+            if has_other_gate || is_local_only && shards.len() > 1 {
+                return None;
+            }
+            if shards.iter().any(|shard| !own.contains(shard)) {
+                new_gate = Some(*shards.iter().find(|shard| own.contains(shard))?);
+            }
+        }
+        Some((first_batch, shared_gate.or(new_gate)))
+    }
+
+    fn find_batch(&self, first: usize, shape: &Shape, bytes: usize) -> Option<usize> {
+        let Limits { group_max, frame_bytes, .. } = *self.sender.limits;
+        let fits = |batch: &Batch| {
+            batch.shape == *shape && batch.tags.len() < group_max && batch.bytes + bytes <= frame_bytes
+        };
+        let end = self.batches.len();
+        (first.max(end.saturating_sub(SEARCHED_BATCHES))..end).find(|index| fits(&self.batches[*index]))
+    }
+
+    /// Adds an empty batch, if all of its participants are ready for guarded transactions.
+    fn add_batch(&mut self, now: Time, shape: Shape, out: &mut Output) -> Option<usize> {
+        let Sender { session, links, timeouts, limits, .. } = &mut self.sender;
+        let shards = &shape.participants[..];
+        shards
+            .iter()
+            .for_each(|shard| level_gate::ask_for_level(now, *shard, RECOVERABLE, links, timeouts, out));
+        let is_ready = |shard: &ShardId| {
+            links[shard.index()].level.reaches(RECOVERABLE) && links[shard.index()].leader().is_some()
+        };
+        let window = session.window_left(self.session, shards, links, limits);
+        if shards.len() > MAX_PARTICIPANTS
+            || !shards.iter().all(is_ready)
+            || links.obstacle(now, shards).is_some()
+            || window <= self.count
+        {
+            return None;
+        }
+        self.window = self.window.min(window);
+        let contents = if shape.is_plain { Contents::Plain(Vec::new()) } else { Contents::Txns(Vec::new()) };
+        let bytes = GuardBlock::bytes(0) + command::transfers_bytes(0);
+        self.batches.push(Batch { shape, places: Vec::new(), tags: Vec::new(), contents, bytes });
+        Some(self.batches.len() - 1)
+    }
+}

@@ -1,0 +1,278 @@
+//! Pipelines against the states of three shards. In each round, a shard answers what it has got.
+
+use std::collections::BTreeMap;
+
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+
+use super::*;
+use crate::bank::Effects;
+use crate::bank::numbered::reservations::Intent;
+use crate::config::rules::{HIGHEST_LEVEL, LEDGER};
+use crate::config::{Locks, Rules};
+use crate::ledger::{self, Account, Amount, Limit, Stamp};
+
+const THREE: Topology = Topology { clusters: 3, servers_per_cluster: 1, accounts: 9, initial_balance: 1000 };
+const SHIPPED: Rules = Rules { level: HIGHEST_LEVEL, locks: Locks::Shared };
+
+struct Shards {
+    coordinator: Coordinator,
+    banks: Vec<Bank>,
+    now: Time,
+    out: Output,
+    under_way: Vec<(NodeId, Request)>,
+    answers: BTreeMap<u64, Outcome>,
+    tags: u64,
+    rounds: usize,
+    put_off: usize,
+    /// Delays some requests by a round, so that others overtake them.
+    disorder: Option<SmallRng>,
+    silent: Option<NodeId>,
+}
+
+fn apply(bank: &mut Bank, blocks: &[u8]) -> Vec<BlockResult> {
+    let mut effects = Effects::default();
+    command::check(blocks).expect("valid blocks");
+    bank.apply(bank.applied().next(), &Value::from_slice(blocks), &mut effects);
+    effects.results
+}
+
+impl Shards {
+    /// The coordinator has a session, and each shard has an open named account without a limit.
+    fn new(rules: Rules) -> Shards {
+        let mut level = Vec::new();
+        command::put_level(&mut level, rules, "");
+        let mut banks: Vec<Bank> = THREE.roster().shards().map(|shard| Bank::new(THREE, shard)).collect();
+        banks.iter_mut().for_each(|bank| _ = apply(bank, &level));
+        let coordinator = Coordinator::new(THREE, Timeouts::default(), START);
+        let mut shards = Shards {
+            coordinator,
+            banks,
+            now: START,
+            out: Output::default(),
+            under_way: Vec::new(),
+            answers: BTreeMap::new(),
+            tags: 0,
+            rounds: 0,
+            put_off: 0,
+            disorder: None,
+            silent: None,
+        };
+        THREE.roster().servers().for_each(|server| shards.step(Input::Connected(server)));
+        shards.run((1..=3).map(|shard| Op::ledger(ledger::Request::open(&named(shard), Limit::NONE))));
+        shards
+    }
+
+    fn step(&mut self, input: Input) {
+        self.coordinator.step(self.now, input, &mut self.out);
+    }
+
+    fn enqueue(&mut self, mode: PipelineMode, op: Op) -> u64 {
+        self.tags += 1;
+        self.step(Input::Enqueue { pipeline: PipelineId { number: 0, mode }, tag: self.tags, op });
+        self.tags
+    }
+
+    fn round(&mut self) {
+        self.rounds += 1;
+        assert!(self.rounds < 2000, "O1: a pipeline hangs");
+        self.now = self.now + Duration::from_millis(1);
+        self.step(Input::TurnEnd);
+        self.under_way.append(&mut self.out.send);
+        for (from, request) in std::mem::take(&mut self.under_way) {
+            let is_delayed =
+                self.silent == Some(from) || self.disorder.as_mut().is_some_and(|rng| rng.random_bool(0.3));
+            match (!is_delayed).then(|| self.respond(from, &request)).flatten() {
+                Some(response) => self.step(Input::Response { from, response }),
+                None => self.under_way.push((from, request)),
+            }
+        }
+        for event in self.out.events.drain(..) {
+            self.put_off += if let Event::PutOff { transfers } = event { transfers } else { 0 };
+        }
+        self.answers.extend(self.out.answers.drain(..).map(|answer| (answer.tag, answer.outcome)));
+    }
+
+    /// `None` for a read that waits for a lock. The clock of D2 is far ahead of the others.
+    fn respond(&mut self, server: NodeId, asked: &Request) -> Option<Response> {
+        let bank = &mut self.banks[server.index()];
+        let request = asked.number();
+        Some(match asked {
+            Request::Probe { .. } => Response::Leading {
+                request,
+                ballot: Ballot::new(1, server),
+                decided: bank.applied(),
+                level: bank.rules().level,
+            },
+            Request::Clock { .. } => Response::Clock { request, now: 1, is_full: false },
+            Request::Read { account, .. } if bank.is_locked(*account) => return None,
+            Request::Read { account, .. } => {
+                Response::Balance { request, balance: Ok(bank.balance(*account)?) }
+            }
+            Request::Submit { blocks, .. } => {
+                let mut blocks = blocks.0.to_vec();
+                command::set_wall_time(&mut blocks, self.now.0 * if server == S2 { 2000 } else { 1000 });
+                Response::Done { request, results: apply(bank, &blocks) }
+            }
+            other => panic!("{other:?}"),
+        })
+    }
+
+    fn run_as(&mut self, mode: PipelineMode, ops: impl IntoIterator<Item = Op>) -> Vec<Outcome> {
+        let tags: Vec<u64> = ops.into_iter().map(|op| self.enqueue(mode, op)).collect();
+        self.rounds = 0;
+        while !tags.iter().all(|tag| self.answers.contains_key(tag)) {
+            self.round();
+        }
+        assert!(self.coordinator.pipelines.0.is_empty());
+        tags.iter().map(|tag| self.answers[tag].clone()).collect()
+    }
+
+    fn run(&mut self, ops: impl IntoIterator<Item = Op>) -> Vec<Outcome> {
+        self.run_as(PipelineMode::Overlapping, ops)
+    }
+}
+
+fn transfer(from: u64, to: u64, amount: i64) -> Transfer {
+    Transfer { from: AccountId(from), to: AccountId(to), amount }
+}
+
+fn pay(from: u64, to: u64, amount: i64) -> Op {
+    Op::Transfer(transfer(from, to, amount))
+}
+
+fn named(shard: u16) -> Account {
+    let is_there = |account: &Account| account.home(&THREE.placement()) == Some(ShardId(shard));
+    (0..).map(|n| format!("{n}/EUR").parse().expect("a name")).find(is_there).expect("some name")
+}
+
+/// The account of D1 pays `world`, D2 and D3 in turn.
+fn payout(number: u16) -> Op {
+    let payee = if number.is_multiple_of(3) { named(1).world() } else { named(1 + number % 3) };
+    Op::ledger(ledger::Request::transfer(&number.to_string(), &named(1), &payee, Amount(1)))
+}
+
+fn random_op(rng: &mut SmallRng) -> Op {
+    let mut any = || transfer(rng.random_range(1..=9), rng.random_range(1..=9), rng.random_range(1..1200));
+    let [one, other] = [any(), any()];
+    match rng.random_range(0..12) {
+        0 => Op::Read(one.from),
+        1 => Op::Transaction { id: None, transfers: [one, other][..].into() },
+        2..4 => Op::Keyed {
+            key: [rng.random_range(b'a'..=b'c')][..].into(),
+            transfers: [one].into(),
+            intent: Intent::Pay,
+        },
+        _ => Op::Transfer(one),
+    }
+}
+
+#[test]
+fn random_pipelines_end_as_if_each_request_had_awaited_the_one_before() {
+    let mut put_off = 0;
+    for seed in 0..60 {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let ops: Vec<Op> = (0..60).map(|_| random_op(&mut rng)).collect();
+        let rules = match seed % 6 {
+            0 => Rules { level: LEDGER, ..SHIPPED },
+            1 => Rules { locks: Locks::Exclusive, ..SHIPPED },
+            _ => SHIPPED,
+        };
+        let mut one_by_one = Shards::new(rules);
+        let expected: Vec<Outcome> = ops.iter().flat_map(|op| one_by_one.run([op.clone()])).collect();
+        let mut shards = Shards { disorder: (seed % 6 > 2).then_some(rng), ..Shards::new(rules) };
+        assert_eq!(shards.run(ops), expected, "O1: seed {seed}");
+        put_off += shards.put_off;
+    }
+    assert!(put_off > 100, "{put_off}");
+}
+
+#[test]
+fn dependent_transfers_between_the_same_shards_share_a_slot() {
+    for (payee, amount) in [(2, 1000), (4, 1)] {
+        let mut shards = Shards::new(SHIPPED);
+        let slot = shards.banks[0].applied();
+        let outcomes = shards.run((0..200).flat_map(|_| [pay(1, payee, amount), pay(payee, 1, amount)]));
+        assert!(outcomes.iter().all(|outcome| *outcome == Outcome::Committed));
+        assert_eq!((shards.rounds, shards.banks[0].applied()), (1, slot.next()));
+    }
+}
+
+#[test]
+fn payments_out_of_one_account_or_into_it_take_two_rounds() {
+    for pays in [true, false] {
+        let mut shards = Shards::new(SHIPPED);
+        let outcomes = shards.run(
+            (2..=9).cycle().take(400).map(|other| if pays { pay(1, other, 1) } else { pay(other, 1, 1) }),
+        );
+        assert!(outcomes.iter().all(|outcome| *outcome == Outcome::Committed));
+        assert_eq!((shards.rounds, shards.put_off), (2, 0));
+    }
+}
+
+#[test]
+fn the_stamps_of_one_account_ascend_although_the_clocks_differ() {
+    let stamp = |outcome| if let Outcome::Stamped(stamp) = outcome { stamp } else { panic!("{outcome:?}") };
+    let stamps: Vec<Stamp> = Shards::new(SHIPPED).run((0..30).map(payout)).into_iter().map(stamp).collect();
+    assert!(stamps.is_sorted(), "O3: {stamps:?}");
+}
+
+/// The first transfer gets a YES in D1, but D2 has promised its money to another client.
+#[test]
+fn a_transfer_stays_behind_one_that_another_shard_has_put_off() {
+    let mut shards = Shards { silent: Some(NodeId(3)), ..Shards::new(SHIPPED) };
+    shards.step(Input::Submit { tag: 100, op: pay(7, 4, 500) });
+    shards.round();
+    let tags =
+        [pay(4, 1, 1500), pay(1, 2, 1), pay(5, 6, 1)].map(|op| shards.enqueue(PipelineMode::Overlapping, op));
+    (0..10).for_each(|_| shards.round());
+    assert_eq!(tags.map(|tag| shards.answers.contains_key(&tag)), [false, false, true], "O3");
+    shards.silent = None;
+    assert_eq!(shards.run([Op::Read(AccountId(1))]), [Outcome::Balance(2499)]);
+}
+
+#[test]
+fn contention_wastes_a_bounded_number_of_attempts() {
+    let mut shards = Shards::new(SHIPPED);
+    let ping_pong = (0..300).flat_map(|_| [pay(4, 1, 2000), pay(1, 4, 2000)]);
+    let outcomes = shards.run([pay(1, 4, 1000)].into_iter().chain(ping_pong));
+    assert!(outcomes.iter().all(|outcome| *outcome == Outcome::Committed));
+    assert!(shards.put_off < 10_000, "{}", shards.put_off);
+}
+
+#[test]
+fn nothing_behind_a_refusal_takes_effect_and_repetitions_are_told() {
+    for shard in 1..=3 {
+        let mut shards = Shards::new(SHIPPED);
+        shards.run([payout(0)]);
+        let nobody: Account = format!("{{{}", named(shard)).replace('/', "}x/").parse().expect("a name");
+        let refused = Op::ledger(ledger::Request::transfer("no", &named(1), &nobody, Amount(1)));
+        let outcomes =
+            shards.run_as(PipelineMode::UntilRefused, [payout(0), payout(1), refused, payout(3), payout(5)]);
+        let is_expected = matches!(
+            outcomes[..],
+            [
+                Outcome::Repeated(_),
+                Outcome::Stamped(_),
+                Outcome::Declined(_),
+                Outcome::Skipped,
+                Outcome::Skipped
+            ]
+        );
+        assert!(is_expected, "O4: {outcomes:?}");
+    }
+}
+
+#[test]
+fn an_overdue_transfer_never_starts() {
+    let mut shards = Shards::new(SHIPPED);
+    let place = shards
+        .coordinator
+        .reserve(PipelineId { number: 0, mode: PipelineMode::Overlapping }, &Op::Read(AccountId(1)));
+    let last_tag = shards.enqueue(PipelineMode::Overlapping, pay(1, 2, 1));
+    shards.round();
+    shards.step(Input::GiveUp { last_tag });
+    shards.coordinator.release(place);
+    assert_eq!(shards.run([Op::Read(AccountId(1))]), [Outcome::Balance(1000)], "Q2");
+    assert_eq!(shards.answers[&last_tag], Outcome::Aborted(Reason::NoQuorum));
+}
