@@ -2,7 +2,7 @@
 
 use clap::Args;
 use shardpaxosbank::internal::operate::export::{ExportArgs, Format, Range, Start, Subject};
-use shardpaxosbank::ledger::{Moment, Stamp};
+use shardpaxosbank::ledger::{Date, Moment, Stamp};
 
 use crate::Config;
 
@@ -12,6 +12,7 @@ Unix milliseconds, or a stamp. A range includes both of its ends, unless a time
 begins with '('. For example:
 
   bank export --from 2026-11-01 --to 2026-11-30 > november.csv
+  bank export --date-from 2019-01-01 --date-to 2019-12-31 > 2019.csv
   bank export --accounts --at 2026-11-30 > balances.csv
   bank export --json --follow --from '(1798236286123-145600000002'";
 
@@ -24,6 +25,12 @@ pub struct Export {
     /// End at this time instead of the present.
     #[arg(long, value_name = "TIME")]
     to: Option<Moment>,
+    /// Leave out entries whose value date is before this day.
+    #[arg(long, value_name = "DAY", conflicts_with_all = ["accounts", "at"])]
+    date_from: Option<Date>,
+    /// Leave out entries whose value date is after this day.
+    #[arg(long, value_name = "DAY", conflicts_with_all = ["accounts", "at"])]
+    date_to: Option<Date>,
     /// Wait for new entries, and write them as they come.
     #[arg(long)]
     follow: bool,
@@ -45,7 +52,13 @@ impl Export {
         let (from, to) = (self.from.unwrap_or(Start::FIRST), self.to.map_or(Stamp::MAX, Moment::end));
         let subject = match self.accounts {
             true => Subject::Accounts { at: self.at.map(Moment::end).filter(|at| *at != Stamp::MAX) },
-            false => Subject::Journal(Range { from, to, is_followed: self.follow }),
+            false => Subject::Journal(Range {
+                from,
+                to,
+                is_followed: self.follow,
+                date_from: self.date_from,
+                date_to: self.date_to,
+            }),
         };
         let format = if self.json { Format::Json } else { Format::Csv };
         ExportArgs { config: self.config.path, subject, format }

@@ -19,7 +19,7 @@ impl Format {
     pub(super) fn header(self, subject: &Subject) -> &'static str {
         match (self, subject) {
             (Format::Csv, Subject::Journal(_)) => {
-                "stamp,time,type,account,key,from,to,amount,date,memo,user\n"
+                "stamp,time,type,account,key,from,to,amount,date,memo,user,leg\n"
             }
             (Format::Csv, Subject::Accounts { .. }) => "account,balance,limit,state\n",
             (Format::Json, _) => "",
@@ -54,11 +54,11 @@ fn transfer_rows(entry: &Entry) -> String {
     let account = entry.account.as_ref().map_or("", Account::as_str);
     let [account, key, memo, user] = [account, &entry.key, &entry.memo, &entry.user].map(cell);
     let date = entry.date.map(|date| date.to_string()).unwrap_or_default();
-    let row = |NamedTransfer { from, to, amount }: &NamedTransfer| {
+    let row = |(NamedTransfer { from, to, amount }, leg): (&NamedTransfer, usize)| {
         let [from, to] = [from, to].map(|account| cell(account.as_str()));
-        format!("{stamp},{time},{kind},{account},{key},{from},{to},{amount},{date},{memo},{user}\n")
+        format!("{stamp},{time},{kind},{account},{key},{from},{to},{amount},{date},{memo},{user},{leg}\n")
     };
-    entry.transfers.iter().map(row).collect()
+    entry.transfers.iter().zip(1..).map(row).collect()
 }
 
 fn json_line(value: &Value) -> String {

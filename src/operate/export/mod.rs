@@ -16,7 +16,7 @@ use crossbeam::channel::bounded;
 use crate::client::Bank;
 use crate::exit::{CommandError, Exit, ResultExt};
 use crate::health::poll::is_down;
-use crate::ledger::{Invalid, Moment, Stamp};
+use crate::ledger::{Date, Entry, Invalid, Moment, Stamp};
 use crate::operate::configuration::{self, advise_start};
 pub use format::Format;
 use read::Reader;
@@ -42,6 +42,19 @@ pub struct Range {
     pub to: Stamp,
     /// Whether the export waits for entries beyond the present.
     pub is_followed: bool,
+    /// The first and the last value date that the export lists.
+    pub date_from: Option<Date>,
+    pub date_to: Option<Date>,
+}
+
+impl Range {
+    /// An entry without a value date counts on the day of its stamp, so that the exports of all
+    /// years together have every entry once.
+    fn includes_date_of(&self, entry: &Entry) -> bool {
+        let date = || entry.date.or_else(|| entry.stamp.to_rfc3339().split_once('T')?.0.parse().ok());
+        self.date_from.is_none_or(|first| date() >= Some(first))
+            && self.date_to.is_none_or(|last| date() <= Some(last))
+    }
 }
 
 /// The time at which an export begins.
@@ -76,6 +89,11 @@ pub fn export(args: &ExportArgs) -> Result<Exit, CommandError> {
     let range = if let Subject::Journal(range) = subject { Some(range) } else { None };
     if range.is_some_and(|range| range.from.stamp > range.to) {
         return Err(CommandError::usage("--from lies behind --to; give the earlier time to --from"));
+    }
+    if range.and_then(|range| range.date_from.zip(range.date_to)).is_some_and(|(first, last)| first > last) {
+        return Err(CommandError::usage(
+            "--date-from lies behind --date-to; give the earlier day to --date-from",
+        ));
     }
     let config = configuration::load(&args.config)?;
     if !range.is_some_and(|range| range.is_followed) && is_down(&config.context) {

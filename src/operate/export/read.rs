@@ -110,7 +110,8 @@ impl Reader {
             if let Some(last) = entries.last().map(|entry| entry.stamp) {
                 let first: Stamp = *first.get_or_insert(entries[0].stamp);
                 let since = |stamp: Stamp| stamp.nanos().saturating_sub(first.nanos()).max(1) as f64;
-                let text = entries.iter().map(|entry| self.format.entry(entry)).collect();
+                let selected = entries.iter().filter(|entry| range.includes_date_of(entry));
+                let text = selected.map(|entry| self.format.entry(entry)).collect();
                 let share = Some(since(last) / since(known));
                 self.send(Event::Piece(Piece { text, count: entries.len(), last: Some(last), share }))?;
             }
