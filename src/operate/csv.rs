@@ -46,6 +46,9 @@ pub(crate) fn cell(text: &str) -> String {
 /// Whether a text looks like a spreadsheet's rendering of something else: `1.2E+15`, `17.0`,
 /// `1,234` or `#REF!`.
 pub(crate) fn is_spreadsheet_value(text: &str) -> bool {
+    if !text.bytes().any(|byte| matches!(byte, b'.' | b',' | b'+' | b'#')) {
+        return false;
+    }
     let groups: Vec<&str> = text.split(['.', ',']).collect();
     let is_rounded = ["E+", "e+"]
         .iter()
@@ -70,7 +73,7 @@ pub(crate) fn is_digits(text: &str) -> bool {
 }
 
 /// Files that were joined have a byte-order mark at the start of a row.
-fn is_blank(c: char) -> bool {
+pub(crate) fn is_blank(c: char) -> bool {
     c.is_whitespace() || c == '\u{feff}'
 }
 
@@ -104,13 +107,50 @@ impl Cell {
     }
 }
 
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub(crate) struct Row {
     /// The line on which the row begins, counted from 1.
     pub line: usize,
     pub cells: Vec<Cell>,
     /// Whether a line break follows.
     pub is_ended: bool,
+}
+
+impl Row {
+    /// Fills the cells from a line, and reuses their memory. Returns `None` unless every quote
+    /// stands at the very start or end of a cell.
+    fn split_simple(&mut self, mut line: &str, separator: u8) -> Option<()> {
+        let may_have_marks = line.contains(MARK);
+        let mut count = 0;
+        loop {
+            let (text, rest) = match line.strip_prefix('"') {
+                Some(quoted) => quoted.split_once('"')?,
+                None => {
+                    let end = line.bytes().position(|byte| byte == separator || byte == b'"');
+                    let (bare, rest) = line.split_at(end.unwrap_or(line.len()));
+                    (bare.trim_matches(is_blank), rest)
+                }
+            };
+            if count == self.cells.len() {
+                self.cells.push(Cell::default());
+            }
+            let cell = &mut self.cells[count];
+            if may_have_marks && text.contains(MARK) {
+                *cell = Cell::unmarked(text);
+            } else {
+                text.clone_into(&mut cell.text);
+                cell.is_marked = false;
+            }
+            count += 1;
+            match rest.bytes().next() {
+                Some(byte) if byte == separator => line = &rest[1..],
+                Some(_) => return None,
+                None => break,
+            }
+        }
+        self.cells.truncate(count);
+        Some(())
+    }
 }
 
 /// Why a row cannot be read.
@@ -196,6 +236,24 @@ impl<R: BufRead> Rows<R> {
         }
     }
 
+    /// Like [`Rows::read`], but without allocations for most rows. Returns `false` at the end.
+    pub(crate) fn read_into(&mut self, row: &mut Row) -> Result<bool, RowError> {
+        let buffer = self.input.fill_buf()?;
+        if let Some(end) = buffer.iter().position(|byte| matches!(byte, b'\r' | b'\n'))
+            && end + 1 < buffer.len().min(MAX_ROW_BYTES)
+            && let Ok(line) = str::from_utf8(&buffer[..end])
+            && row.split_simple(line, self.separator).is_some()
+        {
+            let length = end + if buffer[end..].starts_with(b"\r\n") { 2 } else { 1 };
+            self.input.consume(length);
+            row.line = self.line;
+            row.is_ended = true;
+            self.line += 1;
+            return Ok(true);
+        }
+        Ok(self.read()?.map(|next| *row = next).is_some())
+    }
+
     /// Returns the next row, or `None` at the end.
     ///
     /// # Errors
@@ -247,6 +305,17 @@ mod tests {
             let line = |row: &Vec<String>| row.iter().map(|text| cell(text)).collect::<Vec<_>>().join(",") + end;
             let rows = read(&table.iter().map(line).collect::<String>()).expect("well formed");
             prop_assert_eq!(rows.iter().map(texts).collect::<Vec<_>>(), table);
+        }
+
+        #[test]
+        fn both_ways_of_reading_agree(file in "([a,,'=; é\"\r\n]|,\"a,\"|\r\n){0,40}", capacity in 1..60usize) {
+            let mut slow = Rows::new(file.as_bytes(), b',');
+            let mut fast = Rows::new(io::BufReader::with_capacity(capacity, file.as_bytes()), b',');
+            let mut row = Row::default();
+            for _ in 0..=file.len() {
+                let read = fast.read_into(&mut row).map(|has_row| has_row.then_some(&row));
+                prop_assert_eq!(format!("{read:?}"), format!("{:?}", slow.read()));
+            }
         }
 
         #[test]
