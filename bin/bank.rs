@@ -135,7 +135,7 @@ enum Command {
         #[command(subcommand)]
         request: Option<Request>,
     },
-    /// Make the transfers of a CSV file, or open its accounts.
+    /// Load transfers or accounts from a CSV file or an export.
     Import(import::Import),
     /// Write the transfers or the accounts as CSV or JSON lines.
     Export(export::Export),

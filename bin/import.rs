@@ -3,13 +3,17 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use shardpaxosbank::internal::operate::import::{Contents, DateOrder, ImportArgs};
+use shardpaxosbank::internal::operate::import::{
+    DateOrder, Decimals, ImportArgs, Layout, Renamed, parse_currency,
+};
+use shardpaxosbank::ledger::Limit;
 
 use crate::Config;
 
 const FILE_HELP: &str = "\
 The header names the columns key, from, to and amount, and may name account,
-date and memo. Other columns are passed over. Amounts are whole minor units:
+currency, date and memo. Amounts are whole minor units, unless --decimals is
+given. For a file with other columns, the error proposes the flags.
 
   key,from,to,amount,date,memo
   pay-11,world/EUR,alice/EUR,250000,2026-11-02,Salary
@@ -17,12 +21,14 @@ date and memo. Other columns are passed over. Amounts are whole minor units:
 
 Adjacent rows with one account and key are one transaction. The whole file is
 checked first. The import then follows its order, stops at a refusal, and is
-safe to repeat.";
+safe to repeat. It also reads the output of `bank export --json`.";
+
+const LAYOUT: &str = "Layout of a CSV file";
 
 #[derive(Args)]
 #[command(after_help = FILE_HELP)]
 pub struct Import {
-    /// The CSV file.
+    /// The CSV file, or the output of `bank export --json`.
     file: PathBuf,
     /// Open the accounts of a file with the column account, and optionally limit.
     #[arg(long)]
@@ -30,24 +36,72 @@ pub struct Import {
     /// Check the file and print its rows as they are understood. This needs no bank.
     #[arg(long)]
     dry_run: bool,
-    /// Read 03/04/2026 as 3 April.
-    #[arg(long, conflicts_with_all = ["month_first", "accounts"])]
-    day_first: bool,
-    /// Read 03/04/2026 as March 4.
-    #[arg(long, conflicts_with = "accounts")]
-    month_first: bool,
+    /// List refused rows instead of stopping at the first one. This is much faster.
+    #[arg(long)]
+    keep_going: bool,
+    /// First open the accounts that the bank lacks, with this limit in minor units, or none.
+    #[arg(long, value_name = "LIMIT", conflicts_with = "accounts")]
+    open_missing: Option<Limit>,
     #[command(flatten)]
     config: Config,
+    /// Read a column under another name, as in from=Payer. An empty name passes it over.
+    #[arg(long, value_name = "COLUMN=NAME", help_heading = LAYOUT)]
+    column: Vec<Renamed>,
+    /// Read major units: with 2, 10.50 is 1050 and 7 is 700. Write exceptions as in 2,JPY=0.
+    #[arg(long, value_name = "N", value_delimiter = ',', help_heading = LAYOUT)]
+    decimals: Vec<Decimals>,
+    /// The mark before decimals, which decides what 1.500 means.
+    #[arg(long, value_name = "MARK", value_parser = [".", ","], help_heading = LAYOUT)]
+    decimal_mark: Option<String>,
+    /// Add this currency to names without one.
+    #[arg(long, value_name = "CODE", value_parser = parse_currency, help_heading = LAYOUT)]
+    currency: Option<String>,
+    /// Book rows that have only one account against this one, such as world.
+    #[arg(long, value_name = "NAME", conflicts_with = "accounts", help_heading = LAYOUT)]
+    counter_account: Option<String>,
+    /// The account of all such rows, if the file does not name it.
+    #[arg(long, value_name = "NAME", requires = "counter_account", conflicts_with = "accounts", help_heading = LAYOUT)]
+    statement_of: Option<String>,
+    /// Make each key from the row's accounts, amount, date and memo, and from these columns.
+    #[arg(long, value_name = "NAMES", num_args = 0..=1, require_equals = true, value_delimiter = ',')]
+    #[arg(conflicts_with = "accounts", help_heading = LAYOUT)]
+    derive_keys: Option<Vec<String>>,
+    /// Pay equal rows of one transaction as often as they are listed.
+    #[arg(long, conflicts_with = "accounts", help_heading = LAYOUT)]
+    allow_equal_rows: bool,
+    /// Pass over rows with the amount 0, or with the same account on both sides.
+    #[arg(long, conflicts_with = "accounts", help_heading = LAYOUT)]
+    skip_no_ops: bool,
+    /// Read 03/04/2026 as 3 April.
+    #[arg(long, conflicts_with_all = ["month_first", "accounts"], help_heading = LAYOUT)]
+    day_first: bool,
+    /// Read 03/04/2026 as March 4.
+    #[arg(long, conflicts_with = "accounts", help_heading = LAYOUT)]
+    month_first: bool,
 }
 
 impl Import {
     pub fn args(self) -> ImportArgs {
         let day_first = self.day_first.then_some(DateOrder::DayFirst);
+        let layout = Layout {
+            lists_accounts: self.accounts,
+            renamed: self.column,
+            decimals: self.decimals,
+            decimal_mark: self.decimal_mark.and_then(|mark| mark.chars().next()),
+            currency: self.currency,
+            counter_account: self.counter_account,
+            statement_of: self.statement_of,
+            key_columns: self.derive_keys,
+            allows_equal_rows: self.allow_equal_rows,
+            skips_no_ops: self.skip_no_ops,
+            date_order: day_first.or(self.month_first.then_some(DateOrder::MonthFirst)),
+        };
         ImportArgs {
             config: self.config.path,
             file: self.file,
-            contents: if self.accounts { Contents::Accounts } else { Contents::Transfers },
-            date_order: day_first.or(self.month_first.then_some(DateOrder::MonthFirst)),
+            layout,
+            open_missing: self.open_missing,
+            keeps_going: self.keep_going,
             is_dry_run: self.dry_run,
         }
     }

@@ -1,12 +1,14 @@
-//! `bank import` with the samples of the manual.
+//! `bank import` against running banks.
 
 use std::fs::read_to_string;
+use std::time::Duration;
 
 use shardpaxosbank::client::Bank;
-use shardpaxosbank::ledger::{Direction, Request};
+use shardpaxosbank::ledger::{Account, Amount, Direction, Entry, EntryKind, Limit, Request, Selection};
 
+use crate::requests::three_running_shards;
 use crate::support::processes::Processes;
-use crate::support::{data, put, run, temp};
+use crate::support::{LIMIT, Ran, data, put, run, temp};
 
 fn sample(name: &str) -> String {
     data("import").join(name).display().to_string()
@@ -44,6 +46,137 @@ fn an_import_stops_at_a_refusal_and_goes_on_when_it_is_repeated() {
         assert!(import(&[&transfers]).with_code(0).out.starts_with("the bank has the 5 transactions of "));
         assert_eq!(balances(), [139_950, 90_050, 6975, 990, 35]);
     }
+}
+
+fn import_text(all: &Processes, text: &str, flags: &[&str]) -> Ran {
+    run(&[&["import", "--config", &all.path, &put(all.dir.path(), "file", text)], flags].concat())
+}
+
+fn export(all: &Processes, flags: &[&str]) -> String {
+    run(&[&["export", "--config", &all.path], flags].concat()).with_code(0).out
+}
+
+fn sorted_accounts(all: &Processes) -> Vec<String> {
+    let mut rows: Vec<String> = export(all, &["--accounts"]).lines().skip(1).map(String::from).collect();
+    rows.sort();
+    rows
+}
+
+#[test]
+fn missing_accounts_refused_rows_and_reused_keys_are_named() {
+    let all = three_running_shards();
+    import_text(&all, "account,limit\nann/E,1\n", &["--accounts"]).with_code(0);
+    let file = "key,from,to,amount,date,memo\n1,world/E,ann/E,9,2019-05-01,May\n2,ann/E,ben/E,11,,\n\
+                3,ann/E,ben/E,10,2019-05-02,\n4,ben/E,cy/E,4,,\n5,ben/E,cy/E,7,,\n";
+    let ran = import_text(&all, file, &[]).with_code(2);
+    assert!(ran.err.contains("line 3: ben/E was never opened\nline 5: cy/E was never opened"), "{ran:?}");
+    assert_eq!(sorted_accounts(&all), ["ann/E,0,1,open"]);
+
+    let ran = import_text(&all, file, &["--open-missing", "0", "--keep-going"]).with_code(1);
+    for part in [
+        "opened 2 accounts",
+        "refused: line 3: ann/E",
+        "refused: line 6: ben/E",
+        "3 new, 0 already there, 2 refused",
+    ] {
+        assert!(ran.err.contains(part), "{ran:?}");
+    }
+    assert_eq!(sorted_accounts(&all), ["ann/E,-1,1,open", "ben/E,6,0,open", "cy/E,4,0,open"]);
+
+    let june = "key,from,to,amount,date,memo\n4,ben/E,cy/E,4,,\n1,world/E,ann/E,9,2019-06-01,June\n";
+    let ran = import_text(&all, june, &[]).with_code(0);
+    let warning = "file: line 3: ann/E already has the key \"1\" with another date (2019-05-01, here 2019-06-01) and memo";
+    assert!(ran.out.contains("0 new, 2 already there") && ran.err.contains(warning), "{ran:?}");
+
+    let keys = |flags| {
+        export(&all, flags).lines().skip(1).filter_map(|row| row.split(',').nth(4)).collect::<String>()
+    };
+    assert_eq!(keys(&["--date-to", "2019-05-01"]), "1");
+    assert_eq!(keys(&["--date-from", "2019-05-02", "--date-to", "2019-12-31"]), "3");
+    assert_eq!(keys(&["--date-from", "2020-01-01"]), "4");
+}
+
+#[test]
+fn overlapping_statements_book_each_row_once() {
+    let all = three_running_shards();
+    let columns = ["debit=Paid Out", "credit=Paid In", "date=Booking Date", "memo=Description"];
+    let mut flags = columns.map(|column| ["--column", column]).concat();
+    flags.extend("--counter-account world --statement-of alice --derive-keys --currency eur --decimals 2 --open-missing none".split(' '));
+    let whole = read_to_string(sample("statement.csv")).expect("the sample");
+    let start: String = whole.split_inclusive('\n').take(4).collect();
+    import_text(&all, &start, &flags).with_code(0);
+    let ran = import_text(&all, &whole, &flags).with_code(0);
+    assert!(ran.out.contains("1 new, 3 already there") && !ran.err.contains("warning"), "{ran:?}");
+    assert_eq!(sorted_accounts(&all), ["alice/EUR,129310,none,open"]);
+}
+
+#[test]
+fn a_journal_moves_to_a_bank_of_another_shape_however_often_it_is_imported() {
+    let first = three_running_shards();
+    let second = Processes::start_clusters(1, |text| text);
+    let [source, target] =
+        [&first, &second].map(|all| Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT));
+    let accounts =
+        ["ann/E", "ben/E", "cy/E", "nobody/E"].map(|name| name.parse::<Account>().expect("a name"));
+    let [ann, ben, cy, nobody] = &accounts;
+    let execute = |requests: Vec<Request>| {
+        source.execute_in_order(requests).into_iter().collect::<Result<Vec<_>, _>>().expect("all take effect")
+    };
+    let hour = Duration::from_secs(3600);
+    execute(vec![
+        Request::open(ann, Limit::ZERO).memo("first"),
+        Request::open(ben, Limit::NONE),
+        Request::open(cy, Limit::ZERO),
+        Request::limit(ann, Limit::of(Amount(50))),
+        Request::transfer("twice", ann, ben, Amount(10)).and_transfer(ann, ben, Amount(10)),
+        Request::hold("card", ann, ben, Amount(30), hour),
+        Request::limit(ann, Limit::ZERO),
+        Request::freeze(ben, Direction::Both),
+    ]);
+    // These changes lose their keys, as if a Redis client had sent them without any.
+    let export_json = || {
+        let without_key = |line: &str| {
+            if line.contains("freeze\"") { line.replace("\"key\"", "\"other\"") } else { line.into() }
+        };
+        export(&first, &["--json"]).split_inclusive('\n').map(without_key).collect::<String>()
+    };
+    let early = export_json();
+    import_text(&second, &early, &[]).with_code(0);
+    execute(vec![
+        Request::unfreeze(ben),
+        Request::post("card", ann, ben, Amount(25)),
+        Request::freeze(ann, Direction::Out),
+        Request::withdraw("chargeback", ann, Amount(99)).force(),
+        Request::hold("voided", ben, ann, Amount(3), hour),
+        Request::void("voided", ben),
+        Request::hold("open", ben, nobody, Amount(4), hour),
+        Request::close(cy),
+        Request::cancel("never", cy),
+    ]);
+    let whole = export_json();
+    for (all, file, tally) in [
+        (&second, &whole, "9 new, 8 already there"),
+        (&second, &whole, "0 new, 17 already there"),
+        (&second, &early, "0 new, 8 already there"),
+        (&first, &early, "0 new, 8 already there"),
+    ] {
+        let ran = import_text(all, file, &[]).with_code(0);
+        assert!(ran.out.contains(tally) && ran.err.is_empty(), "{ran:?}");
+    }
+    assert_eq!(sorted_accounts(&second), sorted_accounts(&first));
+    let facts = |entry: Entry| {
+        let key = Some(entry.key).filter(|_| !matches!(entry.kind, EntryKind::Freeze | EntryKind::Unfreeze));
+        (entry.kind, key, entry.transfers, entry.memo, entry.is_forced, entry.balance)
+    };
+    for account in [ann, ben, cy] {
+        let lines = |bank: &Bank| {
+            bank.statement(account, Selection::ALL).expect("lines").into_iter().map(facts).collect::<Vec<_>>()
+        };
+        assert_eq!(lines(&target), lines(&source));
+    }
+    let [end, copied_end] = [&source, &target]
+        .map(|bank| bank.lookup_key(ben, "open").expect("a line")[0].until.expect("an end"));
+    assert!(Duration::from_nanos(end.abs_diff(copied_end)) < LIMIT);
 }
 
 #[test]

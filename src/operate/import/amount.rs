@@ -1,5 +1,7 @@
 //! Amounts and limits in the spellings of spreadsheets, which must have exactly one meaning.
 
+use smallvec::SmallVec;
+
 use crate::ledger::Amount;
 use crate::operate::csv::{EXACT_DIGITS, are_thousands, is_digits};
 use crate::set_file::text::plain;
@@ -8,101 +10,197 @@ use crate::set_file::text::plain;
 const SPACERS: [char; 3] = [' ', '\'', '_'];
 /// Each of these separates thousands in some countries, and decimals in the others.
 const MARKS: [char; 2] = ['.', ','];
+/// The symbols that may stand beside an amount, and the currencies that use each.
+const SYMBOLS: [(char, &[&str]); 5] = [
+    ('$', &["USD", "AUD", "CAD", "HKD", "MXN", "NZD", "SGD"]),
+    ('€', &["EUR"]),
+    ('£', &["GBP"]),
+    ('¥', &["JPY", "CNY"]),
+    ('₹', &["INR"]),
+];
 
 /// Why a cell is no amount. The messages continue a sentence about the cell.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum AmountError {
-    #[error("may have decimals or a separator of thousands; write whole minor units in plain digits")]
+    #[error("may have decimals or a separator of thousands; write it in plain digits, or add --decimal-mark")]
     Ambiguous,
-    #[error("has decimals; write whole minor units, such as 1050 for 10.50")]
+    #[error("has decimals; add --decimals, or write whole minor units, such as 1050 for 10.50")]
     Decimals,
+    #[error("has more decimals than --decimals allows; round it, or correct the flag")]
+    TooPrecise,
+    #[error("contradicts --decimal-mark; correct the flag or the number")]
+    WrongMark,
     #[error("may be rounded; format the column as a number with all its digits")]
     Rounded,
     #[error("is negative; write it without the sign, and let from and to give a transfer its direction")]
     Negative,
     #[error("is too large; the most is {}", Amount::MAX)]
     TooLarge,
-    #[error("is no number; write whole minor units without a currency, such as 1050 for 10.50")]
+    #[error("is no number; write it in plain digits, or with --decimals and the currency of its account")]
     NoNumber,
 }
 
-/// The evidence of a column about each of [`MARKS`].
+/// The currency of an amount, and the decimals of its minor unit if the file has major units.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Unit<'a> {
+    pub currency: &'a str,
+    pub decimals: Option<usize>,
+}
+
+/// The meaning of each of [`MARKS`], as the user or a column gives it.
 #[derive(Default)]
 pub(super) struct Amounts {
+    decimal_mark: Option<char>,
     separates_thousands: [bool; 2],
     separates_decimals: [bool; 2],
 }
 
 impl Amounts {
-    /// Learns from a cell. Only a separator of thousands can stand twice in one number.
+    pub(super) fn new(decimal_mark: Option<char>) -> Amounts {
+        Amounts { decimal_mark, ..Amounts::default() }
+    }
+
+    /// Learns from a cell whose last mark has only one meaning.
     pub(super) fn observe(&mut self, text: &str) {
+        if is_digits(text) {
+            return;
+        }
         let text = plain(text);
-        for (index, mark) in MARKS.into_iter().enumerate() {
-            let groups: Vec<&str> = text.trim().split(mark).collect();
-            self.separates_thousands[index] |= groups.len() > 2 && are_thousands(&groups);
-            self.separates_decimals[index] |= groups.len() == 2 && groups[1].len() != 3;
+        let number = text.trim_matches(|c: char| !c.is_ascii_digit());
+        let Some((whole, mark, last)) = split_at_last_mark(number) else { return };
+        if whole.contains(MARKS[mark]) {
+            self.separates_thousands[mark] |= is_whole(number);
+        } else {
+            self.separates_decimals[mark] |= !are_thousands(&[whole, last]);
         }
     }
 
-    pub(super) fn parse(&self, text: &str) -> Result<Amount, AmountError> {
-        let text = plain(text);
-        let text = text.trim();
-        let digits = match text.strip_prefix('+').unwrap_or(text) {
-            text if is_digits(text) => text.to_string(),
-            text if text.starts_with(['-', '(']) && text.contains(|c: char| c.is_ascii_digit()) => {
-                return Err(AmountError::Negative);
-            }
-            text => match text.split_once(['e', 'E']) {
-                Some((mantissa, exponent)) => scientific(mantissa, exponent)?,
-                None => self.formatted(text)?,
-            },
-        };
-        digits.parse().map_err(|_| AmountError::TooLarge)
+    pub(super) fn parse(&self, text: &str, unit: Unit) -> Result<Amount, AmountError> {
+        u64::try_from(self.parse_signed(text, unit)?).map(Amount).map_err(|_| AmountError::Negative)
     }
 
-    /// The digits of a number with separators.
-    fn formatted(&self, text: &str) -> Result<String, AmountError> {
-        let groups: Vec<&str> = text.split(SPACERS).collect();
-        if are_thousands(&groups) {
-            return Ok(groups.concat());
+    /// Returns minor units.
+    pub(super) fn parse_signed(&self, text: &str, unit: Unit) -> Result<i64, AmountError> {
+        let places = unit.decimals.unwrap_or(0);
+        if is_digits(text) {
+            return scaled(text, "", places);
         }
-        for (index, mark) in MARKS.into_iter().enumerate() {
-            let groups: Vec<&str> = text.split(mark).collect();
-            if are_thousands(&groups) {
-                let is_certain = self.separates_thousands[index] && !self.separates_decimals[index];
-                return if is_certain || groups.len() > 2 {
-                    Ok(groups.concat())
-                } else {
-                    Err(AmountError::Ambiguous)
-                };
-            }
+        let text = plain(text);
+        let (sign, number) = split_sign(without_currency(text.trim(), unit));
+        let number = without_currency(number.trim(), unit);
+        if let Some((mantissa, exponent)) = number.split_once(['e', 'E']) {
+            return Ok(sign * scientific(mantissa, exponent, unit)?);
         }
-        match text.rsplit_once(MARKS) {
+        let (whole, fraction) = self.split_fraction(number, unit)?;
+        match (unit.decimals, fraction) {
+            (Some(_), _) | (None, "") => {}
             // Programs write whole floating-point numbers like this. `12.00` is a price instead.
-            Some((whole, "0")) if is_digits(whole) && whole.len() <= EXACT_DIGITS => Ok(whole.into()),
-            Some((whole, "0")) if is_digits(whole) => Err(AmountError::Rounded),
-            Some((whole, decimals))
-                if is_digits(decimals) && is_digits(&whole.replace(MARKS, "").replace(SPACERS, "")) =>
-            {
-                Err(AmountError::Decimals)
-            }
-            _ => Err(AmountError::NoNumber),
+            (None, "0") if is_digits(whole) && whole.len() <= EXACT_DIGITS => {}
+            (None, "0") if is_digits(whole) => return Err(AmountError::Rounded),
+            (None, _) => return Err(AmountError::Decimals),
+        }
+        Ok(sign * scaled(whole, fraction, places)?)
+    }
+
+    /// Splits a number at its decimal mark.
+    fn split_fraction<'a>(&self, number: &'a str, unit: Unit) -> Result<(&'a str, &'a str), AmountError> {
+        let Some((whole, mark, last)) = split_at_last_mark(number) else {
+            return if is_whole(number) { Ok((number, "")) } else { Err(AmountError::NoNumber) };
+        };
+        let may_be_decimal =
+            is_digits(last) && !whole.contains(MARKS[mark]) && (whole.is_empty() || is_whole(whole));
+        let is_decimal = match (may_be_decimal, is_whole(number)) {
+            (false, false) => return Err(AmountError::NoNumber),
+            (true, true) => self.is_decimal_mark(mark, unit).ok_or(AmountError::Ambiguous)?,
+            (is_decimal, _) => is_decimal,
+        };
+        if self.decimal_mark.is_some_and(|given| (given == MARKS[mark]) != is_decimal) {
+            return Err(AmountError::WrongMark);
+        }
+        Ok(if is_decimal { (whole, last) } else { (number, "") })
+    }
+
+    /// Decides a number such as `1.500`, if all evidence agrees.
+    fn is_decimal_mark(&self, mark: usize, unit: Unit) -> Option<bool> {
+        if let Some(given) = self.decimal_mark {
+            return Some(given == MARKS[mark]);
+        }
+        let has_other_decimal_mark = unit.decimals.is_some() && self.separates_decimals[1 - mark];
+        match (self.separates_decimals[mark], self.separates_thousands[mark] || has_other_decimal_mark) {
+            (true, false) if unit.decimals >= Some(3) => Some(true),
+            (false, true) => Some(false),
+            _ => None,
         }
     }
 }
 
-/// The digits of a number such as `1.299E+03`, if it shows them all.
-fn scientific(mantissa: &str, exponent: &str) -> Result<String, AmountError> {
-    let (whole, decimals) = mantissa.split_once(MARKS).unwrap_or((mantissa, ""));
-    let places = exponent.parse::<isize>().ok().filter(|_| is_digits(&[whole, decimals].concat()));
-    let places = usize::try_from(places.ok_or(AmountError::NoNumber)?).map_err(|_| AmountError::Decimals)?;
-    match decimals.split_at_checked(places) {
-        Some((_, rest)) if rest.contains(|c| c != '0') => Err(AmountError::Decimals),
-        Some((shifted, _)) if (1..=EXACT_DIGITS).contains(&(whole.len() + places)) => {
-            Ok([whole, shifted].concat())
-        }
-        _ => Err(AmountError::Rounded),
+/// The sign of the number in a cell as -1, 0 or 1, before its spelling is known.
+pub(super) fn sign_of(text: &str) -> i64 {
+    let is_negative = plain(text).contains(['-', '(']);
+    i64::from(text.contains(|c| matches!(c, '1'..='9'))) * if is_negative { -1 } else { 1 }
+}
+
+/// The most common currency with the symbol that a cell has.
+pub(super) fn currency_of_symbol(text: &str) -> Option<&'static str> {
+    SYMBOLS.iter().find(|(symbol, _)| text.contains(*symbol)).map(|(_, currencies)| currencies[0])
+}
+
+/// `€5` is not five cents, so only major units may have a currency.
+fn without_currency<'a>(text: &'a str, unit: Unit) -> &'a str {
+    if unit.decimals.is_none() {
+        return text;
     }
+    let is_symbol =
+        |c| SYMBOLS.iter().any(|(symbol, currencies)| *symbol == c && currencies.contains(&unit.currency));
+    let bare = text.strip_prefix(unit.currency).or_else(|| text.strip_suffix(unit.currency));
+    bare.unwrap_or_else(|| text.trim_matches(is_symbol)).trim()
+}
+
+fn split_sign(text: &str) -> (i64, &str) {
+    let in_brackets = || text.strip_prefix('(')?.strip_suffix(')');
+    match text.strip_prefix('-').or_else(|| text.strip_suffix('-')).or_else(in_brackets) {
+        Some(number) => (-1, number),
+        None => (1, text.strip_prefix('+').unwrap_or(text)),
+    }
+}
+
+/// The text before the last mark, the index of that in [`MARKS`], and the text behind it.
+fn split_at_last_mark(number: &str) -> Option<(&str, usize, &str)> {
+    let (whole, last) = number.rsplit_once(MARKS)?;
+    Some((whole, usize::from(number[whole.len()..].starts_with(MARKS[1])), last))
+}
+
+/// Whether these are digits, with at most one kind of separator of thousands.
+fn is_whole(number: &str) -> bool {
+    let Some(separator) = number.chars().find(|c| !c.is_ascii_digit()) else { return !number.is_empty() };
+    let groups: SmallVec<[&str; 7]> = number.split(separator).collect();
+    (SPACERS.contains(&separator) || MARKS.contains(&separator)) && are_thousands(&groups)
+}
+
+/// Moves the decimal mark `places` to the right. Nothing is ever rounded.
+fn scaled(whole: &str, fraction: &str, places: usize) -> Result<i64, AmountError> {
+    if fraction.bytes().skip(places).any(|digit| digit != b'0') {
+        return Err(AmountError::TooPrecise);
+    }
+    let fraction = fraction.bytes().chain(std::iter::repeat(b'0')).take(places);
+    let mut digits = whole.bytes().filter(u8::is_ascii_digit).chain(fraction);
+    let append = |number: i64, digit: u8| number.checked_mul(10)?.checked_add(i64::from(digit - b'0'));
+    digits.try_fold(0, append).ok_or(AmountError::TooLarge)
+}
+
+/// The minor units of a number such as `1.299E+03`, unless digits may be missing.
+fn scientific(mantissa: &str, exponent: &str, unit: Unit) -> Result<i64, AmountError> {
+    let (whole, fraction) = mantissa.split_once(MARKS).unwrap_or((mantissa, ""));
+    let power = exponent.parse::<i16>().ok().filter(|_| is_digits(&[whole, fraction].concat()));
+    let power = power.ok_or(AmountError::NoNumber)?;
+    let too_precise = unit.decimals.map_or(AmountError::Decimals, |_| AmountError::TooPrecise);
+    let places = unit.decimals.unwrap_or(0).checked_add_signed(power.into()).ok_or(too_precise)?;
+    // Spreadsheets round, and give the exponent a sign. Java writes `1.0E7`, and drops only zeros.
+    let is_complete = fraction.len() >= places || is_digits(exponent) && !fraction.is_empty();
+    if !is_complete || whole.len() + places > EXACT_DIGITS {
+        return Err(AmountError::Rounded);
+    }
+    scaled(whole, fraction, places).map_err(|_| too_precise)
 }
 
 #[cfg(test)]
@@ -113,7 +211,7 @@ mod tests {
     fn parse(text: &str, column: &[&str]) -> Result<u64, AmountError> {
         let mut amounts = Amounts::default();
         column.iter().chain([&text]).for_each(|cell| amounts.observe(cell));
-        amounts.parse(text).map(|amount| amount.0)
+        amounts.parse(text, Unit::default()).map(|amount| amount.0)
     }
 
     #[test]
@@ -127,12 +225,41 @@ mod tests {
             (&["1.500", "1,500", "1.000"][..], Ambiguous),
             (&["15.00", "10,50", "1,500.00", "1 500,5", "0.500", "1500.000", "1.55E+1", "1e-2"], Decimals),
             (&["1E+15", "1.5E+03", "1234567890123456.0"], Rounded),
-            (&["-5", "−5", "(5)"], Negative),
+            (&["-5", "−5", "(5)", "5-"], Negative),
             (&["9223372036854775808"], TooLarge),
-            (&["5 EUR", "€5", "NaN", "#VALUE!", "15 00", "5-", "e", "+", "-", "."], NoNumber),
+            (&["5 EUR", "€5", "NaN", "#VALUE!", "15 00", "e", "+", "-", "."], NoNumber),
         ] {
             texts.iter().for_each(|text| assert_eq!(parse(text, &[]), Err(error), "{text}"));
         }
+    }
+
+    #[test]
+    fn major_units_are_converted_exactly_or_refused() {
+        let cents = |text, neighbour, decimal_mark| {
+            let mut amounts = Amounts::new(decimal_mark);
+            [text, neighbour].into_iter().for_each(|cell| amounts.observe(cell));
+            amounts.parse_signed(text, Unit { currency: "EUR", decimals: Some(2) })
+        };
+        for (texts, expected) in [
+            (
+                &["1500", "1500.0", "1.500,00", "1,500.000", "1'500.00", "€1500", "1 500 EUR", "1.5E3"][..],
+                Ok(150_000),
+            ),
+            (&["-0,5", "-.50", "(€0.50)", "€-0.5", "-€0.5", "0,50-", "−0,50 €"], Ok(-50)),
+            (&["92233720368547758.07"], Ok(i64::MAX)),
+            (&["92233720368547758.08"], Err(TooLarge)),
+            (&["0.005", "0.30000000000000004"], Err(TooPrecise)),
+            (&["1.500", "-1,500"], Err(Ambiguous)),
+            (&["1.50E+03"], Err(Rounded)),
+            (&["$5", "5 USD", "1.2.3", "1,50.00", "--5", "€", "5 DR"], Err(NoNumber)),
+        ] {
+            texts.iter().for_each(|text| assert_eq!(cents(text, "7", None), expected, "{text}"));
+        }
+        assert_eq!(cents("1.500", "-2,50", None), Ok(150_000));
+        assert_eq!(cents("1.500", "2.50", None), Err(Ambiguous));
+        assert_eq!(cents("1.500", "7", Some('.')), Ok(150));
+        assert_eq!(cents("1.500", "7", Some(',')), Ok(150_000));
+        assert_eq!(cents("1.50", "7", Some(',')), Err(WrongMark));
     }
 
     #[test]

@@ -5,6 +5,9 @@ use crate::operate::csv::is_digits;
 use crate::set_file::text::plain;
 use crate::types::digits;
 
+/// Years of two digits mean this year or one of the 99 after it.
+const FIRST_SHORT_YEAR: u32 = 1970;
+const MINUTES_PER_DAY: i32 = 24 * 60;
 const MONTHS: [&str; 12] = [
     "january",
     "february",
@@ -41,7 +44,9 @@ pub(super) enum DateError {
     Contradicts,
     #[error("may be a spreadsheet's count of days, from 1900 or 1904; format the column as in 2026-11-30")]
     Serial,
-    #[error("has a time zone, so its day depends on the place; write only the day, as in 2026-11-30")]
+    #[error("has no year of four digits; add --day-first or --month-first if it ends with the year")]
+    ShortYear,
+    #[error("has an unknown time zone; write only the day, or an offset as in 2026-11-30T14:05+01:00")]
     Zone,
     #[error("is no day of the calendar with a year of four digits; write it as in 2026-11-30")]
     NoDate,
@@ -68,7 +73,7 @@ impl Dates {
     }
 
     pub(super) fn observe(&mut self, text: &str, line: usize) {
-        match meaning(text) {
+        match meaning(text, false) {
             Ok(Meaning::ByOrder { month_first: None, .. }) => _ = self.day_first.get_or_insert(line),
             Ok(Meaning::ByOrder { day_first: None, .. }) => _ = self.month_first.get_or_insert(line),
             _ => {}
@@ -76,7 +81,7 @@ impl Dates {
     }
 
     pub(super) fn parse(&self, text: &str) -> Result<Date, DateError> {
-        match meaning(text)? {
+        match meaning(text, self.given.is_some())? {
             Meaning::Certain(date) => Ok(date),
             Meaning::ByOrder { day_first, month_first } => {
                 let date = if self.order()? == DateOrder::DayFirst { day_first } else { month_first };
@@ -96,13 +101,28 @@ impl Dates {
     }
 }
 
-fn meaning(text: &str) -> Result<Meaning, DateError> {
+/// Whether some flag would make a date of this text.
+pub(super) fn is_date(text: &str) -> bool {
+    meaning(text, true).is_ok()
+}
+
+/// Reads the most common spelling, `2026-11-30`, without an allocation.
+fn iso_date(text: &str) -> Option<Date> {
+    let [_, _, _, _, b'-', _, _, b'-', _, _] = text.as_bytes() else { return None };
+    Date::new(digits(&text[..4])?, digits(&text[5..7])?, digits(&text[8..])?)
+}
+
+fn meaning(text: &str, allows_short_year: bool) -> Result<Meaning, DateError> {
+    if let Some(date) = iso_date(text) {
+        return Ok(Meaning::Certain(date));
+    }
     let text = plain(text).to_ascii_lowercase();
-    let parts = without_time(text.trim())?.split([' ', '-', '/', '.', ',', '年', '月', '日']);
+    let (day, shift) = without_time(text.trim())?;
+    let parts = day.split([' ', '-', '/', '.', ',', '年', '月', '日']);
     let parts: Vec<&str> = parts.filter(|part| !part.is_empty()).collect();
     let date = |year: &str, month: &str, day: &str| {
         let day = digits(day).filter(|_| day.len() <= 2)?;
-        Date::new(digits(year).filter(|_| year.len() == 4)?, month_of(month)?, day)
+        shifted(year_of(year)?, month_of(month)?, day, shift)
     };
     let certain = match parts[..] {
         // With the year at the end, the month would be 19 or 20.
@@ -111,6 +131,9 @@ fn meaning(text: &str) -> Result<Meaning, DateError> {
         }
         [days] | [days, _] if days.len() == 5 && is_digits(days) => return Err(DateError::Serial),
         [year, month, day] if year.len() == 4 && is_digits(year) => date(year, month, day),
+        [_, _, year] if year.len() == 2 && is_digits(year) && !allows_short_year => {
+            return Err(DateError::ShortYear);
+        }
         [first, second, year] => match (date(year, second, first), date(year, first, second)) {
             (day_first, month_first) if day_first != month_first && is_digits(first) && is_digits(second) => {
                 return Ok(Meaning::ByOrder { day_first, month_first });
@@ -128,13 +151,55 @@ fn month_of(text: &str) -> Option<u32> {
     digits(text).or_else(|| Some(MONTHS.iter().position(is_named)? as u32 + 1))
 }
 
-/// Cuts a time of day off. With a zone, only midnight shows which day its writer meant.
-fn without_time(text: &str) -> Result<&str, DateError> {
-    let Some(colon) = text.find(':') else { return Ok(text) };
+fn year_of(text: &str) -> Option<u32> {
+    let year = digits(text)?;
+    match text.len() {
+        2 => (FIRST_SHORT_YEAR..).find(|full| full % 100 == year),
+        4 => Some(year),
+        _ => None,
+    }
+}
+
+/// A day, or the one before or after it if `shift` is negative or positive.
+fn shifted(year: u32, month: u32, day: u32, shift: i32) -> Option<Date> {
+    let written = Date::new(year, month, day)?;
+    match shift {
+        0 => Some(written),
+        1.. => {
+            Date::new(year, month, day + 1).or(Date::new(year, month + 1, 1)).or(Date::new(year + 1, 1, 1))
+        }
+        _ => Date::new(year, month, day - 1)
+            .or((28..=31).rev().find_map(|last| Date::new(year, month - 1, last)))
+            .or(Date::new(year - 1, 12, 31)),
+    }
+}
+
+/// Cuts a time of day off, and returns the days from the written day to that in UTC. Midnight keeps
+/// its day in every zone, because programs write mere dates like that.
+fn without_time(text: &str) -> Result<(&str, i32), DateError> {
+    let Some(colon) = text.find(':') else { return Ok((text, 0)) };
     let (day, time) = text.split_at(text[..colon].rfind([' ', 't']).ok_or(DateError::NoDate)?);
     let rest = time[1..].trim_start_matches(|c: char| c.is_ascii_digit() || c == ':' || c == '.');
-    let is_midnight = !time[..time.len() - rest.len()].contains(|c| matches!(c, '1'..='9'));
-    if is_midnight || matches!(rest.trim(), "" | "am" | "pm") { Ok(day) } else { Err(DateError::Zone) }
+    let clock = &time[1..time.len() - rest.len()];
+    let is_midnight = !clock.contains(|c| matches!(c, '1'..='9'));
+    if is_midnight || rest.split_whitespace().all(|word| matches!(word, "am" | "pm" | "z" | "utc" | "gmt")) {
+        return Ok((day, 0));
+    }
+    let offset = match rest.trim().trim_start_matches("utc").trim_start_matches("gmt").split_at_checked(1) {
+        Some(("+", offset)) => minutes_of(offset),
+        Some(("-", offset)) => minutes_of(offset).map(|minutes| -minutes),
+        _ => None,
+    };
+    let utc = minutes_of(clock).ok_or(DateError::NoDate)? - offset.ok_or(DateError::Zone)?;
+    Ok((day, utc.div_euclid(MINUTES_PER_DAY)))
+}
+
+/// The minutes in `14`, `1405`, `14:05` or `14:05:59`.
+fn minutes_of(clock: &str) -> Option<i32> {
+    let compact = || clock.split_at_checked(2).filter(|_| clock.len() == 4);
+    let (hours, rest) = clock.split_once(':').or_else(compact).unwrap_or((clock, "0"));
+    let minutes = digits::<i32>(rest.split(':').next()?).filter(|minutes| *minutes < 60)?;
+    Some(digits::<i32>(hours).filter(|hours| *hours < 24)? * 60 + minutes)
 }
 
 #[cfg(test)]
@@ -161,28 +226,37 @@ mod tests {
             "2026-04-03 17:05:00",
             "2026-04-03T00:00:00.000Z",
             "Apr 3 2026 5:05 PM",
+            "2026-04-03T23:15:00Z",
+            "2026-04-03 10:15:00.123+00",
+            "2026-04-03 10:15 UTC",
+            "2026-04-03T00:00:00+02:00",
+            "2026-04-04 01:00+02:00",
+            "2026-04-02 19:00:00 -0500",
         ] {
             assert_eq!(parse(text, &[], None).as_deref(), Ok("2026-04-03"), "{text}");
         }
         for (texts, error) in [
             (&["03/04/2026", "3.4.2026", "03-04-2026"][..], Ambiguous),
             (&["46115", "46115.5"], Serial),
-            (&["2026-04-02T22:00:00Z", "2026-04-03 01:00+02:00"], Zone),
-            (
-                &[
-                    "30/11/26",
-                    "2026-02-30",
-                    "2026-30-11",
-                    "31/31/2026",
-                    "03042026",
-                    "2026-11",
-                    "today",
-                    "12:00",
-                ],
-                NoDate,
-            ),
+            (&["2026-04-02 22:00 CST", "2026-04-03 1:00 PM +02:00"], Zone),
+            (&["30/11/26"], ShortYear),
+            (&["2026-02-30", "2026-30-11", "31/31/2026", "03042026", "2026-11", "today", "12:00"], NoDate),
         ] {
             texts.iter().for_each(|text| assert_eq!(parse(text, &[], None), Err(error), "{text}"));
+        }
+    }
+
+    #[test]
+    fn offsets_and_short_years_cross_the_ends_of_months_and_centuries() {
+        for (text, date) in [
+            ("2024-03-01T00:30+01:00", "2024-02-29"),
+            ("2026-01-01T00:30+01:00", "2025-12-31"),
+            ("2026-04-30T23:30-01:00", "2026-05-01"),
+            ("2026-12-31T23:30-01:00", "2027-01-01"),
+            ("3.4.69", "2069-04-03"),
+            ("3-Apr-70", "1970-04-03"),
+        ] {
+            assert_eq!(parse(text, &[], Some(DateOrder::DayFirst)).as_deref(), Ok(date));
         }
     }
 

@@ -1,68 +1,81 @@
-//! `bank import`: opens the accounts or makes the transfers that a CSV file lists.
+//! `bank import`: loads the accounts or transfers of a CSV file, or the journal of a bank.
 //!
-//! `source` makes a decoded copy of the file, which is then read three times, a row at a time:
+//! First, the whole file becomes a `plan` of valid requests, or a list of its `mistake`s. This
+//! needs no bank, and works on the decoded copy that `source` makes.
 //!
-//! 1. `reading` learns how the columns spell amounts (`amount`) and dates (`date`).
-//! 2. `check` builds every request, and compares their keys.
-//! 3. `send` builds them again, and executes them.
+//! * For CSV, `table` finds the columns that the `layout` asks for, and `survey` learns how they
+//!   spell an `amount` or a `date`. `reading` parses a row, `requests` joins rows into
+//!   transactions, and `keys` derives and compares their keys. After a mistake, `proposal` guesses
+//!   the flags that the file needs.
+//! * For JSON lines, `journal` turns each entry into a request, and `overtaken` finds those that
+//!   need `FORCE` in the order of stamps.
 //!
-//! `table` finds the header and the rows below it.
+//! Then `dry_run` prints the plan, or the bank gets it: `accounts` looks for missing accounts,
+//! `send` executes the requests, and `repetitions` compares those that the bank had already.
 
+mod accounts;
 mod amount;
-mod check;
 mod date;
+mod dry_run;
+mod journal;
+mod keys;
+mod layout;
+mod mistake;
+mod overtaken;
+mod plan;
+mod proposal;
 mod reading;
+mod repetitions;
+mod requests;
 mod send;
 mod source;
+mod survey;
 mod table;
 #[cfg(test)]
 mod tests;
 
-use std::fmt::Display;
-use std::io::{self, Write};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use crate::client::Bank;
-use crate::exit::{CommandError, Exit, ResultExt, after_output};
+use crate::exit::{CommandError, Exit, ResultExt};
 use crate::health::poll::is_down;
-use crate::ledger::{Kind, Request};
+use crate::ledger::Limit;
 use crate::operate::configuration::{self, advise_start};
-use crate::operate::csv::{self, RowError};
 use crate::print;
 use crate::print::layout::Tone;
 use crate::signals::interrupt_or_exit;
 pub use date::DateOrder;
-use reading::Reading;
+pub use layout::{Decimals, Layout, Renamed, parse_currency};
+use mistake::Mistakes;
+use plan::{Plan, Step};
+use repetitions::Comparison;
+use send::Tally;
 use source::Source;
-pub use table::Contents;
+
+/// The time-out of reads without which the import can go on.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The arguments of `bank import`.
 pub struct ImportArgs {
     pub config: PathBuf,
     pub file: PathBuf,
-    pub contents: Contents,
-    /// The order in dates such as `03/04/2026`. Without one, the column has to show it.
-    pub date_order: Option<DateOrder>,
+    pub layout: Layout,
+    /// Open the accounts that the bank lacks, with this limit.
+    pub open_missing: Option<Limit>,
+    /// List refused rows instead of stopping at the first one.
+    pub keeps_going: bool,
     /// Print the requests instead of sending them.
     pub is_dry_run: bool,
 }
 
-/// Why a file cannot be imported. Each message has the cause and a remedy.
-#[derive(Debug, thiserror::Error)]
-enum Mistake {
-    #[error("{0}")]
-    File(String),
-    #[error("line {0}: {1}")]
-    Line(usize, String),
-    #[error(transparent)]
-    Row(#[from] RowError),
-    #[error("cannot be read into a temporary copy: {0}; check the file, and the room in $TMPDIR or /tmp")]
-    Io(#[from] io::Error),
-}
+impl ImportArgs {
+    fn note(&self, text: &str) {
+        print::note(format_args!("note: {}: {text}", self.file.display()));
+    }
 
-impl Mistake {
-    fn at(line: usize, what: impl Display) -> Mistake {
-        Mistake::Line(line, what.to_string())
+    fn warn(&self, text: &str) {
+        print::note(format_args!("warning: {}: {text}", self.file.display()));
     }
 }
 
@@ -71,54 +84,47 @@ impl Mistake {
 /// # Errors
 ///
 /// [`Exit::Usage`] if nothing was sent, [`Exit::Failure`] after a refusal, and [`Exit::Unknown`] if
-/// the last request that was sent may or may not take effect.
+/// a request may or may not take effect.
 pub fn import(args: &ImportArgs) -> Result<Exit, CommandError> {
     let name = args.file.display();
+    args.layout.check().map_err(CommandError::usage)?;
     let config = (!args.is_dry_run).then(|| configuration::load(&args.config)).transpose()?;
-    let source = Source::open(&args.file).or_usage(&name)?;
-    let reading = Reading::new(source, args.contents, args.date_order).or_usage(&name)?;
-    let checked = check::check(&reading).or_usage(&name)?;
-    for note in reading.notes().into_iter().chain(checked.note()) {
-        print::note(format_args!("note: {name}: {note}"));
-    }
-    let Some(config) = config else { return show(&reading).or_failure(&name) };
+    let mut plan = plan_of(&Source::open(&args.file).or_usage(&name)?, &args.layout).or_usage(&name)?;
+    plan.notes.iter().for_each(|note| args.note(note));
+    plan.warnings.iter().for_each(|warning| args.warn(warning));
+    let Some(config) = config else { return dry_run::show(&plan).or_failure(&name) };
     if is_down(&config.context) {
         return Err(CommandError::usage(advise_start(&config.context, &args.config)));
     }
     let bank = Bank::connect_to(&config).map_err(CommandError::usage)?;
-    let execute = |request| bank.execute(request);
-    send::send(&reading, checked.requests, &interrupt_or_exit()?, execute).map_err(|e| e.about(&name))?;
-    let done = args.contents.counted(checked.requests);
-    print::remark(Tone::Good.paint(format!("the bank has the {done} of {name}")));
+    let tally = execute(&bank, &mut plan, args).map_err(|e| e.about(&name))?;
+    let total = plan.contents.counted(plan.total());
+    print::remark(Tone::Good.paint(format!("the bank has the {total} of {name}: {tally}")));
     Ok(Exit::Success)
 }
 
-/// Prints the file as it is understood, with plain spellings.
-fn show(reading: &Reading) -> Result<Exit, Mistake> {
-    let mut out = print::buffered();
-    let mut written = writeln!(out, "{}", reading.contents().header());
-    let mut entries = reading.entries()?;
-    while written.is_ok()
-        && let Some(entry) = entries.read()?
-    {
-        // A colour in a memo must not reach the terminal either.
-        let rows = print::escape_hidden(&rows_of(&entry.request)).replace('\x1b', r"\u001b");
-        written = out.write_all(rows.as_bytes());
+fn plan_of(source: &Source, layout: &Layout) -> Result<Plan, Mistakes> {
+    if journal::is_json(source)? {
+        return journal::plan(source, layout);
     }
-    Ok(after_output(written.and_then(|()| out.flush()), Exit::Success))
+    requests::plan(source, layout).map_err(|mistakes| mistakes.with_advice(proposal::advice(source, layout)))
 }
 
-/// The rows for a request, with the columns of [`Contents::header`].
-fn rows_of(request: &Request) -> String {
-    let account = csv::cell(request.account().as_str());
-    if let Kind::Open(limit) = request.kind() {
-        return format!("{account},{limit}\n");
-    }
-    let (key, memo) = (csv::cell(request.key.as_deref().unwrap_or_default()), csv::cell(&request.memo));
-    let date = request.date.map(|date| date.to_string()).unwrap_or_default();
-    let rows = request.transfers().iter().map(|transfer| {
-        let [from, to] = [&transfer.from, &transfer.to].map(|account| csv::cell(account.as_str()));
-        format!("{key},{from},{to},{},{account},{date},{memo}\n", transfer.amount)
+fn execute(bank: &Bank, plan: &mut Plan, args: &ImportArgs) -> Result<Tally, CommandError> {
+    let own_lines =
+        repetitions::own_lines(bank, &plan.stamps).or_usage("the bank's journal cannot be read")?;
+    plan.skip_known(own_lines);
+    accounts::prepare(bank, &plan.needed_accounts(), args)?;
+    let mut comparison = Comparison::new(bank.with_timeout(CHECK_TIMEOUT));
+    let tally = send::send(plan, args.keeps_going, &interrupt_or_exit()?, |steps: &[Step]| {
+        let requests = steps.iter().map(|step| step.request.clone());
+        let results = match args.keeps_going {
+            true => bank.execute_in_order(requests),
+            false => bank.execute_until_refused(requests),
+        };
+        comparison.add(steps, &results);
+        results
     });
-    rows.collect()
+    comparison.report(args);
+    tally
 }

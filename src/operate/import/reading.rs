@@ -1,92 +1,69 @@
-//! Turns the rows of a file into requests, after a first pass has seen every column as a whole.
+//! Reads the cells of one row: its accounts, amount, key and date.
 
 use std::fmt::Display;
 
-use super::Mistake;
-use super::amount::Amounts;
-use super::date::{DateOrder, Dates};
+use smol_str::{SmolStr, StrExt};
+
+use super::amount::Unit;
+use super::layout::{Column, Layout};
+use super::mistake::Mistake;
 use super::source::{SAVE_AS_UTF8, Source};
-use super::table::{Body, Column, Contents, Header};
-use crate::ledger::{Account, Amount, Invalid, Limit, Request};
-use crate::operate::csv::{EXACT_DIGITS, Row, is_digits, is_spreadsheet_value};
+use super::survey::{Survey, inexact_digits, sign_of_direction};
+use super::table::Header;
+use crate::ledger::{Account, Amount, Date, Invalid, Limit, NamedTransfer};
+use crate::operate::csv::{Row, is_digits, is_spreadsheet_value};
 use crate::print::layout::joined;
-use crate::print::progress::counter;
 use crate::set_file::cell::excerpt;
-use crate::types::Transfer;
 
-/// A request, and the line on which its first row begins.
-pub(super) struct Entry {
-    pub line: usize,
-    pub request: Request,
-}
-
-/// The facts that only all rows together show.
-#[derive(Default)]
-struct Survey {
-    amounts: Amounts,
-    dates: Dates,
-    /// Whether some row has more or fewer cells than the header.
-    is_ragged: bool,
-    /// Whether some key has more digits than a spreadsheet would have kept.
-    has_exact_long_key: bool,
-}
+/// The words with which a row of sums begins.
+const TOTALS: [&str; 6] = ["total", "totals", "subtotal", "grand total", "sum", "summe"];
 
 /// A file whose columns and spellings are known.
-pub(super) struct Reading {
-    source: Source,
-    contents: Contents,
-    header: Header,
+pub(super) struct Reading<'s> {
+    pub source: &'s Source,
+    pub layout: &'s Layout,
+    pub header: Header,
     survey: Survey,
 }
 
-impl Reading {
-    pub(super) fn new(
-        source: Source,
-        contents: Contents,
-        order: Option<DateOrder>,
-    ) -> Result<Reading, Mistake> {
-        let header = Header::find(&source, contents)?;
-        let mut survey = Survey { dates: Dates::new(order), ..Survey::default() };
-        let (mut body, bar) = (header.body(&source)?, counter("reading line"));
-        while let Some(row) = body.read()? {
-            let text = |column| header.cell(&row, column).text.as_str();
-            survey.amounts.observe(text(if contents == Contents::Accounts {
-                Column::Limit
-            } else {
-                Column::Amount
-            }));
-            survey.dates.observe(text(Column::Date), row.line);
-            survey.is_ragged |= row.cells.len() != header.width();
-            survey.has_exact_long_key |= inexact_digits(text(Column::Key)).contains(|c| c != '0');
-            bar.set_position(row.line as u64);
-        }
-        Ok(Reading { source, contents, header, survey })
-    }
-
-    pub(super) fn contents(&self) -> Contents {
-        self.contents
+impl<'s> Reading<'s> {
+    pub(super) fn new(source: &'s Source, layout: &'s Layout) -> Result<Reading<'s>, Mistake> {
+        let header = Header::find(source, layout)?;
+        let survey = Survey::of(source, &header, layout)?;
+        Ok(Reading { source, layout, header, survey })
     }
 
     /// Notes for the user on how the file is read.
     pub(super) fn notes(&self) -> Vec<String> {
-        let others = Some(self.header.others()).filter(|others| !others.is_empty());
-        let others = others.map(|others| format!("these columns are passed over: {}", joined(&others)));
-        let guess = |line| format!("line {line} is not UTF-8, so the file is read as Windows-1252");
-        others.into_iter().chain(self.source.guessed_at.map(guess)).collect()
+        let mut notes = Vec::new();
+        let others = joined(self.header.others().map(|(_, name)| excerpt(name)));
+        if !others.is_empty() {
+            notes.push(format!("these columns are passed over: {others}"));
+        }
+        if let Some(line) = self.source.guessed_at {
+            notes.push(format!("line {line} is not UTF-8, so the file is read as Windows-1252"));
+        }
+        if let Some((line, text)) = &self.survey.round_number {
+            notes.push(format!(
+                "line {line}: numbers such as {text} are read as minor units, such as cents; --decimals 2 reads them as euros or dollars"
+            ));
+        }
+        if self.layout.is_one_sided()
+            && self.header.has(Column::Amount)
+            && !self.header.has(Column::Direction)
+            && !self.survey.has_negative_amount
+        {
+            notes.push("no amount is negative, so every row pays into its account; --column debit=NAME reads a column of charges".into());
+        }
+        notes
     }
 
-    /// Starts a pass over the requests.
-    pub(super) fn entries(&self) -> Result<Entries<'_>, Mistake> {
-        let mut body = self.header.body(&self.source)?;
-        Ok(Entries { reading: self, next: body.read()?, body })
-    }
-
-    fn text<'a>(&self, row: &'a Row, column: Column) -> &'a str {
+    pub(super) fn text<'a>(&self, row: &'a Row, column: Column) -> &'a str {
         &self.header.cell(row, column).text
     }
 
     /// A mistake in a cell. `what` continues a sentence about it.
-    fn wrong(&self, row: &Row, column: Column, what: impl Display) -> Mistake {
+    pub(super) fn wrong(&self, row: &Row, column: Column, what: impl Display) -> Mistake {
         Mistake::at(row.line, format!("the {column} {} {what}", excerpt(self.text(row, column))))
     }
 
@@ -102,21 +79,26 @@ impl Reading {
         }
     }
 
-    fn account(&self, row: &Row, column: Column) -> Result<Account, Mistake> {
-        let name = self.required(row, column)?;
-        name.parse().map_err(|invalid| {
-            let what = match invalid {
-                Invalid::NoCurrency(_) => {
-                    format!("{} has no currency; write a named account, as in alice/EUR", excerpt(name))
-                }
-                invalid => invalid.to_string(),
-            };
-            Mistake::at(row.line, format!("in the column {column}, {what}"))
-        })
+    /// The currency of a row, if its cell or a flag gives one.
+    fn currency(&self, row: &Row) -> Result<Option<SmolStr>, Mistake> {
+        match (self.text(row, Column::Currency).trim(), self.layout.currency.as_deref()) {
+            ("", given) => Ok(given.map(SmolStr::new)),
+            (cell, Some(given)) if !cell.eq_ignore_ascii_case(given) => Err(self.wrong(
+                row,
+                Column::Currency,
+                "contradicts --currency; leave out the flag, or add --column currency=",
+            )),
+            (cell, _) => Ok(Some(cell.to_ascii_uppercase_smolstr())),
+        }
+    }
+
+    pub(super) fn account(&self, row: &Row, column: Column) -> Result<Account, Mistake> {
+        account_in(self.required(row, column)?, self.currency(row)?.as_deref())
+            .map_err(|what| Mistake::at(row.line, format!("in the column {column}, {what}")))
     }
 
     /// A key that differs from the one in an earlier import would move its money again.
-    fn key<'a>(&self, row: &'a Row) -> Result<&'a str, Mistake> {
+    pub(super) fn key<'a>(&self, row: &'a Row) -> Result<&'a str, Mistake> {
         let key = self.required(row, Column::Key)?;
         let is_cut = !inexact_digits(key).is_empty() && !self.survey.has_exact_long_key;
         if (is_cut || is_spreadsheet_value(key)) && !self.header.cell(row, Column::Key).is_marked {
@@ -130,7 +112,8 @@ impl Reading {
         Ok(key)
     }
 
-    fn amount(&self, row: &Row, column: Column) -> Result<Amount, Mistake> {
+    /// The text of an amount or a limit.
+    fn number<'a>(&self, row: &'a Row, column: Column) -> Result<&'a str, Mistake> {
         let text = self.required(row, column)?;
         let next = self.header.place(column).and_then(|place| row.cells.get(place + 1));
         // Where rows differ in length, their length does not show that a comma has split a number.
@@ -144,114 +127,121 @@ impl Reading {
             );
             return Err(self.wrong(row, column, what));
         }
-        self.survey.amounts.parse(text).map_err(|what| self.wrong(row, column, what))
+        Ok(text)
     }
 
-    /// Returns `None` for `world`, which every bank has.
-    fn opening(&self, row: &Row) -> Result<Option<Request>, Mistake> {
-        let account = self.account(row, Column::Account)?;
-        let limit = match self.text(row, Column::Limit).trim() {
-            "" => Limit::ZERO,
-            text if text.eq_ignore_ascii_case("none") => Limit::NONE,
-            _ => Limit::of(self.amount(row, Column::Limit)?),
-        };
-        Ok((!account.is_world()).then(|| Request::open(&account, limit)))
+    fn unit<'a>(&self, row: &Row, account: &'a Account) -> Result<Unit<'a>, Mistake> {
+        let currency = account.currency();
+        let decimals = self.layout.decimals_of(currency);
+        if decimals.is_none() && !self.layout.decimals.is_empty() {
+            return Err(Mistake::at(
+                row.line,
+                format!("--decimals does not cover {currency}; add it, as in --decimals {currency}=2"),
+            ));
+        }
+        Ok(Unit { currency, decimals })
     }
 
-    /// The transfer of one row, as if it were alone.
-    fn transfer(&self, row: &Row) -> Result<Request, Mistake> {
-        let (key, from, to) =
-            (self.key(row)?, self.account(row, Column::From)?, self.account(row, Column::To)?);
-        let mut request = Request::transfer(key, &from, &to, self.amount(row, Column::Amount)?);
-        if let Some(text) = Some(self.text(row, Column::Date)).filter(|text| !text.trim().is_empty()) {
-            request = request
-                .date(self.survey.dates.parse(text).map_err(|what| self.wrong(row, Column::Date, what))?);
-        }
-        request = request.memo(self.text(row, Column::Memo));
-        request.check().map_err(|invalid| Mistake::at(row.line, invalid))?;
-        Ok(request)
+    fn amount(&self, row: &Row, column: Column, account: &Account) -> Result<Amount, Mistake> {
+        let amount = self.survey.amounts.parse(self.number(row, column)?, self.unit(row, account)?);
+        amount.map_err(|what| self.wrong(row, column, what))
     }
 
-    /// Adds a further row to its transaction, which has only one date and one memo.
-    fn extend(&self, entry: &mut Entry, row: &Row) -> Result<(), Mistake> {
-        let (request, part) = (&mut entry.request, self.transfer(row)?);
-        let differs = |column| {
-            let what = format!(
-                "differs from an earlier row of the transaction of line {}; give its rows one {column}",
-                entry.line
-            );
-            Err(self.wrong(row, column, what))
-        };
-        if request.date.zip(part.date).is_some_and(|(first, other)| first != other) {
-            return differs(Column::Date);
+    pub(super) fn limit(&self, row: &Row, account: &Account) -> Result<Limit, Mistake> {
+        match self.text(row, Column::Limit).trim() {
+            "" => Ok(Limit::ZERO),
+            text if text.eq_ignore_ascii_case("none") => Ok(Limit::NONE),
+            _ => self.amount(row, Column::Limit, account).map(Limit::of),
         }
-        if request.memo.is_empty() {
-            request.memo = part.memo;
-        } else if !part.memo.is_empty() && part.memo != request.memo {
-            return differs(Column::Memo);
-        }
-        request.date = request.date.or(part.date);
-        request.transfers.extend(part.transfers);
-        if request.transfers.len() > Transfer::MAX_PER_TRANSACTION {
-            let what = format!(
-                "the transaction has more than {} rows; split it, with a key for each part",
-                Transfer::MAX_PER_TRANSACTION
-            );
-            return Err(Mistake::at(entry.line, what));
-        }
-        Ok(())
-    }
-}
-
-/// The digits of a number that a spreadsheet replaces with zeros.
-fn inexact_digits(key: &str) -> &str {
-    key.get(EXACT_DIGITS..).filter(|_| is_digits(key)).unwrap_or_default()
-}
-
-/// A pass over the requests of a file.
-pub(super) struct Entries<'a> {
-    reading: &'a Reading,
-    body: Body<'a>,
-    next: Option<Row>,
-}
-
-impl Entries<'_> {
-    /// Returns the next request, which is valid, or `None` at the end.
-    pub(super) fn read(&mut self) -> Result<Option<Entry>, Mistake> {
-        while let Some(row) = self.next_row_if(|_| true)? {
-            if self.reading.contents == Contents::Transfers {
-                return self.transaction(&row).map(Some);
-            }
-            if let Some(request) = self.reading.opening(&row)? {
-                return Ok(Some(Entry { line: row.line, request }));
-            }
-        }
-        Ok(None)
     }
 
-    fn next_row_if(&mut self, is_wanted: impl Fn(&Row) -> bool) -> Result<Option<Row>, Mistake> {
-        if !self.next.as_ref().is_some_and(is_wanted) {
+    pub(super) fn date(&self, row: &Row) -> Result<Option<Date>, Mistake> {
+        // In a statement, the missing date may be all that tells a total from a payment.
+        let is_required = self.layout.is_one_sided() && self.header.has(Column::Date);
+        if !is_required && self.text(row, Column::Date).trim().is_empty() {
             return Ok(None);
         }
-        Ok(std::mem::replace(&mut self.next, self.body.read()?))
+        let date = self.survey.dates.parse(self.required(row, Column::Date)?);
+        date.map(Some).map_err(|what| self.wrong(row, Column::Date, what))
     }
 
-    /// Rows belong together only if they name their account. Otherwise, a row that was pasted twice
-    /// would pay twice.
-    fn transaction(&mut self, first: &Row) -> Result<Entry, Mistake> {
-        let reading = self.reading;
-        let mut entry = Entry { line: first.line, request: reading.transfer(first)? };
-        if reading.text(first, Column::Account).is_empty() {
-            return Ok(entry);
+    pub(super) fn transfer(&self, row: &Row) -> Result<NamedTransfer, Mistake> {
+        if let Some(counter_account) = &self.layout.counter_account {
+            return self.one_sided_transfer(row, counter_account);
         }
-        entry.request.account = reading.account(first, Column::Account)?;
-        let agrees = |row: &Row, column| reading.text(row, column) == reading.text(first, column);
-        while let Some(row) =
-            self.next_row_if(|row| agrees(row, Column::Account) && agrees(row, Column::Key))?
-        {
-            reading.extend(&mut entry, &row)?;
+        let from = self.account(row, Column::From)?;
+        let to = self.account(row, Column::To)?;
+        Ok(NamedTransfer { amount: self.amount(row, Column::Amount, &from)?, from, to })
+    }
+
+    fn one_sided_transfer(&self, row: &Row, counter_account: &str) -> Result<NamedTransfer, Mistake> {
+        let is_total =
+            |text: &str| TOTALS.iter().any(|word| word.eq_ignore_ascii_case(text.trim_end_matches(':')));
+        if !self.header.has(Column::Date) && row.cells.iter().any(|cell| is_total(&cell.text)) {
+            return Err(Mistake::at(
+                row.line,
+                "this row looks like a total; delete it, or give the file a column date",
+            ));
         }
-        entry.request.check().map_err(|invalid| Mistake::at(first.line, invalid))?;
-        Ok(entry)
+        let in_flag = |flag: &str, what: String| Mistake::at(row.line, format!("in {flag}, {what}"));
+        let account = match &self.layout.statement_of {
+            Some(name) => account_in(name, self.currency(row)?.as_deref())
+                .map_err(|what| in_flag("--statement-of", what))?,
+            None => self.account(row, Column::Account)?,
+        };
+        let other = account_in(counter_account, Some(account.currency()))
+            .map_err(|what| in_flag("--counter-account", what))?;
+        let change = self.change(row, self.unit(row, &account)?)?;
+        let (from, to) = if change < 0 { (account, other) } else { (other, account) };
+        Ok(NamedTransfer { from, to, amount: Amount(change.unsigned_abs()) })
+    }
+
+    /// The effect of a one-sided row on its account: positive for a credit, negative for a debit.
+    fn change(&self, row: &Row, unit: Unit) -> Result<i64, Mistake> {
+        let signed = |column| {
+            let amount = self.survey.amounts.parse_signed(self.number(row, column)?, unit);
+            amount.map_err(|what| self.wrong(row, column, what))
+        };
+        let optional =
+            |column| if matches!(self.text(row, column).trim(), "" | "-") { Ok(0) } else { signed(column) };
+        let (debit, credit) = match (self.header.has(Column::Debit), self.header.has(Column::Credit)) {
+            (true, true) => (optional(Column::Debit)?, optional(Column::Credit)?),
+            (true, false) => return Ok(-signed(Column::Debit)?),
+            (false, true) => return signed(Column::Credit),
+            _ if !self.header.has(Column::Direction) => return signed(Column::Amount),
+            _ => match sign_of_direction(self.required(row, Column::Direction)?) {
+                Some(..0) => (signed(Column::Amount)?, 0),
+                Some(_) => (0, signed(Column::Amount)?),
+                None => return Err(self.wrong(row, Column::Direction, "is unknown; write debit or credit")),
+            },
+        };
+        let what = if debit != 0 && credit != 0 {
+            "the row has both a debit and a credit; give each its own row, or delete the row if it is a total"
+        } else if credit < 0 || debit < 0 && self.survey.has_positive_debit {
+            "the minus sign may or may not mean a reversal; write the amount without it, as a debit or as a credit"
+        } else {
+            return Ok(credit - debit.abs());
+        };
+        Err(Mistake::at(row.line, what))
+    }
+}
+
+/// Parses a name, and adds the currency if it has none.
+fn account_in(name: &str, currency: Option<&str>) -> Result<Account, String> {
+    let account: Result<Account, Invalid> = match currency {
+        Some(currency) if !name.contains('/') || !Account::is_name(name.as_bytes()) => {
+            let holder = name.rsplit_once('/').filter(|(_, end)| end.eq_ignore_ascii_case(currency));
+            [holder.map_or(name, |(holder, _)| holder), "/", currency].concat().parse()
+        }
+        _ => name.parse(),
+    };
+    match (account, currency) {
+        (Ok(account), Some(currency)) if account.currency() != currency => Err(format!(
+            "{account} is not in the row's currency {currency}; correct one of them, or end the name with /{currency}"
+        )),
+        (Err(Invalid::NoCurrency(_)), _) => {
+            Err(format!("{} has no currency; add --currency, or write it as in alice/EUR", excerpt(name)))
+        }
+        (account, _) => account.map_err(|invalid| invalid.to_string()),
     }
 }

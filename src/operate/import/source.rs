@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
 use std::path::Path;
 
-use super::Mistake;
+use super::mistake::Mistake;
 use crate::set_file::text::{Utf16, not_text, utf16_of, windows_1252};
 
 /// The bytes that tell the format of a file.
@@ -16,6 +16,7 @@ const START_BYTES: u64 = 16;
 const MAX_WESTERN_RUN: usize = 3;
 /// A longer run of bytes outside of ASCII fits into no row.
 const MAX_RUN: usize = 1 << 20;
+pub(super) const BUFFER_BYTES: usize = 1 << 16;
 pub(super) const SAVE_AS_UTF8: &str = "save the file as CSV UTF-8";
 
 pub(super) struct Source {
@@ -46,6 +47,9 @@ impl Source {
         if let Some(unit) = utf16_of(&start) {
             return Ok(Source { copy: from_utf16(raw.bytes()?, unit)?, guessed_at: None });
         }
+        if is_ascii(raw.bytes()?)? {
+            return Ok(raw);
+        }
         let Some(line) = first_legacy_line(raw.bytes()?)? else { return Ok(raw) };
         let text = raw.bytes()?.bytes().map(|byte| Ok(windows_1252(byte?)));
         Ok(Source { copy: written(text)?, guessed_at: Some(line) })
@@ -54,7 +58,18 @@ impl Source {
     /// Starts a pass over the text. Passes share their position, so one must end before the next.
     pub(super) fn bytes(&self) -> io::Result<BufReader<&File>> {
         (&self.copy).rewind()?;
-        Ok(BufReader::new(&self.copy))
+        Ok(BufReader::with_capacity(BUFFER_BYTES, &self.copy))
+    }
+}
+
+fn is_ascii(mut input: impl BufRead) -> io::Result<bool> {
+    loop {
+        let buffer = input.fill_buf()?;
+        if buffer.is_empty() || !buffer.is_ascii() {
+            return Ok(buffer.is_empty());
+        }
+        let length = buffer.len();
+        input.consume(length);
     }
 }
 

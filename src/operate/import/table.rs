@@ -3,66 +3,20 @@
 use std::fs::File;
 use std::io::BufReader;
 
-use super::Mistake;
+use super::date::is_date;
+use super::layout::{Column, Layout};
+use super::mistake::Mistake;
 use super::source::Source;
 use crate::ledger::Account;
 use crate::operate::csv::{Cell, Row, RowError, Rows, SEPARATORS};
 use crate::print::layout::joined;
-use crate::set_file::cell::excerpt;
 use crate::set_file::text::plain;
-use crate::types::named_enum;
 
 /// The header is among so many rows at the top.
 const HEADER_ROWS: usize = 100;
-
-named_enum! {
-    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub(super) enum Column {
-        Key => "key",
-        From => "from",
-        To => "to",
-        Amount => "amount",
-        Account => "account",
-        Date => "date",
-        Memo => "memo",
-        Limit => "limit",
-    }
-}
-
-/// The things that a file lists.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Contents {
-    Transfers,
-    Accounts,
-}
-
-impl Contents {
-    fn required(self) -> &'static [Column] {
-        match self {
-            Contents::Transfers => &[Column::Key, Column::From, Column::To, Column::Amount],
-            Contents::Accounts => &[Column::Account],
-        }
-    }
-
-    fn columns(self) -> impl Iterator<Item = Column> {
-        let optional: &[Column] = match self {
-            Contents::Transfers => &[Column::Account, Column::Date, Column::Memo],
-            Contents::Accounts => &[Column::Limit],
-        };
-        self.required().iter().chain(optional).copied()
-    }
-
-    /// A header with all columns that count.
-    pub(super) fn header(self) -> String {
-        self.columns().map(Column::name).collect::<Vec<_>>().join(",")
-    }
-
-    /// A number of requests in words.
-    pub(super) fn counted(self, requests: u64) -> String {
-        let noun = if self == Contents::Accounts { "account" } else { "transaction" };
-        format!("{requests} {noun}{}", if requests == 1 { "" } else { "s" })
-    }
-}
+/// The header of exports up to release 0.3.0. Rows that were appended later also have a `leg`.
+const OLD_EXPORT: [&str; 11] =
+    ["stamp", "time", "type", "account", "key", "from", "to", "amount", "date", "memo", "user"];
 
 /// A row that may be the header.
 pub(super) struct Header {
@@ -70,105 +24,165 @@ pub(super) struct Header {
     line: usize,
     /// The names of all columns, in small letters.
     names: Vec<String>,
-    /// The places of the columns that count.
-    places: Vec<(Column, usize)>,
+    /// The place of each [`Column`] that counts.
+    places: [Option<usize>; Column::ALL.len()],
+    /// The places of the further columns from which keys are derived.
+    pub key_places: Vec<usize>,
 }
 
-fn name_of(cell: &Cell) -> String {
-    plain(&cell.text).trim().to_lowercase()
+/// The form in which the names of columns are compared.
+pub(super) fn normalized(name: &str) -> String {
+    plain(name).trim().to_lowercase()
+}
+
+/// The rows among which the header is, if the file has this separator.
+pub(super) fn top_rows(source: &Source, separator: u8) -> Result<Vec<Row>, RowError> {
+    let mut rows = Rows::new(source.bytes()?, separator);
+    std::iter::from_fn(|| next_title(&mut rows).transpose()).take(HEADER_ROWS).collect()
 }
 
 impl Header {
     /// Finds the first row that names all required columns, with any separator.
-    pub(super) fn find(source: &Source, contents: Contents) -> Result<Header, Mistake> {
-        let mut best: Option<(usize, Header)> = None;
+    pub(super) fn find(source: &Source, layout: &Layout) -> Result<Header, Mistake> {
+        let mut candidates = Vec::new();
         for separator in SEPARATORS {
-            let mut rows = Rows::new(source.bytes()?, separator);
-            for _ in 0..HEADER_ROWS {
-                let Some(row) = next_title(&mut rows)? else { break };
-                let header = Header::of(&row, separator, contents);
-                let missing = header.missing(contents).len();
-                if best.as_ref().is_none_or(|(fewest, best)| (missing, header.line) < (*fewest, best.line)) {
-                    best = Some((missing, header));
-                }
-            }
+            candidates
+                .extend(top_rows(source, separator)?.iter().map(|row| Header::of(row, separator, layout)));
         }
-        let Some((_, header)) = best else {
+        let best = candidates.into_iter().min_by_key(|header| (header.missing(layout).len(), header.line));
+        let Some(header) = best else {
             return Err(Mistake::File(format!(
-                "has no rows; begin it with the header {}",
-                contents.header()
+                "has no rows; begin it with a header that names {}",
+                joined(layout.required())
             )));
         };
-        header.check(contents)?;
-        header.check_titles(source, contents)?;
+        header.check(layout)?;
+        header.check_titles(source, layout)?;
         Ok(header)
     }
 
-    fn of(row: &Row, separator: u8, contents: Contents) -> Header {
-        let names = row.cells.iter().map(name_of).collect();
-        let header = Header { separator, line: row.line, names, places: Vec::new() };
-        let places = contents.columns().filter_map(|column| Some((column, header.named(column).next()?)));
-        Header { places: places.collect(), ..header }
-    }
-
-    fn named(&self, column: Column) -> impl Iterator<Item = usize> {
-        (0..self.names.len()).filter(move |place| self.names[*place] == column.name())
-    }
-
-    fn missing(&self, contents: Contents) -> Vec<Column> {
-        contents.required().iter().copied().filter(|column| self.named(*column).next().is_none()).collect()
-    }
-
-    fn check(&self, contents: Contents) -> Result<(), Mistake> {
-        let missing = self.missing(contents);
-        let has_transfers = self.missing(Contents::Transfers).is_empty();
-        let what = if contents == Contents::Accounts && has_transfers {
-            "this is the header of transfers; leave out --accounts".into()
-        } else if let Some(column) = contents.columns().find(|column| self.named(*column).count() > 1) {
-            format!("two columns are called {column}; rename or delete one")
-        } else if missing.is_empty() {
-            return Ok(());
-        } else if missing.len() < contents.required().len() {
-            format!(
-                "the header lacks {}; the columns must have the names {}",
-                joined(&missing),
-                joined(contents.required())
-            )
-        } else {
-            let hint = if contents == Contents::Transfers {
-                ", or use --accounts for a list of accounts"
-            } else {
-                ""
+    pub(super) fn of(row: &Row, separator: u8, layout: &Layout) -> Header {
+        let names = row.cells.iter().map(|cell| normalized(&cell.text)).collect();
+        let mut header =
+            Header { separator, line: row.line, names, places: Default::default(), key_places: Vec::new() };
+        let renamed: Vec<usize> =
+            layout.renamed.iter().flat_map(|renamed| header.named(&renamed.name)).collect();
+        for column in layout.columns() {
+            header.places[column as usize] = match layout.name_of(column) {
+                Some(name) => header.named(name).pop(),
+                None if column == Column::Leg && header.names == OLD_EXPORT => Some(OLD_EXPORT.len()),
+                None => header.named(column.name()).pop().filter(|place| !renamed.contains(place)),
             };
+        }
+        header.key_places = layout.key_columns.iter().flatten().flat_map(|name| header.named(name)).collect();
+        header
+    }
+
+    /// The places of the columns with a name. `name#2` is the second of them.
+    fn named(&self, name: &str) -> Vec<usize> {
+        let name = normalized(name);
+        let places: Vec<usize> =
+            (0..self.width()).filter(|place| !name.is_empty() && self.names[*place] == name).collect();
+        let numbered = || {
+            let (name, number) = name.rsplit_once('#')?;
+            self.named(name).get(number.parse::<usize>().ok()?.checked_sub(1)?).copied()
+        };
+        if places.is_empty() { numbered().into_iter().collect() } else { places }
+    }
+
+    /// The names that the layout needs and the row lacks.
+    pub(super) fn missing<'a>(&self, layout: &'a Layout) -> Vec<&'a str> {
+        let is_present = |column| self.has(column) || column == Column::Amount && self.has_debit_or_credit();
+        let is_renamed = |column| layout.name_of(column).is_some_and(|name| !name.is_empty());
+        let required =
+            layout.required().into_iter().filter(|column| !is_present(*column) && !is_renamed(*column));
+        let given =
+            layout.renamed.iter().map(|renamed| &renamed.name).chain(layout.key_columns.iter().flatten());
+        let given = given.map(String::as_str).filter(|name| !name.is_empty() && self.named(name).is_empty());
+        required.map(|column| -> &str { column.name() }).chain(given).collect()
+    }
+
+    fn check(&self, layout: &Layout) -> Result<(), Mistake> {
+        let missing = self.missing(layout);
+        let has_all = |names: &[&str]| names.iter().all(|name| !self.named(name).is_empty());
+        let used = Column::ALL.into_iter().filter(|column| self.has(*column));
+        let mut used = used.map(|column| (column, layout.name_of(column).unwrap_or(column.name())));
+        let what = if layout.lists_accounts && has_all(&["key", "from", "to", "amount"]) {
+            "this is the header of transfers; leave out --accounts".into()
+        } else if let Some((column, name)) = used.find(|(_, name)| self.named(name).len() > 1) {
             format!(
-                "no header was found; put a row that names the columns {} above the data{hint}",
-                joined(contents.required())
+                "two columns are called {name}; delete one, or choose one as in --column '{column}={name}#2'"
             )
+        } else if !missing.is_empty()
+            && layout.renamed.is_empty()
+            && !layout.required().iter().any(|column| self.has(*column))
+        {
+            let hint = if layout.lists_accounts { "" } else { ", or use --accounts for a list of accounts" };
+            format!(
+                "no header was found; put a row that names the columns {} above the data, give their names with --column{hint}",
+                joined(&missing)
+            )
+        } else if !missing.is_empty() {
+            format!(
+                "the header lacks {}; rename the file's columns, or give their names as in --column amount=Total",
+                joined(&missing)
+            )
+        } else if layout.key_columns.is_some() && self.has(Column::Key) {
+            "the file has keys, and rows that were imported under them would pay again; leave out --derive-keys, \
+             or add --column key= if none was".into()
+        } else if layout.statement_of.is_some() && self.has(Column::Account) {
+            "the file names the account of each row; leave out --statement-of, or add --column account="
+                .into()
+        } else if self.has(Column::Amount) && self.has_debit_or_credit() {
+            "the file has amounts as well as debits or credits; pass one kind over, as in --column amount="
+                .into()
+        } else {
+            return Ok(());
         };
         Err(Mistake::at(self.line, what))
     }
 
     /// Sorting a sheet may move its header down, and the rows above must not pass for a title.
-    fn check_titles(&self, source: &Source, contents: Contents) -> Result<(), Mistake> {
-        let names: &[Column] = match contents {
-            Contents::Transfers => &[Column::From, Column::To],
-            Contents::Accounts => &[Column::Account],
+    fn check_titles(&self, source: &Source, layout: &Layout) -> Result<(), Mistake> {
+        let rows = top_rows(source, self.separator)?;
+        let Some(row) = rows.iter().find(|row| row.line < self.line && self.looks_like_data(row, layout))
+        else {
+            return Ok(());
         };
-        let mut rows = Rows::new(source.bytes()?, self.separator);
-        while let Some(row) = next_title(&mut rows)?.filter(|row| row.line < self.line) {
-            if names.iter().all(|column| self.cell(&row, *column).text.parse::<Account>().is_ok()) {
-                let what = format!(
-                    "this row stands above the header of line {}; move it down, or delete it",
-                    self.line
-                );
-                return Err(Mistake::at(row.line, what));
-            }
-        }
-        Ok(())
+        let what =
+            format!("this row stands above the header of line {}; move it down, or delete it", self.line);
+        Err(Mistake::at(row.line, what))
+    }
+
+    fn looks_like_data(&self, row: &Row, layout: &Layout) -> bool {
+        let text = |column| self.cell(row, column).text.as_str();
+        let is_account = |column| text(column).parse::<Account>().is_ok();
+        let is_number =
+            |column| text(column).contains(char::is_numeric) && !text(column).contains(char::is_lowercase);
+        let is_filled = |column| column == Column::Amount || !text(column).is_empty();
+        let has_date = !self.has(Column::Date) || is_date(text(Column::Date));
+        is_account(Column::From) && is_account(Column::To)
+            || layout.lists_accounts && is_account(Column::Account)
+            || Column::NUMBERS.into_iter().any(is_number)
+                && layout.required().into_iter().all(is_filled)
+                && has_date
     }
 
     pub(super) fn place(&self, column: Column) -> Option<usize> {
-        self.places.iter().find(|(known, _)| *known == column).map(|(_, place)| *place)
+        self.places[column as usize]
+    }
+
+    pub(super) fn has(&self, column: Column) -> bool {
+        self.place(column).is_some()
+    }
+
+    pub(super) fn has_debit_or_credit(&self) -> bool {
+        self.has(Column::Debit) || self.has(Column::Credit)
+    }
+
+    /// Whether `bank export` has written the file.
+    pub(super) fn is_export(&self) -> bool {
+        self.names.get(..OLD_EXPORT.len()).is_some_and(|names| names == OLD_EXPORT)
     }
 
     pub(super) fn width(&self) -> usize {
@@ -181,18 +195,21 @@ impl Header {
         self.place(column).and_then(|place| row.cells.get(place)).unwrap_or(&EMPTY)
     }
 
-    /// The names of the columns that do not count, in quotes.
-    pub(super) fn others(&self) -> Vec<String> {
-        let is_other = |place: &usize| self.places.iter().all(|(_, known)| known != place);
-        let names = (0..self.width()).filter(is_other).map(|place| &self.names[place]);
-        names.filter(|name| !name.is_empty()).map(|name| excerpt(name)).collect()
+    /// The places and names of the columns that do not count.
+    pub(super) fn others(&self) -> impl Iterator<Item = (usize, &str)> {
+        let is_used = |place| self.places.contains(&Some(place)) || self.key_places.contains(&place);
+        self.names
+            .iter()
+            .map(String::as_str)
+            .enumerate()
+            .filter(move |(place, name)| !name.is_empty() && !is_used(*place))
     }
 
     /// Starts a pass over the rows of data.
     pub(super) fn body<'a>(&'a self, source: &'a Source) -> Result<Body<'a>, Mistake> {
         let mut rows = Rows::new(source.bytes()?, self.separator);
         while next_title(&mut rows)?.is_some_and(|row| row.line < self.line) {}
-        Ok(Body { header: self, rows })
+        Ok(Body { header: self, rows, header_line: self.line })
     }
 }
 
@@ -212,22 +229,30 @@ fn next_title(rows: &mut Rows<BufReader<&File>>) -> Result<Option<Row>, RowError
 pub(super) struct Body<'a> {
     header: &'a Header,
     rows: Rows<BufReader<&'a File>>,
+    /// The line of the latest header. Files that were joined have several.
+    pub header_line: usize,
 }
 
 impl Body<'_> {
-    /// Returns the next row of data, or `None` at the end.
-    pub(super) fn read(&mut self) -> Result<Option<Row>, Mistake> {
+    /// Reads the next row of data, or returns `false` at the end. The pass can go on after a
+    /// [`Mistake::Line`].
+    pub(super) fn read(&mut self, row: &mut Row) -> Result<bool, Mistake> {
         let width = self.header.width();
-        while let Some(row) = self.rows.read()? {
-            if self.is_filler(&row) {
+        let max_width = self.header.place(Column::Leg).map_or(width, |place| width.max(place + 1));
+        while self.rows.read_into(row)? {
+            if self.is_header(row) {
+                self.header_line = row.line;
                 continue;
             }
-            let what = if row.cells.iter().skip(width).any(|cell| !cell.text.is_empty()) {
+            if is_filler(row) {
+                continue;
+            }
+            let what = if row.cells.iter().skip(max_width).any(|cell| !cell.text.is_empty()) {
                 "put each cell that contains the separator in quotes"
             } else if row.cells.len() < width && !row.is_ended {
                 "the file may be cut off here, so copy it again, or complete the row"
             } else {
-                return Ok(Some(row));
+                return Ok(true);
             };
             let cells = row.cells.len();
             return Err(Mistake::at(
@@ -235,13 +260,21 @@ impl Body<'_> {
                 format!("the header has {width} cells, and this row {cells}; {what}"),
             ));
         }
-        Ok(None)
+        Ok(false)
     }
 
-    /// Whether a row is empty, repeats the header as in joined files, or ends a block of code.
-    fn is_filler(&self, row: &Row) -> bool {
-        row.cells.iter().all(|cell| cell.text.trim().is_empty())
-            || row.cells.iter().map(name_of).eq(self.header.names.iter().map(String::as_str))
-            || matches!(&row.cells[..], [only] if only.text == "```")
+    fn is_header(&self, row: &Row) -> bool {
+        let is_name = |(cell, name): (&Cell, &String)| match cell.text.is_ascii() {
+            true => cell.text.trim().eq_ignore_ascii_case(name),
+            false => normalized(&cell.text) == *name,
+        };
+        row.cells.iter().zip(&self.header.names).all(is_name)
+            && (row.cells.len() == self.header.width() || self.header.is_export())
     }
+}
+
+/// Whether a row is empty, or ends a block of code.
+fn is_filler(row: &Row) -> bool {
+    row.cells.iter().all(|cell| cell.text.trim().is_empty())
+        || matches!(&row.cells[..], [only] if only.text == "```")
 }

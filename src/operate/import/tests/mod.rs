@@ -1,27 +1,50 @@
 //! Whole files, from their bytes to the requests that are sent.
 
+mod journals;
+mod layouts;
+
 use proptest::prelude::*;
 
+use super::dry_run::{TRANSFERS_HEADER, rows_of};
+use super::plan::Contents;
 use super::*;
-use crate::client::{Error, Reason};
-use crate::ledger::{Account, Amount, Cause, Limit, Stamp};
+use crate::client::{Error, Executed};
+use crate::ledger::{Account, Amount, Cause, Request, Stamp};
 
-const SAMPLE: &str = include_str!("../../../data/import/transfers.csv");
+const SAMPLE: &str = include_str!("../../../../data/import/transfers.csv");
 
-fn reading(file: &[u8], contents: Contents) -> Result<Reading, Mistake> {
-    let reading = Reading::new(Source::copy(file)?, contents, None)?;
-    check::check(&reading).map(|_| reading)
+fn planned(file: impl AsRef<[u8]>, layout: &Layout) -> Result<Plan, Mistakes> {
+    plan_of(&Source::copy(file.as_ref())?, layout)
+}
+
+fn valid(file: impl AsRef<[u8]>, layout: &Layout) -> Plan {
+    planned(file, layout).unwrap_or_else(|e| panic!("{e}"))
+}
+
+fn error(file: impl AsRef<[u8]>, layout: &Layout) -> String {
+    planned(file, layout).map(|plan| requests_of(&plan)).expect_err("a mistake").to_string()
+}
+
+fn requests_of(plan: &Plan) -> Vec<Request> {
+    let mut steps = plan.steps().expect("a copy");
+    std::iter::from_fn(|| steps.read().expect("a copy")).map(|step| step.request).collect()
+}
+
+fn layout_of(contents: Contents) -> Layout {
+    Layout { lists_accounts: contents == Contents::Accounts, ..Layout::default() }
 }
 
 fn requests(file: impl AsRef<[u8]>, contents: Contents) -> Vec<Request> {
-    let reading = reading(file.as_ref(), contents).unwrap_or_else(|e| panic!("{e}"));
-    let mut entries = reading.entries().expect("a copy");
-    std::iter::from_fn(|| entries.read().expect("checked")).map(|entry| entry.request).collect()
+    requests_of(&valid(file, &layout_of(contents)))
 }
 
 fn assert_refused(file: impl AsRef<[u8]>, contents: Contents, start: &str) {
-    let said = reading(file.as_ref(), contents).map(drop).expect_err(start).to_string();
-    assert!(said.starts_with(start), "{said}");
+    assert_starts(&error(file, &layout_of(contents)), start);
+}
+
+#[track_caller]
+fn assert_starts(message: &str, start: &str) {
+    assert!(message.starts_with(start), "{message}");
 }
 
 fn account(name: &str) -> Account {
@@ -48,8 +71,74 @@ fn adjacent_rows_of_one_account_and_key_are_one_transaction() {
 fn a_row_that_was_pasted_twice_is_a_repetition() {
     let file = b"key,from,to,amount\nk,a/E,b/E,1\nk,a/E,b/E,1\nk,b/E,a/E,2\n";
     assert!(requests(file, Contents::Transfers).iter().all(|request| request.transfers().len() == 1));
-    let checked = check::check(&reading(file, Contents::Transfers).expect("valid")).expect("valid");
-    assert!(checked.note().expect("a note").starts_with("line 3 repeats line 2"));
+    let plan = valid(file, &Layout::default());
+    assert_eq!((plan.total(), requests_of(&plan).len()), (2, 2));
+    assert_starts(&plan.notes[0], "line 3 repeats line 2");
+}
+
+#[test]
+fn equal_rows_of_one_transaction_need_a_flag() {
+    let file = "key,account,from,to,amount\nk,a/E,a/E,b/E,7\nk,a/E,a/E,c/E,1\nk,a/E,a/E,b/E,7\n";
+    assert_refused(file, Contents::Transfers, "line 4: this row equals line 2");
+    let plan = valid(file, &Layout { allows_equal_rows: true, ..Layout::default() });
+    assert_eq!(requests_of(&plan)[0].transfers().len(), 3);
+}
+
+#[test]
+fn overlapping_exports_never_pay_twice() {
+    let old = "stamp,time,type,account,key,from,to,amount,date,memo,user";
+    let rows = |legs: [&str; 3]| {
+        [5, 5, 6]
+            .iter()
+            .zip(legs)
+            .map(|(amount, leg)| format!("s,t,transfer,a/E,k,a/E,b/E,{amount},,,{leg}\n"))
+            .collect::<Vec<_>>()
+            .concat()
+    };
+    let numbered = rows([",1", ",2", ",3"]);
+    let old_export = format!("{old}\n{}", rows([""; 3]));
+    let export = format!("{old},leg\n{numbered}");
+    for file in [
+        export.repeat(2),
+        format!("{old_export}{numbered}"),
+        format!("{old_export}{export}"),
+        old_export.clone(),
+    ] {
+        let legs: Vec<usize> =
+            requests(&file, Contents::Transfers).iter().map(|request| request.transfers().len()).collect();
+        assert_eq!(legs, [3], "{file}");
+    }
+    assert_refused(old_export.repeat(2), Contents::Transfers, "line 3: this row equals line 2");
+    assert_refused(
+        export.replace(",3\n", ",4\n"),
+        Contents::Transfers,
+        "line 4: the leg \"4\" stands where leg 3",
+    );
+    assert_refused(
+        export.replace(",3\n", ",2\n"),
+        Contents::Transfers,
+        "line 4: the leg \"2\" is another transfer",
+    );
+}
+
+#[test]
+fn all_mistakes_are_named_in_the_order_of_their_lines() {
+    let file = format!(
+        "key,from,to,amount\nk,a/E,b/E,1\nk,a/E,b/E,2\nl,a/E,b/E,1,x\n{}",
+        "m,a/E,a/E,1\n".repeat(11)
+    );
+    let message = error(file, &Layout::default());
+    let places: Vec<&str> = message.lines().filter_map(|line| line.split(':').next()).collect();
+    assert_eq!(places[..10], (3..13).map(|line| format!("line {line}")).collect::<Vec<_>>());
+    assert_eq!(places[10..], ["and 3 more lines"]);
+}
+
+#[test]
+fn round_amounts_and_lost_states_are_pointed_out() {
+    let plan = valid("key,from,to,amount\nk,a/E,b/E,40.0\n", &Layout::default());
+    assert_starts(&plan.notes[0], "line 2: numbers such as 40.0 are read as minor units");
+    let plan = valid("account,state\na/E,Frozen-In\nb/E,open\nc/E,closed\n", &layout_of(Contents::Accounts));
+    assert_starts(&plan.warnings[0], "a/E is frozen-in, c/E is closed, but");
 }
 
 #[test]
@@ -159,35 +248,51 @@ fn accounts_are_opened_with_their_limits() {
     assert_refused(SAMPLE, Contents::Accounts, "line 1: this is the header of transfers");
 }
 
+/// Sends the sample, and answers its third transaction with `third`. Returns the sent lines, too.
+fn send_sample(keeps_going: bool, third: &Error) -> (CommandError, Vec<usize>) {
+    let mut lines = Vec::new();
+    let mut answer = |step: &Step| {
+        lines.push(step.line);
+        if step.line == 4 {
+            Err(third.clone())
+        } else {
+            Ok(Executed { stamp: Stamp::ZERO, is_repeated: step.line == 2 })
+        }
+    };
+    let plan = valid(SAMPLE, &Layout::default());
+    let sent = send::send(&plan, keeps_going, &crossbeam::channel::never(), |steps| {
+        steps.iter().map(&mut answer).collect()
+    });
+    (sent.expect_err("it fails"), lines)
+}
+
 #[test]
-fn sending_outlasts_contention_and_stops_at_any_other_error() {
-    let reading = reading(SAMPLE.as_bytes(), Contents::Transfers).expect("valid");
-    let contention = Error::Aborted { id: None, reason: Reason::LockContention };
-    for (error, exit) in [
-        (Error::Declined { cause: Cause::Frozen, account: account("alice/EUR") }, Exit::Failure),
-        (Error::UnknownKey { key: "loan-1".into(), refusal: None }, Exit::Unknown),
+fn only_refusals_are_passed_and_only_on_request() {
+    let refusal = Error::Declined { cause: Cause::Frozen, account: account("bob/EUR") };
+    let unknown = Error::UnknownKey { key: "order-17".into(), refusal: None };
+    let stopped = "done before line 4: 2 of 5 transactions (1 new, 1 already there)";
+    for (keeps_going, third, exit, message) in [
+        (false, &refusal, Exit::Failure, stopped),
+        (false, &unknown, Exit::Unknown, stopped),
+        (true, &refusal, Exit::Failure, "5 transactions: 3 new, 1 already there, 1 refused"),
+        (true, &unknown, Exit::Unknown, "the rows up to line 7 may take effect"),
     ] {
-        let ok = || Ok(Stamp::ZERO);
-        let (mut replies, mut keys) =
-            ([ok(), Err(contention.clone()), ok(), ok(), Err(error)].into_iter(), Vec::new());
-        let execute = |request: Request| {
-            keys.extend(request.key);
-            replies.next().expect("nothing is sent behind the error")
-        };
-        let stop = send::send(&reading, 5, &crossbeam::channel::never(), execute).expect_err("it stops");
-        assert_eq!(keys, ["salary-11", "rent-11", "rent-11", "order-17", "loan-1"]);
-        assert_eq!(stop.exit, exit);
-        assert!(stop.message.contains("done before line 6: 3 of 5 transactions"), "{stop}");
+        let (stop, lines) = send_sample(keeps_going, third);
+        assert!(stop.exit == exit && stop.message.contains(message), "{stop}");
+        assert_eq!(lines.contains(&7), keeps_going);
     }
 }
 
 #[test]
 fn an_interrupted_import_says_how_far_it_has_got() {
-    let reading = reading(SAMPLE.as_bytes(), Contents::Transfers).expect("valid");
     let (signal, interrupt) = crossbeam::channel::unbounded();
-    let execute = |_| signal.send(()).map(|()| Stamp::ZERO).map_err(|_| unreachable!("the import listens"));
-    let stop = send::send(&reading, 5, &interrupt, execute).expect_err("it stops");
-    assert!(stop.exit == Exit::Interrupted && stop.message.contains("1 of 5 transactions"), "{stop}");
+    let execute = |steps: &[Step]| {
+        signal.send(()).expect("the import listens");
+        vec![Ok(Executed { stamp: Stamp::ZERO, is_repeated: false }); steps.len()]
+    };
+    let stop =
+        send::send(&valid(SAMPLE, &Layout::default()), false, &interrupt, execute).expect_err("it stops");
+    assert!(stop.exit == Exit::Interrupted && stop.message.contains("line 6: 3 of 5 transactions"), "{stop}");
 }
 
 proptest! {
@@ -200,7 +305,7 @@ proptest! {
         memo in "[-=+@'\" ,;|\t\r\n\0aé1]{0,5}",
     ) {
         let request = Request::deposit(&key, &account(&format!("{holder}/EUR")), Amount::MAX).memo(&memo);
-        let file = format!("{}\n{}", Contents::Transfers.header(), rows_of(&request));
+        let file = format!("{TRANSFERS_HEADER}\n{}", rows_of(&request));
         prop_assert_eq!(requests(file, Contents::Transfers), [request]);
     }
 }

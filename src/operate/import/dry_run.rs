@@ -1,0 +1,47 @@
+//! Prints a file as it is understood, with plain spellings.
+
+use std::io::{self, Write};
+
+use super::plan::{Contents, Plan};
+use crate::exit::{Exit, after_output};
+use crate::ledger::{Kind, Request};
+use crate::operate::csv;
+use crate::print;
+
+pub(super) const TRANSFERS_HEADER: &str = "key,from,to,amount,account,date,memo";
+
+pub(super) fn show(plan: &Plan) -> io::Result<Exit> {
+    let mut out = print::buffered();
+    let mut written = match plan.contents {
+        Contents::Transfers => writeln!(out, "{TRANSFERS_HEADER}"),
+        Contents::Accounts => writeln!(out, "account,limit"),
+        Contents::Journal => Ok(()),
+    };
+    let mut steps = plan.steps()?;
+    while written.is_ok()
+        && let Some(step) = steps.read()?
+    {
+        let rows = match plan.contents {
+            Contents::Journal => format!("{}\n", step.request),
+            _ => rows_of(&step.request),
+        };
+        // A colour in a memo must not reach the terminal either.
+        written = out.write_all(print::escape_hidden(&rows).replace('\x1b', r"\u001b").as_bytes());
+    }
+    Ok(after_output(written.and_then(|()| out.flush()), Exit::Success))
+}
+
+/// The rows of CSV for a request.
+pub(super) fn rows_of(request: &Request) -> String {
+    let account = csv::cell(request.account().as_str());
+    if let Kind::Open(limit) = request.kind() {
+        return format!("{account},{limit}\n");
+    }
+    let (key, memo) = (csv::cell(request.key.as_deref().unwrap_or_default()), csv::cell(&request.memo));
+    let date = request.date.map(|date| date.to_string()).unwrap_or_default();
+    let rows = request.transfers().iter().map(|transfer| {
+        let [from, to] = [&transfer.from, &transfer.to].map(|account| csv::cell(account.as_str()));
+        format!("{key},{from},{to},{},{account},{date},{memo}\n", transfer.amount)
+    });
+    rows.collect()
+}

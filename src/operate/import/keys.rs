@@ -1,0 +1,120 @@
+//! The idempotency keys of a CSV file: derives missing ones, and finds those that are used twice.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, Hash, Hasher, RandomState};
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use smol_str::SmolStr;
+
+use super::plan::Step;
+use crate::hash::sha256;
+use crate::ledger::{Date, NamedTransfer};
+
+/// The part of a row's hash that its key shows.
+const DIGEST_BYTES: usize = 15;
+
+/// Makes keys from the contents of rows, so that a row has the same key in every file. Equal rows
+/// of one file are numbered.
+///
+/// Banks have stored these keys, and other ones would pay again, so the formula never changes.
+#[derive(Default)]
+pub(super) struct DerivedKeys {
+    /// The first line with each digest, and the number of such rows so far.
+    seen: HashMap<[u8; DIGEST_BYTES], (usize, u32)>,
+    hashed: Vec<u8>,
+}
+
+impl DerivedKeys {
+    /// Returns the key for a step of one row, and the line of the first row that equals it.
+    pub(super) fn derive<'a>(
+        &mut self,
+        step: &'a Step,
+        cells: impl Iterator<Item = &'a str>,
+    ) -> (SmolStr, usize) {
+        let NamedTransfer { from, to, amount } = &step.request.transfers[0];
+        self.hashed.clear();
+        self.hashed.extend(amount.0.to_le_bytes());
+        self.hashed.extend(step.request.date.map_or(0, Date::code).to_le_bytes());
+        self.hashed.extend(stable_letters(&step.request.memo));
+        for text in [from.as_str(), to.as_str()].into_iter().chain(cells) {
+            // No UTF-8 has this byte.
+            self.hashed.push(0xff);
+            self.hashed.extend_from_slice(text.as_bytes());
+        }
+        let digest = *sha256::of(&[&self.hashed]).first_chunk().expect("a hash is longer than a digest");
+        let (first, count) = self.seen.entry(digest).or_insert((step.line, 0));
+        *count += 1;
+        // The letter keeps spreadsheets from taking the key for a formula.
+        let key = ["r", &URL_SAFE_NO_PAD.encode(digest), ":", itoa::Buffer::new().format(*count)].concat();
+        (key.into(), *first)
+    }
+}
+
+/// The digits and unaccented Latin letters of a memo, in lower case. Its blanks, quotes and accents
+/// may change when the file is saved again.
+fn stable_letters(memo: &str) -> impl Iterator<Item = u8> {
+    let has_combining_accent =
+        |place: usize| memo[place + 1..].starts_with(|c| matches!(c, '\u{300}'..='\u{36f}'));
+    let stable = memo
+        .bytes()
+        .enumerate()
+        .filter(move |(place, byte)| byte.is_ascii_alphanumeric() && !has_combining_accent(*place));
+    stable.map(|(_, byte)| byte.to_ascii_lowercase())
+}
+
+/// All that is kept of a request: 32 bytes, however long its texts are.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct KeyUse {
+    /// A hash of the account and the key.
+    key: [u64; 2],
+    line: usize,
+    /// A hash of the request. Unlike the bank's, it covers date and memo: the rents of two months
+    /// under one key are a mistake, and the bank would drop the second one as a repetition.
+    request: u64,
+}
+
+/// A line whose key an earlier line has used.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Reuse {
+    pub line: usize,
+    pub earlier: usize,
+    /// Whether both lines have the same request.
+    pub is_copy: bool,
+}
+
+#[derive(Default)]
+pub(super) struct KeyUses {
+    hasher: RandomState,
+    uses: Vec<KeyUse>,
+}
+
+impl KeyUses {
+    pub(super) fn add(&mut self, Step { line, request }: &Step) {
+        let mut hasher = self.hasher.build_hasher();
+        (&request.account, &request.key).hash(&mut hasher);
+        let key = [0, 1].map(|half| {
+            hasher.write_u8(half);
+            hasher.finish()
+        });
+        (request.kind, &request.transfers, &request.memo, request.date).hash(&mut hasher);
+        self.uses.push(KeyUse { key, line: *line, request: hasher.finish() });
+    }
+
+    /// All further uses of keys, in the order of their lines.
+    pub(super) fn reuses(mut self) -> Vec<Reuse> {
+        self.uses.sort_unstable();
+        let mut reuses = Vec::new();
+        for uses in self.uses.chunk_by(|a, b| a.key == b.key) {
+            let first = &uses[0];
+            let reuse = |later: &KeyUse| Reuse {
+                line: later.line,
+                earlier: first.line,
+                is_copy: later.request == first.request,
+            };
+            reuses.extend(uses[1..].iter().map(reuse));
+        }
+        reuses.sort_unstable();
+        reuses
+    }
+}

@@ -1,0 +1,179 @@
+//! The columns of a CSV file, and the flags that say how to read them.
+
+use std::str::FromStr;
+
+use super::date::DateOrder;
+use crate::ledger::Account;
+use crate::print::layout::joined;
+use crate::types::named_enum;
+
+/// With more decimals, not even one major unit would be a valid amount.
+const MAX_DECIMALS: usize = 18;
+
+named_enum! {
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub(super) enum Column {
+        Key => "key",
+        From => "from",
+        To => "to",
+        Amount => "amount",
+        Account => "account",
+        Currency => "currency",
+        Date => "date",
+        Memo => "memo",
+        Leg => "leg",
+        Debit => "debit",
+        Credit => "credit",
+        Direction => "direction",
+        Limit => "limit",
+        State => "state",
+    }
+}
+
+impl Column {
+    /// The columns that hold money.
+    pub(super) const NUMBERS: [Column; 4] = [Column::Amount, Column::Debit, Column::Credit, Column::Limit];
+}
+
+/// A value of `--column`: the name that a column has in the file. An empty name passes it over.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Renamed {
+    pub(super) column: Column,
+    pub(super) name: String,
+}
+
+impl FromStr for Renamed {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Renamed, String> {
+        let renamed = text.split_once('=').and_then(|(column, name)| {
+            Some(Renamed { column: Column::from_name(column)?, name: name.trim().into() })
+        });
+        renamed.ok_or_else(|| {
+            format!("write it as in from=Payer, and begin with one of {}", joined(Column::ALL))
+        })
+    }
+}
+
+/// A value of `--decimals`, for one currency or for all others.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Decimals {
+    currency: Option<String>,
+    places: usize,
+}
+
+impl FromStr for Decimals {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Decimals, String> {
+        let (currency, places) = match text.split_once('=') {
+            Some((currency, places)) => (Some(parse_currency(currency)?), places),
+            None => (None, text),
+        };
+        match places.trim().parse() {
+            Ok(places @ 0..=MAX_DECIMALS) => Ok(Decimals { currency, places }),
+            _ => Err(format!("write a number from 0 to {MAX_DECIMALS}, as in 2 or JPY=0")),
+        }
+    }
+}
+
+/// Parses a currency in any letter case.
+///
+/// # Errors
+///
+/// No account can have this currency.
+pub fn parse_currency(text: &str) -> Result<String, String> {
+    let currency = text.trim().to_ascii_uppercase();
+    let is_valid = !currency.contains('/') && Account::is_name(format!("world/{currency}").as_bytes());
+    if is_valid { Ok(currency) } else { Err("write the code of a currency, such as EUR".into()) }
+}
+
+/// How a CSV file is read. The default is the layout of the bank's own files.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Layout {
+    /// Whether the rows are accounts instead of transfers.
+    pub lists_accounts: bool,
+    pub renamed: Vec<Renamed>,
+    /// Empty if amounts are minor units.
+    pub decimals: Vec<Decimals>,
+    /// Without one, the column has to show what `1.500` means.
+    pub decimal_mark: Option<char>,
+    /// The currency of names without one.
+    pub currency: Option<String>,
+    /// The other side of rows that have only one account.
+    pub counter_account: Option<String>,
+    /// The account of all such rows.
+    pub statement_of: Option<String>,
+    /// If keys are derived from the rows: the names of further columns that go into them.
+    pub key_columns: Option<Vec<String>>,
+    /// Whether equal rows pay several times even where they may be a slip.
+    pub allows_equal_rows: bool,
+    /// Whether rows that move no money are passed over instead of being mistakes.
+    pub skips_no_ops: bool,
+    /// The order in dates such as `03/04/2026`. Without one, the column has to show it.
+    pub date_order: Option<DateOrder>,
+}
+
+impl Layout {
+    pub(super) fn is_one_sided(&self) -> bool {
+        self.counter_account.is_some()
+    }
+
+    /// The columns that the file must have. Debits or credits may stand in for the amount.
+    pub(super) fn required(&self) -> Vec<Column> {
+        let is_required = |column: &Column| match column {
+            Column::Key => self.key_columns.is_none(),
+            Column::Account => self.lists_accounts || self.is_one_sided() && self.statement_of.is_none(),
+            other => matches!(other, Column::From | Column::To | Column::Amount),
+        };
+        self.columns().filter(is_required).collect()
+    }
+
+    /// All columns that count.
+    pub(super) fn columns(&self) -> impl Iterator<Item = Column> {
+        let is_two_sided = !self.lists_accounts && !self.is_one_sided();
+        Column::ALL.into_iter().filter(move |column| match column {
+            Column::Currency => true,
+            Column::Key | Column::Amount | Column::Date | Column::Memo => !self.lists_accounts,
+            Column::From | Column::To => is_two_sided,
+            Column::Account => !is_two_sided || self.key_columns.is_none(),
+            Column::Leg => is_two_sided && self.key_columns.is_none(),
+            Column::Debit | Column::Credit | Column::Direction => self.is_one_sided(),
+            Column::Limit | Column::State => self.lists_accounts,
+        })
+    }
+
+    /// The name that `--column` gives to a column.
+    pub(super) fn name_of(&self, column: Column) -> Option<&str> {
+        self.renamed.iter().find(|renamed| renamed.column == column).map(|renamed| renamed.name.as_str())
+    }
+
+    pub(super) fn decimals_of(&self, currency: &str) -> Option<usize> {
+        let given = |currency| self.decimals.iter().find(|decimals| decimals.currency.as_deref() == currency);
+        given(Some(currency)).or_else(|| given(None)).map(|decimals| decimals.places)
+    }
+
+    /// Refuses flags that contradict each other, or would have no effect.
+    pub(super) fn check(&self) -> Result<(), String> {
+        for Renamed { column, name } in &self.renamed {
+            if self.name_of(*column) != Some(name) {
+                return Err(format!("--column gives {column} two names; leave one out"));
+            }
+            if !name.is_empty() && !self.columns().any(|used| used == *column) {
+                return Err(format!(
+                    "--column {column} has no effect, because these flags read only {}; one-sided rows need \
+                     --counter-account, and a list of accounts needs --accounts",
+                    joined(self.columns())
+                ));
+            }
+        }
+        let is_contradicted =
+            |one: &Decimals| self.decimals.iter().any(|other| other.currency == one.currency && other != one);
+        if self.decimals.iter().any(is_contradicted) {
+            return Err(
+                "--decimals has two numbers for the same currency; write exceptions as in 2,JPY=0".into()
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,108 @@
+//! The mistakes of a file, which are reported together.
+
+use std::fmt::{self, Display};
+use std::io;
+
+use crate::operate::csv::RowError;
+use crate::print::layout::count;
+
+/// A message lists at most so many lines, and counts the others.
+pub(super) const MAX_LISTED: usize = 10;
+
+/// Why a file cannot be imported. Each message has the cause and a remedy.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Mistake {
+    #[error("{0}")]
+    File(String),
+    #[error("line {0}: {1}")]
+    Line(usize, String),
+    #[error(transparent)]
+    Row(#[from] RowError),
+    #[error("cannot be read into a temporary copy: {0}; check the file, and the room in $TMPDIR or /tmp")]
+    Io(#[from] io::Error),
+}
+
+impl Mistake {
+    pub(super) fn at(line: usize, what: impl Display) -> Mistake {
+        Mistake::Line(line, what.to_string())
+    }
+
+    /// Mistakes that end the reading come last.
+    fn rank(&self) -> usize {
+        if let Mistake::Line(line, _) = self { *line } else { usize::MAX }
+    }
+}
+
+/// The first mistakes in the order of their lines, and the number of the others.
+#[derive(Default, Debug)]
+pub(super) struct Mistakes {
+    listed: Vec<Mistake>,
+    unlisted: u64,
+    advice: Option<String>,
+}
+
+impl Mistakes {
+    pub(super) fn add(&mut self, mistake: Mistake) {
+        let place = self.listed.partition_point(|listed| listed.rank() <= mistake.rank());
+        self.listed.insert(place, mistake);
+        if self.listed.len() > MAX_LISTED {
+            self.listed.pop();
+            self.unlisted += 1;
+        }
+    }
+
+    /// Returns the value, or records the mistake.
+    pub(super) fn record<T>(&mut self, result: Result<T, Mistake>) -> Option<T> {
+        result.map_err(|mistake| self.add(mistake)).ok()
+    }
+
+    /// Sets the last line of the message.
+    pub(super) fn with_advice(self, advice: Option<String>) -> Mistakes {
+        Mistakes { advice, ..self }
+    }
+
+    pub(super) fn into_result(self) -> Result<(), Mistakes> {
+        if self.listed.is_empty() { Ok(()) } else { Err(self) }
+    }
+}
+
+impl<T: Into<Mistake>> From<T> for Mistakes {
+    fn from(mistake: T) -> Mistakes {
+        Mistakes { listed: vec![mistake.into()], ..Mistakes::default() }
+    }
+}
+
+impl Display for Mistakes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut lines: Vec<String> = self.listed.iter().map(Mistake::to_string).collect();
+        if self.unlisted > 0 {
+            lines.push(format!("and {}", count(self.unlisted, "more line")));
+        }
+        lines.extend(self.advice.clone());
+        f.write_str(&lines.join("\n"))
+    }
+}
+
+/// Rows that share one note: its text for the first of them, and their number.
+#[derive(Default)]
+pub(super) struct Occurrences {
+    first: Option<String>,
+    count: u64,
+}
+
+impl Occurrences {
+    pub(super) fn add(&mut self, text: impl FnOnce() -> String) {
+        self.first.get_or_insert_with(text);
+        self.count += 1;
+    }
+
+    pub(super) fn note(self) -> Option<String> {
+        let first = self.first?;
+        Some(if self.count == 1 { first } else { format!("{first} ({} such lines in all)", self.count) })
+    }
+}
+
+/// The note for an exact copy of an earlier line.
+pub(super) fn repeats(line: usize, original: usize) -> String {
+    format!("line {line} repeats line {original}, and has no further effect")
+}

@@ -1,0 +1,183 @@
+//! The valid requests of a file. They wait in a temporary file, so that a large import neither
+//! holds them in memory nor parses its rows again.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
+use std::time::SystemTime;
+
+use serde::{Deserialize, Serialize};
+
+use super::source::BUFFER_BYTES;
+use crate::codec;
+use crate::ledger::{Account, Kind, Request, Stamp};
+use crate::print::layout::count;
+use crate::types::MAX_RESERVATION_SECONDS;
+
+/// The things that a file lists.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Contents {
+    Transfers,
+    Accounts,
+    Journal,
+}
+
+impl Contents {
+    /// A number of requests in words.
+    pub(super) fn counted(self, requests: u64) -> String {
+        count(requests, if self == Contents::Accounts { "account" } else { "transaction" })
+    }
+}
+
+/// A request, and the line on which its first row begins.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Step {
+    pub line: usize,
+    pub request: Request,
+}
+
+pub(super) struct Plan {
+    pub contents: Contents,
+    pub notes: Vec<String>,
+    pub warnings: Vec<String>,
+    /// For a journal: the stamp and the line of each step, in order.
+    pub stamps: Vec<(Stamp, usize)>,
+    /// For a journal: the end of each reservation that it leaves open, by its line.
+    pub expiries: HashMap<usize, SystemTime>,
+    /// Each step behind its length.
+    file: BufWriter<File>,
+    encoded: Vec<u8>,
+    written: u64,
+    /// The sorted lines of the steps that are not sent, and how many of these the bank has.
+    skipped: Vec<usize>,
+    known: u64,
+    /// The first line that needs each account, or `None` if the plan opens it before.
+    accounts: HashMap<Account, Option<usize>>,
+}
+
+impl Plan {
+    pub(super) fn new(contents: Contents) -> io::Result<Plan> {
+        Ok(Plan {
+            contents,
+            notes: Vec::new(),
+            warnings: Vec::new(),
+            stamps: Vec::new(),
+            expiries: HashMap::new(),
+            file: BufWriter::with_capacity(BUFFER_BYTES, tempfile::tempfile()?),
+            encoded: Vec::new(),
+            written: 0,
+            skipped: Vec::new(),
+            known: 0,
+            accounts: HashMap::new(),
+        })
+    }
+
+    pub(super) fn push(&mut self, step: &Step) -> io::Result<()> {
+        let Step { line, request } = step;
+        let mut mention = |account: &Account, line| {
+            if !account.is_world() && !self.accounts.contains_key(account) {
+                self.accounts.insert(account.clone(), line);
+            }
+        };
+        match request.kind {
+            Kind::Open(_) => mention(&request.account, None),
+            Kind::Transfer | Kind::Post => {
+                for transfer in &request.transfers {
+                    mention(&transfer.from, Some(*line));
+                    mention(&transfer.to, Some(*line));
+                }
+            }
+            // The receiver of a reservation need not exist.
+            _ => mention(&request.account, Some(*line)),
+        }
+        self.encoded.clear();
+        codec::encode(step, &mut self.encoded);
+        self.written += 1;
+        self.file.write_all(&(self.encoded.len() as u32).to_le_bytes())?;
+        self.file.write_all(&self.encoded)
+    }
+
+    /// Ends the writing, and drops the steps of these lines.
+    pub(super) fn finish(mut self, dropped: Vec<usize>) -> io::Result<Plan> {
+        self.skipped = dropped;
+        self.skipped.sort_unstable();
+        self.file.flush().map(|()| self)
+    }
+
+    /// Counts the steps of these lines as done.
+    pub(super) fn skip_known(&mut self, mut lines: Vec<usize>) {
+        lines.retain(|line| self.skipped.binary_search(line).is_err());
+        self.known += lines.len() as u64;
+        self.skipped.extend(lines);
+        self.skipped.sort_unstable();
+    }
+
+    pub(super) fn known(&self) -> u64 {
+        self.known
+    }
+
+    /// The number of steps, including the known ones.
+    pub(super) fn total(&self) -> u64 {
+        self.written - self.skipped.len() as u64 + self.known
+    }
+
+    /// The accounts that the bank must have, each behind the first line that needs it.
+    pub(super) fn needed_accounts(&self) -> Vec<(usize, &Account)> {
+        let mut needed: Vec<_> =
+            self.accounts.iter().filter_map(|(account, line)| Some(((*line)?, account))).collect();
+        needed.sort_unstable();
+        needed
+    }
+
+    /// Starts a pass over the steps. Passes share their position, so one must end before the next.
+    pub(super) fn steps(&self) -> io::Result<Steps<'_>> {
+        let mut file = self.file.get_ref();
+        file.rewind()?;
+        let input = BufReader::with_capacity(BUFFER_BYTES, file);
+        Ok(Steps { plan: self, input, encoded: Vec::new(), chunk: Vec::new() })
+    }
+}
+
+/// A pass over the steps that are to be sent.
+pub(super) struct Steps<'a> {
+    plan: &'a Plan,
+    input: BufReader<&'a File>,
+    encoded: Vec<u8>,
+    chunk: Vec<Step>,
+}
+
+impl Steps<'_> {
+    /// Returns the next step, or `None` at the end.
+    pub(super) fn read(&mut self) -> io::Result<Option<Step>> {
+        while !self.input.fill_buf()?.is_empty() {
+            let mut length = [0; size_of::<u32>()];
+            self.input.read_exact(&mut length)?;
+            self.encoded.resize(u32::from_le_bytes(length) as usize, 0);
+            self.input.read_exact(&mut self.encoded)?;
+            let mut step: Step = codec::decode(&self.encoded).map_err(io::Error::other)?;
+            if let Kind::Hold { seconds } = &mut step.request.kind
+                && let Some(expiry) = self.plan.expiries.get(&step.line)
+            {
+                let left = expiry.duration_since(SystemTime::now()).unwrap_or_default();
+                *seconds = (left.as_secs() + 1).min(MAX_RESERVATION_SECONDS);
+            }
+            if self.plan.skipped.binary_search(&step.line).is_err() {
+                return Ok(Some(step));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the next steps, with about `size` transfers in all, or none at the end.
+    pub(super) fn next_chunk(&mut self, size: usize) -> io::Result<&[Step]> {
+        self.chunk.clear();
+        let mut transfers = 0;
+        while transfers < size
+            && let Some(step) = self.read()?
+        {
+            transfers += step.request.transfers.len().max(1);
+            self.chunk.push(step);
+        }
+        Ok(&self.chunk)
+    }
+}

@@ -1,0 +1,252 @@
+//! Guesses the flags for a CSV file of another program, from its header and its first rows. The
+//! guess only goes into an error message, so that the user decides what moves money.
+
+use std::cmp::Reverse;
+use std::collections::HashSet;
+
+use super::amount::{AmountError, Amounts, Unit, currency_of_symbol, sign_of};
+use super::date::{DateError, DateOrder, Dates, is_date};
+use super::layout::{Column, Layout};
+use super::source::Source;
+use super::survey::sign_of_direction;
+use super::table::{Header, normalized, top_rows};
+use crate::operate::csv::{Row, SEPARATORS, is_digits};
+
+/// Other names of a column, best first, in small letters and without blanks or punctuation. A `*`
+/// stands for any ending. A bare `id` is no key, because it often counts the rows of each file.
+fn synonyms(column: Column) -> &'static str {
+    match column {
+        Column::Key => {
+            "transactionid txid txnid tranid transid transferid paymentid transactionhash fitid uuid"
+        }
+        Column::From => {
+            "fromacc* fromaddress fromid senderacc* sender senderid payer* sourceacc* source src nameorig origacc* origin debitaccount sendername"
+        }
+        Column::To => {
+            "toacc* toaddress toid receiveracc* receiver receiverid recipient* payee* targetacc* target dst namedest dest* bene* creditaccount receivername"
+        }
+        Column::Amount => {
+            "amount* transactionamount* txamount netamount amt baseamt value sum total betrag* umsatz montant* importe bedrag*"
+        }
+        Column::Account => "accountid accountn* kontonummer auftragskonto konto customerid userid clientid",
+        Column::Currency => "currencycode paymentcurrency ccy währung waehrung devise monn* moneda",
+        Column::Date => {
+            "valuedate wertstellung valuta* transactiondate bookingdate post* date* timestamp created* buchungstag datum fecha* *"
+        }
+        Column::Memo => {
+            "description desc* narrat* details transactiondetails verwendungszweck buchungstext libellé concepto paymentreference merchant* reason note*"
+        }
+        Column::Debit => "debitam* debits withdrawal* paidout moneyout outflow soll débit",
+        Column::Credit => "creditam* credits deposit* paidin moneyin inflow haben crédit",
+        Column::Direction => "*",
+        Column::Limit => "creditlimit overdraft*",
+        Column::Leg | Column::State => "",
+    }
+}
+
+/// The columns that tell equal payments apart in a file without dates.
+const TIMES: [&str; 4] = ["step", "time", "timestamp", "date"];
+
+/// The last line of the error for a file, if further flags may help.
+pub(super) fn advice(source: &Source, layout: &Layout) -> Option<String> {
+    let tables = SEPARATORS.map(|separator| (separator, top_rows(source, separator).unwrap_or_default()));
+    let samples = tables.iter().flat_map(|(separator, rows)| {
+        (0..rows.len()).map(move |place| Sample::new(&rows[place..], *separator, layout))
+    });
+    let sample = samples.filter(Sample::may_be_header).min_by_key(|sample| {
+        (Reverse(Column::ALL.into_iter().filter_map(|column| sample.find(column)).count()), sample.row.line)
+    })?;
+    let flags = sample.flags().join(" ");
+    (!flags.is_empty()).then(|| {
+        format!("these further flags may fit; fill in any <value>, and check the result with --dry-run:\n  {flags}")
+    })
+}
+
+/// A row that may be the header, and the rows below it.
+struct Sample<'a> {
+    layout: &'a Layout,
+    header: Header,
+    row: &'a Row,
+    below: &'a [Row],
+    /// The cells of the row, spelled like [`synonyms`].
+    names: Vec<String>,
+}
+
+impl<'a> Sample<'a> {
+    fn new(rows: &'a [Row], separator: u8, layout: &'a Layout) -> Sample<'a> {
+        let row = &rows[0];
+        let names = row
+            .cells
+            .iter()
+            .map(|cell| normalized(&cell.text).replace(|c: char| !c.is_alphanumeric(), ""))
+            .collect();
+        Sample { layout, header: Header::of(row, separator, layout), row, below: &rows[1..], names }
+    }
+
+    fn may_be_header(&self) -> bool {
+        let columns: &[Column] =
+            if self.layout.lists_accounts { &[Column::Account] } else { &[Column::Amount, Column::Debit] };
+        !self.names.iter().any(|name| is_digits(name))
+            && columns.iter().any(|column| self.find(*column).is_some())
+    }
+
+    /// The cells of a column that are not empty.
+    fn cells(&self, place: usize) -> impl Iterator<Item = &'a str> {
+        let cells = self.below.iter().filter_map(move |row| row.cells.get(place));
+        cells.map(|cell| cell.text.trim()).filter(|text| !text.is_empty())
+    }
+
+    fn cells_of(&self, columns: &[Column]) -> Vec<&'a str> {
+        columns.iter().filter_map(|column| self.find(*column)).flat_map(|place| self.cells(place)).collect()
+    }
+
+    /// The place that a column has, or probably has.
+    fn find(&self, column: Column) -> Option<usize> {
+        if self.header.has(column) || self.layout.name_of(column).is_some() {
+            return self.header.place(column);
+        }
+        std::iter::once(column.name()).chain(synonyms(column).split_whitespace()).find_map(|pattern| {
+            let matches = |name: &str| {
+                pattern.strip_suffix('*').map_or(name == pattern, |start| name.starts_with(start))
+            };
+            self.header
+                .others()
+                .map(|(place, _)| place)
+                .find(|place| matches(&self.names[*place]) && self.fits(column, *place))
+        })
+    }
+
+    fn fits(&self, column: Column, place: usize) -> bool {
+        let mut seen = HashSet::new();
+        let mut cells = self.cells(place).peekable();
+        match (column, cells.peek().copied()) {
+            (Column::Debit | Column::Credit | Column::Amount, first) => {
+                first.is_none_or(|text| !text.contains(char::is_lowercase))
+            }
+            (_, None) => false,
+            (Column::Key, _) => cells.all(|text| seen.insert(text)),
+            (Column::Date, Some(first)) => is_date(first),
+            // Cards are debit and credit, too.
+            (Column::Direction, _) => {
+                !self.names[place].contains("card") && cells.all(|text| sign_of_direction(text).is_some())
+            }
+            (Column::Account | Column::From | Column::To, _) => cells.count() * 2 > self.cells(0).count(),
+            _ => true,
+        }
+    }
+
+    fn flags(&self) -> Vec<String> {
+        let layout = self.layout;
+        let has = |column| self.find(column).is_some();
+        let is_foreign = !self.header.missing(layout).is_empty();
+        let has_both_columns = has(Column::Debit) && has(Column::Credit);
+        let is_one_sided = layout.is_one_sided()
+            || is_foreign
+                && !layout.lists_accounts
+                && (!has(Column::Amount) || !has(Column::From) && !has(Column::To) || self.is_signed());
+        let (accounts, amounts): (&[Column], &[Column]) = match is_one_sided {
+            _ if layout.lists_accounts => (&[Column::Account], &[Column::Limit]),
+            true if has_both_columns || !has(Column::Amount) => {
+                (&[Column::Account], &[Column::Debit, Column::Credit])
+            }
+            true => (&[Column::Account], &[Column::Amount]),
+            false => (&[Column::From, Column::To], &[Column::Amount]),
+        };
+        let mut flags = Vec::new();
+        if is_foreign {
+            flags.extend(self.column_flags([accounts, amounts].concat(), is_one_sided));
+        }
+        let names = layout.statement_of.as_deref().map_or_else(|| self.cells_of(accounts), |name| vec![name]);
+        let numbers = self.cells_of(amounts);
+        let has_bare_names = !names.iter().any(|name| name.contains('/')) && !numbers.is_empty();
+        if layout.currency.is_none() && has_bare_names {
+            if !has(Column::Currency) {
+                let currency = numbers.iter().find_map(|text| currency_of_symbol(text));
+                flags.push(format!("--currency {}", currency.unwrap_or("<code>")));
+            }
+            flags.extend(self.rename(Column::Currency));
+        }
+        let is_major = |text: &&str| {
+            currency_of_symbol(text).is_some()
+                || Amounts::default().parse_signed(text, Unit::default()) == Err(AmountError::Decimals)
+        };
+        if layout.decimals.is_empty() && numbers.iter().any(is_major) {
+            flags.push("--decimals 2".into());
+        } else if layout.decimals.is_empty() && is_foreign && has_bare_names {
+            flags.push("--decimals <2 for whole euros or dollars, 0 for cents>".into());
+        }
+        if is_foreign && !layout.lists_accounts {
+            flags.extend(self.date_flag().map(String::from));
+        }
+        flags
+    }
+
+    fn is_signed(&self) -> bool {
+        self.cells_of(&[Column::Amount]).into_iter().any(|text| sign_of(text) < 0)
+    }
+
+    /// The flags for the columns of accounts and amounts, and for those that go with them.
+    fn column_flags(&self, mut columns: Vec<Column>, is_one_sided: bool) -> Vec<String> {
+        let layout = self.layout;
+        if is_one_sided && columns.contains(&Column::Amount) && !self.is_signed() {
+            columns.push(Column::Direction);
+        }
+        let needs_keys = !layout.lists_accounts && layout.key_columns.is_none();
+        columns.extend(needs_keys.then_some(Column::Key));
+        columns.extend([Column::Date, Column::Memo].into_iter().filter(|_| !layout.lists_accounts));
+        columns.retain(|column| *column != Column::Account || layout.statement_of.is_none());
+        let mut flags: Vec<String> = columns.iter().filter_map(|column| self.rename(*column)).collect();
+        if is_one_sided && !layout.is_one_sided() {
+            flags.push("--counter-account world".into());
+        }
+        for column in columns.into_iter().filter(|column| self.find(*column).is_none()) {
+            match column {
+                Column::From | Column::To if layout.name_of(column).is_none() => {
+                    flags.push(format!("--column {column}=<name>"))
+                }
+                Column::Account => flags.push("--statement-of <account>".into()),
+                Column::Key => flags.push(self.derive_flag()),
+                _ => {}
+            }
+        }
+        flags
+    }
+
+    fn rename(&self, column: Column) -> Option<String> {
+        let name = &self.row.cells.get(self.find(column)?)?.text;
+        let is_needed = !self.header.has(column) && normalized(name) != column.name();
+        is_needed.then(|| format!("--column {column}={}", shell_word(name)))
+    }
+
+    fn derive_flag(&self) -> String {
+        match self.names.iter().position(|name| TIMES.contains(&name.as_str())) {
+            Some(place) if self.find(Column::Date).is_none() => {
+                format!("--derive-keys={}", shell_word(&self.row.cells[place].text))
+            }
+            _ => "--derive-keys".into(),
+        }
+    }
+
+    /// The flag for years of two digits, unless the order is in doubt.
+    fn date_flag(&self) -> Option<&'static str> {
+        let dates = self.cells_of(&[Column::Date]);
+        if Dates::new(self.layout.date_order).parse(dates.first()?) != Err(DateError::ShortYear) {
+            return None;
+        }
+        let fits = |order| dates.iter().all(|text| Dates::new(Some(order)).parse(text).is_ok());
+        match (fits(DateOrder::DayFirst), fits(DateOrder::MonthFirst)) {
+            (true, false) => Some("--day-first"),
+            (true, true) if dates[0].contains(char::is_alphabetic) && !dates[0].contains(':') => {
+                Some("--day-first")
+            }
+            (false, true) => Some("--month-first"),
+            _ => None,
+        }
+    }
+}
+
+/// Quotes a name from the file, so that it is safe to paste into a shell.
+fn shell_word(name: &str) -> String {
+    let is_plain = name.chars().all(|c| c.is_alphanumeric() || c == '_');
+    if is_plain { name.into() } else { format!("'{}'", name.replace('\'', r"'\''")) }
+}

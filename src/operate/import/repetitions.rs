@@ -1,0 +1,143 @@
+//! Compares the transactions that the bank had already with their entries in its journal.
+//!
+//! The bank takes a request with another date or memo for a repetition. In a file, that is more
+//! likely a new payment under an old key, which must not be dropped in silence.
+
+use super::ImportArgs;
+use super::mistake::{Mistake, Mistakes};
+use super::plan::Step;
+use crate::client::{Bank, Error, Executed};
+use crate::ledger::{Date, Entry, Selection, Stamp};
+use crate::print::layout::count;
+
+/// The entries that one read asks for.
+const PAGE: usize = 1000;
+/// Entries that lie far apart take a read each. To keep a large import fast, it gets so many reads,
+/// and one more for every [`REPETITIONS_PER_READ`].
+const FREE_READS: usize = 1000;
+const REPETITIONS_PER_READ: usize = 200;
+
+pub(super) struct Comparison {
+    bank: Bank,
+    access: Access,
+    reads: usize,
+    repetitions: usize,
+    compared: usize,
+    differences: Mistakes,
+}
+
+/// The fastest way of reading that has not failed yet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    /// It needs all shards, and the right to all accounts.
+    Journal,
+    Keys,
+    None,
+}
+
+impl Comparison {
+    pub(super) fn new(bank: Bank) -> Comparison {
+        Comparison {
+            bank,
+            access: Access::Journal,
+            reads: 0,
+            repetitions: 0,
+            compared: 0,
+            differences: Mistakes::default(),
+        }
+    }
+
+    /// Compares the payments among these steps that were repetitions.
+    pub(super) fn add(&mut self, steps: &[Step], results: &[Result<Executed, Error>]) {
+        let repeated = steps.iter().zip(results).filter_map(|(step, result)| match result {
+            Ok(executed) if executed.is_repeated && step.request.kind.pays() => Some((executed.stamp, step)),
+            _ => None,
+        });
+        let mut repeated: Vec<(Stamp, &Step)> = repeated.collect();
+        repeated.sort_unstable_by_key(|(stamp, _)| *stamp);
+        self.repetitions += repeated.len();
+        let mut entries: Vec<Entry> = Vec::new();
+        for (place, (stamp, step)) in repeated.iter().enumerate() {
+            if self.access != Access::Journal || entries.last().is_none_or(|last| last.stamp < *stamp) {
+                entries = self.read(&repeated[place..]);
+            }
+            if let Ok(found) = entries.binary_search_by_key(stamp, |entry| entry.stamp) {
+                self.compare(step, &entries[found]);
+            }
+        }
+    }
+
+    /// Reads the entry of the first of these steps, and of as many others as come with it.
+    fn read(&mut self, wanted: &[(Stamp, &Step)]) -> Vec<Entry> {
+        let (first, Step { request, .. }) = wanted[0];
+        let (last, _) = wanted[wanted.len() - 1];
+        while self.reads < FREE_READS + self.repetitions / REPETITIONS_PER_READ {
+            self.reads += 1;
+            let (entries, fallback) = match self.access {
+                Access::Journal => {
+                    (self.bank.journal(Selection::ALL.from(first).to(last).count(PAGE)), Access::Keys)
+                }
+                Access::Keys => (
+                    self.bank.lookup_key(&request.account, request.key.as_deref().unwrap_or_default()),
+                    Access::None,
+                ),
+                Access::None => break,
+            };
+            match entries {
+                Ok(entries) => return entries,
+                Err(_) => self.access = fallback,
+            }
+        }
+        Vec::new()
+    }
+
+    fn compare(&mut self, Step { line, request }: &Step, entry: &Entry) {
+        self.compared += 1;
+        let mut differences = Vec::new();
+        if entry.date != request.date {
+            let shown = |date: Option<Date>| date.map_or("none".into(), |date| date.to_string());
+            differences.push(format!("date ({}, here {})", shown(entry.date), shown(request.date)));
+        }
+        if entry.memo != request.memo {
+            differences.push(format!("memo ({:?}, here {:?})", entry.memo, request.memo));
+        }
+        if !differences.is_empty() {
+            let what = format!(
+                "{} already has the key {:?} with another {}",
+                request.account,
+                entry.key,
+                differences.join(" and ")
+            );
+            self.differences.add(Mistake::at(*line, what));
+        }
+    }
+
+    pub(super) fn report(self, args: &ImportArgs) {
+        let advice = "nothing was booked for such a row; if it is a new payment, give it a key of its own";
+        if let Err(differences) = self.differences.with_advice(Some(advice.into())).into_result() {
+            args.warn(&differences.to_string());
+        }
+        if self.compared < self.repetitions {
+            let rest = count((self.repetitions - self.compared) as u64, "transaction");
+            args.note(&format!("date and memo were not compared for {rest} that the bank had already"));
+        }
+    }
+}
+
+/// The lines of an export that come from this very bank, or from the one whose backup it was
+/// restored from. Their changes of accounts may have no keys, and would take effect again.
+pub(super) fn own_lines(bank: &Bank, mut stamps: &[(Stamp, usize)]) -> Result<Vec<usize>, Error> {
+    let mut lines = Vec::new();
+    while let Some(((first, _), (last, _))) = stamps.first().zip(stamps.last()) {
+        let entries = match bank.journal(Selection::ALL.from(*first).to(*last).count(PAGE)) {
+            Err(Error::Denied(_)) => break,
+            entries => entries?,
+        };
+        let place_of = |entry: &Entry| stamps.binary_search_by_key(&entry.stamp, |(stamp, _)| *stamp).ok();
+        let places: Vec<usize> = entries.iter().filter_map(place_of).collect();
+        let Some(reached) = places.last() else { break };
+        lines.extend(places.iter().map(|place| stamps[*place].1));
+        stamps = &stamps[reached + 1..];
+    }
+    Ok(lines)
+}

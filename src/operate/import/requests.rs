@@ -1,0 +1,347 @@
+//! The second pass over a CSV file, which turns its rows into requests.
+
+use std::collections::HashMap;
+
+use super::keys::{DerivedKeys, KeyUses, Reuse};
+use super::layout::{Column, Layout};
+use super::mistake::{MAX_LISTED, Mistake, Mistakes, Occurrences, repeats};
+use super::plan::{Contents, Plan, Step};
+use super::reading::Reading;
+use super::source::Source;
+use crate::ledger::{Amount, Invalid, Kind, NamedTransfer, Request, State};
+use crate::operate::csv::Row;
+use crate::print::layout::joined;
+use crate::print::progress::counter;
+use crate::types::{Transfer, digits};
+
+/// Checks a whole file: every request for itself, and that no key stands for two of them.
+pub(super) fn plan(source: &Source, layout: &Layout) -> Result<Plan, Mistakes> {
+    let reading = Reading::new(source, layout)?;
+    let mut pass = Pass {
+        reading: &reading,
+        plan: Plan::new(if layout.lists_accounts { Contents::Accounts } else { Contents::Transfers })?,
+        mistakes: Mistakes::default(),
+        remarks: Remarks::default(),
+        derived_keys: DerivedKeys::default(),
+        key_uses: KeyUses::default(),
+        transaction: Transaction::default(),
+    };
+    let mut body = reading.header.body(source)?;
+    let mut row = Row::default();
+    let bar = counter("checking line");
+    loop {
+        let added = match body.read(&mut row) {
+            Ok(true) if layout.lists_accounts => pass.add_account(&row),
+            Ok(true) => pass.add_transfer(&row, body.header_line),
+            Ok(false) => return pass.finish(),
+            Err(mistake) => Err(mistake),
+        };
+        if let Err(mistake) = added {
+            let can_go_on = matches!(mistake, Mistake::Line(..));
+            pass.mistakes.add(mistake);
+            pass.transaction.last_mistake = Some(row.line);
+            if !can_go_on {
+                return Err(pass.mistakes);
+            }
+        }
+        bar.set_position(row.line as u64);
+    }
+}
+
+/// The transaction to which the next row may belong.
+#[derive(Default)]
+struct Transaction {
+    step: Option<Step>,
+    /// The line of each transfer.
+    lines: Vec<usize>,
+    /// Whether all its rows have the number of their leg.
+    is_numbered: bool,
+    /// A row with a mistake may be a missing part, whose absence is no further mistake.
+    last_mistake: Option<usize>,
+}
+
+impl Transaction {
+    fn may_lack_rows(&self, first_line: usize) -> bool {
+        self.last_mistake.is_some_and(|line| line + 1 >= first_line)
+    }
+}
+
+/// The things that the user should know about a valid file.
+#[derive(Default)]
+struct Remarks {
+    /// How the first row was read, if flags have a say in that.
+    example: Option<String>,
+    copies: Occurrences,
+    equal_rows: Occurrences,
+    no_ops: Occurrences,
+    /// The accounts that are listed as frozen or closed.
+    lost_states: Vec<String>,
+}
+
+struct Pass<'a> {
+    reading: &'a Reading<'a>,
+    plan: Plan,
+    mistakes: Mistakes,
+    remarks: Remarks,
+    derived_keys: DerivedKeys,
+    key_uses: KeyUses,
+    transaction: Transaction,
+}
+
+impl Pass<'_> {
+    fn push(&mut self, step: &Step) -> Result<(), Mistake> {
+        if self.reading.layout.key_columns.is_none() {
+            self.key_uses.add(step);
+        }
+        Ok(self.plan.push(step)?)
+    }
+
+    fn add_account(&mut self, row: &Row) -> Result<(), Mistake> {
+        let account = self.reading.account(row, Column::Account)?;
+        let limit = self.reading.limit(row, &account)?;
+        if account.is_world() {
+            return Ok(());
+        }
+        if let Some(state) =
+            State::from_name(self.reading.text(row, Column::State)).filter(|state| *state != State::Open)
+        {
+            self.remarks.lost_states.push(format!("{account} is {state}"));
+        }
+        self.push(&Step { line: row.line, request: Request::open(&account, limit) })
+    }
+
+    /// Rows belong together only if they name the account of their key.
+    fn add_transfer(&mut self, row: &Row, header_line: usize) -> Result<(), Mistake> {
+        let reading = self.reading;
+        let Some(mut step) = self.single_transfer(row, header_line)? else { return Ok(()) };
+        if reading.layout.is_one_sided() || reading.text(row, Column::Account).is_empty() {
+            self.end_transaction()?;
+            return self.push(&step);
+        }
+        step.request.account = reading.account(row, Column::Account)?;
+        let has_same_key = |open: &Step| {
+            open.request.key == step.request.key && open.request.account == step.request.account
+        };
+        if !self.transaction.step.as_ref().is_some_and(has_same_key) {
+            self.end_transaction()?;
+        }
+        self.add_leg(row, step)
+    }
+
+    /// The transfer of one row, as if it were alone, or `None` if the row is passed over.
+    fn single_transfer(&mut self, row: &Row, header_line: usize) -> Result<Option<Step>, Mistake> {
+        let reading = self.reading;
+        let layout = reading.layout;
+        let line = row.line;
+        let key = layout.key_columns.is_none().then(|| reading.key(row)).transpose()?;
+        let transfer = reading.transfer(row)?;
+        let NamedTransfer { from, to, amount } = &transfer;
+        if layout.skips_no_ops && (*amount == Amount(0) || from == to) {
+            self.remarks.no_ops.add(|| format!("line {line} moves no money, and is passed over"));
+            return Ok(None);
+        }
+        if layout.is_one_sided() || !layout.decimals.is_empty() || !layout.renamed.is_empty() || key.is_none()
+        {
+            self.remarks.example.get_or_insert_with(|| {
+                format!("line {line} is read as {amount} minor units from {from} to {to}")
+            });
+        }
+        let mut step = Step { line, request: Request::single(Kind::Transfer, transfer) };
+        step.request.date = reading.date(row)?;
+        step.request.memo = reading.text(row, Column::Memo).into();
+        match key {
+            Some(key) => step.request.key = Some(key.into()),
+            None => self.derive_key(&mut step, row, header_line)?,
+        }
+        match step.request.check() {
+            Ok(()) => Ok(Some(step)),
+            Err(invalid @ (Invalid::ZeroAmount | Invalid::SameAccount(_))) => {
+                Err(Mistake::at(line, format!("{invalid} (--skip-no-ops passes such rows over)")))
+            }
+            Err(invalid) => Err(Mistake::at(line, invalid)),
+        }
+    }
+
+    fn derive_key(&mut self, step: &mut Step, row: &Row, header_line: usize) -> Result<(), Mistake> {
+        let cell = |place: &usize| row.cells.get(*place).map_or("", |cell| cell.text.as_str());
+        let (key, first) = self.derived_keys.derive(step, self.reading.header.key_places.iter().map(cell));
+        step.request.key = Some(key);
+        if first < header_line && !self.reading.layout.allows_equal_rows {
+            return Err(Mistake::at(
+                row.line,
+                format!(
+                    "this row equals line {first}, and the header in line {header_line} suggests that overlapping files \
+                 were joined; import them one by one, or add --allow-equal-rows to pay both"
+                ),
+            ));
+        }
+        if first != row.line {
+            self.remarks.equal_rows.add(|| pays_too(row.line, first));
+        }
+        Ok(())
+    }
+
+    /// Adds a row to the open transaction, or begins one.
+    fn add_leg(&mut self, row: &Row, step: Step) -> Result<(), Mistake> {
+        let reading = self.reading;
+        let transaction = &mut self.transaction;
+        let next = transaction.lines.len() + 1;
+        let first_line = transaction.lines.first().copied().unwrap_or(row.line);
+        let number = reading.text(row, Column::Leg).trim_end_matches(".0");
+        let leg = match digits::<usize>(number) {
+            Some(leg) if (1..=next).contains(&leg) => leg,
+            _ if number.is_empty() || transaction.may_lack_rows(first_line) => next,
+            _ => {
+                let what = format!(
+                    "stands where leg {next} is due; keep all rows of a transaction together and in order, or add --column leg="
+                );
+                return Err(reading.wrong(row, Column::Leg, what));
+            }
+        };
+        transaction.is_numbered = !number.is_empty() && (next == 1 || transaction.is_numbered);
+        let Some(Step { request, .. }) = &mut transaction.step else {
+            transaction.lines.push(row.line);
+            transaction.step = Some(step);
+            return Ok(());
+        };
+        let part = step.request;
+        let differs = |column| {
+            let what = format!(
+                "differs from an earlier row of the transaction of line {first_line}; give its rows one {column}"
+            );
+            Err(reading.wrong(row, column, what))
+        };
+        if request.date.zip(part.date).is_some_and(|(first, other)| first != other) {
+            return differs(Column::Date);
+        }
+        if request.memo.is_empty() {
+            request.memo = part.memo;
+        } else if !part.memo.is_empty() && part.memo != request.memo {
+            return differs(Column::Memo);
+        }
+        request.date = request.date.or(part.date);
+        match transaction.lines.get(leg - 1) {
+            Some(original) if request.transfers[leg - 1] == part.transfers[0] => {
+                self.remarks.copies.add(|| repeats(row.line, *original));
+            }
+            Some(original) => {
+                let what = format!(
+                    "is another transfer in line {original}; delete one, or give each its own number"
+                );
+                return Err(reading.wrong(row, Column::Leg, what));
+            }
+            None => {
+                request.transfers.extend(part.transfers);
+                transaction.lines.push(row.line);
+            }
+        }
+        Ok(())
+    }
+
+    /// Records a mistake of the transaction itself, so that the row behind it is still checked.
+    fn end_transaction(&mut self) -> Result<(), Mistake> {
+        let Some(step) = self.transaction.step.take() else { return Ok(()) };
+        let checked = match step.request.check() {
+            Ok(()) => self.check_equal_legs(&step.request.transfers),
+            Err(Invalid::NoPayer(_)) if self.transaction.may_lack_rows(step.line) => Ok(()),
+            Err(Invalid::TransactionSize { .. }) => Err(Mistake::at(
+                step.line,
+                format!(
+                    "the transaction has more than {} rows; split it, with a key for each part",
+                    Transfer::MAX_PER_TRANSACTION
+                ),
+            )),
+            Err(invalid) => Err(Mistake::at(step.line, invalid)),
+        };
+        self.transaction.lines.clear();
+        self.mistakes.record(checked).map_or(Ok(()), |()| self.push(&step))
+    }
+
+    /// Two equal legs without numbers may be meant, or may be one row that was pasted twice.
+    fn check_equal_legs(&mut self, transfers: &[NamedTransfer]) -> Result<(), Mistake> {
+        if transfers.len() == 1 || self.transaction.is_numbered || self.reading.layout.allows_equal_rows {
+            return Ok(());
+        }
+        let mut lines: HashMap<&NamedTransfer, Vec<usize>> = HashMap::new();
+        for (transfer, line) in transfers.iter().zip(&self.transaction.lines) {
+            lines.entry(transfer).or_default().push(*line);
+        }
+        let Some([first, line]) = lines.values().filter_map(|lines| lines.first_chunk().copied()).min()
+        else {
+            return Ok(());
+        };
+        // Exports hold whole transactions, so an overlap of two would repeat every leg.
+        if self.reading.header.is_export() && lines.values().any(|lines| lines.len() == 1) {
+            self.remarks.equal_rows.add(|| pays_too(line, first));
+            return Ok(());
+        }
+        Err(Mistake::at(
+            line,
+            format!(
+                "this row equals line {first} of the same transaction, and would pay a second time; delete it, or add \
+             --allow-equal-rows if both are meant"
+            ),
+        ))
+    }
+
+    fn finish(mut self) -> Result<Plan, Mistakes> {
+        self.end_transaction()?;
+        let Pass { reading, mut plan, mut mistakes, mut remarks, key_uses, .. } = self;
+        let conflict = match reading.layout {
+            Layout { lists_accounts: true, .. } => {
+                "opens this account with another limit; delete one of them"
+            }
+            Layout { counter_account: Some(_), .. } => {
+                "uses this key for another transaction; give each its own key, or use --derive-keys instead of the column"
+            }
+            _ => {
+                "uses this key of the same account for another transaction; give each its own key, \
+                  or join them as adjacent rows that name the key's account in the column account"
+            }
+        };
+        let mut copies = Vec::new();
+        for Reuse { line, earlier, is_copy } in key_uses.reuses() {
+            if is_copy {
+                remarks.copies.add(|| repeats(line, earlier));
+                copies.push(line);
+            } else {
+                mistakes.add(Mistake::at(line, format!("line {earlier} {conflict}")));
+            }
+        }
+        mistakes.into_result()?;
+        remarks.add_to(&mut plan, reading);
+        Ok(plan.finish(copies)?)
+    }
+}
+
+impl Remarks {
+    fn add_to(mut self, plan: &mut Plan, reading: &Reading) {
+        plan.notes = reading.notes();
+        plan.notes.extend(self.example);
+        plan.notes
+            .extend([self.copies, self.equal_rows, self.no_ops].into_iter().filter_map(Occurrences::note));
+        if reading.layout.key_columns.is_some()
+            && reading.header.key_places.is_empty()
+            && !reading.header.has(Column::Date)
+        {
+            plan.warnings.push(
+                "the rows have no date, so an equal payment in another file counts as already there; before the first \
+                 import, name a column that tells them apart, as in --derive-keys=time".into(),
+            );
+        }
+        if let unlisted @ 1.. = self.lost_states.len().saturating_sub(MAX_LISTED) {
+            self.lost_states.truncate(MAX_LISTED);
+            self.lost_states.push(format!("and so are {unlisted} more"));
+        }
+        if !self.lost_states.is_empty() {
+            plan.warnings.push(format!(
+                "{}, but accounts from a CSV file begin open; to keep states, import the output of `bank export --json` instead",
+                joined(&self.lost_states)
+            ));
+        }
+    }
+}
+
+fn pays_too(line: usize, first: usize) -> String {
+    format!("line {line} equals line {first}, and counts as a further payment")
+}

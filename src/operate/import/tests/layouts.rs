@@ -1,0 +1,138 @@
+//! CSV files of other programs, and the flags for them.
+
+use super::*;
+
+fn parsed<T: std::str::FromStr<Err = String>>(values: &[&str]) -> Vec<T> {
+    values.iter().map(|value| value.parse().expect("a value of a flag")).collect()
+}
+
+fn statement() -> Layout {
+    Layout {
+        decimals: parsed(&["2"]),
+        counter_account: Some("world".into()),
+        statement_of: Some("me/EUR".into()),
+        key_columns: Some(Vec::new()),
+        ..Layout::default()
+    }
+}
+
+fn transfers(file: &str, layout: &Layout) -> Vec<String> {
+    let transfers = requests_of(&valid(file, layout)).into_iter().flat_map(|request| request.transfers);
+    transfers.map(|transfer| format!("{} {} {}", transfer.from, transfer.to, transfer.amount)).collect()
+}
+
+fn keys(file: &str, layout: &Layout) -> Vec<String> {
+    requests_of(&valid(file, layout))
+        .into_iter()
+        .filter_map(|request| request.key)
+        .map(String::from)
+        .collect()
+}
+
+#[test]
+fn each_currency_has_its_decimals() {
+    let file = "key,from,to,amount,currency\nk,world,a,7.5,eur\nl,a/JPY,b,700,JPY\n";
+    let layout = |decimals| Layout { decimals: parsed(decimals), ..Layout::default() };
+    assert_eq!(transfers(file, &layout(&["2", "JPY=0"])), ["world/EUR a/EUR 750", "a/JPY b/JPY 700"]);
+    assert_starts(&error(file, &layout(&["EUR=2"])), "line 3: --decimals does not cover JPY");
+    assert_starts(
+        &error(file.replace("a/JPY", "a/USD"), &layout(&["2"])),
+        "line 3: in the column from, a/USD is not",
+    );
+    assert_starts(
+        &error(file, &Layout { currency: Some("EUR".into()), ..layout(&["2"]) }),
+        "line 3: the currency \"JPY\" contradicts",
+    );
+    assert!(layout(&["2", "3"]).check().is_err());
+}
+
+#[test]
+fn columns_go_by_other_names() {
+    let file = "Ref,Account,Account,Sum,Date\nk,a,b,5,soon\nl,a,a,5,\nm,a,b,0,\n";
+    let layout = |from| Layout {
+        renamed: parsed(&["key=REF", from, "to=Account#2", "amount=Sum", "date="]),
+        currency: Some("E".into()),
+        skips_no_ops: true,
+        ..Layout::default()
+    };
+    assert_eq!(transfers(file, &layout("from=Account#1")), ["a/E b/E 5"]);
+    assert_starts(&error(file, &layout("from=Account")), "line 1: two columns are called Account");
+    assert_starts(&error(file, &layout("from=Payer")), "line 1: the header lacks Payer");
+    assert_starts(
+        &error(format!("j,a,b,1,\n{file}"), &layout("from=Account#1")),
+        "line 1: this row stands above",
+    );
+    assert!(layout("debit=Sum").check().is_err());
+}
+
+#[test]
+fn one_sided_rows_have_one_direction_or_are_refused() {
+    for file in [
+        "amount\n12\n-3.50\n",
+        "Balance:;8,50\n\nDate;Amount\n30.11.2026;12,00 €\n1.12.2026;3,50-\n",
+        "debit,credit\n,12\n3.50,0.00\n",
+        "debit,credit\n-,12\n-3.50,\n",
+        "debit\n-12\n3.50\n",
+        "amount,direction\n12,CR\n3.50,Debit\n",
+    ] {
+        assert_eq!(
+            transfers(file, &statement()),
+            ["world/EUR me/EUR 1200", "me/EUR world/EUR 350"],
+            "{file}"
+        );
+    }
+    for (file, start) in [
+        ("debit,credit\n1,2\n", "line 2: the row has both"),
+        ("debit,credit\n1,\n-1,\n", "line 3: the minus sign"),
+        ("amount,direction\n-1,credit\n", "line 2: the minus sign"),
+        ("amount,direction\n1,fee\n", "line 2: the direction \"fee\" is unknown"),
+        ("amount,type\n1,credit\n2,debit\n", "line 3: the column \"type\" marks a debit"),
+        ("date,amount\n2026-11-30,1\n,1\n", "line 3: the column date is empty"),
+        ("memo,amount\ntea,1\nTotal,1\n", "line 3: this row looks like a total"),
+        ("account,amount\nyou/EUR,1\n", "line 1: the file names the account"),
+        ("key,amount\nk,1\n", "line 1: the file has keys"),
+    ] {
+        assert_starts(&error(file, &statement()), start);
+    }
+}
+
+#[test]
+fn a_row_has_the_same_derived_key_in_every_file_and_release() {
+    let first =
+        "date,amount,memo\n2026-11-01,-3.20,Café 7\n2026-11-02,-3.20,Café 7\n2026-11-02,-3.20,Café 7\n";
+    let expected = ["r8lNEgctT-kKLhDDiZ2EL:1", "r8lNEgctT-kKLhDDiZ2EL:2"];
+    assert_eq!(keys(first, &statement())[1..], expected);
+    let second = "Row;Memo;Amount;Date\n1;Tea;-3,2;2 Nov 2026\n2;Cafe\u{301}\u{a0}7;-3,2;2 Nov 2026\n3;CAFÉ  7;-3,2;2 Nov 2026\n";
+    assert_eq!(keys(second, &statement())[1..], expected);
+    assert_starts(
+        &error(first.repeat(2), &statement()),
+        "line 6: this row equals line 2, and the header in line 5",
+    );
+
+    let by_step = Layout { key_columns: Some(vec!["step".into()]), ..statement() };
+    assert_ne!(keys("step,amount\n1,5\n", &by_step), keys("step,amount\n2,5\n", &by_step));
+    assert_starts(&valid("step,amount\n1,5\n", &statement()).warnings[0], "the rows have no date");
+}
+
+#[test]
+fn the_error_proposes_the_flags() {
+    for (file, flags) in [
+        ("key,from,to,amount,currency\nk,a,b,1.25,EUR\n", "--decimals 2"),
+        (
+            "Payments\nstep,Sender,Receiver,amount\n1,a,b,£1.25\n",
+            "--column from=Sender --column to=Receiver --derive-keys=step --currency GBP --decimals 2",
+        ),
+        (
+            "Konto;Datum;Betrag $(x)'s;Währung\n17;30.11.26;-1,25;EUR\n",
+            "--column account=Konto --column amount='Betrag $(x)'\\''s' --column date=Datum --counter-account world \
+             --derive-keys --column currency=Währung --decimals 2 --day-first",
+        ),
+        (
+            "Txn ID,Amount,Kind\nt1,1.25,DR\n",
+            "--column direction=Kind --column key='Txn ID' --counter-account world --statement-of <account> \
+             --currency <code> --decimals 2",
+        ),
+    ] {
+        assert_eq!(error(file, &Layout::default()).lines().last().map(str::trim), Some(flags));
+    }
+}
