@@ -12,7 +12,14 @@ pub(crate) const SETTLES: &str = "settles:";
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Item {
     Completed(ShardId, String),
-    Undone(ShardId, String),
+    Undone {
+        shard: ShardId,
+        what: String,
+        /// Whether it has spent a reservation, which does not come back.
+        needs_hold: bool,
+    },
+    /// The side was missing before the last restore or recovery, and stays so.
+    Unmatched(ShardId, String),
     /// All other participants hold a YES, so its client may have heard *committed*.
     Aborted(ShardId, String),
     /// Only these transfers of a transaction are left.
@@ -22,7 +29,7 @@ pub(crate) enum Item {
     Owes(AccountId, i128),
     /// An account takes this part of the difference in the sum of all numbered accounts.
     Absorbs(AccountId, i128),
-    /// The log of a shard that remembers keys of numbered accounts begins only at this slot.
+    /// The log of a shard is without gaps only from this slot on.
     Unchecked(ShardId, Slot),
 }
 
@@ -30,7 +37,7 @@ impl Item {
     /// The shard that has certainly lost this transaction.
     pub(super) fn lacking_shard(&self) -> Option<ShardId> {
         match self {
-            Item::Completed(shard, _) | Item::Undone(shard, _) => Some(*shard),
+            Item::Completed(shard, _) | Item::Undone { shard, .. } => Some(*shard),
             _ => None,
         }
     }
@@ -52,7 +59,17 @@ impl fmt::Display for Item {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Item::Completed(shard, what) => write!(f, "completed: {what}; {shard} gets its side"),
-            Item::Undone(shard, what) => write!(f, "undone: {what}; {shard} has lost its side"),
+            Item::Undone { shard, what, needs_hold } => {
+                let advice =
+                    if *needs_hold { "; its reservation is gone, so repeat the HOLD first" } else { "" };
+                write!(f, "undone: {what}; {shard} has lost its side{advice}")
+            }
+            Item::Unmatched(shard, what) => {
+                write!(
+                    f,
+                    "unmatched: {what}; {shard} lacked its side before the last restore, and does not get it"
+                )
+            }
             Item::Aborted(shard, what) => write!(f, "aborted: {what}; {shard} may have lost its vote"),
             Item::Partial(stamp, request) => {
                 write!(
@@ -71,7 +88,7 @@ impl fmt::Display for Item {
             Item::Unchecked(shard, first) => write!(
                 f,
                 "unchecked: the log of {shard} begins at slot {first}; if another shard has lost its part of an \
-                 earlier transaction of numbered accounts, a repetition of its key answers OK all the same"
+                 earlier transaction of numbered accounts, the rest stays, and a repetition may answer OK all the same"
             ),
             Item::Absorbs(account, change) => {
                 write!(f, "difference: account {account} changes by {change:+}")

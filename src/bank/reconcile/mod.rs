@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::bank::{self, Bank, Committed, Event, NumbersUsedUp, Status, StoppedShards};
 use crate::config::Topology;
 use crate::config::rules::RECOVERABLE;
-use crate::ledger::Account;
+use crate::ledger::{Account, Stamp};
 use crate::types::{AccountId, ShardId, Value};
 
 pub(crate) use item::{Item, SETTLES, settling_advice};
@@ -22,8 +22,6 @@ pub(crate) use item::{Item, SETTLES, settling_advice};
 pub(crate) struct Survivor {
     /// Its last slots may be votes for values that were never decided.
     pub bank: Bank,
-    /// The time up to which the named accounts are settled without those slots.
-    pub settled: u64,
     /// Whether it has every decided slot, as far as anybody knows.
     pub is_whole: bool,
 }
@@ -46,6 +44,8 @@ pub(crate) enum Irreconcilable {
     Imbalance(String, i128),
     #[error("the state of {0} contradicts {1}, which another shard has committed")]
     Contradicted(ShardId, String),
+    #[error("{0} has run on without its side of the transaction {1}, which another shard has committed")]
+    Diverged(ShardId, Stamp),
     #[error("{0} would have a balance beyond 64 bits without its lost transactions")]
     Overflow(Account),
     #[error(transparent)]
@@ -63,8 +63,9 @@ pub(crate) struct Reconciliation {
 
 impl Reconciliation {
     pub(crate) fn new(topology: Topology, survivors: Vec<Survivor>) -> Reconciliation {
-        let named = named::Evidence::new(topology.placement(), &survivors);
-        let (banks, are_whole) = survivors.into_iter().map(|shard| (shard.bank, shard.is_whole)).unzip();
+        let (banks, are_whole): (Vec<_>, _) =
+            survivors.into_iter().map(|shard| (shard.bank, shard.is_whole)).unzip();
+        let named = named::Evidence::new(topology.placement(), &banks);
         Reconciliation {
             topology,
             banks,
@@ -74,15 +75,26 @@ impl Reconciliation {
         }
     }
 
-    /// Looks at a part of a shard's journal.
-    pub(crate) fn add_events(&mut self, shard: ShardId, events: &[u8]) {
-        Event::all(events).for_each(|event| self.named.add(shard, &event));
+    /// Looks at a part of a shard's journal, and returns the shard's time at its end. A side stays
+    /// in memory until the others are seen, so the journal that is furthest behind should be next.
+    pub(crate) fn add_events(&mut self, shard: ShardId, events: &[u8]) -> u64 {
+        let mut time = 0;
+        for event in Event::all(events) {
+            self.named.add(shard, &event);
+            time = event.shard_time;
+        }
+        time
     }
 
     /// Looks at consecutive slots of a shard's log, and at the transactions that commit in them.
     pub(crate) fn add_slots(&mut self, shard: ShardId, values: &[Value], committed: &[Committed]) {
         values.iter().for_each(|value| self.numbered.add_prepares(&self.banks, shard, value));
         self.numbered.add(&self.banks, shard, committed);
+    }
+
+    /// Whether a state, or a slot that was added, shows any use of numbered accounts.
+    pub(crate) fn uses_numbered_accounts(&self) -> bool {
+        self.numbered.has_commits || self.banks.iter().any(|bank| numbered::are_used(&self.topology, bank))
     }
 
     /// Makes the new bank at `seconds` since 1970. The accounts of `difference_to` take a surplus
@@ -96,7 +108,7 @@ impl Reconciliation {
         let opened = i128::from(topology.accounts) * i128::from(topology.initial_balance);
         let mut items = Vec::new();
         let changes = numbered.judge(&banks, &mut items);
-        let repairs = named.judge(&banks);
+        let repairs = named.judge(&banks, &mut items)?;
         // Old copies pass for whole ones if no witness remembers more.
         for shard in repairs.lacking_shards().chain(items.iter().filter_map(Item::lacking_shard)) {
             are_whole[shard.index()] = false;

@@ -1,12 +1,12 @@
 //! Finds the sides of transactions of named accounts that a shard lacks, and adds them (R2).
 //!
-//! A shard has every transaction up to the time to which it is settled. The journals of the other
-//! shards show its later ones, with their stamps, keys and memos. Below level 6, a journal has only
-//! the transfers that concern its shard, so some may be lost for good (R4).
+//! The sides are matched across the whole journals. A shard's time proves nothing, because old
+//! directories that have run again are settled beyond the transactions that they lack. Below level
+//! 6, a journal has only the transfers that concern its shard, so some may be lost for good (R4).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Irreconcilable, Item, Survivor};
+use super::{Irreconcilable, Item};
 use crate::bank::command::{self, LedgerEntry};
 use crate::bank::{Bank, Event, Status, StoppedShards, Unadoptable};
 use crate::config::Placement;
@@ -25,16 +25,25 @@ fn decode(side: &Value) -> LedgerEntry<'_> {
     LedgerEntry::decode(&side.0).expect("J1: the entry of a verified event")
 }
 
+/// An entry with all transfers that these sides have.
+fn join(sides: &[LedgerEntry<'_>]) -> Value {
+    let mut bytes = Vec::new();
+    command::put_joined_entry(&mut bytes, sides);
+    Value(bytes.into())
+}
+
+/// The entries that the journals have of one transaction.
+type Sides = BTreeMap<ShardId, Value>;
+
 /// The transactions that some shard may lack.
 pub(super) struct Evidence {
     placement: Placement,
-    /// The time up to which each shard is settled, and the earliest of these.
-    settled: Vec<u64>,
-    all_settled: u64,
+    /// The time of the last restore or recovery, with which all shards began.
+    restored: u64,
     /// The locks of each [request](LedgerEntry::identity), with their votes.
     locks: BTreeMap<u128, Vec<(ShardId, Stamp, TxnId)>>,
-    /// The sides in the journals. Those that show no other shard anything new have no entry.
-    sides: BTreeMap<Stamp, BTreeMap<ShardId, Option<Value>>>,
+    /// The transactions that are not whole so far, by stamp and request.
+    sides: BTreeMap<(Stamp, u128), Sides>,
 }
 
 /// A transaction that some participants have not applied.
@@ -50,50 +59,70 @@ struct Unfinished {
     blocked_in: Option<ShardId>,
 }
 
+impl Unfinished {
+    fn describe(&self) -> String {
+        format!("{} {}", self.stamp, decode(&self.entry).to_request())
+    }
+}
+
 impl Evidence {
-    pub(super) fn new(placement: Placement, survivors: &[Survivor]) -> Evidence {
+    pub(super) fn new(placement: Placement, banks: &[Bank]) -> Evidence {
         let mut locks: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (shard, Survivor { bank, .. }) in (1..).map(ShardId).zip(survivors) {
+        for (shard, bank) in (1..).map(ShardId).zip(banks) {
             for (id, lock) in bank.locks().iter().filter_map(|(id, lock)| Some((id, lock.ledger()?))) {
                 locks.entry(lock.entry().identity()).or_default().push((shard, lock.vote, id));
             }
         }
-        let settled: Vec<u64> = survivors.iter().map(|survivor| survivor.settled).collect();
-        let all_settled = settled.iter().copied().min().unwrap_or_default();
-        Evidence { placement, settled, all_settled, locks, sides: BTreeMap::new() }
+        Evidence { placement, restored: 0, locks, sides: BTreeMap::new() }
     }
 
-    /// Looks at an event in the journal of a shard.
+    /// Looks at an event in the journal of a shard, and forgets its transaction once that is whole.
     pub(super) fn add(&mut self, shard: ShardId, event: &Event<'_>) {
-        let is_recent = event.stamp.nanos() > self.all_settled;
-        let Some(entry) = event.entry.filter(|entry| is_recent && entry.kind.pays()) else { return };
-        let is_open = |shard: ShardId| event.stamp.nanos() > self.settled[shard.index()];
-        let others = || homes(&self.placement, &entry).filter(|home| *home != shard);
+        if event.details.backup.is_some() {
+            self.restored = self.restored.max(event.stamp.nanos());
+        }
+        let Some(entry) = event.entry.filter(|entry| entry.kind.pays()) else { return };
         // Any shard may take part in a list of which this is only a part.
-        if entry.is_whole() && others().next().is_none() {
+        if homes(&self.placement, &entry).all(|home| home == shard) && entry.is_whole() {
             return;
         }
-        let shows = entry.is_list() || others().any(is_open);
-        if shows || is_open(shard) {
-            self.sides
-                .entry(event.stamp)
-                .or_default()
-                .insert(shard, shows.then(|| Value::from_slice(entry.bytes)));
+        let key = (event.stamp, entry.identity());
+        let sides = self.sides.entry(key).or_default();
+        sides.insert(shard, Value::from_slice(entry.bytes));
+        let joined = join(&sides.values().map(decode).collect::<Vec<_>>());
+        let joined = decode(&joined);
+        if homes(&self.placement, &joined).all(|home| sides.contains_key(&home)) && joined.is_whole() {
+            self.sides.remove(&key);
         }
     }
 
     /// Decides about each transaction, in the order of their stamps.
-    pub(super) fn judge(self, banks: &[Bank]) -> Repairs {
-        let unfinished = self.sides.keys().filter_map(|stamp| self.unfinished(banks, *stamp)).collect();
-        Repairs { unfinished, stamps: self.sides.into_keys().collect() }
+    pub(super) fn judge(self, banks: &[Bank], items: &mut Vec<Item>) -> Result<Repairs, Irreconcilable> {
+        let mut repairs = Repairs { unfinished: Vec::new(), stamps: BTreeSet::new() };
+        for (&(stamp, _), sides) in &self.sides {
+            let txn = self.unfinished(banks, stamp, sides);
+            // No log reaches back there, and an earlier recovery has reported its partial ones.
+            if stamp.nanos() <= self.restored {
+                items.extend(txn.lacking.iter().map(|shard| Item::Unmatched(*shard, txn.describe())));
+                continue;
+            }
+            let has_passed = |shard: &&ShardId| banks[shard.index()].ledger().time() >= stamp.nanos();
+            if let Some(shard) = txn.lacking.iter().find(has_passed) {
+                return Err(Irreconcilable::Diverged(*shard, stamp));
+            }
+            // A shard from the past may have issued a stamp again.
+            if !repairs.stamps.insert(stamp) {
+                return Err(Irreconcilable::Contradicted(stamp.shard(), txn.describe()));
+            }
+            repairs.unfinished.push(txn);
+        }
+        Ok(repairs)
     }
 
-    fn unfinished(&self, banks: &[Bank], stamp: Stamp) -> Option<Unfinished> {
-        let sides = &self.sides[&stamp];
-        let mut entries: Vec<LedgerEntry<'_>> = sides.values().flatten().map(decode).collect();
-        let first = *entries.first()?;
-        let lacks =
-            |shard: &ShardId| !sides.contains_key(shard) && stamp.nanos() > self.settled[shard.index()];
+    fn unfinished(&self, banks: &[Bank], stamp: Stamp, sides: &Sides) -> Unfinished {
+        let mut entries: Vec<LedgerEntry<'_>> = sides.values().map(decode).collect();
+        let first = entries[0];
+        let lacks = |shard: &ShardId| !sides.contains_key(shard);
         let lock_entry =
             |shard: &ShardId, id: &TxnId| Some(banks[shard.index()].locks().get(id)?.ledger()?.entry());
         // Repetitions may differ in these fields, and the sides of a transaction do not.
@@ -111,16 +140,13 @@ impl Evidence {
         locks.sort_unstable_by_key(|(_, vote, id)| (has_committed(*id), *vote));
         let locks: BTreeMap<ShardId, TxnId> = locks.into_iter().map(|(shard, _, id)| (shard, id)).collect();
         entries.extend(locks.iter().filter_map(|(shard, id)| lock_entry(shard, id)));
-        let mut bytes = Vec::new();
-        command::put_joined_entry(&mut bytes, &entries);
-        let entry = Value(bytes.into());
+        let entry = join(&entries);
         let joined = decode(&entry);
         let lacking: BTreeSet<ShardId> = homes(&self.placement, &joined)
             .filter(|shard| lacks(shard) && !locks.contains_key(shard))
             .collect();
         let blocked_in = home_of_name(&self.placement, joined.account).filter(|_| !joined.is_whole());
-        let is_finished = locks.is_empty() && lacking.is_empty() && blocked_in.is_none();
-        (!is_finished).then_some(Unfinished { stamp, entry, locks, lacking, blocked_in })
+        Unfinished { stamp, entry, locks, lacking, blocked_in }
     }
 }
 

@@ -10,8 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::item::{Item, describe};
 use crate::bank::command::{self, Command};
 use crate::bank::numbered::keys::{hash_contents, hash_key};
+use crate::bank::numbered::reservations::Intent;
 use crate::bank::{Bank, Committed, Fingerprint, Lock, Status, StoppedShards};
-use crate::config::Placement;
+use crate::config::{Placement, Topology};
 use crate::types::{AccountId, Session, ShardId, Transfer, TxnId, Value};
 
 /// How far a shard has got with a transaction that another one has committed.
@@ -36,6 +37,14 @@ fn have_applied(banks: &[Bank], id: TxnId, mut shards: impl Iterator<Item = Shar
     shards.all(|shard| side(&banks[shard.index()], shard, id) == Side::Applied)
 }
 
+/// Whether the numbered accounts of a shard are no longer as they were founded. The clock of its
+/// keys runs only while it has some, so it shows those that are forgotten.
+pub(super) fn are_used(topology: &Topology, bank: &Bank) -> bool {
+    !bank.keys().table.is_empty()
+        || bank.keys().clock().ticks > 0
+        || bank.balances().accounts().iter().any(|account| account.available() != topology.initial_balance)
+}
+
 /// The request for one shard's vote on a transaction that has a key or several transfers.
 #[derive(PartialEq, Eq)]
 struct Prepare {
@@ -44,6 +53,8 @@ struct Prepare {
     participants: Vec<ShardId>,
     /// The hash of the key, if the shard remembers that.
     key: Option<u128>,
+    /// Whether it spends a reservation under that key.
+    is_post: bool,
     /// Whether these are certainly all transfers of the transaction.
     is_whole: bool,
 }
@@ -54,6 +65,8 @@ pub(super) struct Evidence {
     transactions: BTreeMap<TxnId, BTreeMap<ShardId, Vec<Transfer>>>,
     /// A client may have given one id to several transactions.
     prepares: BTreeMap<TxnId, Vec<Prepare>>,
+    /// Whether any log has a committed transaction.
+    pub has_commits: bool,
 }
 
 /// The changes that make the shards fit.
@@ -70,7 +83,7 @@ pub(super) struct Changes {
 
 impl Evidence {
     pub(super) fn new(placement: Placement) -> Evidence {
-        Evidence { placement, transactions: BTreeMap::new(), prepares: BTreeMap::new() }
+        Evidence { placement, transactions: BTreeMap::new(), prepares: BTreeMap::new(), has_commits: false }
     }
 
     /// Looks at a slot in the log of a shard, before the transactions that commit in it.
@@ -89,6 +102,7 @@ impl Evidence {
                 transfers,
                 participants: transaction.participants().collect(),
                 key,
+                is_post: transaction.key.is_some_and(|key| key.intent == Intent::Post),
                 is_whole,
             };
             let known = self.prepares.entry(id).or_default();
@@ -120,6 +134,7 @@ impl Evidence {
 
     /// Looks at consecutive transactions in the log of a shard.
     pub(super) fn add(&mut self, banks: &[Bank], shard: ShardId, committed: &[Committed]) {
+        self.has_commits |= !committed.is_empty();
         for own in committed.chunk_by(|one, next| one.id == next.id) {
             let id = own[0].id;
             let transfers: Vec<Transfer> = own.iter().map(|one| one.transfer).collect();
@@ -151,8 +166,9 @@ impl Evidence {
             let is_whole = prepares().next().is_none() || prepares().any(|prepare| prepare.is_whole);
             let have_paid = transfers.iter().all(|one| side_of(one.from) != Some(Side::Lost));
             let completes = !is_lost || is_whole && have_paid;
-            let undone = prepares().filter(|prepare| !completes && sides[&prepare.shard] == Side::Applied);
-            changes.keys.extend(undone.filter_map(|prepare| Some((prepare.shard, prepare.key?))));
+            let undone = || prepares().filter(|prepare| !completes && sides[&prepare.shard] == Side::Applied);
+            let needs_hold = undone().any(|prepare| prepare.is_post);
+            changes.keys.extend(undone().filter_map(|prepare| Some((prepare.shard, prepare.key?))));
             let (changed, sign) = if completes { (Side::Lost, 1) } else { (Side::Applied, -1) };
             for one in &transfers {
                 for (account, change) in [(one.from, -one.amount), (one.to, one.amount)] {
@@ -167,7 +183,7 @@ impl Evidence {
                 match side {
                     Side::Locked => changes.locks.push((shard, id, completes)),
                     Side::Lost if completes => items.push(Item::Completed(shard, text())),
-                    Side::Lost => items.push(Item::Undone(shard, text())),
+                    Side::Lost => items.push(Item::Undone { shard, what: text(), needs_hold }),
                     Side::Applied => {}
                 }
             }

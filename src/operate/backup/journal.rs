@@ -3,6 +3,7 @@
 //! A backup has one file for each fixed range of the journal, whatever files the servers have. So
 //! all backups of a bank have the same files, apart from the last one.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -76,14 +77,14 @@ pub(super) fn in_backup(backup: &Path, shard: ShardId) -> JournalCopy {
     JournalCopy::on_disk(journal_dir(backup, shard).display().to_string(), journal_disk(backup, shard))
 }
 
-fn bar(head: Anchor, what: &'static str) -> ProgressBar {
+fn bar(bytes: u64, what: &'static str) -> ProgressBar {
     let template = "{msg} {wide_bar} {decimal_bytes}/{decimal_total_bytes}";
-    progress::bar(head.position > JOURNAL_FILE_BYTES, head.position, template).with_message(what)
+    progress::bar(bytes > JOURNAL_FILE_BYTES, bytes, template).with_message(what)
 }
 
 impl Verified {
     pub(super) fn new(mut copies: Vec<JournalCopy>, head: Anchor) -> Result<Verified, Lost> {
-        let bar = bar(head, "verifying a journal");
+        let bar = bar(head.position, "verifying a journal");
         let parts = trace(&mut copies, head, |bytes| bar.inc(bytes));
         bar.finish_and_clear();
         match parts.iter().find(|part| !part.is_intact) {
@@ -128,17 +129,47 @@ impl Verified {
         })
     }
 
+    fn events(&mut self, part: Part) -> Result<Vec<u8>, CommandError> {
+        let events = Stretch::new(&mut self.copies, part).verified();
+        events.ok_or_else(|| Lost::new(part, &self.copies)).or_failure("a file changed while it was read")
+    }
+
+    /// Whether the journal begins with the one that ends at this place.
+    pub(super) fn continues(&mut self, place: Anchor) -> Result<bool, CommandError> {
+        match self.parts.iter().copied().find(|part| place.position < part.end.position) {
+            Some(part) => Ok(part.start.follow(&self.events(part)?, place.position) == place),
+            None => Ok(place == self.head),
+        }
+    }
+
+    /// Passes the events of all shards to `take` in parts. That returns the time which the shard
+    /// has reached, and the shard that is furthest behind comes next.
+    pub(crate) fn read_together(
+        journals: &mut [Verified],
+        mut take: impl FnMut(ShardId, &[u8]) -> u64,
+    ) -> Result<(), CommandError> {
+        let bar = bar(journals.iter().map(|journal| journal.head.position).sum(), "comparing the journals");
+        let mut next: BTreeSet<(u64, ShardId, usize)> =
+            (1..).map(ShardId).take(journals.len()).map(|shard| (0, shard, 0)).collect();
+        while let Some((_, shard, index)) = next.pop_first() {
+            let journal = &mut journals[shard.index()];
+            let Some(part) = journal.parts.get(index).copied() else { continue };
+            next.insert((take(shard, &journal.events(part)?), shard, index + 1));
+            bar.inc(part.bytes());
+        }
+        bar.finish_and_clear();
+        Ok(())
+    }
+
     /// Passes each part with its events to `take`, in order. `what` names the work.
     pub(crate) fn read(
         &mut self,
         what: &'static str,
         mut take: impl FnMut(Part, &[u8]) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
-        let bar = bar(self.head, what);
-        for part in &self.parts {
-            let events = Stretch::new(&mut self.copies, *part).verified();
-            let events = events.ok_or_else(|| Lost::new(*part, &self.copies));
-            take(*part, &events.or_failure("a file changed while it was read")?)?;
+        let bar = bar(self.head.position, what);
+        for part in self.parts.clone() {
+            take(part, &self.events(part)?)?;
             bar.inc(part.bytes());
         }
         bar.finish_and_clear();
@@ -203,7 +234,7 @@ pub(super) fn fetch(
         return Err(FetchError::OtherHistory);
     }
     // The end of the next file, and those of its events that are known.
-    let (bar, mut end, mut later) = (bar(head, "fetching a journal"), head, Vec::new());
+    let (bar, mut end, mut later) = (bar(head.position, "fetching a journal"), head, Vec::new());
     let mut lost = None;
     for (part, events) in trace_back(copies, head) {
         let Some(mut events) = events else {

@@ -13,7 +13,7 @@ use crate::bank::Anchor;
 use crate::config::Topology;
 use crate::exit::{CommandError, ResultExt, cannot_be};
 use crate::hash::crc32c;
-use crate::types::ShardId;
+use crate::types::{ShardId, Slot};
 use crate::wal::Disk;
 
 pub(super) const MANIFEST: &str = "backup.json";
@@ -83,6 +83,15 @@ pub(super) struct History {
 }
 
 impl History {
+    /// The last decided slot, and the end of the journal there.
+    fn decided(&self) -> Option<(Slot, Anchor)> {
+        let mut hash = [0; 32];
+        for (index, byte) in hash.iter_mut().enumerate() {
+            *byte = u8::from_str_radix(self.journal_hash.get(2 * index..2 * index + 2)?, 16).ok()?;
+        }
+        Some((Slot(self.decided_slot), Anchor { position: self.journal_bytes, hash }))
+    }
+
     pub(super) fn has_journal_up_to(&self, place: Anchor) -> bool {
         (self.journal_bytes, &self.journal_hash) == (place.position, &hex(&place.hash))
     }
@@ -144,6 +153,12 @@ impl Manifest {
     /// When the backup began, if its release has recorded that.
     pub(super) fn made_at(&self) -> Option<SystemTime> {
         humantime::parse_rfc3339(&self.details.as_ref()?.made_at).ok()
+    }
+
+    /// The last slot of a shard that was known as decided, and the end of the journal there, if the
+    /// backup's release has recorded that.
+    pub(super) fn decided(&self, shard: ShardId) -> Option<(Slot, Anchor)> {
+        self.details.as_ref()?.histories[shard.index()].decided()
     }
 
     /// A line that says how recent the backup is, if its release has recorded that.

@@ -233,14 +233,21 @@ pub(crate) struct GivenBackup {
     pub cluster_id: String,
     pub made_at: Option<SystemTime>,
     pub banks: Vec<Bank>,
+    /// The last slot of each state that was known as decided, and the end of the journal there.
+    pub decided: Vec<(Slot, Anchor)>,
 }
 
 impl GivenBackup {
     pub(crate) fn read(dir: &Path) -> Result<GivenBackup, CommandError> {
-        let Stored { manifest, banks, .. } = read_backup(dir)?;
+        let Stored { manifest, topology, banks, .. } = read_backup(dir)?;
         Ok(GivenBackup {
             dir: dir.into(),
             made_at: manifest.made_at(),
+            decided: topology
+                .roster()
+                .shards()
+                .map(|shard| manifest.decided(shard).unwrap_or_default())
+                .collect(),
             cluster_id: manifest.content.cluster_id,
             banks,
         })

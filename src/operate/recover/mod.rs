@@ -14,7 +14,7 @@ use std::io::{self, BufRead};
 use std::path::PathBuf;
 
 use crate::bank::Bank;
-use crate::bank::reconcile::{Item, Reconciled, Reconciliation};
+use crate::bank::reconcile::{Irreconcilable, Item, Reconciled, Reconciliation};
 use crate::client::config_file;
 use crate::exit::{CommandError, Exit, ResultExt, deliver};
 use crate::health::poll::listens;
@@ -47,7 +47,7 @@ struct Recovered {
     banks: Vec<Bank>,
     journals: Vec<Verified>,
     events: Vec<Vec<u8>>,
-    /// One line for each shard.
+    /// One line for each shard, and then those about slots that are left out.
     summary: Vec<String>,
     items: Vec<Item>,
 }
@@ -143,33 +143,36 @@ fn plan<D: Disk, F: Fn() -> D>(
     difference_to: &[AccountId],
 ) -> Result<Recovered, CommandError> {
     let (mut survivors, mut journals) = (Vec::new(), Vec::new());
-    for shard in remains.iter() {
+    for shard in remains.iter_mut() {
         let (survivor, events) = shard.state(identity)?;
-        journals.push(journal(shard.shard(), &survivor.bank, events)?);
+        let mut verified = journal(shard.shard(), &survivor.bank, events)?;
+        shard.compare_journal(&mut verified)?;
+        journals.push(verified);
         survivors.push(survivor);
     }
     let times: Vec<u64> = survivors.iter().map(|survivor| survivor.bank.ledger().time()).collect();
-    let has_keys: Vec<bool> =
-        survivors.iter().map(|survivor| !survivor.bank.keys().table.is_empty()).collect();
     let mut short_logs = Vec::new();
     let mut reconciliation = Reconciliation::new(identity.topology, survivors);
-    for (shard, journal) in remains.iter().zip(&mut journals).filter(|_| identity.topology.clusters > 1) {
-        let id = shard.shard();
-        let first = shard.list(sources, |values, committed| reconciliation.add_slots(id, values, committed));
-        short_logs.extend((first.0 > 1 && has_keys[id.index()]).then_some((id, first)));
-        journal.read("comparing a journal", |_, events| {
-            reconciliation.add_events(id, events);
-            Ok(())
-        })?;
+    if identity.topology.clusters > 1 {
+        for shard in remains.iter() {
+            let id = shard.shard();
+            let first =
+                shard.list(sources, |values, committed| reconciliation.add_slots(id, values, committed));
+            short_logs.extend((first.0 > 1).then_some((id, first)));
+        }
+        Verified::read_together(&mut journals, |shard, events| reconciliation.add_events(shard, events))?;
+    }
+    if !reconciliation.uses_numbered_accounts() {
+        short_logs.clear();
     }
     let Reconciled { banks, events, are_whole, mut items, surplus } =
         match reconciliation.finish(seconds_now(), difference_to) {
             Ok(reconciled) => reconciled,
-            // The last votes of a lone disk may be for values that were never decided.
-            Err(_) if remains.iter_mut().filter_map(|shard| shard.drop_votes().then_some(())).count() > 0 => {
+            Err(why) => {
+                shorten(remains, &why)?;
+                drop(journals);
                 return plan(identity, sources, remains, journal, difference_to);
             }
-            Err(e) => return Err(CommandError::failure(format!("{e}; restore a backup"))),
         };
     if surplus != 0 {
         return Err(unbalanced(surplus, &items));
@@ -177,8 +180,30 @@ fn plan<D: Disk, F: Fn() -> D>(
     remains.iter_mut().zip(are_whole).for_each(|(shard, is_whole)| shard.is_whole = is_whole);
     short_logs.retain(|(id, _)| remains.iter().any(|other| other.shard() != *id && !other.is_whole));
     items.extend(short_logs.into_iter().map(|(id, first)| Item::Unchecked(id, first)));
-    let summary = remains.iter().zip(times).map(|(shard, time)| report::describe(shard, time)).collect();
+    let summary = remains.iter().zip(times).map(|(shard, time)| report::describe(shard, time));
+    let summary = summary.chain(remains.iter().flat_map(report::left_out)).collect();
     Ok(Recovered { banks, journals, events, summary, items })
+}
+
+/// Drops the slots that may keep the shards from fitting. The last votes of a lone disk go first,
+/// because they may be for values that were never decided.
+fn shorten(remains: &mut [Remains], why: &Irreconcilable) -> Result<(), CommandError> {
+    let (is_shorter, remedy) = match *why {
+        Irreconcilable::Diverged(shard, stamp) => {
+            let own = &mut remains[shard.index()];
+            let remedy = format!(
+                "its snapshot is too recent to go back, so instead of {}, name directories or a backup from before \
+                 {shard} was started on old copies",
+                own.source()
+            );
+            (own.drop_votes() || own.cut_before(stamp), remedy)
+        }
+        _ => (
+            remains.iter_mut().filter_map(|shard| shard.drop_votes().then_some(())).count() > 0,
+            "restore a backup".into(),
+        ),
+    };
+    if is_shorter { Ok(()) } else { Err(CommandError::failure(format!("{why}; {remedy}"))) }
 }
 
 /// The refusal of a bank whose numbered accounts have `surplus` units too many (B2).

@@ -8,7 +8,6 @@ use crate::node::event_loop::last_backup;
 use crate::operate::backup::GivenBackup;
 use crate::operate::backup::copy::remains::Remains;
 use crate::operate::backup::copy::slots;
-use crate::print::layout::joined;
 use crate::wal::FileDisk;
 
 /// Servers date a backup by their own clocks, in whole seconds.
@@ -17,8 +16,7 @@ const DATING_ERROR: Duration = Duration::from_secs(1);
 /// Says how much is left of a shard, whose named accounts have reached this time.
 pub(super) fn describe(remains: &Remains, time: u64) -> String {
     let (shard, last) = (remains.shard(), remains.last());
-    let servers =
-        remains.backup.as_ref().map_or_else(|| joined(&remains.servers), |name| format!("the backup {name}"));
+    let servers = remains.source();
     if remains.is_whole {
         return format!("{shard}: whole up to slot {last}, from {servers}");
     }
@@ -36,6 +34,26 @@ pub(super) fn describe(remains: &Remains, time: u64) -> String {
         text += &format!("; its named accounts end at {}", Stamp::last_of(time));
     }
     text
+}
+
+/// Names what the sources of a shard have, and the recovery leaves out.
+pub(super) fn left_out(remains: &Remains) -> impl Iterator<Item = String> + '_ {
+    let shard = remains.shard();
+    let cut = remains.cut.map(|(last, stamp)| {
+        format!(
+            "cut back: {shard} has run on without its side of {stamp}, so it loses {}, with their acknowledged \
+             transactions",
+            slots(remains.last().next(), last)
+        )
+    });
+    let differing = remains.differing.iter().map(move |other| {
+        format!(
+            "differs: {shard} continues from {}, and lacks the last slots of {other}; either votes were overruled, \
+             or the shard has run again from an older copy, and loses acknowledged transactions",
+            remains.source()
+        )
+    });
+    cut.into_iter().chain(differing)
 }
 
 /// Names the last backup that these servers have heard of, if it is newer than all that were given.

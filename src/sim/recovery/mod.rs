@@ -32,7 +32,6 @@ struct Held {
 /// The result of applying such a log.
 struct Replayed {
     bank: Bank,
-    settled: u64,
     values: Vec<Value>,
     committed: Vec<Committed>,
     journal: Vec<u8>,
@@ -96,25 +95,18 @@ fn held_by(world: &World, server: NodeId) -> Option<Held> {
 fn replay(world: &World, shard: ShardId, held: &Held) -> Replayed {
     let values = [&world.checker.values(shard)[..held.decided], &held.votes].concat();
     let mut bank = Bank::new(world.options.topology, shard).with_limits(&world.options.limits);
-    let (mut effects, mut settled, mut committed, mut journal) =
-        (Effects::default(), 0, Vec::new(), Vec::new());
+    let (mut effects, mut committed, mut journal) = (Effects::default(), Vec::new(), Vec::new());
     for (slot, value) in (1..).map(Slot).zip(&values) {
         bank.apply(slot, value, &mut effects);
         committed.extend(effects.committed(slot, value));
         journal.extend_from_slice(effects.events.bytes());
-        if slot.0 as usize == held.decided {
-            settled = bank.ledger().all_settled();
-        }
     }
-    Replayed { bank, settled, values, committed, journal }
+    Replayed { bank, values, committed, journal }
 }
 
 fn reconcile(world: &World, logs: &[Held], shards: &[Replayed]) -> Result<Reconciled, Irreconcilable> {
-    let survivor = |(held, shard): (&Held, &Replayed)| Survivor {
-        bank: shard.bank.clone(),
-        settled: shard.settled,
-        is_whole: held.is_whole,
-    };
+    let survivor =
+        |(held, shard): (&Held, &Replayed)| Survivor { bank: shard.bank.clone(), is_whole: held.is_whole };
     let mut reconciliation =
         Reconciliation::new(world.options.topology, logs.iter().zip(shards).map(survivor).collect());
     for (id, shard) in (1..).map(ShardId).zip(shards) {
@@ -147,7 +139,7 @@ fn check_recovery(world: &mut World, logs: &[Held], old_submissions: u64) {
     for item in &recovered.items {
         world.note(|| item.to_string());
         world.coverage.see_if(matches!(item, Item::Completed(..)), Seen::RecoveryCompleted);
-        world.coverage.see_if(matches!(item, Item::Undone(..)), Seen::RecoveryUndid);
+        world.coverage.see_if(matches!(item, Item::Undone { .. }), Seen::RecoveryUndid);
         world.coverage.see_if(matches!(item, Item::Opened(_)), Seen::RecoveryOpened);
     }
     let is_lossless = logs.iter().all(|held| held.is_whole);

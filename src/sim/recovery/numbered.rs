@@ -17,7 +17,7 @@ pub(super) fn check(world: &World, shards: &[Replayed], recovered: &Reconciled) 
     let is_undone = |id: TxnId, participants: &[ShardId]| {
         let start = format!("{id} ");
         recovered.items.iter().any(|item| match item {
-            Item::Undone(shard, text) => participants.contains(shard) && text.starts_with(&start),
+            Item::Undone { shard, what, .. } => participants.contains(shard) && what.starts_with(&start),
             _ => false,
         })
     };

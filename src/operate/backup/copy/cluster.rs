@@ -127,7 +127,26 @@ impl<'a, D: Disk> Cluster<'a, D> {
     /// The disks contradict each other, or those that vote are no majority.
     pub(crate) fn read(&mut self, newest: Slot) -> Result<ShardLog, CommandError> {
         self.check_majority(self.disks.len())?;
-        let Decided { base, values: decided } = self.compare(newest)?;
+        let decided = self.compare(newest)?;
+        self.follow(decided, newest)
+    }
+
+    /// Reads the slots that any disk has behind a state from elsewhere.
+    pub(super) fn read_behind(&mut self, base: Bank) -> Result<ShardLog, CommandError> {
+        if self.disks.is_empty() {
+            return Ok(ShardLog::of(self.shard, base, Slot::ZERO));
+        }
+        self.trusts_any = true;
+        let values = self.decided_values()?;
+        self.follow(Decided { base, values }, Slot(u64::MAX))
+    }
+
+    /// Continues a state with decided values and votes, as far as they have no gap.
+    fn follow(
+        &self,
+        Decided { base, values: decided }: Decided,
+        newest: Slot,
+    ) -> Result<ShardLog, CommandError> {
         let mut members = base.members().clone();
         let known = self.known();
         let mut log = ShardLog::of(self.shard, base, known);

@@ -1,22 +1,28 @@
 //! Random histories of three shards, whose logs are cut at random slots.
 
+mod sources;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::*;
-use crate::bank::command::{self, Range};
+use crate::bank::command::{self, Keyed, Range};
+use crate::bank::numbered::keys::hash_contents;
+use crate::bank::numbered::reservations::{Deadline, Intent};
+use crate::bank::reconcile::Survivor;
 use crate::bank::{BlockResult, Effects, Event, Note, Status};
 use crate::config::{Locks, Rules, Topology};
 use crate::ledger::{Account, Amount, Limit, NamedTransfer, Request, Stamp};
 use crate::operate::audit::differences_in;
 use crate::sim::workload::SplitMix64;
-use crate::types::{Ballot, Origin, Record, Session, Slot, Transfer, Value};
+use crate::types::{Ballot, NodeId, Origin, Record, Session, Slot, Transfer, Value};
 use crate::wal::{MemDisk, Wal};
 
 const TOPOLOGY: Topology = Topology { clusters: 3, servers_per_cluster: 3, accounts: 6, initial_balance: 20 };
 const SHARDS: [ShardId; 3] = [ShardId(1), ShardId(2), ShardId(3)];
 
 /// The decided slots of all shards, and a coordinator that adds to them.
+#[derive(Clone)]
 struct History {
     banks: Vec<Bank>,
     logs: [Vec<Value>; 3],
@@ -43,6 +49,22 @@ fn account_in(shard: u16) -> Account {
 
 fn transfer(from: u64, to: u64, amount: i64) -> Transfer {
     Transfer { from: AccountId(from), to: AccountId(to), amount }
+}
+
+fn blank_disk(server: NodeId) -> (MemDisk, Wal<MemDisk>) {
+    let identity = Identity {
+        cluster_id: 7,
+        topology: TOPOLOGY,
+        server,
+        incarnation: server.0.into(),
+        origin: Origin::Founder,
+    };
+    let disk = MemDisk::new();
+    (disk.clone(), Wal::format(disk, identity, 1 << 17).expect("an empty disk"))
+}
+
+fn vote(slot: u64, value: &Value) -> Record {
+    Record::Accept { slot: Slot(slot), ballot: Ballot { round: 1, server: 1 }, value: value.clone() }
 }
 
 impl History {
@@ -171,18 +193,9 @@ impl History {
         let mut disks = Vec::new();
         for ((shard, log), length) in SHARDS.into_iter().zip(&self.logs).zip(lengths) {
             for server in TOPOLOGY.roster().servers_of(shard).take(if length.is_some() { 1 } else { 2 }) {
-                let identity = Identity {
-                    cluster_id: 7,
-                    topology: TOPOLOGY,
-                    server,
-                    incarnation: server.0.into(),
-                    origin: Origin::Founder,
-                };
-                let (disk, kept) = (MemDisk::new(), &log[..length.unwrap_or(log.len())]);
-                let mut wal = Wal::format(disk.clone(), identity, 1 << 17).expect("an empty disk");
-                for (slot, value) in (1..).map(Slot).zip(kept.iter().cloned()) {
-                    wal.append(&Record::Accept { slot, ballot: Ballot { round: 1, server: 1 }, value });
-                }
+                let kept = &log[..length.unwrap_or(log.len())];
+                let (disk, mut wal) = blank_disk(server);
+                (1..).zip(kept).for_each(|(slot, value)| wal.append(&vote(slot, value)));
                 wal.append(&Record::Decided(Slot(kept.len() as u64 - 1)));
                 wal.commit().expect("space");
                 disks.push(disk);
@@ -222,6 +235,14 @@ impl Recovered {
     fn lines(&self) -> Vec<String> {
         self.items.iter().map(Item::to_string).collect()
     }
+}
+
+/// The report of a recovery of a bank that has just begun anew.
+fn recover_again(banks: &[Bank], journals: &[Vec<u8>]) -> Vec<Item> {
+    let survivors = banks.iter().map(|bank| Survivor { bank: bank.clone(), is_whole: false }).collect();
+    let mut again = Reconciliation::new(TOPOLOGY, survivors);
+    SHARDS.into_iter().zip(journals).for_each(|(shard, journal)| _ = again.add_events(shard, journal));
+    again.finish(seconds_now(), &[]).expect("nothing more is lost").items
 }
 
 /// The stamp that a repetition of each paying request gets from the shard that has its key.
@@ -284,6 +305,7 @@ fn the_books_add_up_wherever_the_logs_end() {
         for line in recovered.lines() {
             *seen.entry(line.split(':').next().unwrap_or_default().to_string()).or_insert(0) += 1;
         }
+        assert_eq!(recover_again(&recovered.banks, &journals), [], "seed {seed}");
         assert_keys_are_known(recovered.banks, &journals, &partial, seed);
     }
     let expected = [
@@ -352,6 +374,7 @@ fn a_vote_that_contradicts_the_other_shards_is_dropped() {
     let length = deposed.len();
     history.logs[1] = deposed;
     let recovered = history.recover([None, Some(length), None], &[]).expect("without the vote, all fits");
+    assert_eq!(recovered.summary.len(), 3, "no decided slot is cut off: {:?}", recovered.summary);
     assert_eq!(recovered.banks[1].ledger().account(&two).map(|info| info.balance), Some(5));
 }
 
@@ -386,5 +409,25 @@ fn a_lock_behind_a_lost_shard_counts_for_the_whole_transaction() {
     history.deliver(0);
     let recovered = history.recover([None, Some(1), None], &[]).expect("the sum is right");
     assert_eq!(recovered.numbered(), [20; 6]);
-    assert!(matches!(recovered.items[..], [Item::Undone(ShardId(2), _)]), "{:?}", recovered.items);
+    assert!(
+        matches!(recovered.items[..], [Item::Undone { shard: ShardId(2), needs_hold: false, .. }]),
+        "{:?}",
+        recovered.items
+    );
+}
+
+#[test]
+fn an_undone_post_asks_for_its_hold() {
+    let (mut history, both) = (History::new(), [transfer(1, 2, 8), transfer(3, 4, 1)]);
+    for (count, intent) in [(1, Intent::Hold(Deadline(9000))), (2, Intent::Post)] {
+        let contents = hash_contents(&both[..count]);
+        let key = Keyed { account: AccountId(1), text: b"card", contents, until: 9000, intent };
+        history.decide(&SHARDS[..count], |out, range, shard| {
+            let (own, key) = ([both[shard.index()]], (shard == SHARDS[0]).then_some(key));
+            command::put_transaction(out, range.id(range.first), &SHARDS[..count], &own, None, key);
+        });
+    }
+    history.deliver_all();
+    let lines = history.recover([None, Some(1), None], &[]).expect("the sum is right").lines();
+    assert!(matches!(&lines[..], [line] if line.ends_with("repeat the HOLD first")), "{lines:?}");
 }

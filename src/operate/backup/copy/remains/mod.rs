@@ -3,13 +3,19 @@
 //! Unlike those of a copy, these states need not fit together: one shard may have committed a
 //! transaction whose vote another one has lost.
 
+mod backups;
+
+use std::collections::BTreeSet;
+
+use self::backups::JournalEnd;
 use super::cluster::Cluster;
 use super::{ShardLog, Sorted, Source, check_origins, remembered, sort};
 use crate::bank::reconcile::Survivor;
 use crate::bank::{Bank, Committed, Effects, commit_list};
-use crate::config::Topology;
 use crate::exit::CommandError;
+use crate::ledger::Stamp;
 use crate::operate::backup::GivenBackup;
+use crate::print::layout::joined;
 use crate::shard::Piece;
 use crate::types::{NodeId, ShardId, Slot, Value};
 use crate::wal::{DecidedReader, Disk, Entry, Identity};
@@ -18,15 +24,23 @@ use crate::wal::{DecidedReader, Disk, Entry, Identity};
 pub(crate) struct Remains {
     log: ShardLog,
     /// The servers whose directories were found.
-    pub servers: Vec<NodeId>,
-    /// The backup from which the state comes, if that is newer than the directories.
-    pub backup: Option<String>,
+    servers: Vec<NodeId>,
+    /// The backup with whose state the log begins, if the directories do not lead to that.
+    backup: Option<String>,
     /// Whether a majority of the disks vouches for every slot, and no witness remembers more.
     pub is_whole: bool,
     /// The last slot that a disk knows as decided. Later ones are votes.
     pub known: Slot,
     /// The last slot that any server remembers as decided (W4).
     pub remembered: Slot,
+    /// The last slot up to which the log depends on no vote, not even on one in a backup.
+    certain: Slot,
+    /// The ends of the sources' journals that are still to be compared with that of the log.
+    journal_ends: Vec<JournalEnd>,
+    /// The sources that differ from the log, but perhaps only by votes that were overruled.
+    pub differing: BTreeSet<String>,
+    /// The last slot before the log was cut back, and the transaction that it lacked.
+    pub cut: Option<(Slot, Stamp)>,
 }
 
 impl Remains {
@@ -42,34 +56,35 @@ impl Remains {
     pub(crate) fn state(&self, identity: &Identity) -> Result<(Survivor, Vec<Piece>), CommandError> {
         let (bank, _) = self.log.at(&identity.topology, self.last())?;
         let (events, _) = self.log.events(&bank);
-        let settled = match self.is_whole || self.known >= self.last() {
-            true => bank.ledger().all_settled(),
-            false => self.log.at(&identity.topology, self.known)?.0.ledger().all_settled(),
-        };
-        Ok((Survivor { bank, settled, is_whole: self.is_whole }, events))
+        Ok((Survivor { bank, is_whole: self.is_whole }, events))
     }
 
-    /// Continues from the state in a backup, unless the log has that state or a later one.
-    fn consider(&mut self, topology: &Topology, backup: &GivenBackup) -> Result<(), CommandError> {
-        let (shard, name) = (self.shard(), backup.dir.display());
-        let bank = &backup.banks[shard.index()];
-        let slot = bank.applied();
-        if self.last() > Slot::ZERO && bank.sessions().floor(shard) != self.log.base.sessions().floor(shard) {
-            return Err(CommandError::usage(format!(
-                "{name} and the directories of {shard} do not stem from the same `bank restore`; name a backup of this bank"
-            )));
+    /// Names the sources of the log.
+    pub(crate) fn source(&self) -> String {
+        match &self.backup {
+            None => joined(&self.servers),
+            Some(backup) if self.log.values.is_empty() => backup.clone(),
+            Some(backup) => format!("{backup} and then {}", joined(&self.servers)),
         }
-        // Votes of a lone disk count for less than the backup, for which a majority has vouched.
-        let has_state = slot <= self.last()
-            && (self.is_whole
-                || slot <= self.known
-                || self.log.at(topology, slot)?.0.digest() == bank.digest());
-        if !has_state {
-            (self.log.base, self.log.values) = (bank.clone(), Vec::new());
-            (self.backup, self.is_whole) = (Some(name.to_string()), false);
+    }
+
+    /// Drops the slots in which the shard's time has reached the stamp of a transaction that it
+    /// lacks (R2). Returns `false` if its snapshot has, too.
+    pub(crate) fn cut_before(&mut self, stamp: Stamp) -> bool {
+        let precedes = |bank: &Bank| bank.ledger().time() < stamp.nanos();
+        if !precedes(&self.log.base) {
+            return false;
         }
-        self.known = self.known.max(slot);
-        Ok(())
+        let (mut bank, mut effects) = (self.log.base.clone(), Effects::default());
+        let first_dropped = self.log.behind_base(self.last()).position(|(slot, value)| {
+            bank.apply(slot, value, &mut effects);
+            !precedes(&bank)
+        });
+        let Some(kept) = first_dropped else { return false };
+        self.cut = Some((self.cut.map_or(self.last(), |(last, _)| last), stamp));
+        self.log.values.truncate(kept);
+        self.is_whole = false;
+        true
     }
 
     /// Drops the votes for which no majority vouches, since other values may have been decided.
@@ -84,13 +99,15 @@ impl Remains {
     }
 
     /// Passes slots with their committed transactions of numbered accounts to `take`, as far as the
-    /// logs reach back. Each disk passes them again. Returns the first slot.
+    /// logs reach back. Each disk passes them again. Returns the slot from which on none is
+    /// missing.
     pub(crate) fn list<D: Disk, F: Fn() -> D>(
         &self,
         sources: &[Source<F>],
         mut take: impl FnMut(&[Value], &[Committed]),
     ) -> Slot {
-        let mut first = self.log.base.applied().next();
+        // Each run of slots has its first one, and the one behind its last.
+        let mut runs: Vec<(Slot, Slot)> = Vec::new();
         for disk in sources.iter().map(|source| (source.open)()) {
             let own = DecidedReader::open(&disk)
                 .ok()
@@ -99,10 +116,13 @@ impl Remains {
             while let Ok(Some(entries)) = audit.advance(&disk) {
                 for entry in entries {
                     let Entry::History { from, values, bytes } = entry else { continue };
-                    // The sum of all balances shows if a damaged part is missed.
-                    let mut committed = commit_list::decode(from, &values, &bytes).unwrap_or_default();
+                    let Ok(mut committed) = commit_list::decode(from, &values, &bytes) else {
+                        take(&values, &[]);
+                        continue;
+                    };
                     committed.retain(|committed| committed.slot <= self.log.base.applied());
-                    first = first.min(from);
+                    let start = runs.pop_if(|(_, end)| *end == from).map_or(from, |(start, _)| start);
+                    runs.push((start, Slot(from.0 + values.len() as u64)));
                     take(&values, &committed);
                 }
             }
@@ -112,7 +132,10 @@ impl Remains {
             bank.apply(slot, value, &mut effects);
             take(std::slice::from_ref(value), &effects.committed(slot, value));
         }
-        first
+        runs.sort_unstable_by_key(|(_, end)| *end);
+        let extend =
+            |first: Slot, (start, end): (Slot, Slot)| if end >= first { first.min(start) } else { first };
+        runs.into_iter().rfold(self.log.base.applied().next(), extend)
     }
 }
 
@@ -137,7 +160,7 @@ pub(crate) fn read<D: Disk, F: Fn() -> D>(
         return Err(CommandError::usage("it is a backup of another bank than these directories")
             .about(foreign.dir.display()));
     }
-    let (mut all, mut memories) = (Vec::new(), Vec::new());
+    let (mut all, mut clusters, mut memories) = (Vec::new(), Vec::new(), Vec::new());
     for shard in topology.roster().shards() {
         let dirs = shards.get(&shard).map_or(&[][..], Vec::as_slice);
         let mut cluster = Cluster::open(topology, shard, dirs);
@@ -151,18 +174,23 @@ pub(crate) fn read<D: Disk, F: Fn() -> D>(
         memories.extend(cluster.memories());
         let (servers, known) = (dirs.iter().map(|(own, _)| own.server).collect(), cluster.known());
         all.push(Remains {
+            certain: known.clamp(log.base.applied(), log.last()),
             log,
             servers,
             backup: None,
             is_whole: !cluster.trusts_any,
             known,
             remembered: known,
+            journal_ends: Vec::new(),
+            differing: BTreeSet::new(),
+            cut: None,
         });
+        clusters.push(cluster);
     }
-    for remains in &mut all {
+    for (remains, mut cluster) in all.iter_mut().zip(clusters) {
         remains.remembered = remains.remembered.max(remembered(remains.shard(), &memories));
         remains.is_whole &= remains.remembered <= remains.last();
-        backups.iter().try_for_each(|backup| remains.consider(&topology, backup))?;
+        remains.add_backups(&topology, &mut cluster, backups)?;
         if remains.last() == Slot::ZERO {
             return Err(nothing_left(remains.shard(), &faults));
         }

@@ -1,0 +1,133 @@
+//! Compares the backups of a shard with its directories, and continues from the newest (R1).
+//!
+//! Sources that differ in decided slots are refused. A backup may also end with votes, which a new
+//! leader can overrule, so a difference that these may explain is only reported.
+
+use super::Remains;
+use crate::bank::{Anchor, Bank};
+use crate::config::Topology;
+use crate::exit::CommandError;
+use crate::operate::backup::GivenBackup;
+use crate::operate::backup::copy::ShardLog;
+use crate::operate::backup::copy::cluster::Cluster;
+use crate::operate::backup::journal::Verified;
+use crate::types::Slot;
+use crate::wal::Disk;
+
+/// The end of the journal in some state of a source.
+pub(super) struct JournalEnd {
+    source: String,
+    head: Anchor,
+    /// The slot of that state, if the source knows it as decided.
+    decided: Option<Slot>,
+}
+
+impl Remains {
+    /// Considers all backups, the oldest first.
+    pub(super) fn add_backups<D: Disk>(
+        &mut self,
+        topology: &Topology,
+        cluster: &mut Cluster<'_, D>,
+        backups: &[GivenBackup],
+    ) -> Result<(), CommandError> {
+        let mut backups: Vec<&GivenBackup> = backups.iter().collect();
+        backups.sort_by_key(|backup| backup.banks[self.shard().index()].applied());
+        backups.into_iter().try_for_each(|backup| self.consider(topology, cluster, backup))
+    }
+
+    /// Continues from the state in a backup, unless the log has that state or a later one.
+    fn consider<D: Disk>(
+        &mut self,
+        topology: &Topology,
+        cluster: &mut Cluster<'_, D>,
+        backup: &GivenBackup,
+    ) -> Result<(), CommandError> {
+        let (shard, name) = (self.shard(), format!("the backup {}", backup.dir.display()));
+        let bank = &backup.banks[shard.index()];
+        let (decided, decided_head) = backup.decided[shard.index()];
+        let slot = bank.applied();
+        if self.last() > Slot::ZERO && bank.sessions().floor(shard) != self.log.base.sessions().floor(shard) {
+            return Err(CommandError::usage(format!(
+                "{name} and the directories of {shard} do not stem from the same `bank restore`; name a backup of this bank"
+            )));
+        }
+        let differs = self.state_at(topology, slot)?.is_some_and(|own| own.digest() != bank.digest());
+        let differs_when_decided = match decided == slot {
+            true => differs,
+            false => self.state_at(topology, decided)?.is_some_and(|own| own.ledger().head() != decided_head),
+        };
+        if differs_when_decided && decided <= self.certain {
+            return Err(self.contradiction(&name, decided));
+        }
+        for (head, decided) in [(decided_head, Some(decided)), (bank.ledger().head(), None)] {
+            self.journal_ends.push(JournalEnd { source: name.clone(), head, decided });
+        }
+        // Votes of a lone disk count for less than the backup, for which a majority has vouched.
+        let outranks_backup = slot <= self.certain || self.is_whole && decided < slot;
+        if slot > self.last() || differs && !outranks_backup {
+            self.continue_from(topology, cluster, bank, decided)?;
+            self.backup = Some(name);
+        } else if differs {
+            self.differing.insert(name);
+        } else {
+            self.certain = self.certain.max(decided);
+            self.known = self.known.max(slot);
+        }
+        Ok(())
+    }
+
+    /// Replaces the log by a state that is decided up to a slot, and what the disks have behind it.
+    fn continue_from<D: Disk>(
+        &mut self,
+        topology: &Topology,
+        cluster: &mut Cluster<'_, D>,
+        bank: &Bank,
+        decided: Slot,
+    ) -> Result<(), CommandError> {
+        if let Some(own) = self.state_at(topology, self.certain)? {
+            let head = own.ledger().head();
+            self.journal_ends.push(JournalEnd { source: self.source(), head, decided: Some(self.certain) });
+        }
+        let slot = bank.applied();
+        let has_overruled_votes = cluster.known() < slot && slot <= self.last();
+        self.log = match has_overruled_votes {
+            true => ShardLog::of(self.shard(), bank.clone(), slot),
+            false => cluster.read_behind(bank.clone())?,
+        };
+        // Slots that follow the backup's votes are no more certain than these.
+        self.certain = if decided < slot { decided } else { cluster.known().clamp(slot, self.last()) };
+        self.known = self.certain.max(slot);
+        self.is_whole = false;
+        Ok(())
+    }
+
+    /// The state after a slot, if the log has it.
+    fn state_at(&self, topology: &Topology, slot: Slot) -> Result<Option<Bank>, CommandError> {
+        let is_reached = (self.log.base.applied()..=self.last()).contains(&slot);
+        is_reached.then(|| self.log.at(topology, slot).map(|(bank, _)| bank)).transpose()
+    }
+
+    /// Checks that the journal of the last state continues those of all sources. Only the first
+    /// call does so, because the log may be shortened afterwards.
+    pub(crate) fn compare_journal(&mut self, journal: &mut Verified) -> Result<(), CommandError> {
+        for JournalEnd { source, head, decided } in std::mem::take(&mut self.journal_ends) {
+            if journal.continues(head)? {
+                continue;
+            }
+            if let Some(slot) = decided.filter(|slot| *slot <= self.certain) {
+                return Err(self.contradiction(&source, slot));
+            }
+            self.differing.insert(source);
+        }
+        Ok(())
+    }
+
+    fn contradiction(&self, other: &str, slot: Slot) -> CommandError {
+        CommandError::failure(format!(
+            "{}: the decided slots up to {slot} differ between {other} and {}, so the shard has run again from an \
+             older copy; leave out the source whose transactions you give up",
+            self.shard(),
+            self.source()
+        ))
+    }
+}
