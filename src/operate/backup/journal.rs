@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use indicatif::ProgressBar;
@@ -39,6 +40,8 @@ fn journal_name(shard: ShardId) -> String {
 /// A journal whose parts all lead to the hash in a state.
 pub(crate) struct Verified {
     copies: Vec<JournalCopy>,
+    /// Those of the copies that are known to be the files of servers.
+    of_servers: Range<usize>,
     parts: Vec<Part>,
     head: Anchor,
 }
@@ -89,7 +92,7 @@ impl Verified {
         bar.finish_and_clear();
         match parts.iter().find(|part| !part.is_intact) {
             Some(part) => Err(Lost::new(*part, &copies)),
-            None => Ok(Verified { copies, parts, head }),
+            None => Ok(Verified { copies, of_servers: 0..0, parts, head }),
         }
     }
 
@@ -112,10 +115,9 @@ impl Verified {
     ) -> Result<Verified, Lost> {
         let verify = |copy_of: fn(&Path) -> JournalCopy| {
             let log = in_log(logged.clone());
-            Verified::new(
-                [log].into_iter().chain(dirs.iter().map(|dir| copy_of(dir))).chain(further()).collect(),
-                head,
-            )
+            let copies = [log].into_iter().chain(dirs.iter().map(|dir| copy_of(dir))).chain(further());
+            Verified::new(copies.collect(), head)
+                .map(|journal| Verified { of_servers: 1..1 + dirs.len(), ..journal })
         };
         // The newest snapshot may have come from a server that has not written its events yet.
         // They then follow from the log behind an older snapshot.
@@ -140,6 +142,30 @@ impl Verified {
             Some(part) => Ok(part.start.follow(&self.events(part)?, place.position) == place),
             None => Ok(place == self.head),
         }
+    }
+
+    /// Names a server whose files have an intact event in place of one of this journal.
+    pub(super) fn differing_server(&mut self) -> Result<Option<String>, CommandError> {
+        for server in self.of_servers.clone() {
+            for part in self.parts.clone() {
+                let events = self.events(part)?;
+                let mut stretch = Stretch::new(&mut self.copies, part);
+                let (copy, stored) = stretch.stored(server);
+                let (name, mut stored) = (copy.name.clone(), stored.to_vec());
+                // The server's event may be longer, and reach beyond the part.
+                let end = Anchor { position: part.end.position + Event::MAX_BYTES as u64, ..part.end };
+                let beyond = Part { start: part.end, end, ..part };
+                stored.extend_from_slice(Stretch::new(&mut self.copies, beyond).stored(server).1);
+                let mut at = 0;
+                while let Some(event) = Event::frame(&events[at..]) {
+                    if Event::frame(&stored[at..]).is_some_and(|own| own != event) {
+                        return Ok(Some(name));
+                    }
+                    at += event.len();
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Passes the events of all shards to `take` in parts. That returns the time which the shard
@@ -291,7 +317,7 @@ mod tests {
     }
 
     /// The events with these numbers.
-    fn piece(numbers: std::ops::Range<u8>) -> Piece {
+    fn piece(numbers: Range<u8>) -> Piece {
         let [start, end] = [numbers.start, numbers.end]
             .map(|count| (0..count).fold(Anchor::default(), |at, n| at.after(&event(n))));
         Piece { start, end, bytes: Value::from_slice(&numbers.flat_map(event).collect::<Vec<_>>()) }
@@ -340,6 +366,18 @@ mod tests {
         overwrite(&one, 150, b"damage");
         overwrite(&other, 250, b"damage");
         assert_eq!(contents(&backup(&[&one, &other]).expect("each event is intact somewhere")), expected);
+    }
+
+    #[test]
+    fn a_server_differs_by_another_event_and_not_by_damage() {
+        for (bytes, differs) in [(event(77), true), (b"damage".into(), false)] {
+            let server = disk(&[0, 7]);
+            overwrite(&server, 100, &bytes);
+            let copies = [disk(&[0, 12]), server].map(|disk| JournalCopy::on_disk("S".into(), disk));
+            let journal = Verified::new(copies.into(), piece(0..12).end).expect("one is whole");
+            let found = Verified { of_servers: 1..2, ..journal }.differing_server().expect("no file changes");
+            assert_eq!(found.is_some(), differs);
+        }
     }
 
     /// Fetches the first twelve events after a backup of this history.

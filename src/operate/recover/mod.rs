@@ -47,7 +47,7 @@ struct Recovered {
     banks: Vec<Bank>,
     journals: Vec<Verified>,
     events: Vec<Vec<u8>>,
-    /// One line for each shard, and then those about slots that are left out.
+    /// One line for each shard, and then the warnings about their slots.
     summary: Vec<String>,
     items: Vec<Item>,
 }
@@ -181,7 +181,7 @@ fn plan<D: Disk, F: Fn() -> D>(
     short_logs.retain(|(id, _)| remains.iter().any(|other| other.shard() != *id && !other.is_whole));
     items.extend(short_logs.into_iter().map(|(id, first)| Item::Unchecked(id, first)));
     let summary = remains.iter().zip(times).map(|(shard, time)| report::describe(shard, time));
-    let summary = summary.chain(remains.iter().flat_map(report::left_out)).collect();
+    let summary = summary.chain(remains.iter().flat_map(report::warnings)).collect();
     Ok(Recovered { banks, journals, events, summary, items })
 }
 

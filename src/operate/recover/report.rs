@@ -36,8 +36,8 @@ pub(super) fn describe(remains: &Remains, time: u64) -> String {
     text
 }
 
-/// Names what the sources of a shard have, and the recovery leaves out.
-pub(super) fn left_out(remains: &Remains) -> impl Iterator<Item = String> + '_ {
+/// Names the slots of a shard that the recovery leaves out, or cannot verify.
+pub(super) fn warnings(remains: &Remains) -> impl Iterator<Item = String> + '_ {
     let shard = remains.shard();
     let cut = remains.cut.map(|(last, stamp)| {
         format!(
@@ -53,7 +53,14 @@ pub(super) fn left_out(remains: &Remains) -> impl Iterator<Item = String> + '_ {
             remains.source()
         )
     });
-    cut.into_iter().chain(differing)
+    let bridged = remains.first_bridged().map(|first| {
+        format!(
+            "bridged: {shard} takes {} from a log that cannot be compared with the backup; if its directories were \
+             ever started from an older copy, leave them out",
+            slots(first, remains.last())
+        )
+    });
+    cut.into_iter().chain(differing).chain(bridged)
 }
 
 /// Names the last backup that these servers have heard of, if it is newer than all that were given.

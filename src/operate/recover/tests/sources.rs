@@ -229,6 +229,11 @@ fn a_backup_bridges_a_damaged_slot() {
     for votes in [0, 1] {
         let recovered = history.recover_from(&[disk.copy()], &[copied.backup(votes)]).expect("one history");
         assert_eq!(balance(&recovered), 303);
+        assert!(
+            recovered.summary[3].starts_with("bridged: D2 takes slots 5 to 6"),
+            "{:?}",
+            recovered.summary
+        );
         assert!(recovered.summary[1].contains("from the backup copy and then S4"), "{:?}", recovered.summary);
     }
 }

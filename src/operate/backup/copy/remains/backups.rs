@@ -14,6 +14,8 @@ use crate::operate::backup::journal::Verified;
 use crate::types::Slot;
 use crate::wal::Disk;
 
+const REMEDY: &str = "leave out the source whose transactions you give up";
+
 /// The end of the journal in some state of a source.
 pub(super) struct JournalEnd {
     source: String,
@@ -110,6 +112,9 @@ impl Remains {
     /// Checks that the journal of the last state continues those of all sources. Only the first
     /// call does so, because the log may be shortened afterwards.
     pub(crate) fn compare_journal(&mut self, journal: &mut Verified) -> Result<(), CommandError> {
+        if self.journal_ends.is_empty() {
+            return Ok(());
+        }
         for JournalEnd { source, head, decided } in std::mem::take(&mut self.journal_ends) {
             if journal.continues(head)? {
                 continue;
@@ -119,13 +124,26 @@ impl Remains {
             }
             self.differing.insert(source);
         }
+        // Behind a damaged slot, only the files of the journal can show that a disk has another
+        // history. They lag behind its log, so their silence proves nothing.
+        if let Some(backup) = &self.backup
+            && let Some(server) = journal.differing_server()?
+        {
+            if !self.log.values.is_empty() {
+                return Err(CommandError::failure(format!(
+                    "{}: the journal in {server} does not continue {backup}; {REMEDY}",
+                    self.shard()
+                )));
+            }
+            self.differing.insert(server);
+        }
         Ok(())
     }
 
     fn contradiction(&self, other: &str, slot: Slot) -> CommandError {
         CommandError::failure(format!(
             "{}: the decided slots up to {slot} differ between {other} and {}, so the shard has run again from an \
-             older copy; leave out the source whose transactions you give up",
+             older copy; {REMEDY}",
             self.shard(),
             self.source()
         ))

@@ -59,6 +59,11 @@ impl Remains {
         Ok((Survivor { bank, is_whole: self.is_whole }, events))
     }
 
+    /// The first slot that the disks add to a backup to which their own log does not lead.
+    pub(crate) fn first_bridged(&self) -> Option<Slot> {
+        (self.backup.is_some() && !self.log.values.is_empty()).then(|| self.log.base.applied().next())
+    }
+
     /// Names the sources of the log.
     pub(crate) fn source(&self) -> String {
         match &self.backup {
