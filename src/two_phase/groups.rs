@@ -9,14 +9,15 @@ use crate::two_phase::io::{Outcome, Output};
 /// Ids ascend and are never reused, so a late answer cannot reach another group.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Groups {
-    by_id: BTreeMap<u64, Group>,
+    /// A pipeline may have thousands of groups, and the tree moves its values.
+    by_id: BTreeMap<u64, Box<Group>>,
     last_id: u64,
 }
 
 impl Deref for Groups {
-    type Target = BTreeMap<u64, Group>;
+    type Target = BTreeMap<u64, Box<Group>>;
 
-    fn deref(&self) -> &BTreeMap<u64, Group> {
+    fn deref(&self) -> &BTreeMap<u64, Box<Group>> {
         &self.by_id
     }
 }
@@ -25,7 +26,7 @@ impl Groups {
     /// Adds a group and returns its id.
     pub(super) fn add(&mut self, group: Group) -> u64 {
         self.last_id += 1;
-        self.by_id.insert(self.last_id, group);
+        self.by_id.insert(self.last_id, Box::new(group));
         self.last_id
     }
 
@@ -34,10 +35,10 @@ impl Groups {
     }
 
     pub(super) fn get_mut(&mut self, group_id: &u64) -> Option<&mut Group> {
-        self.by_id.get_mut(group_id)
+        self.by_id.get_mut(group_id).map(Box::as_mut)
     }
 
-    pub(super) fn remove(&mut self, group_id: u64) -> Group {
+    pub(super) fn remove(&mut self, group_id: u64) -> Box<Group> {
         self.by_id.remove(&group_id).expect("a group finishes once")
     }
 

@@ -17,6 +17,7 @@ use crate::two_phase::link::{Task, TaskKind};
 use crate::two_phase::links::Links;
 use crate::two_phase::own_session::OwnSession;
 use crate::two_phase::responses::BUSY_PAUSE;
+use crate::two_phase::retry;
 use crate::two_phase::transaction::{Contents, Txn};
 use crate::types::{Reason, ShardId, Time, TxnId};
 
@@ -69,7 +70,11 @@ impl Coordinator {
             Some(votes)
                 if votes.len() == group.range.count as usize && votes.iter().all(|v| Group::is_vote(*v)) =>
             {
+                let session = self.session.current();
                 let votes = self.interpret_votes(group_id, part, task, votes, out);
+                if self.session.current() != session {
+                    self.withdraw_unsent(now);
+                }
                 if let Some(group) = self.groups.get_mut(&group_id) {
                     group.set_votes(part, votes, result.notes().collect());
                 }
@@ -85,6 +90,26 @@ impl Coordinator {
                 self.links[index].set_copies(id, task.copies.saturating_sub(u32::from(nothing)));
                 self.reconsider(now, index, id, out);
             }
+        }
+    }
+
+    /// Takes back the groups that were never sent, because their session is lost. They would keep
+    /// those of the next session waiting (Q1), until that one has expired as well.
+    fn withdraw_unsent(&mut self, now: Time) {
+        let is_unsent =
+            |group: &Group| group.first_sent.is_none() && group.home.is_none() && group.may_retry(0);
+        let unsent: Vec<u64> =
+            self.groups.iter().filter(|(_, group)| is_unsent(group)).map(|(id, _)| *id).collect();
+        for id in unsent {
+            self.links.cancel_group(id);
+            let group = self.groups.get_mut(&id).expect("it was just read");
+            for i in 0..group.tags.len() {
+                match group.guards {
+                    Some(_) => self.pipelines.0.put_off(group, i),
+                    None => retry::retry_at_once(now, group, i, &mut self.admission, &self.links),
+                }
+            }
+            self.finish(id);
         }
     }
 

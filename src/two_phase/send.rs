@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use crate::bank::{BlockResult, command};
 use crate::two_phase::coordinator::Coordinator;
-use crate::two_phase::group::Group;
 use crate::two_phase::io::Output;
 use crate::two_phase::link::{BlockCount, Question, SentRequest, TaskId, TaskKind};
 use crate::two_phase::message::Request;
@@ -29,7 +28,9 @@ impl Coordinator {
         }
         let mut frame = Frame::default();
         let groups = due.iter().filter_map(|(kind, _)| Some(&self.groups[&kind.group()?]));
-        frame.blocks.reserve(groups.map(Group::block_bytes).sum::<usize>().min(self.limits.frame_bytes));
+        frame
+            .blocks
+            .reserve(groups.map(|group| group.block_bytes()).sum::<usize>().min(self.limits.frame_bytes));
         self.put_marks(now, index, &mut frame);
         for (kind, id) in due {
             if let TaskKind::Read { tag, question } = kind {

@@ -216,15 +216,17 @@ impl Bank {
     ) {
         let txn = |(index, seq)| TxnRef { index, id: range.id(seq), name: command.name(index) };
         let txns = range.seqs().enumerate().map(txn);
-        let is_unused = guards.is_none() && session.state().is_unused(&range.seqs());
+        let is_unused = session.state().is_unused(&range.seqs());
         match *command {
             Command::Transfers { records, has_client_ids: false, .. } if is_unused => {
-                let batch = Batch { range, records, session, statuses, effects };
+                let batch = Batch { range, records, guards: guards.take(), session, statuses, effects };
                 self.run_batch(batch, Register::Committed, |bank, _, transfer| bank.execute(&transfer));
             }
             Command::Prepare { participants, records, has_client_ids: false, .. } if is_unused => {
-                let (batch, partner) =
-                    (Batch { range, records, session, statuses, effects }, self.partner(participants));
+                let (batch, partner) = (
+                    Batch { range, records, guards: guards.take(), session, statuses, effects },
+                    self.partner(participants),
+                );
                 self.run_batch(batch, Register::Yes, |bank, id, transfer| {
                     bank.plan_lock(transfer, &partner, false).map(|lock| bank.take_lock(id, lock))
                 });

@@ -16,6 +16,7 @@ use crate::admin::failures::Failures;
 use crate::bank::numbered::reservations::Intent;
 use crate::clock::uptime;
 use crate::config::{Settings, Topology};
+use crate::hash::DenseMap;
 use crate::ledger::grammar;
 use crate::ledger::grammar::numbered::Numbered;
 use crate::metrics::Served;
@@ -142,7 +143,7 @@ enum Form {
 pub(crate) struct Gateway {
     io: CoordinatorIo,
     settings: Settings,
-    clients: BTreeMap<usize, RespClient>,
+    clients: DenseMap<usize, RespClient>,
     /// The requests that the coordinator is executing, by tag.
     pending: Tagged<Pending>,
     /// How many of them are requests for statements.
@@ -192,7 +193,7 @@ impl Gateway {
             progress: Progress::default(),
             io: CoordinatorIo { conns, coordinator: Coordinator::hosted(topology, settings.timeouts, now) },
             settings,
-            clients: BTreeMap::new(),
+            clients: DenseMap::default(),
             pending: Tagged::new(),
             statements: 0,
             names_bytes: 0,

@@ -125,10 +125,35 @@ impl Guards {
     }
 }
 
-/// Checks the foreign votes that have arrived for a group, and returns whether any are missing. The
-/// gate has to vote in any case, so it gets a guard that always fails if one of them is not firm.
-pub(super) fn stays_shut(id: u64, groups: &mut Groups) -> bool {
-    let Some(mut guards) = groups.get_mut(&id).and_then(|group| group.guards.take()) else { return false };
+/// The groups whose gates are shut, in ascending order, each with the groups that it waits for.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Gates(Vec<(u64, SmallVec<[u64; 2]>)>);
+
+impl Gates {
+    pub(super) fn add(&mut self, id: u64, guards: &Guards) {
+        if !guards.awaited.is_empty() {
+            self.0.push((id, guards.awaited.iter().map(|awaited| awaited.group).collect()));
+        }
+    }
+
+    /// Opens the gates whose foreign votes have arrived.
+    pub(super) fn open(&mut self, groups: &mut Groups) {
+        let room = Vec::with_capacity(self.0.len());
+        for (id, earlier) in std::mem::replace(&mut self.0, room) {
+            // Most groups of a long chain only wait for other gates.
+            if earlier.iter().all(|earlier| self.0.binary_search_by_key(earlier, |(id, _)| *id).is_ok()) {
+                self.0.push((id, earlier));
+            } else if let Some(guards) = check_votes(id, groups) {
+                self.add(id, guards);
+            }
+        }
+    }
+}
+
+/// Checks the foreign votes that have arrived for a group, unless it is fenced. The gate has to
+/// vote in any case, so it gets a guard that always fails if one of them is not firm.
+fn check_votes(id: u64, groups: &mut Groups) -> Option<&Guards> {
+    let mut guards = groups.get_mut(&id).filter(|group| !group.fencing)?.guards.take()?;
     let own = &groups[&id].participants;
     for awaited in std::mem::take(&mut guards.awaited) {
         match guards.check(awaited, own, groups) {
@@ -140,6 +165,5 @@ pub(super) fn stays_shut(id: u64, groups: &mut Groups) -> bool {
             Some(true) => {}
         }
     }
-    let group = groups.get_mut(&id).expect("it was just read");
-    group.guards.insert(guards).shut_gate().is_some()
+    Some(groups.get_mut(&id)?.guards.insert(guards))
 }

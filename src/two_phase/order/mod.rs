@@ -22,6 +22,7 @@ use crate::two_phase::group::{Group, Told};
 use crate::two_phase::groups::Groups;
 use crate::two_phase::io::{Answer, Event, Op, Outcome, Output, PipelineId};
 use crate::types::Reason;
+use guards::Gates;
 use pipeline::{Pipeline, State};
 
 pub(super) use guards::Guards;
@@ -51,8 +52,7 @@ pub(super) struct Pipelines {
     /// The unanswered operations, by tag.
     places: DenseMap<u64, Place>,
     agenda: Agenda,
-    /// The groups whose gates are shut, in ascending order (O3).
-    gated: Vec<u64>,
+    gates: Gates,
     /// Whether a vote has shown that locks are exclusive, so that a transaction would only meet the
     /// lock of its predecessor.
     locks_exclude: bool,
@@ -199,7 +199,7 @@ impl Pipelines {
 
     /// Opens the gates whose votes have arrived (O3).
     pub(super) fn open_gates(&mut self, groups: &mut Groups) {
-        self.gated.retain(|id| guards::stays_shut(*id, groups));
+        self.gates.open(groups);
     }
 }
 

@@ -100,7 +100,7 @@ impl Pipelines {
                 guards.add(&group, seq, (earlier, earlier_seq), sender.groups);
             }
         }
-        self.gated.extend(guards.shut_gate().map(|_| id));
+        self.gates.add(id, &guards);
         group.guards = Some(Box::new(guards));
         prepare::begin_in_own_session(group, sender.groups, sender.links);
     }
@@ -178,7 +178,7 @@ impl Planner<'_> {
                     let is_open = |group: &&Group| {
                         group.range.session == self.session && !group.fencing && !group.all_voted()
                     };
-                    let group = self.sender.groups.get(&group).filter(is_open)?;
+                    let group = self.sender.groups.get(&group).map(Box::as_ref).filter(is_open)?;
                     (&group.participants[..], group.shut_gate())
                 }
                 _ => return None,

@@ -62,3 +62,19 @@ fn a_transaction_that_was_given_up_is_never_executed_afterwards() {
     world.turn([busy(&sent, S1)]);
     assert_eq!(kinds(&world.later(Duration::from_millis(5), []).send, S1), ["mark", "fence"], "Q2");
 }
+
+#[test]
+fn the_backlog_of_a_lost_session_moves_to_the_next_one_without_being_sent() {
+    let mut world = narrow_client();
+    let first = world.turn([submit(1, 1, 2)]);
+    world.turn([submit(2, 2, 1)]);
+    let out = world.turn([vote(&first, S1, Status::Expired)]);
+    assert_eq!(kinds(&out.send, S1), ["open"], "Q1");
+    let out = world.turn([done(&out.send, S1, vec![BlockResult::Opened(Session::new(ShardId(1), 2))])]);
+    let out = world.turn([done(
+        &out.send,
+        S1,
+        vec![BlockResult::pack(Status::Committed, &[Status::Committed; 2])],
+    )]);
+    assert_eq!(out.answers.len(), 2);
+}

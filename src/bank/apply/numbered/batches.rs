@@ -5,8 +5,9 @@
 
 use super::prefetch::TransfersAhead;
 use crate::bank::Status;
+use crate::bank::apply::guards::{PUT_OFF, guards_hold};
 use crate::bank::apply::{Bank, Effects, TxnRef};
-use crate::bank::command::{Range, TransferRecords};
+use crate::bank::command::{GuardBlock, Range, TransferRecords};
 use crate::bank::session::Register;
 use crate::bank::session_table::ActiveSession;
 use crate::types::{Reason, Transfer, TxnId};
@@ -15,6 +16,7 @@ use crate::types::{Reason, Transfer, TxnId};
 pub(in crate::bank::apply) struct Batch<'a> {
     pub range: Range,
     pub records: TransferRecords<'a>,
+    pub guards: Option<GuardBlock<'a>>,
     pub session: &'a mut ActiveSession,
     pub statuses: &'a mut Vec<Status>,
     pub effects: &'a mut Effects,
@@ -26,7 +28,7 @@ impl Bank {
     #[inline(always)]
     pub(in crate::bank::apply) fn run_batch(
         &mut self,
-        Batch { range, records, session, statuses, effects }: Batch<'_>,
+        Batch { range, records, mut guards, session, statuses, effects }: Batch<'_>,
         success: Register,
         step: impl Fn(&mut Bank, TxnId, Transfer) -> Result<(), Reason>,
     ) {
@@ -46,7 +48,11 @@ impl Bank {
         let mut ahead = TransfersAhead::new(records);
         for index in 0..records.len() {
             let (id, transfer) = (range.id(seq(index)), ahead.take(self, index));
-            if let Err(reason) = step(self, id, transfer) {
+            if !guards_hold(&mut guards, session, id, index - statuses.len()) {
+                succeed(statuses, session, effects, index);
+                session.record(id, None, PUT_OFF);
+                statuses.push(self.refusal(Status::Aborted(Reason::LockContention)));
+            } else if let Err(reason) = step(self, id, transfer) {
                 succeed(statuses, session, effects, index);
                 statuses.push(self.abort(session, TxnRef { index, id, name: None }, reason, effects));
             }
