@@ -4,7 +4,7 @@
 //! stops when a transaction has no definite result, and the next sequence begins with it.
 
 use std::collections::VecDeque;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::client::call::PAUSE;
 use crate::client::keyed::UNSUPPORTED;
@@ -15,6 +15,11 @@ use crate::ledger::{Request, Stamp};
 use crate::net::call::named::encode_sequence;
 use crate::two_phase::{Op, Outcome, StepOutcome};
 use crate::types::Reason;
+
+/// The length of the first sequence. Its transactions may take a round each, and have one answer.
+const FIRST_WINDOW: usize = 256;
+/// Sequences grow while they take less time than this.
+const SEQUENCE_TIME: Duration = Duration::from_millis(500);
 
 /// A transaction of an ordered call that has taken effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,17 +47,16 @@ struct OrderedCall<'a> {
     results: Vec<Option<Result<Executed, Error>>>,
     /// The last cause that a server gave for rejecting this client.
     refusal: Option<String>,
-    /// The time of the bank when an older gateway got the first request.
-    began: Option<Stamp>,
 }
 
 impl Bank {
     /// Like [`Bank::execute_all`], but transactions that share an account take effect in their
     /// order, so the results are those of one [`Bank::execute`] after the other.
     ///
-    /// The call waits while undecided transactions are in the way, and its time-out counts from the
-    /// last result. If an answer is lost, the call repeats that request, which may then take effect
-    /// after later ones. A refusal of such a repetition is [`Error::UnknownKey`].
+    /// The whole call waits while undecided transactions are in the way or a shard is down, and its
+    /// time-out counts from the last result. If an answer is lost, the call repeats that request,
+    /// which may then take effect after later ones. A refusal of such a repetition is
+    /// [`Error::UnknownKey`].
     pub fn execute_in_order(
         &self,
         requests: impl IntoIterator<Item = Request>,
@@ -90,18 +94,20 @@ impl<'a> OrderedCall<'a> {
                 break;
             }
         }
-        OrderedCall { bank, stops_at_refusal, open, results, refusal: None, began: None }
+        OrderedCall { bank, stops_at_refusal, open, results, refusal: None }
     }
 
     fn run(mut self) -> Vec<Result<Executed, Error>> {
         let mut deadline = self.bank.deadline();
-        let mut window = MAX_IN_FLIGHT;
+        let mut window = FIRST_WINDOW;
         while !self.open.is_empty() && Instant::now() < deadline && self.bank.check().is_ok() {
             let before = self.open.len();
+            let sent = Instant::now();
             self.attempt(window, deadline);
             let finished = before - self.open.len();
             // Little is sent in vain while sequences stop early.
-            window = (4 * finished).clamp(1, MAX_IN_FLIGHT);
+            window = if sent.elapsed() < SEQUENCE_TIME { 4 * finished } else { finished / 2 }
+                .clamp(1, MAX_IN_FLIGHT);
             if finished > 0 {
                 deadline = self.bank.deadline();
             } else {
@@ -174,12 +180,18 @@ impl<'a> OrderedCall<'a> {
     /// Executes one request at a gateway of a release without sequences.
     fn execute_first(&mut self) {
         let Some(mut open) = self.open.pop_front() else { return };
-        let began = self.began.map_or_else(|| self.bank.books().map(|books| books.at), Ok);
-        let result = began.and_then(|began| {
-            self.began = Some(began);
-            let stamp = self.bank.execute(open.request.clone())?;
-            Ok(Executed { stamp, is_repeated: stamp <= began })
-        });
+        let Request { account, key, .. } = &open.request;
+        // Its answer does not tell a repetition.
+        let earlier: Vec<Stamp> = match key {
+            Some(key) => {
+                self.bank.lookup_key(account, key).into_iter().flatten().map(|entry| entry.stamp).collect()
+            }
+            None => self.bank.account(account).into_iter().map(|info| info.opened).collect(),
+        };
+        let result = self
+            .bank
+            .execute(open.request.clone())
+            .map(|stamp| Executed { stamp, is_repeated: earlier.contains(&stamp) });
         match result {
             Err(Error::Aborted { .. }) => {
                 open.is_contended = true;

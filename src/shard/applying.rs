@@ -38,7 +38,7 @@ impl Shard {
             // There is none for a slot that this leader found in its election.
             let batch = self.requests.take_batch(slot);
             if self.leading.is_some() {
-                self.note_effects(now, batch.is_some(), &effects);
+                self.note_effects(now, batch.is_some(), &value, &effects);
             }
             if let Some(batch) = batch {
                 self.answer_batch(now, slot, &value, batch, &mut effects, out);
@@ -61,11 +61,11 @@ impl Shard {
 
     /// Updates a leader's view of transactions in doubt and of idle sessions. `is_own` says whether
     /// this leader proposed the slot.
-    fn note_effects(&mut self, now: Time, is_own: bool, effects: &Effects) {
+    fn note_effects(&mut self, now: Time, is_own: bool, value: &Value, effects: &Effects) {
         // What a drain prolongs tells nothing about the time that transactions need.
         let undisturbed = self.reads.drain().undisturbed_since(now);
         self.recovery_timers.applied(now, effects, undisturbed, &self.settings, &mut self.jitter);
-        self.reads.applied(&self.bank, effects);
+        self.reads.applied(&self.bank, value, effects);
         let after = self.settings.pace.session_idle;
         self.session_expiry.used(now, after, &effects.used, is_own, &self.bank);
         if effects.crowded {

@@ -74,6 +74,6 @@ impl Shard {
             }
             batch.add(next, self.wall_clocks.agreed(), &self.requests, &self.bank, &self.settings.limits);
         }
-        batch.finish()
+        batch.finish(self.reads.drain().needs_outcomes())
     }
 }

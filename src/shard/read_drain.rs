@@ -18,6 +18,9 @@
 //!   whose drain timed out is not drained again before the transactions that outlived the drain
 //!   have ended. Otherwise, a participant without a majority would slow down all payments to its
 //!   partners.
+//! * A transaction that was sent ahead may commit because of a withheld vote (O2). The balance then
+//!   needs its predecessor, too, so the drain starts over, and the leader puts such transactions
+//!   off until it ends.
 //! * After a drain that timed out, the next one of that account may last twice as long.
 //!   Transactions may have become slower, and the leader cannot measure that while its drains
 //!   disturb all of them.
@@ -25,7 +28,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::bank::command::Command;
+use crate::bank::command::{self, Command};
 use crate::bank::{AccountRef, Bank, Effects};
 use crate::shard::jitter::Jitter;
 use crate::shard::lock_barrier::LaterLocks;
@@ -33,7 +36,7 @@ use crate::shard::peer_timeouts::Pace;
 use crate::shard::requests::Requester;
 use crate::shard::{Event, Output};
 use crate::two_phase::message::Response;
-use crate::types::{ClientId, Time, TxnId};
+use crate::types::{ClientId, Time, TxnId, Value};
 
 /// The shortest limit of a drain, for shards that have not seen a transaction end yet.
 const MIN_DRAIN_LIMIT: Duration = Duration::from_millis(2);
@@ -76,6 +79,9 @@ pub(super) struct Drain {
     later: LaterLocks,
     /// Responses with votes on later transactions.
     kept: Vec<(Requester, Response)>,
+    /// Those that may leave, because the drain has started over.
+    released: Vec<(Requester, Response)>,
+    has_started_over: bool,
     /// How long the drain may last, and when that time is over.
     limit: Duration,
     ends: Time,
@@ -126,12 +132,13 @@ impl Drain {
 
     /// Returns all responses that were kept back.
     pub(crate) fn take_kept(&mut self) -> Vec<(Requester, Response)> {
-        std::mem::take(&mut self.kept)
+        self.released.drain(..).chain(self.kept.drain(..)).collect()
     }
 
     /// Forgets a client that is gone.
     pub(crate) fn forget(&mut self, client: ClientId) {
         self.kept.retain(|(requester, _)| *requester != Requester::Client(client));
+        self.released.retain(|(requester, _)| *requester != Requester::Client(client));
     }
 
     /// Whether the balance of a drained account includes every transaction that somebody may know
@@ -141,11 +148,32 @@ impl Drain {
     }
 
     /// Follows the slot that the bank has just applied.
-    pub(crate) fn applied(&mut self, bank: &Bank, effects: &Effects) {
+    pub(crate) fn applied(&mut self, bank: &Bank, value: &Value, effects: &Effects) {
         self.later.applied(bank, effects);
         if !self.is_active() {
             self.later.unwatch_ended(bank);
+        } else if self.is_overtaken(bank, value) {
+            self.awaited.iter().for_each(|account| self.later.watch(*account, bank));
+            self.released.append(&mut self.kept);
+            self.has_started_over = true;
         }
+    }
+
+    /// Whether a transaction of this slot may take effect before a predecessor whose vote is
+    /// withheld.
+    fn is_overtaken(&self, bank: &Bank, value: &Value) -> bool {
+        let drained = |id| self.later.accounts_of(id).filter(|account| self.awaited.contains(account));
+        let overtakes = |(successor, predecessor)| {
+            drained(predecessor).any(|account| drained(successor).all(|other| other != account))
+                && bank.sessions().lookup(successor).is_some_and(|vote| vote.is_firm(true))
+        };
+        command::blocks(&value.0)
+            .any(|block| matches!(block, Ok(Command::Guards(guards)) if guards.edges().any(overtakes)))
+    }
+
+    /// Whether the guards in new slots must not accept an undecided YES.
+    pub(crate) fn needs_outcomes(&self) -> bool {
+        self.has_started_over
     }
 
     #[cfg(test)]
@@ -191,10 +219,11 @@ impl Drain {
                 self.pauses_until = now + self.limit.mul_f64(jitter.fraction());
             }
         }
-        let mut kept = Vec::new();
+        let mut kept = std::mem::take(&mut self.released);
         if !self.is_active() {
             // The next drain awaits the transactions whose votes leave now.
-            kept = self.take_kept();
+            kept.append(&mut self.kept);
+            self.has_started_over = false;
             if self.pauses_until <= now && conditions.is_phase1_decided && !conditions.is_stepping_down {
                 self.begin(now, waiting, bank, conditions, out);
             }

@@ -20,7 +20,7 @@ use crate::shard::requests::{ProposalQueue, Requester};
 use crate::shard::settings::Settings;
 use crate::shard::{Event, Input, Output};
 use crate::two_phase::message::{Refusal, Request, Response};
-use crate::types::{AccountId, ClientId, Reason, ShardId, Slot, Time, TxnId};
+use crate::types::{AccountId, ClientId, Reason, ShardId, Slot, Time, TxnId, Value};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Question {
@@ -157,8 +157,8 @@ impl Reads {
     }
 
     /// Follows the slot that the bank has just applied.
-    pub(super) fn applied(&mut self, bank: &Bank, effects: &Effects) {
-        self.drain.applied(bank, effects);
+    pub(super) fn applied(&mut self, bank: &Bank, value: &Value, effects: &Effects) {
+        self.drain.applied(bank, value, effects);
     }
 
     /// Returns the response to these blocks, unless it has a vote that the drain keeps back (T6).

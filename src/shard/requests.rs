@@ -299,13 +299,16 @@ impl BatchBuilder {
     }
 
     /// The batch and the value to propose, or `None` if no request was added.
-    pub(super) fn finish(mut self) -> Option<(Batch, Value)> {
+    pub(super) fn finish(mut self, needs_outcomes: bool) -> Option<(Batch, Value)> {
+        if needs_outcomes {
+            command::require_outcomes(&mut self.bytes);
+        }
         if let Some(wall_time) = self.wall_time {
             command::set_wall_time(&mut self.bytes, wall_time);
         }
         let value = match self.last? {
             // A single request needs no copy.
-            blocks if self.batch.requests.len() == 1 && self.wall_time.is_none() => blocks,
+            blocks if self.batch.requests.len() == 1 && self.wall_time.is_none() && !needs_outcomes => blocks,
             _ => Value::from_slice(&self.bytes),
         };
         Some((self.batch, value))

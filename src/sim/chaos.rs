@@ -23,7 +23,7 @@ use crate::types::{AccountId, NodeId, Reason, ShardId, Time, Transfer, TxnId, Va
 /// Virtual time within which everything must come to rest after the world has healed.
 pub(super) const REST_LIMIT_US: u64 = 60_000_000;
 /// The maximum number of open operations of one coordinator.
-const OPEN_MAX: usize = 40;
+pub(super) const OPEN_MAX: usize = 40;
 
 /// Statistics of one run.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -356,7 +356,7 @@ impl World {
     pub(super) fn give_up(&mut self, id: u32) {
         self.coverage.see(Seen::GaveUp);
         self.note(|| format!("K{id} gives up"));
-        self.tell(Place::Client(id), two_phase::Input::GiveUp { last_tag: self.next_tag - 1 });
+        self.tell(Place::Client(id), two_phase::Input::GiveUp((0..self.next_tag).collect()));
     }
 
     fn answered(&mut self, id: u32, tag: u64, outcome: Outcome) {

@@ -1,6 +1,6 @@
 //! The queue in which operations wait until `admission.rs` finds that they can be sent.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::config::Timeouts;
@@ -141,11 +141,11 @@ impl AdmissionQueue {
         self.parked.remove(&wait).unwrap_or_default()
     }
 
-    /// Takes out the transactions up to this tag.
-    pub(crate) fn take_overdue(&mut self, last_tag: u64) -> Vec<(u64, Txn)> {
-        let mut overdue = self.batches.take_overdue(last_tag);
+    /// Takes out the transactions with these tags.
+    pub(crate) fn take_overdue(&mut self, given_up: &BTreeSet<u64>) -> Vec<(u64, Txn)> {
+        let mut overdue = self.batches.take_overdue(given_up);
         let mut stays = |unsent: &Unsent| {
-            let txn = unsent.work.txn().filter(|_| unsent.tag <= last_tag);
+            let txn = unsent.work.txn().filter(|_| given_up.contains(&unsent.tag));
             overdue.extend(txn.map(|txn| (unsent.tag, txn.clone())));
             txn.is_none()
         };

@@ -1,6 +1,6 @@
 //! Collects transactions with the same participants until the prepare phase forms their groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::hash::DenseMap;
 use crate::two_phase::transaction::{Contents, Participants, Txn};
@@ -139,9 +139,9 @@ impl Batches {
         self.others[place].1.push(tag, txn);
     }
 
-    /// Takes out the batches that have a transaction up to this tag.
-    pub(crate) fn take_overdue(&mut self, last_tag: u64) -> Vec<(u64, Txn)> {
-        let is_overdue = |tags: &[u64]| tags.iter().any(|tag| *tag <= last_tag);
+    /// Takes out the batches that have a transaction with one of these tags.
+    pub(crate) fn take_overdue(&mut self, given_up: &BTreeSet<u64>) -> Vec<(u64, Txn)> {
+        let is_overdue = |tags: &[u64]| tags.iter().any(|tag| given_up.contains(tag));
         let mut overdue = Vec::new();
         for (pair, mut queue) in self.plain.extract_if(.., |(_, queue)| is_overdue(&queue.tags)) {
             overdue.extend(queue.take_all(&Participants::Pair(pair)));

@@ -216,7 +216,7 @@ impl Coordinator {
             Input::Connected(server) => self.links.of_server(server).connected(server, true),
             Input::Disconnected(server) => self.on_disconnected(now, server, out),
             Input::Unsent { to, request } => self.on_unsent(now, to, request, out),
-            Input::GiveUp { last_tag } => self.give_up_overdue(now, last_tag, out),
+            Input::GiveUp(tags) => self.give_up_overdue(now, &tags, out),
             Input::Hint(server) => self.links.of_server(server).servers.hint = server,
             Input::Absent(all) => self.links.iter_mut().for_each(|link| link.servers.note_absent(&all)),
             Input::Claim(session) => {

@@ -1,5 +1,6 @@
 //! The inputs and outputs of a coordinator.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -249,11 +250,9 @@ pub enum Input {
         to: NodeId,
         request: u64,
     },
-    /// Nobody waits any longer for the operations up to this tag, so no transaction among them may
-    /// begin to take effect (Q2). Later operations have higher tags.
-    GiveUp {
-        last_tag: u64,
-    },
+    /// Nobody waits any longer for the operations with these tags, so no transaction among them may
+    /// begin to take effect (Q2).
+    GiveUp(BTreeSet<u64>),
     /// The server to ask first in its shard. If the shard has no leader, this server campaigns.
     Hint(NodeId),
     /// These servers of the bank are said to be down, and no others. That only shortens searches.

@@ -5,6 +5,7 @@
 //! proposed it, or if one has decided a NO. Otherwise the client hears *unknown*. From then on the
 //! transaction is fenced and never executed, and a second answer follows when the fences return.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::config::rules::RECOVERABLE;
@@ -212,15 +213,15 @@ impl Coordinator {
         }
     }
 
-    /// Refuses the transactions up to this tag that were never sent, and fences the others (T8).
+    /// Refuses the transactions with these tags that were never sent, and fences the others (T8).
     /// The rest of their groups shares their fate.
-    pub(super) fn give_up_overdue(&mut self, now: Time, last_tag: u64, out: &mut Output) {
-        self.pipelines.0.give_up(last_tag, out);
-        for (tag, txn) in self.admission.take_overdue(last_tag) {
+    pub(super) fn give_up_overdue(&mut self, now: Time, given_up: &BTreeSet<u64>, out: &mut Output) {
+        self.pipelines.0.give_up(given_up, out);
+        for (tag, txn) in self.admission.take_overdue(given_up) {
             out.answer(tag, txn.unsent(Reason::NoQuorum));
         }
         let undecided = self.groups.iter().filter(|(_, group)| !group.fencing && !group.all_voted());
-        let overdue = undecided.filter(|(_, group)| group.tags.iter().any(|tag| *tag <= last_tag));
+        let overdue = undecided.filter(|(_, group)| group.tags.iter().any(|tag| given_up.contains(tag)));
         for id in overdue.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.evaluate_stalled(now, id, Reason::NoQuorum, out);
         }

@@ -145,6 +145,16 @@ fn long_pipelines_keep_their_order_while_leaders_are_killed() {
 }
 
 #[test]
+fn no_write_waits_for_a_read_that_waits_for_it() {
+    let (_all, mut guest) = patient_bank();
+    let last = guest.stamp("DEPOSIT first/EUR 1 KEY one");
+    guest.send(&format!(
+        "XREAD BLOCK 0 STREAMS journal {last}\r\nSTATEMENT first/EUR\r\nDEPOSIT first/EUR 1 KEY two"
+    ));
+    assert!(essence(&mut guest).contains("two"));
+}
+
+#[test]
 fn ordered_calls_keep_their_order_and_tell_repetitions() {
     let (all, _) = patient_bank();
     let bank = Bank::connect(&all.path).expect("a client");

@@ -65,6 +65,22 @@ fn a_gateway_without_progress_is_not_ready_and_answers_in_time() {
     eventually("service", || (guest.ask("BALANCE 13") == ":100" && !is_stalled()).then_some(()));
 }
 
+/// Each read waits for a lock until its time-out, and all of them take longer than one request may.
+#[cfg_attr(feature = "full", test)]
+fn a_slow_pipeline_is_not_given_up_while_it_moves() {
+    let all = lone_servers(2, "[timeouts]\nread_timeout_ms = 1000\nunreachable_timeout_ms = 1000\n");
+    let mut guest = Guest::of(&all, 1);
+    eventually("both shards", || (guest.ask("TRANSFER 2 12 1") == "+OK").then_some(()));
+    guest.ask("BALANCE 12");
+    all.process(2).signal(libc::SIGSTOP);
+    assert!(guest.ask("TRANSFER 1 11 1").starts_with("-UNKNOWN"));
+    guest.send(&["BALANCE 1\r\nTRANSFER 1 3 1"; 16].join("\r\n"));
+    for _ in 0..16 {
+        assert!(guest.reply().starts_with("-LOCKED"));
+        assert_eq!(guest.reply(), "+OK", "Q2");
+    }
+}
+
 /// No wait ends by its time-out here, so a request that waits behind another one hangs.
 #[test]
 fn reads_that_wait_for_a_dead_shard_keep_no_others_waiting() {
@@ -88,18 +104,19 @@ fn reads_that_wait_for_a_dead_shard_keep_no_others_waiting() {
 fn an_empty_account_takes_no_room_from_a_merchant() {
     let all = lone_servers(2, "[timeouts]\nunreachable_timeout_ms = 3600000\n");
     let [shop, empty] = [1, 2].map(|shard| name_in(&all, shard));
-    let (mut honest, mut greedy) = (Guest::of(&all, 1), Guest::of(&all, 1));
+    let mut honest = Guest::of(&all, 1);
+    let mut greedy: Vec<Guest> = (0..63).map(|_| Guest::of(&all, 1)).collect();
     open(&mut honest, &shop);
-    greedy.stamp(&format!("OPEN {empty}"));
+    honest.stamp(&format!("OPEN {empty}"));
     // The refusals of the payer's shard come late.
     all.process(2).signal(libc::SIGSTOP);
-    (0..63)
-        .rev()
-        .for_each(|power| greedy.send(&format!("TRANSFER {empty} {shop} {} KEY {power}", 1u64 << power)));
+    (0..63).rev().for_each(|power| {
+        greedy[power].send(&format!("TRANSFER {empty} {shop} {} KEY {power}", 1u64 << power))
+    });
     eventually("all are under way", || all.status(1).filter(|status| status.metrics.served.under_way == 63));
     honest.stamp(&format!("DEPOSIT {shop} 5 KEY honest"));
     all.process(2).signal(libc::SIGCONT);
-    assert!((0..63).all(|_| greedy.reply().starts_with('-')));
+    assert!(greedy.iter_mut().all(|guest| guest.reply().starts_with('-')));
     honest.stamp(&format!("TRANSFER {shop} {empty} {} KEY huge", i64::MAX));
     assert_eq!(honest.ask(&format!("BALANCE {empty}")), format!(":{}", i64::MAX));
 }

@@ -135,7 +135,7 @@ look_with_model() {
     for configuration in $(printf '%s\n' "${successful[@]}" "$listed" | awk '!seen[$0]++'); do
         try 120 -- --exact "$configuration" && continue
         # The core's own assertions name the rule as well, but not always in the first line.
-        broken=$(sed -n -E "s/.*broken: ([PBTL][0-9]|the core's own assertions).*/\1/p" "$log" | head -n 1)
+        broken=$(sed -n -E "s/.*broken: ([PBTL][0-9]|the core's own assertions).*/\1/p; s/^([PBTL][0-9]): .*/\1/p" "$log" | head -n 1)
         if [ -n "$broken" ]; then
             successful=("$configuration" "${successful[@]}")
             said="caught: $broken in $configuration" && return

@@ -2,6 +2,7 @@
 
 use super::TxnRef;
 use super::commit::existing_answer;
+use crate::bank::Status;
 use crate::bank::command::GuardBlock;
 use crate::bank::session::Register;
 use crate::bank::session_table::ActiveSession;
@@ -14,26 +15,33 @@ pub(super) const PUT_OFF: Register = Register::No(Reason::LockContention);
 /// it does to a repetition.
 #[inline]
 pub(super) fn check_guards(block: &mut Option<GuardBlock<'_>>, session: &mut ActiveSession, txn: TxnRef) {
-    if !guards_hold(block, session, txn.id, 0) && existing_answer(session, txn, true).is_none() {
+    if !guards_hold(block, session, txn.id, (0, Register::Empty))
+        && existing_answer(session, txn, true).is_none()
+    {
         session.record(txn.id, txn.name, PUT_OFF);
     }
 }
 
 /// Checks the guards of the next transaction. The last `unrecorded` transactions before it have
-/// succeeded, and have no registers yet.
+/// the vote `success`, which their registers do not show yet.
 #[inline(always)]
 pub(super) fn guards_hold(
     block: &mut Option<GuardBlock<'_>>,
     session: &ActiveSession,
     id: TxnId,
-    unrecorded: usize,
+    (unrecorded, success): (usize, Register),
 ) -> bool {
     let Some(block) = block else { return true };
-    let needs_success = block.needs_success;
+    let GuardBlock { needs_success, needs_outcome, .. } = *block;
+    let is_enough = |vote: Status| vote.is_firm(needs_success) && !(needs_outcome && vote == Status::Yes);
     let state = session.state();
     block.take(id).iter().all(|guard| {
         let seq = id.seq.saturating_sub(guard.distance().into());
-        (1..=unrecorded).contains(&guard.distance().into())
-            || seq >= state.mark() && state.get(seq).status().is_some_and(|vote| vote.is_firm(needs_success))
+        let register = match usize::from(guard.distance()) {
+            distance if (1..=unrecorded).contains(&distance) => success,
+            _ if seq < state.mark() => Register::Empty,
+            _ => state.get(seq),
+        };
+        register.status().is_some_and(is_enough)
     })
 }

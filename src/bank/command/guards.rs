@@ -5,12 +5,12 @@
 //! ```
 //!
 //! It precedes the blocks of its range in their request. The header's first participant is 1 if the
-//! predecessors have to succeed.
+//! predecessors have to succeed. A leader sets the second one to 1 if they have to be decided.
 
 use zerocopy::little_endian::U16;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::{GUARDS, HEADER, Range, encode, ledger};
+use super::{GUARDS, HEADER, Header, Range, encode, ledger};
 use crate::ledger::Stamp;
 use crate::types::{ShardId, TxnId};
 
@@ -40,6 +40,8 @@ pub struct GuardBlock<'a> {
     pub range: Range,
     /// Whether a refused predecessor stops its successors, too (O4).
     pub needs_success: bool,
+    /// Whether an undecided YES fails a guard, because the leader may withhold it (T6).
+    pub needs_outcome: bool,
     /// The votes get stamps beyond these nanoseconds (O3).
     pub not_before: u64,
     /// In the order of their transactions.
@@ -47,11 +49,21 @@ pub struct GuardBlock<'a> {
 }
 
 impl<'a> GuardBlock<'a> {
-    pub(super) fn decode(range: Range, needs_success: bool, body: &'a [u8]) -> Option<GuardBlock<'a>> {
+    pub(super) fn decode(
+        range: Range,
+        [needs_success, needs_outcome]: [bool; 2],
+        body: &'a [u8],
+    ) -> Option<GuardBlock<'a>> {
         let (time, rest) = body.split_first_chunk()?;
         let not_before = u64::from_le_bytes(*time);
         let guards = <[Guard]>::ref_from_bytes(rest).ok()?;
-        (not_before <= Stamp::MAX_NANOS).then_some(GuardBlock { range, needs_success, not_before, guards })
+        (not_before <= Stamp::MAX_NANOS).then_some(GuardBlock {
+            range,
+            needs_success,
+            needs_outcome,
+            not_before,
+            guards,
+        })
     }
 
     /// Whether the guards are in order, and belong to the range.
@@ -76,6 +88,14 @@ impl<'a> GuardBlock<'a> {
         own
     }
 
+    /// Each transaction with each of its predecessors.
+    pub(crate) fn edges(self) -> impl Iterator<Item = (TxnId, TxnId)> {
+        self.guards.iter().map(move |guard| {
+            let seq = self.range.first + u64::from(guard.index.get());
+            (self.range.id(seq), self.range.id(seq.saturating_sub(guard.distance().into())))
+        })
+    }
+
     /// The size of a block with so many guards.
     pub(crate) fn bytes(guards: usize) -> usize {
         HEADER + size_of::<u64>() + guards * size_of::<Guard>()
@@ -84,9 +104,20 @@ impl<'a> GuardBlock<'a> {
     /// Appends the block.
     pub fn put(&self, out: &mut Vec<u8>) {
         let start = out.len();
-        let flags = [ShardId(self.needs_success.into()), ShardId(0)];
+        let flags = [ShardId(self.needs_success.into()), ShardId(self.needs_outcome.into())];
         encode::put(out, GUARDS, flags, self.range, &self.not_before.to_le_bytes());
         out.extend_from_slice(self.guards.as_bytes());
         ledger::set_length(&mut out[start..]);
+    }
+}
+
+/// Sets [`GuardBlock::needs_outcome`] in checked blocks.
+pub(crate) fn require_outcomes(mut blocks: &mut [u8]) {
+    while let Ok((header, _)) = Header::mut_from_prefix(blocks) {
+        if header.kind == GUARDS {
+            header.participants[1].set(1);
+        }
+        let length = header.bytes.get() as usize;
+        blocks = &mut blocks[length..];
     }
 }

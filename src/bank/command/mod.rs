@@ -36,6 +36,7 @@ use crate::types::{
 pub use encode::*;
 pub use entry::{EntryTransfer, LedgerEntry, put_entry};
 pub(crate) use entry::{MAX_SINGLE_ENTRY_BYTES, entry_bytes, put_joined_entry, set_dry_run};
+pub(crate) use guards::require_outcomes;
 pub use guards::{Guard, GuardBlock};
 pub(crate) use ledger::ledger_bytes;
 pub use ledger::{LedgerBlock, StampRecord, put_ledger, set_findings, set_wall_time};
@@ -637,8 +638,8 @@ impl Header {
             LEDGER if participants[1].0 == 0 => {
                 Command::Ledger(LedgerBlock::decode(range, participants[0].0.into(), body)?)
             }
-            GUARDS if participants[0].0 <= 1 && participants[1].0 == 0 => {
-                Command::Guards(GuardBlock::decode(range, participants[0].0 == 1, body)?)
+            GUARDS if participants.iter().all(|flag| flag.0 <= 1) => {
+                Command::Guards(GuardBlock::decode(range, participants.map(|flag| flag.0 == 1), body)?)
             }
             FENCE => Command::Fence { range, names: names(body)? },
             _ => return None,

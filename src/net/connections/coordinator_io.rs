@@ -50,7 +50,7 @@ impl CoordinatorIo {
         turn.events.iter().for_each(|event| log::debug!("coordinator: {event:?}"));
         for (to, request) in turn.send {
             if let Err(failure) = self.conns.send_request(to, &request) {
-                self.coordinator.step(now, failure, out);
+                self.coordinator.step(now, *failure, out);
             }
         }
         for server in turn.connect {
@@ -67,11 +67,11 @@ impl Conns {
     ///
     /// The input that tells the coordinator why it was not sent. A full buffer keeps its connection
     /// (Q1).
-    pub(crate) fn send_request(&mut self, to: NodeId, request: &Request) -> Result<(), Input> {
+    pub(crate) fn send_request(&mut self, to: NodeId, request: &Request) -> Result<(), Box<Input>> {
         let token = self.dialled(to).ok_or(Input::Disconnected(to))?;
         self.send(token, kind::REQUEST, request)
             .then_some(())
-            .ok_or(Input::Unsent { to, request: request.number() })
+            .ok_or_else(|| Input::Unsent { to, request: request.number() }.into())
     }
 }
 

@@ -55,7 +55,7 @@ impl Ports for NodePorts<'_> {
     fn remote(&mut self, to: NodeId, request: message::Request) {
         match self.conns.send_request(to, &request) {
             Ok(()) => self.turn.messages_out += 1,
-            Err(failure) => self.unsent.push(failure),
+            Err(failure) => self.unsent.push(*failure),
         }
     }
 

@@ -12,6 +12,7 @@ use crate::node::gateway::info::REDIS_ROLE;
 use crate::node::gateway::reads::Reads;
 use crate::resp::{self, Command, Protocol, Reply, Transaction};
 use crate::security::Security;
+use crate::types::Time;
 
 /// The size from which replies are passed on before the next one is encoded.
 const PART: usize = 128 * 1024;
@@ -39,6 +40,8 @@ pub(super) struct RespClient {
     replies: VecDeque<(Protocol, Option<Reply>)>,
     /// Requests answered before these.
     answered: u64,
+    /// When the last of those replies left.
+    pub last_reply: Time,
     /// The requests for statements among them, with the most lines that each may get.
     statements: VecDeque<(u64, u32)>,
     pub statement_lines: u32,

@@ -1,6 +1,7 @@
 //! Answers every admitted request in time, whatever holds its coordinator up, and reports a gateway
 //! that makes no progress (Q2).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::admin::findings::{Finding, Kind};
@@ -38,14 +39,24 @@ impl Gateway {
         }
         self.progress.next_check = now + CHECK_INTERVAL;
         let limit = self.settings.timeouts.answer();
-        let (mut overdue, mut oldest, mut last_tag) = (Vec::new(), now, None);
+        let mut overdue = Vec::new();
+        let mut tags = BTreeSet::new();
+        let mut oldest = now;
         for (tag, pending) in self.pending.iter_mut() {
             // A client that does not read its statement holds its own requests up.
             if pending.since < oldest && !self.io.coordinator.is_behind_others(tag) {
                 oldest = pending.since;
             }
-            if now.since(pending.since) >= limit && !matches!(pending.from, Requester::Nobody) {
-                last_tag = last_tag.max(Some(tag));
+            // A long pipeline may take a round for each request (O1).
+            let is_stuck = || match pending.from {
+                Requester::Resp(request) => self
+                    .clients
+                    .get(&request.token)
+                    .is_none_or(|client| now.since(client.last_reply) >= limit),
+                from => !matches!(from, Requester::Nobody),
+            };
+            if now.since(pending.since) >= limit && is_stuck() {
+                tags.insert(tag);
                 overdue.push((
                     std::mem::replace(&mut pending.from, Requester::Nobody),
                     pending.op.clone(),
@@ -54,9 +65,11 @@ impl Gateway {
             }
         }
         self.progress.is_stalled = now.since(oldest.max(self.progress.last)) >= limit / 2;
-        let Some(last_tag) = last_tag else { return };
+        if tags.is_empty() {
+            return;
+        }
         log::warn!("gateway: gives up {} requests that have had no answer for {limit:?}", overdue.len());
-        self.io.coordinator.step(now, Input::GiveUp { last_tag }, &mut self.out);
+        self.io.coordinator.step(now, Input::GiveUp(tags), &mut self.out);
         for (from, op, form) in overdue {
             self.deliver(now, conns, from, (&op, form), timed_out(&op));
         }

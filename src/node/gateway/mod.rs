@@ -541,7 +541,7 @@ impl Gateway {
         for item in received {
             self.io.take(now, item, &mut self.out);
         }
-        let leaving = self.release(conns);
+        let leaving = self.release(now, conns);
         conns.set_pipeline(allowance(self.pending.len()));
         leaving
     }
@@ -575,7 +575,7 @@ impl Gateway {
     }
 
     /// Sends each reply that has no missing reply before it.
-    fn release(&mut self, conns: &mut Conns) -> Vec<usize> {
+    fn release(&mut self, now: Time, conns: &mut Conns) -> Vec<usize> {
         let mut leaving = Vec::new();
         let mut ready = std::mem::take(&mut self.ready);
         ready.append(&mut self.unread);
@@ -587,6 +587,7 @@ impl Gateway {
                 let mut bytes = Vec::new();
                 let count = client.take_replies(&mut bytes);
                 conns.reply(token, count, &bytes);
+                client.last_reply = now;
             }
             if client.has_reply() {
                 self.unread.push(token);

@@ -70,6 +70,8 @@ pub(super) fn waits(op: &Op) -> bool {
 #[derive(Default)]
 pub(super) struct Reads {
     jobs: VecDeque<Job>,
+    /// The number of the latest request that may wait for an entry.
+    last_blocking: Option<u64>,
     accounts: usize,
     /// The entries of the first one so far.
     listing: Listing,
@@ -84,7 +86,8 @@ struct Job {
     began: Option<Time>,
     /// Whether the coordinator has a question of it.
     is_asking: bool,
-    /// `None` if it may block. It might wait for a later request of its own connection.
+    /// `None` if it or an earlier read may block. That read might wait for a later request of its
+    /// own connection.
     place: Option<Place>,
 }
 
@@ -146,7 +149,13 @@ impl Gateway {
             self.served.refused += 1;
             return Some(outcome::overloaded(None));
         }
-        if let Some(job) = client.reads.jobs.back_mut().filter(|job| !job.read.may_block()) {
+        let Reads { jobs, last_blocking, .. } = &mut client.reads;
+        if jobs.back().is_some_and(|job| job.read.may_block()) {
+            *last_blocking = Some(from.number);
+        }
+        if *last_blocking < jobs.front().map(|job| job.number)
+            && let Some(job) = jobs.back_mut()
+        {
             job.place = Some(self.io.coordinator.reserve(from.pipeline(), &op));
         }
         self.reading.push(from.token);

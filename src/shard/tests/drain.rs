@@ -278,3 +278,30 @@ fn later_transactions_do_not_hide_an_earlier_one() {
     assert_eq!(answers(&out)[..2], [(6, Err(Status::Done)), (2, Ok(12))]);
     assert!(shard.reads.drain().watches_nothing());
 }
+
+/// A pipeline pays 1 into the account and passes it on, so the balance is never below 10.
+#[test]
+fn a_read_sees_no_transfer_without_its_predecessor() {
+    let in_and_out = |seq: u64| {
+        let mut blocks = prepare(seq, 1).0.to_vec();
+        let range = Range { session: SESSION, first: seq + 1, count: 1 };
+        let guards = &[command::Guard::new(0, 1)];
+        command::GuardBlock { range, needs_success: false, needs_outcome: false, not_before: 0, guards }
+            .put(&mut blocks);
+        command::put_transfers(
+            &mut blocks,
+            range,
+            &[Transfer { from: AccountId(1), to: AccountId(2), amount: 1 }],
+        );
+        Value(blocks.into())
+    };
+    let (mut shard, now) = shared();
+    turn(&mut shard, now, submit(1, in_and_out(1)));
+    turn(&mut shard, now, read(2, 1));
+    assert_eq!(answers(&turn(&mut shard, now, submit(3, in_and_out(3)))), [(3, Err(Status::Yes))]);
+    assert_eq!(answers(&turn(&mut shard, now, submit(4, commit(1)))), [(4, Err(Status::Done))], "O2");
+    // The pipeline cannot keep the read waiting for ever.
+    assert_eq!(answers(&turn(&mut shard, now, submit(5, in_and_out(5)))), []);
+    let out = turn(&mut shard, now, submit(6, commit(3)));
+    assert_eq!(answers(&out), [(6, Err(Status::Done)), (2, Ok(10)), (5, Err(Status::Yes))]);
+}

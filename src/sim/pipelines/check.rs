@@ -14,6 +14,9 @@ use crate::types::Reason;
 /// The events of each submission, by its memo.
 type Events<'a> = BTreeMap<&'a str, Vec<&'a Event>>;
 
+/// All balances that the model has given to each predictable account.
+type Balances = BTreeMap<Account, BTreeSet<i128>>;
+
 impl World {
     pub(in crate::sim) fn check_pipelines(&mut self) {
         let mut pipelines: BTreeMap<(u32, u64), Vec<&Asked>> = BTreeMap::new();
@@ -28,13 +31,20 @@ impl World {
             events.entry(&event.request.memo).or_default().push(event);
         }
         let mut compared = 0;
+        let mut balances = Balances::new();
         for ((_, number), pipeline) in &pipelines {
             check_votes(pipeline, &events);
             if pipeline[0].pipeline.is_some_and(|id| id.mode == PipelineMode::UntilRefused) {
                 check_stop(pipeline, &events);
             }
             if *number > 0 {
-                compared += compare_with_model(pipeline, &events);
+                compared += compare_with_model(pipeline, &events, &mut balances);
+            }
+        }
+        for (_, asked) in self.all_asked() {
+            if let (Op::Account(account), Some(Outcome::Account(info))) = (&asked.op, definite(asked)) {
+                let has_had = balances.get(account).is_none_or(|all| all.contains(&info.balance));
+                assert!(has_had, "O2: {account} was read with {}, which it never had", info.balance);
             }
         }
         (0..compared).for_each(|_| self.coverage.see(Seen::Sequential));
@@ -84,7 +94,7 @@ fn check_stop(pipeline: &[&Asked], events: &Events<'_>) {
 
 /// Returns the number of answers that the model could predict. A request without a definite answer
 /// may take effect at any time, which makes its accounts unpredictable.
-fn compare_with_model(pipeline: &[&Asked], events: &Events<'_>) -> usize {
+fn compare_with_model(pipeline: &[&Asked], events: &Events<'_>, balances: &mut Balances) -> usize {
     let mut model = Sequential::default();
     let mut unpredictable: BTreeSet<&Account> = BTreeSet::new();
     let mut compared = 0;
@@ -117,6 +127,9 @@ fn compare_with_model(pipeline: &[&Asked], events: &Events<'_>) -> usize {
                     _ => continue,
                 };
                 let expected = model.execute(request);
+                for account in accounts {
+                    balances.entry(account.clone()).or_default().extend(model.balance(account));
+                }
                 assert!(
                     found == expected,
                     "O1: {request} was told {outcome:?}, but in its turn it is {expected:?}"
@@ -126,5 +139,6 @@ fn compare_with_model(pipeline: &[&Asked], events: &Events<'_>) -> usize {
         }
         compared += 1;
     }
+    balances.retain(|account, _| !unpredictable.contains(account));
     compared
 }

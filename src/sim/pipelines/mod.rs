@@ -2,13 +2,14 @@
 //!
 //! In a third of the runs, some clients send their usual operations as a pipeline, which competes
 //! with all others. Further pipelines have *private* accounts, so that a sequential model predicts
-//! each answer. Other clients lock the money of these accounts with transfers that always fail.
+//! each answer. Other clients read these accounts, and lock their money with transfers that always
+//! fail.
 
 mod check;
 mod model;
 
 use crate::ledger::{Account, Amount, Direction, Limit, Request};
-use crate::sim::chaos::Run;
+use crate::sim::chaos::{OPEN_MAX, Run};
 use crate::sim::workload::SplitMix64;
 use crate::two_phase::{Op, PipelineId, PipelineMode};
 
@@ -82,6 +83,13 @@ impl Run {
         let last = self.world.clients.get(&client).and_then(|client| client.asked.get(&last_tag));
         if last.is_none_or(|last| left == 0 && !last.outcomes.is_empty()) {
             return self.begin_pipeline();
+        }
+        if self.pipelines.rng.one_in(8)
+            && let Some(reader) = self.any_client()
+            && self.world.clients[&reader].asked.values().filter(|asked| asked.outcomes.is_empty()).count()
+                < OPEN_MAX
+        {
+            self.world.submit_in(reader, None, Op::Account(self.pipelines.any_account()));
         }
         if left > 0 {
             self.extend_pipeline();

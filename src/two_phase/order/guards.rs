@@ -102,8 +102,14 @@ impl Guards {
     pub(in crate::two_phase) fn put(&self, range: Range, part: usize, out: &mut Vec<u8>) {
         let own = self.edges.iter().filter(|edge| edge.parts & (1 << part) != 0);
         let guards: SmallVec<[Guard; 8]> = own.map(|edge| Guard::new(edge.index, edge.distance)).collect();
-        GuardBlock { range, needs_success: self.needs_success, not_before: self.not_before, guards: &guards }
-            .put(out);
+        GuardBlock {
+            range,
+            needs_success: self.needs_success,
+            needs_outcome: false,
+            not_before: self.not_before,
+            guards: &guards,
+        }
+        .put(out);
     }
 
     /// Whether the foreign votes on a predecessor are firm. `None` while the gate has to wait.

@@ -13,7 +13,7 @@ mod pipeline;
 mod predecessors;
 mod send_ahead;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::bank::Status;
 use crate::bank::numbered::keys::KeyAnswer;
@@ -135,10 +135,10 @@ impl Pipelines {
         loop {
             let place = self.agenda.free.pop_front()?;
             let Some(pipeline) = self.all.get_mut(&place.pipeline) else { continue };
-            match pipeline.start(place.number) {
-                Some((tag, _)) if pipeline.is_stopped() => out.answer(tag, Outcome::Skipped),
-                Some(free) => return Some(free),
-                None => {}
+            let Some((tag, held)) = pipeline.start(place.number) else { continue };
+            match pipeline.early_answer(place.number, &held) {
+                Some(outcome) => out.answer(tag, outcome),
+                None => return Some((tag, held)),
             }
         }
     }
@@ -186,9 +186,9 @@ impl Pipelines {
         }
     }
 
-    /// Refuses the waiting operations up to this tag (Q2).
-    pub(super) fn give_up(&mut self, last_tag: u64, out: &mut Output) {
-        for (tag, held) in self.all.values_mut().flat_map(|pipeline| pipeline.take_overdue(last_tag)) {
+    /// Refuses the waiting operations with these tags (Q2).
+    pub(super) fn give_up(&mut self, given_up: &BTreeSet<u64>, out: &mut Output) {
+        for (tag, held) in self.all.values_mut().flat_map(|pipeline| pipeline.take_overdue(given_up)) {
             let outcome = match held {
                 Held::Txn(txn) => txn.unsent(Reason::NoQuorum),
                 Held::Op(op) => op.unsent(),

@@ -1,6 +1,6 @@
 //! One pipeline: the state of each of its operations, and who waits for whom.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Index;
 
 use super::predecessors::{LastUses, Numbers};
@@ -70,6 +70,8 @@ pub(super) struct Pipeline {
     /// off. Contention therefore wastes about one attempt for each transaction, at most.
     budget: u32,
     is_stopped: bool,
+    /// The operations below this number were waiting when the rules of the bank proved too old.
+    unsupported: u64,
 }
 
 impl Index<u64> for Pipeline {
@@ -92,6 +94,7 @@ impl Pipeline {
             put_off: Vec::new(),
             budget: MAX_BUDGET,
             is_stopped: false,
+            unsupported: 0,
         }
     }
 
@@ -103,8 +106,17 @@ impl Pipeline {
         self.entries.is_empty()
     }
 
-    pub(super) fn is_stopped(&self) -> bool {
-        self.is_stopped
+    /// The answer to a free operation that need not start. Each one of named accounts would
+    /// otherwise wait for newer rules in its turn.
+    pub(super) fn early_answer(&self, number: u64, held: &Held) -> Option<Outcome> {
+        if self.is_stopped {
+            return Some(Outcome::Skipped);
+        }
+        let is_named = match held {
+            Held::Txn(txn) => txn.request().is_some(),
+            Held::Op(op) => matches!(op, Op::Account(_)),
+        };
+        (is_named && number < self.unsupported).then_some(Outcome::Unsupported)
     }
 
     pub(super) fn waiting(&self) -> usize {
@@ -242,15 +254,18 @@ impl Pipeline {
         }
     }
 
-    /// Takes out the waiting operations up to this tag.
-    pub(super) fn take_overdue(&mut self, last_tag: u64) -> Vec<(u64, Held)> {
-        let is_overdue = |number: &u64| self[*number].held.is_some() && self[*number].tag <= last_tag;
+    /// Takes out the waiting operations with these tags.
+    pub(super) fn take_overdue(&mut self, given_up: &BTreeSet<u64>) -> Vec<(u64, Held)> {
+        let is_overdue = |number: &u64| self[*number].held.is_some() && given_up.contains(&self[*number].tag);
         let overdue: Vec<u64> = self.numbers().filter(is_overdue).collect();
         overdue.into_iter().map(|number| self.take(number, State::Started)).collect()
     }
 
     /// Marks the outcome of a repetition, and stops at a failure, if the mode asks for that (O4).
     pub(super) fn judge(&mut self, number: u64, outcome: &mut Outcome, agenda: &mut Agenda) {
+        if matches!(outcome, Outcome::Unsupported) && number >= self.unsupported {
+            self.unsupported = self.numbers().end;
+        }
         match (self.id.mode, &*outcome) {
             (PipelineMode::Overlapping | PipelineMode::LocalOverlap, _) => {}
             (_, Outcome::Stamped(stamp)) if self[number].is_repeated => *outcome = Outcome::Repeated(*stamp),

@@ -56,7 +56,7 @@ fn a_transaction_that_was_given_up_is_never_executed_afterwards() {
     let mut world = narrow_client();
     let sent = world.turn([submit(1, 1, 2)]).send;
     world.turn([submit(2, 1, 2)]);
-    let out = world.turn([submit(3, 1, 2), Input::GiveUp { last_tag: 3 }]);
+    let out = world.turn([submit(3, 1, 2), Input::GiveUp([1, 2, 3].into())]);
     let answers: Vec<_> = out.answers.iter().map(|answer| (answer.tag, answer.outcome.clone())).collect();
     assert_eq!(answers, [3, 2].map(|tag| (tag, Outcome::Aborted(Reason::NoQuorum))));
     world.turn([busy(&sent, S1)]);

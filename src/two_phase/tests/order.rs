@@ -269,10 +269,19 @@ fn an_overdue_transfer_never_starts() {
     let place = shards
         .coordinator
         .reserve(PipelineId { number: 0, mode: PipelineMode::Overlapping }, &Op::Read(AccountId(1)));
-    let last_tag = shards.enqueue(PipelineMode::Overlapping, pay(1, 2, 1));
+    let overdue = shards.enqueue(PipelineMode::Overlapping, pay(1, 2, 1));
     shards.round();
-    shards.step(Input::GiveUp { last_tag });
+    shards.step(Input::GiveUp([overdue].into()));
     shards.coordinator.release(place);
     assert_eq!(shards.run([Op::Read(AccountId(1))]), [Outcome::Balance(1000)], "Q2");
-    assert_eq!(shards.answers[&last_tag], Outcome::Aborted(Reason::NoQuorum));
+    assert_eq!(shards.answers[&overdue], Outcome::Aborted(Reason::NoQuorum));
+}
+
+#[test]
+fn a_pipeline_waits_only_once_for_newer_rules() {
+    let mut world = World::client();
+    let pipeline = PipelineId { number: 0, mode: PipelineMode::Overlapping };
+    world.turn((1..=5).map(|tag| Input::Enqueue { pipeline, tag, op: payout(tag as u16) }));
+    let answers = world.later(Timeouts::default().read(), []).answers;
+    assert_eq!(answers.iter().filter(|answer| answer.outcome == Outcome::Unsupported).count(), 5);
 }

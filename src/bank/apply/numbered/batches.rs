@@ -48,7 +48,7 @@ impl Bank {
         let mut ahead = TransfersAhead::new(records);
         for index in 0..records.len() {
             let (id, transfer) = (range.id(seq(index)), ahead.take(self, index));
-            if !guards_hold(&mut guards, session, id, index - statuses.len()) {
+            if !guards_hold(&mut guards, session, id, (index - statuses.len(), success)) {
                 succeed(statuses, session, effects, index);
                 session.record(id, None, PUT_OFF);
                 statuses.push(self.refusal(Status::Aborted(Reason::LockContention)));
