@@ -197,6 +197,7 @@ impl Coordinator {
     pub(super) fn is_idle(&self, link: &ShardLink) -> bool {
         self.links.is_lazy()
             && link.tasks.is_empty()
+            && !self.links.is_watched(link.shard)
             && !self.admission.has_waiting()
             && !self.waiters.need_leaders()
     }
@@ -364,7 +365,7 @@ impl Coordinator {
             // The first shard that answers opens the session.
             let opens = self.session().is_none() && !self.admission.has_waiting();
             let all = self.links.shards().filter(|shard| opens || participants.contains(shard));
-            all.for_each(|shard| self.links.search_if_idle(now, shard));
+            all.for_each(|shard| self.links.search_unless_watched(now, shard));
         }
     }
 }

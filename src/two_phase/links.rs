@@ -14,6 +14,8 @@ pub(super) struct Links {
     roster: Roster,
     /// Whether the leader of a shard is searched for only while there is a task for it.
     is_lazy: bool,
+    /// Whether shards without a majority are probed without a task, because pipelines wait.
+    watches_outages: bool,
     next_task: TaskId,
     next_request: u64,
 }
@@ -35,7 +37,7 @@ impl DerefMut for Links {
 impl Links {
     pub(super) fn new(roster: Roster, now: Time) -> Links {
         let all = roster.shards().map(|shard| ShardLink::new(shard, roster.servers_of(shard), now)).collect();
-        Links { all, roster, is_lazy: false, next_task: 1, next_request: 1 }
+        Links { all, roster, is_lazy: false, watches_outages: false, next_task: 1, next_request: 1 }
     }
 
     pub(super) fn into_lazy(self) -> Links {
@@ -103,6 +105,25 @@ impl Links {
         }
     }
 
+    /// Keeps probing the shards without a majority while operations wait in pipelines. Each of them
+    /// would otherwise begin a search of its own, one after the other (Q2).
+    pub(super) fn watch_outages(&mut self, pipelines_wait: impl FnOnce() -> bool) {
+        self.watches_outages = self.shards().any(|shard| self.lacks_quorum(shard)) && pipelines_wait();
+    }
+
+    /// Whether a shard lacks a majority, and has been probed ever since.
+    pub(super) fn is_watched(&self, shard: ShardId) -> bool {
+        self.watches_outages && self.lacks_quorum(shard) && !self.all[shard.index()].was_idle
+    }
+
+    /// Like [`Links::search_if_idle`], for an operation that is refused if the shard lacks a
+    /// majority.
+    pub(super) fn search_unless_watched(&mut self, now: Time, shard: ShardId) {
+        if !self.is_watched(shard) {
+            self.search_if_idle(now, shard);
+        }
+    }
+
     pub(super) fn add_task(&mut self, shard: ShardId, kind: TaskKind) -> TaskId {
         let id = self.next_task;
         self.next_task += 1;
@@ -123,7 +144,7 @@ impl Links {
 
     /// Adds the task for a question. Returns `false` if the shard is known to lack a majority.
     pub(super) fn add_read(&mut self, now: Time, tag: u64, shard: ShardId, question: Question) -> bool {
-        if self.is_lazy() && self.all[shard.index()].tasks.is_empty() {
+        if self.is_lazy() && self.all[shard.index()].tasks.is_empty() && !self.is_watched(shard) {
             self.search_if_idle(now, shard);
         } else if self.lacks_quorum(shard) {
             return false;

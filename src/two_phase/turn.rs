@@ -27,7 +27,9 @@ impl Coordinator {
                 self.enter_no_quorum(now, index, out);
             }
         }
+        self.links.watch_outages(|| self.pipelines.0.waiting() > 0);
         self.begin_operations(now, earlier_answers, out);
+        self.links.watch_outages(|| self.pipelines.0.waiting() > 0);
         let held = flow_control::held_groups(now, &self.groups, &self.links, &self.timeouts, &self.limits);
         for index in 0..self.links.len() {
             self.flush(now, index, &held, out);

@@ -20,7 +20,7 @@ use crate::bank::numbered::keys::KeyAnswer;
 use crate::hash::DenseMap;
 use crate::two_phase::group::{Group, Told};
 use crate::two_phase::groups::Groups;
-use crate::two_phase::io::{Answer, Event, Op, Outcome, Output, PipelineId};
+use crate::two_phase::io::{Answer, Event, Op, Output, PipelineId};
 use crate::types::Reason;
 use guards::Gates;
 use pipeline::{Pipeline, State};

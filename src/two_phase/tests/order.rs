@@ -285,3 +285,14 @@ fn a_pipeline_waits_only_once_for_newer_rules() {
     let answers = world.later(Timeouts::default().read(), []).answers;
     assert_eq!(answers.iter().filter(|answer| answer.outcome == Outcome::Unsupported).count(), 5);
 }
+
+#[test]
+fn a_gateway_searches_only_once_for_a_dead_shard_of_a_pipeline() {
+    let mut world = World::new(Coordinator::hosted(TOPOLOGY, Timeouts::default(), START));
+    world.leading = vec![S1];
+    let pipeline = PipelineId { number: 0, mode: PipelineMode::Overlapping };
+    let ops = (1..=6).zip([pay(3, 4, 1), Op::Read(AccountId(3))].into_iter().cycle());
+    world.turn([Input::Disconnected(S2)]);
+    world.turn(ops.map(|(tag, op)| Input::Enqueue { pipeline, tag, op }));
+    assert_eq!(world.later(Timeouts::default().election() * 2, []).answers.len(), 6, "Q2");
+}
