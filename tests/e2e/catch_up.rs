@@ -10,7 +10,7 @@ use serde_json::Value;
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
 
-use crate::support::processes::Processes;
+use crate::support::processes::{Guest, Processes};
 use crate::support::{Running, bank, eventually, numbered, put, run};
 
 /// Runs transfers until `stop` is set, and counts the committed ones. The others lack money or meet
@@ -21,8 +21,10 @@ fn load(dir: &Path, config: &str, topology: Topology, stop: &AtomicBool, committ
         if stop.load(Ordering::Relaxed) {
             return;
         }
-        let file = put(dir, "load.csv", &random_set_file(seed, &topology, 40_000, &options));
-        let ran = Running::start(bank(&["run", &file, "--config", config, "--json"])).finish().with_code(0);
+        let file = put(dir, "load.csv", &random_set_file(seed, &topology, 4_000, &options));
+        let ran = Running::start(bank(&["run", &file, "--config", config, "--json", "--in-flight", "64"]))
+            .finish()
+            .with_code(0);
         // Checking every report against the schema would take longer than the load itself.
         let set: Value =
             if seed == 0 { ran.sets().remove(0) } else { serde_json::from_str(&ran.out).expect("JSON") };
@@ -63,9 +65,15 @@ fn a_server_that_was_away_for_long_goes_on_from_a_snapshot() {
     all.kill(3);
     let known = *slots_with_values(&all.place(3), 1).last().expect("it was there for a while");
     let last = numbered(&all.place(3), "wal-", ".seg").pop().expect("a log");
+    // A plain transfer takes only a few bytes of the log. This list is refused, and takes 24 KB.
+    let filler = format!("TRANSACT 1 KEY filler{}", " TRANSFER 1 2 9999".repeat(1000));
+    let words: Vec<String> = filler.split(' ').map(|word| format!("${}\r\n{word}", word.len())).collect();
+    let filler = format!("*{}\r\n{}", words.len(), words.join("\r\n"));
+    let mut guest = Guest::of(&all, 1);
     for other in [1, 2] {
         eventually("the log is gone that leads on from there", || {
             assert!(!client.is_finished(), "the load has ended");
+            (0..10).for_each(|_| assert!(guest.ask(&filler).starts_with('-')));
             let kept = numbered(&all.place(other), "wal-", ".seg");
             (kept[0] > last && slots_with_values(&all.place(other), 1)[0] > known + 1).then_some(())
         });

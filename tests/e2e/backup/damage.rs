@@ -12,10 +12,11 @@ const TOPOLOGY: Topology =
     Topology { clusters: 2, servers_per_cluster: 3, accounts: 4, initial_balance: 1000 };
 
 /// Lets account 1 pay one unit this often to each of two accounts, one of them in the other shard.
+/// Each transfer has a slot of its own.
 fn pay(bank: &Path, times: usize) {
     let rows: Vec<String> = (0..times).flat_map(|_| ["(1, 2, 1)".into(), "(1, 3, 1)".into()]).collect();
     let file = put(bank.parent().expect("a parent"), "pay.csv", &set_text(1, &TOPOLOGY, &rows));
-    let shape = ["--clusters", "2", "--accounts", "4", "--balance", "1000"];
+    let shape = ["--clusters", "2", "--accounts", "4", "--balance", "1000", "--in-flight", "1"];
     run(&[&["run", &file, "--json", "--data-dir", &text(bank)], &shape[..]].concat()).with_code(0);
 }
 
