@@ -304,6 +304,16 @@ fn the_sides_of_a_transaction_must_agree() {
     assert_finds(lacking.sources(), &[], &["D3, S7: its state gives ", "D3 lacks its side"]);
 }
 
+/// The other sides came during the audit, so the missing lock proves nothing.
+#[test]
+fn a_side_is_lost_if_its_shard_is_settled_beyond_it() {
+    let mut lacking = Story::new();
+    lacking.events[2].pop();
+    let mut sources = lacking.sources();
+    sources.shards.iter_mut().flatten().for_each(|source| source.claim.earlier_length = Some(0));
+    assert_finds(sources, &[], &["D3, S7: its state gives ", "D3 lacks its side"]);
+}
+
 #[test]
 fn a_balance_that_the_journal_does_not_explain_is_named() {
     let mut sources = Story::new().sources();

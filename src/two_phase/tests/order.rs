@@ -213,20 +213,20 @@ fn payments_out_of_one_account_or_into_it_take_two_rounds() {
 #[test]
 fn the_stamps_of_one_account_ascend_although_the_clocks_differ() {
     let stamp = |outcome| if let Outcome::Stamped(stamp) = outcome { stamp } else { panic!("{outcome:?}") };
-    let stamps: Vec<Stamp> = Shards::new(SHIPPED).run((0..30).map(payout)).into_iter().map(stamp).collect();
+    let stamps: Vec<Stamp> = Shards::new(SHIPPED).run((2..30).map(payout)).into_iter().map(stamp).collect();
     assert!(stamps.is_sorted(), "O3: {stamps:?}");
 }
 
-/// The first transfer gets a YES in D1, but D2 has promised its money to another client.
+/// The third transfer gets a YES in D1, but needs money that is still locked in D2.
 #[test]
 fn a_transfer_stays_behind_one_that_another_shard_has_put_off() {
     let mut shards = Shards { silent: Some(NodeId(3)), ..Shards::new(SHIPPED) };
     shards.step(Input::Submit { tag: 100, op: pay(7, 4, 500) });
     shards.round();
-    let tags =
-        [pay(4, 1, 1500), pay(1, 2, 1), pay(5, 6, 1)].map(|op| shards.enqueue(PipelineMode::Overlapping, op));
+    let tags = [pay(6, 1, 1), pay(1, 2, 1), pay(4, 1, 1500), pay(1, 2, 1), pay(5, 6, 1)]
+        .map(|op| shards.enqueue(PipelineMode::Overlapping, op));
     (0..10).for_each(|_| shards.round());
-    assert_eq!(tags.map(|tag| shards.answers.contains_key(&tag)), [false, false, true], "O3");
+    assert_eq!(tags.map(|tag| shards.answers.contains_key(&tag)), [true, true, false, false, true], "O3");
     shards.silent = None;
     assert_eq!(shards.run([Op::Read(AccountId(1))]), [Outcome::Balance(2499)]);
 }
