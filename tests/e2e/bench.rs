@@ -101,9 +101,10 @@ fn a_short_run_measures_whole_batches() {
 #[cfg_attr(feature = "full", test)]
 fn a_fixed_rate_is_kept_and_processes_are_measured() {
     let shape = ["--processes", "--batch", "10", "--rate", "1000", "--mix", "smallbank", "--json"];
-    let said = object(bench(&shape));
+    // A busy machine would answer the batches of a warm-up during the measurement.
+    let said = object(run(&[&["bench", "--transfers", "2000", "--warm-up", "0"], &shape[..]].concat()));
     let asked = number(&said, "/latency_us/transfer/count") + number(&said, "/latency_us/read/count");
-    assert!(asked <= 1000.0 * number(&said, "/seconds") + 100.0, "{said}");
+    assert!(asked <= 1000.0 * number(&said, "/seconds") + 11.0, "{said}");
     for server in ["S1", "S2", "S3"] {
         assert!(number(&said, &format!("/rss_bytes/{server}")) > 1e6, "{said}");
         assert!(number(&said, &format!("/cpu_ns_per_transfer_by/{server}")) > 0.0, "{said}");

@@ -173,7 +173,7 @@ fn the_way_of_saving_changes_nothing() {
 
 #[cfg_attr(feature = "full", test)]
 fn a_wrong_separator_does_not_spoil_the_search_for_the_header() {
-    let rows = format!("l,a/E,b/E,1,,{}\n", "x".repeat(600_000)).repeat(2);
+    let rows = ["l", "m"].map(|key| format!("{key},a/E,b/E,1,,{}\n", "x".repeat(600_000))).concat();
     let file = format!("key,from,to,amount,memo,other\nk,a/E,b/E,1,\"a;\",\n{rows}");
     assert_eq!(requests(file, Contents::Transfers).len(), 3);
 }
