@@ -160,12 +160,12 @@ impl Drain {
     }
 
     /// Whether a transaction of this slot may take effect before a predecessor whose vote is
-    /// withheld.
+    /// withheld. A refused one counts too, because it lets its own successors pass.
     fn is_overtaken(&self, bank: &Bank, value: &Value) -> bool {
         let drained = |id| self.later.accounts_of(id).filter(|account| self.awaited.contains(account));
         let overtakes = |(successor, predecessor)| {
             drained(predecessor).any(|account| drained(successor).all(|other| other != account))
-                && bank.sessions().lookup(successor).is_some_and(|vote| vote.is_firm(true))
+                && bank.sessions().lookup(successor).is_some_and(|vote| vote.is_firm(false))
         };
         command::blocks(&value.0)
             .any(|block| matches!(block, Ok(Command::Guards(guards)) if guards.edges().any(overtakes)))

@@ -305,3 +305,21 @@ fn a_read_sees_no_transfer_without_its_predecessor() {
     let out = turn(&mut shard, now, submit(6, commit(3)));
     assert_eq!(answers(&out), [(6, Err(Status::Done)), (2, Ok(10)), (5, Err(Status::Yes))]);
 }
+
+/// As above, but a refused transfer stands between the two.
+#[test]
+fn a_refusal_hides_no_predecessor_from_a_read() {
+    let (mut shard, now) = shared();
+    turn(&mut shard, now, submit(1, prepare(1, 1)));
+    turn(&mut shard, now, read(2, 1));
+    let mut blocks = prepare(2, 1).0.to_vec();
+    let range = Range { session: SESSION, first: 3, count: 2 };
+    let guards = &[0, 1].map(|index| command::Guard::new(index, 1));
+    command::GuardBlock { range, needs_success: false, needs_outcome: false, not_before: 0, guards }
+        .put(&mut blocks);
+    let transfers = [999, 1].map(|amount| Transfer { from: AccountId(1), to: AccountId(2), amount });
+    command::put_transfers(&mut blocks, range, &transfers);
+    turn(&mut shard, now, submit(3, Value(blocks.into())));
+    assert_eq!(answers(&turn(&mut shard, now, submit(4, commit(1)))), [(4, Err(Status::Done))], "O2");
+    assert_eq!(answers(&turn(&mut shard, now, submit(5, commit(2)))), [(5, Err(Status::Done)), (2, Ok(11))]);
+}
