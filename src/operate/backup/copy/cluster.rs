@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use super::{ShardLog, Source};
-use crate::bank::{Bank, Effects, command};
+use crate::bank::{Anchor, Bank, Effects, command};
 use crate::config::{Topology, limits};
 use crate::exit::CommandError;
 use crate::paxos::choose;
@@ -55,6 +55,17 @@ pub(super) struct Decided {
     /// The newest state that a disk can start from.
     base: Bank,
     values: BTreeMap<Slot, Value>,
+    /// The last states of the disks whose logs do not reach `base`. Only its journal can show that
+    /// they belong to the same history.
+    pub behind: Vec<JournalEnd>,
+}
+
+/// The end of the journal in some state of a source.
+pub(super) struct JournalEnd {
+    pub source: String,
+    pub head: Anchor,
+    /// The slot of that state, if the source knows it as decided.
+    pub decided: Option<Slot>,
 }
 
 impl<'a, D: Disk> ServerLog<'a, D> {
@@ -138,13 +149,13 @@ impl<'a, D: Disk> Cluster<'a, D> {
         }
         self.trusts_any = true;
         let values = self.decided_values()?;
-        self.follow(Decided { base, values }, Slot(u64::MAX))
+        self.follow(Decided { base, values, behind: Vec::new() }, Slot(u64::MAX))
     }
 
     /// Continues a state with decided values and votes, as far as they have no gap.
     fn follow(
         &self,
-        Decided { base, values: decided }: Decided,
+        Decided { base, values: decided, .. }: Decided,
         newest: Slot,
     ) -> Result<ShardLog, CommandError> {
         let mut members = base.members().clone();
@@ -270,13 +281,14 @@ impl<'a, D: Disk> Cluster<'a, D> {
         let (topology, shard) = (self.topology, self.shard);
         let mut base: Option<(&str, Bank)> = None;
         let mut compared = Vec::new();
+        let mut behind = Vec::new();
         for disk in self.disks.iter_mut().filter(|disk| disk.start() <= newest) {
             // A disk that waits for its first snapshot, or has lost it, holds no state.
             let is_blank = disk.snapshot.is_none() && disk.promise.decided == Slot::ZERO;
             if is_blank || compared.contains(&disk.snapshot) {
                 continue;
             }
-            let bank = match drive::load(topology, shard, disk.snapshot, &mut disk.wal) {
+            let mut bank = match drive::load(topology, shard, disk.snapshot, &mut disk.wal) {
                 Ok(bank) => bank,
                 Err(e @ StorageError::Unusable(_)) => return Err(CommandError::failure(e).about(shard)),
                 Err(e) => {
@@ -288,13 +300,24 @@ impl<'a, D: Disk> Cluster<'a, D> {
             match &base {
                 None => base = Some((disk.name, bank)),
                 Some((name, later)) => {
-                    if let Some(what) = difference(shard, bank, &values, later) {
+                    if let Some(what) = difference(shard, &mut bank, &values, later) {
                         return Err(contradict(shard, name, disk.name, what));
+                    }
+                    if bank.applied() < later.applied() {
+                        behind.push(JournalEnd {
+                            source: disk.name.into(),
+                            head: bank.ledger().head(),
+                            decided: Some(bank.applied()),
+                        });
                     }
                 }
             }
         }
-        Ok(Decided { base: base.map_or_else(|| Bank::new(topology, shard), |(_, bank)| bank), values })
+        Ok(Decided {
+            base: base.map_or_else(|| Bank::new(topology, shard), |(_, bank)| bank),
+            values,
+            behind,
+        })
     }
 
     /// P2: a ballot has one value for each slot.
@@ -336,10 +359,11 @@ impl<'a, D: Disk> Cluster<'a, D> {
     }
 }
 
-/// Says why `later` is no state that `bank` leads to, if the values show that.
+/// Says why `later` is no state that `bank` leads to, if the values show that. It applies them
+/// up to their first gap.
 fn difference(
     shard: ShardId,
-    mut bank: Bank,
+    bank: &mut Bank,
     values: &BTreeMap<Slot, Value>,
     later: &Bank,
 ) -> Option<String> {

@@ -237,3 +237,15 @@ fn a_backup_bridges_a_damaged_slot() {
         assert!(recovered.summary[1].contains("from the backup copy and then S4"), "{:?}", recovered.summary);
     }
 }
+
+#[test]
+fn a_snapshot_hides_no_other_history_of_a_shorter_log() {
+    let common = History::with_accounts();
+    let longer = common.and_deposits(&[1, 2, 3]);
+    let beside = |amount| {
+        let shorter = common.and_deposits(&[amount]).disk(6, false, &[]);
+        longer.recover_from(&[longer.disk(4, true, &[]), longer.disk(5, true, &[]), shorter], &[])
+    };
+    assert_eq!(balance(&beside(1).expect("the disk only lags")), 6);
+    assert!(refusal(beside(5000)).contains("has run again from an older copy"), "R1");
+}

@@ -4,25 +4,17 @@
 //! leader can overrule, so a difference that these may explain is only reported.
 
 use super::Remains;
-use crate::bank::{Anchor, Bank};
+use crate::bank::Bank;
 use crate::config::Topology;
 use crate::exit::CommandError;
 use crate::operate::backup::GivenBackup;
 use crate::operate::backup::copy::ShardLog;
-use crate::operate::backup::copy::cluster::Cluster;
+use crate::operate::backup::copy::cluster::{Cluster, JournalEnd};
 use crate::operate::backup::journal::Verified;
 use crate::types::Slot;
 use crate::wal::Disk;
 
 const REMEDY: &str = "leave out the source whose transactions you give up";
-
-/// The end of the journal in some state of a source.
-pub(super) struct JournalEnd {
-    source: String,
-    head: Anchor,
-    /// The slot of that state, if the source knows it as decided.
-    decided: Option<Slot>,
-}
 
 impl Remains {
     /// Considers all backups, the oldest first.

@@ -7,8 +7,7 @@ mod backups;
 
 use std::collections::BTreeSet;
 
-use self::backups::JournalEnd;
-use super::cluster::Cluster;
+use super::cluster::{Cluster, JournalEnd};
 use super::{ShardLog, Sorted, Source, check_origins, remembered, sort};
 use crate::bank::reconcile::Survivor;
 use crate::bank::{Bank, Committed, Effects, commit_list};
@@ -171,7 +170,7 @@ pub(crate) fn read<D: Disk, F: Fn() -> D>(
         let mut cluster = Cluster::open(topology, shard, dirs);
         let whole = cluster.read(Slot(u64::MAX)).ok().filter(|log| log.lost.is_none());
         cluster.trusts_any = whole.is_none();
-        cluster.compare(Slot(u64::MAX))?;
+        let journal_ends = cluster.compare(Slot(u64::MAX))?.behind;
         let log = whole.or_else(|| cluster.read(Slot(u64::MAX)).ok());
         let log = log.unwrap_or_else(|| ShardLog::of(shard, Bank::new(topology, shard), Slot::ZERO));
         faults.append(&mut cluster.faults);
@@ -186,7 +185,7 @@ pub(crate) fn read<D: Disk, F: Fn() -> D>(
             is_whole: !cluster.trusts_any,
             known,
             remembered: known,
-            journal_ends: Vec::new(),
+            journal_ends,
             differing: BTreeSet::new(),
             cut: None,
         });
