@@ -251,6 +251,9 @@ impl Coordinator {
             // B4: the time limit of a key counts from now, so such a transaction passes admission
             // before it waits.
             op if may_start || op.intent().is_some() => return self.submit(now, tag, op, out),
+            Op::Transfer(transfer) if let Some(homes) = self.usual_homes(transfer) => {
+                Ok(Txn::plain(transfer, Participants::pair(homes)))
+            }
             Op::Transfer(transfer) => Txn::transfer(&self.topology, None, transfer),
             Op::Transaction { id: None, transfers } => Txn::transfers(&self.topology, None, transfers),
             Op::Ledger { request, user } => Ok(Txn::ledger(&self.topology, request, user)),
@@ -278,11 +281,7 @@ impl Coordinator {
     #[inline(always)]
     pub(crate) fn submit_transfer(&mut self, now: Time, tag: u64, transfer: Transfer, out: &mut Output) {
         self.dormant = false;
-        match self
-            .placement
-            .first_homes_of(transfer.from, transfer.to)
-            .filter(|_| check_form(&transfer).is_ok())
-        {
+        match self.usual_homes(transfer) {
             Some((from, to)) => {
                 if self.links.is_lazy() {
                     self.find_leaders(now, &[from, to]);
@@ -291,6 +290,12 @@ impl Coordinator {
             }
             None => self.submit(now, tag, Op::Transfer(transfer), out),
         }
+    }
+
+    /// The shards of a valid transfer between accounts with which the bank began.
+    #[inline(always)]
+    fn usual_homes(&self, transfer: Transfer) -> Option<(ShardId, ShardId)> {
+        self.placement.first_homes_of(transfer.from, transfer.to).filter(|_| check_form(&transfer).is_ok())
     }
 
     /// Like [`Coordinator::submit_transfer`], for an [`Op::Ledger`]. Usually all shards are known

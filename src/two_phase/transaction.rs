@@ -178,6 +178,11 @@ impl Txn {
         Txn::without_key(topology, id, Body::Transfer(transfer))
     }
 
+    /// A transfer without id or key that is known to be valid.
+    pub(crate) fn plain(transfer: Transfer, participants: Participants) -> Txn {
+        Txn { body: Body::Transfer(transfer), identity: Identity::Anonymous, participants }
+    }
+
     /// One or more transfers that take effect together, under their client's id, if there is one.
     pub(crate) fn transfers(topology: &Topology, id: Option<TxnId>, all: Transfers) -> Result<Txn, Reason> {
         Txn::without_key(topology, id, Body::new(all, Intent::Pay))
@@ -371,11 +376,7 @@ impl Contents {
     /// Transaction `i` of a group with these participants.
     pub(crate) fn txn(&self, i: usize, participants: &[ShardId]) -> Txn {
         match self {
-            Contents::Plain(transfers) => Txn {
-                body: Body::Transfer(transfers[i]),
-                identity: Identity::Anonymous,
-                participants: Participants::of(participants),
-            },
+            Contents::Plain(transfers) => Txn::plain(transfers[i], Participants::of(participants)),
             Contents::Txns(txns) => txns[i].clone(),
         }
     }

@@ -3,7 +3,6 @@
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::flow_control;
 use crate::two_phase::io::Output;
-use crate::two_phase::link::ShardLink;
 use crate::two_phase::message::Request;
 use crate::two_phase::order::Sender;
 use crate::types::Time;
@@ -27,9 +26,9 @@ impl Coordinator {
                 self.enter_no_quorum(now, index, out);
             }
         }
-        self.links.watch_outages(|| self.pipelines.0.waiting() > 0);
+        self.links.watch_outages(|| self.pipelines.0.has_waiting());
         self.begin_operations(now, earlier_answers, out);
-        self.links.watch_outages(|| self.pipelines.0.waiting() > 0);
+        self.links.watch_outages(|| self.pipelines.0.has_waiting());
         let held = flow_control::held_groups(now, &self.groups, &self.links, &self.timeouts, &self.limits);
         for index in 0..self.links.len() {
             self.flush(now, index, &held, out);
@@ -39,7 +38,7 @@ impl Coordinator {
         self.dormant = self.links.is_lazy()
             && self.admission.is_at_rest()
             && self.waiters.is_empty()
-            && self.links.iter().all(ShardLink::is_quiet);
+            && self.links.iter().all(|link| link.is_quiet() && !self.links.is_watched(link.shard));
         if self.dormant {
             // T8: the last waiter may have been answered after the probes, and no turn follows.
             self.links.iter_mut().for_each(|link| link.was_idle = true);

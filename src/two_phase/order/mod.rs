@@ -53,6 +53,8 @@ pub(super) struct Pipelines {
     places: DenseMap<u64, Place>,
     agenda: Agenda,
     gates: Gates,
+    /// The number of operations that the caller runs itself.
+    reserved: usize,
     /// Whether a vote has shown that locks are exclusive, so that a transaction would only meet the
     /// lock of its predecessor.
     locks_exclude: bool,
@@ -73,6 +75,11 @@ impl Pipelines {
     /// The number of operations that wait for their predecessors.
     pub(super) fn waiting(&self) -> usize {
         self.all.values().map(Pipeline::waiting).sum()
+    }
+
+    /// Whether operations wait here, or with the caller.
+    pub(super) fn has_waiting(&self) -> bool {
+        self.reserved > 0 || self.waiting() > 0
     }
 
     /// Whether this operation has unanswered predecessors.
@@ -104,11 +111,18 @@ impl Pipelines {
 
     /// Adds an operation that the caller runs itself.
     pub(super) fn reserve(&mut self, id: PipelineId, op: &Op) -> Place {
+        self.reserved += 1;
         self.all.entry(id.number).or_insert_with(|| Pipeline::new(id, self.salt)).push(0, op)
     }
 
-    /// Ends an operation, so that its successors can go on.
+    /// Ends a reserved operation.
     pub(super) fn release(&mut self, place: Place) {
+        self.reserved -= 1;
+        self.end(place);
+    }
+
+    /// Ends an operation, so that its successors can go on.
+    fn end(&mut self, place: Place) {
         let pipeline = pipeline_at(&mut self.all, place);
         pipeline.end(place.number, &mut self.agenda);
         if pipeline.is_empty() {
@@ -125,7 +139,7 @@ impl Pipelines {
         for Answer { tag, outcome, .. } in answers {
             let Some(place) = self.places.remove(tag) else { continue };
             pipeline_at(&mut self.all, place).judge(place.number, outcome, &mut self.agenda);
-            self.release(place);
+            self.end(place);
         }
     }
 

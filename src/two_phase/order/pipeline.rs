@@ -49,7 +49,7 @@ pub(super) struct Entry {
     pub awaited: u32,
     predecessors: Numbers,
     successors: Numbers,
-    held: Option<Box<Held>>,
+    held: Option<Held>,
     is_guarded: bool,
     is_repeated: bool,
 }
@@ -174,7 +174,7 @@ impl Pipeline {
     fn store(&mut self, number: u64, held: Held, state: State) {
         self.waiting += 1;
         let entry = self.entry(number);
-        entry.held = Some(Box::new(held));
+        entry.held = Some(held);
         entry.state = state;
     }
 
@@ -182,7 +182,7 @@ impl Pipeline {
         self.waiting -= 1;
         let entry = self.entry(number);
         entry.state = state;
-        (entry.tag, *entry.held.take().expect("O1: an operation starts once"))
+        (entry.tag, entry.held.take().expect("O1: an operation starts once"))
     }
 
     fn is_free(&self, number: u64) -> bool {
@@ -211,7 +211,7 @@ impl Pipeline {
         if !may_send || self.state(number) != State::Waiting {
             return None;
         }
-        if let Some(Held::Txn(txn)) = self[number].held.as_deref() { Some(txn) } else { None }
+        if let Some(Held::Txn(txn)) = &self[number].held { Some(txn) } else { None }
     }
 
     /// Takes out a [candidate](Pipeline::candidate) for this batch.

@@ -296,3 +296,15 @@ fn a_gateway_searches_only_once_for_a_dead_shard_of_a_pipeline() {
     world.turn(ops.map(|(tag, op)| Input::Enqueue { pipeline, tag, op }));
     assert_eq!(world.later(Timeouts::default().election() * 2, []).answers.len(), 6, "Q2");
 }
+
+#[test]
+fn reads_that_a_gateway_runs_itself_share_that_search() {
+    let mut world = World::new(Coordinator::hosted(TOPOLOGY, Timeouts::default(), START));
+    world.leading = vec![S1];
+    let op = Op::Read(AccountId(3));
+    world.coordinator.reserve(PipelineId { number: 0, mode: PipelineMode::Overlapping }, &op);
+    world.turn([Input::Disconnected(S2)]);
+    world.turn([Input::Submit { tag: 1, op: op.clone() }]);
+    assert_eq!(world.later(Timeouts::default().election() * 2, []).answers.len(), 1);
+    assert_eq!(world.turn([Input::Submit { tag: 2, op }]).answers.len(), 1, "Q2");
+}
