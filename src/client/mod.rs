@@ -108,6 +108,7 @@ mod ordered;
 pub(crate) mod relay;
 mod schedule;
 mod session;
+pub(crate) mod window;
 
 use std::path::Path;
 use std::sync::Arc;

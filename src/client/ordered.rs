@@ -4,12 +4,13 @@
 //! stops when a transaction has no definite result, and the next sequence begins with it.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::client::call::PAUSE;
 use crate::client::keyed::UNSUPPORTED;
 use crate::client::ledger::{lasts, with_made_up_key};
 use crate::client::relay::{MAX_IN_FLIGHT, Reply};
+use crate::client::window::Window;
 use crate::client::{Bank, Error};
 use crate::ledger::{Request, Stamp};
 use crate::net::call::named::encode_sequence;
@@ -18,8 +19,6 @@ use crate::types::Reason;
 
 /// The length of the first sequence. Its transactions may take a round each, and have one answer.
 const FIRST_WINDOW: usize = 256;
-/// Sequences grow while they take less time than this.
-const SEQUENCE_TIME: Duration = Duration::from_millis(500);
 
 /// A transaction of an ordered call that has taken effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,9 +39,17 @@ struct Open {
     is_contended: bool,
 }
 
+/// The errors with which a call ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Until {
+    End,
+    Denial,
+    Refusal,
+}
+
 struct OrderedCall<'a> {
     bank: &'a Bank,
-    stops_at_refusal: bool,
+    until: Until,
     open: VecDeque<Open>,
     results: Vec<Option<Result<Executed, Error>>>,
     /// The last cause that a server gave for rejecting this client.
@@ -61,7 +68,7 @@ impl Bank {
         &self,
         requests: impl IntoIterator<Item = Request>,
     ) -> Vec<Result<Executed, Error>> {
-        OrderedCall::new(self, requests, false).run()
+        OrderedCall::new(self, requests, Until::End).run()
     }
 
     /// Like [`Bank::execute_in_order`], but each transaction takes effect only if all earlier ones
@@ -73,12 +80,20 @@ impl Bank {
         &self,
         requests: impl IntoIterator<Item = Request>,
     ) -> Vec<Result<Executed, Error>> {
-        OrderedCall::new(self, requests, true).run()
+        OrderedCall::new(self, requests, Until::Refusal).run()
+    }
+
+    /// Like [`Bank::execute_in_order`], but the results end with the first [`Error::Denied`].
+    pub(crate) fn execute_until_denied(
+        &self,
+        requests: impl IntoIterator<Item = Request>,
+    ) -> Vec<Result<Executed, Error>> {
+        OrderedCall::new(self, requests, Until::Denial).run()
     }
 }
 
 impl<'a> OrderedCall<'a> {
-    fn new(bank: &'a Bank, requests: impl IntoIterator<Item = Request>, stops_at_refusal: bool) -> Self {
+    fn new(bank: &'a Bank, requests: impl IntoIterator<Item = Request>, until: Until) -> Self {
         let mut open = VecDeque::new();
         let mut results = Vec::new();
         for (number, request) in requests.into_iter().enumerate() {
@@ -90,24 +105,22 @@ impl<'a> OrderedCall<'a> {
                     is_unsure: false,
                     is_contended: false,
                 });
-            } else if stops_at_refusal {
+            } else if until == Until::Refusal {
                 break;
             }
         }
-        OrderedCall { bank, stops_at_refusal, open, results, refusal: None }
+        OrderedCall { bank, until, open, results, refusal: None }
     }
 
     fn run(mut self) -> Vec<Result<Executed, Error>> {
         let mut deadline = self.bank.deadline();
-        let mut window = FIRST_WINDOW;
+        let mut window = Window::new(FIRST_WINDOW, MAX_IN_FLIGHT);
         while !self.open.is_empty() && Instant::now() < deadline && self.bank.check().is_ok() {
             let before = self.open.len();
             let sent = Instant::now();
-            self.attempt(window, deadline);
+            self.attempt(window.size(), deadline);
             let finished = before - self.open.len();
-            // Little is sent in vain while sequences stop early.
-            window = if sent.elapsed() < SEQUENCE_TIME { 4 * finished } else { finished / 2 }
-                .clamp(1, MAX_IN_FLIGHT);
+            window.adapt(finished, sent.elapsed());
             if finished > 0 {
                 deadline = self.bank.deadline();
             } else {
@@ -127,7 +140,8 @@ impl<'a> OrderedCall<'a> {
     }
 
     fn finish(&mut self, number: usize, result: Result<Executed, Error>) {
-        if self.stops_at_refusal && result.is_err() {
+        if matches!((self.until, &result), (Until::Refusal, Err(_)) | (Until::Denial, Err(Error::Denied(_))))
+        {
             self.open.clear();
             self.results.truncate(number + 1);
         }
@@ -137,7 +151,7 @@ impl<'a> OrderedCall<'a> {
     /// Sends the first requests, at most `window`, and waits for the answer.
     fn attempt(&mut self, window: usize, deadline: Instant) {
         let (calls, count) = encode_sequence(self.open.iter().take(window).map(|open| &open.request));
-        let op = Op::Sequence { calls, stops_at_refusal: self.stops_at_refusal };
+        let op = Op::Sequence { calls, stops_at_refusal: self.until == Until::Refusal };
         match self.bank.shared.relay.ask(op, deadline.saturating_duration_since(Instant::now())) {
             Ok(Reply { denied: Some(why), .. }) => {
                 let Some(open) = self.open.pop_front() else { return };
@@ -168,7 +182,7 @@ impl<'a> OrderedCall<'a> {
             let Some(mut open) = self.open.pop_front() else { break };
             match open.judge(step) {
                 // A refusal counts only if the earlier requests have succeeded.
-                Some(result) if result.is_ok() || again.is_empty() || !self.stops_at_refusal => {
+                Some(result) if result.is_ok() || again.is_empty() || self.until != Until::Refusal => {
                     self.finish(open.number, result)
                 }
                 _ => again.push(open),

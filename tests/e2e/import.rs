@@ -8,7 +8,7 @@ use shardpaxosbank::ledger::{Account, Amount, Direction, Entry, EntryKind, Limit
 
 use crate::requests::three_running_shards;
 use crate::support::processes::Processes;
-use crate::support::{LIMIT, Ran, data, put, run, temp};
+use crate::support::{LIMIT, Ran, data, eventually, put, run, temp};
 
 fn sample(name: &str) -> String {
     data("import").join(name).display().to_string()
@@ -177,6 +177,38 @@ fn a_journal_moves_to_a_bank_of_another_shape_however_often_it_is_imported() {
     let [end, copied_end] = [&source, &target]
         .map(|bank| bank.lookup_key(ben, "open").expect("a line")[0].until.expect("an end"));
     assert!(Duration::from_nanos(end.abs_diff(copied_end)) < LIMIT);
+}
+
+/// Exported entries of the account `c:p/E` from the year 2023.
+pub(crate) fn old_lines(fields: &[&str]) -> Vec<String> {
+    let line = |(fields, millis)| {
+        format!("{{\"stamp\":\"{millis}-100000000001\",\"account\":\"c:p/E\",{fields}}}\n")
+    };
+    fields.iter().zip(1_700_000_000_000_u64..).map(line).collect()
+}
+
+#[test]
+fn a_reservation_that_spans_two_exports_pays_once() {
+    let all = Processes::start_clusters(1, |text| text);
+    let money =
+        r#""transfers":[{"from":"c:p/E","to":"world/E","amount":"6"}],"until":"2023-11-15T00:00:00.000Z""#;
+    let reservation = |kind, key| format!(r#""type":"{kind}","key":"{key}",{money}"#);
+    let lines = old_lines(&[
+        r#""type":"open","limit":"99""#,
+        &reservation("hold", "paid"),
+        &reservation("hold", "unused"),
+        r#""type":"freeze","state":"frozen""#,
+        r#""type":"unfreeze""#,
+        &reservation("post", "paid"),
+        &reservation("expire", "unused"),
+    ]);
+    import_text(&all, &lines[..4].concat(), &[]).with_code(0);
+    eventually("two expiries", || (export(&all, &["--json"]).matches("expire").count() == 2).then_some(()));
+    for part in [&lines[..], &lines[4..], &lines[..]] {
+        let ran = import_text(&all, &part.concat(), &[]).with_code(0);
+        assert!(ran.err.contains("is a transfer here"), "{ran:?}");
+        assert_eq!(sorted_accounts(&all), ["c:p/E,-6,99,open"]);
+    }
 }
 
 #[test]

@@ -10,12 +10,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use smol_str::{SmolStr, format_smolstr};
+use smol_str::SmolStr;
 
+use super::late_posts::Post;
 use super::layout::Layout;
 use super::mistake::{Mistake, Mistakes, Occurrences, repeats};
 use super::overtaken::Model;
-use super::plan::{Contents, Plan, Step};
+use super::plan::{Contents, Plan, Step, key_of};
 use super::source::Source;
 use crate::ledger::{
     Account, Amount, Direction, EntryKind, Invalid, Kind, Moment, NamedTransfer, Request, Stamp, State,
@@ -205,12 +206,13 @@ impl Replay {
             Kind::Post if ended.is_none() && self.model.has_opened(&request.account) => {
                 request.kind = Kind::Transfer
             }
+            Kind::Post => plan.posts.push(Post::new(line, &request, ended.as_ref().map(|hold| hold.line))),
             Kind::Open(limit) if self.model.has_opened(&request.account) => request.kind = Kind::Limit(limit),
             _ => {}
         }
         // Without a key, a repeated import would undo later changes of the account.
         if request.lacks_key() {
-            request.key = Some(format_smolstr!("import:{stamp}"));
+            request.key = Some(key_of(stamp));
         }
         if self.model.apply(stamp, &request, ended.map_or(Amount(0), |ended| ended.amount)) {
             request.is_forced = true;
@@ -219,21 +221,9 @@ impl Replay {
         Ok(plan.push(&Step { line, request })?)
     }
 
-    /// Drops the open reservations whose time is over. Their keys stay unused, so a later export
-    /// can still show that they were posted in time.
     fn finish(self, mut plan: Plan) -> io::Result<Plan> {
-        let now = SystemTime::now();
         plan.expiries = self.reservations.into_values().map(|open| (open.line, open.until)).collect();
-        let mut lines: Vec<usize> =
-            plan.expiries.iter().filter(|(_, until)| **until <= now).map(|(line, _)| *line).collect();
-        lines.sort_unstable();
-        let mut expired = Occurrences::default();
-        for line in &lines {
-            expired.add(|| {
-                format!("the reservation of line {line} has expired since the export, and is passed over")
-            });
-        }
-        plan.notes.extend([self.copies, self.forced, expired].into_iter().filter_map(Occurrences::note));
-        plan.finish(lines)
+        plan.notes.extend([self.copies, self.forced].into_iter().filter_map(Occurrences::note));
+        plan.finish(Vec::new())
     }
 }

@@ -4,14 +4,15 @@
 //! needs no bank, and works on the decoded copy that `source` makes.
 //!
 //! * For CSV, `table` finds the columns that the `layout` asks for, and `survey` learns how they
-//!   spell an `amount` or a `date`. `reading` parses a row, `requests` joins rows into
-//!   transactions, and `keys` derives and compares their keys. After a mistake, `proposal` guesses
-//!   the flags that the file needs.
+//!   spell an `amount` or a `date`. `reading` parses a row, `suspects` doubts it, `requests` joins
+//!   rows into transactions, and `keys` derives and compares their keys. After a mistake,
+//!   `proposal` guesses the flags that the file needs.
 //! * For JSON lines, `journal` turns each entry into a request, and `overtaken` finds those that
 //!   need `FORCE` in the order of stamps.
 //!
 //! Then `dry_run` prints the plan, or the bank gets it: `accounts` looks for missing accounts,
-//! `send` executes the requests, and `repetitions` compares those that the bank had already.
+//! `late_posts` for reservations that have ended, `send` executes the requests, and `repetitions`
+//! compares those that the bank had already.
 
 mod accounts;
 mod amount;
@@ -19,6 +20,7 @@ mod date;
 mod dry_run;
 mod journal;
 mod keys;
+mod late_posts;
 mod layout;
 mod mistake;
 mod overtaken;
@@ -30,6 +32,7 @@ mod requests;
 mod send;
 mod source;
 mod survey;
+mod suspects;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -48,13 +51,14 @@ use crate::signals::interrupt_or_exit;
 pub use date::DateOrder;
 pub use layout::{Decimals, Layout, Renamed, parse_currency};
 use mistake::Mistakes;
-use plan::{Plan, Step};
+use plan::{Contents, Plan, Step};
 use repetitions::Comparison;
 use send::Tally;
 use source::Source;
 
 /// The time-out of reads without which the import can go on.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+const UNREADABLE: &str = "the bank's journal cannot be read";
 
 /// The arguments of `bank import`.
 pub struct ImportArgs {
@@ -111,14 +115,14 @@ fn plan_of(source: &Source, layout: &Layout) -> Result<Plan, Mistakes> {
 }
 
 fn execute(bank: &Bank, plan: &mut Plan, args: &ImportArgs) -> Result<Tally, CommandError> {
-    let own_lines =
-        repetitions::own_lines(bank, &plan.stamps).or_usage("the bank's journal cannot be read")?;
-    plan.skip_known(own_lines);
+    plan.skip_known(repetitions::own_lines(bank, plan)?);
+    late_posts::find(bank, plan, args).or_usage(UNREADABLE)?;
     accounts::prepare(bank, &plan.needed_accounts(), args)?;
     let mut comparison = Comparison::new(bank.with_timeout(CHECK_TIMEOUT));
     let tally = send::send(plan, args.keeps_going, &interrupt_or_exit()?, |steps: &[Step]| {
         let requests = steps.iter().map(|step| step.request.clone());
         let results = match args.keeps_going {
+            true if plan.contents == Contents::Journal => bank.execute_until_denied(requests),
             true => bank.execute_in_order(requests),
             false => bank.execute_until_refused(requests),
         };

@@ -24,19 +24,37 @@ struct Modelled {
     state: State,
     /// The latest freeze, change of the limit, or forced debit.
     restricted: Option<Stamp>,
+    /// The spending power that this one has taken away, together with those shortly before it.
+    lost: i128,
 }
 
 impl Modelled {
-    const UNKNOWN: Modelled =
-        Modelled { is_opened: false, available: 0, limit: Limit::NONE, state: State::Open, restricted: None };
+    const UNKNOWN: Modelled = Modelled {
+        is_opened: false,
+        available: 0,
+        limit: Limit::NONE,
+        state: State::Open,
+        restricted: None,
+        lost: 0,
+    };
 
     fn was_just_restricted(&self, now: Stamp) -> bool {
         self.restricted.is_some_and(|stamp| now.unix_time() <= stamp.unix_time() + MAX_LEAD)
     }
 
-    fn is_overdrawn(&self) -> bool {
-        self.is_opened && self.limit.amount().is_some_and(|limit| self.available < -i128::from(limit.0))
+    fn restrict(&mut self, now: Stamp, lost: i128) {
+        self.lost = lost + if self.was_just_restricted(now) { self.lost } else { 0 };
+        self.restricted = Some(now);
     }
+
+    /// Whether it is beyond its limit, and would not be without the latest restrictions.
+    fn is_overdrawn_by_restrictions(&self) -> bool {
+        self.is_opened && (-self.lost..0).contains(&(self.available + overdraft(self.limit)))
+    }
+}
+
+fn overdraft(limit: Limit) -> i128 {
+    limit.amount().map_or(u64::MAX, |limit| limit.0).into()
 }
 
 /// The accounts of the exported bank, without `world`.
@@ -56,10 +74,13 @@ impl Model {
         let account = self.0.entry(request.account.clone()).or_insert(Modelled::UNKNOWN);
         match request.kind {
             Kind::Open(limit) => *account = Modelled { is_opened: true, limit, ..*account },
-            Kind::Limit(limit) => *account = Modelled { limit, restricted: Some(stamp), ..*account },
+            Kind::Limit(limit) => {
+                account.restrict(stamp, (overdraft(account.limit) - overdraft(limit)).max(0));
+                account.limit = limit;
+            }
             Kind::Freeze(direction) => {
-                *account =
-                    Modelled { state: account.state.frozen(direction), restricted: Some(stamp), ..*account };
+                account.restrict(stamp, 0);
+                account.state = account.state.frozen(direction);
             }
             Kind::Unfreeze => account.state = State::Open,
             Kind::Hold { .. } if !request.transfers[0].from.is_world() => {
@@ -88,10 +109,10 @@ impl Model {
                 .iter()
                 .filter_map(|(_, direction, _)| *direction)
                 .any(|direction| account.state.stops(direction));
-            is_overtaken |=
-                (is_frozen || net < 0 && account.is_overdrawn()) && account.was_just_restricted(stamp);
+            is_overtaken |= (is_frozen || net < 0 && account.is_overdrawn_by_restrictions())
+                && account.was_just_restricted(stamp);
             if request.is_forced && net < 0 {
-                account.restricted = Some(stamp);
+                account.restrict(stamp, -net);
             }
         }
         is_overtaken

@@ -1,13 +1,15 @@
 //! The valid requests of a file. They wait in a temporary file, so that a large import neither
 //! holds them in memory nor parses its rows again.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
+use smol_str::{SmolStr, format_smolstr};
 
+use super::late_posts::Post;
 use super::source::BUFFER_BYTES;
 use crate::codec;
 use crate::ledger::{Account, Kind, Request, Stamp};
@@ -36,6 +38,11 @@ pub(super) struct Step {
     pub request: Request,
 }
 
+/// The key for an exported entry that has none, or cannot use its own.
+pub(super) fn key_of(stamp: Stamp) -> SmolStr {
+    format_smolstr!("import:{stamp}")
+}
+
 pub(super) struct Plan {
     pub contents: Contents,
     pub notes: Vec<String>,
@@ -44,6 +51,9 @@ pub(super) struct Plan {
     pub stamps: Vec<(Stamp, usize)>,
     /// For a journal: the end of each reservation that it leaves open, by its line.
     pub expiries: HashMap<usize, SystemTime>,
+    /// For a journal: its posts, and the lines of those that have to become transfers.
+    pub posts: Vec<Post>,
+    pub late_posts: HashSet<usize>,
     /// Each step behind its length.
     file: BufWriter<File>,
     encoded: Vec<u8>,
@@ -63,6 +73,8 @@ impl Plan {
             warnings: Vec::new(),
             stamps: Vec::new(),
             expiries: HashMap::new(),
+            posts: Vec::new(),
+            late_posts: HashSet::new(),
             file: BufWriter::with_capacity(BUFFER_BYTES, tempfile::tempfile()?),
             encoded: Vec::new(),
             written: 0,
@@ -106,10 +118,19 @@ impl Plan {
 
     /// Counts the steps of these lines as done.
     pub(super) fn skip_known(&mut self, mut lines: Vec<usize>) {
-        lines.retain(|line| self.skipped.binary_search(line).is_err());
+        lines.retain(|line| self.sends(*line));
         self.known += lines.len() as u64;
         self.skipped.extend(lines);
         self.skipped.sort_unstable();
+    }
+
+    pub(super) fn sends(&self, line: usize) -> bool {
+        self.skipped.binary_search(&line).is_err()
+    }
+
+    /// The stamp that a step of a journal has in the exported bank.
+    pub(super) fn stamp_of(&self, step: &Step) -> Stamp {
+        self.stamps[self.stamps.partition_point(|(_, line)| *line < step.line)].0
     }
 
     pub(super) fn known(&self) -> u64 {
@@ -161,7 +182,11 @@ impl Steps<'_> {
                 let left = expiry.duration_since(SystemTime::now()).unwrap_or_default();
                 *seconds = (left.as_secs() + 1).min(MAX_RESERVATION_SECONDS);
             }
-            if self.plan.skipped.binary_search(&step.line).is_err() {
+            if self.plan.late_posts.contains(&step.line) {
+                step.request.kind = Kind::Transfer;
+                step.request.key = Some(key_of(self.plan.stamp_of(&step)));
+            }
+            if self.plan.sends(step.line) {
                 return Ok(Some(step));
             }
         }

@@ -47,6 +47,10 @@ fn synonyms(column: Column) -> &'static str {
 /// The columns that tell equal payments apart in a file without dates.
 const TIMES: [&str; 4] = ["step", "time", "timestamp", "date"];
 
+/// Widely used currencies that do not have two decimals in ISO 4217.
+const OTHER_DECIMALS: [(&str, u8); 2] =
+    [("CLP ISK JPY KRW PYG UGX VND XAF XOF", 0), ("BHD IQD JOD KWD LYD OMR TND", 3)];
+
 /// The last line of the error for a file, if further flags may help.
 pub(super) fn advice(source: &Source, layout: &Layout) -> Option<String> {
     let tables = SEPARATORS.map(|separator| (separator, top_rows(source, separator).unwrap_or_default()));
@@ -104,6 +108,10 @@ impl<'a> Sample<'a> {
     fn find(&self, column: Column) -> Option<usize> {
         if self.header.has(column) || self.layout.name_of(column).is_some() {
             return self.header.place(column);
+        }
+        match (column, &self.places_of("account")[..]) {
+            (Column::From, [place, _]) | (Column::To, [_, place]) => return Some(*place),
+            _ => {}
         }
         std::iter::once(column.name()).chain(synonyms(column).split_whitespace()).find_map(|pattern| {
             let matches = |name: &str| {
@@ -171,7 +179,7 @@ impl<'a> Sample<'a> {
                 || Amounts::default().parse_signed(text, Unit::default()) == Err(AmountError::Decimals)
         };
         if layout.decimals.is_empty() && numbers.iter().any(is_major) {
-            flags.push("--decimals 2".into());
+            flags.push(self.decimals_flag(&names));
         } else if layout.decimals.is_empty() && is_foreign && has_bare_names {
             flags.push("--decimals <2 for whole euros or dollars, 0 for cents>".into());
         }
@@ -179,6 +187,24 @@ impl<'a> Sample<'a> {
             flags.extend(self.date_flag().map(String::from));
         }
         flags
+    }
+
+    fn decimals_flag(&self, accounts: &[&str]) -> String {
+        let mut used = self.cells_of(&[Column::Currency]);
+        used.extend(accounts.iter().filter_map(|name| Some(name.rsplit_once('/')?.1)));
+        used.extend(self.layout.currency.as_deref());
+        let mut flag = String::from("--decimals 2");
+        for (codes, decimals) in OTHER_DECIMALS {
+            let codes =
+                codes.split(' ').filter(|code| used.iter().any(|used| used.eq_ignore_ascii_case(code)));
+            flag.extend(codes.map(|code| format!(",{code}={decimals}")));
+        }
+        flag
+    }
+
+    /// The places of the columns with this name.
+    fn places_of(&self, name: &str) -> Vec<usize> {
+        (0..self.names.len()).filter(|place| self.names[*place] == name).collect()
     }
 
     fn is_signed(&self) -> bool {
@@ -213,9 +239,13 @@ impl<'a> Sample<'a> {
     }
 
     fn rename(&self, column: Column) -> Option<String> {
-        let name = &self.row.cells.get(self.find(column)?)?.text;
+        let place = self.find(column)?;
+        let name = &self.row.cells.get(place)?.text;
+        let twins = self.places_of(&self.names[place]);
+        let number = twins.iter().position(|twin| *twin == place).filter(|_| twins.len() > 1);
+        let number = number.map_or(String::new(), |index| format!("#{}", index + 1));
         let is_needed = !self.header.has(column) && normalized(name) != column.name();
-        is_needed.then(|| format!("--column {column}={}", shell_word(name)))
+        is_needed.then(|| format!("--column {column}={}{number}", shell_word(name)))
     }
 
     fn derive_flag(&self) -> String {

@@ -15,9 +15,6 @@ use crate::operate::csv::{Row, is_digits, is_spreadsheet_value};
 use crate::print::layout::joined;
 use crate::set_file::cell::excerpt;
 
-/// The words with which a row of sums begins.
-const TOTALS: [&str; 6] = ["total", "totals", "subtotal", "grand total", "sum", "summe"];
-
 /// A file whose columns and spellings are known.
 pub(super) struct Reading<'s> {
     pub source: &'s Source,
@@ -117,7 +114,7 @@ impl<'s> Reading<'s> {
         let text = self.required(row, column)?;
         let next = self.header.place(column).and_then(|place| row.cells.get(place + 1));
         // Where rows differ in length, their length does not show that a comma has split a number.
-        if let Some(next) = next.filter(|next| is_digits(&next.text) && next.text.len() <= 3)
+        if let Some(next) = next.filter(|next| may_continue(text, &next.text))
             && self.survey.is_ragged
             && self.header.separator == b','
         {
@@ -175,14 +172,6 @@ impl<'s> Reading<'s> {
     }
 
     fn one_sided_transfer(&self, row: &Row, counter_account: &str) -> Result<NamedTransfer, Mistake> {
-        let is_total =
-            |text: &str| TOTALS.iter().any(|word| word.eq_ignore_ascii_case(text.trim_end_matches(':')));
-        if !self.header.has(Column::Date) && row.cells.iter().any(|cell| is_total(&cell.text)) {
-            return Err(Mistake::at(
-                row.line,
-                "this row looks like a total; delete it, or give the file a column date",
-            ));
-        }
         let in_flag = |flag: &str, what: String| Mistake::at(row.line, format!("in {flag}, {what}"));
         let account = match &self.layout.statement_of {
             Some(name) => account_in(name, self.currency(row)?.as_deref())
@@ -226,8 +215,16 @@ impl<'s> Reading<'s> {
     }
 }
 
+/// Whether two cells may be the parts of one number before and behind a comma.
+fn may_continue(start: &str, rest: &str) -> bool {
+    match rest.split_once('.') {
+        Some((thousands, _)) => is_digits(thousands) && thousands.len() == 3 && !start.contains('.'),
+        None => is_digits(rest) && rest.len() <= 3,
+    }
+}
+
 /// Parses a name, and adds the currency if it has none.
-fn account_in(name: &str, currency: Option<&str>) -> Result<Account, String> {
+pub(super) fn account_in(name: &str, currency: Option<&str>) -> Result<Account, String> {
     let account: Result<Account, Invalid> = match currency {
         Some(currency) if !name.contains('/') || !Account::is_name(name.as_bytes()) => {
             let holder = name.rsplit_once('/').filter(|(_, end)| end.eq_ignore_ascii_case(currency));

@@ -3,10 +3,11 @@
 //! The bank takes a request with another date or memo for a repetition. In a file, that is more
 //! likely a new payment under an old key, which must not be dropped in silence.
 
-use super::ImportArgs;
 use super::mistake::{Mistake, Mistakes};
-use super::plan::Step;
+use super::plan::{Plan, Step, key_of};
+use super::{ImportArgs, UNREADABLE};
 use crate::client::{Bank, Error, Executed};
+use crate::exit::{CommandError, ResultExt};
 use crate::ledger::{Date, Entry, Selection, Stamp};
 use crate::print::layout::count;
 
@@ -126,18 +127,35 @@ impl Comparison {
 
 /// The lines of an export that come from this very bank, or from the one whose backup it was
 /// restored from. Their changes of accounts may have no keys, and would take effect again.
-pub(super) fn own_lines(bank: &Bank, mut stamps: &[(Stamp, usize)]) -> Result<Vec<usize>, Error> {
+pub(super) fn own_lines(bank: &Bank, plan: &Plan) -> Result<Vec<usize>, CommandError> {
+    let mut stamps = &plan.stamps[..];
     let mut lines = Vec::new();
     while let Some(((first, _), (last, _))) = stamps.first().zip(stamps.last()) {
         let entries = match bank.journal(Selection::ALL.from(*first).to(*last).count(PAGE)) {
-            Err(Error::Denied(_)) => break,
-            entries => entries?,
+            Err(Error::Denied(_)) => return own_changes(bank, plan),
+            entries => entries.or_usage(UNREADABLE)?,
         };
         let place_of = |entry: &Entry| stamps.binary_search_by_key(&entry.stamp, |(stamp, _)| *stamp).ok();
         let places: Vec<usize> = entries.iter().filter_map(place_of).collect();
         let Some(reached) = places.last() else { break };
         lines.extend(places.iter().map(|place| stamps[*place].1));
         stamps = &stamps[reached + 1..];
+    }
+    Ok(lines)
+}
+
+/// Those of the [own lines](own_lines) that have no keys, for a user who may read only statements.
+fn own_changes(bank: &Bank, plan: &Plan) -> Result<Vec<usize>, CommandError> {
+    let mut lines = Vec::new();
+    let mut steps = plan.steps().map_err(CommandError::failure)?;
+    while let Some(step) = steps.read().map_err(CommandError::failure)? {
+        let stamp = plan.stamp_of(&step);
+        if step.request.key == Some(key_of(stamp)) {
+            match bank.statement(&step.request.account, Selection::ALL.from(stamp).to(stamp)) {
+                Err(Error::Declined { .. } | Error::Denied(_)) => {}
+                found => lines.extend(found.or_usage(UNREADABLE)?.first().map(|_| step.line)),
+            }
+        }
     }
     Ok(lines)
 }

@@ -1,6 +1,6 @@
 //! The second pass over a CSV file, which turns its rows into requests.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use super::keys::{DerivedKeys, KeyUses, Reuse};
 use super::layout::{Column, Layout};
@@ -8,6 +8,7 @@ use super::mistake::{MAX_LISTED, Mistake, Mistakes, Occurrences, repeats};
 use super::plan::{Contents, Plan, Step};
 use super::reading::Reading;
 use super::source::Source;
+use super::suspects::Suspects;
 use crate::ledger::{Amount, Invalid, Kind, NamedTransfer, Request, State};
 use crate::operate::csv::Row;
 use crate::print::layout::joined;
@@ -24,6 +25,7 @@ pub(super) fn plan(source: &Source, layout: &Layout) -> Result<Plan, Mistakes> {
         remarks: Remarks::default(),
         derived_keys: DerivedKeys::default(),
         key_uses: KeyUses::default(),
+        skipped_legs: SkippedLegs::default(),
         transaction: Transaction::default(),
     };
     let mut body = reading.header.body(source)?;
@@ -66,6 +68,37 @@ impl Transaction {
     }
 }
 
+/// The legs of one transaction that move no money, and are passed over.
+#[derive(Default)]
+struct SkippedLegs {
+    account_and_key: [String; 2],
+    numbers: BTreeSet<usize>,
+}
+
+impl SkippedLegs {
+    fn add(&mut self, reading: &Reading, row: &Row) {
+        let own = account_and_key(reading, row);
+        if self.account_and_key != own {
+            *self = SkippedLegs { account_and_key: own.map(String::from), numbers: BTreeSet::new() };
+        }
+        self.numbers.extend(digits::<usize>(leg_number(reading, row)));
+    }
+
+    /// The number that the leg of a row has among those that remain.
+    fn place(&self, reading: &Reading, row: &Row, leg: usize) -> usize {
+        let is_same = self.account_and_key == account_and_key(reading, row);
+        if is_same { leg - self.numbers.range(..leg).count() } else { leg }
+    }
+}
+
+fn account_and_key<'a>(reading: &Reading, row: &'a Row) -> [&'a str; 2] {
+    [Column::Account, Column::Key].map(|column| reading.text(row, column))
+}
+
+fn leg_number<'a>(reading: &Reading, row: &'a Row) -> &'a str {
+    reading.text(row, Column::Leg).trim_end_matches(".0")
+}
+
 /// The things that the user should know about a valid file.
 #[derive(Default)]
 struct Remarks {
@@ -74,6 +107,7 @@ struct Remarks {
     copies: Occurrences,
     equal_rows: Occurrences,
     no_ops: Occurrences,
+    suspects: Suspects,
     /// The accounts that are listed as frozen or closed.
     lost_states: Vec<String>,
 }
@@ -85,6 +119,7 @@ struct Pass<'a> {
     remarks: Remarks,
     derived_keys: DerivedKeys,
     key_uses: KeyUses,
+    skipped_legs: SkippedLegs,
     transaction: Transaction,
 }
 
@@ -97,6 +132,7 @@ impl Pass<'_> {
     }
 
     fn add_account(&mut self, row: &Row) -> Result<(), Mistake> {
+        self.remarks.suspects.check_quotes(&self.reading.header, row)?;
         let account = self.reading.account(row, Column::Account)?;
         let limit = self.reading.limit(row, &account)?;
         if account.is_world() {
@@ -134,10 +170,13 @@ impl Pass<'_> {
         let layout = reading.layout;
         let line = row.line;
         let key = layout.key_columns.is_none().then(|| reading.key(row)).transpose()?;
+        self.remarks.suspects.check_quotes(&reading.header, row)?;
         let transfer = reading.transfer(row)?;
+        self.remarks.suspects.check_total(reading, row, &transfer)?;
         let NamedTransfer { from, to, amount } = &transfer;
         if layout.skips_no_ops && (*amount == Amount(0) || from == to) {
             self.remarks.no_ops.add(|| format!("line {line} moves no money, and is passed over"));
+            self.skipped_legs.add(reading, row);
             return Ok(None);
         }
         if layout.is_one_sided() || !layout.decimals.is_empty() || !layout.renamed.is_empty() || key.is_none()
@@ -187,8 +226,8 @@ impl Pass<'_> {
         let transaction = &mut self.transaction;
         let next = transaction.lines.len() + 1;
         let first_line = transaction.lines.first().copied().unwrap_or(row.line);
-        let number = reading.text(row, Column::Leg).trim_end_matches(".0");
-        let leg = match digits::<usize>(number) {
+        let number = leg_number(reading, row);
+        let leg = match digits(number).map(|leg| self.skipped_legs.place(reading, row, leg)) {
             Some(leg) if (1..=next).contains(&leg) => leg,
             _ if number.is_empty() || transaction.may_lack_rows(first_line) => next,
             _ => {
@@ -318,6 +357,7 @@ impl Remarks {
     fn add_to(mut self, plan: &mut Plan, reading: &Reading) {
         plan.notes = reading.notes();
         plan.notes.extend(self.example);
+        plan.warnings.extend(self.suspects.warnings());
         plan.notes
             .extend([self.copies, self.equal_rows, self.no_ops].into_iter().filter_map(Occurrences::note));
         if reading.layout.key_columns.is_some()

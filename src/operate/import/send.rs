@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use crossbeam::channel::Receiver;
 
-use super::plan::{Plan, Step};
+use super::plan::{Contents, Plan, Step};
+use crate::client::window::Window;
 use crate::client::{Error, Executed};
 use crate::exit::{CommandError, Exit};
 use crate::ledger::Cause;
@@ -14,11 +15,11 @@ use crate::print::progress::bar;
 
 /// The transfers in a chunk at full speed.
 pub(super) const FULL_CHUNK: usize = 32_000;
-/// Without `--keep-going`, the rate depends on the rows. Chunks then adapt to take [`CHUNK_TIME`].
+/// Chunks adapt to the rate, because the progress bar moves, and an interrupt is noticed, only
+/// between them.
 const FIRST_CHUNK: usize = 4;
-const MAX_ADAPTED_CHUNK: usize = 8000;
-/// The progress bar moves, and an interrupt is noticed, only between chunks.
-const CHUNK_TIME: Duration = Duration::from_millis(200);
+/// The first chunk with `--keep-going`. A gateway of an earlier release takes a round for each row.
+const FIRST_PIPELINED_CHUNK: usize = 500;
 /// An import is slow if it has run for this long, and is not half done.
 const SLOW_AFTER: Duration = Duration::from_secs(2);
 /// Up to so many requests, the import ends before a bar could be read.
@@ -41,7 +42,8 @@ impl fmt::Display for Tally {
 }
 
 /// Passes the steps to `execute`, until an interrupt or an error. With `keeps_going`, a refusal is
-/// only listed.
+/// only listed. A journal still stops at a missing right, because the next run would put an old
+/// limit over a newer one.
 pub(super) fn send(
     plan: &Plan,
     keeps_going: bool,
@@ -58,44 +60,52 @@ pub(super) fn send(
     let began = Instant::now();
     let mut steps = plan.steps().map_err(CommandError::failure)?;
     let mut tally = Tally { repeated: plan.known(), ..Tally::default() };
-    let mut size = if keeps_going { FULL_CHUNK } else { FIRST_CHUNK };
+    let mut window = Window::new(if keeps_going { FIRST_PIPELINED_CHUNK } else { FIRST_CHUNK }, FULL_CHUNK);
     let mut may_advise = !keeps_going;
-    while let chunk @ [first, ..] = steps.next_chunk(size).map_err(CommandError::failure)? {
+    let may_pass = |error: &Error| match error {
+        Error::Denied(_) => plan.contents != Contents::Journal,
+        _ => matches!(error, Error::Declined { .. }),
+    };
+    while let chunk @ [first, ..] = steps.next_chunk(window.size()).map_err(CommandError::failure)? {
         if !interrupt.is_empty() {
             let interrupted = (Exit::Interrupted, "interrupted".into(), "to continue");
             return Err(stop(first.line, tally, "nothing behind it was sent", interrupted));
         }
         let sent = Instant::now();
         let mut refusals = Vec::new();
-        let counted = chunk.iter().zip(execute(chunk)).try_for_each(|(step, result)| {
+        let mut failure = None;
+        let mut unknown = 0;
+        for (step, result) in chunk.iter().zip(execute(chunk)) {
             match result {
                 Ok(executed) if executed.is_repeated => tally.repeated += 1,
                 Ok(_) => tally.new += 1,
-                Err(error @ (Error::Declined { .. } | Error::Denied(_))) if keeps_going => {
+                Err(error) if keeps_going && may_pass(&error) => {
                     tally.refused += 1;
                     refusals.push(format!("refused: line {}: {}", step.line, explain(&error).1));
                 }
                 Err(error) => {
-                    let behind = match keeps_going || matches!(error, Error::UnknownKey { .. }) {
-                        true => {
-                            format!("the rows up to line {} may take effect", chunk[chunk.len() - 1].line)
-                        }
-                        false => "nothing behind it has taken effect".into(),
-                    };
-                    return Err(stop(step.line, tally, &behind, explain(&error)));
+                    unknown += usize::from(matches!(error, Error::UnknownKey { .. }));
+                    failure.get_or_insert((step.line, tally, error));
                 }
             }
-            Ok(())
-        });
+        }
         if !refusals.is_empty() {
             bar.suspend(|| print::note(refusals.join("\n")));
         }
-        counted?;
+        if let Some((line, before, error)) = failure {
+            let last = chunk[chunk.len() - 1].line;
+            let behind = match error {
+                _ if keeps_going && !matches!(error, Error::Denied(_)) => {
+                    format!("up to line {last}: {tally}, {unknown} unknown")
+                }
+                Error::UnknownKey { .. } => format!("the rows up to line {last} may take effect"),
+                _ => "nothing behind it has taken effect".into(),
+            };
+            return Err(stop(line, before, &behind, explain(&error)));
+        }
         let done = tally.new + tally.repeated + tally.refused;
         bar.set_position(done);
-        if !keeps_going {
-            size = adapted(size, sent.elapsed());
-        }
+        window.adapt(window.size(), sent.elapsed());
         if began.elapsed() > SLOW_AFTER && done < plan.total() / 2 && std::mem::take(&mut may_advise) {
             bar.suspend(|| print::note(
                 "note: this import waits between rows, so that it can stop at a refusal; --keep-going runs at full \
@@ -111,23 +121,13 @@ pub(super) fn send(
     Ok(tally)
 }
 
-/// The size of the next chunk, after one of `size` has taken this long.
-fn adapted(size: usize, took: Duration) -> usize {
-    let factor = CHUNK_TIME.div_duration_f64(took).min(4.0);
-    ((size as f64 * factor) as usize).clamp(FIRST_CHUNK, MAX_ADAPTED_CHUNK)
-}
-
 /// The exit code for an error, its cause, and the condition for another run.
 pub(super) fn explain(error: &Error) -> (Exit, String, &'static str) {
     let cause = match error {
         Error::UnknownKey { refusal, .. } => {
             let why = refusal.as_deref().unwrap_or("the bank did not answer in time");
             let cause = format!("unknown: it may or may not take effect ({why})");
-            return (
-                Exit::Unknown,
-                cause,
-                "`bank status` names a cluster that is down; once the bank answers",
-            );
+            return (Exit::Unknown, cause, "once `bank status` shows no cluster that is down");
         }
         Error::Declined { cause: Cause::KeyReused, account } => {
             format!(
@@ -144,7 +144,7 @@ pub(super) fn explain(error: &Error) -> (Exit, String, &'static str) {
         }
         Error::Declined { cause: Cause::NotReserved, account } => format!(
             "{account} has no reservation under this key; nothing was done: import an export that includes its hold, \
-             or, if that has expired here, make the payment under a new key and delete the line"
+             unless that has only just expired here"
         ),
         other => other.to_string(),
     };

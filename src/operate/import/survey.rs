@@ -50,7 +50,8 @@ impl Survey {
                 Err(Mistake::Line(..)) => continue,
                 Ok(false) | Err(_) => break,
             }
-            if goes_by_sign && !survey.has_negative_amount && unread_debit.is_none() {
+            if goes_by_sign && unread_debit.is_none() && sign_of(&header.cell(&row, Column::Amount).text) > 0
+            {
                 let is_debit = |place: usize| {
                     row.cells.get(place).and_then(|cell| sign_of_direction(&cell.text)) == Some(-1)
                 };
@@ -59,12 +60,12 @@ impl Survey {
             }
             bar.set_position(row.line as u64);
         }
-        match unread_debit.filter(|_| !survey.has_negative_amount) {
+        match unread_debit {
             Some((line, name)) => Err(Mistake::at(
                 line,
                 format!(
-                    "the column {name:?} marks a debit, but no amount is negative; add --column 'direction={name}', \
-                 or --column direction= if all rows are credits"
+                    "the column {name:?} marks a debit, but the amount is positive; add --column 'direction={name}', \
+                 or --column direction= if only signs count"
                 ),
             )),
             None => Ok(survey),

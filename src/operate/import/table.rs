@@ -136,6 +136,8 @@ impl Header {
         } else if self.has(Column::Amount) && self.has_debit_or_credit() {
             "the file has amounts as well as debits or credits; pass one kind over, as in --column amount="
                 .into()
+        } else if self.has(Column::Direction) && self.has(Column::Debit) != self.has(Column::Credit) {
+            "directions go with a column amount; name it as in --column amount=Debit, or add --column direction=".into()
         } else {
             return Ok(());
         };

@@ -11,14 +11,15 @@ use shardpaxosbank::internal::bank::command::{self, Command};
 use shardpaxosbank::internal::relay::Relay;
 use shardpaxosbank::internal::two_phase::{Op, Outcome};
 use shardpaxosbank::internal::wal::{FileDisk, survey};
-use shardpaxosbank::ledger::{Account, Amount, Direction, Limit, Request};
+use shardpaxosbank::ledger::{Account, Amount, Direction, Limit, Request, State};
 use shardpaxosbank::types::NodeId;
 
 use super::secrets::{command, stopped};
 use super::{Encrypted, add_user, config_of, connect, launch, with_pages};
+use crate::import::old_lines;
 use crate::support::processes::Processes;
 use crate::support::programs::tool;
-use crate::support::{LIMIT, eventually};
+use crate::support::{LIMIT, Running, bank, eventually, put};
 use crate::typed_requests::script;
 
 /// Adds four users with the role transfer, and starts the servers.
@@ -220,4 +221,34 @@ fn a_change_of_a_user_keeps_the_rights_that_it_does_not_name() {
         let said = add(flags).with_code(2).err;
         assert!(said.contains(why), "{flags}: {said}");
     }
+}
+
+#[test]
+fn an_import_with_few_rights_puts_no_old_change_over_a_newer_one() {
+    let all = stopped();
+    command(&all, "user add --role transfer bound --names c:* --treasury").with_code(0);
+    let all = start(all);
+    let import = |user, text: &str| {
+        let mut import =
+            bank(&["import", "--keep-going", "--config", &all.path, &put(all.dir.path(), "file", text)]);
+        import.env("BANK_USER", user);
+        Running::start(import).finish()
+    };
+    let limits = old_lines(&[
+        r#""type":"open","limit":"0""#,
+        r#""type":"limit","limit":"5000""#,
+        r#""type":"limit","limit":"0""#,
+    ])
+    .concat();
+    import("plain", &limits).with_code(1);
+    import("bound", &limits).with_code(0);
+
+    let bound = connect(&all, "bound");
+    let account = "c:p/E".parse().expect("a name");
+    bound.execute(Request::unfreeze(&account)).expect("it has the right");
+    let without_keys = command(&all, "export --json").with_code(0).out.replace("\"key\"", "\"other\"");
+    bound.execute(Request::freeze(&account, Direction::Both)).expect("it has the right");
+    import("bound", &without_keys).with_code(0);
+    let info = bound.account(&account).expect("it is open");
+    assert_eq!((info.limit, info.state), (Limit::ZERO, State::Frozen));
 }

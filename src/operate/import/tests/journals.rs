@@ -41,6 +41,7 @@ fn only_an_overtaken_transaction_is_forced() {
         (vec![freeze("frozen-in")], "transfer", false),
         (vec![freeze("frozen"), json!({"type": "unfreeze"})], "transfer", false),
         (vec![debit("transfer", "its deposit was filtered out", 5)], "transfer", false),
+        (vec![debit("transfer", "its deposit was filtered out", 5), limit("9")], "transfer", false),
     ] {
         let file = journal(&[vec![open()], between, vec![debit(kind, "k", 8)]].concat());
         assert_eq!(
@@ -55,7 +56,7 @@ fn only_an_overtaken_transaction_is_forced() {
 fn restores_expired_reservations_and_lost_holds_are_no_obstacle() {
     let file = journal(&[open(), debit("hold", "h", 1), json!({"type": "restore"}), debit("post", "k", 2)]);
     let kinds: Vec<Kind> = requests(file, Contents::Journal).iter().map(Request::kind).collect();
-    assert_eq!(kinds, [Kind::Open(Limit::of(Amount(10))), Kind::Transfer]);
+    assert_eq!(kinds, [Kind::Open(Limit::of(Amount(10))), Kind::Hold { seconds: 1 }, Kind::Transfer]);
 }
 
 #[test]

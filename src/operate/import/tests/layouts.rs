@@ -89,6 +89,15 @@ fn one_sided_rows_have_one_direction_or_are_refused() {
         ("amount,type\n1,credit\n2,debit\n", "line 3: the column \"type\" marks a debit"),
         ("date,amount\n2026-11-30,1\n,1\n", "line 3: the column date is empty"),
         ("memo,amount\ntea,1\nTotal,1\n", "line 3: this row looks like a total"),
+        (
+            "date,memo,amount\n2026-01-01,a,9\n2026-01-02,b,-2\n2026-01-31,Total,7\n",
+            "line 4: this row looks like a total",
+        ),
+        ("amount,type\n-5,debit\n30,debit\n", "line 3: the column \"type\" marks a debit"),
+        ("debit,direction\n5,DR\n7,CR\n", "line 1: directions go with a column amount"),
+        ("amount,memo\n1,500.00,\n", "line 2: the amount \"1\" may be the start of 1,500.00"),
+        ("amount,memo\n1,Rent\n2,\"\n3,\"\n", "line 3: a quote that stands alone"),
+        ("memo,amount\nRent,1\n\",2\n\",3\n", "line 3: a quote that stands alone"),
         ("account,amount\nyou/EUR,1\n", "line 1: the file names the account"),
         ("key,amount\nk,1\n", "line 1: the file has keys"),
     ] {
@@ -118,6 +127,8 @@ fn a_row_has_the_same_derived_key_in_every_file_and_release() {
 fn the_error_proposes_the_flags() {
     for (file, flags) in [
         ("key,from,to,amount,currency\nk,a,b,1.25,EUR\n", "--decimals 2"),
+        ("key,from,to,amount,currency\nk,a,b,1.25,EUR\nl,a,b,5,jpy\n", "--decimals 2,JPY=0"),
+        ("key,Account,Account,amount\nk,a/E,b/E,1\n", "--column from=Account#1 --column to=Account#2"),
         (
             "Payments\nstep,Sender,Receiver,amount\n1,a,b,£1.25\n",
             "--column from=Sender --column to=Receiver --derive-keys=step --currency GBP --decimals 2",
@@ -135,4 +146,24 @@ fn the_error_proposes_the_flags() {
     ] {
         assert_eq!(error(file, &Layout::default()).lines().last().map(str::trim), Some(flags));
     }
+}
+
+#[test]
+fn doubtful_rows_get_a_warning() {
+    for (rows, start) in [
+        ("2026-01-02,-2,Total\n", "line 2 may be a total"),
+        ("2026-01-02,1,\"Tea\n2026-01-03,2,Nails of 5\"\n", "a cell of line 2 goes on"),
+    ] {
+        assert_starts(&valid(format!("date,amount,memo\n{rows}"), &statement()).warnings[0], start);
+    }
+}
+
+#[test]
+fn legs_that_are_passed_over_leave_no_gap() {
+    let rows = [0, 5, 0, 7].iter().zip(1..).map(|(amount, leg)| format!("k,a/E,a/E,b/E,{amount},{leg}\n"));
+    let file = format!("key,account,from,to,amount,leg\n{}", rows.collect::<String>());
+    assert_eq!(
+        transfers(&file, &Layout { skips_no_ops: true, ..Layout::default() }),
+        ["a/E b/E 5", "a/E b/E 7"]
+    );
 }

@@ -275,7 +275,7 @@ fn only_refusals_are_passed_and_only_on_request() {
         (false, &refusal, Exit::Failure, stopped),
         (false, &unknown, Exit::Unknown, stopped),
         (true, &refusal, Exit::Failure, "5 transactions: 3 new, 1 already there, 1 refused"),
-        (true, &unknown, Exit::Unknown, "the rows up to line 7 may take effect"),
+        (true, &unknown, Exit::Unknown, "up to line 7: 3 new, 1 already there, 1 unknown"),
     ] {
         let (stop, lines) = send_sample(keeps_going, third);
         assert!(stop.exit == exit && stop.message.contains(message), "{stop}");
