@@ -199,6 +199,7 @@ fn a_reservation_that_spans_two_exports_pays_once() {
         &reservation("hold", "unused"),
         r#""type":"freeze","state":"frozen""#,
         r#""type":"unfreeze""#,
+        r#""type":"limit","limit":"0""#,
         &reservation("post", "paid"),
         &reservation("expire", "unused"),
     ]);
@@ -206,9 +207,15 @@ fn a_reservation_that_spans_two_exports_pays_once() {
     eventually("two expiries", || (export(&all, &["--json"]).matches("expire").count() == 2).then_some(()));
     for part in [&lines[..], &lines[4..], &lines[..]] {
         let ran = import_text(&all, &part.concat(), &[]).with_code(0);
-        assert!(ran.err.contains("is a transfer here"), "{ran:?}");
-        assert_eq!(sorted_accounts(&all), ["c:p/E,-6,99,open"]);
+        assert!(ran.err.contains("is a forced transfer here"), "{ran:?}");
+        assert_eq!(sorted_accounts(&all), ["c:p/E,-6,0,open"]);
     }
+    // Another bank has booked this bank's last entry in the same way, and its export comes back.
+    let exported = export(&all, &[]);
+    let stamp = exported.lines().last().and_then(|row| row.split(',').next()).expect("the payment");
+    let returned =
+        old_lines(&[&format!(r#""type":"transfer","forced":true,"key":"import:{stamp}",{money}"#)]);
+    assert!(import_text(&all, &returned[0], &[]).with_code(0).out.contains("0 new, 1 already there"));
 }
 
 #[test]

@@ -206,7 +206,7 @@ impl Replay {
             Kind::Post if ended.is_none() && self.model.has_opened(&request.account) => {
                 request.kind = Kind::Transfer
             }
-            Kind::Post => plan.posts.push(Post::new(line, &request, ended.as_ref().map(|hold| hold.line))),
+            Kind::Post => plan.posts.push(Post::new(line, &request)),
             Kind::Open(limit) if self.model.has_opened(&request.account) => request.kind = Kind::Limit(limit),
             _ => {}
         }

@@ -1,8 +1,10 @@
 //! Finds the posts of a journal whose reservations have ended in the importing bank.
 //!
 //! That happens if one export has the hold, and the next one is imported too late. The exported
-//! bank has paid, so such a post becomes a transfer. An ended reservation never returns, so every
-//! later import makes the same transfer, under the same key.
+//! bank has paid, so such a post becomes a forced transfer. An ended reservation never returns, so
+//! every later import makes the same transfer, under the same key.
+
+use std::collections::HashSet;
 
 use smol_str::SmolStr;
 
@@ -17,13 +19,11 @@ pub(super) struct Post {
     line: usize,
     account: Account,
     key: SmolStr,
-    /// The line of its hold, if the file has that.
-    hold: Option<usize>,
 }
 
 impl Post {
-    pub(super) fn new(line: usize, request: &Request, hold: Option<usize>) -> Post {
-        Post { line, account: request.account.clone(), key: request.key.clone().unwrap_or_default(), hold }
+    pub(super) fn new(line: usize, request: &Request) -> Post {
+        Post { line, account: request.account.clone(), key: request.key.clone().unwrap_or_default() }
     }
 }
 
@@ -31,24 +31,27 @@ impl Post {
 pub(super) fn find(bank: &Bank, plan: &mut Plan, args: &ImportArgs) -> Result<(), Error> {
     let mut posts = std::mem::take(&mut plan.posts);
     posts.retain(|post| plan.sends(post.line));
-    posts.sort_by_key(|post| post.hold);
+    let mut unreadable = HashSet::new();
     let mut late = Occurrences::default();
     let bar = counter("checking reservation");
-    for Post { line, account, key, hold } in posts {
+    for Post { line, account, key } in posts {
+        if unreadable.contains(&account) {
+            continue;
+        }
         let entries = match bank.lookup_key(&account, &key) {
-            Err(Error::Declined { .. } | Error::Denied(_)) => Vec::new(),
+            Err(Error::Declined { .. } | Error::Denied(_)) => {
+                unreadable.insert(account);
+                continue;
+            }
             entries => entries?,
         };
-        match entries.last().map(|entry| entry.kind) {
-            Some(EntryKind::Expire | EntryKind::Void) => {
-                plan.late_posts.insert(line);
-                late.add(|| {
-                    format!("the post of line {line} is a transfer here, because its reservation has ended")
-                });
-            }
-            // No earlier import has come this far.
-            None if hold.is_some() => break,
-            _ => {}
+        if entries.last().is_some_and(|entry| matches!(entry.kind, EntryKind::Expire | EntryKind::Void)) {
+            plan.late_posts.insert(line);
+            late.add(|| {
+                format!(
+                    "the post of line {line} is a forced transfer here, because its reservation has ended"
+                )
+            });
         }
         bar.inc(1);
     }

@@ -43,6 +43,11 @@ pub(super) fn key_of(stamp: Stamp) -> SmolStr {
     format_smolstr!("import:{stamp}")
 }
 
+/// The inverse of [`key_of`].
+pub(super) fn stamp_in(key: &str) -> Option<Stamp> {
+    key.strip_prefix("import:")?.parse().ok()
+}
+
 pub(super) struct Plan {
     pub contents: Contents,
     pub notes: Vec<String>,
@@ -184,6 +189,7 @@ impl Steps<'_> {
             }
             if self.plan.late_posts.contains(&step.line) {
                 step.request.kind = Kind::Transfer;
+                step.request.is_forced = true;
                 step.request.key = Some(key_of(self.plan.stamp_of(&step)));
             }
             if self.plan.sends(step.line) {

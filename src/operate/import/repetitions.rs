@@ -4,7 +4,7 @@
 //! likely a new payment under an old key, which must not be dropped in silence.
 
 use super::mistake::{Mistake, Mistakes};
-use super::plan::{Plan, Step, key_of};
+use super::plan::{Plan, Step, stamp_in};
 use super::{ImportArgs, UNREADABLE};
 use crate::client::{Bank, Error, Executed};
 use crate::exit::{CommandError, ResultExt};
@@ -129,10 +129,17 @@ impl Comparison {
 /// restored from. Their changes of accounts may have no keys, and would take effect again.
 pub(super) fn own_lines(bank: &Bank, plan: &Plan) -> Result<Vec<usize>, CommandError> {
     let mut stamps = &plan.stamps[..];
+    if stamps.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut may_read_journal = true;
     let mut lines = Vec::new();
     while let Some(((first, _), (last, _))) = stamps.first().zip(stamps.last()) {
         let entries = match bank.journal(Selection::ALL.from(*first).to(*last).count(PAGE)) {
-            Err(Error::Denied(_)) => return own_changes(bank, plan),
+            Err(Error::Denied(_)) => {
+                may_read_journal = false;
+                break;
+            }
             entries => entries.or_usage(UNREADABLE)?,
         };
         let place_of = |entry: &Entry| stamps.binary_search_by_key(&entry.stamp, |(stamp, _)| *stamp).ok();
@@ -141,16 +148,25 @@ pub(super) fn own_lines(bank: &Bank, plan: &Plan) -> Result<Vec<usize>, CommandE
         lines.extend(places.iter().map(|place| stamps[*place].1));
         stamps = &stamps[reached + 1..];
     }
+    lines.extend(lines_with_own_stamps(bank, plan, may_read_journal)?);
+    lines.sort_unstable();
+    lines.dedup();
     Ok(lines)
 }
 
-/// Those of the [own lines](own_lines) that have no keys, for a user who may read only statements.
-fn own_changes(bank: &Bank, plan: &Plan) -> Result<Vec<usize>, CommandError> {
+/// The lines whose keys were made from stamps of this bank: by this import, or by an earlier one
+/// into the exported bank. The journal shows the former faster.
+fn lines_with_own_stamps(
+    bank: &Bank,
+    plan: &Plan,
+    may_read_journal: bool,
+) -> Result<Vec<usize>, CommandError> {
     let mut lines = Vec::new();
     let mut steps = plan.steps().map_err(CommandError::failure)?;
     while let Some(step) = steps.read().map_err(CommandError::failure)? {
-        let stamp = plan.stamp_of(&step);
-        if step.request.key == Some(key_of(stamp)) {
+        if let Some(stamp) = step.request.key.as_deref().and_then(stamp_in)
+            && !(may_read_journal && stamp == plan.stamp_of(&step))
+        {
             match bank.statement(&step.request.account, Selection::ALL.from(stamp).to(stamp)) {
                 Err(Error::Declined { .. } | Error::Denied(_)) => {}
                 found => lines.extend(found.or_usage(UNREADABLE)?.first().map(|_| step.line)),

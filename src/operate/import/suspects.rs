@@ -35,9 +35,11 @@ impl Suspects {
     /// Looks for a cell with a line end and the separators of a whole row.
     pub(super) fn check_quotes(&mut self, header: &Header, row: &Row) -> Result<(), Mistake> {
         let separator = char::from(header.separator);
-        let mut texts = row.cells.iter().filter(|cell| !cell.is_marked).map(|cell| &cell.text);
-        let long =
-            texts.find(|text| text.contains(LINE_ENDS) && text.split(separator).count() >= header.width());
+        let mut texts =
+            row.cells.iter().filter(|cell| !cell.is_marked).map(|cell| cell.text.trim_matches(' '));
+        let long = texts.find(|text| {
+            text.contains(LINE_ENDS) && text.split(separator).count() >= header.width().min(row.cells.len())
+        });
         let Some(text) = long.filter(|_| !header.is_export()) else { return Ok(()) };
         let is_border = |c| c == separator || LINE_ENDS.contains(&c);
         if text.starts_with(is_border) && text.ends_with(is_border) {
@@ -63,7 +65,8 @@ impl Suspects {
         let change = i128::from(transfer.amount.0) * if is_credit { 1 } else { -1 };
         let is_total =
             |text: &str| TOTALS.iter().any(|word| word.eq_ignore_ascii_case(text.trim_end_matches(':')));
-        if row.cells.iter().any(|cell| is_total(&cell.text)) {
+        let is_label = |text: &str| is_total(text) || change == self.sum && text.split(' ').any(is_total);
+        if row.cells.iter().any(|cell| is_label(&cell.text)) {
             if change == self.sum || !reading.header.has(Column::Date) {
                 let what = "this row looks like a total; delete it, or change its text if it is a payment";
                 return Err(Mistake::at(row.line, what));

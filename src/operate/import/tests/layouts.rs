@@ -94,6 +94,11 @@ fn one_sided_rows_have_one_direction_or_are_refused() {
             "line 4: this row looks like a total",
         ),
         ("amount,type\n-5,debit\n30,debit\n", "line 3: the column \"type\" marks a debit"),
+        (
+            "date,amount,memo\n2026-01-01,9,a\n2026-01-31,9,Total January\n",
+            "line 3: this row looks like a total",
+        ),
+        ("amount,memo,other\n2, \" \n3, \" \n", "line 2: a quote that stands alone"),
         ("debit,direction\n5,DR\n7,CR\n", "line 1: directions go with a column amount"),
         ("amount,memo\n1,500.00,\n", "line 2: the amount \"1\" may be the start of 1,500.00"),
         ("amount,memo\n1,Rent\n2,\"\n3,\"\n", "line 3: a quote that stands alone"),

@@ -134,7 +134,7 @@ impl Remains {
 
     fn contradiction(&self, other: &str, slot: Slot) -> CommandError {
         CommandError::failure(format!(
-            "{}: the decided slots up to {slot} differ between {other} and {}, so the shard has run again from an \
+            "{}: the decided slots up to {slot} differ between {other} and the longest log of {}, so the shard has run again from an \
              older copy; {REMEDY}",
             self.shard(),
             self.source()
