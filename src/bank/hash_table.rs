@@ -350,6 +350,13 @@ impl<E: Entry> Table<E> {
         self.buckets.iter().flat_map(Bucket::chunks).flat_map(|chunk| chunk.iter())
     }
 
+    /// Like [`Table::iter`], from the place that this key has or would get.
+    pub(crate) fn iter_from(&self, key: u128) -> impl Iterator<Item = &E> {
+        let first = bucket_of::<E>(key);
+        let entries = self.buckets.iter().skip(first).flat_map(Bucket::chunks).flat_map(|chunk| chunk.iter());
+        entries.skip_while(move |entry| bucket_of::<E>(entry.key()) == first && entry.key() < key)
+    }
+
     /// How often `pop_part` returns entries.
     fn parts(&self, max: usize) -> usize {
         self.buckets.iter().map(|bucket| bucket.len().div_ceil(max)).sum()

@@ -48,7 +48,7 @@ pub use image::{Image, Incoming, Verifier};
 pub use locks::AccountRef;
 pub(crate) use locks::{Lock, LockTable};
 pub use named::{Anchor, Details, Event, Events, Finding, Ledger, Line, Row, Rows, index_hash};
-pub(crate) use named::{Unadoptable, index_hashes};
+pub(crate) use named::{OpenHolds, Unadoptable, index_hashes, reference_hash};
 pub use notes::Note;
 pub(crate) use prefetch::prefetch;
 pub use session::client_id_window;

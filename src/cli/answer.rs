@@ -119,7 +119,8 @@ pub(super) fn next_step(op: &Op) -> String {
         }
         Op::Keyed { key, .. } | Op::KeyedBy { key, .. } => with_key(key),
         Op::Ledger { request, .. } => {
-            request.key.as_ref().map_or("it is safe to send it again".into(), |key| with_key(key.as_bytes()))
+            let chosen = request.key.as_ref().filter(|_| request.labels.reverses().is_none());
+            chosen.map_or("it is safe to send it again".into(), |key| with_key(key.as_bytes()))
         }
         _ => "look at the balances before you send it again".into(),
     }

@@ -9,7 +9,7 @@ use crate::admin::command::{AdminCommand, Report};
 use crate::admin::connection;
 use crate::cli::answer::{self, aborted, unknown};
 use crate::cli::prompt::lacks;
-use crate::cli::request::Typed;
+use crate::cli::request::{Begun, Typed};
 use crate::client::config_file::ClusterConfig;
 use crate::client::relay::{Relay, Reply, is_unreached, may_repeat, shuffled_servers};
 use crate::exit::{CommandError, Exit, ResultExt, deliver};
@@ -46,15 +46,13 @@ fn execute(path: &Path, request: &ClientRequest) -> Result<Exit, CommandError> {
     let config = configuration::load(path)?;
     let (op, made_up) = match request {
         ClientRequest::Op(op) => (op.clone(), None),
-        ClientRequest::Typed(typed) => match typed
-            .read(|op| ask(&config, path, op, |op, outcome, _| answer::reading(op, outcome)))
-        {
-            Some(text) => {
-                return text
-                    .map(|text| if text.is_empty() { Exit::Success } else { deliver(text, Exit::Success) });
+        ClientRequest::Typed(typed) => {
+            match typed.begin(|op| ask(&config, path, op, |op, outcome, _| answer::reading(op, outcome)))? {
+                Begun::Answer(text) if text.is_empty() => return Ok(Exit::Success),
+                Begun::Answer(text) => return Ok(deliver(text, Exit::Success)),
+                Begun::Operation(op, made_up) => (op, made_up),
             }
-            None => typed.operation(),
-        },
+        }
         ClientRequest::LocalBalances(account) => {
             return Ok(deliver(local_balances(&config, path, *account)?, Exit::Success));
         }

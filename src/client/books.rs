@@ -93,7 +93,11 @@ impl Bank {
     ///
     /// Those of [`Bank::journal`].
     pub fn books(&self) -> Result<Books, Error> {
-        match self.query(Query::Books)? {
+        self.totals(Query::Books)
+    }
+
+    pub(super) fn totals(&self, query: Query) -> Result<Books, Error> {
+        match self.query(query)? {
             Reading::Books(books) => Ok(books),
             other => unreachable!("a gateway answers a question for the books with {other:?}"),
         }
@@ -121,7 +125,7 @@ impl Bank {
         pages.flatten()
     }
 
-    fn all_pages(&self, query: Query) -> Result<Page, Error> {
+    pub(super) fn all_pages(&self, query: Query) -> Result<Page, Error> {
         self.read_pages(Read::unlimited(query, None))
     }
 

@@ -107,6 +107,7 @@ pub(crate) mod ledger;
 mod ordered;
 pub(crate) mod relay;
 mod schedule;
+mod search;
 mod session;
 
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The index of a journal, by key, by account and by time.
+//! The index of a journal, by key, by account, by reference and by time.
 //!
 //! Each sealed file of the journal gets a [`Run`], and eight runs of one tier are merged into one
 //! of the next. The runs cover the journal from its beginning without a gap. They follow from the
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use super::files::{self, Files, Span};
 use super::run::{self, BadRun, Record, Run, Summary, Topic, Writer};
-use crate::bank::{Anchor, Event};
+use crate::bank::{Anchor, Event, reference_hash};
 use crate::shard::Notice;
 use crate::wal::{Disk, DiskFile};
 
@@ -28,6 +28,8 @@ const STEP_RECORDS: usize = 128 * 1024;
 pub(super) fn list_event(position: u64, event: &Event<'_>, records: &mut Vec<Record>) {
     let mut list = |topic| records.push(Record::new(topic, position));
     event.details.key.map(Topic::Key).into_iter().for_each(&mut list);
+    let reference = event.entry.as_ref().and_then(|entry| reference_hash(entry.reference));
+    reference.or(event.details.held_reference).map(Topic::Reference).into_iter().for_each(&mut list);
     for account in event.positions() {
         list(Topic::Account(account));
         if event.details.terms.is_some() {

@@ -36,6 +36,7 @@ mod order;
 mod reader;
 mod recent;
 mod run;
+mod scans;
 mod search;
 mod stored;
 #[cfg(test)]

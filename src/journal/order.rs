@@ -13,20 +13,47 @@
 use std::collections::BTreeMap;
 
 use super::index::LATE_NANOS;
-use super::run::{self, PageCache, Record, Topic};
+use super::run::{self, PageCache, Probe, Record, Topic};
 use super::view::{Doubt, Source, View};
 use crate::bank::{Event, Line, index_hash};
-use crate::ledger::{Entry, EntryKind, Page, Selection, Stamp};
+use crate::ledger::{Entry, EntryKind, Page, Scope, Selection, Stamp, reversal};
 use crate::wal::Disk;
 
-/// The events that a reader follows: all of them, or those of the account at a position.
+/// The events that a reader follows.
 #[derive(Clone, Copy)]
 pub(super) enum Track<'a> {
     All,
+    /// Those of the account with this position and name.
     Account(u32, &'a [u8]),
+    /// Those with a reference, as far as a user may see them.
+    Reference {
+        hash: u64,
+        text: &'a [u8],
+        scope: &'a Scope,
+    },
 }
 
 impl Track<'_> {
+    /// The topic under which the index lists the events, unless the track has all.
+    fn topic(self) -> Option<Topic> {
+        match self {
+            Track::All => None,
+            Track::Account(account, _) => Some(Topic::Account(account)),
+            Track::Reference { hash, .. } => Some(Topic::Reference(hash)),
+        }
+    }
+
+    fn has(self, event: &Event<'_>, line: Option<Line>) -> bool {
+        match self {
+            Track::All => true,
+            Track::Account(..) => line.is_some(),
+            Track::Reference { hash, text, .. } => {
+                event.entry.is_some_and(|entry| entry.reference == text)
+                    || event.details.held_reference == Some(hash)
+            }
+        }
+    }
+
     fn line(self, event: &Event<'_>) -> Option<Line> {
         let Track::Account(account, _) = self else { return None };
         event.lines().find(|line| line.position == account)
@@ -75,8 +102,9 @@ impl<'a, D: Disk> Ordered<'a, D> {
     fn last_between(&mut self, low: Record, high: Record, end: u64) -> Result<Option<u64>, Doubt> {
         let within = |[last, _]: [Option<Record>; 2]| last.filter(|last| *last >= low).map(Record::position);
         let mut found = within(run::around(self.recent, high));
+        let key = low.key().map(Probe::new);
         for run in self.view.runs.iter().rev().filter(|run| run.summary.start.position < end) {
-            if found.is_none() {
+            if found.is_none() && key.as_ref().is_none_or(|key| run.may_have(key)) {
                 found = within(run.around(high, &mut self.cache)?);
             }
         }
@@ -108,15 +136,15 @@ impl<'a, D: Disk> Ordered<'a, D> {
     ) -> Result<(), Doubt> {
         let mut is_late = false;
         loop {
-            let next = match track {
+            let next = match track.topic() {
                 _ if is_late => self.next(Topic::Late, from)?,
-                Track::Account(account, _) => self.next(Topic::Account(account), from)?,
-                Track::All => (from < self.head).then_some(from),
+                Some(topic) => self.next(topic, from)?,
+                None => (from < self.head).then_some(from),
             };
             let Some(position) = next else { return Ok(()) };
             let event = self.source.event(position)?;
             let line = track.line(&event);
-            if line.is_some() || matches!(track, Track::All) {
+            if track.has(&event, line) {
                 limit = visit(&event, line).ok_or(Doubt::Event(position))?;
             }
             if line.map_or(event.shard_settled, |line| line.settled) >= limit.nanos() {
@@ -143,20 +171,49 @@ impl<'a, D: Disk> Ordered<'a, D> {
         Ok(balance)
     }
 
-    /// Gives the entry of a `VOID` the transfer that it has released, which only the event of the
-    /// `HOLD` has.
-    fn add_reservation(&mut self, void: &mut Entry) -> Result<(), Doubt> {
-        let Some(account) = &void.account else { return Ok(()) };
-        let (topic, mut end) = (Topic::Key(index_hash(account.as_bytes(), void.key.as_bytes())), self.head);
+    /// The entry of the `HOLD` under a key, if its account is in this shard.
+    pub(super) fn hold(&mut self, account: &[u8], key: &[u8]) -> Result<Option<Entry>, Doubt> {
+        let (topic, mut end) = (Topic::Key(index_hash(account, key)), self.head);
         while let Some(position) = self.previous(topic, end)? {
-            let hold = self.source.event(position)?.to_entry(None).ok_or(Doubt::Event(position))?;
-            if hold.kind == EntryKind::Hold && (&hold.account, &hold.key) == (&void.account, &void.key) {
-                (void.transfers, void.places) = (hold.transfers, hold.places);
-                break;
+            let event = self.source.event(position)?;
+            if event.kind() == EntryKind::Hold
+                && event.entry.is_some_and(|hold| (hold.account, hold.key) == (account, key))
+            {
+                return event.to_entry(None).map(Some).ok_or(Doubt::Event(position));
             }
             end = position;
         }
+        Ok(None)
+    }
+
+    /// Gives a `POST` or `VOID` the texts of its `HOLD`, and a `VOID` the transfer that it has
+    /// released. The lines of other accounts get nothing, because they may be in any shard.
+    fn add_reservation(&mut self, track: Track<'_>, end: &mut Entry) -> Result<(), Doubt> {
+        let Some(owner) = &end.account else { return Ok(()) };
+        if matches!(track, Track::Account(_, name) if name != owner.as_bytes()) {
+            return Ok(());
+        }
+        let Some(hold) = self.hold(owner.as_bytes(), end.key.as_bytes())? else { return Ok(()) };
+        end.inherit(&hold);
+        if end.kind == EntryKind::Void {
+            (end.transfers, end.annex.places) = (hold.transfers, hold.annex.places);
+        }
         Ok(())
+    }
+
+    /// Whether the transaction with this key undoes the entry with that stamp (L8). Both have the
+    /// same participants.
+    fn is_reversal(&mut self, key: &str, original: Stamp) -> Result<bool, Doubt> {
+        let start = self.start_of(original.nanos())?;
+        let mut is_reversal = false;
+        self.look_ahead(Track::All, (start, original), |event, _| {
+            let Some(request) = event.entry.filter(|_| event.stamp == original) else {
+                return Some(original);
+            };
+            is_reversal = reversal::is_key_of(key, &event.to_entry(None)?, request.is_whole());
+            Some(Stamp::ZERO)
+        })?;
+        Ok(is_reversal)
     }
 
     /// The first entries of a selection. The track is settled up to `settled`.
@@ -176,9 +233,9 @@ impl<'a, D: Disk> Ordered<'a, D> {
         })?;
         let mut end = if is_reversed { start } else { 0 };
         while end > 0 {
-            let previous = match track {
-                Track::Account(account, _) => self.previous(Topic::Account(account), end)?,
-                Track::All => Some(self.source.before(end)?),
+            let previous = match track.topic() {
+                Some(topic) => self.previous(topic, end)?,
+                None => Some(self.source.before(end)?),
             };
             let Some(position) = previous else { break };
             let event = self.source.event(position)?;
@@ -187,8 +244,15 @@ impl<'a, D: Disk> Ordered<'a, D> {
         }
         let is_cut = best.is_cut && best.entries.len() < selection.count;
         let mut entries: Vec<Entry> = best.entries.into_values().collect();
-        for entry in entries.iter_mut().filter(|entry| entry.kind == EntryKind::Void) {
-            self.add_reservation(entry)?;
+        for entry in &mut entries {
+            if matches!(entry.kind, EntryKind::Post | EntryKind::Void) {
+                self.add_reservation(track, entry)?;
+            }
+            if let Some(original) = entry.reverses()
+                && (original >= entry.stamp || !self.is_reversal(&entry.key, original)?)
+            {
+                entry.annex.labels.set_reverses(None);
+            }
         }
         if is_reversed {
             entries.reverse();
@@ -220,11 +284,14 @@ impl Best<'_> {
     /// Returns `None` if no bank writes such an event.
     fn offer(&mut self, event: &Event<'_>, line: Option<Line>) -> Option<()> {
         let Selection { from, to, count, is_reversed } = self.selection;
-        if !(from..=to).contains(&event.stamp) {
+        if !(from..=to).contains(&event.stamp) || !self.track.has(event, line) {
             return Some(());
         }
         let only = if let Track::Account(_, name) = self.track { Some(name) } else { None };
         let entry = Entry { change: line.map(|line| line.change), ..event.to_entry(only)? };
+        let visible =
+            if let Track::Reference { scope, .. } = self.track { scope.view(entry) } else { Some(entry) };
+        let Some(entry) = visible else { return Some(()) };
         self.bytes += entry.bytes();
         self.entries.insert(event.stamp, entry);
         while self.entries.len() > count || self.entries.len() > 1 && self.bytes > Page::MAX_BYTES {

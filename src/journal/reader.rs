@@ -1,6 +1,5 @@
 //! Answers the questions about the past for which the core has found a settled time (J4).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crossbeam::channel::{Receiver, Sender};
@@ -9,11 +8,12 @@ use super::index::list_event;
 use super::keeper::{Job, News};
 use super::order::{Ordered, Track};
 use super::run::{Record, Topic};
+use super::scans;
 use super::view::{Doubt, Source, View};
-use crate::bank::{Row, index_hash};
+use crate::bank::{index_hash, reference_hash};
 use crate::ledger::{
-    Account, Balances, Books, Entry, Limit, ListCursor, ListedAccount, Page, Query, Reading, Selection,
-    Stamp, State, Totals, Unread, currency_of, is_world,
+    Account, Balances, Entry, List, ListCursor, Page, Query, Reading, Scope, Selection, Stamp, Subject,
+    Unread,
 };
 use crate::shard::Task;
 use crate::two_phase::message::{Response, Told};
@@ -91,7 +91,7 @@ impl<D: Disk> Reader<D> {
     }
 
     fn answer(&mut self, task: &Task, view: &View<D::File>) -> Result<Reading, Unread> {
-        if let Query::Statement { selection, .. } | Query::Stream { selection, .. } = *task.query
+        if let Some(selection) = task.query.selection()
             && !task.checks_cursor
             && (selection.count == 0 || selection.from > selection.to.min(task.at))
         {
@@ -147,8 +147,54 @@ fn read<D: Disk>(journal: &mut Ordered<'_, D>, task: &Task, shard: ShardId) -> R
                 balances: task.positions.iter().map(balance).collect::<Result<_, _>>()?,
             })
         }
-        (Query::Books, _) => Reading::Books(add_up(journal, task)?),
-        (Query::Accounts { first, .. }, _) => list_accounts(journal, task, ListCursor { shard, ..*first })?,
+        (Query::Books, _) => Reading::Books(scans::add_up(journal, task, shard, |_| true)?),
+        (Query::Accounts { first, .. }, _) => {
+            let List { accounts, next, .. } =
+                scans::accounts(journal, task, shard, (first.position, Query::MAX_ACCOUNTS), |_| true)?;
+            let next = next
+                .and_then(|next| next.item)
+                .map(|position| ListCursor { shard, position: position as u32 });
+            Reading::Accounts { at, accounts, next }
+        }
+        (Query::Search(subject, scope), _) => search(journal, task, shard, subject, scope)?,
+    })
+}
+
+fn search<D: Disk>(
+    journal: &mut Ordered<'_, D>,
+    task: &Task,
+    shard: ShardId,
+    subject: &Subject,
+    scope: &Scope,
+) -> Result<Reading, Doubt> {
+    Ok(match subject {
+        Subject::Accounts { cursor, count } => {
+            let first = cursor.next.item.unwrap_or(0).try_into().unwrap_or(u32::MAX);
+            let selects = |name: &Account| cursor.filter.selects(name) && scope.covers(name);
+            Reading::List(scans::accounts(journal, task, shard, (first, *count), selects)?)
+        }
+        Subject::Holds { cursor, count } => {
+            Reading::List(scans::holds(journal, task, shard, (cursor.next.item.unwrap_or(0), *count), scope)?)
+        }
+        Subject::Books(filter) => {
+            Reading::Books(scans::add_up(journal, task, shard, |name| filter.selects(name))?)
+        }
+        Subject::Sum(filter) => {
+            let selects = |name: &Account| filter.selects(name) && !name.is_world() && scope.covers(name);
+            Reading::Books(scans::add_up(journal, task, shard, selects)?)
+        }
+        Subject::Reference { text, selection } => {
+            let hash = reference_hash(text.as_bytes()).unwrap_or_default();
+            Reading::Page(journal.page(
+                Track::Reference { hash, text: text.as_bytes(), scope },
+                *selection,
+                task.at,
+            )?)
+        }
+        // The coordinator applies the scope, once it has the transfers of all shards.
+        Subject::Entry(stamp) | Subject::Original(stamp) => {
+            Reading::Page(journal.page(Track::All, Selection::ALL.from(*stamp).to(*stamp), task.at)?)
+        }
     })
 }
 
@@ -187,75 +233,4 @@ fn look_up<D: Disk>(
         from = position + 1;
     }
     Ok(Page { entries, settled: at, is_cut: false })
-}
-
-/// Adds up the live balances, and takes back the events behind the moment of the question. Running
-/// totals would be faster, and would prove nothing.
-fn add_up<D: Disk>(journal: &mut Ordered<'_, D>, task: &Task) -> Result<Books, Doubt> {
-    let mut currencies: BTreeMap<String, Totals> = BTreeMap::new();
-    let mut add = |name: &[u8], amount: i128| {
-        let currency = String::from_utf8_lossy(currency_of(name));
-        let totals = match currencies.get_mut(&*currency) {
-            Some(totals) => totals,
-            None => currencies.entry(currency.into_owned()).or_default(),
-        };
-        if is_world(name) { totals.issued -= amount } else { totals.held += amount }
-    };
-    task.rows.iter_from(0).for_each(|row| add(row.name.as_bytes(), row.balance));
-    let mut position = journal.start_of(task.at.nanos())?;
-    while position < journal.head {
-        let event = journal.source.event(position)?;
-        event
-            .named_lines()
-            .filter(|_| event.stamp > task.at)
-            .for_each(|(name, line)| add(name, -line.change));
-        position += event.bytes.len() as u64;
-    }
-    Ok(Books { at: task.at, currencies })
-}
-
-fn list_accounts<D: Disk>(
-    journal: &mut Ordered<'_, D>,
-    task: &Task,
-    first: ListCursor,
-) -> Result<Reading, Doubt> {
-    let (at, start) = (task.at, journal.start_of(task.at.nanos())?);
-    // `world` has no stamp of its own, and comes just before the first account of its currency.
-    let was_open = |(row, _): &(&Row, u32)| Stamp::new(row.opened, first.shard) <= at;
-    let mut rows = task.rows.iter_from(first.position).zip(first.position..).take_while(was_open);
-    let mut accounts = Vec::new();
-    for (row, position) in rows.by_ref().take(Query::MAX_ACCOUNTS).filter(|(row, _)| !row.name.is_world()) {
-        let (limit, state) = terms(journal, position, at, start)?;
-        accounts.push(ListedAccount {
-            account: row.name.clone(),
-            balance: journal.balance(position, at, start)?,
-            limit,
-            state,
-        });
-    }
-    Ok(Reading::Accounts {
-        at,
-        accounts,
-        next: rows.next().map(|(_, position)| ListCursor { position, ..first }),
-    })
-}
-
-/// The limit and the state of an account after all stamps up to `at`, whose time has the `start`.
-/// An event that sets them has the shard's time as its stamp, so only the one at `start` can have
-/// `at`.
-fn terms<D: Disk>(
-    journal: &mut Ordered<'_, D>,
-    account: u32,
-    at: Stamp,
-    start: u64,
-) -> Result<(Limit, State), Doubt> {
-    let mut end = journal.head.min(start + 1);
-    while let Some(position) = journal.previous(Topic::Terms(account), end)? {
-        let event = journal.source.event(position)?;
-        if let Some(terms) = event.details.terms.filter(|_| event.stamp <= at) {
-            return Ok(terms);
-        }
-        end = position;
-    }
-    Err(Doubt::Event(start))
 }

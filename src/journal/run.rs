@@ -9,6 +9,7 @@
 //! each key sets eight bits of one cache line. It takes two bytes for a key, and lets about one
 //! search in a thousand read a page in vain.
 
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::io;
 
 use serde::{Deserialize, Serialize};
@@ -43,6 +44,8 @@ pub(super) enum Topic {
     Restore,
     /// It is one of those from which a search by the shard's time begins.
     Time(u64),
+    /// It has or inherits a reference with this hash.
+    Reference(u64),
 }
 
 /// A topic and the position of an event. Records sort by topic, and then by position.
@@ -64,6 +67,7 @@ impl Record {
             Topic::Late => (1, u64::MAX),
             Topic::Restore => (1, u64::MAX - 1),
             Topic::Time(time) => (2, time),
+            Topic::Reference(hash) => (3, hash),
         };
         Record(
             kind << Record::KIND_SHIFT | u128::from(subject) << Record::POSITION_BITS | u128::from(position),
@@ -196,9 +200,14 @@ pub(super) struct BadRun {
     pub end: u64,
 }
 
-/// The last page that was read, with the start of its run and its number.
+/// The pages that were read lately, by the start of their run and their number. Consecutive
+/// accounts need the same few pages of each run.
 #[derive(Default)]
-pub(super) struct PageCache(Option<((u64, usize), Vec<Record>)>);
+pub(super) struct PageCache(BTreeMap<(u64, usize), Vec<Record>>);
+
+impl PageCache {
+    const MAX_PAGES: usize = 256;
+}
 
 impl<F: DiskFile> Run<F> {
     /// Reads everything but the pages. `None` if that fails or does not have its checksum.
@@ -253,10 +262,13 @@ impl<F: DiskFile> Run<F> {
     ) -> Result<[Option<Record>; 2], BadRun> {
         let later = self.firsts.partition_point(|first| *first < record);
         let Some(page) = later.checked_sub(1) else { return Ok([None, self.firsts.first().copied()]) };
-        let place = (self.summary.start.position, page);
-        let cached = cache.0.take().filter(|(cached, _)| *cached == place);
-        let (_, records) =
-            cache.0.insert(cached.map_or_else(|| self.page(page).map(|records| (place, records)), Ok)?);
+        if cache.0.len() == PageCache::MAX_PAGES {
+            cache.0.clear();
+        }
+        let records = match cache.0.entry((self.summary.start.position, page)) {
+            Entry::Occupied(cached) => cached.into_mut(),
+            Entry::Vacant(place) => place.insert(self.page(page)?),
+        };
         let [below, next] = around(records, record);
         Ok([below, next.or(self.firsts.get(later).copied())])
     }

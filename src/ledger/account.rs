@@ -56,6 +56,17 @@ impl Account {
         self.0.as_bytes()
     }
 
+    /// Whether the whole name matches a pattern, in which `*` stands for any text. It looks for
+    /// each part between two stars once, so that no pattern and no name takes long.
+    pub(crate) fn matches(&self, pattern: &str) -> bool {
+        let Some((start, pattern)) = pattern.split_once('*') else { return pattern == self.as_str() };
+        let (middle, end) = pattern.rsplit_once('*').unwrap_or(("", pattern));
+        let between = self.0.strip_prefix(start).and_then(|rest| rest.strip_suffix(end));
+        let behind =
+            |rest| middle.split('*').try_fold(rest, |rest: &str, part| Some(rest.split_once(part)?.1));
+        between.and_then(behind).is_some()
+    }
+
     /// Parses a name that may not be UTF-8.
     #[inline(always)]
     pub(crate) fn from_bytes(name: &[u8]) -> Result<Account, Invalid> {
@@ -112,7 +123,7 @@ pub(crate) fn home_of_name(placement: &Placement, name: &[u8]) -> Option<ShardId
 }
 
 /// Small letters are no currency, because a slip would found a second euro.
-fn is_currency(text: &[u8]) -> bool {
+pub(super) fn is_currency(text: &[u8]) -> bool {
     text.len() <= Account::MAX_CURRENCY_BYTES
         && text.first().is_some_and(u8::is_ascii_uppercase)
         && text.iter().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit())

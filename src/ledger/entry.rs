@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ledger::{Account, Date, Limit, NamedTransfer, Stamp, State};
+use crate::ledger::labels::Annex;
+use crate::ledger::{Account, Date, Limit, NamedTransfer, Request, Stamp, State};
 use crate::types::named_enum;
 
 named_enum! {
@@ -53,8 +54,8 @@ pub struct Entry {
     pub is_forced: bool,
     /// In the order of the request.
     pub transfers: Vec<NamedTransfer>,
-    /// The place of each transfer in the request, by which the parts of several shards are joined.
-    pub(crate) places: Vec<u16>,
+    #[serde(rename = "places")]
+    pub(crate) annex: Annex,
     /// The end of the reservation that this entry makes, in nanoseconds since 1970.
     pub until: Option<u64>,
     /// The new limit, if the entry opens an account or changes its limit.
@@ -73,7 +74,7 @@ pub struct Entry {
 impl Entry {
     /// An entry without any field.
     pub(crate) fn new(stamp: Stamp, kind: EntryKind) -> Entry {
-        let (key, memo, user, transfers, places) = Default::default();
+        let (key, memo, user, transfers, annex) = Default::default();
         let (account, date, until, limit, state, backup, change, balance) = Default::default();
         let is_forced = false;
         Entry {
@@ -86,7 +87,7 @@ impl Entry {
             date,
             is_forced,
             transfers,
-            places,
+            annex,
             until,
             limit,
             state,
@@ -94,6 +95,16 @@ impl Entry {
             change,
             balance,
         }
+    }
+
+    /// The [reference](Request::reference), which is empty if the request had none.
+    pub fn reference(&self) -> &str {
+        self.annex.labels.reference()
+    }
+
+    /// The stamp of the entry that this one [undoes](crate::client::Bank::reverse).
+    pub fn reverses(&self) -> Option<Stamp> {
+        self.annex.labels.reverses()
     }
 
     /// The names and texts of the fields that are not empty, as `XRANGE` and `STATEMENT` list them
@@ -108,6 +119,8 @@ impl Entry {
             ("key", self.key.clone()),
             ("transfers", text((!self.transfers.is_empty()).then(|| self.transfers_as_json()))),
             ("memo", self.memo.clone()),
+            ("ref", self.reference().into()),
+            ("reverses", text(self.reverses())),
             ("date", text(self.date)),
             ("user", self.user.clone()),
             ("forced", text(self.is_forced.then_some(true))),
@@ -145,18 +158,37 @@ impl Entry {
         let names =
             self.transfers.iter().map(|one| TRANSFER + one.from.as_bytes().len() + one.to.as_bytes().len());
         let account = self.account.as_ref().map_or(0, |account| account.as_bytes().len());
-        // A reader adds the transfer of a `VOID` when its page is complete.
+        // A reader adds the transfer and the texts of a `HOLD` when its page is complete.
         let transfers =
             if self.kind == EntryKind::Void { TRANSFER + 2 * Account::MAX_BYTES } else { names.sum() };
-        FIELDS + account + self.key.len() + self.memo.len() + self.user.len() + transfers
+        let texts = match self.kind {
+            EntryKind::Post | EntryKind::Void => {
+                Request::MAX_MEMO_BYTES + Annex::label_bytes(Request::MAX_REFERENCE_BYTES)
+            }
+            _ if self.annex.labels.is_empty() => self.memo.len(),
+            _ => self.memo.len() + Annex::label_bytes(self.reference().len()),
+        };
+        FIELDS + account + self.key.len() + self.user.len() + texts + transfers
+    }
+
+    /// Takes the memo and the reference of another entry, each if this one has none.
+    pub(crate) fn inherit(&mut self, other: &Entry) {
+        if self.memo.is_empty() {
+            self.memo.clone_from(&other.memo);
+        }
+        if self.reference().is_empty() {
+            self.annex.labels.set_reference(other.reference());
+        }
     }
 
     /// Adds the transfers that another shard has of the same transaction.
     pub(crate) fn join(&mut self, other: Entry) {
-        let own = std::mem::take(&mut self.places).into_iter().zip(std::mem::take(&mut self.transfers));
-        let mut all: Vec<_> = own.chain(other.places.into_iter().zip(other.transfers)).collect();
+        // Only the shard of a `HOLD` knows its texts.
+        self.inherit(&other);
+        let own = std::mem::take(&mut self.annex.places).into_iter().zip(std::mem::take(&mut self.transfers));
+        let mut all: Vec<_> = own.chain(other.annex.places.into_iter().zip(other.transfers)).collect();
         all.sort_by_key(|(place, _)| *place);
         all.dedup_by_key(|(place, _)| *place);
-        (self.places, self.transfers) = all.into_iter().unzip();
+        (self.annex.places, self.transfers) = all.into_iter().unzip();
     }
 }

@@ -75,6 +75,10 @@ pub enum Invalid {
 }
 
 impl Invalid {
+    pub(super) fn reference_length(bytes: usize) -> Invalid {
+        Invalid::Syntax(format!("a reference has 1 to {} bytes, not {bytes}", Request::MAX_REFERENCE_BYTES))
+    }
+
     /// The word with which the error reply begins.
     pub(crate) fn word(&self) -> &'static str {
         match self {

@@ -23,25 +23,39 @@
 
 mod account;
 mod amount;
+mod cursor;
 mod decline;
 mod entry;
 pub(crate) mod grammar;
 mod invalid;
+mod labels;
 mod moment;
 mod query;
 pub(crate) mod read;
 mod request;
+pub(crate) mod reversal;
+mod scope;
+mod search;
 mod stamp;
 
 pub use account::{Account, AccountInfo, Direction, State};
 pub(crate) use account::{bucket_of, currency_of, home_of_name, is_world};
 pub use amount::{Amount, Limit};
+#[doc(hidden)]
+pub use cursor::Bookmark;
+pub use cursor::{AccountCursor, HoldCursor};
 pub use decline::{Cause, Decline, Mention};
 pub use entry::{Entry, EntryKind};
 pub use invalid::Invalid;
+pub(crate) use labels::Labels;
 pub use moment::Moment;
 pub use query::{Balances, Books, ListedAccount, Selection, Totals, Unread};
 #[doc(hidden)]
 pub use query::{ListCursor, Page, Query, Reading};
 pub use request::{Kind, NamedTransfer, Request};
+#[doc(hidden)]
+pub use scope::Scope;
+pub(crate) use search::Listed;
+#[doc(hidden)]
+pub use search::{Filter, List, Subject};
 pub use stamp::{Date, Stamp};

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ledger::{Account, Entry, Limit, Stamp, State};
+use crate::config::rules::{LEDGER, RECOVERABLE};
+use crate::ledger::{Account, Entry, Limit, List, Scope, Stamp, State, Subject};
 use crate::types::{MAX_KEY_BYTES, ShardId};
 
 /// A part of a statement or of the journal.
@@ -152,6 +153,8 @@ pub enum Query {
         first: ListCursor,
         at: Option<Stamp>,
     },
+    /// The gateway sets the scope of a user, whatever a program claims (U3).
+    Search(Subject, Scope),
 }
 
 impl Query {
@@ -167,6 +170,7 @@ impl Query {
             Query::Lookup { account, key } => !account.is_world() && (1..=MAX_KEY_BYTES).contains(&key.len()),
             Query::Balances { accounts, .. } => (1..=Query::MAX_ACCOUNTS).contains(&accounts.len()),
             Query::Stream { .. } | Query::Books | Query::Accounts { .. } => true,
+            Query::Search(subject, _) => subject.check().is_ok(),
         }
     }
 
@@ -177,7 +181,10 @@ impl Query {
                 Some(std::slice::from_ref(account))
             }
             Query::Balances { accounts, .. } => Some(accounts),
-            Query::Stream { .. } | Query::Books | Query::Accounts { .. } => None,
+            Query::Search(Subject::Holds { cursor, .. }, _) => {
+                cursor.payer.as_ref().map(std::slice::from_ref)
+            }
+            Query::Stream { .. } | Query::Books | Query::Accounts { .. } | Query::Search(..) => None,
         }
     }
 
@@ -193,23 +200,54 @@ impl Query {
 
     /// The moment that the question names.
     pub(crate) fn at(&self) -> Option<Stamp> {
-        if let Query::Balances { at, .. } | Query::Accounts { at, .. } = self { *at } else { None }
+        match self {
+            Query::Balances { at, .. } | Query::Accounts { at, .. } => *at,
+            Query::Search(subject, _) => subject.filter()?.at,
+            _ => None,
+        }
+    }
+
+    /// The level of the rules from which shards answer the question.
+    pub(crate) fn level(&self) -> u32 {
+        if matches!(self, Query::Search(..)) { RECOVERABLE } else { LEDGER }
+    }
+
+    pub(crate) fn is_sum(&self) -> bool {
+        matches!(self, Query::Search(Subject::Sum(_), _))
+    }
+
+    /// The range of the entries, if the question has one.
+    pub(crate) fn selection(&self) -> Option<Selection> {
+        match *self {
+            Query::Statement { selection, .. }
+            | Query::Stream { selection, .. }
+            | Query::Search(Subject::Reference { selection, .. }, _) => Some(selection),
+            Query::Search(Subject::Entry(stamp) | Subject::Original(stamp), _) => {
+                Some(Selection::ALL.from(stamp).to(stamp))
+            }
+            _ => None,
+        }
+    }
+
+    /// The range of a question whose answer may have several pages.
+    pub(super) fn selection_mut(&mut self) -> Option<&mut Selection> {
+        match self {
+            Query::Statement { selection, .. }
+            | Query::Stream { selection, .. }
+            | Query::Search(Subject::Reference { selection, .. }, _) => Some(selection),
+            _ => None,
+        }
     }
 
     /// The last stamp that can matter for the answer.
     pub(crate) fn end(&self) -> Stamp {
-        match self {
-            Query::Statement { selection, .. } | Query::Stream { selection, .. } => selection.to,
-            _ => self.at().unwrap_or(Stamp::MAX),
-        }
+        self.selection().map(|selection| selection.to).or(self.at()).unwrap_or(Stamp::MAX)
     }
 
     /// The question for the entries behind a page of its answer, if that was cut.
     pub fn rest(&self, page: &Page) -> Option<Query> {
         let (last, mut rest) = (page.entries.last().filter(|_| page.is_cut)?.stamp, self.clone());
-        let (Query::Statement { selection, .. } | Query::Stream { selection, .. }) = &mut rest else {
-            return None;
-        };
+        let selection = rest.selection_mut()?;
         selection.count -= page.entries.len();
         *selection = match selection.is_reversed {
             true => selection.to(last.previous()),
@@ -257,6 +295,19 @@ pub struct ListedAccount {
     pub state: State,
 }
 
+impl ListedAccount {
+    pub(crate) const FIELDS: [&str; 4] = ["account", "balance", "limit", "state"];
+
+    /// The text of each of the [fields](ListedAccount::FIELDS).
+    pub(crate) fn texts(&self) -> [String; 4] {
+        [self.account.to_string(), self.balance.to_string(), self.limit.to_string(), self.state.to_string()]
+    }
+
+    pub(crate) fn to_json(&self) -> serde_json::Value {
+        ListedAccount::FIELDS.into_iter().zip(self.texts()).collect()
+    }
+}
+
 /// The answer to a [`Query`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum Reading {
@@ -270,6 +321,23 @@ pub enum Reading {
         accounts: Vec<ListedAccount>,
         next: Option<ListCursor>,
     },
+    List(List),
+    /// The scope does not cover all transfers of a [`Subject::Original`].
+    Hidden,
+}
+
+impl Reading {
+    /// The stamp up to which the accounts of the answer were settled.
+    pub(crate) fn at(&self) -> Stamp {
+        match self {
+            Reading::Page(page) => page.settled,
+            Reading::Balances(Balances { at, .. })
+            | Reading::Books(Books { at, .. })
+            | Reading::Accounts { at, .. }
+            | Reading::List(List { at, .. }) => *at,
+            Reading::Hidden => Stamp::ZERO,
+        }
+    }
 }
 
 /// Why a question about the past has no answer.
@@ -283,7 +351,7 @@ pub enum Unread {
     )]
     Future,
     #[error(
-        "the bank has more than {} currencies; export its accounts and add them up",
+        "the bank has more than {} currencies; ask for one with BOOKS CURRENCY, or give SUM a longer PREFIX",
         Query::MAX_CURRENCIES
     )]
     TooManyCurrencies,

@@ -2,11 +2,13 @@
 //!
 //! One answer is at most a page, and may end a wait early. The gateway, the library, `bank client`
 //! and the prompts each run the same loop: they ask [`Read::question`], and pass a page to
-//! [`Read::advance`] until the reply is whole.
+//! [`Read::advance`], or a list to [`Read::collect`], until the reply is whole.
 
+use std::mem::take;
 use std::time::Duration;
 
-use crate::ledger::{Entry, Page, Query, Selection, Stamp};
+use crate::ledger::reversal::Reversal;
+use crate::ledger::{Entry, Invalid, List, Listed, Page, Query, Selection, Stamp, Subject};
 
 /// The name of the stream that has the entries of the whole bank.
 pub(crate) const JOURNAL: &str = "journal";
@@ -32,6 +34,10 @@ pub struct Read {
     bytes: usize,
     /// Whether the limits of a reply apply.
     is_limited: bool,
+    /// The items of a list so far.
+    list: List,
+    /// The write that follows, if the request is `REVERSE`.
+    reversal: Option<Reversal>,
 }
 
 /// A reply is refused instead of being cut, because its reader would take it for the whole.
@@ -47,7 +53,7 @@ pub(crate) struct TooLong {
 
 impl Read {
     pub(super) fn new(mut query: Query) -> Read {
-        if let Query::Statement { selection, .. } | Query::Stream { selection, .. } = &mut query {
+        if let Some(selection) = query.selection_mut() {
             // One entry too many shows that the reply has to be refused.
             selection.count = selection.count.min(MAX_ENTRIES + 1);
         }
@@ -56,7 +62,38 @@ impl Read {
 
     /// A request of the library, whose caller chooses how many entries it can hold.
     pub(crate) fn unlimited(query: Query, block: Option<Duration>) -> Read {
-        Read { query, block, count_from_now: None, entries: 0, bytes: 0, is_limited: false }
+        Read {
+            query,
+            block,
+            count_from_now: None,
+            entries: 0,
+            bytes: 0,
+            is_limited: false,
+            list: List::empty(Stamp::ZERO),
+            reversal: None,
+        }
+    }
+
+    /// Checks a search, and limits its reply.
+    pub(crate) fn search(mut subject: Subject) -> Result<Read, Invalid> {
+        subject.check()?;
+        if let Subject::Accounts { count, .. } | Subject::Holds { count, .. } = &mut subject {
+            if *count == 0 {
+                return Err(Invalid::Syntax("the COUNT of a list is at least 1".into()));
+            }
+            *count = List::MAX_ITEMS.min(*count);
+        }
+        Ok(Read::new(subject.into()))
+    }
+
+    /// `REVERSE`, which first reads its entry.
+    pub(super) fn reversing(reversal: Reversal) -> Read {
+        let read = Read::new(Subject::Original(reversal.stamp).into());
+        Read { reversal: Some(reversal), ..read }
+    }
+
+    pub(crate) fn reversal(&self) -> Option<&Reversal> {
+        self.reversal.as_ref()
     }
 
     /// `XREAD` from a stamp on, or else from the present.
@@ -90,6 +127,31 @@ impl Read {
             *wait_ms = left.min(MAX_WAIT_MS.into()) as u64;
         }
         self.query.clone()
+    }
+
+    /// Notes one shard's part of a list. Returns the page once it is full and the next item is
+    /// known, so only the last page is short, and only that one has no cursor.
+    pub(crate) fn collect(&mut self, List { at, accounts, holds, next }: List) -> Option<Listed> {
+        let is_whole = |left: usize| next.is_none_or(|next| left == 0 && next.item.is_some());
+        match &mut self.query {
+            Query::Search(Subject::Accounts { cursor, count }, _) => {
+                *count = count.saturating_sub(accounts.len());
+                cursor.next = next.unwrap_or_default();
+                // J8: the first answer fixes the moment of all pages.
+                cursor.filter.at = Some(at);
+                self.list.accounts.extend(accounts);
+                is_whole(*count)
+                    .then(|| Listed::Accounts(take(&mut self.list.accounts), next.map(|_| cursor.clone())))
+            }
+            Query::Search(Subject::Holds { cursor, count }, _) => {
+                *count = count.saturating_sub(holds.len());
+                cursor.next = next.unwrap_or_default();
+                self.list.holds.extend(holds);
+                is_whole(*count)
+                    .then(|| Listed::Holds(take(&mut self.list.holds), next.map(|_| cursor.clone())))
+            }
+            other => unreachable!("a list is no answer to {other:?}"),
+        }
     }
 
     /// Notes the answer to the last question. Returns whether the reply needs another one.

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use smol_str::SmolStr;
 
-use crate::ledger::{Account, Amount, Date, Direction, Invalid, Limit, Mention, currency_of};
+use crate::ledger::labels::{Labels, RequestLayout};
+use crate::ledger::{Account, Amount, Date, Direction, Invalid, Limit, Mention, currency_of, reversal};
 use crate::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 
 /// A movement of money between two named accounts of one currency.
@@ -111,35 +112,56 @@ impl Kind {
 /// The key belongs to the request's first account other than `world`, and is remembered for ever.
 /// A request that repeats an earlier one under its key changes nothing and gets the first stamp.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[serde(try_from = "RequestLayout", into = "RequestLayout")]
 #[must_use = "a request does nothing until a bank executes it"]
 pub struct Request {
     pub(crate) kind: Kind,
     /// The account to which the request and its key belong.
     pub(crate) account: Account,
-    #[serde(deserialize_with = "crate::types::decode_small")]
     pub(crate) transfers: SmallVec<[NamedTransfer; 1]>,
     pub(crate) key: Option<SmolStr>,
     pub(crate) memo: SmolStr,
     pub(crate) date: Option<Date>,
     pub(crate) is_forced: bool,
+    pub(crate) labels: Labels,
 }
 
 impl Request {
     /// The size of the longest memo.
     pub const MAX_MEMO_BYTES: usize = 256;
+    /// The size of the longest reference.
+    pub const MAX_REFERENCE_BYTES: usize = 128;
     /// The size of all names in the transfers of one request, which has to fit into a slot.
     pub const MAX_NAMES_BYTES: usize = 200_000;
 
     #[inline]
     pub(crate) fn new(kind: Kind, account: &Account) -> Request {
         let (transfers, memo) = Default::default();
-        Request { kind, account: account.clone(), transfers, key: None, memo, date: None, is_forced: false }
+        Request {
+            kind,
+            account: account.clone(),
+            transfers,
+            key: None,
+            memo,
+            date: None,
+            is_forced: false,
+            labels: Labels::default(),
+        }
     }
 
     #[inline]
     pub(crate) fn single(kind: Kind, transfer: NamedTransfer) -> Request {
         let (account, memo) = (transfer.owner().clone(), SmolStr::default());
-        Request { kind, account, transfers: [transfer].into(), key: None, memo, date: None, is_forced: false }
+        Request {
+            kind,
+            account,
+            transfers: [transfer].into(),
+            key: None,
+            memo,
+            date: None,
+            is_forced: false,
+            labels: Labels::default(),
+        }
     }
 
     /// Opens an account. Opening it again with the same limit is a repetition.
@@ -231,6 +253,13 @@ impl Request {
         Request { memo: memo.into(), ..self }
     }
 
+    /// Sets a text by which [`Bank::find`](crate::client::Bank::find) finds the transaction, such
+    /// as the number of an order. It need not be unique, and a repetition may have another one.
+    pub fn reference(mut self, reference: &str) -> Request {
+        self.labels.set_reference(reference);
+        self
+    }
+
     /// Sets the value date. A repetition may have another one.
     pub fn date(self, date: Date) -> Request {
         Request { date: Some(date), ..self }
@@ -280,6 +309,18 @@ impl Request {
     ///
     /// The first mistake.
     pub fn check(&self) -> Result<(), Invalid> {
+        self.check_fields()?;
+        if reversal::misuses_key(self) {
+            return Err(Invalid::Syntax(
+                "this KEY belongs to a reversal; choose another one, or use REVERSE".into(),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Like [`Request::check`], for a request that may get further transfers.
+    #[inline]
+    pub(crate) fn check_fields(&self) -> Result<(), Invalid> {
         self.check_transfers()?;
         let syntax = |text: &str| Err(Invalid::Syntax(text.into()));
         match (self.kind, self.key.as_ref().map(SmolStr::len)) {
@@ -294,10 +335,18 @@ impl Request {
             (kind, None) if kind.needs_key() => Err(Invalid::NoKey),
             (_, Some(bytes)) if !(1..=MAX_KEY_BYTES).contains(&bytes) => Err(Invalid::KeyLength { bytes }),
             (kind, _) if self.is_forced && !kind.pays() => syntax("only transfers can be forced"),
-            _ if self.memo.len() > Request::MAX_MEMO_BYTES => {
-                Err(Invalid::MemoLength { bytes: self.memo.len() })
-            }
-            _ => Ok(()),
+            _ => Request::check_texts(&self.memo, self.labels.reference()),
+        }
+    }
+
+    #[inline]
+    pub(super) fn check_texts(memo: &str, reference: &str) -> Result<(), Invalid> {
+        if memo.len() > Request::MAX_MEMO_BYTES {
+            Err(Invalid::MemoLength { bytes: memo.len() })
+        } else if reference.len() > Request::MAX_REFERENCE_BYTES {
+            Err(Invalid::reference_length(reference.len()))
+        } else {
+            Ok(())
         }
     }
 
@@ -325,7 +374,7 @@ impl Request {
     }
 }
 
-/// Describes the request for people, without its memo and date.
+/// Describes the request for people, without its memo, date and labels.
 impl fmt::Display for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.kind.name())?;

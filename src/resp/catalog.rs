@@ -64,12 +64,17 @@ const ID: Arg = Text("session:seq");
 const KEY: Arg = After("KEY", &Text("key"));
 const MEMO: Arg = Optional(&After("MEMO", &Text("text")));
 const DATE: Arg = Optional(&After("DATE", &Text("date")));
+const REF: Arg = Optional(&After("REF", &Text("text")));
 const FORCE: Arg = Optional(&Word("FORCE"));
 const LIMIT: Arg = OneOf("limit", &[Number("n"), Word("NONE")]);
 const TRANSFER: Arg = All("transfer", &[FROM, TO, AMOUNT]);
 const COUNT: Arg = Optional(&After("COUNT", &Number("n")));
 const STREAM: Arg = Text("stream");
 const TIME: Arg = Text("time");
+const AT: Arg = Optional(&After("AT", &TIME));
+const PREFIX: Arg = After("PREFIX", &Text("text"));
+const CURRENCY: Arg = Optional(&After("CURRENCY", &Text("code")));
+const CURSOR: Arg = Optional(&After("CURSOR", &Text("next")));
 const NAMES: Arg = Optional(&Many(&Text("name")));
 const HELLO: [Arg; 3] = [
     Number("version"),
@@ -89,22 +94,22 @@ pub(super) const REQUESTS: &[Request] = &[
     request(
         "transfer",
         Kind::Write,
-        &[FROM, TO, AMOUNT, Optional(&OneOf("identity", &[After("ID", &ID), KEY])), FORCE, MEMO, DATE],
+        &[FROM, TO, AMOUNT, Optional(&OneOf("identity", &[After("ID", &ID), KEY])), FORCE, MEMO, DATE, REF],
         "Moves money. Under one key or id it moves once, however often the request is sent.",
     ),
     request(
         "hold",
         Kind::Write,
-        &[FROM, TO, AMOUNT, KEY, After("TTL", &Number("seconds")), MEMO, DATE],
+        &[FROM, TO, AMOUNT, KEY, After("TTL", &Number("seconds")), MEMO, DATE, REF],
         "Reserves money for a transfer until POST, VOID or the end of its time.",
     ),
     request(
         "post",
         Kind::Write,
-        &[FROM, TO, AMOUNT, KEY, MEMO, DATE],
+        &[FROM, TO, AMOUNT, KEY, MEMO, DATE, REF],
         "Transfers reserved money, and returns the rest.",
     ),
-    request("void", Kind::Write, &[FROM, KEY, MEMO, DATE], "Gives reserved money back."),
+    request("void", Kind::Write, &[FROM, KEY, MEMO, DATE, REF], "Gives reserved money back."),
     request(
         "transact",
         Kind::Write,
@@ -116,45 +121,59 @@ pub(super) const REQUESTS: &[Request] = &[
             FORCE,
             MEMO,
             DATE,
+            REF,
         ],
         "Makes up to 1000 transfers, all or none. The key belongs to the account.",
     ),
-    request("cancel", Kind::Write, &[ACCOUNT, KEY, MEMO, DATE], "Rules an unused key out."),
+    request("cancel", Kind::Write, &[ACCOUNT, KEY, MEMO, DATE, REF], "Rules an unused key out."),
+    request(
+        "reverse",
+        Kind::Write,
+        &[Text("stamp"), FORCE, MEMO, DATE, REF],
+        "Undoes all transfers of an entry, at most once.",
+    ),
     request(
         "open",
         Kind::Write,
-        &[ACCOUNT, Optional(&After("LIMIT", &LIMIT)), MEMO, DATE],
+        &[ACCOUNT, Optional(&After("LIMIT", &LIMIT)), MEMO, DATE, REF],
         "Opens a named account, such as alice/EUR.",
     ),
     request(
         "deposit",
         Kind::Write,
-        &[ACCOUNT, AMOUNT, KEY, MEMO, DATE],
+        &[ACCOUNT, AMOUNT, KEY, MEMO, DATE, REF],
         "Brings money into a named account.",
     ),
     request(
         "withdraw",
         Kind::Write,
-        &[ACCOUNT, AMOUNT, KEY, FORCE, MEMO, DATE],
+        &[ACCOUNT, AMOUNT, KEY, FORCE, MEMO, DATE, REF],
         "Takes money of a named account out of the bank.",
     ),
     request(
         "limit",
         Kind::Write,
-        &[ACCOUNT, LIMIT, Optional(&KEY), MEMO, DATE],
+        &[ACCOUNT, LIMIT, Optional(&KEY), MEMO, DATE, REF],
         "Sets the overdraft of a named account.",
     ),
     request(
         "freeze",
         Kind::Write,
-        &[ACCOUNT, Optional(&OneOf("direction", &[Word("IN"), Word("OUT")])), Optional(&KEY), MEMO, DATE],
+        &[
+            ACCOUNT,
+            Optional(&OneOf("direction", &[Word("IN"), Word("OUT")])),
+            Optional(&KEY),
+            MEMO,
+            DATE,
+            REF,
+        ],
         "Stops the credits of a named account, its debits, or both.",
     ),
-    request("unfreeze", Kind::Write, &[ACCOUNT, Optional(&KEY), MEMO, DATE], "Lifts every freeze."),
+    request("unfreeze", Kind::Write, &[ACCOUNT, Optional(&KEY), MEMO, DATE, REF], "Lifts every freeze."),
     request(
         "close",
         Kind::Write,
-        &[ACCOUNT, Optional(&KEY), MEMO, DATE],
+        &[ACCOUNT, Optional(&KEY), MEMO, DATE, REF],
         "Closes an empty named account for good.",
     ),
     request("account", Kind::Read, &[ACCOUNT], "Returns the balance, limit and state of a named account."),
@@ -173,16 +192,35 @@ pub(super) const REQUESTS: &[Request] = &[
     request(
         "balances",
         Kind::Read,
-        &[Many(&ACCOUNT), Optional(&After("AT", &TIME))],
+        &[Many(&ACCOUNT), AT],
         "Returns the balances of up to 1000 named accounts at one moment.",
     ),
     request(
         "books",
         Kind::Read,
-        &[],
+        &[AT, CURRENCY],
         "Returns for each currency the money from world, and the sum of all balances.",
     ),
     request("lookup", Kind::Read, &[ACCOUNT, KEY], "Lists the lines under a key of a named account."),
+    request(
+        "find",
+        Kind::Read,
+        &[Text("reference"), Optional(&After("FROM", &TIME)), COUNT],
+        "Lists the entries that have a reference.",
+    ),
+    request(
+        "accounts",
+        Kind::Read,
+        &[Optional(&PREFIX), CURRENCY, AT, COUNT, CURSOR],
+        "Lists named accounts at one moment, in pages.",
+    ),
+    request(
+        "holds",
+        Kind::Read,
+        &[Optional(&After("ACCOUNT", &Text("payer"))), COUNT, CURSOR],
+        "Lists open reservations of named accounts, in pages.",
+    ),
+    request("sum", Kind::Read, &[PREFIX, AT], "Adds up the accounts whose names have a prefix."),
     request(
         "xrange",
         Kind::Read,
@@ -269,7 +307,7 @@ pub(crate) fn answer(query: &Query) -> Reply {
 pub(super) fn form(name: &str) -> Option<String> {
     let request = REQUESTS.iter().find(|request| request.name == name)?;
     let is_own = matches!(request.kind, Kind::Write | Kind::Read) && !request.args.is_empty();
-    let for_names = [FORCE, MEMO, DATE].map(|arg| arg.to_string());
+    let for_names = [FORCE, MEMO, DATE, REF].map(|arg| arg.to_string());
     let args = request.args.iter().map(Arg::to_string).filter(|arg| !for_names.contains(arg));
     is_own.then(|| format!("{} {}", name.to_uppercase(), args.collect::<Vec<_>>().join(" ")))
 }

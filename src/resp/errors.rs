@@ -3,7 +3,7 @@
 use crate::resp::codec::Reply;
 
 /// The words with which error replies begin.
-const WORDS: [&str; 26] = [
+const WORDS: [&str; 27] = [
     "ERR",
     "BUSY",
     "CANCELLED",
@@ -18,6 +18,7 @@ const WORDS: [&str; 26] = [
     "INVALID",
     "LOCKED",
     "NOAUTH",
+    "NOENTRY",
     "NOHOLD",
     "NOPERM",
     "NOPROTO",

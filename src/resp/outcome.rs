@@ -1,6 +1,7 @@
 //! Replies with the outcome of a request. The text of an error follows its code and says what to
 //! do.
 
+use crate::ledger::reversal::{Irreversible, REVERSED_OTHERWISE};
 use crate::ledger::{Account, AccountInfo, Cause, Invalid, Stamp};
 use crate::resp::codec::Reply;
 use crate::types::{Reason, Session, TxnId};
@@ -76,6 +77,20 @@ pub(crate) fn cancel_too_late() -> Reply {
 /// A request without a key that changes a named account has no known outcome yet.
 pub(crate) fn unknown_change(obstacle: Option<Reason>) -> Reply {
     unknown_with(obstacle, "send it again, or look at the account with ACCOUNT")
+}
+
+/// A reversal has no known outcome yet.
+pub(crate) fn unknown_reversal(obstacle: Option<Reason>) -> Reply {
+    unknown_with(obstacle, "send the same REVERSE again")
+}
+
+/// The key of a reversal is used, and only `FORCE` can differ under it.
+pub(crate) fn reversed_otherwise() -> Reply {
+    Reply::Error(format!("IDREUSED {REVERSED_OTHERWISE}"))
+}
+
+pub(crate) fn irreversible(why: Irreversible) -> Reply {
+    Reply::Error(format!("{} {why}", why.word()))
 }
 
 /// The outcome is not known yet. A repetition under another ID could move the money twice.

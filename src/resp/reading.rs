@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use crate::ledger::read::JOURNAL;
-use crate::ledger::{Account, Balances, Books, Entry, Unread};
+use crate::ledger::{Account, Balances, Books, Entry, Listed, Unread};
 use crate::resp::codec::{Protocol, Reply, put_length};
 
 fn bulk(text: impl ToString) -> Reply {
@@ -23,6 +23,28 @@ pub(crate) fn balances(accounts: &[Account], Balances { at, balances }: &Balance
 pub(crate) fn books(Books { at, currencies }: &Books) -> Reply {
     let rows = currencies.iter().map(|(name, all)| vec![bulk(name), bulk(all.issued), bulk(all.held)]);
     Reply::Array(vec![bulk(at), Reply::Array(rows.map(Reply::Array).collect())])
+}
+
+/// The stamp, and each currency followed by the sum of its accounts.
+pub(crate) fn sums(Books { at, currencies }: &Books) -> Reply {
+    let pairs = currencies.iter().flat_map(|(name, all)| [bulk(name), bulk(all.held)]);
+    Reply::Array(vec![bulk(at), Reply::Array(pairs.collect())])
+}
+
+/// The cursor of the next page or null, and the accounts or reservations.
+pub(crate) fn list(page: &Listed) -> Reply {
+    let items = match page {
+        Listed::Accounts(accounts, _) => {
+            accounts.iter().map(|one| Reply::Array(one.texts().map(bulk).into())).collect()
+        }
+        Listed::Holds(holds, _) => holds.iter().map(stream_entry).collect(),
+    };
+    Reply::Array(vec![page.next().map_or(Reply::Null, bulk), Reply::Array(items)])
+}
+
+fn stream_entry(entry: &Entry) -> Reply {
+    let fields = entry.fields().into_iter().flat_map(|(name, text)| [name.into(), text.into_bytes()]);
+    Reply::Array(vec![bulk(entry.stamp), Reply::Array(fields.map(Reply::Bulk).collect())])
 }
 
 /// A question has no answer.
@@ -58,10 +80,8 @@ impl Listing {
     pub(crate) fn add(&mut self, entries: &[Entry]) {
         let mut part = Vec::new();
         for entry in entries {
-            let fields = entry.fields().into_iter().flat_map(|(name, text)| [name.into(), text.into_bytes()]);
-            let fields = Reply::Array(fields.map(Reply::Bulk).collect());
             // Both versions have the same form for it.
-            Reply::Array(vec![bulk(entry.stamp), fields]).encode(Protocol::Resp2, &mut part);
+            stream_entry(entry).encode(Protocol::Resp2, &mut part);
         }
         part.shrink_to_fit();
         self.parts.extend(Some(part).filter(|part| !part.is_empty()));

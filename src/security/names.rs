@@ -6,7 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::users::UserError;
-use crate::ledger::Account;
+use crate::ledger::{Account, Scope};
 
 /// Named accounts, as a list of patterns such as `customer:42:*, shop/EUR`.
 ///
@@ -22,17 +22,12 @@ impl Names {
     }
 
     pub(crate) fn contain(&self, account: &Account) -> bool {
-        self.0.iter().any(|pattern| matches(pattern, account.as_str()))
+        self.0.iter().any(|pattern| account.matches(pattern))
     }
-}
 
-/// Looks for each part between two stars once, so that no pattern and no name takes long.
-fn matches(pattern: &str, name: &str) -> bool {
-    let Some((start, pattern)) = pattern.split_once('*') else { return pattern == name };
-    let (middle, end) = pattern.rsplit_once('*').unwrap_or(("", pattern));
-    let between = name.strip_prefix(start).and_then(|rest| rest.strip_suffix(end));
-    let behind = |rest| middle.split('*').try_fold(rest, |rest: &str, part| Some(rest.split_once(part)?.1));
-    between.and_then(behind).is_some()
+    pub(crate) fn scope(&self) -> Scope {
+        Scope::of(self.0.clone())
+    }
 }
 
 /// Whether the pattern matches any valid name. `shop` and `*/eur` do not.

@@ -3,7 +3,8 @@
 use thiserror::Error;
 
 use crate::bank::numbered::reservations::Intent;
-use crate::ledger::{Account, Kind, Limit, Request};
+use crate::ledger::{Account, Kind, Limit, Query, Request, Subject};
+use crate::security::names::Names;
 use crate::security::users::{User, UserRole};
 use crate::two_phase::Op;
 use crate::types::AccountId;
@@ -45,10 +46,7 @@ pub(crate) fn check(user: &User, op: &Op) -> Result<(), Lack> {
         // A gateway checks each of its transactions.
         Op::Sequence { .. } => Ok(()),
         Op::Account(account) => check_read(user, account),
-        Op::Query(query) => match query.accounts() {
-            Some(accounts) => accounts.iter().try_for_each(|account| check_read(user, account)),
-            None => require(user.has_names() && user.names.is_none(), || Lack::Bound),
-        },
+        Op::Query(query) => check_query(user, query),
         Op::Ledger { request, .. } => check_named(user, request),
         Op::Read(_) | Op::ReadFull(_) | Op::Statement(..) | Op::Lookup(_) | Op::Open => check_numbered(user),
         Op::Keyed { intent: Intent::Void | Intent::Cancel, .. } if user.has_treasury() => {
@@ -74,6 +72,25 @@ pub(crate) fn check(user: &User, op: &Op) -> Result<(), Lack> {
 /// The user is bound to names only.
 pub(crate) fn check_numbered(user: &User) -> Result<(), Lack> {
     require(user.has_numbers(), || Lack::Numbered)
+}
+
+fn check_query(user: &User, query: &Query) -> Result<(), Lack> {
+    match (query, query.accounts()) {
+        (_, Some(accounts)) => accounts.iter().try_for_each(|account| check_read(user, account)),
+        (Query::Search(Subject::Original(_), _), _) if user.role < UserRole::Transfer => Err(Lack::Role),
+        // These searches are narrowed instead.
+        (Query::Search(subject, _), _) if !matches!(subject, Subject::Books(_)) => {
+            require(user.has_names(), || Lack::Bound)
+        }
+        _ => require(user.has_names() && user.names.is_none(), || Lack::Bound),
+    }
+}
+
+/// Limits a search to the accounts of its user (U3).
+pub(crate) fn narrow(user: &User, query: &mut Query) {
+    if let Query::Search(_, scope) = query {
+        *scope = user.names.as_ref().map(Names::scope).unwrap_or_default();
+    }
 }
 
 fn check_read(user: &User, account: &Account) -> Result<(), Lack> {

@@ -90,6 +90,11 @@ impl<'a> Admission<'a> {
                 {
                     return malformed(format!("{} has rules without dry runs", self.shard));
                 }
+                Command::Ledger(block)
+                    if self.level < RECOVERABLE && block.entries().any(|entry| entry.has_labels()) =>
+                {
+                    return malformed(format!("{} has rules without references and reversals", self.shard));
+                }
                 Command::Guards(_) if self.level < RECOVERABLE => {
                     return malformed(format!("{} has rules without guards", self.shard));
                 }

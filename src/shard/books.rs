@@ -7,8 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::bank::{Ledger, Rows, command};
-use crate::ledger::{Account, Query, Stamp, Unread};
+use crate::bank::{Ledger, OpenHolds, Rows, command};
+use crate::ledger::{Account, Query, Stamp, Subject, Unread};
 use crate::shard::Piece;
 use crate::shard::journal::JournalState;
 use crate::shard::reads::ReadView;
@@ -32,8 +32,9 @@ pub(crate) struct Task {
     pub checks_cursor: bool,
     /// The position of each of them, unless it is in another shard.
     pub positions: Vec<Option<u32>>,
-    /// All accounts, if the question is about their balances.
+    /// All accounts, if the question goes through them or their reservations.
     pub rows: Rows,
+    pub holds: OpenHolds,
     /// The end of the journal, and its newest events.
     pub head: u64,
     pub tail: Vec<Piece>,
@@ -127,11 +128,18 @@ impl BooksQuery {
             _ => return Step::Tell(Ok(Told::Time { time, wall })),
         };
         let positions = std::mem::take(positions);
-        let needs_rows = matches!(*query, Query::Books | Query::Accounts { .. });
-        let rows = if needs_rows { ledger.rows().clone() } else { Rows::default() };
+        let (rows, holds) = match *query {
+            Query::Search(Subject::Holds { .. }, _) => (ledger.rows().clone(), ledger.open_holds()),
+            Query::Books
+            | Query::Accounts { .. }
+            | Query::Search(Subject::Accounts { .. } | Subject::Books(_) | Subject::Sum(_), _) => {
+                (ledger.rows().clone(), OpenHolds::default())
+            }
+            _ => Default::default(),
+        };
         let head = ledger.head().position;
         let tail = journal.unwritten_events().cloned().collect();
-        journal.read(Task { client, request, query, at, checks_cursor, positions, rows, head, tail });
+        journal.read(Task { client, request, query, at, checks_cursor, positions, rows, holds, head, tail });
         Step::Reading
     }
 }

@@ -55,7 +55,7 @@ impl World {
             (_, Ok(Reading::Page(page))) if page.entries.is_empty() => return,
             (Query::Statement { .. }, Ok(_)) => Seen::StatementRead,
             (Query::Lookup { .. }, Ok(_)) => Seen::KeyLookedUp,
-            (Query::Stream { .. }, Ok(_)) => Seen::StreamRead,
+            (Query::Stream { .. } | Query::Search(..), Ok(_)) => Seen::StreamRead,
             (Query::Balances { .. }, Ok(_)) => Seen::BalancesRead,
             (Query::Books, Ok(_)) => Seen::BooksRead,
             (Query::Accounts { .. }, Ok(_)) => Seen::AccountsListed,

@@ -75,14 +75,15 @@ impl Requirement<'_> {
             // A shard with older rules has no new accounts.
             (Some(check), _) => (slice::from_ref(check.shard()), EXTENDED, true),
             (None, Work::Txn(txn)) => (&txn.participants()[..], txn.level(), false),
-            (None, Work::Account { shards, .. } | Work::Query { shards, .. }) => (&shards[..], LEDGER, false),
+            (None, Work::Account { shards, .. }) => (&shards[..], LEDGER, false),
+            (None, Work::Query { shards, query }) => (&shards[..], query.level(), false),
             (None, Work::Read { shard, question: Question::Statement(..), .. }) => {
                 (slice::from_ref(shard), EXTENDED, false)
             }
             // Where nothing can be reserved, an ordinary read tells the full balance.
             (None, Work::Read { shard, .. }) => (slice::from_ref(shard), EXTENDED, true),
         };
-        let is_everywhere = level == LEDGER && unsent.work.txn().is_none_or(|txn| txn.request().is_some());
+        let is_everywhere = level >= LEDGER && unsent.work.txn().is_none_or(|txn| txn.request().is_some());
         Requirement { shards, level, is_optional, is_everywhere }
     }
 }

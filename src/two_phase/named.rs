@@ -34,6 +34,8 @@ pub(super) struct LedgerBody {
     pub needs_dry_run: bool,
     /// Whether it is sent in another form to shards of level 6.
     pub prefers_newer_rules: bool,
+    /// Whether it has a reference or is a reversal, and so cannot do without that level.
+    pub has_labels: bool,
     /// The buckets of the accounts that it concerns. A bank with one shard needs none.
     pub buckets: SmallVec<[u16; 8]>,
 }
@@ -79,7 +81,8 @@ impl LedgerBody {
         let is_restriction = matches!(request.kind(), Kind::Freeze(_) | Kind::Limit(_));
         let across = if participants.len() > 1 { request.transfers() } else { &[] };
         let needs_dry_run = across.iter().map(|one| u128::from(one.amount.0)).sum::<u128>() >= DRY_RUN_AMOUNT;
-        let prefers_newer_rules = needs_dry_run || across.len() > 1;
+        let has_labels = !request.labels.is_empty();
+        let prefers_newer_rules = has_labels || needs_dry_run || across.len() > 1;
         let body = LedgerBody {
             request,
             user,
@@ -88,6 +91,7 @@ impl LedgerBody {
             uses_reserve: false,
             needs_dry_run,
             prefers_newer_rules,
+            has_labels,
             buckets,
         };
         (body, participants)

@@ -15,7 +15,7 @@ use crate::bank::numbered::reservations::{Deadline, Intent, Ttl};
 use crate::bank::numbered::transaction;
 use crate::bank::{Fingerprint, validate};
 use crate::config::Topology;
-use crate::config::rules::{EXTENDED, LEDGER};
+use crate::config::rules::{EXTENDED, LEDGER, RECOVERABLE};
 use crate::ledger::Request;
 use crate::two_phase::io::Outcome;
 use crate::two_phase::keyed::Key;
@@ -299,6 +299,7 @@ impl Txn {
     /// The level of rules that all participants need.
     pub(crate) fn level(&self) -> u32 {
         match (&self.body, &self.identity) {
+            _ if self.ledger_body().is_some_and(|body| body.has_labels) => RECOVERABLE,
             (Body::Ledger(_), _) => LEDGER,
             (body, Identity::Key(_)) => body.intent(0).level(body.transfers().len()),
             (Body::Transfer(_), _) => 0,

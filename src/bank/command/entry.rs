@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! entry      head, [extras], [hash], then the owner's name, the key, the user and the memo, then
-//!            the transfers
+//!            [length u8 and reference], [reversed stamp], and the transfers
 //! transfer   [place u16], the lengths of both names u8, the amount in seven bits to a byte, then
 //!            the names of sender and receiver
 //! ```
@@ -18,11 +18,12 @@ use smallvec::SmallVec;
 use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::ledger::set_length;
+use super::ledger::{StampRecord, set_length};
 use crate::bank::varint::{self, Writer};
 use crate::hash::sha256;
 use crate::ledger::{
-    Account, Amount, Date, Direction, Kind, Limit, NamedTransfer, Request, currency_of, is_world,
+    Account, Amount, Date, Direction, Kind, Labels, Limit, NamedTransfer, Request, Stamp, currency_of,
+    is_world,
 };
 use crate::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 
@@ -49,11 +50,17 @@ const FLAGS: u8 = IS_FORCED | HAS_EXTRAS | IS_LIST | IS_DRY_RUN;
 #[derive(Clone, Copy, PartialEq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct Extras {
+    /// The size of the memo in the lowest bits, and from level 6 on the flags below.
     memo_bytes: U16,
     date: U32,
     /// The limit, the TTL or the direction, for the kinds that have one.
     argument: U64,
 }
+
+const HAS_REFERENCE: u16 = 0x8000;
+const IS_REVERSAL: u16 = 0x4000;
+const LABEL_FLAGS: u16 = HAS_REFERENCE | IS_REVERSAL;
+const MAX_LABEL_BYTES: usize = 1 + Request::MAX_REFERENCE_BYTES + size_of::<StampRecord>();
 
 /// The most bytes of an entry before its texts, and of a transfer before its names.
 const MAX_HEAD_BYTES: usize = size_of::<Head>() + size_of::<Extras>() + size_of::<U128>();
@@ -62,7 +69,8 @@ const MAX_TRANSFER_HEAD_BYTES: usize = size_of::<U16>() + 2 + varint::MAX_BYTES;
 /// The longest name of a user that an entry records.
 const MAX_USER_BYTES: usize = 64;
 
-/// An upper bound for the size of an entry with a single transfer.
+/// An upper bound for the size of an entry with a single transfer. Snapshots are divided by it, so
+/// it never changes. Labels fit, because such an entry needs neither a hash nor its owner's name.
 pub(crate) const MAX_SINGLE_ENTRY_BYTES: usize = MAX_HEAD_BYTES
     + MAX_TRANSFER_HEAD_BYTES
     + 3 * Account::MAX_BYTES
@@ -109,10 +117,12 @@ pub struct LedgerEntry<'a> {
     pub is_forced: bool,
     /// The account to which the request and its key belong. It may be in another shard.
     pub account: &'a [u8],
-    /// This and the next two texts are empty if the request has none.
+    /// This and the next three texts are empty if the request has none.
     pub key: &'a [u8],
     pub user: &'a [u8],
     pub memo: &'a [u8],
+    pub reference: &'a [u8],
+    reverses: Option<&'a StampRecord>,
     pub date: Option<Date>,
     /// The hash of the whole request, if that is a list.
     list: Option<&'a U128>,
@@ -142,7 +152,11 @@ impl<'a> LedgerEntry<'a> {
         let list = if head.code & IS_LIST == 0 { None } else { Some(take(rest)?) };
         let mut text = |length: u16| rest.split_off(..usize::from(length));
         let (mut account, key) = (text(head.account_bytes.into())?, text(head.key_bytes.into())?);
-        let (user, memo) = (text(head.user_bytes.into())?, text(extras.memo_bytes.get())?);
+        let (user, memo) = (text(head.user_bytes.into())?, text(extras.memo_bytes.get() & !LABEL_FLAGS)?);
+        let (reference, reverses) = match extras.memo_bytes.get() & LABEL_FLAGS {
+            0 => Default::default(),
+            flags => take_labels(rest, flags)?,
+        };
         let transfers = *rest;
         if account.is_empty() && list.is_none() {
             account = take_transfer(rest, false)?.owner();
@@ -153,13 +167,47 @@ impl<'a> LedgerEntry<'a> {
         };
         let (kind, is_forced) =
             (decode_kind(head.code & !FLAGS, extras.argument.get())?, head.code & IS_FORCED != 0);
-        Some(LedgerEntry { kind, is_forced, account, key, user, memo, date, list, transfers, bytes })
+        Some(LedgerEntry {
+            kind,
+            is_forced,
+            account,
+            key,
+            user,
+            memo,
+            reference,
+            reverses,
+            date,
+            list,
+            transfers,
+            bytes,
+        })
     }
 
     #[inline]
     pub fn transfers(&self) -> impl Iterator<Item = EntryTransfer<'a>> + Clone + use<'a> {
         let (mut rest, is_list) = (self.transfers, self.is_list());
         std::iter::from_fn(move || take_transfer(&mut rest, is_list))
+    }
+
+    /// The stamp of the entry that the request claims to undo (L8).
+    #[inline]
+    pub(crate) fn reverses(&self) -> Option<Stamp> {
+        self.reverses.map(StampRecord::get)
+    }
+
+    /// Whether the entry has a reference or a reversed stamp, which need level 6.
+    #[inline]
+    pub(crate) fn has_labels(&self) -> bool {
+        !self.reference.is_empty() || self.reverses.is_some()
+    }
+
+    /// The labels, unless the reference is no text.
+    #[inline]
+    pub(crate) fn labels(&self) -> Option<Labels> {
+        if !self.has_labels() {
+            return Some(Labels::default());
+        }
+        Some(Labels::new(str::from_utf8(self.reference).ok()?, self.reverses()))
     }
 
     /// Whether the request has several transfers, if perhaps not in this shard.
@@ -215,6 +263,9 @@ impl<'a> LedgerEntry<'a> {
             && is_text(self.key, MAX_KEY_BYTES)
             && is_text(self.user, MAX_USER_BYTES)
             && is_text(self.memo, Request::MAX_MEMO_BYTES)
+            && (!self.has_labels()
+                || is_text(self.reference, Request::MAX_REFERENCE_BYTES)
+                    && (most > 1 || self.bytes.len() <= MAX_SINGLE_ENTRY_BYTES))
             && (is_owner_checked || (places == 0 || self.is_list()) && Account::is_name(self.account))
             && !is_world(self.account)
     }
@@ -249,6 +300,7 @@ impl<'a> LedgerEntry<'a> {
             memo: text(self.memo)?,
             date: self.date,
             is_forced: self.is_forced,
+            labels: self.labels()?,
         })
     }
 }
@@ -256,6 +308,13 @@ impl<'a> LedgerEntry<'a> {
 #[inline]
 fn take<'a, T: FromBytes + KnownLayout + Immutable>(rest: &mut &'a [u8]) -> Option<&'a T> {
     T::ref_from_bytes(rest.split_off(..size_of::<T>())?).ok()
+}
+
+fn take_labels<'a>(rest: &mut &'a [u8], flags: u16) -> Option<(&'a [u8], Option<&'a StampRecord>)> {
+    let length =
+        if flags & HAS_REFERENCE == 0 { 0 } else { *take::<u8>(rest).filter(|length| **length > 0)? };
+    let reference = rest.split_off(..length.into())?;
+    Some((reference, if flags & IS_REVERSAL == 0 { None } else { Some(take(rest)?) }))
 }
 
 #[inline(always)]
@@ -309,8 +368,8 @@ impl<'a> EntryTransfer<'a> {
 }
 
 /// The hash of everything in which a repetition must agree with the first request. It leaves out
-/// the memo, the date and the TTL, because a refusal would advise a new key (L5). `transfers` are
-/// encoded without places.
+/// the memo, the date, the labels and the TTL, because a refusal would advise a new key (L5).
+/// `transfers` are encoded without places.
 fn hash_request(kind: Kind, is_forced: bool, transfers: &[u8]) -> u128 {
     let is_hold = matches!(kind, Kind::Hold { .. });
     let (kind, argument) = encode_kind(if is_hold { Kind::Hold { seconds: 0 } } else { kind });
@@ -332,7 +391,8 @@ pub(crate) fn set_dry_run(entry: &mut [u8]) {
 pub(crate) fn entry_bytes(request: &Request, user: &str) -> usize {
     let texts = request.account.as_bytes().len() + request.key.as_ref().map_or(0, |key| key.len());
     let transfers = request.transfers.len() * MAX_TRANSFER_HEAD_BYTES + request.names_bytes();
-    MAX_HEAD_BYTES + texts + user.len() + request.memo.len() + transfers
+    let labels = if request.labels.is_empty() { 0 } else { MAX_LABEL_BYTES };
+    MAX_HEAD_BYTES + texts + user.len() + request.memo.len() + labels + transfers
 }
 
 /// Appends the entry of a valid request. Of a list, it has the transfers that `is_own` selects.
@@ -344,8 +404,11 @@ pub fn put_entry(out: &mut Vec<u8>, request: &Request, user: &str, is_own: impl 
     let account = if is_implied { "" } else { request.account.as_str() };
     let texts = [account, request.key.as_deref().unwrap_or_default(), user, &request.memo];
     let [account_bytes, key_bytes, user_bytes, memo_bytes] = texts.map(str::len);
+    let (reference, reverses) = (request.labels.reference(), request.labels.reverses());
+    let label_flags =
+        (u16::from(!reference.is_empty()) * HAS_REFERENCE) | (u16::from(reverses.is_some()) * IS_REVERSAL);
     let extras = Extras {
-        memo_bytes: U16::new(memo_bytes as u16),
+        memo_bytes: U16::new(memo_bytes as u16 | label_flags),
         date: U32::new(request.date.map_or(0, Date::code)),
         argument: U64::new(argument),
     };
@@ -367,6 +430,13 @@ pub fn put_entry(out: &mut Vec<u8>, request: &Request, user: &str, is_own: impl 
         out.extend_from_slice(&hash.to_le_bytes());
     }
     texts.iter().filter(|text| !text.is_empty()).for_each(|text| out.extend_from_slice(text.as_bytes()));
+    if !reference.is_empty() {
+        out.push(reference.len() as u8);
+        out.extend_from_slice(reference.as_bytes());
+    }
+    if let Some(stamp) = reverses {
+        out.extend_from_slice(StampRecord::from(stamp).as_bytes());
+    }
     for transfer in transfers.filter(|(_, transfer)| !is_list || is_own(transfer)) {
         EntryTransfer::of(transfer).put(out, is_list);
     }

@@ -129,7 +129,7 @@ impl Accounts {
 
     #[inline]
     pub(super) fn get(&self, position: u32) -> &Row {
-        &self.rows.chunks[position as usize / CHUNK][position as usize % CHUNK]
+        self.rows.get(position)
     }
 
     fn get_mut(&mut self, position: u32) -> &mut Row {
@@ -194,6 +194,11 @@ pub struct Rows {
 }
 
 impl Rows {
+    #[inline]
+    pub(crate) fn get(&self, position: u32) -> &Row {
+        &self.chunks[position as usize / CHUNK][position as usize % CHUNK]
+    }
+
     /// The rows from a position on.
     pub fn iter_from(&self, position: u32) -> impl Iterator<Item = &Row> {
         let chunks = self.chunks.iter().skip(position as usize / CHUNK);

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::accounts::Row;
-use super::events::{Details, Events, Facts, Line};
+use super::events::{Details, Events, Facts, Line, reference_hash};
 use super::keys::{KeyUse, Purpose, end_of, ends_reservation, short_hash};
 use super::plan::{OwnKey, Plan};
 use super::{Known, Ledger, Leg, NamedReservation};
@@ -101,7 +101,7 @@ impl Ledger {
     /// Changes the balances, uses the key up, and adds the event to the journal.
     pub(super) fn take_effect(
         &mut self,
-        (stamp, details): (Stamp, Details),
+        (stamp, mut details): (Stamp, Details),
         entry: &LedgerEntry<'_>,
         key: Option<OwnKey>,
         legs: &[Leg],
@@ -112,7 +112,10 @@ impl Ledger {
         }
         if let Some(OwnKey { mut hash, contents, .. }) = key {
             if ends_reservation(entry.kind) {
-                self.release(hash);
+                let reservation = self.release(hash);
+                if entry.reference.is_empty() {
+                    details.held_reference = reference_hash(reservation.entry().reference);
+                }
                 hash = end_of(hash);
             }
             let purpose = Purpose::of(entry.kind);

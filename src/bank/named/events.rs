@@ -81,6 +81,9 @@ pub struct Details {
     pub terms: Option<(Limit, State)>,
     /// For a restore: the time up to which all shards of the copy were settled.
     pub backup: Option<u64>,
+    /// For a `POST` or `VOID` without a reference: the [hash](reference_hash) of that of its
+    /// `HOLD`.
+    pub held_reference: Option<u64>,
 }
 
 /// The effect of an event on one account of its shard.
@@ -99,8 +102,8 @@ pub struct Line {
 }
 
 const LENGTH: usize = size_of::<u32>();
-/// The most bytes before the entry: the length, the flags, four times and hashes, and five numbers.
-const MAX_FACTS_BYTES: usize = LENGTH + 1 + 4 * size_of::<u64>() + 5 * varint::MAX_BYTES;
+/// The most bytes before the entry: the length, the flags, five times and hashes, and five numbers.
+const MAX_FACTS_BYTES: usize = LENGTH + 1 + 5 * size_of::<u64>() + 5 * varint::MAX_BYTES;
 /// The mention and the position take eight bytes at most.
 const MAX_LINE_BYTES: usize = 8 + 2 * varint::MAX_WIDE_BYTES + varint::MAX_BYTES;
 const EXPIRY: u8 = 1;
@@ -109,6 +112,13 @@ const UNTIL: u8 = 4;
 const TERMS: u8 = 8;
 const BACKUP: u8 = 16;
 const LOST_HOLD: u8 = 32;
+const HELD_REFERENCE: u8 = 64;
+
+/// The hash under which the index lists a reference, unless that is empty.
+#[inline]
+pub(crate) fn reference_hash(reference: &[u8]) -> Option<u64> {
+    (!reference.is_empty()).then(|| sha256::truncate(sha256::of(&[reference])) as u64)
+}
 
 impl<'a> Event<'a> {
     /// The size of the length and the checksum with which an event ends.
@@ -144,9 +154,12 @@ impl<'a> Event<'a> {
             has_lost_hold: flags & LOST_HOLD != 0,
             ..Details::default()
         };
-        for (flag, field) in
-            [(KEY, &mut details.key), (UNTIL, &mut details.until), (BACKUP, &mut details.backup)]
-        {
+        for (flag, field) in [
+            (KEY, &mut details.key),
+            (UNTIL, &mut details.until),
+            (BACKUP, &mut details.backup),
+            (HELD_REFERENCE, &mut details.held_reference),
+        ] {
             if flags & flag != 0 {
                 *field = Some(u64::from_le_bytes(take_bytes(rest)?));
             }
@@ -228,9 +241,11 @@ impl<'a> Event<'a> {
         let account = |name| Account::from_bytes(name).ok();
         let text = |bytes| str::from_utf8(bytes).ok().map(String::from);
         (entry.account, entry.key) = (Some(account(request.account)?), text(request.key)?);
+        entry.memo = text(request.memo)?;
+        entry.annex.labels = request.labels()?;
         // Nobody has asked for an expiry.
         if kind != EntryKind::Expire {
-            (entry.memo, entry.user) = (text(request.memo)?, text(request.user)?);
+            entry.user = text(request.user)?;
             (entry.date, entry.is_forced) = (request.date, request.is_forced);
         }
         for one in
@@ -238,7 +253,7 @@ impl<'a> Event<'a> {
         {
             let (from, to) = (account(one.from)?, account(one.to)?);
             entry.transfers.push(NamedTransfer { from, to, amount: Amount(one.amount) });
-            entry.places.push(one.place);
+            entry.annex.places.push(one.place);
         }
         Some(entry)
     }
@@ -274,10 +289,10 @@ impl Events {
         lines: impl ExactSizeIterator<Item = Line>,
     ) -> &[u8] {
         let Facts { stamp, shard_time, shard_settled, details } = facts;
-        let Details { is_expiry, has_lost_hold, key, until, terms, backup } = details;
+        let Details { is_expiry, has_lost_hold, key, until, terms, backup, held_reference } = details;
         let (start, out) = (self.0.len(), &mut self.0);
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
-        let fields = [(key, KEY), (until, UNTIL), (backup, BACKUP)];
+        let fields = [(key, KEY), (until, UNTIL), (backup, BACKUP), (held_reference, HELD_REFERENCE)];
         let flags = fields.iter().map(|(field, bit)| flag(field.is_some(), *bit)).sum::<u8>();
         Writer::append(out, MAX_FACTS_BYTES + entry.len() + lines.len() * MAX_LINE_BYTES, |out| {
             out.bytes(&[0; LENGTH]);

@@ -35,6 +35,7 @@ use std::collections::BTreeMap;
 pub(super) use accounts::rows_share;
 pub use accounts::{Row, Rows};
 pub(super) use commit::LedgerLock;
+pub(crate) use events::reference_hash;
 pub use events::{Anchor, Details, Event, Events, Line};
 pub(super) use keys::KeyUse;
 pub(crate) use keys::index_hashes;
@@ -43,6 +44,7 @@ pub(super) use look_ahead::Known;
 pub(crate) use lost::Unadoptable;
 pub(super) use plan::{Leg, Refusal};
 pub(super) use reservations::NamedReservation;
+pub(crate) use reservations::OpenHolds;
 
 use crate::bank::ImageError;
 use crate::bank::state_parts::{Part, StateTable};
@@ -116,6 +118,10 @@ impl Ledger {
 
     pub fn open_reservations(&self) -> usize {
         self.reservations.table().len()
+    }
+
+    pub(crate) fn open_holds(&self) -> OpenHolds {
+        self.reservations.share()
     }
 
     /// The earliest wall time at which a reservation ends.

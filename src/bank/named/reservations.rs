@@ -83,6 +83,10 @@ impl Reservations {
         &self.table
     }
 
+    pub(super) fn share(&self) -> OpenHolds {
+        OpenHolds(self.table.clone())
+    }
+
     pub(super) fn get(&self, key: u128) -> Option<&NamedReservation> {
         self.table.get(key)
     }
@@ -109,5 +113,24 @@ impl Reservations {
         let reservation = self.get(key).expect("L5: a lock keeps its reservation").clone();
         self.ends.remove(&(reservation.until, key));
         self.insert(NamedReservation { is_posting, ..reservation });
+    }
+}
+
+/// The reservations of one state, for a reader. They share their memory with the living state.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct OpenHolds(Table<NamedReservation>);
+
+impl OpenHolds {
+    /// The hash of the key and the `HOLD` of each reservation, from a hash on, in an order that
+    /// depends only on the hashes (J8). `selects` gets the positions of the owner and the payer.
+    pub(crate) fn iter_from(
+        &self,
+        key: u128,
+        selects: impl Fn(u32, u32) -> bool,
+    ) -> impl Iterator<Item = (u128, LedgerEntry<'_>)> {
+        self.0
+            .iter_from(key)
+            .filter(move |one| selects(one.owner, one.payer))
+            .map(|one| (one.key, one.entry()))
     }
 }

@@ -1,7 +1,7 @@
 //! The commands of the prompt that are requests of the grammar.
 
 use crate::cli::answer;
-use crate::cli::request::Typed;
+use crate::cli::request::{Begun, Typed};
 use crate::exit::{CommandError, Exit};
 use crate::print;
 use crate::print::layout::{Tone, fold, key_text, stack};
@@ -11,11 +11,12 @@ use crate::types::Reason;
 
 /// Executes a request, and says what came of it.
 pub(super) fn execute(runner: &mut Runner, typed: &Typed) -> Result<String, CommandError> {
-    if let Some(said) = typed.read(|op| answer::reading(op, runner.request(op)?)) {
-        return said
-            .or_else(|error| if error.exit == Exit::Interrupted { Err(error) } else { Ok(failed(error)) });
-    }
-    let (mut op, made_up) = typed.operation();
+    let (mut op, made_up) = match typed.begin(|op| answer::reading(op, runner.request(op)?)) {
+        Ok(Begun::Operation(op, made_up)) => (op, made_up),
+        Ok(Begun::Answer(text)) => return Ok(text),
+        Err(error) if error.exit == Exit::Interrupted => return Err(error),
+        Err(error) => return Ok(failed(error)),
+    };
     // The prompt is its own coordinator, so no gateway names its user.
     if let (Op::Ledger { user, .. }, Some(security)) = (&mut op, runner.servers.context().security()) {
         *user = security.user().unwrap_or_default().into();

@@ -6,7 +6,7 @@ use crate::ledger::grammar::Verb;
 
 /// The help text that applies to all requests of named accounts.
 pub const NOTES: &str = "A named account such as alice/EUR ends in its currency, and amounts are whole minor \
-    units, such as cents. Requests that change such accounts may end with MEMO text and DATE 2026-11-30. If they \
+    units, such as cents. Requests that change such accounts may end with MEMO text, REF text and DATE 2026-11-30. If they \
     lack a KEY of their own, one is made up and shown.";
 
 /// The help text that applies to all requests about the past.
@@ -47,7 +47,7 @@ impl Page {
     fn new(verb: Verb) -> Option<Page> {
         let ((about, example), form) = (verb.help()?, verb.form()[verb.name().len()..].trim_start());
         let (mut operands, mut keywords) = (Vec::new(), Vec::<(&str, Vec<&str>)>::new());
-        let remarks = if verb.is_read() { "" } else { "MEMO text DATE day" };
+        let remarks = if verb.is_read() { "" } else { "MEMO text DATE day REF text" };
         for word in form.split_whitespace().chain(remarks.split_whitespace()) {
             let word = word.trim_matches(['[', ']', '.']);
             if word.starts_with(char::is_uppercase) {

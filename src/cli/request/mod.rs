@@ -21,7 +21,8 @@ use crate::client::ledger::with_made_up_key;
 use crate::exit::CommandError;
 use crate::ledger::grammar::{self, Command};
 use crate::ledger::read::Read;
-use crate::ledger::{Invalid, Reading, Request};
+use crate::ledger::reversal::REVERSED_OTHERWISE;
+use crate::ledger::{Cause, Decline, Invalid, Reading, Request};
 use crate::print::layout::stack;
 use crate::two_phase::{Op, Outcome};
 use crate::types::Reason;
@@ -31,6 +32,14 @@ use crate::types::Reason;
 pub struct Typed {
     command: Command,
     is_json: bool,
+}
+
+/// A request that has nothing more to read.
+pub(super) enum Begun {
+    Answer(String),
+    /// The operation, and a line that names its key if that was made up. Callers show the line
+    /// before they send anything, so that the user has the key however the program ends.
+    Operation(Op, Option<String>),
 }
 
 impl Typed {
@@ -65,20 +74,22 @@ impl Typed {
         }
     }
 
-    /// The operation, and a line that names its key if that was made up. Callers show the line
-    /// before they send anything, so that the user has the key however the program ends.
-    pub(super) fn operation(&self) -> (Op, Option<String>) {
-        let (command, key) = self.with_key();
-        (command.into(), key.map(|key| format!("made up the key {key}")))
-    }
-
-    /// Runs the request if it reads the past, and returns its answer. `ask` executes one question.
-    pub(super) fn read(
+    /// Does the reading that the request needs. `ask` executes one question.
+    pub(super) fn begin(
         &self,
-        ask: impl FnMut(&Op) -> Result<Reading, CommandError>,
-    ) -> Option<Result<String, CommandError>> {
-        let Command::Read(read) = &self.command else { return None };
-        Some(reading::run(Read::clone(read), self.is_json, ask))
+        mut ask: impl FnMut(&Op) -> Result<Reading, CommandError>,
+    ) -> Result<Begun, CommandError> {
+        let (command, key) = self.with_key();
+        let Command::Read(read) = &self.command else {
+            return Ok(Begun::Operation(command.into(), key.map(|key| format!("made up the key {key}"))));
+        };
+        match read.reversal() {
+            None => reading::run(Read::clone(read), self.is_json, ask).map(Begun::Answer),
+            Some(reversal) => {
+                let request = reversal.request(&ask(&command.into())?).map_err(answer::aborted)?;
+                Ok(Begun::Operation(Op::ledger(request), None))
+            }
+        }
     }
 
     /// Like [`answer::describe`], for an operation of this request.
@@ -94,6 +105,9 @@ impl Typed {
             }
             (Command::Account(_), Outcome::Account(info)) => {
                 Ok(stack(info.fields().map(|(name, value)| format!("{name:11}{value}"))))
+            }
+            (Command::Read(_), Outcome::Declined(Decline { cause: cause @ Cause::KeyReused, .. })) => {
+                Err(answer::aborted(format!("{cause}\n{REVERSED_OTHERWISE}")))
             }
             (_, outcome) => answer::describe(op, outcome, trouble),
         }

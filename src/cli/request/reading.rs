@@ -9,7 +9,7 @@ use serde_json::{Map, json};
 use crate::cli::answer;
 use crate::exit::CommandError;
 use crate::ledger::read::Read;
-use crate::ledger::{Account, Balances, Books, Entry, Reading, Stamp};
+use crate::ledger::{Account, Balances, Books, Entry, Listed, ListedAccount, Reading, Stamp};
 use crate::print::layout::{Grid, key_text, stack};
 use crate::two_phase::Op;
 
@@ -26,8 +26,13 @@ pub(super) fn run(
             Reading::Balances(all) => {
                 return Ok(balances(read.query().accounts().unwrap_or(&[]), &all, is_json));
             }
+            Reading::List(part) => match read.collect(part) {
+                Some(page) => return Ok(list(&page, is_json)),
+                None => continue,
+            },
+            Reading::Books(all) if read.query().is_sum() => return Ok(sums(&all, is_json)),
             Reading::Books(all) => return Ok(books(&all, is_json)),
-            Reading::Accounts { .. } => return Err(answer::misplaced()),
+            Reading::Accounts { .. } | Reading::Hidden => return Err(answer::misplaced()),
         };
         let goes_on = read.advance(&page).map_err(|why| CommandError::failure(format!("error: {why}")))?;
         entries.extend(page.entries);
@@ -71,6 +76,41 @@ fn books(Books { at, currencies }: &Books, is_json: bool) -> String {
     let mut table = Grid::new(["currency", "from world", "in accounts"]).right([1, 2]).bare();
     rows.for_each(|row| table.add(row));
     format!("{table}\n{}", moment(*at))
+}
+
+fn sums(Books { at, currencies }: &Books, is_json: bool) -> String {
+    let rows = currencies.iter().map(|(name, all)| [name.clone(), all.held.to_string()]);
+    if is_json {
+        let sums: Map<_, _> = rows.map(|[name, sum]| (name, sum.into())).collect();
+        return json!({ "stamp": at.to_string(), "time": at.to_rfc3339(), "sums": sums }).to_string();
+    }
+    let mut table = Grid::new(["currency", "sum"]).right([1]).bare();
+    rows.for_each(|row| table.add(row));
+    format!("{table}\n{}", moment(*at))
+}
+
+fn list(page: &Listed, is_json: bool) -> String {
+    if is_json {
+        let data: Vec<_> = match page {
+            Listed::Accounts(accounts, _) => accounts.iter().map(ListedAccount::to_json).collect(),
+            Listed::Holds(holds, _) => holds.iter().map(Entry::to_json).collect(),
+        };
+        return json!({ "data": data, "next": page.next() }).to_string();
+    }
+    let table = match page {
+        Listed::Accounts(accounts, _) => account_table(accounts),
+        Listed::Holds(holds, _) => entry_table(holds),
+    };
+    stack([table].into_iter().chain(page.next().map(|next| format!("more with CURSOR {next}"))))
+}
+
+fn account_table(accounts: &[ListedAccount]) -> String {
+    if accounts.is_empty() {
+        return "no accounts".into();
+    }
+    let mut table = Grid::new(ListedAccount::FIELDS).right([1, 2]).bare();
+    accounts.iter().for_each(|account| table.add(account.texts().map(|text| safe(&text))));
+    table.to_string()
 }
 
 /// Each entry takes two rows or more. Only the lines of an account have a change and a balance.

@@ -33,6 +33,7 @@ use crate::bank::numbered::reservations::Intent;
 use crate::client::config_reload::ReloadedConfig;
 use crate::codec::{OLDEST_VERSION, Opener, VERSION, kind};
 use crate::config::Timeouts;
+use crate::ledger::Query;
 use crate::net::call::named::{self, Stamped};
 use crate::net::call::{Call, CallAnswer, CallResult};
 use crate::net::connections::client_loop::{ClientThread, Poller};
@@ -181,6 +182,8 @@ pub(crate) fn may_repeat(op: &Op, outcome: &Outcome) -> bool {
 fn first_version(op: &Op) -> u32 {
     match op {
         Op::Sequence { .. } => 14,
+        Op::Ledger { request, .. } if !request.labels.is_empty() => 14,
+        Op::Query(query) if matches!(**query, Query::Search(..)) => 14,
         Op::KeyedBy { .. } | Op::Ledger { .. } | Op::Account(_) | Op::Query(_) => 13,
         Op::Keyed { intent: Intent::Cancel, .. } => 13,
         _ => OLDEST_VERSION,

@@ -5,6 +5,7 @@
 
 pub(crate) mod numbered;
 mod read;
+mod search;
 #[cfg(test)]
 mod tests;
 pub(crate) mod word;
@@ -16,6 +17,7 @@ use smol_str::SmolStr;
 use crate::ledger::grammar::word::is_word;
 use crate::ledger::invalid::shown;
 use crate::ledger::read::Read;
+use crate::ledger::reversal::Reversal;
 use crate::ledger::{Account, Amount, Direction, Invalid, Kind, Limit, NamedTransfer, Request};
 use crate::types::{AccountId, KeyText, Transfer, Transfers, digits, named_enum};
 
@@ -33,6 +35,7 @@ named_enum! {
         Post => "post",
         Void => "void",
         Cancel => "cancel",
+        Reverse => "reverse",
         Limit => "limit",
         Freeze => "freeze",
         Unfreeze => "unfreeze",
@@ -43,6 +46,10 @@ named_enum! {
         Balances => "balances",
         Books => "books",
         Lookup => "lookup",
+        Find => "find",
+        Accounts => "accounts",
+        Holds => "holds",
+        Sum => "sum",
         Xrange => "xrange",
         Xrevrange => "xrevrange",
         Xread => "xread",
@@ -54,7 +61,8 @@ impl Verb {
         Verb::ALL.into_iter().find(|verb| is_word(word, verb.name()))
     }
 
-    /// The form of the request for named accounts, without the memo and the date that may follow.
+    /// The form of the request for named accounts, without the memo, date and reference that may
+    /// follow.
     pub(crate) fn form(self) -> &'static str {
         match self {
             Verb::Transfer => "TRANSFER from to amount KEY key [FORCE]",
@@ -69,6 +77,7 @@ impl Verb {
             Verb::Post => "POST from to amount KEY key",
             Verb::Void => "VOID account KEY key",
             Verb::Cancel => "CANCEL account KEY key",
+            Verb::Reverse => "REVERSE stamp [FORCE]",
             Verb::Limit => "LIMIT account n|NONE [KEY key]",
             Verb::Freeze => "FREEZE account [IN|OUT] [KEY key]",
             Verb::Unfreeze => "UNFREEZE account [KEY key]",
@@ -76,7 +85,11 @@ impl Verb {
             Verb::Account => "ACCOUNT account",
             Verb::Statement | Verb::History => "STATEMENT account [FROM time] [TO time] [COUNT n] [REV]",
             Verb::Balances => "BALANCES account... [AT time]",
-            Verb::Books => "BOOKS",
+            Verb::Books => "BOOKS [AT time] [CURRENCY code]",
+            Verb::Find => "FIND reference [FROM time] [COUNT n]",
+            Verb::Accounts => "ACCOUNTS [PREFIX text] [CURRENCY code] [AT time] [COUNT n] [CURSOR next]",
+            Verb::Holds => "HOLDS [ACCOUNT payer] [COUNT n] [CURSOR next]",
+            Verb::Sum => "SUM PREFIX text [AT time]",
             Verb::Lookup => "LOOKUP account KEY key",
             Verb::Xrange => "XRANGE stream from to [COUNT n]",
             Verb::Xrevrange => "XREVRANGE stream to from [COUNT n]",
@@ -108,6 +121,9 @@ impl Verb {
             Verb::Cancel => {
                 ("Rule out an unused key of a named or numbered account", "cancel alice/EUR KEY order-2")
             }
+            Verb::Reverse => {
+                ("Undo all transfers of an entry, at most once", "reverse 1798236286123-145600000002")
+            }
             Verb::Limit => ("Change the overdraft of an account", "limit alice/EUR 10000"),
             Verb::Freeze => ("Stop the credits of an account, its debits, or both", "freeze alice/EUR OUT"),
             Verb::Unfreeze => ("Lift every freeze of an account", "unfreeze alice/EUR"),
@@ -123,6 +139,14 @@ impl Verb {
             ),
             Verb::Books => ("Compare the money from world with the sum of all accounts", "books"),
             Verb::Lookup => ("Show what has happened under a key", "lookup alice/EUR KEY order-1"),
+            Verb::Find => ("List the entries that have a reference", "find order-17"),
+            Verb::Accounts => {
+                ("List named accounts with their balances, in pages", "accounts PREFIX seller: COUNT 20")
+            }
+            Verb::Holds => ("List open reservations, in pages", "holds ACCOUNT alice/EUR"),
+            Verb::Sum => {
+                ("Add up the accounts whose names have a prefix", "sum PREFIX seller: AT 2026-11-30")
+            }
             Verb::Xrange => (
                 "List entries of the stream journal or of an account, oldest first",
                 "xrange journal - + COUNT 20",
@@ -139,15 +163,30 @@ impl Verb {
         })
     }
 
-    /// Whether the request only reads, and so takes no memo and no date.
+    /// Whether the request only reads, and so takes no memo, date or reference.
     pub(crate) fn is_read(self) -> bool {
         matches!(self, Verb::Balance | Verb::Account | Verb::History) || self.reads_past()
     }
 
-    /// Whether the request is a [`Command::Read`].
+    /// Whether the request reads the journal, and changes nothing.
     pub(crate) fn reads_past(self) -> bool {
-        use Verb::{Balances, Books, Lookup, Statement, Xrange, Xread, Xrevrange};
-        matches!(self, Statement | Balances | Books | Lookup | Xrange | Xrevrange | Xread)
+        use Verb::{
+            Accounts, Balances, Books, Find, Holds, Lookup, Statement, Sum, Xrange, Xread, Xrevrange,
+        };
+        matches!(
+            self,
+            Statement
+                | Balances
+                | Books
+                | Lookup
+                | Find
+                | Accounts
+                | Holds
+                | Sum
+                | Xrange
+                | Xrevrange
+                | Xread
+        )
     }
 
     /// Whether the request is one for [`numbered::parse`].
@@ -176,7 +215,7 @@ pub enum Command {
     Write(Arc<Request>),
     Balance(Account),
     Account(Account),
-    /// A request about the past of named accounts.
+    /// A request about the past of named accounts, or a `REVERSE`, which begins as one.
     Read(Box<Read>),
     /// `TRANSACT` for numbered accounts. If it `posts`, the first transfer spends a reservation.
     Transact {
@@ -217,6 +256,7 @@ struct Words<'a> {
 struct Options<'a> {
     key: Option<&'a [u8]>,
     memo: Option<&'a [u8]>,
+    reference: Option<&'a [u8]>,
     date: Option<&'a [u8]>,
     limit: Option<&'a [u8]>,
     ttl: Option<&'a [u8]>,
@@ -231,6 +271,9 @@ impl<'a> Words<'a> {
     fn command(mut self) -> Result<Command, Invalid> {
         if self.verb.reads_past() {
             return self.past().map(|read| Command::Read(Box::new(read)));
+        }
+        if self.verb == Verb::Reverse {
+            return self.reversal().map(|reversal| Command::Read(Box::new(Read::reversing(reversal))));
         }
         let first = self.next("an account")?;
         let mut request = match self.verb {
@@ -273,6 +316,19 @@ impl<'a> Words<'a> {
         }
     }
 
+    fn reversal(&mut self) -> Result<Reversal, Invalid> {
+        let stamp = text(self.next("the stamp")?).parse()?;
+        let options = self.options()?;
+        if options.key.is_some() {
+            return Err(syntax("REVERSE takes no KEY, because it is safe to repeat without one"));
+        }
+        let memo = utf8(options.memo.unwrap_or_default(), "MEMO")?;
+        let reference = utf8(options.reference.unwrap_or_default(), "REF")?;
+        Request::check_texts(&memo, &reference)?;
+        let date = options.date.map(|date| text(date).parse()).transpose()?;
+        Ok(Reversal { stamp, is_forced: options.is_forced, memo, date, reference })
+    }
+
     fn with_world(&mut self, account: Account) -> Result<Request, Invalid> {
         if account.is_world() {
             return Err(Invalid::World(account));
@@ -303,13 +359,16 @@ impl<'a> Words<'a> {
         request.memo = options.memo.map(|memo| utf8(memo, "MEMO")).transpose()?.unwrap_or_default();
         request.date = options.date.map(|date| text(date).parse()).transpose()?;
         request.is_forced = options.is_forced;
+        if let Some(reference) = options.reference {
+            request.labels.set_reference(&utf8(reference, "REF")?);
+        }
         Ok(())
     }
 
     fn numbered(&mut self, account: &[u8]) -> Result<Command, Invalid> {
         let (account, options) = (number(account)?, self.options()?);
-        if options.memo.is_some() || options.date.is_some() || options.is_forced {
-            return Err(syntax("only named accounts, such as alice/EUR, take MEMO, DATE and FORCE"));
+        if options.memo.or(options.date).or(options.reference).is_some() || options.is_forced {
+            return Err(syntax("only named accounts, such as alice/EUR, take MEMO, DATE, REF and FORCE"));
         }
         let key = numbered::parse_key(options.key.ok_or(Invalid::NoKey)?)?;
         if self.verb == Verb::Cancel {
@@ -329,6 +388,7 @@ impl<'a> Words<'a> {
                 _ if is_word(word, "KEY") => &mut options.key,
                 _ if is_word(word, "MEMO") => &mut options.memo,
                 _ if is_word(word, "DATE") => &mut options.date,
+                _ if is_word(word, "REF") => &mut options.reference,
                 Verb::Open if is_word(word, "LIMIT") => &mut options.limit,
                 Verb::Hold if is_word(word, "TTL") => &mut options.ttl,
                 _ => {
@@ -355,7 +415,7 @@ impl<'a> Words<'a> {
     /// Reads an option that has no value, or a transfer.
     fn other_option(&mut self, word: &[u8], options: &mut Options<'a>) -> Result<(), Invalid> {
         match self.verb {
-            Verb::Transfer | Verb::Withdraw | Verb::Transact if is_word(word, "FORCE") => {
+            Verb::Transfer | Verb::Withdraw | Verb::Transact | Verb::Reverse if is_word(word, "FORCE") => {
                 options.is_forced = true
             }
             Verb::Freeze if is_word(word, "IN") => options.directions[0] = true,

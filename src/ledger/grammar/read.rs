@@ -16,7 +16,9 @@ impl<'a> Words<'a> {
             Verb::Xrange | Verb::Xrevrange => self.range()?,
             Verb::Balances => self.balances()?,
             Verb::Lookup => self.lookup()?,
-            _ => Query::Books,
+            // Shards below level 6 answer this form, too.
+            Verb::Books if self.rest.is_empty() => Query::Books,
+            _ => return self.search(),
         };
         self.rest.first().map_or_else(|| Ok(Read::new(query)), |word| Err(self.unexpected(word)))
     }
@@ -102,8 +104,7 @@ impl<'a> Words<'a> {
                 "BALANCES takes up to {most} accounts, not {given}; ask for the others AT the stamp of the first reply"
             )));
         }
-        let at = at.filter(|at| *at != b"+").map(time).transpose()?;
-        Ok(Query::Balances { accounts, at: at.map(Moment::end) })
+        Ok(Query::Balances { accounts, at: moment(at)? })
     }
 
     fn lookup(&mut self) -> Result<Query, Invalid> {
@@ -134,7 +135,7 @@ impl<'a> Words<'a> {
     }
 
     /// Reads these keywords and their values, in any order, up to the first other word.
-    fn values(&mut self, options: &mut [(&str, &mut Option<&'a [u8]>)]) -> Result<(), Invalid> {
+    pub(super) fn values(&mut self, options: &mut [(&str, &mut Option<&'a [u8]>)]) -> Result<(), Invalid> {
         while let Some((keyword, value)) = options.iter_mut().find(|(keyword, _)| self.skip(keyword)) {
             self.value(keyword.as_bytes(), value)?;
         }
@@ -147,12 +148,17 @@ impl<'a> Words<'a> {
     }
 }
 
-fn time(word: &[u8]) -> Result<Moment, Invalid> {
+pub(super) fn time(word: &[u8]) -> Result<Moment, Invalid> {
     text(word).parse()
 }
 
+/// The stamp for this value of `AT`, or `None` for the present.
+pub(super) fn moment(at: Option<&[u8]>) -> Result<Option<Stamp>, Invalid> {
+    Ok(at.filter(|at| *at != b"+").map(time).transpose()?.map(Moment::end))
+}
+
 /// The most entries that this value of `COUNT` asks for.
-fn limit(count: Option<&[u8]>) -> Result<usize, Invalid> {
+pub(super) fn limit(count: Option<&[u8]>) -> Result<usize, Invalid> {
     let count = count.map(|count| whole(count, "COUNT is a whole number of entries")).transpose()?;
     Ok(count.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX))
 }

@@ -150,10 +150,13 @@ impl Login {
         }
     }
 
-    /// Names the user in a transaction of named accounts, which records who made it.
+    /// Names the user in a transaction of named accounts, which records who made it. A search
+    /// gets the scope of the user.
     pub(crate) fn sign(&self, op: &mut Op) {
-        if let (Login::User(name, _), Op::Ledger { user, .. }) = (self, op) {
-            *user = name.as_ref().into();
+        match (self, op) {
+            (Login::User(name, _), Op::Ledger { user, .. }) => *user = name.as_ref().into(),
+            (Login::User(_, user), Op::Query(query)) => rights::narrow(user, Arc::make_mut(query)),
+            _ => {}
         }
     }
 

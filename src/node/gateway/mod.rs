@@ -565,7 +565,7 @@ impl Gateway {
                 let reply = replies::to_outcome(&self.io.coordinator, now, op, form, outcome);
                 self.answer(token, number, reply);
             }
-            Requester::Reader(from) => self.take_reading(conns, from, outcome),
+            Requester::Reader(from) => self.take_reading(now, conns, from, op, outcome),
             Requester::Program { token, tag } => self.answer_call(now, conns, (token, tag), (op, outcome)),
             Requester::Sequence { pipeline, index } => {
                 self.answer_step(conns, (pipeline, index), op, outcome)

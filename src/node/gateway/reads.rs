@@ -4,17 +4,19 @@
 //! before it in a pipeline, and a connection has one question and one long reply at most. It keeps
 //! a place in the pipeline, so that it misses the writes behind it (O1). A blocked `XREAD` is a
 //! series of short waits, between which the gateway looks at its client again.
+//!
+//! `REVERSE` is such a read that ends with a write, and keeps its place until that is answered.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::ledger::read::Read;
-use crate::ledger::{Query, Reading};
-use crate::net::connections::Conns;
+use crate::ledger::{Cause, Query, Reading, Request};
 use crate::net::connections::login::{Login, LoginError};
+use crate::net::connections::{Conns, refusals};
 use crate::node::gateway::client::RespClient;
-use crate::node::gateway::{Form, Gateway, RequestId, Requester};
+use crate::node::gateway::{Form, Gateway, RequestId, Requester, replies};
 use crate::resp::reading::{self, Listing};
 use crate::resp::{Reply, outcome};
 use crate::two_phase::{Coordinator, Op, Outcome, Place};
@@ -87,7 +89,7 @@ struct Job {
     /// Whether the coordinator has a question of it.
     is_asking: bool,
     /// `None` if it or an earlier read may block. That read might wait for a later request of its
-    /// own connection.
+    /// own connection. A reversal always has one.
     place: Option<Place>,
 }
 
@@ -153,9 +155,8 @@ impl Gateway {
         if jobs.back().is_some_and(|job| job.read.may_block()) {
             *last_blocking = Some(from.number);
         }
-        if *last_blocking < jobs.front().map(|job| job.number)
-            && let Some(job) = jobs.back_mut()
-        {
+        let is_prompt = *last_blocking < jobs.front().map(|job| job.number);
+        if let Some(job) = jobs.back_mut().filter(|job| is_prompt || job.read.reversal().is_some()) {
             job.place = Some(self.io.coordinator.reserve(from.pipeline(), &op));
         }
         self.reading.push(from.token);
@@ -173,7 +174,9 @@ impl Gateway {
             let waited = now.since(*job.began.get_or_insert(now));
             // A read does not block for a client that is closing its connection or has hung up.
             let is_leaving = client.is_closing || conns.has_hung_up(token);
-            let op = Op::Query(Arc::new(job.read.question(if is_leaving { Duration::MAX } else { waited })));
+            let mut op =
+                Op::Query(Arc::new(job.read.question(if is_leaving { Duration::MAX } else { waited })));
+            job.login.sign(&mut op);
             job.is_asking = true;
             let from = Requester::Reader(RequestId { token, number: job.number });
             // A further page takes the place of the one before it.
@@ -189,13 +192,18 @@ impl Gateway {
     /// Handles the answer to a question of a read.
     pub(super) fn take_reading(
         &mut self,
+        now: Time,
         conns: &Conns,
-        RequestId { token, number }: RequestId,
+        from @ RequestId { token, number }: RequestId,
+        op: &Op,
         outcome: Outcome,
     ) {
         let Some(client) = self.clients.get_mut(&token) else { return };
         let Some(job) = client.reads.jobs.front_mut().filter(|job| job.number == number) else { return };
         job.is_asking = false;
+        if op.is_transaction() {
+            return self.end_reversal(now, token, op, outcome);
+        }
         let users = self.security.as_ref().and_then(|security| security.users().ok());
         if users.is_some_and(|users| job.login.is_outdated(&users)) {
             client.is_closing = true;
@@ -203,12 +211,26 @@ impl Gateway {
         }
         let page = match outcome {
             Outcome::Read(result) => match *result {
+                Ok(original) if let Some(reversal) = job.read.reversal() => match reversal.request(&original)
+                {
+                    Ok(request) => {
+                        job.is_asking = true;
+                        let login = job.login.clone();
+                        return self.begin_reversal(now, from, &login, request);
+                    }
+                    Err(why) => Err(outcome::irreversible(why)),
+                },
+                Ok(Reading::List(list)) => match job.read.collect(list) {
+                    Some(page) => Err(reading::list(&page)),
+                    None => return self.reading.push(token),
+                },
                 Ok(Reading::Page(page)) => Ok(page),
                 Ok(Reading::Balances(all)) => {
                     Err(reading::balances(job.read.query().accounts().unwrap_or(&[]), &all))
                 }
+                Ok(Reading::Books(books)) if job.read.query().is_sum() => Err(reading::sums(&books)),
                 Ok(Reading::Books(books)) => Err(reading::books(&books)),
-                Ok(Reading::Accounts { .. }) => unreachable!("no request asks for a list of accounts"),
+                Ok(Reading::Accounts { .. } | Reading::Hidden) => unreachable!("no such question was asked"),
                 Err(why) => Err(reading::unread(&why)),
             },
             Outcome::Unsupported => Err(outcome::unsupported()),
@@ -231,6 +253,30 @@ impl Gateway {
             Ok(true) => self.reading.push(token),
             Ok(false) => self.send_listing(token),
         }
+    }
+
+    /// Submits the transaction of a `REVERSE`, under the login with which that was accepted.
+    fn begin_reversal(&mut self, now: Time, from: RequestId, login: &Login, request: Request) {
+        let mut op = Op::ledger(request);
+        if let Err(denied) = login.check(&op) {
+            refusals::LOGINS.log(format_args!("refused {}: {denied}", login.name()));
+            return self.end_read(from.token, outcome::no_permission(&denied.to_string()));
+        }
+        if !self.has_room_for_names(&op) {
+            self.served.refused += 1;
+            return self.end_read(from.token, outcome::overloaded(None));
+        }
+        login.sign(&mut op);
+        self.begin(now, Requester::Reader(from), op, Form::One);
+    }
+
+    fn end_reversal(&mut self, now: Time, token: usize, op: &Op, outcome: Outcome) {
+        let reply = match outcome {
+            Outcome::Unknown => outcome::unknown_reversal(self.io.coordinator.trouble(now, op)),
+            Outcome::Declined(decline) if decline.cause == Cause::KeyReused => outcome::reversed_otherwise(),
+            outcome => replies::to_outcome(&self.io.coordinator, now, op, Form::One, outcome),
+        };
+        self.end_read(token, reply);
     }
 
     /// Ends all waits for entries, because the server stops.

@@ -1,6 +1,6 @@
 //! The rows of an export.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::Subject;
 use crate::ledger::{Account, Entry, ListedAccount, NamedTransfer};
@@ -19,7 +19,7 @@ impl Format {
     pub(super) fn header(self, subject: &Subject) -> &'static str {
         match (self, subject) {
             (Format::Csv, Subject::Journal(_)) => {
-                "stamp,time,type,account,key,from,to,amount,date,memo,user,leg\n"
+                "stamp,time,type,account,key,from,to,amount,date,memo,user,leg,ref\n"
             }
             (Format::Csv, Subject::Accounts { .. }) => "account,balance,limit,state\n",
             (Format::Json, _) => "",
@@ -39,12 +39,7 @@ impl Format {
         let ListedAccount { account, balance, limit, state } = listed;
         match self {
             Format::Csv => format!("{},{balance},{limit},{state}\n", cell(account.as_str())),
-            Format::Json => json_line(&json!({
-                "account": account,
-                "balance": balance.to_string(),
-                "limit": limit.to_string(),
-                "state": state.to_string(),
-            })),
+            Format::Json => json_line(&listed.to_json()),
         }
     }
 }
@@ -52,11 +47,14 @@ impl Format {
 fn transfer_rows(entry: &Entry) -> String {
     let (stamp, time, kind) = (entry.stamp, entry.stamp.to_rfc3339(), entry.kind);
     let account = entry.account.as_ref().map_or("", Account::as_str);
-    let [account, key, memo, user] = [account, &entry.key, &entry.memo, &entry.user].map(cell);
+    let [account, key, memo, user, reference] =
+        [account, &entry.key, &entry.memo, &entry.user, entry.reference()].map(cell);
     let date = entry.date.map(|date| date.to_string()).unwrap_or_default();
     let row = |(NamedTransfer { from, to, amount }, leg): (&NamedTransfer, usize)| {
         let [from, to] = [from, to].map(|account| cell(account.as_str()));
-        format!("{stamp},{time},{kind},{account},{key},{from},{to},{amount},{date},{memo},{user},{leg}\n")
+        format!(
+            "{stamp},{time},{kind},{account},{key},{from},{to},{amount},{date},{memo},{user},{leg},{reference}\n"
+        )
     };
     entry.transfers.iter().zip(1..).map(row).collect()
 }

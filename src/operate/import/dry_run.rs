@@ -13,6 +13,7 @@ pub(super) const TRANSFERS_HEADER: &str = "key,from,to,amount,account,date,memo"
 pub(super) fn show(plan: &Plan) -> io::Result<Exit> {
     let mut out = print::buffered();
     let mut written = match plan.contents {
+        Contents::Transfers if plan.has_references => writeln!(out, "{TRANSFERS_HEADER},ref"),
         Contents::Transfers => writeln!(out, "{TRANSFERS_HEADER}"),
         Contents::Accounts => writeln!(out, "account,limit"),
         Contents::Journal => Ok(()),
@@ -23,7 +24,7 @@ pub(super) fn show(plan: &Plan) -> io::Result<Exit> {
     {
         let rows = match plan.contents {
             Contents::Journal => format!("{}\n", step.request),
-            _ => rows_of(&step.request),
+            _ => rows_of(&step.request, plan.has_references),
         };
         // A colour in a memo must not reach the terminal either.
         written = out.write_all(print::escape_hidden(&rows).replace('\x1b', r"\u001b").as_bytes());
@@ -32,16 +33,18 @@ pub(super) fn show(plan: &Plan) -> io::Result<Exit> {
 }
 
 /// The rows of CSV for a request.
-pub(super) fn rows_of(request: &Request) -> String {
+pub(super) fn rows_of(request: &Request, has_references: bool) -> String {
     let account = csv::cell(request.account().as_str());
     if let Kind::Open(limit) = request.kind() {
         return format!("{account},{limit}\n");
     }
     let (key, memo) = (csv::cell(request.key.as_deref().unwrap_or_default()), csv::cell(&request.memo));
     let date = request.date.map(|date| date.to_string()).unwrap_or_default();
+    let last =
+        if has_references { format!(",{}", csv::cell(request.labels.reference())) } else { String::new() };
     let rows = request.transfers().iter().map(|transfer| {
         let [from, to] = [&transfer.from, &transfer.to].map(|account| csv::cell(account.as_str()));
-        format!("{key},{from},{to},{},{account},{date},{memo}\n", transfer.amount)
+        format!("{key},{from},{to},{},{account},{date},{memo}{last}\n", transfer.amount)
     });
     rows.collect()
 }

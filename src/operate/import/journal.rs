@@ -18,7 +18,8 @@ use super::overtaken::Model;
 use super::plan::{Contents, Plan, Step};
 use super::source::Source;
 use crate::ledger::{
-    Account, Amount, Direction, EntryKind, Invalid, Kind, Moment, NamedTransfer, Request, Stamp, State,
+    Account, Amount, Direction, EntryKind, Invalid, Kind, Labels, Moment, NamedTransfer, Request, Stamp,
+    State,
 };
 use crate::operate::csv::is_blank;
 use crate::print::progress::counter;
@@ -38,6 +39,9 @@ struct Fields {
     key: Option<SmolStr>,
     transfers: Vec<TransferFields>,
     memo: SmolStr,
+    #[serde(rename = "ref")]
+    reference: SmolStr,
+    reverses: Option<SmolStr>,
     date: Option<SmolStr>,
     forced: bool,
     until: String,
@@ -142,6 +146,7 @@ fn parse(text: &str) -> Result<Option<Exported>, Invalid> {
         memo: fields.memo,
         date: fields.date.map(|date| date.parse()).transpose()?,
         is_forced: fields.forced,
+        labels: Labels::new(&fields.reference, fields.reverses.map(|stamp| stamp.parse()).transpose()?),
         ..Request::new(kind, &fields.account.parse()?)
     };
     for TransferFields { from, to, amount } in fields.transfers.iter().filter(|_| kind != Kind::Void) {

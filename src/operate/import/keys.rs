@@ -97,7 +97,7 @@ impl KeyUses {
             hasher.write_u8(half);
             hasher.finish()
         });
-        (request.kind, &request.transfers, &request.memo, request.date).hash(&mut hasher);
+        (request.kind, &request.transfers, &request.memo, request.date, &request.labels).hash(&mut hasher);
         self.uses.push(KeyUse { key, line: *line, request: hasher.finish() });
     }
 

@@ -21,6 +21,7 @@ named_enum! {
         Currency => "currency",
         Date => "date",
         Memo => "memo",
+        Ref => "ref",
         Leg => "leg",
         Debit => "debit",
         Credit => "credit",
@@ -134,7 +135,7 @@ impl Layout {
         let is_two_sided = !self.lists_accounts && !self.is_one_sided();
         Column::ALL.into_iter().filter(move |column| match column {
             Column::Currency => true,
-            Column::Key | Column::Amount | Column::Date | Column::Memo => !self.lists_accounts,
+            Column::Key | Column::Amount | Column::Date | Column::Memo | Column::Ref => !self.lists_accounts,
             Column::From | Column::To => is_two_sided,
             Column::Account => !is_two_sided || self.key_columns.is_none(),
             Column::Leg => is_two_sided && self.key_columns.is_none(),

@@ -11,7 +11,8 @@
 //!   need `FORCE` in the order of stamps.
 //!
 //! Then `dry_run` prints the plan, or the bank gets it: `accounts` looks for missing accounts,
-//! `send` executes the requests, and `repetitions` compares those that the bank had already.
+//! `send` executes the requests, `reversals` gives them the new stamps that they refer to, and
+//! `repetitions` compares those that the bank had already.
 
 mod accounts;
 mod amount;
@@ -27,6 +28,7 @@ mod proposal;
 mod reading;
 mod repetitions;
 mod requests;
+mod reversals;
 mod send;
 mod source;
 mod survey;
@@ -50,6 +52,7 @@ pub use layout::{Decimals, Layout, Renamed, parse_currency};
 use mistake::Mistakes;
 use plan::{Plan, Step};
 use repetitions::Comparison;
+use reversals::Originals;
 use send::Tally;
 use source::Source;
 
@@ -116,12 +119,12 @@ fn execute(bank: &Bank, plan: &mut Plan, args: &ImportArgs) -> Result<Tally, Com
     plan.skip_known(own_lines);
     accounts::prepare(bank, &plan.needed_accounts(), args)?;
     let mut comparison = Comparison::new(bank.with_timeout(CHECK_TIMEOUT));
+    let mut originals = Originals::of(plan);
     let tally = send::send(plan, args.keeps_going, &interrupt_or_exit()?, |steps: &[Step]| {
-        let requests = steps.iter().map(|step| step.request.clone());
-        let results = match args.keeps_going {
+        let results = originals.execute(steps, args.keeps_going, |requests| match args.keeps_going {
             true => bank.execute_in_order(requests),
             false => bank.execute_until_refused(requests),
-        };
+        });
         comparison.add(steps, &results);
         results
     });

@@ -44,6 +44,9 @@ pub(super) struct Plan {
     pub stamps: Vec<(Stamp, usize)>,
     /// For a journal: the end of each reservation that it leaves open, by its line.
     pub expiries: HashMap<usize, SystemTime>,
+    /// For a journal: the stamps of the entries that its steps reverse.
+    pub reversed: Vec<Stamp>,
+    pub has_references: bool,
     /// Each step behind its length.
     file: BufWriter<File>,
     encoded: Vec<u8>,
@@ -63,6 +66,8 @@ impl Plan {
             warnings: Vec::new(),
             stamps: Vec::new(),
             expiries: HashMap::new(),
+            reversed: Vec::new(),
+            has_references: false,
             file: BufWriter::with_capacity(BUFFER_BYTES, tempfile::tempfile()?),
             encoded: Vec::new(),
             written: 0,
@@ -90,6 +95,8 @@ impl Plan {
             // The receiver of a reservation need not exist.
             _ => mention(&request.account, Some(*line)),
         }
+        self.reversed.extend(request.labels.reverses());
+        self.has_references |= !request.labels.reference().is_empty();
         self.encoded.clear();
         codec::encode(step, &mut self.encoded);
         self.written += 1;

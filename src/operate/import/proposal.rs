@@ -40,7 +40,7 @@ fn synonyms(column: Column) -> &'static str {
         Column::Credit => "creditam* credits deposit* paidin moneyin inflow haben crédit",
         Column::Direction => "*",
         Column::Limit => "creditlimit overdraft*",
-        Column::Leg | Column::State => "",
+        Column::Ref | Column::Leg | Column::State => "",
     }
 }
 

@@ -7,7 +7,7 @@ use super::ImportArgs;
 use super::mistake::{Mistake, Mistakes};
 use super::plan::Step;
 use crate::client::{Bank, Error, Executed};
-use crate::ledger::{Date, Entry, Selection, Stamp};
+use crate::ledger::{Date, Entry, EntryKind, Selection, Stamp};
 use crate::print::layout::count;
 
 /// The entries that one read asks for.
@@ -98,8 +98,13 @@ impl Comparison {
             let shown = |date: Option<Date>| date.map_or("none".into(), |date| date.to_string());
             differences.push(format!("date ({}, here {})", shown(entry.date), shown(request.date)));
         }
-        if entry.memo != request.memo {
+        // A `POST` without a memo shows that of its `HOLD`.
+        if entry.memo != request.memo && !(entry.kind == EntryKind::Post && request.memo.is_empty()) {
             differences.push(format!("memo ({:?}, here {:?})", entry.memo, request.memo));
+        }
+        let reference = request.labels.reference();
+        if !reference.is_empty() && entry.reference() != reference {
+            differences.push(format!("reference ({:?}, here {reference:?})", entry.reference()));
         }
         if !differences.is_empty() {
             let what = format!(

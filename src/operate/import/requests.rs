@@ -149,11 +149,12 @@ impl Pass<'_> {
         let mut step = Step { line, request: Request::single(Kind::Transfer, transfer) };
         step.request.date = reading.date(row)?;
         step.request.memo = reading.text(row, Column::Memo).into();
+        step.request.labels.set_reference(reading.text(row, Column::Ref));
         match key {
             Some(key) => step.request.key = Some(key.into()),
             None => self.derive_key(&mut step, row, header_line)?,
         }
-        match step.request.check() {
+        match step.request.check_fields() {
             Ok(()) => Ok(Some(step)),
             Err(invalid @ (Invalid::ZeroAmount | Invalid::SameAccount(_))) => {
                 Err(Mistake::at(line, format!("{invalid} (--skip-no-ops passes such rows over)")))
@@ -218,6 +219,11 @@ impl Pass<'_> {
             request.memo = part.memo;
         } else if !part.memo.is_empty() && part.memo != request.memo {
             return differs(Column::Memo);
+        }
+        if request.labels.is_empty() {
+            request.labels = part.labels;
+        } else if !part.labels.is_empty() && part.labels != request.labels {
+            return differs(Column::Ref);
         }
         request.date = request.date.or(part.date);
         match transaction.lines.get(leg - 1) {

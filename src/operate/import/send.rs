@@ -71,7 +71,7 @@ pub(super) fn send(
             match result {
                 Ok(executed) if executed.is_repeated => tally.repeated += 1,
                 Ok(_) => tally.new += 1,
-                Err(error @ (Error::Declined { .. } | Error::Denied(_))) if keeps_going => {
+                Err(error) if keeps_going && is_refusal(&error) => {
                     tally.refused += 1;
                     refusals.push(format!("refused: line {}: {}", step.line, explain(&error).1));
                 }
@@ -109,6 +109,11 @@ pub(super) fn send(
         )));
     }
     Ok(tally)
+}
+
+/// Whether `--keep-going` goes on after this error.
+pub(super) fn is_refusal(error: &Error) -> bool {
+    matches!(error, Error::Declined { .. } | Error::Denied(_))
 }
 
 /// The size of the next chunk, after one of `size` has taken this long.

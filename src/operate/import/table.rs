@@ -14,7 +14,8 @@ use crate::set_file::text::plain;
 
 /// The header is among so many rows at the top.
 const HEADER_ROWS: usize = 100;
-/// The header of exports up to release 0.3.0. Rows that were appended later also have a `leg`.
+/// The header of exports up to release 0.3.0. Rows that were appended later also have `leg` and
+/// `ref`.
 const OLD_EXPORT: [&str; 11] =
     ["stamp", "time", "type", "account", "key", "from", "to", "amount", "date", "memo", "user"];
 
@@ -71,6 +72,9 @@ impl Header {
             header.places[column as usize] = match layout.name_of(column) {
                 Some(name) => header.named(name).pop(),
                 None if column == Column::Leg && header.names == OLD_EXPORT => Some(OLD_EXPORT.len()),
+                None if column == Column::Ref && header.names == OLD_EXPORT => Some(OLD_EXPORT.len() + 1),
+                // In the files of other programs, a column with this name often has the keys.
+                None if column == Column::Ref && header.named(Column::Key.name()).is_empty() => None,
                 None => header.named(column.name()).pop().filter(|place| !renamed.contains(place)),
             };
         }
@@ -238,7 +242,7 @@ impl Body<'_> {
     /// [`Mistake::Line`].
     pub(super) fn read(&mut self, row: &mut Row) -> Result<bool, Mistake> {
         let width = self.header.width();
-        let max_width = self.header.place(Column::Leg).map_or(width, |place| width.max(place + 1));
+        let max_width = self.header.places.iter().flatten().fold(width, |width, place| width.max(place + 1));
         while self.rows.read_into(row)? {
             if self.is_header(row) {
                 self.header_line = row.line;

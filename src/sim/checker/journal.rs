@@ -114,12 +114,7 @@ impl Checker {
     /// Checks that the accounts of a question are settled up to the time of its answer (J4). The
     /// contents are compared at the end of the run, when no event can be missing.
     pub(crate) fn told_reading(&self, query: &Query, reading: &Reading) {
-        let at = match reading {
-            Reading::Page(page) => page.settled,
-            Reading::Balances(balances) => balances.at,
-            Reading::Books(books) => books.at,
-            Reading::Accounts { at, .. } => *at,
-        };
+        let at = reading.at();
         for shard in self.topology.roster().shards() {
             let ledger = self.logs[shard.index()].bank.ledger();
             let is_here = |account: &&Account| {

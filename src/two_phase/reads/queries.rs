@@ -12,7 +12,9 @@ use std::sync::Arc;
 
 use crate::config::Placement;
 use crate::config::rules::{LEDGER, RECOVERABLE};
-use crate::ledger::{Balances, Books, ListCursor, Page, Query, Reading, Stamp, Unread};
+use crate::ledger::{
+    Balances, Bookmark, Books, List, ListCursor, Page, Query, Reading, Stamp, Subject, Unread,
+};
 use crate::two_phase::link::{Question, TaskKind};
 use crate::two_phase::links::Links;
 use crate::two_phase::message::{Ask, Request, Told};
@@ -159,8 +161,8 @@ impl Queries {
         }
         let at = if is_reached { end } else { Stamp::last_of(open.time) };
         let mut shards = open.shards.clone();
-        if let Query::Accounts { first, .. } = *open.query {
-            shards.retain(|shard| *shard == first.shard);
+        if let Some(listed) = listed_shard(&open.query) {
+            shards.retain(|shard| *shard == listed);
         }
         let query = open.query.clone();
         open.ask = match query.cursor().is_some() && links.iter().all(|link| link.level.reaches(RECOVERABLE))
@@ -174,13 +176,43 @@ impl Queries {
 
 /// Whether a shard has a part of the answer.
 pub(crate) fn concerns(query: &Query, placement: &Placement, shard: ShardId) -> bool {
-    match query {
-        // The first page fixes the moment for all shards.
-        Query::Accounts { first, at: Some(_) } => first.shard == shard,
+    // The first page of accounts fixes the moment for all shards. Reservations have no moment.
+    let needs_moment = query.at().is_none() && !matches!(query, Query::Search(Subject::Holds { .. }, _));
+    match listed_shard(query) {
+        Some(listed) if !needs_moment => listed == shard,
         _ => query.accounts().is_none_or(|accounts| {
             accounts.iter().any(|account| account.home(placement).is_none_or(|home| home == shard))
         }),
     }
+}
+
+/// The shard whose turn it is, if the question is for a list that goes through all of them.
+fn listed_shard(query: &Query) -> Option<ShardId> {
+    match query {
+        Query::Accounts { first, .. } => Some(first.shard),
+        Query::Search(Subject::Accounts { cursor, .. }, _) => Some(cursor.next.shard),
+        Query::Search(Subject::Holds { cursor, .. }, _) => {
+            cursor.payer.as_ref().is_none_or(|payer| payer.is_world()).then_some(cursor.next.shard)
+        }
+        _ => None,
+    }
+}
+
+/// Applies the scope of a search for one entry (U3).
+fn restrict(query: &Query, mut page: Page) -> Reading {
+    match query {
+        Query::Search(Subject::Entry(_), scope) => {
+            page.entries = page.entries.into_iter().filter_map(|entry| scope.view(entry)).collect();
+        }
+        // L8: the visible transfers alone would be reversed under another key.
+        Query::Search(Subject::Original(_), scope)
+            if page.entries.iter().any(|entry| scope.view(entry.clone()).as_ref() != Some(entry)) =>
+        {
+            return Reading::Hidden;
+        }
+        _ => {}
+    }
+    Reading::Page(page)
 }
 
 fn has_one_account(query: &Query) -> bool {
@@ -190,12 +222,16 @@ fn has_one_account(query: &Query) -> bool {
 /// Joins the parts that the shards have given. `shards` is their number in the bank.
 fn join(OpenQuery { query, parts, .. }: OpenQuery, shards: usize) -> QueryResult {
     let mut parts = parts.into_iter();
+    let following =
+        listed_shard(&query).filter(|shard| usize::from(shard.0) < shards).map(|shard| ShardId(shard.0 + 1));
     Ok(match (parts.next(), &*query) {
-        (Some(Reading::Page(first)), Query::Stream { selection, .. }) => {
+        (Some(Reading::Page(first)), Query::Stream { .. } | Query::Search(..))
+            if let Some(selection) = query.selection() =>
+        {
             let settled = first.settled;
             let others =
                 parts.filter_map(|part| if let Reading::Page(page) = part { Some(page) } else { None });
-            Reading::Page(Page::merge([first].into_iter().chain(others).collect(), selection, settled))
+            restrict(&query, Page::merge([first].into_iter().chain(others).collect(), &selection, settled))
         }
         // A shard answers 0 for the accounts of others, and its own part for `world`.
         (Some(Reading::Balances(Balances { at, mut balances })), _) => {
@@ -218,16 +254,18 @@ fn join(OpenQuery { query, parts, .. }: OpenQuery, shards: usize) -> QueryResult
             }
             Reading::Books(Books { at, currencies })
         }
-        (Some(Reading::Accounts { at, accounts, next }), Query::Accounts { first, .. }) => {
-            let following = || ListCursor { shard: ShardId(first.shard.0 + 1), position: 0 };
-            Reading::Accounts {
-                at,
-                accounts,
-                next: next.or((usize::from(first.shard.0) < shards).then(following)),
-            }
-        }
+        (Some(Reading::Accounts { at, accounts, next }), _) => Reading::Accounts {
+            at,
+            accounts,
+            next: next.or(following.map(|shard| ListCursor { shard, position: 0 })),
+        },
+        (Some(Reading::List(list)), _) => Reading::List(List {
+            next: list.next.or(following.map(|shard| Bookmark { shard, item: None })),
+            ..list
+        }),
         (Some(only), _) => only,
         // The listing is at a shard that the bank does not have.
+        (None, Query::Search(..)) => Reading::List(List::empty(query.end())),
         (None, _) => Reading::Accounts { at: query.end(), accounts: Vec::new(), next: None },
     })
 }

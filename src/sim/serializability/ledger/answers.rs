@@ -33,7 +33,12 @@ impl Transaction<'_> {
             return request.kind == Kind::Void && self.shares_key(request);
         }
         let is_repeatable = request.key.is_some() || matches!(request.kind, Kind::Open(_));
-        let unlabelled = |request: &Request| Request { memo: "".into(), date: None, ..request.clone() };
+        let unlabelled = |request: &Request| Request {
+            memo: "".into(),
+            date: None,
+            labels: Default::default(),
+            ..request.clone()
+        };
         self.request == request || is_repeatable && unlabelled(self.request) == unlabelled(request)
     }
 

@@ -10,8 +10,8 @@ use super::model::{Change, Changes};
 use super::{Broken, Question, Transaction, Transactions};
 use crate::ledger::Request;
 use crate::ledger::{
-    Account, Entry, EntryKind, Kind, ListCursor, ListedAccount, Query, Reading, Selection, Stamp, Totals,
-    Unread,
+    Account, Entry, EntryKind, Kind, ListCursor, ListedAccount, Query, Reading, Selection, Stamp, Subject,
+    Totals, Unread,
 };
 
 /// The past of a bank, in the order of stamps.
@@ -62,12 +62,7 @@ impl Past<'_> {
             Ok(reading) => reading,
             Err(why) => return self.check_refusal(query, *invoked, why),
         };
-        let at = match reading {
-            Reading::Page(page) => page.settled,
-            Reading::Balances(balances) => balances.at,
-            Reading::Books(books) => books.at,
-            Reading::Accounts { at, .. } => *at,
-        };
+        let at = reading.at();
         ensure!(query.at().is_none_or(|asked| asked == at), "J4", "{query:?} is answered for {at}");
         let concerns = |stamp: &Stamp| {
             let mut changed = self.changes[stamp].keys().map(|(_, account)| account);
@@ -115,8 +110,7 @@ impl Past<'_> {
                 let expected: Vec<i128> = accounts.iter().map(|account| self.balance(account, at)).collect();
                 ensure!(found.balances == expected, "J4", "{query:?} gives {found:?}, not {expected:?}");
             }
-            (Query::Books, Reading::Books(books)) => {
-                // A currency may be listed before its first account is opened.
+            (Query::Books | Query::Search(Subject::Books(_), _), Reading::Books(books)) => {
                 let (mut found, mut expected) = (books.currencies.clone(), self.totals(at));
                 found.retain(|_, totals| *totals != Totals::default());
                 expected.retain(|_, totals| *totals != Totals::default());
@@ -159,6 +153,14 @@ impl Past<'_> {
                 let all = select(self.transactions.keys().map(|stamp| (*stamp, ())), *selection, at);
                 return all.into_iter().map(|(stamp, ())| self.entry(stamp, None)).collect();
             }
+            Query::Search(subject, _) if let Some(selection) = query.selection() => {
+                let is_sought = |(_, entry): &(Stamp, Entry)| !matches!(subject, Subject::Reference { text, .. } if text != entry.reference());
+                let all = self.transactions.keys().map(|stamp| (*stamp, self.entry(*stamp, None)));
+                return select(all.filter(is_sought), selection, at)
+                    .into_iter()
+                    .map(|(_, entry)| entry)
+                    .collect();
+            }
             _ => return Vec::new(),
         };
         let lines = self.changes_of(account).scan(0, |balance, (stamp, change)| {
@@ -183,18 +185,27 @@ impl Past<'_> {
         let mut entry = Entry::new(stamp, transaction.entry_kind());
         (entry.account, entry.key) =
             (Some(request.account.clone()), request.key.as_deref().unwrap_or("").into());
+        entry.memo = request.memo.to_string();
+        entry.annex.labels = request.labels.clone();
         if !is_expiry {
-            (entry.memo, entry.date, entry.is_forced) =
-                (request.memo.to_string(), request.date, request.is_forced);
+            (entry.date, entry.is_forced) = (request.date, request.is_forced);
         }
         let is_hold = |other: &&Request| {
             matches!(other.kind, Kind::Hold { .. })
                 && (&other.account, &other.key) == (&request.account, &request.key)
         };
-        let voided = (request.kind == Kind::Void)
-            .then(|| self.transactions.values().map(|other| other.request).find(is_hold));
-        let all = (0..).zip(voided.flatten().unwrap_or(request).transfers.iter().cloned());
-        (entry.places, entry.transfers) =
+        let hold = matches!(request.kind, Kind::Post | Kind::Void)
+            .then(|| self.transactions.values().map(|other| other.request).find(is_hold))
+            .flatten();
+        if let Some(hold) = hold
+            && request.labels.is_empty()
+            && only.is_none_or(|own| *own == request.account)
+        {
+            entry.annex.labels = hold.labels.clone();
+        }
+        let voided = hold.filter(|_| request.kind == Kind::Void);
+        let all = (0..).zip(voided.unwrap_or(request).transfers.iter().cloned());
+        (entry.annex.places, entry.transfers) =
             all.filter(|(_, one)| only.is_none_or(|own| [&one.from, &one.to].contains(&own))).unzip();
         entry.until = events.values().find_map(|event| event.until);
         let terms = self.changes[&stamp].values().find_map(|change| change.terms);

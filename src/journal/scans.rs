@@ -1,0 +1,136 @@
+//! The answers for which the reader goes through the accounts or the reservations of a state.
+
+use std::collections::BTreeMap;
+
+use super::order::Ordered;
+use super::run::Topic;
+use super::view::Doubt;
+use crate::bank::Row;
+use crate::ledger::{
+    Account, Bookmark, Books, Limit, List, ListedAccount, Page, Scope, Stamp, State, Totals,
+};
+use crate::shard::Task;
+use crate::types::ShardId;
+use crate::wal::Disk;
+
+/// Finding one past balance through the index takes about as long as reading so many bytes.
+const BYTES_PER_BALANCE: u64 = 8 * 1024;
+
+/// `world` has no stamp of its own, and counts as open at any time.
+fn was_open(row: &Row, shard: ShardId, at: Stamp) -> bool {
+    Stamp::new(row.opened, shard) <= at
+}
+
+/// Adds up the live balances, and takes back the events behind the moment of the question. If
+/// those are many, it finds each past balance instead. Running totals would prove nothing.
+pub(super) fn add_up<D: Disk>(
+    journal: &mut Ordered<'_, D>,
+    task: &Task,
+    shard: ShardId,
+    selects: impl Fn(&Account) -> bool,
+) -> Result<Books, Doubt> {
+    let (at, start) = (task.at, journal.start_of(task.at.nanos())?);
+    let selected = || task.rows.iter_from(0).zip(0..).filter(|(row, _)| selects(&row.name));
+    // The totals of each currency, and whether it had an account by then.
+    let mut sums: BTreeMap<&str, (Totals, bool)> = BTreeMap::new();
+    let mut add = |account: u32, amount: i128| {
+        let row = task.rows.get(account);
+        let (totals, has_account) = sums.entry(row.name.currency()).or_default();
+        if row.name.is_world() {
+            totals.issued -= amount;
+        } else {
+            totals.held += amount;
+            *has_account |= was_open(row, shard, at);
+        }
+    };
+    if selected().nth(((journal.head - start) / BYTES_PER_BALANCE) as usize).is_none() {
+        for (_, account) in selected() {
+            add(account, journal.balance(account, at, start)?);
+        }
+    } else {
+        // A list of changes stays in the cache, while the rows would not.
+        let mut later: Vec<i128> = Vec::new();
+        let mut position = start;
+        while position < journal.head {
+            let event = journal.source.event(position)?;
+            for line in event.lines().filter(|_| event.stamp > at) {
+                later.resize(later.len().max(line.position as usize + 1), 0);
+                later[line.position as usize] += line.change;
+            }
+            position += event.bytes.len() as u64;
+        }
+        selected()
+            .for_each(|(row, account)| add(account, row.balance - later.get(account as usize).unwrap_or(&0)));
+    }
+    sums.retain(|_, (totals, has_account)| *has_account || *totals != Totals::default());
+    Ok(Books { at, currencies: sums.into_iter().map(|(name, (totals, _))| (name.into(), totals)).collect() })
+}
+
+/// At most `count` accounts from the position `first` on, as they were at the moment of the
+/// question.
+pub(super) fn accounts<D: Disk>(
+    journal: &mut Ordered<'_, D>,
+    task: &Task,
+    shard: ShardId,
+    (first, count): (u32, usize),
+    selects: impl Fn(&Account) -> bool,
+) -> Result<List, Doubt> {
+    let (at, start) = (task.at, journal.start_of(task.at.nanos())?);
+    let open =
+        task.rows.iter_from(first).zip(first..u32::MAX).take_while(|(row, _)| was_open(row, shard, at));
+    let mut rows = open.filter(|(row, _)| selects(&row.name) && !row.name.is_world());
+    let mut list = List::empty(at);
+    for (row, position) in rows.by_ref().take(count.min(List::MAX_ITEMS)) {
+        let (limit, state) = terms(journal, position, at, start)?;
+        let balance = journal.balance(position, at, start)?;
+        list.accounts.push(ListedAccount { account: row.name.clone(), balance, limit, state });
+    }
+    list.next = rows.next().map(|(_, position)| Bookmark { shard, item: Some(position.into()) });
+    Ok(list)
+}
+
+/// The limit and the state of an account after all stamps up to `at`, whose time has the `start`.
+/// An event that sets them has the shard's time as its stamp, so only the one at `start` can have
+/// `at`.
+fn terms<D: Disk>(
+    journal: &mut Ordered<'_, D>,
+    account: u32,
+    at: Stamp,
+    start: u64,
+) -> Result<(Limit, State), Doubt> {
+    let mut end = journal.head.min(start + 1);
+    while let Some(position) = journal.previous(Topic::Terms(account), end)? {
+        let event = journal.source.event(position)?;
+        if let Some(terms) = event.details.terms.filter(|_| event.stamp <= at) {
+            return Ok(terms);
+        }
+        end = position;
+    }
+    Err(Doubt::Event(start))
+}
+
+/// At most `count` open reservations from the hash `first` on, as many as fit into one message.
+pub(super) fn holds<D: Disk>(
+    journal: &mut Ordered<'_, D>,
+    task: &Task,
+    shard: ShardId,
+    (first, count): (u128, usize),
+    scope: &Scope,
+) -> Result<List, Doubt> {
+    let selects = |owner, payer| {
+        task.positions.iter().all(|asked| *asked == Some(payer)) && scope.covers(&task.rows.get(owner).name)
+    };
+    let mut list = List::empty(task.at);
+    let mut bytes = 0;
+    for (key, hold) in task.holds.iter_from(first, selects) {
+        if list.holds.len() == count || bytes >= Page::MAX_BYTES {
+            list.next = Some(Bookmark { shard, item: Some(key) });
+            break;
+        }
+        // Only the event has the stamp.
+        let entry = journal.hold(hold.account, hold.key)?.ok_or(Doubt::Event(task.head))?;
+        bytes += entry.bytes();
+        list.holds.push(entry);
+    }
+    Ok(list)
+}

@@ -1,0 +1,143 @@
+//! The cursors with which accounts and open reservations are listed in pages (J8).
+//!
+//! A list goes through one shard after the other, each in an order that all of its servers share.
+//! A cursor has the filter and the place of the next item, so no server keeps anything for it.
+
+use std::fmt;
+use std::str::FromStr;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::{Deserialize, Serialize};
+
+use crate::hash::crc32c::crc32c;
+use crate::ledger::invalid::shown;
+use crate::ledger::{Account, Filter, Invalid, Stamp};
+use crate::types::ShardId;
+
+/// The place at which a list continues.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Bookmark {
+    pub(crate) shard: ShardId,
+    /// The position of an account, or the hash of a reservation's key. `None` before the first.
+    pub(crate) item: Option<u128>,
+}
+
+impl Default for Bookmark {
+    fn default() -> Bookmark {
+        Bookmark { shard: ShardId(1), item: None }
+    }
+}
+
+/// A list of accounts, and how far it has been read. The default is the beginning of all accounts
+/// at present. Its text is the cursor of `ACCOUNTS`.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct AccountCursor {
+    pub(crate) filter: Filter,
+    pub(crate) next: Bookmark,
+}
+
+impl AccountCursor {
+    /// Lists only the accounts whose names begin with this text.
+    #[must_use]
+    pub fn prefix(mut self, prefix: &str) -> AccountCursor {
+        self.filter.prefix = prefix.into();
+        self
+    }
+
+    /// Lists only the accounts of this currency.
+    #[must_use]
+    pub fn currency(mut self, currency: &str) -> AccountCursor {
+        self.filter.currency = Some(currency.into());
+        self
+    }
+
+    /// Lists the accounts as they were at this moment.
+    #[must_use]
+    pub fn at(mut self, at: Stamp) -> AccountCursor {
+        self.filter.at = Some(at);
+        self
+    }
+}
+
+/// A list of open reservations, and how far it has been read. The default is the beginning of all
+/// of them. Its text is the cursor of `HOLDS`.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct HoldCursor {
+    pub(crate) payer: Option<Account>,
+    pub(crate) next: Bookmark,
+}
+
+impl HoldCursor {
+    /// The beginning of the reservations that this account would pay.
+    pub fn of(payer: &Account) -> HoldCursor {
+        HoldCursor { payer: Some(payer.clone()), next: Bookmark::default() }
+    }
+}
+
+impl fmt::Display for AccountCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Filter { prefix, currency, at } = &self.filter;
+        f.write_str(&encode(self.next, &[&text(at), &text(currency), prefix]))
+    }
+}
+
+impl FromStr for AccountCursor {
+    type Err = Invalid;
+
+    fn from_str(cursor: &str) -> Result<AccountCursor, Invalid> {
+        let parsed = decode(cursor).and_then(|(next, [at, currency, prefix])| {
+            Some(AccountCursor {
+                filter: Filter { prefix, currency: optional(&currency)?, at: optional(&at)? },
+                next,
+            })
+        });
+        parsed.ok_or_else(|| no_cursor(cursor, "ACCOUNTS"))
+    }
+}
+
+impl fmt::Display for HoldCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&encode(self.next, &[&text(&self.payer)]))
+    }
+}
+
+impl FromStr for HoldCursor {
+    type Err = Invalid;
+
+    fn from_str(cursor: &str) -> Result<HoldCursor, Invalid> {
+        let parsed =
+            decode(cursor).and_then(|(next, [payer])| Some(HoldCursor { payer: optional(&payer)?, next }));
+        parsed.ok_or_else(|| no_cursor(cursor, "HOLDS"))
+    }
+}
+
+/// Writes one field on each line. A checksum keeps a damaged cursor from skipping items in silence.
+fn encode(next: Bookmark, filter: &[&str]) -> String {
+    let lines = format!("{}\n{}\n{}", next.shard.0, text(&next.item), filter.join("\n"));
+    URL_SAFE_NO_PAD.encode([lines.as_bytes(), &crc32c(lines.as_bytes()).to_le_bytes()].concat())
+}
+
+fn decode<const FIELDS: usize>(cursor: &str) -> Option<(Bookmark, [String; FIELDS])> {
+    let bytes = URL_SAFE_NO_PAD.decode(cursor).ok()?;
+    let (lines, _) = bytes.split_last_chunk().filter(|(lines, sum)| crc32c(lines).to_le_bytes() == **sum)?;
+    let mut lines = str::from_utf8(lines).ok()?.split('\n');
+    let next = Bookmark { shard: ShardId(lines.next()?.parse().ok()?), item: optional(lines.next()?)? };
+    Some((next, lines.map(String::from).collect::<Vec<_>>().try_into().ok()?))
+}
+
+fn text(field: &Option<impl ToString>) -> String {
+    field.as_ref().map(ToString::to_string).unwrap_or_default()
+}
+
+/// Parses a field that may be empty.
+fn optional<T: FromStr>(field: &str) -> Option<Option<T>> {
+    (!field.is_empty()).then(|| field.parse()).transpose().ok()
+}
+
+fn no_cursor(text: &str, request: &str) -> Invalid {
+    Invalid::Syntax(format!(
+        "'{}' is no cursor of {request}; pass that of the last reply unchanged, or none for the first page",
+        shown(text.as_bytes())
+    ))
+}

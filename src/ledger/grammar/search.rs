@@ -1,0 +1,78 @@
+//! Parses the requests that find accounts, reservations and entries.
+
+use super::read::{limit, moment, time};
+use super::{Verb, Words, syntax, text, utf8};
+use crate::ledger::read::Read;
+use crate::ledger::{AccountCursor, Filter, HoldCursor, Invalid, Moment, Selection, Stamp, Subject};
+
+impl<'a> Words<'a> {
+    pub(super) fn search(mut self) -> Result<Read, Invalid> {
+        Read::search(match self.verb {
+            Verb::Accounts => self.accounts()?,
+            Verb::Holds => self.holds()?,
+            Verb::Find => self.find()?,
+            Verb::Sum => {
+                let [prefix, at] = self.last_values(["PREFIX", "AT"])?;
+                Subject::Sum(filter(Some(prefix.ok_or_else(|| self.missing("PREFIX"))?), None, at)?)
+            }
+            _ => {
+                let [currency, at] = self.last_values(["CURRENCY", "AT"])?;
+                Subject::Books(filter(None, currency, at)?)
+            }
+        })
+    }
+
+    fn accounts(&mut self) -> Result<Subject, Invalid> {
+        let [prefix, currency, at, count, cursor] =
+            self.last_values(["PREFIX", "CURRENCY", "AT", "COUNT", "CURSOR"])?;
+        let given = filter(prefix, currency, at)?;
+        let cursor = match cursor {
+            Some(cursor) => text(cursor).parse()?,
+            None => AccountCursor { filter: given.clone(), ..AccountCursor::default() },
+        };
+        check_same("PREFIX", prefix.and(Some(&given.prefix)), Some(&cursor.filter.prefix))?;
+        check_same("CURRENCY", given.currency.as_ref(), cursor.filter.currency.as_ref())?;
+        check_same("AT", given.at, cursor.filter.at)?;
+        Ok(Subject::Accounts { cursor, count: limit(count)? })
+    }
+
+    fn holds(&mut self) -> Result<Subject, Invalid> {
+        let [payer, count, cursor] = self.last_values(["ACCOUNT", "COUNT", "CURSOR"])?;
+        let payer = payer.map(|payer| self.named(payer)).transpose()?;
+        let cursor = match cursor {
+            Some(cursor) => text(cursor).parse()?,
+            None => payer.as_ref().map(HoldCursor::of).unwrap_or_default(),
+        };
+        check_same("ACCOUNT", payer.as_ref(), cursor.payer.as_ref())?;
+        Ok(Subject::Holds { cursor, count: limit(count)? })
+    }
+
+    fn find(&mut self) -> Result<Subject, Invalid> {
+        let text = utf8(self.next("the reference")?, "reference")?.into();
+        let [from, count] = self.last_values(["FROM", "COUNT"])?;
+        let from = from.map(time).transpose()?.map_or(Stamp::ZERO, Moment::start);
+        Ok(Subject::Reference { text, selection: Selection::ALL.from(from).count(limit(count)?) })
+    }
+
+    /// Reads the values of these keywords, which are all that the rest of the request may have.
+    fn last_values<const N: usize>(&mut self, keywords: [&str; N]) -> Result<[Option<&'a [u8]>; N], Invalid> {
+        let mut values = [None; N];
+        self.values(&mut keywords.into_iter().zip(&mut values).collect::<Vec<_>>())?;
+        self.rest.first().map_or(Ok(values), |word| Err(self.unexpected(word)))
+    }
+}
+
+fn filter(prefix: Option<&[u8]>, currency: Option<&[u8]>, at: Option<&[u8]>) -> Result<Filter, Invalid> {
+    let prefix = utf8(prefix.unwrap_or_default(), "PREFIX")?.into();
+    Ok(Filter { prefix, currency: currency.map(|currency| text(currency).into()), at: moment(at)? })
+}
+
+/// Refuses an option that contradicts the cursor, because one of them would be ignored.
+fn check_same<T: PartialEq>(keyword: &str, given: Option<T>, fixed: Option<T>) -> Result<(), Invalid> {
+    if given.is_some() && given != fixed {
+        return Err(syntax(&format!(
+            "this CURSOR continues a list with another {keyword}; leave one of the two out"
+        )));
+    }
+    Ok(())
+}

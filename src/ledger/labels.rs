@@ -1,0 +1,132 @@
+//! The *labels* of a transaction: its reference, and the stamp of the entry that it reverses.
+//!
+//! Release 0.3.0 exchanges requests and entries in layouts that have no field for labels. They
+//! therefore travel at the end of another field, and values without labels keep their bytes.
+
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+use smol_str::{SmolStr, format_smolstr};
+
+use crate::ledger::{Date, Invalid, Kind, NamedTransfer, Request, Stamp};
+
+/// Most transactions have no labels, and then these take one word.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Labels(Option<Box<(SmolStr, Option<Stamp>)>>);
+
+impl Labels {
+    #[inline]
+    pub(crate) fn new(reference: &str, reverses: Option<Stamp>) -> Labels {
+        Labels((!reference.is_empty() || reverses.is_some()).then(|| Box::new((reference.into(), reverses))))
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    #[inline]
+    pub(crate) fn reference(&self) -> &str {
+        self.0.as_deref().map_or("", |(reference, _)| reference)
+    }
+
+    #[inline]
+    pub(crate) fn reverses(&self) -> Option<Stamp> {
+        self.0.as_deref().and_then(|(_, reverses)| *reverses)
+    }
+
+    pub(crate) fn set_reference(&mut self, reference: &str) {
+        *self = Labels::new(reference, self.reverses());
+    }
+
+    pub(crate) fn set_reverses(&mut self, reverses: Option<Stamp>) {
+        *self = Labels::new(self.reference(), reverses);
+    }
+
+    fn encode(&self) -> String {
+        format!("{} {}", self.reverses().map(Stamp::to_text).unwrap_or_default(), self.reference())
+    }
+
+    fn decode(text: &str) -> Labels {
+        let (reverses, reference) = text.split_once(' ').unwrap_or_default();
+        Labels::new(reference, reverses.parse().ok())
+    }
+}
+
+/// A serialized [`Request`].
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "Request")]
+pub(super) struct RequestLayout {
+    kind: Kind,
+    /// Labels follow a line break. No name has one, so release 0.3.0 refuses such a request.
+    account: SmolStr,
+    #[serde(deserialize_with = "crate::types::decode_small")]
+    transfers: SmallVec<[NamedTransfer; 1]>,
+    key: Option<SmolStr>,
+    memo: SmolStr,
+    date: Option<Date>,
+    is_forced: bool,
+}
+
+impl From<Request> for RequestLayout {
+    fn from(request: Request) -> RequestLayout {
+        let Request { kind, account, transfers, key, memo, date, is_forced, labels } = request;
+        let account = match labels.is_empty() {
+            true => account.as_str().into(),
+            false => format_smolstr!("{account}\n{}", labels.encode()),
+        };
+        RequestLayout { kind, account, transfers, key, memo, date, is_forced }
+    }
+}
+
+impl TryFrom<RequestLayout> for Request {
+    type Error = Invalid;
+
+    fn try_from(layout: RequestLayout) -> Result<Request, Invalid> {
+        let RequestLayout { kind, account, transfers, key, memo, date, is_forced } = layout;
+        let (name, labels) = match account.split_once('\n') {
+            Some((name, labels)) => (name, Labels::decode(labels)),
+            None => (account.as_str(), Labels::default()),
+        };
+        Ok(Request { kind, account: name.parse()?, transfers, key, memo, date, is_forced, labels })
+    }
+}
+
+/// The private part of an [`Entry`](super::Entry). It is serialized as one list, of which release
+/// 0.3.0 reads only a place for each transfer.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[serde(from = "Vec<u16>", into = "Vec<u16>")]
+pub(crate) struct Annex {
+    /// The place of each transfer in the request, by which the parts of several shards are joined.
+    pub places: Vec<u16>,
+    pub labels: Labels,
+}
+
+impl Annex {
+    /// Labels follow this number, which is no place.
+    const SEPARATOR: u16 = u16::MAX;
+
+    /// An upper bound for the serialized size of labels with a reference of this size.
+    pub(super) fn label_bytes(reference_bytes: usize) -> usize {
+        const STAMP_AND_SEPARATORS: usize = 30;
+        size_of::<u16>() * (STAMP_AND_SEPARATORS + reference_bytes)
+    }
+}
+
+impl From<Annex> for Vec<u16> {
+    fn from(Annex { mut places, labels }: Annex) -> Vec<u16> {
+        if !labels.is_empty() {
+            places.push(Annex::SEPARATOR);
+            places.extend(labels.encode().encode_utf16());
+        }
+        places
+    }
+}
+
+impl From<Vec<u16>> for Annex {
+    fn from(mut places: Vec<u16>) -> Annex {
+        let separator = places.iter().position(|place| *place == Annex::SEPARATOR);
+        let labels =
+            separator.map(|at| Labels::decode(&String::from_utf16_lossy(&places.split_off(at)[1..])));
+        Annex { places, labels: labels.unwrap_or_default() }
+    }
+}

@@ -1,0 +1,120 @@
+//! The transaction that undoes an entry (L8).
+//!
+//! A reversal is an ordinary transaction with a derived key, so it happens at most once (L5). The
+//! key has two hashes. The first one names the entry by its account and key, which an import keeps.
+//! The second one covers the reversal's own transfers, so no other request can use the key up.
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use smol_str::SmolStr;
+
+use crate::hash::sha256;
+use crate::ledger::{Date, Entry, EntryKind, Kind, Labels, NamedTransfer, Reading, Request, Stamp};
+
+/// Banks store these keys, and other ones would refund again, so their form never changes.
+const KEY_PREFIX: &str = "~reversal:";
+const HASH_BYTES: usize = 12;
+const HASH_CHARS: usize = HASH_BYTES / 3 * 4;
+/// The size of the *stem* of a key, which is its prefix and its first hash.
+const STEM_BYTES: usize = KEY_PREFIX.len() + HASH_CHARS;
+
+/// The explanation for a reversal whose key stands for another request.
+pub(crate) const REVERSED_OTHERWISE: &str = "this entry is reversed already; nothing was done: a repetition gets the stamp only if it agrees on FORCE";
+
+/// A `REVERSE` whose entry has yet to be read.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Reversal {
+    pub stamp: Stamp,
+    pub is_forced: bool,
+    pub memo: SmolStr,
+    pub date: Option<Date>,
+    /// If it is empty, the reversal gets the reference of the entry.
+    pub reference: SmolStr,
+}
+
+/// Why an entry has no reversal.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum Irreversible {
+    #[error("no entry has the stamp {0}; nothing was done: FIND and LOOKUP show the stamp of a payment")]
+    NoEntry(Stamp),
+    #[error(
+        "an entry of the type {0} has moved no money; nothing was done: REVERSE undoes a transfer or a post, and VOID ends a reservation"
+    )]
+    MovesNoMoney(EntryKind),
+    #[error("this entry has transfers between the accounts of other users; nothing was done")]
+    Hidden,
+}
+
+impl Irreversible {
+    /// The word with which the error reply begins.
+    pub(crate) fn word(self) -> &'static str {
+        match self {
+            Irreversible::NoEntry(_) => "NOENTRY",
+            Irreversible::MovesNoMoney(_) => "INVALID",
+            Irreversible::Hidden => "NOPERM",
+        }
+    }
+}
+
+impl Reversal {
+    pub(crate) fn of(stamp: Stamp) -> Reversal {
+        Reversal {
+            stamp,
+            is_forced: false,
+            memo: SmolStr::default(),
+            date: None,
+            reference: SmolStr::default(),
+        }
+    }
+
+    /// The transaction, given the answer to [`Subject::Original`](super::Subject::Original).
+    pub(crate) fn request(&self, original: &Reading) -> Result<Request, Irreversible> {
+        let Reading::Page(page) = original else { return Err(Irreversible::Hidden) };
+        let entry = page.entries.first().ok_or(Irreversible::NoEntry(self.stamp))?;
+        let request = undo(entry).ok_or(Irreversible::MovesNoMoney(entry.kind))?;
+        let reference = if self.reference.is_empty() { entry.reference() } else { &self.reference };
+        let labels = Labels::new(reference, Some(self.stamp));
+        Ok(Request { memo: self.memo.clone(), date: self.date, is_forced: self.is_forced, labels, ..request })
+    }
+}
+
+/// The opposite transfers under their key, if the entry has moved money.
+fn undo(entry: &Entry) -> Option<Request> {
+    let back = |one: &NamedTransfer| NamedTransfer::new(&one.to, &one.from, one.amount);
+    let first = back(entry.transfers.first().filter(|_| entry.kind.moves_money())?);
+    let request = Request::transact("", first.owner(), entry.transfers.iter().map(back));
+    let key = complete_key(&key_stem(entry)?, &request);
+    Some(request.key(&key))
+}
+
+fn short_hash(text: &str) -> String {
+    URL_SAFE_NO_PAD.encode(&sha256::of(&[text.as_bytes()])[..HASH_BYTES])
+}
+
+fn key_stem(entry: &Entry) -> Option<String> {
+    Some(format!("{KEY_PREFIX}{}", short_hash(&format!("{}\n{}", entry.account.as_ref()?, entry.key))))
+}
+
+fn complete_key(stem: &str, request: &Request) -> String {
+    let line = |NamedTransfer { from, to, amount }: &NamedTransfer| format!("\n{from}\n{to}\n{amount}");
+    let transfers: String = request.transfers.iter().map(line).collect();
+    format!("{stem}{}", short_hash(&format!("{stem}{}{transfers}", request.account)))
+}
+
+/// Whether a request has the key of a reversal and is not that reversal, or claims to be a
+/// reversal under another key.
+#[inline]
+pub(super) fn misuses_key(request: &Request) -> bool {
+    let key = request.key.as_deref().unwrap_or_default();
+    if key.len() != STEM_BYTES + HASH_CHARS || !key.starts_with(KEY_PREFIX) || !key.is_ascii() {
+        return request.labels.reverses().is_some();
+    }
+    request.kind != Kind::Transfer || key != complete_key(&key[..STEM_BYTES], request)
+}
+
+/// Whether the transaction with this key undoes an entry. Below level 6, a shard kept only its own
+/// transfers, and then it can compare only the stem.
+pub(crate) fn is_key_of(key: &str, original: &Entry, is_whole: bool) -> bool {
+    let compared = ..if is_whole { STEM_BYTES + HASH_CHARS } else { STEM_BYTES };
+    undo(original).and_then(|request| request.key).is_some_and(|own| own.get(compared) == key.get(compared))
+}

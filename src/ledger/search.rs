@@ -1,0 +1,129 @@
+//! *Searches*: the questions that find accounts, reservations and entries. They need level 6.
+
+use serde::{Deserialize, Serialize};
+
+use crate::ledger::account::is_currency;
+use crate::ledger::invalid::shown;
+use crate::ledger::{
+    Account, AccountCursor, Bookmark, Entry, HoldCursor, Invalid, ListedAccount, Query, Request, Scope,
+    Selection, Stamp,
+};
+
+/// Selects accounts by their names, and the moment of their balances.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Filter {
+    pub(crate) prefix: String,
+    pub(crate) currency: Option<String>,
+    pub(crate) at: Option<Stamp>,
+}
+
+impl Filter {
+    pub(crate) fn selects(&self, account: &Account) -> bool {
+        account.as_str().starts_with(&self.prefix)
+            && self.currency.as_ref().is_none_or(|currency| currency == account.currency())
+    }
+
+    /// Refuses a filter that no name can pass, because an empty answer would hide the mistake.
+    fn check(&self) -> Result<(), Invalid> {
+        if self.prefix.len() > Account::MAX_BYTES || self.prefix.contains(char::is_control) {
+            return Err(Invalid::Syntax(format!(
+                "a PREFIX is the beginning of a name, so it has at most {} bytes and no control characters",
+                Account::MAX_BYTES
+            )));
+        }
+        match self.currency.as_ref().map(String::as_bytes) {
+            Some(wrong) if !is_currency(wrong) => Err(Invalid::Syntax(format!(
+                "'{}' is no currency; write it in capitals, as in EUR",
+                shown(wrong)
+            ))),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The things that a search looks for.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum Subject {
+    /// At most so many accounts of one shard, without `world`.
+    Accounts {
+        cursor: AccountCursor,
+        count: usize,
+    },
+    /// At most so many open reservations of one shard.
+    Holds {
+        cursor: HoldCursor,
+        count: usize,
+    },
+    Books(Filter),
+    /// Like `Books`, without `world`.
+    Sum(Filter),
+    /// The entries with a reference.
+    Reference {
+        text: String,
+        selection: Selection,
+    },
+    /// The entry with this stamp.
+    Entry(Stamp),
+    /// Like `Entry`, for a reversal. It is never answered in part (L8).
+    Original(Stamp),
+}
+
+impl Subject {
+    pub(crate) fn check(&self) -> Result<(), Invalid> {
+        match self {
+            Subject::Reference { text, .. } if !(1..=Request::MAX_REFERENCE_BYTES).contains(&text.len()) => {
+                Err(Invalid::reference_length(text.len()))
+            }
+            _ => self.filter().map_or(Ok(()), Filter::check),
+        }
+    }
+
+    pub(super) fn filter(&self) -> Option<&Filter> {
+        match self {
+            Subject::Accounts { cursor, .. } => Some(&cursor.filter),
+            Subject::Books(filter) | Subject::Sum(filter) => Some(filter),
+            _ => None,
+        }
+    }
+}
+
+/// A search of the whole bank. A gateway narrows it to the accounts of its user.
+impl From<Subject> for Query {
+    fn from(subject: Subject) -> Query {
+        Query::Search(subject, Scope::default())
+    }
+}
+
+/// Consecutive accounts, or else open reservations.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct List {
+    pub(crate) at: Stamp,
+    pub(crate) accounts: Vec<ListedAccount>,
+    pub(crate) holds: Vec<Entry>,
+    pub(crate) next: Option<Bookmark>,
+}
+
+impl List {
+    /// The most items on a page.
+    pub(crate) const MAX_ITEMS: usize = Query::MAX_ACCOUNTS;
+
+    pub(crate) fn empty(at: Stamp) -> List {
+        List { at, accounts: Vec::new(), holds: Vec::new(), next: None }
+    }
+}
+
+/// A whole page of a list, and the cursor of the next one.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Listed {
+    Accounts(Vec<ListedAccount>, Option<AccountCursor>),
+    Holds(Vec<Entry>, Option<HoldCursor>),
+}
+
+impl Listed {
+    pub(crate) fn next(&self) -> Option<String> {
+        match self {
+            Listed::Accounts(_, next) => next.as_ref().map(ToString::to_string),
+            Listed::Holds(_, next) => next.as_ref().map(ToString::to_string),
+        }
+    }
+}
