@@ -20,7 +20,7 @@
 //!
 //! * `wal`: the write-ahead log and snapshots.
 //! * `journal`: the files that keep every event of named accounts, their index, and their readers.
-//! * `net` and `resp`: frames and connections, and Redis' protocol.
+//! * `net`, `resp` and `api`: frames and connections, Redis' protocol, and the HTTP API.
 //! * `security`: encryption, certificates, and users with roles.
 //! * `admin`: the messages of operators, and a server's status.
 //! * `os`: every call that only Linux has.
@@ -50,6 +50,7 @@ pub mod ledger;
 pub mod types;
 
 mod admin;
+mod api;
 mod bank;
 mod bench;
 mod cli;

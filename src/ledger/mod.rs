@@ -28,6 +28,7 @@ mod decline;
 mod entry;
 pub(crate) mod grammar;
 mod invalid;
+pub(crate) mod json;
 mod labels;
 mod moment;
 mod query;

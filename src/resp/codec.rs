@@ -181,7 +181,8 @@ fn take_inline<'a>(rest: &mut &'a [u8]) -> Result<Args<'a>, Stop> {
     let names_a_page =
         args.get(1).is_none_or(|word| word[0] == b'/') || args.len() == 3 && args[2].starts_with(b"HTTP/");
     let is_http = |name: &&[u8]| is_word(name, "POST") && names_a_page || is_word(name, "Host:");
-    if args.first().is_some_and(is_http) {
+    let is_request_line = matches!(args[..], [_, _, .., b"HTTP/1.0" | b"HTTP/1.1"]) && is_page(args[1]);
+    if is_request_line || args.first().is_some_and(is_http) {
         return Err(ProtocolError::Http.into());
     }
     if args.len() > MAX_ARGS && !takes_list(args[0]) {
@@ -194,6 +195,11 @@ fn take_inline<'a>(rest: &mut &'a [u8]) -> Result<Args<'a>, Stop> {
         return Err(ProtocolError::Quoted.into());
     }
     Ok(args)
+}
+
+/// Whether a word is the target of an HTTP request.
+fn is_page(word: &[u8]) -> bool {
+    ["/", "*", "http://", "https://"].iter().any(|start| word.starts_with(start.as_bytes()))
 }
 
 /// Version of the protocol, which decides the form of replies.

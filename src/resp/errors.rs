@@ -41,9 +41,12 @@ impl ErrorCounts {
     /// Counts a reply if it is an error.
     pub fn count(&mut self, reply: &Reply) {
         let Reply::Error(text) = reply else { return };
-        let first = text.split(' ').next();
-        let place = WORDS.iter().position(|word| Some(*word) == first);
-        debug_assert!(place.is_some(), "the first word of {text:?} is missing in WORDS");
+        self.count_word(text.split(' ').next().unwrap_or_default());
+    }
+
+    pub(crate) fn count_word(&mut self, first: &str) {
+        let place = WORDS.iter().position(|word| *word == first);
+        debug_assert!(place.is_some(), "{first} is missing in WORDS");
         self.0[place.unwrap_or(0)] += 1;
     }
 

@@ -28,6 +28,7 @@ mod full;
 mod growth;
 mod health;
 mod hostile;
+mod http;
 mod ids;
 mod import;
 mod inspect;

@@ -4,12 +4,10 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use serde_json::{Map, json};
-
 use crate::cli::answer;
 use crate::exit::CommandError;
 use crate::ledger::read::Read;
-use crate::ledger::{Account, Balances, Books, Entry, Listed, ListedAccount, Reading, Stamp};
+use crate::ledger::{Account, Balances, Books, Entry, Listed, ListedAccount, Reading, Stamp, json};
 use crate::print::layout::{Grid, key_text, stack};
 use crate::two_phase::Op;
 
@@ -53,36 +51,31 @@ fn moment(at: Stamp) -> String {
     format!("at {at}, which is {}", at.to_rfc3339())
 }
 
-fn balances(accounts: &[Account], Balances { at, balances }: &Balances, is_json: bool) -> String {
+fn balances(accounts: &[Account], all @ Balances { at, balances }: &Balances, is_json: bool) -> String {
     let pairs = accounts.iter().zip(balances.iter().map(i128::to_string));
     if is_json {
-        let balances: Map<_, _> =
-            pairs.map(|(account, balance)| (account.to_string(), balance.into())).collect();
-        return json!({ "stamp": at.to_string(), "time": at.to_rfc3339(), "balances": balances }).to_string();
+        return json::balances(accounts, all).to_string();
     }
     let mut table = Grid::new(["account", "balance"]).right([1]).bare();
     pairs.for_each(|(account, balance)| table.add([safe(account.as_str()), balance]));
     format!("{table}\n{}", moment(*at))
 }
 
-fn books(Books { at, currencies }: &Books, is_json: bool) -> String {
+fn books(all @ Books { at, currencies }: &Books, is_json: bool) -> String {
     let rows =
         currencies.iter().map(|(name, all)| [name.clone(), all.issued.to_string(), all.held.to_string()]);
     if is_json {
-        let all: Map<_, _> =
-            rows.map(|[name, issued, held]| (name, json!({ "issued": issued, "held": held }))).collect();
-        return json!({ "stamp": at.to_string(), "time": at.to_rfc3339(), "currencies": all }).to_string();
+        return json::books(all).to_string();
     }
     let mut table = Grid::new(["currency", "from world", "in accounts"]).right([1, 2]).bare();
     rows.for_each(|row| table.add(row));
     format!("{table}\n{}", moment(*at))
 }
 
-fn sums(Books { at, currencies }: &Books, is_json: bool) -> String {
+fn sums(all @ Books { at, currencies }: &Books, is_json: bool) -> String {
     let rows = currencies.iter().map(|(name, all)| [name.clone(), all.held.to_string()]);
     if is_json {
-        let sums: Map<_, _> = rows.map(|[name, sum]| (name, sum.into())).collect();
-        return json!({ "stamp": at.to_string(), "time": at.to_rfc3339(), "sums": sums }).to_string();
+        return json::sums(all).to_string();
     }
     let mut table = Grid::new(["currency", "sum"]).right([1]).bare();
     rows.for_each(|row| table.add(row));
@@ -91,11 +84,7 @@ fn sums(Books { at, currencies }: &Books, is_json: bool) -> String {
 
 fn list(page: &Listed, is_json: bool) -> String {
     if is_json {
-        let data: Vec<_> = match page {
-            Listed::Accounts(accounts, _) => accounts.iter().map(ListedAccount::to_json).collect(),
-            Listed::Holds(holds, _) => holds.iter().map(Entry::to_json).collect(),
-        };
-        return json!({ "data": data, "next": page.next() }).to_string();
+        return json::list(page).to_string();
     }
     let table = match page {
         Listed::Accounts(accounts, _) => account_table(accounts),
@@ -157,6 +146,8 @@ fn details(entry: &Entry) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::ledger::{Amount, EntryKind, NamedTransfer};
 

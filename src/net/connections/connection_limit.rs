@@ -68,7 +68,7 @@ impl Conns {
         let patience: Duration = 2 * self.context.timeouts.unreachable();
         let is_idle = |conn: &Conn| match conn.role {
             Role::Stranger => true,
-            Role::Resp => conn.unanswered == 0 && !conn.connection.wants_write(),
+            Role::Resp | Role::Http => conn.unanswered == 0 && !conn.connection.wants_write(),
             Role::Client | Role::Caller => self.now.since(conn.active) > patience,
             Role::Peer(_) | Role::Admin | Role::Dialled(_) => false,
         };

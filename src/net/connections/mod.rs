@@ -9,6 +9,7 @@ mod connection_limit;
 pub(crate) mod coordinator_io;
 mod dials;
 mod draining;
+mod http;
 pub(crate) mod login;
 pub(crate) mod reach;
 mod read;
@@ -108,7 +109,8 @@ struct Conn {
     witness: Option<NodeId>,
     /// The time-outs in the hello of the other end.
     timeouts: Option<Timeouts>,
-    /// Requests in RESP without a reply so far.
+    http: http::Arriving,
+    /// Requests in RESP or HTTP without a reply so far.
     unanswered: usize,
     /// The connection is not read until it has fewer unanswered requests than this.
     resumes_below: Option<usize>,
@@ -291,6 +293,7 @@ impl Conns {
             is_admitted: is_required != Some(true),
             witness: None,
             timeouts: None,
+            http: http::Arriving::default(),
             unanswered: 0,
             resumes_below: None,
             remote,
@@ -368,7 +371,7 @@ impl Conns {
         self.conns.get(&token).is_none_or(|conn| conn.ended || conn.has_hung_up)
     }
 
-    /// Queues `count` replies in RESP, encoded in `bytes`.
+    /// Queues `count` replies in RESP or HTTP, encoded in `bytes`.
     pub(crate) fn reply(&mut self, token: usize, count: usize, bytes: &[u8]) {
         let Some(conn) = self.conns.get_mut(&token) else { return };
         conn.unanswered = conn.unanswered.saturating_sub(count);
@@ -491,6 +494,11 @@ impl Conns {
         }
         match read {
             Ok(true) => _ = self.ready.insert(token),
+            Ok(false) if conn.role == Role::Http => {
+                http::check_deadline(conn, self.now, token, received);
+                // Reading may have queued `100 Continue`.
+                self.dirty.insert(token);
+            }
             Ok(false) => {}
             Err(why) if conn.role.is_client() => self.drain(token, &why.to_string(), received),
             Err(why) => self.close(token, &why.to_string(), received),
@@ -498,7 +506,7 @@ impl Conns {
     }
 
     /// Does periodic work: frees the buffers of quiet connections, since most connections are idle
-    /// most of the time, and reports refused connections.
+    /// most of the time, looks for slow senders, and reports refused connections.
     pub(crate) fn tend(&mut self, now: Time) {
         self.expire_draining(now);
         if now < self.quiet_at {
@@ -508,6 +516,8 @@ impl Conns {
         for conn in self.conns.values_mut().filter(|conn| now.since(conn.active) >= QUIET) {
             conn.connection.release();
         }
+        self.ready
+            .extend(self.conns.iter().filter(|(_, conn)| conn.http.is_overdue(now)).map(|(token, _)| *token));
         self.end_outdated_logins();
         self.report_limit();
     }

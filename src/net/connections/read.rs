@@ -6,10 +6,13 @@ use std::io::{self, ErrorKind};
 use thiserror::Error;
 
 use crate::admin::users::NOTE_TAG;
+use crate::api;
 use crate::codec::{self, DecodeError, kind};
 use crate::config::limits;
 use crate::net::call::named;
-use crate::net::connections::{Audience, Conn, Item, Received, Role, Share, UNKNOWN_PIPELINE, refusals};
+use crate::net::connections::{
+    Audience, Conn, Item, Received, Role, Share, UNKNOWN_PIPELINE, http, refusals,
+};
 use crate::net::frame::FrameError;
 use crate::net::{Frame, Limits, ReadStatus};
 use crate::resp;
@@ -35,7 +38,7 @@ pub(super) enum ReadError {
 
 /// Why decoding stopped.
 #[derive(PartialEq)]
-enum Taken {
+pub(super) enum Taken {
     /// No complete message is left.
     All,
     /// The share is used up, or the role has changed. The next turn continues.
@@ -130,21 +133,23 @@ fn take(
     left: &mut usize,
     received: &mut Vec<Item>,
 ) -> Result<Taken, ReadError> {
-    if conn.role == Role::Stranger
-        && conn.audience != Audience::Peers
-        && speaks_resp(conn.connection.pending())
-    {
-        conn.role = Role::Resp;
+    if conn.role == Role::Stranger && conn.audience != Audience::Peers && is_text(conn.connection.pending()) {
+        // A1: the first bytes choose the protocol for good.
+        let (role, frame_bytes) = match api::decoder::is_api(conn.connection.pending()) {
+            None => return Ok(Taken::All),
+            Some(true) => (Role::Http, api::head::MAX_HEAD_BYTES),
+            Some(false) => (Role::Resp, resp::codec::MAX_REQUEST_BYTES),
+        };
+        conn.role = role;
         conn.allow_pauses();
-        conn.connection.set_limits(Limits {
-            frame_bytes: resp::codec::MAX_REQUEST_BYTES,
-            send_bytes: limits::CLIENT_BUFFER_BYTES,
-        });
+        conn.connection.set_limits(Limits { frame_bytes, send_bytes: limits::CLIENT_BUFFER_BYTES });
         // The next turn reads this connection together with the other clients.
         return Ok(Taken::Enough);
     }
-    if conn.role == Role::Resp {
-        return Ok(take_requests(conn, token, pipeline, left, received));
+    match conn.role {
+        Role::Resp => return Ok(take_requests(conn, token, pipeline, left, received)),
+        Role::Http => return Ok(http::take_request(conn, token, received)),
+        _ => {}
     }
     while *left > 0 {
         let Some(message) = next_message(conn).inspect_err(|e| log_closing(conn, e))? else {
@@ -164,9 +169,9 @@ fn take(
     Ok(Taken::Enough)
 }
 
-/// Whether these bytes are RESP. A frame begins with its length, which is far below 65,536 for a
-/// hello, so its third and fourth bytes are zero. Text contains no zeros.
-fn speaks_resp(first: &[u8]) -> bool {
+/// Whether these bytes are RESP or HTTP. A frame begins with its length, which is far below 65,536
+/// for a hello, so its third and fourth bytes are zero. Text contains no zeros.
+fn is_text(first: &[u8]) -> bool {
     matches!(first, [_, _, third, fourth, ..] if third | fourth != 0)
 }
 

@@ -3,6 +3,7 @@
 use crate::admin::command::AdminCommand;
 use crate::admin::failures::Failures;
 use crate::admin::users::{UsersNote, UsersRequest};
+use crate::api;
 use crate::codec::{Capabilities, Hello};
 use crate::net::call::named::{NamedCall, Stamped};
 use crate::net::call::{Call, CallAnswer};
@@ -25,6 +26,8 @@ pub enum Role {
     Caller,
     /// A client that speaks RESP instead of frames.
     Resp,
+    /// A client of the HTTP API.
+    Http,
     Admin,
     /// A server that this end dialled.
     Dialled(NodeId),
@@ -32,7 +35,7 @@ pub enum Role {
 
 impl Role {
     pub(super) fn is_client(self) -> bool {
-        matches!(self, Role::Client | Role::Caller | Role::Resp)
+        matches!(self, Role::Client | Role::Caller | Role::Resp | Role::Http)
     }
 }
 
@@ -58,6 +61,7 @@ pub(crate) enum Received {
     Admin(AdminCommand),
     Reject(String),
     Resp(resp::Request),
+    Http(api::Request),
     /// A connection that this end dialled is established.
     Established(NodeId),
     Closed,

@@ -573,3 +573,29 @@ fn what_stands_behind_a_short_read_is_met() {
         assert_eq!(end.conns.conns[&token].ended, ends);
     }
 }
+
+/// The time counts for the whole request, however steadily its bytes trickle in.
+#[test]
+fn a_slow_sender_of_http_is_refused_and_an_idle_one_is_not() {
+    let mut end = End::new(&[]);
+    let (token, mut other) = end.accept(START);
+    let mut send = |now: Time, text: &str| {
+        let expected = end.conns.bytes_in(token) + text.len() as u64;
+        other.write_all(text.as_bytes()).expect("room");
+        let mut received = Vec::new();
+        end.conns.tend(now);
+        while end.conns.bytes_in(token) < expected || end.conns.has_more() {
+            end.conns.mark_ready(token);
+            end.conns.receive(now, &mut received);
+        }
+        end.conns.reply(token, received.len(), &[]);
+        received.pop().map(|item| item.received)
+    };
+    assert!(send(START, "GET /v").is_none() && send(START, "1/books HTTP/1.1\r\n").is_none());
+    assert!(matches!(send(START, "Host: h\r\n\r\n\r\n"), Some(Received::Http(Ok(_)))));
+    assert!(send(START, "").is_none());
+    let later = START + Duration::from_secs(3600);
+    assert!(send(later, "PUT /v1/ HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\n").is_none());
+    assert!(send(later + http::REQUEST_TIMEOUT / 2, "{").is_none());
+    assert!(matches!(send(later + http::REQUEST_TIMEOUT, ""), Some(Received::Http(Err(_)))));
+}

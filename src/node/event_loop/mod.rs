@@ -459,13 +459,14 @@ impl<D: SharedDisk> Node<D> {
                 let Role::Dialled(from) = role else { return };
                 inputs.push(Input::Remote(two_phase::Input::Response { from, response }));
             }
-            Received::Resp(_) if self.failed => {
+            Received::Resp(_) | Received::Http(_) if self.failed => {
                 return self.conns.close(token, "the server is disconnected", &mut Vec::new());
             }
             Received::Resp(request) => {
                 let visitor = self.conns.visitor(token);
                 self.gateway.request(now, visitor, request, &state.shard);
             }
+            Received::Http(request) => self.gateway.http_request(now, &mut self.conns, token, request),
             Received::Call(_) | Received::NamedCalls(_) if self.failed => return,
             Received::Call(call) => self.gateway.call(now, &mut self.conns, token, call),
             Received::NamedCalls(calls) => self.gateway.call_named(now, &mut self.conns, token, calls),
@@ -528,7 +529,7 @@ impl<D: SharedDisk> Node<D> {
     fn closed(&mut self, token: usize, role: Role, inputs: &mut Vec<Input>) {
         self.other_timeouts.closed(token);
         match role {
-            Role::Resp | Role::Caller => self.gateway.disconnected(token),
+            Role::Resp | Role::Http | Role::Caller => self.gateway.disconnected(token),
             Role::Peer(from) => self.handshake.peer_closed(from, token),
             Role::Admin => {
                 self.pending.versions.remove(&token);

@@ -83,6 +83,10 @@ impl Gateway {
             let reply = match (found, hello) {
                 (Some(rights), hello) => {
                     client.logged_in = Some(Login::User(user.as_str().into(), rights.clone().into()));
+                    if client.http.is_some() {
+                        self.resume_http(now, RequestId { token, number });
+                        continue;
+                    }
                     let reply = hello.map_or(Reply::OK, |hello| client.answer_locally(token, hello));
                     client.answer_in_new_form(number);
                     conns.admit(token);

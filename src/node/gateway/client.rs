@@ -1,5 +1,5 @@
-//! The state of one RESP connection: its protocol version, and its replies in the order of its
-//! requests.
+//! The state of one connection with RESP or HTTP: its protocol version, and its replies in the
+//! order of its requests.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -8,6 +8,7 @@ use crate::net::connections::Conns;
 use crate::net::connections::login::{Login, LoginError};
 use crate::node::gateway::GRANTED;
 use crate::node::gateway::access::LoggingIn;
+use crate::node::gateway::http::HttpState;
 use crate::node::gateway::info::REDIS_ROLE;
 use crate::node::gateway::reads::Reads;
 use crate::resp::{self, Command, Protocol, Reply, Transaction};
@@ -22,10 +23,12 @@ const MAX_STATEMENT_LINES: u32 = 65_536;
 const BURST: usize = 256;
 
 #[derive(Default)]
-pub(super) struct RespClient {
+pub(super) struct Client {
     protocol: Protocol,
     name: String,
     pub transaction: Transaction,
+    /// `None` if the client speaks RESP.
+    pub http: Option<Box<HttpState>>,
     /// The address of the client, once it has sent a request.
     pub remote: Option<SocketAddr>,
     /// The rights under which the latest request runs.
@@ -49,15 +52,17 @@ pub(super) struct RespClient {
     pub reads: Reads,
     /// The unsent rest of the oldest reply, if that has come in parts.
     parts: VecDeque<Vec<u8>>,
+    /// Whether that reply will get further parts.
+    awaits_parts: bool,
     /// Requests that the coordinator is executing, without those reads.
     pub under_way: usize,
     /// The connection closes after the last reply.
     pub is_closing: bool,
 }
 
-impl RespClient {
-    pub(crate) fn at(remote: Option<SocketAddr>) -> RespClient {
-        RespClient { remote, ..RespClient::default() }
+impl Client {
+    pub(crate) fn at(remote: Option<SocketAddr>) -> Client {
+        Client { remote, ..Client::default() }
     }
 
     /// The rights of the client: those of its password, or else of its certificate.
@@ -103,14 +108,26 @@ impl RespClient {
         self.parts = self.replies.front().map(|(protocol, _)| encode(*protocol)).unwrap_or_default();
     }
 
+    /// Adds an encoded part to the reply to the oldest request.
+    pub(crate) fn add_part(&mut self, part: Vec<u8>, is_last: bool) {
+        self.parts.push_back(part);
+        self.awaits_parts = !is_last;
+    }
+
+    /// Accepts no more requests.
+    pub(crate) fn close(&mut self) {
+        self.is_closing = true;
+        self.http.iter_mut().for_each(|http| http.exchange.close());
+    }
+
     /// The size of the parts that have yet to leave.
     pub(crate) fn unsent_bytes(&self) -> usize {
-        self.parts.iter().map(Vec::len).sum()
+        self.parts.iter().map(Vec::len).chain(self.http.as_ref().map(|http| http.exchange.bytes())).sum()
     }
 
     /// Whether the oldest request is a read of the past that is ready for its next question.
     pub(crate) fn has_due_read(&self) -> bool {
-        self.reads.is_due(self.answered)
+        self.reads.is_due(self.answered) && self.parts.is_empty()
     }
 
     /// Whether the connection may ask for a statement of so many lines. Together, they would take
@@ -144,7 +161,7 @@ impl RespClient {
         let mut count = 0;
         while let Some(part) = self.parts.pop_front_if(|_| bytes.len() < PART) {
             bytes.extend(part);
-            if self.parts.is_empty() {
+            if self.parts.is_empty() && !self.awaits_parts {
                 self.replies.pop_front();
                 count += 1;
             }
@@ -230,7 +247,7 @@ mod tests {
     /// A client that reads late gets all of its replies, but the server limits how many it keeps.
     #[test]
     fn long_replies_leave_in_parts() {
-        let mut client = RespClient::default();
+        let mut client = Client::default();
         client.queue(Some(Reply::OK));
         for _ in 0..4 {
             assert!(client.expects(MAX_STATEMENT_LINES / 4, false));
@@ -246,7 +263,7 @@ mod tests {
 
     #[test]
     fn a_reply_in_parts_counts_when_its_last_part_leaves() {
-        let mut client = RespClient::default();
+        let mut client = Client::default();
         client.queue(None);
         client.queue(Some(Reply::OK));
         client.answer_in_parts(|_| vec![vec![b'-'; PART / 2]; 3].into());
@@ -259,7 +276,7 @@ mod tests {
     /// Requests for short statements take few lines, but as much time as any.
     #[test]
     fn one_client_leaves_places_for_the_statements_of_others() {
-        let mut client = RespClient::default();
+        let mut client = Client::default();
         assert!((0..GRANTED).all(|_| client.expects(1, true)));
         assert!(!client.expects(1, true) && client.expects(1, false));
     }
@@ -267,7 +284,7 @@ mod tests {
     /// Replies to requests before `HELLO 3` keep the old version, even if they are sent later.
     #[test]
     fn a_reply_has_the_form_that_was_agreed_when_it_was_asked_for() {
-        let mut client = RespClient::default();
+        let mut client = Client::default();
         client.queue(None);
         let hello = Command::Hello { protocol: Some(Protocol::Resp3), credentials: None, name: None };
         for command in [hello, Command::Client(resp::Client::GetName), Command::Reset] {

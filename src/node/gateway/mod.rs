@@ -1,5 +1,5 @@
-//! Serves clients that speak RESP. The gateway accepts requests for any shard and executes them as
-//! a client of the bank, in a session of its own.
+//! Serves clients that speak RESP or HTTP. The gateway accepts requests for any shard and executes
+//! them as a client of the bank, in a session of its own.
 //!
 //! Each connection is a pipeline (O1), and receives its replies in the order of its requests. If a
 //! server dies, the clients of its gateway do not learn the outcomes of their open requests, as
@@ -36,6 +36,7 @@ mod access;
 mod calls;
 mod client;
 mod deadlines;
+mod http;
 mod info;
 mod program_quotas;
 mod reads;
@@ -44,7 +45,7 @@ mod sequences;
 mod timing;
 
 use calls::Stamps;
-use client::RespClient;
+use client::Client;
 use deadlines::Progress;
 use info::Load;
 use program_quotas::Programs;
@@ -104,6 +105,7 @@ impl RequestId {
 #[derive(Clone, Copy)]
 enum Requester {
     Resp(RequestId),
+    Http(RequestId),
     /// A read of the past, which may have further questions.
     Reader(RequestId),
     /// A program that sent a [call](crate::net::call::Call) with this tag.
@@ -143,7 +145,7 @@ enum Form {
 pub(crate) struct Gateway {
     io: CoordinatorIo,
     settings: Settings,
-    clients: DenseMap<usize, RespClient>,
+    clients: DenseMap<usize, Client>,
     /// The requests that the coordinator is executing, by tag.
     pending: Tagged<Pending>,
     /// How many of them are requests for statements.
@@ -222,7 +224,7 @@ impl Gateway {
         }
     }
 
-    /// The error replies to RESP requests so far.
+    /// The error replies to requests in RESP and HTTP so far.
     pub(crate) fn error_replies(&self) -> ErrorCounts {
         self.errors
     }
@@ -257,7 +259,7 @@ impl Gateway {
     pub(crate) fn dismiss(&mut self) {
         self.is_dismissed = true;
         for (token, client) in &mut self.clients {
-            client.is_closing = true;
+            client.close();
             self.ready.push(*token);
         }
         self.end_waits();
@@ -304,7 +306,7 @@ impl Gateway {
         let Visitor { token, remote, login } = visitor;
         let client = self.clients.entry(token).or_insert_with(|| {
             self.connected += 1;
-            RespClient::at(remote)
+            Client::at(remote)
         });
         if client.is_closing {
             return;
@@ -428,7 +430,8 @@ impl Gateway {
         }
         client.under_way += 1;
         client.login.sign(&mut op);
-        self.begin(now, Requester::Resp(from), op, form);
+        let from = if client.http.is_some() { Requester::Http(from) } else { Requester::Resp(from) };
+        self.begin(now, from, op, form);
         None
     }
 
@@ -470,6 +473,11 @@ impl Gateway {
         let pipeline = match from {
             Requester::Resp(request) => Some(request.pipeline()),
             Requester::Sequence { pipeline, .. } => Some(pipeline),
+            // Nothing else of its connection is in progress. As a sequence of one, it learns
+            // whether it is a repetition.
+            Requester::Http(_) | Requester::Reader(_) if op.is_transaction() => {
+                Some(self.sequences.new_pipeline(PipelineMode::UntilUnknown))
+            }
             _ => None,
         };
         match &op {
@@ -485,8 +493,12 @@ impl Gateway {
     }
 
     fn answer(&mut self, token: usize, number: u64, reply: Reply) {
+        let client = self.clients.get_mut(&token);
+        if client.as_ref().is_some_and(|client| client.http.is_some()) {
+            return self.refuse_http(token, http::problem_of(&reply));
+        }
         self.errors.count(&reply);
-        if self.clients.get_mut(&token).is_some_and(|client| client.answer(number, reply)) {
+        if client.is_some_and(|client| client.answer(number, reply)) {
             self.ready.push(token);
         }
     }
@@ -558,9 +570,13 @@ impl Gateway {
     ) {
         self.failures.count(op, &outcome);
         match to {
-            Requester::Resp(RequestId { token, number }) => {
+            Requester::Resp(from) | Requester::Http(from) => {
+                let RequestId { token, number } = from;
                 if let Some(client) = self.clients.get_mut(&token) {
                     client.under_way -= 1;
+                    if let Some(step) = client.http.as_ref().and_then(|http| http.conclude(&outcome)) {
+                        return self.take_step(now, from, step);
+                    }
                 }
                 let reply = replies::to_outcome(&self.io.coordinator, now, op, form, outcome);
                 self.answer(token, number, reply);

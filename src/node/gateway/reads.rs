@@ -1,4 +1,4 @@
-//! Runs the requests of RESP clients that read the past of named accounts.
+//! Runs the requests in RESP and HTTP that read the past of named accounts.
 //!
 //! Such a read begins when all earlier replies of its connection have left. So it sees the writes
 //! before it in a pipeline, and a connection has one question and one long reply at most. It keeps
@@ -11,11 +11,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::api::exchange::Step;
 use crate::ledger::read::Read;
 use crate::ledger::{Cause, Query, Reading, Request};
 use crate::net::connections::login::{Login, LoginError};
 use crate::net::connections::{Conns, refusals};
-use crate::node::gateway::client::RespClient;
+use crate::node::gateway::client::Client;
 use crate::node::gateway::{Form, Gateway, RequestId, Requester, replies};
 use crate::resp::reading::{self, Listing};
 use crate::resp::{Reply, outcome};
@@ -201,13 +202,18 @@ impl Gateway {
         let Some(client) = self.clients.get_mut(&token) else { return };
         let Some(job) = client.reads.jobs.front_mut().filter(|job| job.number == number) else { return };
         job.is_asking = false;
+        if let Some(step) = client.http.as_ref().and_then(|http| http.conclude(&outcome)) {
+            self.pop_read(token);
+            return self.take_step(now, from, step);
+        }
         if op.is_transaction() {
             return self.end_reversal(now, token, op, outcome);
         }
         let users = self.security.as_ref().and_then(|security| security.users().ok());
         if users.is_some_and(|users| job.login.is_outdated(&users)) {
-            client.is_closing = true;
-            return self.end_read(token, Reply::Error(format!("ERR {}", LoginError::Outdated)));
+            client.close();
+            let code = if client.http.is_some() { "NOPERM" } else { "ERR" };
+            return self.end_read(token, Reply::Error(format!("{code} {}", LoginError::Outdated)));
         }
         let page = match outcome {
             Outcome::Read(result) => match *result {
@@ -220,6 +226,16 @@ impl Gateway {
                     }
                     Err(why) => Err(outcome::irreversible(why)),
                 },
+                Ok(reading) if let Some(http) = &mut client.http => {
+                    let is_cut = matches!(&reading, Reading::Page(page) if page.is_cut);
+                    let step = match http.exchange.take_reading(&mut job.read, reading) {
+                        Some(Step::Stream(piece, _)) if client.is_closing || conns.has_hung_up(token) => {
+                            Some(http.exchange.end_stream(piece))
+                        }
+                        step => step,
+                    };
+                    return self.continue_exchange(now, conns, from, step, is_cut);
+                }
                 Ok(Reading::List(list)) => match job.read.collect(list) {
                     Some(page) => Err(reading::list(&page)),
                     None => return self.reading.push(token),
@@ -243,16 +259,31 @@ impl Gateway {
         client.reads.listing.add(&page.entries);
         match job.read.advance(&page) {
             Err(why) => self.end_read(token, Reply::Error(format!("ERR {why}"))),
-            Ok(_)
-                if (page.is_cut || conns.unread_bytes(token) > 0)
-                    && self.listed_bytes(conns) > MAX_LISTED_BYTES =>
-            {
+            Ok(_) if self.lacks_room(conns, token, page.is_cut) => {
                 self.served.refused += 1;
                 self.end_read(token, outcome::overloaded(None));
             }
             Ok(true) => self.reading.push(token),
             Ok(false) => self.send_listing(token),
         }
+    }
+
+    /// Takes the step that ends a read for HTTP, or else lets the read ask again.
+    fn continue_exchange(
+        &mut self,
+        now: Time,
+        conns: &Conns,
+        from: RequestId,
+        step: Option<Step>,
+        is_cut: bool,
+    ) {
+        if self.lacks_room(conns, from.token, is_cut) {
+            self.served.refused += 1;
+            return self.end_read(from.token, outcome::overloaded(None));
+        }
+        let Some(step) = step else { return self.reading.push(from.token) };
+        self.pop_read(from.token);
+        self.take_step(now, from, step);
     }
 
     /// Submits the transaction of a `REVERSE`, under the login with which that was accepted.
@@ -289,26 +320,36 @@ impl Gateway {
         }
     }
 
+    /// Whether a reply has to be refused, because it is long or its client does not read (Q4).
+    fn lacks_room(&self, conns: &Conns, token: usize, is_long: bool) -> bool {
+        (is_long || conns.unread_bytes(token) > 0) && self.listed_bytes(conns) > MAX_LISTED_BYTES
+    }
+
     fn listed_bytes(&self, conns: &Conns) -> usize {
-        let own = |(token, client): (&usize, &RespClient)| {
+        let own = |(token, client): (&usize, &Client)| {
             client.reads.listing.bytes() + client.unsent_bytes() + conns.buffer_bytes(*token)
         };
         self.clients.iter().map(own).sum()
     }
 
+    /// Removes the first read of a connection, and frees its place.
+    fn pop_read(&mut self, token: usize) -> Option<(Job, Listing)> {
+        let (job, listing) = self.clients.get_mut(&token)?.reads.pop()?;
+        job.place.into_iter().for_each(|place| self.io.coordinator.release(place));
+        Some((job, listing))
+    }
+
     /// Answers the first read of a connection with its entries.
     fn send_listing(&mut self, token: usize) {
+        let Some((job, listing)) = self.pop_read(token) else { return };
         let Some(client) = self.clients.get_mut(&token) else { return };
-        let Some((job, listing)) = client.reads.pop() else { return };
-        job.place.into_iter().for_each(|place| self.io.coordinator.release(place));
         client.answer_in_parts(|protocol| listing.finish(job.read.follows(), protocol));
         self.ready.push(token);
     }
 
     /// Answers the first read of a connection without entries.
     fn end_read(&mut self, token: usize, reply: Reply) {
-        if let Some((job, _)) = self.clients.get_mut(&token).and_then(|client| client.reads.pop()) {
-            job.place.into_iter().for_each(|place| self.io.coordinator.release(place));
+        if let Some((job, _)) = self.pop_read(token) {
             self.answer(token, job.number, reply);
         }
     }

@@ -27,6 +27,13 @@ pub(super) struct Sequences {
     count: u64,
 }
 
+impl Sequences {
+    pub(super) fn new_pipeline(&mut self, mode: PipelineMode) -> PipelineId {
+        self.count += 1;
+        PipelineId { number: FIRST_PIPELINE + self.count, mode }
+    }
+}
+
 impl Gateway {
     /// Begins the transactions up to the first one that the gateway refuses. The program sends the
     /// rest again, and hears of that refusal when it concerns the first transaction.
@@ -39,8 +46,7 @@ impl Gateway {
         stops_at_refusal: bool,
     ) {
         let mode = if stops_at_refusal { PipelineMode::UntilRefused } else { PipelineMode::UntilUnknown };
-        let pipeline = PipelineId { number: FIRST_PIPELINE + self.sequences.count, mode };
-        self.sequences.count += 1;
+        let pipeline = self.sequences.new_pipeline(mode);
         let login = conns.login(token).cloned();
         let mut begun = 0;
         let refusal = named::decode_calls(calls).into_iter().flatten().find_map(|(_, request)| {

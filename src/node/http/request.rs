@@ -1,8 +1,6 @@
 //! Parses requests. This is the first code that sees the bytes of strangers.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
-
+use crate::api::head::basic;
 use crate::node::http::pages::Answer;
 use crate::resp::command::Credentials;
 
@@ -44,35 +42,5 @@ pub fn parse(arrived: &[u8]) -> Result<Option<Request>, Answer> {
             Err(Answer::new(431, &format!("more than {HEAD_BYTES} bytes or {HEADERS} headers")))
         }
         Err(e) => Err(Answer::new(400, &format!("this is no HTTP request: {e}"))),
-    }
-}
-
-/// Decodes `Basic` and the base64 of `user:password`; see RFC 7617.
-fn basic(value: &[u8]) -> Option<Credentials> {
-    let (scheme, encoded) = std::str::from_utf8(value).ok()?.trim().split_once(' ')?;
-    if !scheme.eq_ignore_ascii_case("basic") {
-        return None;
-    }
-    let decoded = STANDARD_NO_PAD.decode(encoded.trim().trim_end_matches('=')).ok()?;
-    let colon = decoded.iter().position(|byte| *byte == b':')?;
-    let user = String::from_utf8(decoded[..colon].to_vec()).ok()?;
-    Some(Credentials { user, password: decoded[colon + 1..].to_vec() })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_login_is_read_as_browsers_send_it() {
-        let login = |value: &str| basic(value.as_bytes()).map(|c| (c.user, c.password));
-        let good = Some(("Aladdin".to_string(), b"open sesame".to_vec()));
-        for value in ["Basic QWxhZGRpbjpvcGVuIHNlc2FtZQ==", "basic  QWxhZGRpbjpvcGVuIHNlc2FtZQ"] {
-            assert_eq!(login(value), good, "{value}");
-        }
-        assert_eq!(login("Basic YTpiOmPDqQ=="), Some(("a".into(), "b:cé".into())));
-        for value in ["Bearer QWxhZGRpbg==", "Basic", "Basic !", "Basic QWxhZGRpbg==", ""] {
-            assert_eq!(login(value), None, "{value}");
-        }
     }
 }

@@ -22,7 +22,7 @@ const LAYERS: &[&[&str]] = &[
     &["config", "metrics", "clock"],
     &["ledger", "codec"],
     &["paxos", "bank", "wal", "resp", "security", "set_file", "sim::serializability"],
-    &["two_phase", "net", "sim::workload"],
+    &["two_phase", "net", "api", "sim::workload"],
     &["shard", "security::rights", "net::call"],
     &["shard::drive", "shard::committed_log", "shard::statement"],
     &["journal", "trace"],

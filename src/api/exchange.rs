@@ -1,0 +1,199 @@
+//! The course of one request, from its message to its response. The gateway carries out each
+//! [`Step`], and reports the result.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use crate::api::DESCRIPTION;
+use crate::api::decoder::Message;
+use crate::api::events::EventStream;
+use crate::api::list::EntryPage;
+use crate::api::problem::Problem;
+use crate::api::response::{Encoder, Status};
+use crate::api::routes::{self, Plan};
+use crate::ledger::read::Read;
+use crate::ledger::{
+    Account, AccountInfo, Amount, Cause, Entry, EntryKind, NamedTransfer, Page, Reading, Request, Stamp, json,
+};
+
+/// The next thing that the gateway has to do for a request.
+#[derive(Debug)]
+pub(crate) enum Step {
+    Write(Arc<Request>),
+    Account(Account),
+    Read(Box<Read>),
+    /// Send this piece of an event stream, and read on when the socket has taken it.
+    Stream(Vec<u8>, Box<Read>),
+    /// Send the response, or the rest of it.
+    Respond(Vec<u8>),
+    Refuse(Problem),
+}
+
+/// What to make of the result of a step.
+#[derive(Default)]
+pub(super) enum View {
+    /// The result alone decides the response.
+    #[default]
+    Plain,
+    Account(Account),
+    Entry(Stamp),
+    Page(EntryPage),
+    Events(EventStream),
+    /// The lines under a key name the reservation that this request spends. Until they are read,
+    /// its first transfer is a placeholder.
+    Posting(Box<Request>, Option<Amount>),
+}
+
+#[derive(Default)]
+pub(crate) struct Exchange {
+    encoder: Encoder,
+    view: View,
+    /// Whether success is 201.
+    creates: bool,
+    /// Whether an unknown account can only be that of the path.
+    is_about_path: bool,
+}
+
+impl Exchange {
+    pub(crate) fn new(message: &Message) -> Exchange {
+        Exchange { encoder: Encoder::new(&message.head), ..Exchange::default() }
+    }
+
+    /// Routes the request. Nothing can be wrong with its form after this step (A3).
+    pub(crate) fn begin(&mut self, message: &Message) -> Step {
+        let (route, plan) = match routes::plan(message) {
+            Ok(planned) => planned,
+            Err(problem) => return Step::Refuse(problem),
+        };
+        self.creates = route.creates;
+        self.is_about_path = route.names_account();
+        match plan {
+            Plan::Describe => self.respond(DESCRIPTION.trim_end()),
+            Plan::Write(request) => Step::Write(request),
+            Plan::Account(account) => {
+                self.view = View::Account(account.clone());
+                Step::Account(account)
+            }
+            Plan::Read(read, view) => {
+                self.view = view;
+                Step::Read(read)
+            }
+        }
+    }
+
+    /// A request with the rights of the write that will follow the present read, if one will.
+    pub(crate) fn later_write(&self) -> Option<&Request> {
+        if let View::Posting(request, _) = &self.view { Some(request) } else { None }
+    }
+
+    /// Makes this the last exchange of its connection.
+    pub(crate) fn close(&mut self) {
+        self.encoder.close();
+    }
+
+    /// Whether the connection ends after the response.
+    pub(crate) fn is_last(&self) -> bool {
+        self.encoder.is_last() || self.is_streaming()
+    }
+
+    fn is_streaming(&self) -> bool {
+        matches!(&self.view, View::Events(stream) if stream.has_begun())
+    }
+
+    /// The size of the entries that wait for the rest of their page.
+    pub(crate) fn bytes(&self) -> usize {
+        if let View::Page(page) = &self.view { page.bytes() } else { 0 }
+    }
+
+    pub(crate) fn take_stamp(&self, stamp: Stamp, is_repeated: bool) -> Step {
+        let status = if self.creates { Status::Created } else { Status::Ok };
+        let body = [r#"{"stamp":""#, &stamp.to_text(), r#""}"#].concat();
+        Step::Respond(self.encoder.json(
+            status,
+            is_repeated.then_some(("Idempotent-Replayed", "true")),
+            &body,
+        ))
+    }
+
+    pub(crate) fn take_account(&self, info: &AccountInfo) -> Step {
+        let View::Account(account) = &self.view else { unreachable!("only one route reads an account") };
+        let object: Value = [("account", account.to_string())].into_iter().chain(info.fields()).collect();
+        self.respond(&object.to_string())
+    }
+
+    /// Handles the answer to a question of `read`. Returns `None` if that has to ask again.
+    pub(crate) fn take_reading(&mut self, read: &mut Read, reading: Reading) -> Option<Step> {
+        let object = match reading {
+            Reading::Page(page) => return self.take_page(read, &page),
+            Reading::List(part) => json::list(&read.collect(part)?),
+            Reading::Balances(all) => json::balances(read.query().accounts().unwrap_or_default(), &all),
+            Reading::Books(books) if read.query().is_sum() => json::sums(&books),
+            Reading::Books(books) => json::books(&books),
+            Reading::Accounts { .. } | Reading::Hidden => unreachable!("no such question was asked"),
+        };
+        Some(self.respond(&object.to_string()))
+    }
+
+    fn take_page(&mut self, read: &mut Read, page: &Page) -> Option<Step> {
+        let goes_on = read.advance(page) == Ok(true);
+        Some(match &mut self.view {
+            View::Page(gathered) => {
+                if gathered.add(&page.entries) && goes_on {
+                    return None;
+                }
+                Step::Respond(self.encoder.json(Status::Ok, None, &gathered.to_json()))
+            }
+            View::Events(_) if goes_on && page.entries.is_empty() => return None,
+            View::Events(stream) => {
+                let head = if stream.has_begun() { String::new() } else { self.encoder.begin_stream() };
+                let piece = head + &self.encoder.chunk(&stream.advance(&page.entries));
+                Step::Stream(piece.into(), stream.next_read().into())
+            }
+            View::Entry(stamp) => match page.entries.first() {
+                Some(entry) => self.respond(&entry.to_json().to_string()),
+                None => Step::Refuse(Problem::coded(
+                    "NOENTRY",
+                    format!("no entry that you may read has the stamp {stamp}"),
+                )),
+            },
+            View::Posting(request, amount) => {
+                self.is_about_path = false;
+                post((**request).clone(), *amount, &page.entries).map_or_else(Step::Refuse, Step::Write)
+            }
+            View::Plain | View::Account(_) => unreachable!("no entries were asked for"),
+        })
+    }
+
+    /// The response for a problem. An event stream has its status already, and ends with a comment.
+    pub(crate) fn refuse(&self, problem: Problem) -> Vec<u8> {
+        if self.is_streaming() {
+            (self.encoder.chunk(&format!(": {}\n\n", problem.to_json())) + &self.encoder.chunk("")).into()
+        } else if self.is_about_path && problem.code() == Cause::UnknownAccount.word() {
+            self.encoder.problem(&problem.with_status(Status::NotFound))
+        } else {
+            self.encoder.problem(&problem)
+        }
+    }
+
+    /// Completes an event stream behind this piece.
+    pub(crate) fn end_stream(&self, mut piece: Vec<u8>) -> Step {
+        piece.extend(self.encoder.chunk("").bytes());
+        Step::Respond(piece)
+    }
+
+    fn respond(&self, body: &str) -> Step {
+        Step::Respond(self.encoder.json(Status::Ok, None, body))
+    }
+}
+
+/// Gives a request the transfer of its reservation. That entry never changes, so each repetition
+/// becomes the same request. The shard decides whether the money is still reserved.
+fn post(mut request: Request, amount: Option<Amount>, lines: &[Entry]) -> Result<Arc<Request>, Problem> {
+    let held = lines.iter().find(|line| line.kind == EntryKind::Hold).and_then(|line| line.transfers.first());
+    let missing = || Problem::coded(Cause::NotReserved.word(), Cause::NotReserved.explain(request.account()));
+    let held = held.ok_or_else(missing)?;
+    request.transfers[0] = NamedTransfer::new(&held.from, &held.to, amount.unwrap_or(held.amount));
+    request.check()?;
+    Ok(request.into())
+}

@@ -1,0 +1,142 @@
+//! The handlers of the routes that only read.
+
+use std::time::Duration;
+
+use super::{Input, Plan, Planned, read_of};
+use crate::api::events::EventStream;
+use crate::api::exchange::View;
+use crate::api::fields::Fields;
+use crate::api::list::{Cursor, DEFAULT_LIMIT, EntryPage, MAX_LIMIT};
+use crate::api::problem::Problem;
+use crate::ledger::read::Read;
+use crate::ledger::{Account, Invalid, Moment, Query, Selection, Stamp, Subject};
+
+const MAX_WAIT_MS: u64 = 300_000;
+
+pub(super) fn statement(input: &Input<'_>) -> Planned {
+    let account = input.account()?;
+    if account.is_world() {
+        return Err(Invalid::World(account).into());
+    }
+    let page = entry_page(&input.fields)?;
+    let read = Read::unlimited(Query::Statement { account, selection: page.selection() }, None);
+    Ok(Plan::Read(read.into(), View::Page(page)))
+}
+
+pub(super) fn lookup(input: &Input<'_>) -> Planned {
+    let page = EntryPage::new(Selection::ALL, MAX_LIMIT);
+    read_of(&["LOOKUP", input.account()?.as_str(), "KEY", &input.key()?], &[], View::Page(page))
+}
+
+pub(super) fn find(Input { fields, .. }: &Input<'_>) -> Planned {
+    let text = fields.require("ref", Fields::get)?;
+    let page = entry_page(fields)?;
+    let read = Read::search(Subject::Reference { text, selection: page.selection() })?;
+    Ok(Plan::Read(read.into(), View::Page(page)))
+}
+
+pub(super) fn entry(input: &Input<'_>) -> Planned {
+    let stamp = input.stamp()?;
+    Ok(Plan::Read(Read::search(Subject::Entry(stamp))?.into(), View::Entry(stamp)))
+}
+
+pub(super) fn journal(input: &Input<'_>) -> Planned {
+    if input.head.accepts_events && input.head.method == "GET" {
+        return events(input);
+    }
+    let page = entry_page(&input.fields)?;
+    let wait = input.fields.within("wait", 0..=MAX_WAIT_MS, "milliseconds")?.filter(|ms| *ms > 0);
+    if wait.is_some() && page.selection().is_reversed {
+        return Err(input
+            .fields
+            .wrong("wait", "only a list in the order asc can wait; leave wait or order out"));
+    }
+    let read = Read::unlimited(
+        Query::Stream { selection: page.selection(), wait_ms: 0 },
+        wait.map(Duration::from_millis),
+    );
+    Ok(Plan::Read(read.into(), View::Page(page)))
+}
+
+fn events(Input { head, route, fields, .. }: &Input<'_>) -> Planned {
+    if let Some(name) = route.names.iter().find(|name| **name != "after" && fields.has(name)) {
+        return Err(fields.wrong(name, "an event stream takes only after; leave it out, or ask for JSON"));
+    }
+    let last = head.last_event_id.as_deref().map(str::parse::<Stamp>).transpose();
+    let last = last.map_err(|why| Problem::malformed(format!("header Last-Event-ID: {why}")))?;
+    // A client that connects again keeps its first URL, so the header counts.
+    let stream = EventStream::new(last.map_or(start(fields)?, |last| last.min(Stamp::MAX).next()));
+    Ok(Plan::Read(stream.next_read().into(), View::Events(stream)))
+}
+
+pub(super) fn balances(Input { fields, .. }: &Input<'_>) -> Planned {
+    let query =
+        Query::Balances { accounts: fields.repeated("account")?, at: fields.time("at")?.map(Moment::end) };
+    if !query.is_valid() {
+        let remedy =
+            format!("give it 1 to {} times, as in account=alice/EUR&account=bob/EUR", Query::MAX_ACCOUNTS);
+        return Err(fields.wrong("account", remedy));
+    }
+    Ok(Plan::Read(Read::unlimited(query, None).into(), View::Plain))
+}
+
+pub(super) fn books(Input { fields, .. }: &Input<'_>) -> Planned {
+    read_of(
+        &["BOOKS"],
+        &[("AT", at(fields)?.as_deref()), ("CURRENCY", fields.text("currency")?)],
+        View::Plain,
+    )
+}
+
+pub(super) fn sum(Input { fields, .. }: &Input<'_>) -> Planned {
+    read_of(
+        &["SUM", "PREFIX", fields.require("prefix", Fields::text)?],
+        &[("AT", at(fields)?.as_deref())],
+        View::Plain,
+    )
+}
+
+pub(super) fn accounts(Input { fields, .. }: &Input<'_>) -> Planned {
+    let at = at(fields)?;
+    let options = [
+        ("PREFIX", fields.text("prefix")?),
+        ("CURRENCY", fields.text("currency")?),
+        ("AT", at.as_deref()),
+        ("CURSOR", fields.text("cursor")?),
+    ];
+    read_of(&["ACCOUNTS", "COUNT", &limit(fields)?.to_string()], &options, View::Plain)
+}
+
+pub(super) fn holds(Input { fields, .. }: &Input<'_>) -> Planned {
+    let payer: Option<Account> = fields.get("account")?;
+    let options = [("ACCOUNT", payer.as_ref().map(Account::as_str)), ("CURSOR", fields.text("cursor")?)];
+    read_of(&["HOLDS", "COUNT", &limit(fields)?.to_string()], &options, View::Plain)
+}
+
+fn at(fields: &Fields<'_>) -> Result<Option<String>, Problem> {
+    Ok(fields.time("at")?.map(|at| at.end().to_string()))
+}
+
+fn limit(fields: &Fields<'_>) -> Result<usize, Problem> {
+    Ok(fields.within("limit", 1..=MAX_LIMIT as u64, "items")?.map_or(DEFAULT_LIMIT, |limit| limit as usize))
+}
+
+/// The lowest stamp of a range. A route has either `from` or `after`.
+fn start(fields: &Fields<'_>) -> Result<Stamp, Problem> {
+    let behind = fields.time("after")?.map(|after| after.end().next());
+    Ok(fields.time("from")?.map(Moment::start).or(behind).unwrap_or(Stamp::ZERO))
+}
+
+/// An empty page for the entries that lie both in the range of the parameters and in the cursor's.
+fn entry_page(fields: &Fields<'_>) -> Result<EntryPage, Problem> {
+    let is_reversed = fields.choice("order", &["asc", "desc"])?.map(|order| order == "desc");
+    let all = Selection { is_reversed: is_reversed.unwrap_or(false), ..Selection::ALL };
+    let Cursor(rest) = fields.get("cursor")?.unwrap_or(Cursor(all));
+    if is_reversed.is_some_and(|is_reversed| is_reversed != rest.is_reversed) {
+        return Err(
+            fields.wrong("order", "the cursor continues a list in the other order; leave one of the two out")
+        );
+    }
+    let end = fields.time("to")?.map_or(Stamp::MAX, Moment::end);
+    Ok(EntryPage::new(rest.from(rest.from.max(start(fields)?)).to(rest.to.min(end)), limit(fields)?))
+}

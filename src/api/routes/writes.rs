@@ -1,0 +1,109 @@
+//! The handlers of the routes that change the bank.
+
+use super::{Input, Plan, Planned, read_of};
+use crate::api::exchange::View;
+use crate::api::fields::Fields;
+use crate::api::problem::Problem;
+use crate::ledger::{Amount, Date, Direction, Kind, Limit, NamedTransfer, Request};
+use crate::types::MAX_RESERVATION_SECONDS;
+
+pub(super) fn transact(input: &Input<'_>) -> Planned {
+    let fields = &input.fields;
+    let transfers = transfers(fields)?;
+    let first = transfers
+        .first()
+        .ok_or_else(|| fields.wrong("transfers", "it is missing or empty; list at least one"))?;
+    let account = fields.get("account")?.unwrap_or_else(|| first.owner().clone());
+    let is_forced = fields.flag("force")?;
+    keyed(input, Request { transfers: transfers.into(), is_forced, ..Request::new(Kind::Transfer, &account) })
+}
+
+pub(super) fn hold(input: &Input<'_>) -> Planned {
+    let seconds = input
+        .fields
+        .require("ttl", |fields, name| fields.within(name, 1..=MAX_RESERVATION_SECONDS, "seconds"))?;
+    keyed(input, Request::single(Kind::Hold { seconds }, transfer(&input.fields)?))
+}
+
+/// The path does not name the receiver, so the request begins with a look-up of its key.
+pub(super) fn post(input: &Input<'_>) -> Planned {
+    let account = input.account()?;
+    let key = input.key()?;
+    let amount = input.fields.number("amount")?;
+    let mut request = Request::post(&key, &account, &account.world(), amount.unwrap_or(Amount(1)));
+    request.transfers.extend(transfers(&input.fields)?);
+    let view = View::Posting(complete(input, request)?.into(), amount);
+    read_of(&["LOOKUP", account.as_str(), "KEY", &key], &[], view)
+}
+
+pub(super) fn reverse(input: &Input<'_>) -> Planned {
+    let fields = &input.fields;
+    let stamp = input.stamp()?.to_string();
+    let date = fields.get::<Date>("date")?.map(|date| date.to_string());
+    let words: &[&str] =
+        if fields.flag("force")? { &["REVERSE", &stamp, "FORCE"] } else { &["REVERSE", &stamp] };
+    read_of(
+        words,
+        &[("MEMO", fields.text("memo")?), ("DATE", date.as_deref()), ("REF", fields.text("ref")?)],
+        View::Plain,
+    )
+}
+
+pub(super) fn open(input: &Input<'_>) -> Planned {
+    write(input, Request::open(&input.account()?, input.fields.number("limit")?.unwrap_or(Limit::ZERO)))
+}
+
+pub(super) fn limit(input: &Input<'_>) -> Planned {
+    keyed(input, Request::limit(&input.account()?, input.fields.require("limit", Fields::number)?))
+}
+
+pub(super) fn freeze(input: &Input<'_>) -> Planned {
+    let direction = input.fields.choice("direction", &Direction::ALL)?.unwrap_or(Direction::Both);
+    keyed(input, Request::freeze(&input.account()?, direction))
+}
+
+pub(super) fn unfreeze(input: &Input<'_>) -> Planned {
+    keyed(input, Request::unfreeze(&input.account()?))
+}
+
+pub(super) fn close(input: &Input<'_>) -> Planned {
+    keyed(input, Request::close(&input.account()?))
+}
+
+pub(super) fn void(input: &Input<'_>) -> Planned {
+    write(input, Request::void(&input.key()?, &input.account()?))
+}
+
+pub(super) fn cancel(input: &Input<'_>) -> Planned {
+    write(input, Request::cancel(&input.key()?, &input.account()?))
+}
+
+/// A write whose key is in the header `Idempotency-Key`.
+fn keyed(input: &Input<'_>, request: Request) -> Planned {
+    write(input, Request { key: input.head.key.clone(), ..request })
+}
+
+fn write(input: &Input<'_>, request: Request) -> Planned {
+    Ok(Plan::Write(complete(input, request)?.into()))
+}
+
+/// Adds the fields that every write takes, and checks the whole request.
+fn complete(Input { fields, .. }: &Input<'_>, request: Request) -> Result<Request, Problem> {
+    let request = Request { date: fields.get("date")?, ..request }
+        .memo(fields.text("memo")?.unwrap_or_default())
+        .reference(fields.text("ref")?.unwrap_or_default());
+    request.check()?;
+    Ok(request)
+}
+
+fn transfers(fields: &Fields<'_>) -> Result<Vec<NamedTransfer>, Problem> {
+    fields.objects("transfers", &["from", "to", "amount"])?.iter().map(transfer).collect()
+}
+
+fn transfer(fields: &Fields<'_>) -> Result<NamedTransfer, Problem> {
+    Ok(NamedTransfer {
+        from: fields.require("from", Fields::get)?,
+        to: fields.require("to", Fields::get)?,
+        amount: fields.require("amount", Fields::number)?,
+    })
+}

@@ -1,0 +1,73 @@
+//! Reads the requests of a client of the HTTP API, one at a time.
+
+use std::time::Duration;
+
+use crate::api;
+use crate::api::decoder::{Decoded, Decoder};
+use crate::api::problem::Problem;
+use crate::api::response::{CONTINUE, Status};
+use crate::net::connections::read::Taken;
+use crate::net::connections::{Conn, Item, Received};
+use crate::types::Time;
+
+/// The time for the rest of a request, once the server has read a part of it.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The request that is arriving.
+#[derive(Default)]
+pub(super) struct Arriving {
+    decoder: Decoder,
+    deadline: Option<Time>,
+}
+
+impl Arriving {
+    pub(super) fn is_overdue(&self, now: Time) -> bool {
+        self.deadline.is_some_and(|deadline| deadline <= now)
+    }
+}
+
+/// Decodes the next request, if the one before it has its response.
+pub(super) fn take_request(conn: &mut Conn, token: usize, received: &mut Vec<Item>) -> Taken {
+    let pending = conn.connection.pending();
+    if conn.unanswered == 0 {
+        let mut rest = pending;
+        let decoded = conn.http.decoder.decode(&mut rest);
+        conn.connection.consume(pending.len() - rest.len());
+        match decoded {
+            Ok(Decoded::Incomplete) => return Taken::All,
+            Ok(Decoded::AwaitsContinue) => {
+                // There is room, because a connection with a full buffer is not read.
+                let _ = conn.connection.queue_encoded(CONTINUE);
+                return Taken::All;
+            }
+            Ok(Decoded::Complete(message)) => pass_on(conn, token, Ok(message), received),
+            Err(problem) => pass_on(conn, token, Err(problem), received),
+        }
+    }
+    if conn.connection.pending().is_empty() && !conn.ended {
+        return Taken::All;
+    }
+    conn.resumes_below = Some(1);
+    Taken::Full
+}
+
+/// Starts the clock for an incomplete request, or refuses it if its time is over. The caller has
+/// read all that has arrived, so a client does not pay for a pause of the server.
+pub(super) fn check_deadline(conn: &mut Conn, now: Time, token: usize, received: &mut Vec<Item>) {
+    let has_begun = conn.http.decoder.awaits_body() || !conn.connection.pending().is_empty();
+    if conn.http.is_overdue(now) {
+        let detail =
+            format!("the request was not complete after {REQUEST_TIMEOUT:?}; check its Content-Length");
+        pass_on(conn, token, Err(Problem::new(Status::RequestTimeout, detail)), received);
+    } else if has_begun && conn.unanswered == 0 {
+        conn.http.deadline.get_or_insert(now + REQUEST_TIMEOUT);
+    }
+}
+
+fn pass_on(conn: &mut Conn, token: usize, request: api::Request, received: &mut Vec<Item>) {
+    conn.http = Arriving::default();
+    conn.unanswered += 1;
+    // A1: after an error, nobody can tell where the next request begins.
+    conn.ended = request.is_err();
+    received.push(Item { token, role: conn.role, received: Received::Http(request) });
+}
