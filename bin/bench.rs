@@ -7,7 +7,7 @@ use clap::Args;
 
 use crate::{BadValue, LOCKS_HELP, config_file};
 use shardpaxosbank::config::{Locks, Topology};
-use shardpaxosbank::internal::bench::{BenchArgs, End, Load, MAX_BATCH, Mix, Place};
+use shardpaxosbank::internal::bench::{BenchArgs, End, Interface, Load, MAX_BATCH, Mix, Place};
 
 #[derive(Args)]
 pub struct Bench {
@@ -76,6 +76,10 @@ pub struct Bench {
     /// the next server in turn, with a pipeline of up to 4096 requests.
     #[arg(long, requires = "named", conflicts_with = "tls")]
     resp: bool,
+    /// Send the transfers of --named to the HTTP API, with the connections of --resp. Each runs one
+    /// request at a time, so use many clients with --batch 1.
+    #[arg(long, requires = "named", conflicts_with_all = ["tls", "resp"])]
+    http: bool,
     /// Operations per second, submitted regardless of answers. Latency counts from the time at
     /// which each was due.
     #[arg(long, value_parser = positive)]
@@ -178,7 +182,11 @@ impl Bench {
                 Kind::Smallbank => Mix::SmallBank { cross: self.cross },
             },
             named: self.named,
-            resp: self.resp,
+            interface: match (self.resp, self.http) {
+                (true, _) => Interface::Resp,
+                (_, true) => Interface::Http,
+                _ => Interface::Library,
+            },
             skew: self.skew,
             seed: self.seed,
             floor: self.floor.then_some(span),

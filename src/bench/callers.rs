@@ -1,11 +1,12 @@
-//! The two ways in which a program sends batches of transfers between named accounts: through the
-//! library, or as a pipeline of Redis' protocol.
+//! The ways in which a program sends batches of transfers between named accounts: through the
+//! library, as a pipeline of Redis' protocol, or over HTTP.
 
-use std::io::{self, BufReader, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
 use crate::client::{Bank, Error, TIMEOUT};
 use crate::exit::{CommandError, ResultExt};
+use crate::ledger::grammar::word::number;
 use crate::ledger::{Account, Amount, Cause, Request};
 use crate::net::connections::Endpoints;
 use crate::resp::reply_reader::{Token, read_token};
@@ -15,6 +16,14 @@ use crate::types::Reason;
 /// The most requests that a connection sends before it reads their replies. A server reads no more
 /// from it anyway.
 const PIPELINE: usize = 4096;
+
+/// The way in which transfers reach the bank.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Interface {
+    Library,
+    Resp,
+    Http,
+}
 
 /// One transfer of a batch.
 pub(super) struct Payment {
@@ -40,6 +49,19 @@ impl Payment {
         )
     }
 
+    /// The names of the benchmark need no escapes in JSON.
+    fn put_http(&self, out: &mut Vec<u8>) {
+        let Payment { from, to, amount, .. } = self;
+        let body = format!(r#"{{"transfers":[{{"from":"{from}","to":"{to}","amount":"{amount}"}}]}}"#);
+        out.extend_from_slice(b"POST /v1/transactions HTTP/1.1\r\nHost: localhost\r\n");
+        out.extend_from_slice(b"Content-Type: application/json\r\nIdempotency-Key: ");
+        out.extend_from_slice(&self.key());
+        out.extend_from_slice(b"\r\nContent-Length: ");
+        out.extend_from_slice(itoa::Buffer::new().format(body.len()).as_bytes());
+        out.extend_from_slice(b"\r\n\r\n");
+        out.extend_from_slice(body.as_bytes());
+    }
+
     fn put(&self, out: &mut Vec<u8>) {
         let (mut amount, mut length) = (itoa::Buffer::new(), itoa::Buffer::new());
         out.extend_from_slice(b"*6\r\n$8\r\nTRANSFER");
@@ -58,23 +80,24 @@ impl Payment {
 pub(super) enum Caller {
     Library(Bank),
     Redis(BufReader<TcpStream>),
+    Http(BufReader<TcpStream>),
+}
+
+/// Connects to the client address of a server.
+pub(super) fn connect(server: &Endpoints) -> Result<BufReader<TcpStream>, CommandError> {
+    let stream = TcpStream::connect((server.client.host(), server.client.port()));
+    let prepare = |stream: TcpStream| {
+        stream.set_nodelay(true)?;
+        stream.set_read_timeout(Some(2 * TIMEOUT))?;
+        stream.set_write_timeout(Some(2 * TIMEOUT)).map(|()| stream)
+    };
+    stream
+        .and_then(prepare)
+        .map(|stream| BufReader::with_capacity(64 * 1024, stream))
+        .or_failure("a client cannot connect")
 }
 
 impl Caller {
-    /// Connects to a server as a Redis client.
-    pub(super) fn redis(server: &Endpoints) -> Result<Caller, CommandError> {
-        let stream = TcpStream::connect((server.client.host(), server.client.port()));
-        let prepare = |stream: TcpStream| {
-            stream.set_nodelay(true)?;
-            stream.set_read_timeout(Some(2 * TIMEOUT))?;
-            stream.set_write_timeout(Some(2 * TIMEOUT)).map(|()| stream)
-        };
-        stream
-            .and_then(prepare)
-            .map(|stream| Caller::Redis(BufReader::with_capacity(64 * 1024, stream)))
-            .or_failure("a client cannot connect")
-    }
-
     /// Makes the transfers, and returns their outcomes: committed, aborted or unknown.
     ///
     /// # Errors
@@ -96,11 +119,17 @@ impl Caller {
                 results.into_iter().map(outcome).collect::<Result<_, _>>().or_failure(FAILED)
             }
             Caller::Redis(stream) => pipeline(stream, payments).or_failure(FAILED),
+            Caller::Http(stream) => payments
+                .iter()
+                .map(|payment| post(stream, payment))
+                .collect::<io::Result<_>>()
+                .or_failure(FAILED),
         }
     }
 }
 
 const FAILED: &str = "a transfer has failed";
+const CLOSED: &str = "the server has closed the connection";
 
 fn pipeline(stream: &mut BufReader<TcpStream>, payments: &[Payment]) -> io::Result<Vec<Outcome>> {
     let (mut outcomes, mut bytes) = (Vec::with_capacity(payments.len()), Vec::new());
@@ -110,7 +139,7 @@ fn pipeline(stream: &mut BufReader<TcpStream>, payments: &[Payment]) -> io::Resu
         stream.get_mut().write_all(&bytes)?;
         for _ in part {
             let reply = read_token(stream, &mut bytes).map_err(|e| match e.kind() {
-                io::ErrorKind::UnexpectedEof => io::Error::other("the server has closed the connection"),
+                io::ErrorKind::UnexpectedEof => io::Error::other(CLOSED),
                 _ => e,
             })?;
             outcomes.push(outcome_of(reply).ok_or_else(|| io::Error::other(reply.to_string()))?);
@@ -119,12 +148,40 @@ fn pipeline(stream: &mut BufReader<TcpStream>, payments: &[Payment]) -> io::Resu
     Ok(outcomes)
 }
 
+/// Sends one transfer over HTTP, and waits for its response.
+fn post(stream: &mut BufReader<TcpStream>, payment: &Payment) -> io::Result<Outcome> {
+    let mut bytes = Vec::with_capacity(512);
+    payment.put_http(&mut bytes);
+    stream.get_mut().write_all(&bytes)?;
+    bytes.clear();
+    while !bytes.ends_with(b"\r\n\r\n") {
+        if stream.read_until(b'\n', &mut bytes)? == 0 {
+            return Err(io::Error::other(CLOSED));
+        }
+    }
+    let mut headers = [httparse::EMPTY_HEADER; 16];
+    let mut response = httparse::Response::new(&mut headers);
+    response.parse(&bytes).map_err(io::Error::other)?;
+    let length = response.headers.iter().find(|header| header.name == "Content-Length");
+    let mut body = vec![0; length.and_then(|header| number(header.value)).unwrap_or_default() as usize];
+    stream.read_exact(&mut body)?;
+    if response.code == Some(201) {
+        return Ok(Outcome::Committed);
+    }
+    let problem: serde_json::Value = serde_json::from_slice(&body)?;
+    problem["code"].as_str().and_then(outcome_of_code).ok_or_else(|| io::Error::other(problem.to_string()))
+}
+
 /// The outcome that a stamp or an error code stands for. `None` if no load explains the reply.
 fn outcome_of(reply: Token<'_>) -> Option<Outcome> {
     let Token::Error(text) = reply else {
         return matches!(reply, Token::Bulk(_)).then_some(Outcome::Committed);
     };
-    match text.split(' ').next()? {
+    outcome_of_code(text.split(' ').next()?)
+}
+
+fn outcome_of_code(code: &str) -> Option<Outcome> {
+    match code {
         "UNKNOWN" => Some(Outcome::Unknown),
         "INSUFFICIENT" => Some(Outcome::Aborted(Reason::InsufficientBalance)),
         // A server that refuses work counts as one that cannot reach its shard in time.

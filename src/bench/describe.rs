@@ -1,7 +1,7 @@
 //! Sentences that tell the reader of a result what the benchmark ran, and what it checked.
 
 use crate::bench::figures::grouped;
-use crate::bench::{BenchArgs, Load, Mix, Place};
+use crate::bench::{BenchArgs, Interface, Load, Mix, Place};
 use crate::config::Topology;
 use crate::print::layout::{count, shape};
 
@@ -14,7 +14,10 @@ pub(crate) fn run(args: &BenchArgs, topology: &Topology) -> String {
         Place::Elsewhere(config) => format!("as {} describes them", config.display()),
     };
     let path = match args.named {
-        true if args.resp => {
+        true if args.interface == Interface::Http => {
+            "Each transfer has a random key, and goes between named accounts through the HTTP API."
+        }
+        true if args.interface == Interface::Resp => {
             "Each transfer has a random key, and goes between named accounts through a Redis pipeline."
         }
         true => "Each transfer has a random key, and goes between named accounts through the Rust library.",

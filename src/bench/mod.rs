@@ -32,6 +32,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+pub use callers::Interface;
 pub use draw::Mix;
 pub use drive::{End, Load, MAX_BATCH};
 
@@ -86,8 +87,8 @@ pub struct BenchArgs {
     pub mix: Mix,
     /// Whether the transfers have keys, and go between named accounts.
     pub named: bool,
-    /// Whether these transfers go through Redis' protocol instead of the library.
-    pub resp: bool,
+    /// How these transfers reach the bank.
+    pub interface: Interface,
     /// From 0 to 1, see [`draw`].
     pub skew: f64,
     pub seed: u64,
@@ -284,7 +285,7 @@ fn measure(args: &BenchArgs, mut bank: Bank, stop: &AtomicBool) -> Result<Figure
     let clients = || {
         let progress = |share: f64| bar.set_position((share * 1000.0) as u64);
         if let Some(twins) = &twins {
-            return twins.drive(args.load, args.resp, source, stop, &progress);
+            return twins.drive(args.load, args.interface, source, stop, &progress);
         }
         let finished = drive::drive(context, args.load, source, stop, &progress)?;
         // The kernel keeps the thread's statistics only while the thread exists.
@@ -363,7 +364,8 @@ fn settings(args: &BenchArgs, topology: &Topology) -> Value {
         "rate": rate,
         "mix": mix,
         "named": args.named,
-        "resp": args.resp,
+        "resp": args.interface == Interface::Resp,
+        "http": args.interface == Interface::Http,
         "cross": cross,
         "reads": reads,
         "skew": args.skew,

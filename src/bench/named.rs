@@ -1,5 +1,5 @@
 //! The load of `--named`: transfers with random keys between named accounts, sent as a program
-//! sends them: through [`Bank::execute_all`], or as a Redis client.
+//! sends them: through [`Bank::execute_all`], as a Redis client, or over HTTP.
 //!
 //! Each numbered account has a named twin in the same shard, so both loads draw the same transfers.
 //! A call blocks, so each batch under way has a thread.
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use crate::bench::callers::{Caller, Payment};
+use crate::bench::callers::{Caller, Interface, Payment, connect};
 use crate::bench::draw::{Asked, Kind, Source};
 use crate::bench::drive::{End, Finished, Load, MAX_SLEEP, Measured, add_changes};
 use crate::bench::figures::CLIENTS;
@@ -60,12 +60,16 @@ impl Twins {
         Bank::connect_to(&self.config).or_failure("a client cannot connect")
     }
 
-    /// A caller for each batch under way. Those of a library share its connection, and Redis
+    /// A caller for each batch under way. Those of a library share its connection, and other
     /// clients go to all servers in turn.
-    fn callers(&self, load: Load, is_resp: bool) -> Result<Vec<Caller>, CommandError> {
-        if is_resp {
+    fn callers(&self, load: Load, interface: Interface) -> Result<Vec<Caller>, CommandError> {
+        if interface != Interface::Library {
+            let caller = if interface == Interface::Resp { Caller::Redis } else { Caller::Http };
             let servers = self.config.context.addresses.values().cycle();
-            return servers.take(load.clients * load.in_flight).map(Caller::redis).collect();
+            return servers
+                .take(load.clients * load.in_flight)
+                .map(|server| connect(server).map(caller))
+                .collect();
         }
         let banks: Vec<Bank> = (0..load.clients).map(|_| self.connect()).collect::<Result<_, _>>()?;
         Ok(banks
@@ -79,12 +83,12 @@ impl Twins {
     pub(crate) fn drive(
         &self,
         load: Load,
-        is_resp: bool,
+        interface: Interface,
         source: Source,
         stop: &AtomicBool,
         progress: &(dyn Fn(f64) + Sync),
     ) -> Result<(Finished, Option<u64>), CommandError> {
-        let mut callers = self.callers(load, is_resp)?;
+        let mut callers = self.callers(load, interface)?;
         let (changes, begun) = (vec![0; self.accounts.len()], Instant::now());
         let finished =
             Finished { measured: Measured::default(), changes, unresolved: 0, decided: Vec::new() };
@@ -103,7 +107,7 @@ impl Twins {
             let ended = threads.into_iter().map(|thread| thread.join().unwrap_or_else(panicked));
             ended.collect::<Result<Vec<Option<u64>>, _>>()
         })?;
-        let relays = (!is_resp).then_some(usage::threads()?.get(RELAY).copied());
+        let relays = (interface == Interface::Library).then_some(usage::threads()?.get(RELAY).copied());
         let ran = ran.into_iter().chain(relays).sum();
         Ok((run.tally.into_inner().finished, ran))
     }

@@ -77,7 +77,8 @@ fn measure_named(flags: &[&str]) {
     let answered = number(&said, "/committed") + aborted.sum::<f64>();
     assert!(answered >= 2000.0 && answered == number(&said, "/latency_us/transfer/count"), "{said}");
     assert_eq!(said["settings"]["named"], true);
-    assert_eq!(said["settings"]["resp"], !flags.is_empty());
+    assert_eq!(said["settings"]["resp"], flags == ["--resp"]);
+    assert_eq!(said["settings"]["http"], flags == ["--http"]);
 }
 
 #[test]
@@ -88,6 +89,11 @@ fn named_accounts_are_measured_and_their_books_checked() {
 #[cfg_attr(feature = "full", test)]
 fn named_accounts_are_measured_through_resp() {
     measure_named(&["--resp"]);
+}
+
+#[cfg_attr(feature = "full", test)]
+fn named_accounts_are_measured_through_http() {
+    measure_named(&["--http"]);
 }
 
 /// A batch contains more reads than the requested number of operations, and they are answered
