@@ -94,7 +94,7 @@ fn run_page(page: &str) -> String {
 #[cfg_attr(feature = "full", test)]
 fn interop_the_readme_moves_money() {
     let printed = run_page("README.md");
-    assert!(printed.contains("\n1250\nOK\n"), "{printed}");
+    assert!(printed.contains("\n1250\nOK\n{\"stamp\":"), "{printed}");
 }
 
 #[cfg_attr(feature = "full", test)]
@@ -106,7 +106,11 @@ fn interop_the_commands_of_the_manual_run() {
         assert!(pages.iter().any(|found| found == page), "{page} has no commands that run");
     }
     for page in pages {
-        run_page(&page);
+        let printed = run_page(&page);
+        assert!(
+            !printed.contains(r#""outcome":"not-done""#),
+            "the HTTP API refuses a request of {page}: {printed}"
+        );
     }
 }
 
