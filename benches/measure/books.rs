@@ -25,8 +25,8 @@ const RARE_ACCOUNTS: usize = 100;
 /// The lines of a page. The history has as many stages, and each adds a line to every quiet
 /// account.
 const PAGE: usize = 100;
-const BATCH: usize = 4096;
-const SENDERS: usize = 3;
+pub const BATCH: usize = 4096;
+pub const SENDERS: usize = 3;
 /// The number of questions behind each percentile, if the history has a million transfers or more.
 const QUESTIONS: usize = 1000;
 /// The time of a restart depends on the distance from the last snapshot. So the server restarts
@@ -35,36 +35,36 @@ const RESTARTS: usize = 5;
 /// The pause between two transfers of a light load.
 const LIGHT_PAUSE: Duration = Duration::from_millis(10);
 
-fn start(clusters: u16) -> (Cluster, PathBuf) {
+pub fn start(clusters: u16) -> (Cluster, PathBuf) {
     let topology = Topology { clusters, servers_per_cluster: SERVERS, accounts: 10, initial_balance: 0 };
     let data = DataDir::temporary().expect("a directory for the logs");
     let dir = data.path().to_path_buf();
     (Cluster::start(topology, Settings::default(), data).expect("the servers start"), dir)
 }
 
-fn connect(servers: &Cluster) -> Bank {
+pub fn connect(servers: &Cluster) -> Bank {
     let (context, settings) = (servers.context().clone(), Settings::default());
     let bank = Bank::connect_to(&ClusterConfig { context, settings, allow_admin: false });
     bank.expect("a connection").with_timeout(Duration::from_secs(600))
 }
 
-fn execute(bank: &Bank, requests: impl IntoIterator<Item = Request>) -> Vec<Stamp> {
+pub fn execute(bank: &Bank, requests: impl IntoIterator<Item = Request>) -> Vec<Stamp> {
     bank.execute_all(requests).into_iter().map(|result| result.expect("it takes effect")).collect()
 }
 
-fn open(bank: &Bank, kind: &str, count: usize) -> Vec<Account> {
+pub fn open(bank: &Bank, kind: &str, count: usize) -> Vec<Account> {
     let name = |number| format!("{kind}:{number:08}/EUR").parse().expect("a name");
     let accounts: Vec<Account> = (0..count).map(name).collect();
     execute(bank, accounts.iter().map(|account| Request::open(account, Limit::NONE)));
     accounts
 }
 
-fn pick<'a, T>(all: &'a [T], random: &mut SplitMix64) -> &'a T {
+pub fn pick<'a, T>(all: &'a [T], random: &mut SplitMix64) -> &'a T {
     &all[random.next_u64() as usize % all.len()]
 }
 
 /// A transfer from this account to any other one of `others`.
-fn transfer(from: &Account, others: &[Account], random: &mut SplitMix64) -> Request {
+pub fn transfer(from: &Account, others: &[Account], random: &mut SplitMix64) -> Request {
     let to = std::iter::repeat_with(|| pick(others, random)).find(|to| *to != from).expect("another one");
     Request::transfer(&format!("{:016x}", random.next_u64()), from, to, Amount(1))
 }
@@ -73,12 +73,12 @@ fn milliseconds(time: Option<&Duration>) -> f64 {
     time.expect("a sample").as_secs_f64() * 1e3
 }
 
-fn print_latencies(what: &str, all: Vec<Duration>) {
+pub fn print_latencies(what: &str, all: Vec<Duration>) {
     let [p50, p99, max] = [0.5, 0.99, 1.0].map(|share| milliseconds(quantile(&all, share)));
     println!("{what:<46} p50 {p50:6.2} ms, p99 {p99:6.2} ms, max {max:6.2} ms");
 }
 
-fn timed(work: impl FnOnce()) -> Duration {
+pub fn timed(work: impl FnOnce()) -> Duration {
     let begun = Instant::now();
     work();
     begun.elapsed()

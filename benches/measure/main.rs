@@ -7,6 +7,7 @@ mod endurance;
 mod hot_account;
 mod hot_paths;
 mod restart;
+mod searches;
 mod snapshots;
 
 use clap::{Parser, Subcommand};
@@ -47,6 +48,15 @@ enum Measurement {
     HotPaths,
     /// The time that a server takes to start.
     Restart,
+    /// Lists, sums and references in a large bank.
+    Searches {
+        #[arg(default_value_t = 1_000_000)]
+        accounts: usize,
+        #[arg(default_value_t = 20_000_000)]
+        entries: usize,
+        #[arg(default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
+        clusters: u16,
+    },
     /// The longest pauses that snapshots cause.
     Snapshots,
 }
@@ -59,6 +69,7 @@ fn main() {
         Measurement::HotAccount => hot_account::run(),
         Measurement::HotPaths => hot_paths::run(),
         Measurement::Restart => restart::run(),
+        Measurement::Searches { accounts, entries, clusters } => searches::run(accounts, entries, clusters),
         Measurement::Snapshots => snapshots::run(),
     }
 }

@@ -10,7 +10,7 @@
 //! A lock that waits for a dead shard keeps the settled time back for hours. A reader therefore
 //! looks only a short time ahead, and then at the events that the index lists as late.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::index::LATE_NANOS;
 use super::run::{self, PageCache, Probe, Record, Topic};
@@ -186,15 +186,16 @@ impl<'a, D: Disk> Ordered<'a, D> {
         Ok(None)
     }
 
-    /// Gives a `POST` or `VOID` the texts of its `HOLD`, and a `VOID` the transfer that it has
-    /// released. The lines of other accounts get nothing, because they may be in any shard.
-    fn add_reservation(&mut self, track: Track<'_>, end: &mut Entry) -> Result<(), Doubt> {
-        let Some(owner) = &end.account else { return Ok(()) };
-        if matches!(track, Track::Account(_, name) if name != owner.as_bytes()) {
+    /// Gives the end of a reservation the texts of its `HOLD` if it `inherits` them, and a `VOID`
+    /// the transfer that it has released.
+    fn add_reservation(&mut self, end: &mut Entry, inherits: bool) -> Result<(), Doubt> {
+        let Some(owner) = end.account.as_ref().filter(|_| inherits || end.kind == EntryKind::Void) else {
             return Ok(());
-        }
+        };
         let Some(hold) = self.hold(owner.as_bytes(), end.key.as_bytes())? else { return Ok(()) };
-        end.inherit(&hold);
+        if inherits {
+            end.inherit(&hold);
+        }
         if end.kind == EntryKind::Void {
             (end.transfers, end.annex.places) = (hold.transfers, hold.annex.places);
         }
@@ -225,7 +226,14 @@ impl<'a, D: Disk> Ordered<'a, D> {
     ) -> Result<Page, Doubt> {
         let selection = selection.to(selection.to.min(settled));
         let Selection { from, to, is_reversed, .. } = selection;
-        let mut best = Best { selection, track, entries: BTreeMap::new(), bytes: 0, is_cut: false };
+        let mut best = Best {
+            selection,
+            track,
+            entries: BTreeMap::new(),
+            heirs: BTreeSet::new(),
+            bytes: 0,
+            is_cut: false,
+        };
         let origin = if is_reversed { to } else { from.previous() };
         let start = self.start_of(origin.nanos())?;
         self.look_ahead(track, (start, to), |event, line| {
@@ -245,9 +253,7 @@ impl<'a, D: Disk> Ordered<'a, D> {
         let is_cut = best.is_cut && best.entries.len() < selection.count;
         let mut entries: Vec<Entry> = best.entries.into_values().collect();
         for entry in &mut entries {
-            if matches!(entry.kind, EntryKind::Post | EntryKind::Void) {
-                self.add_reservation(track, entry)?;
-            }
+            self.add_reservation(entry, best.heirs.contains(&entry.stamp))?;
             if let Some(original) = entry.reverses()
                 && (original >= entry.stamp || !self.is_reversal(&entry.key, original)?)
             {
@@ -276,6 +282,8 @@ struct Best<'a> {
     selection: Selection,
     track: Track<'a>,
     entries: BTreeMap<Stamp, Entry>,
+    /// The entries that show texts of their `HOLD`.
+    heirs: BTreeSet<Stamp>,
     bytes: usize,
     is_cut: bool,
 }
@@ -292,6 +300,12 @@ impl Best<'_> {
         let visible =
             if let Track::Reference { scope, .. } = self.track { scope.view(entry) } else { Some(entry) };
         let Some(entry) = visible else { return Some(()) };
+        // A payee's line inherits nothing, because the `HOLD` may be in another shard.
+        if (event.details.has_held_memo || event.details.held_reference.is_some())
+            && only.is_none_or(|name| event.entry.is_some_and(|request| request.account == name))
+        {
+            self.heirs.insert(event.stamp);
+        }
         self.bytes += entry.bytes();
         self.entries.insert(event.stamp, entry);
         while self.entries.len() > count || self.entries.len() > 1 && self.bytes > Page::MAX_BYTES {

@@ -38,6 +38,20 @@ pub struct AccountCursor {
 }
 
 impl AccountCursor {
+    /// The cursor with this text, or else the beginning of the list with the given filter.
+    pub(crate) fn resume(text: Option<&str>, given: Filter) -> Result<AccountCursor, Invalid> {
+        let Some(text) = text else { return Ok(AccountCursor { filter: given, next: Bookmark::default() }) };
+        let cursor: AccountCursor = text.parse()?;
+        check_same(
+            "PREFIX",
+            Some(&given.prefix).filter(|prefix| !prefix.is_empty()),
+            Some(&cursor.filter.prefix),
+        )?;
+        check_same("CURRENCY", given.currency.as_ref(), cursor.filter.currency.as_ref())?;
+        check_same("AT", given.at, cursor.filter.at)?;
+        Ok(cursor)
+    }
+
     /// Lists only the accounts whose names begin with this text.
     #[must_use]
     pub fn prefix(mut self, prefix: &str) -> AccountCursor {
@@ -69,6 +83,14 @@ pub struct HoldCursor {
 }
 
 impl HoldCursor {
+    /// Like [`AccountCursor::resume`].
+    pub(crate) fn resume(text: Option<&str>, payer: Option<Account>) -> Result<HoldCursor, Invalid> {
+        let Some(text) = text else { return Ok(HoldCursor { payer, next: Bookmark::default() }) };
+        let cursor: HoldCursor = text.parse()?;
+        check_same("ACCOUNT", payer.as_ref(), cursor.payer.as_ref())?;
+        Ok(cursor)
+    }
+
     /// The beginning of the reservations that this account would pay.
     pub fn of(payer: &Account) -> HoldCursor {
         HoldCursor { payer: Some(payer.clone()), next: Bookmark::default() }
@@ -110,6 +132,16 @@ impl FromStr for HoldCursor {
             decode(cursor).and_then(|(next, [payer])| Some(HoldCursor { payer: optional(&payer)?, next }));
         parsed.ok_or_else(|| no_cursor(cursor, "HOLDS"))
     }
+}
+
+/// Refuses an option that contradicts the cursor, because one of them would be ignored.
+fn check_same<T: PartialEq>(keyword: &str, given: Option<T>, fixed: Option<T>) -> Result<(), Invalid> {
+    if given.is_some() && given != fixed {
+        return Err(Invalid::Syntax(format!(
+            "this CURSOR continues a list with another {keyword}; leave one of the two out"
+        )));
+    }
+    Ok(())
 }
 
 /// Writes one field on each line. A checksum keeps a damaged cursor from skipping items in silence.

@@ -28,7 +28,7 @@ mod decline;
 mod entry;
 pub(crate) mod grammar;
 mod invalid;
-mod labels;
+pub(crate) mod labels;
 mod moment;
 mod query;
 pub(crate) mod read;

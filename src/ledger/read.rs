@@ -8,7 +8,7 @@ use std::mem::take;
 use std::time::Duration;
 
 use crate::ledger::reversal::Reversal;
-use crate::ledger::{Entry, Invalid, List, Listed, Page, Query, Selection, Stamp, Subject};
+use crate::ledger::{Entry, Invalid, List, Listed, Page, Query, Request, Selection, Stamp, Subject};
 
 /// The name of the stream that has the entries of the whole bank.
 pub(crate) const JOURNAL: &str = "journal";
@@ -87,9 +87,10 @@ impl Read {
     }
 
     /// `REVERSE`, which first reads its entry.
-    pub(super) fn reversing(reversal: Reversal) -> Read {
+    pub(crate) fn reversing(reversal: Reversal) -> Result<Read, Invalid> {
+        Request::check_texts(&reversal.memo, &reversal.reference)?;
         let read = Read::new(Subject::Original(reversal.stamp).into());
-        Read { reversal: Some(reversal), ..read }
+        Ok(Read { reversal: Some(reversal), ..read })
     }
 
     pub(crate) fn reversal(&self) -> Option<&Reversal> {

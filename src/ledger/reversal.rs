@@ -41,7 +41,7 @@ pub(crate) enum Irreversible {
         "an entry of the type {0} has moved no money; nothing was done: REVERSE undoes a transfer or a post, and VOID ends a reservation"
     )]
     MovesNoMoney(EntryKind),
-    #[error("this entry has transfers between the accounts of other users; nothing was done")]
+    #[error("a part of this entry concerns only the accounts of other users; nothing was done")]
     Hidden,
 }
 

@@ -243,6 +243,7 @@ situations! {
     StreamRead "a client read entries of the stream",
     ConsumerMoved "a consumer continued the stream at another coordinator",
     BalancesRead "a client read balances at one moment",
+    Searched "a client found entries by their reference, or read the books of a past moment",
     BooksRead "a client read the books",
     AccountsListed "a client listed the accounts of a shard",
     UnreadFuture "a question was refused because its time was in the future (J4)",

@@ -3,7 +3,11 @@
 
 use std::time::Duration;
 
-use crate::ledger::{Account, Amount, Direction, Kind, Limit, NamedTransfer, Request, State};
+use crate::config::rules::RECOVERABLE;
+use crate::ledger::reversal::Reversal;
+use crate::ledger::{
+    Account, Amount, Direction, Entry, EntryKind, Kind, Limit, NamedTransfer, Page, Reading, Request, State,
+};
 use crate::sim::chaos::Run;
 use crate::two_phase::Op;
 
@@ -22,6 +26,13 @@ pub(super) struct LedgerLoad {
     /// The requests that may be repeated, and the reservations among them; the latest last.
     requests: Vec<Request>,
     holds: Vec<Request>,
+}
+
+impl LedgerLoad {
+    /// One of a few references, which many transactions share.
+    pub(super) fn reference(&self) -> &'static str {
+        ["even", "odd"][self.submissions as usize % 2]
+    }
 }
 
 fn account(holder: u64, currency: &str) -> Account {
@@ -60,7 +71,12 @@ impl Run {
         self.submit_request(client, cancel.unwrap_or(request));
     }
 
-    fn submit_request(&mut self, client: u32, request: Request) {
+    fn submit_request(&mut self, client: u32, mut request: Request) {
+        // Older rules refuse a reference, after a wait that would leave little time for other work.
+        let interval = if self.world.checker.lowest_level() >= RECOVERABLE { 3 } else { 61 };
+        if (self.ledger.submissions + 1).is_multiple_of(interval) {
+            request = request.reference(self.ledger.reference());
+        }
         if request.check().is_ok() {
             let op = self.labelled(request);
             self.world.submit(client, op);
@@ -139,7 +155,7 @@ impl Run {
         list.get(list.len().saturating_sub(1 + back)).cloned()
     }
 
-    /// Repeats a request, cancels its key, or uses that key for something else.
+    /// Repeats a request, cancels its key, uses that key for something else, or reverses it.
     fn come_back(&mut self) -> Option<Request> {
         let earlier = self.earlier_request()?;
         let account = &earlier.account;
@@ -148,8 +164,27 @@ impl Run {
             (1, Some(key)) => Request::deposit(key, account, self.any_amount()),
             // The same key of another account is another key.
             (2, Some(key)) => Request::withdraw(key, &self.any_named(account.currency()), self.any_amount()),
+            (3 | 4, _) => self.reversal_of(&earlier).unwrap_or(earlier),
             _ => earlier,
         })
+    }
+
+    /// The reversal of the payment under the key of a request, if one has taken effect.
+    fn reversal_of(&self, request: &Request) -> Option<Request> {
+        let checker = Some(&self.world.checker).filter(|checker| checker.lowest_level() >= RECOVERABLE)?;
+        let has_paid = |other: &Request| {
+            other.kind.pays() && (&other.account, &other.key) == (&request.account, &request.key)
+        };
+        let event = checker.events.iter().find(|event| has_paid(&event.request))?;
+        let Request { account, key, transfers, .. } = self.world.submitted(&event.request.memo)?;
+        let entry = Entry {
+            account: Some(account),
+            key: key?.into(),
+            transfers: transfers.into_vec(),
+            ..Entry::new(event.stamp, EntryKind::Transfer)
+        };
+        let page = Page { entries: vec![entry], settled: event.stamp, is_cut: false };
+        Reversal::of(event.stamp).request(&Reading::Page(page)).ok()
     }
 
     /// Changes what an account allows, or works towards closing it.

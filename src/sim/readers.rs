@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::ledger::{Account, ListCursor, Query, Reading, Request, Selection, Stamp, Unread};
+use crate::ledger::{
+    Account, Filter, ListCursor, Query, Reading, Request, Selection, Stamp, Subject, Unread,
+};
 use crate::sim::chaos::{REST_LIMIT_US, Run};
 use crate::sim::coverage::Seen;
 use crate::sim::wall_clocks::YEAR_NANOS;
@@ -55,7 +57,8 @@ impl World {
             (_, Ok(Reading::Page(page))) if page.entries.is_empty() => return,
             (Query::Statement { .. }, Ok(_)) => Seen::StatementRead,
             (Query::Lookup { .. }, Ok(_)) => Seen::KeyLookedUp,
-            (Query::Stream { .. } | Query::Search(..), Ok(_)) => Seen::StreamRead,
+            (Query::Stream { .. }, Ok(_)) => Seen::StreamRead,
+            (Query::Search(..), Ok(_)) => Seen::Searched,
             (Query::Balances { .. }, Ok(_)) => Seen::BalancesRead,
             (Query::Books, Ok(_)) => Seen::BooksRead,
             (Query::Accounts { .. }, Ok(_)) => Seen::AccountsListed,
@@ -103,9 +106,12 @@ impl Run {
     /// Asks a question of any kind, about this account if it needs one.
     pub(super) fn ask_query(&mut self, client: u32, account: Account) {
         let query = match self.below(20) {
-            0..7 => Query::Statement { account, selection: self.any_selection() },
+            0..6 => Query::Statement { account, selection: self.any_selection() },
+            6 => Subject::Reference { text: self.ledger.reference().into(), selection: self.any_selection() }
+                .into(),
             7..10 => Query::Stream { selection: self.any_selection(), wait_ms: 0 },
-            10..15 => {
+            10 => Subject::Books(Filter { at: self.perhaps_stamp(), ..Filter::default() }).into(),
+            11..15 => {
                 let others = (0..self.below(3)).map(|_| self.any_named(account.currency()));
                 let mut accounts: Vec<Account> = others.collect();
                 accounts.push(if self.world.rng.one_in(5) { account.world() } else { account });

@@ -175,11 +175,14 @@ impl World {
 
 fn needs_level_6(packet: &Packet) -> bool {
     let is_new = |block| match block {
-        Command::Ledger(block) => block.entries().any(|entry| entry.is_dry_run()),
+        Command::Ledger(block) => block.entries().any(|entry| entry.is_dry_run() || entry.has_labels()),
         other => matches!(other, Command::Guards(_)),
     };
     match packet {
         Packet::Request(_, Request::Key { .. } | Request::Books { ask: Ask::Resume { .. }, .. }) => true,
+        Packet::Request(_, Request::Books { ask: Ask::Time(query) | Ask::Read { query, .. }, .. }) => {
+            query.level() > LEDGER
+        }
         Packet::Request(_, Request::Submit { blocks, .. }) => {
             command::blocks(&blocks.0).flatten().any(is_new)
         }

@@ -107,7 +107,7 @@ fn requirement<'a>(unsent: &'a Unsent, links: &Links) -> Requirement<'a> {
 pub(super) fn awaits_newer_rules(now: Time, unsent: &Unsent, links: &Links, timeouts: &Timeouts) -> bool {
     unsent.work.txn().is_some()
         && now.since(unsent.since) < timeouts.election()
-        && requirement(unsent, links).level == RECOVERABLE
+        && matches!(requirement(unsent, links), Requirement { level: RECOVERABLE, is_optional: true, .. })
 }
 
 /// The links to those shards that are not known to have the level that an operation needs.

@@ -46,6 +46,7 @@ impl Bank {
             self.make_debits();
         }
         self.rules = rules;
+        self.ledger.follow_rules(rules);
         Status::Done
     }
 

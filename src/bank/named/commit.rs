@@ -113,9 +113,11 @@ impl Ledger {
         if let Some(OwnKey { mut hash, contents, .. }) = key {
             if ends_reservation(entry.kind) {
                 let reservation = self.release(hash);
-                if entry.reference.is_empty() {
-                    details.held_reference = reference_hash(reservation.entry().reference);
-                }
+                let hold = reservation.entry();
+                details.held_reference =
+                    reference_hash(hold.reference).filter(|_| entry.reference.is_empty());
+                details.has_held_memo =
+                    self.passes_memos_on && entry.memo.is_empty() && !hold.memo.is_empty();
                 hash = end_of(hash);
             }
             let purpose = Purpose::of(entry.kind);

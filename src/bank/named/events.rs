@@ -84,6 +84,9 @@ pub struct Details {
     /// For a `POST` or `VOID` without a reference: the [hash](reference_hash) of that of its
     /// `HOLD`.
     pub held_reference: Option<u64>,
+    /// Whether a `POST` or `VOID` without a memo shows that of its `HOLD`. Those from before level
+    /// 6 do not, because an answer about the past never changes (J4).
+    pub has_held_memo: bool,
 }
 
 /// The effect of an event on one account of its shard.
@@ -113,6 +116,7 @@ const TERMS: u8 = 8;
 const BACKUP: u8 = 16;
 const LOST_HOLD: u8 = 32;
 const HELD_REFERENCE: u8 = 64;
+const HELD_MEMO: u8 = 128;
 
 /// The hash under which the index lists a reference, unless that is empty.
 #[inline]
@@ -152,6 +156,7 @@ impl<'a> Event<'a> {
         let mut details = Details {
             is_expiry: flags & EXPIRY != 0,
             has_lost_hold: flags & LOST_HOLD != 0,
+            has_held_memo: flags & HELD_MEMO != 0,
             ..Details::default()
         };
         for (flag, field) in [
@@ -289,7 +294,8 @@ impl Events {
         lines: impl ExactSizeIterator<Item = Line>,
     ) -> &[u8] {
         let Facts { stamp, shard_time, shard_settled, details } = facts;
-        let Details { is_expiry, has_lost_hold, key, until, terms, backup, held_reference } = details;
+        let Details { is_expiry, has_lost_hold, key, until, terms, backup, held_reference, has_held_memo } =
+            details;
         let (start, out) = (self.0.len(), &mut self.0);
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
         let fields = [(key, KEY), (until, UNTIL), (backup, BACKUP), (held_reference, HELD_REFERENCE)];
@@ -299,6 +305,7 @@ impl Events {
             out.bytes(&[flags
                 | flag(is_expiry, EXPIRY)
                 | flag(has_lost_hold, LOST_HOLD)
+                | flag(has_held_memo, HELD_MEMO)
                 | flag(terms.is_some(), TERMS)]);
             out.bytes(&stamp.nanos().to_le_bytes());
             out.number(stamp.shard().0);

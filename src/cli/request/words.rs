@@ -63,7 +63,10 @@ pub(super) fn without_flags(words: &[String]) -> (Vec<&str>, bool) {
             }
         } else {
             plain.push(word);
-            plain.extend(rest.next_if(|_| count_values(word) == Some(1)));
+            // A reference may be spelt like a keyword.
+            let is_operand =
+                page.is_some_and(|page| page.operands.get(plain.len() - 2) == Some(&"reference"));
+            plain.extend(rest.next_if(|_| !is_operand && count_values(word) == Some(1)));
         }
     }
     // The grammar names a missing operand or value only if no other word stands in its place.

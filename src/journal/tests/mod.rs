@@ -4,6 +4,7 @@
 mod files;
 mod keys;
 mod reading;
+mod searches;
 mod writing;
 
 use std::collections::BTreeMap;

@@ -62,7 +62,7 @@ fn sorted(server: &Server, account: Option<&Account>) -> Vec<Entry> {
     entries
 }
 
-fn page(reading: Option<Result<Reading, Unread>>) -> Page {
+pub(super) fn page(reading: Option<Result<Reading, Unread>>) -> Page {
     if let Some(Ok(Reading::Page(page))) = reading { page } else { panic!("{reading:?}") }
 }
 
@@ -99,7 +99,7 @@ fn pages_and_past_balances_follow_the_order_of_stamps() {
         };
         let balances: Vec<i128> = lines.iter().map(last).collect();
         let Some(Ok(Reading::Books(books))) = server.read(Query::Books, Some(to)) else { panic!("no books") };
-        let totals = books.currencies["EUR"];
+        let totals = books.currencies.get("EUR").copied().unwrap_or_default();
         assert_eq!(
             (totals.held, -totals.issued),
             (balances[..ACCOUNTS].iter().sum(), balances[ACCOUNTS]),

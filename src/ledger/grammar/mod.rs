@@ -273,7 +273,7 @@ impl<'a> Words<'a> {
             return self.past().map(|read| Command::Read(Box::new(read)));
         }
         if self.verb == Verb::Reverse {
-            return self.reversal().map(|reversal| Command::Read(Box::new(Read::reversing(reversal))));
+            return Read::reversing(self.reversal()?).map(|read| Command::Read(Box::new(read)));
         }
         let first = self.next("an account")?;
         let mut request = match self.verb {
@@ -324,7 +324,6 @@ impl<'a> Words<'a> {
         }
         let memo = utf8(options.memo.unwrap_or_default(), "MEMO")?;
         let reference = utf8(options.reference.unwrap_or_default(), "REF")?;
-        Request::check_texts(&memo, &reference)?;
         let date = options.date.map(|date| text(date).parse()).transpose()?;
         Ok(Reversal { stamp, is_forced: options.is_forced, memo, date, reference })
     }

@@ -1,7 +1,7 @@
 //! Parses the requests that find accounts, reservations and entries.
 
 use super::read::{limit, moment, time};
-use super::{Verb, Words, syntax, text, utf8};
+use super::{Verb, Words, text, utf8};
 use crate::ledger::read::Read;
 use crate::ledger::{AccountCursor, Filter, HoldCursor, Invalid, Moment, Selection, Stamp, Subject};
 
@@ -25,25 +25,14 @@ impl<'a> Words<'a> {
     fn accounts(&mut self) -> Result<Subject, Invalid> {
         let [prefix, currency, at, count, cursor] =
             self.last_values(["PREFIX", "CURRENCY", "AT", "COUNT", "CURSOR"])?;
-        let given = filter(prefix, currency, at)?;
-        let cursor = match cursor {
-            Some(cursor) => text(cursor).parse()?,
-            None => AccountCursor { filter: given.clone(), ..AccountCursor::default() },
-        };
-        check_same("PREFIX", prefix.and(Some(&given.prefix)), Some(&cursor.filter.prefix))?;
-        check_same("CURRENCY", given.currency.as_ref(), cursor.filter.currency.as_ref())?;
-        check_same("AT", given.at, cursor.filter.at)?;
+        let cursor = AccountCursor::resume(cursor.map(text).as_deref(), filter(prefix, currency, at)?)?;
         Ok(Subject::Accounts { cursor, count: limit(count)? })
     }
 
     fn holds(&mut self) -> Result<Subject, Invalid> {
         let [payer, count, cursor] = self.last_values(["ACCOUNT", "COUNT", "CURSOR"])?;
         let payer = payer.map(|payer| self.named(payer)).transpose()?;
-        let cursor = match cursor {
-            Some(cursor) => text(cursor).parse()?,
-            None => payer.as_ref().map(HoldCursor::of).unwrap_or_default(),
-        };
-        check_same("ACCOUNT", payer.as_ref(), cursor.payer.as_ref())?;
+        let cursor = HoldCursor::resume(cursor.map(text).as_deref(), payer)?;
         Ok(Subject::Holds { cursor, count: limit(count)? })
     }
 
@@ -65,14 +54,4 @@ impl<'a> Words<'a> {
 fn filter(prefix: Option<&[u8]>, currency: Option<&[u8]>, at: Option<&[u8]>) -> Result<Filter, Invalid> {
     let prefix = utf8(prefix.unwrap_or_default(), "PREFIX")?.into();
     Ok(Filter { prefix, currency: currency.map(|currency| text(currency).into()), at: moment(at)? })
-}
-
-/// Refuses an option that contradicts the cursor, because one of them would be ignored.
-fn check_same<T: PartialEq>(keyword: &str, given: Option<T>, fixed: Option<T>) -> Result<(), Invalid> {
-    if given.is_some() && given != fixed {
-        return Err(syntax(&format!(
-            "this CURSOR continues a list with another {keyword}; leave one of the two out"
-        )));
-    }
-    Ok(())
 }

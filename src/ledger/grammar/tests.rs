@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::ledger::{Moment, Query, Selection, Stamp};
+use crate::ledger::{AccountCursor, HoldCursor, Moment, Query, Selection, Stamp};
 
 fn parsed(line: &str) -> Option<Result<Command, Invalid>> {
     parse(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
@@ -33,6 +33,7 @@ fn the_words_give_the_request_that_a_program_would_build() {
             "TRANSACT a/EUR KEY k TRANSFER b/EUR a/EUR 5 TRANSFER a/EUR b/EUR 5",
             Request::transact("k", &a, both),
         ),
+        ("CLOSE a/EUR ref order-1", Request::close(&a).reference("order-1")),
         ("VOID a/EUR KEY k", Request::void("k", &a)),
         ("CANCEL a/EUR KEY k", Request::cancel("k", &a)),
         ("LIMIT a/EUR 5 KEY k", Request::limit(&a, Limit::of(five)).key("k")),
@@ -189,5 +190,40 @@ fn a_mistake_in_a_read_gets_its_cause_and_a_remedy() {
     ] {
         let error = checked(line).expect_err(line);
         assert!(error.word() == word && error.to_string().contains(part), "{line}: {} {error}", error.word());
+    }
+}
+
+#[test]
+fn no_filter_and_no_cursor_fails_in_silence() {
+    let accounts = AccountCursor::default().prefix("a").currency("EUR").to_string();
+    let (holds, long) = (HoldCursor::default(), "x".repeat(129));
+    assert_eq!(
+        checked(&format!("ACCOUNTS CURSOR {accounts} PREFIX a")),
+        checked("accounts currency EUR prefix a count 5000")
+    );
+    for (line, part) in [
+        ("ACCOUNTS CURRENCY eur".into(), "'eur' is no currency"),
+        ("BOOKS CURRENCY ".into(), "'' is no currency"),
+        ("ACCOUNTS COUNT 0".into(), "at least 1"),
+        ("ACCOUNTS a".into(), "syntax error at 'a'"),
+        ("SUM AT 0".into(), "PREFIX is missing"),
+        ("SUM PREFIX a\nb".into(), "no control characters"),
+        ("HOLDS ACCOUNT 7".into(), "not the number 7"),
+        (format!("ACCOUNTS CURSOR {accounts} PREFIX b"), "another PREFIX"),
+        (format!("ACCOUNTS CURSOR {accounts} CURRENCY USD"), "another CURRENCY"),
+        (format!("ACCOUNTS CURSOR {accounts} AT 2026-11-30"), "another AT"),
+        (format!("HOLDS CURSOR {holds} ACCOUNT a/EUR"), "another ACCOUNT"),
+        (format!("HOLDS CURSOR {accounts}"), "is no cursor of HOLDS"),
+        (format!("ACCOUNTS CURSOR {holds}"), "is no cursor of ACCOUNTS"),
+        (format!("ACCOUNTS CURSOR N{}", &accounts[1..]), "is no cursor"),
+        ("FIND ".into(), "1 to 128 bytes, not 0"),
+        (format!("OPEN a/EUR REF {long}"), "1 to 128 bytes, not 129"),
+        (format!("REVERSE 1798236286123-145600000002 REF {long}"), "not 129"),
+        ("REVERSE 1798236286123-145600000002 KEY k".into(), "takes no KEY"),
+        ("REVERSE 2026-11-30".into(), "is no stamp"),
+        ("CANCEL 1 KEY k REF r".into(), "only named accounts"),
+    ] {
+        let said = checked(&line).expect_err(&line).to_string();
+        assert!(said.contains(part), "{line}: {said}");
     }
 }

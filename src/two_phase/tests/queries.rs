@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::named::{account_in, client};
 use super::*;
+use crate::ledger::labels::Annex;
 use crate::ledger::{
     Amount, Entry, EntryKind, NamedTransfer, Page, Query, Reading, Selection, Stamp, Unread,
 };
@@ -106,7 +107,11 @@ fn the_stream_joins_the_sides_of_a_transaction_and_ends_with_a_page_that_was_cut
         let transfer =
             |place: &u16| NamedTransfer::new(&account_in(1), &account_in(2), Amount((*place).into()));
         let (transfers, places) = (places.iter().map(transfer).collect(), places.to_vec());
-        Entry { transfers, places, ..Entry::new(Stamp::new(nanos, ShardId(1)), EntryKind::Transfer) }
+        Entry {
+            transfers,
+            annex: Annex { places, ..Annex::default() },
+            ..Entry::new(Stamp::new(nanos, ShardId(1)), EntryKind::Transfer)
+        }
     };
     let page = |entries, is_cut| Reading::Page(Page { entries, settled: Stamp::last_of(9), is_cut });
     let mut world = client();

@@ -111,6 +111,7 @@ fn exchange(gateway: &mut BufReader<Line>, words: &[&str]) -> io::Result<Found> 
 fn to_json(reply: Reply) -> io::Result<Found> {
     match reply {
         Reply::Error(refusal) => Ok(Err(AskError::Refused(refusal))),
+        Reply::Null => Ok(Ok(Value::Null)),
         Reply::Simple(text) => Ok(Ok(text.into())),
         Reply::Bulk(bytes) => Ok(Ok(String::from_utf8(bytes).map_err(|_| malformed())?.into())),
         Reply::Array(items) => items.into_iter().map(to_json).collect(),

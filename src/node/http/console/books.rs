@@ -11,9 +11,11 @@ use crate::admin::connection::AskError;
 use crate::ledger::{Account, Query, Selection, Stamp};
 use crate::two_phase::Op;
 
-/// The lines on a page of a statement.
+/// The rows on a page of a statement or a list.
 const LINES: usize = 10;
 const LATEST: usize = 10;
+/// The entries with one reference that the page shows.
+const REFERENCED: usize = 100;
 /// The transfers of an entry that a list shows.
 const LISTED_TRANSFERS: usize = 3;
 /// The steps of the curve of a balance.
@@ -27,6 +29,15 @@ pub(super) enum Question {
     Curve(Account),
     Key(Account, String),
     Stamp(Stamp),
+    Reference(String),
+    /// A page of the accounts with a prefix.
+    Accounts {
+        prefix: String,
+        cursor: Option<String>,
+    },
+    Holds {
+        cursor: Option<String>,
+    },
     Books,
     Latest,
 }
@@ -39,6 +50,9 @@ impl Question {
             Question::Curve(_) => "curve",
             Question::Key(..) => "key",
             Question::Stamp(_) => "stamp",
+            Question::Reference(_) => "ref",
+            Question::Accounts { .. } => "accounts",
+            Question::Holds { .. } => "holds",
             Question::Books => "books",
             Question::Latest => "latest",
         }
@@ -53,7 +67,10 @@ impl Question {
             }
             Question::Key(account, key) => Query::Lookup { account, key },
             Question::Stamp(_) | Question::Latest => Query::Stream { selection, wait_ms: 0 },
-            Question::Books => Query::Books,
+            // Visitors share these answers, so no scope narrows them.
+            Question::Books | Question::Reference(_) | Question::Accounts { .. } | Question::Holds { .. } => {
+                Query::Books
+            }
         }))
     }
 
@@ -76,6 +93,23 @@ impl Question {
                 let stamp = stamp.to_string();
                 request(&["XRANGE", "journal", &stamp, &stamp]).map(whole)
             }
+            Question::Reference(text) => {
+                let mut found = entries(
+                    &request(&["FIND", text, "COUNT", &(REFERENCED + 1).to_string()])?,
+                    LISTED_TRANSFERS,
+                );
+                let is_cut = found.len() > REFERENCED;
+                found.truncate(REFERENCED);
+                Ok(json!({"entries": found, "is_cut": is_cut}))
+            }
+            Question::Accounts { prefix, cursor } => {
+                let reply = list(&["ACCOUNTS", "PREFIX", prefix], cursor.as_deref(), request)?;
+                Ok(json!({"rows": reply[1], "next": reply[0]}))
+            }
+            Question::Holds { cursor } => {
+                let reply = list(&["HOLDS"], cursor.as_deref(), request)?;
+                Ok(json!({"entries": entries(&reply[1], LISTED_TRANSFERS), "next": reply[0]}))
+            }
             Question::Books => {
                 let reply = request(&["BOOKS"])?;
                 let row = |row: &Value| json!({"currency": row[0], "issued": row[1], "held": row[2]});
@@ -87,6 +121,11 @@ impl Question {
             }
         }
     }
+}
+
+fn list(words: &[&str], cursor: Option<&str>, mut request: impl FnMut(&[&str]) -> Found) -> Found {
+    let cursor = cursor.map(|cursor| ["CURSOR", cursor]);
+    request(&[words, &["COUNT", &LINES.to_string()], cursor.as_slice().as_flattened()].concat())
 }
 
 /// Reads past balances instead of all lines, so a busy account costs no more than a quiet one.

@@ -39,8 +39,8 @@ const WATCHED: Duration = Duration::from_secs(10);
 const REMEMBERED: Duration = Duration::from_secs(5);
 /// Numbered accounts, and look-ups, that are remembered at the same time.
 const SEARCHES: usize = 48;
-/// Look-ups that run at the same time. The page of a named account needs five.
-const LOOKUPS: usize = 8;
+/// Look-ups that run at the same time. The page of a named account needs seven.
+const LOOKUPS: usize = 10;
 /// The maximum number of servers that the console asks. In a larger bank, it shows the clusters of
 /// the first servers, and the cluster of the server that serves the page.
 pub(super) const SERVERS: usize = 60;

@@ -1,9 +1,10 @@
 //! The searches of the console, and the rights that each of them needs.
 
 use std::collections::BTreeMap;
+use std::str::FromStr;
 
 use super::books::Question;
-use crate::ledger::{Account, Moment, Stamp};
+use crate::ledger::{Account, AccountCursor, HoldCursor, Moment, Request, Stamp};
 use crate::net::connections::login::{Denied, Login};
 use crate::two_phase::Op;
 use crate::types::{AccountId, MAX_KEY_BYTES, TxnId};
@@ -51,10 +52,14 @@ pub(super) enum Malformed {
     Stamp,
     #[error("a key has 1 to {MAX_KEY_BYTES} bytes, and needs the named account that owns it")]
     Key,
+    #[error("a reference has 1 to {} bytes", Request::MAX_REFERENCE_BYTES)]
+    Reference,
+    #[error("a list continues with the cursor of its last page")]
+    Cursor,
     #[error("a statement ends at a stamp, or with a day such as 2026-11-30")]
     Time,
     #[error(
-        "the parameters are account, txn, named, statement, to, curve, owner, key, stamp, books and latest"
+        "the parameters are account, txn, named, statement, to, curve, owner, key, stamp, ref, accounts, prefix, holds, books and latest"
     )]
     Parameter,
 }
@@ -85,9 +90,18 @@ impl Search {
                     Sought::Past(Question::Key(named(owner.ok_or(Malformed::Key)?)?, value.clone()))
                 }
                 "stamp" => Sought::Past(Question::Stamp(value.parse().map_err(|_| Malformed::Stamp)?)),
+                "ref" if (1..=Request::MAX_REFERENCE_BYTES).contains(&value.len()) => {
+                    Sought::Past(Question::Reference(value.clone()))
+                }
+                "ref" => return Err(Malformed::Reference),
+                "accounts" => Sought::Past(Question::Accounts {
+                    prefix: parts.get("prefix").cloned().unwrap_or_default(),
+                    cursor: cursor::<AccountCursor>(value)?,
+                }),
+                "holds" => Sought::Past(Question::Holds { cursor: cursor::<HoldCursor>(value)? }),
                 "books" => Sought::Past(Question::Books),
                 "latest" => Sought::Past(Question::Latest),
-                "to" | "owner" => continue,
+                "to" | "owner" | "prefix" => continue,
                 _ => return Err(Malformed::Parameter),
             });
         }
@@ -108,6 +122,13 @@ impl Search {
             .chain(self.sought.iter().map(op))
             .try_for_each(|op| login.check(&op))
     }
+}
+
+/// Checks the cursor of a list. That of the first page is empty.
+fn cursor<T: FromStr>(text: &str) -> Result<Option<String>, Malformed> {
+    (!text.is_empty())
+        .then(|| text.parse::<T>().map(|_| text.into()).map_err(|_| Malformed::Cursor))
+        .transpose()
 }
 
 /// Decodes bytes such as `%3A`. What is not valid stays as it is.

@@ -176,7 +176,7 @@ fn visitors_see_only_what_they_may_read() {
         check(&format!("{query}alice/EUR"), [true, true, false]);
         check(&format!("{query}bob/EUR"), [true, false, false]);
     }
-    for query in ["books=", "latest=", "stamp=1798236286123-145600000002"] {
+    for query in ["books=", "latest=", "accounts=", "holds=", "ref=x", "stamp=1798236286123-145600000002"] {
         check(query, [true, false, false]);
     }
     for query in ["account=2", "txn=D1-2:7"] {

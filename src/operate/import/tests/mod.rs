@@ -63,7 +63,8 @@ fn adjacent_rows_of_one_account_and_key_are_one_transaction() {
     );
 
     let file = "account,key,from,to,amount,memo\nb/E,k,a/E,b/E,1,\nb/E,k,b/E,c/E,2,m\na/E,k,a/E,b/E,3,\n";
-    let rows: Vec<String> = requests(file, Contents::Transfers).iter().map(|request| rows_of(request, false)).collect();
+    let rows: Vec<String> =
+        requests(file, Contents::Transfers).iter().map(|request| rows_of(request, false)).collect();
     assert_eq!(rows, ["k,a/E,b/E,1,b/E,,m\nk,b/E,c/E,2,b/E,,m\n", "k,a/E,b/E,3,a/E,,\n"]);
 }
 
