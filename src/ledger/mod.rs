@@ -29,7 +29,7 @@ mod entry;
 pub(crate) mod grammar;
 mod invalid;
 pub(crate) mod json;
-mod labels;
+pub(crate) mod labels;
 mod moment;
 mod query;
 pub(crate) mod read;
