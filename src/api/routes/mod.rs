@@ -13,9 +13,9 @@ use crate::api::problem::Problem;
 use crate::api::response::Status;
 use crate::api::{PREFIX, guards, json};
 use crate::ledger::grammar::word::show;
-use crate::ledger::grammar::{self, Command};
 use crate::ledger::read::Read;
-use crate::ledger::{Account, Invalid, Request, Stamp};
+use crate::ledger::{Account, Invalid, Query, Request, Stamp};
+use crate::types::MAX_KEY_BYTES;
 
 /// The fields that every write takes besides its own.
 pub(super) const NOTES: &[&str] = &["memo", "date", "ref"];
@@ -56,6 +56,12 @@ pub(super) enum Plan {
     Write(Arc<Request>),
     Account(Account),
     Read(Box<Read>, View),
+}
+
+impl Plan {
+    fn query(query: Query, view: View) -> Plan {
+        Plan::Read(Read::unlimited(query, None).into(), view)
+    }
 }
 
 type Planned = Result<Plan, Problem>;
@@ -164,22 +170,18 @@ impl Input<'_> {
         }
     }
 
+    /// The account of the path, which has to have lines and keys.
+    fn owner(&self) -> Result<Account, Problem> {
+        let account = self.account()?;
+        if account.is_world() { Err(Invalid::World(account).into()) } else { Ok(account) }
+    }
+
     fn key(&self) -> Result<String, Problem> {
-        self.segment("{key}")
+        let key = self.segment("{key}")?;
+        if key.len() > MAX_KEY_BYTES { Err(Invalid::KeyLength { bytes: key.len() }.into()) } else { Ok(key) }
     }
 
     fn stamp(&self) -> Result<Stamp, Problem> {
         Ok(self.segment("{stamp}")?.parse()?)
-    }
-}
-
-/// Builds a read from the words of RESP, with those `options` that have a value. Its checks and
-/// cursors are therefore the same in both protocols.
-fn read_of(words: &[&str], options: &[(&str, Option<&str>)], view: View) -> Planned {
-    let options = options.iter().filter_map(|(keyword, value)| Some([*keyword, (*value)?])).flatten();
-    let words: Vec<&[u8]> = words.iter().copied().chain(options).map(str::as_bytes).collect();
-    match grammar::parse(&words).transpose()? {
-        Some(Command::Read(read)) => Ok(Plan::Read(read, view)),
-        other => unreachable!("the verb is that of a read, and gave {other:?}"),
     }
 }

@@ -2,42 +2,39 @@
 
 use std::time::Duration;
 
-use super::{Input, Plan, Planned, read_of};
+use super::{Input, Plan, Planned};
 use crate::api::events::EventStream;
 use crate::api::exchange::View;
 use crate::api::fields::Fields;
 use crate::api::list::{Cursor, DEFAULT_LIMIT, EntryPage, MAX_LIMIT};
 use crate::api::problem::Problem;
 use crate::ledger::read::Read;
-use crate::ledger::{Account, Invalid, Moment, Query, Selection, Stamp, Subject};
+use crate::ledger::{AccountCursor, Filter, HoldCursor, Moment, Query, Selection, Stamp, Subject};
 
 const MAX_WAIT_MS: u64 = 300_000;
 
 pub(super) fn statement(input: &Input<'_>) -> Planned {
-    let account = input.account()?;
-    if account.is_world() {
-        return Err(Invalid::World(account).into());
-    }
     let page = entry_page(&input.fields)?;
-    let read = Read::unlimited(Query::Statement { account, selection: page.selection() }, None);
-    Ok(Plan::Read(read.into(), View::Page(page)))
+    Ok(Plan::query(
+        Query::Statement { account: input.owner()?, selection: page.selection() },
+        View::Page(page),
+    ))
 }
 
 pub(super) fn lookup(input: &Input<'_>) -> Planned {
     let page = EntryPage::new(Selection::ALL, MAX_LIMIT);
-    read_of(&["LOOKUP", input.account()?.as_str(), "KEY", &input.key()?], &[], View::Page(page))
+    Ok(Plan::query(Query::Lookup { account: input.owner()?, key: input.key()? }, View::Page(page)))
 }
 
 pub(super) fn find(Input { fields, .. }: &Input<'_>) -> Planned {
     let text = fields.require("ref", Fields::get)?;
     let page = entry_page(fields)?;
-    let read = Read::search(Subject::Reference { text, selection: page.selection() })?;
-    Ok(Plan::Read(read.into(), View::Page(page)))
+    search(Subject::Reference { text, selection: page.selection() }, View::Page(page))
 }
 
 pub(super) fn entry(input: &Input<'_>) -> Planned {
     let stamp = input.stamp()?;
-    Ok(Plan::Read(Read::search(Subject::Entry(stamp))?.into(), View::Entry(stamp)))
+    search(Subject::Entry(stamp), View::Entry(stamp))
 }
 
 pub(super) fn journal(input: &Input<'_>) -> Planned {
@@ -77,44 +74,41 @@ pub(super) fn balances(Input { fields, .. }: &Input<'_>) -> Planned {
             format!("give it 1 to {} times, as in account=alice/EUR&account=bob/EUR", Query::MAX_ACCOUNTS);
         return Err(fields.wrong("account", remedy));
     }
-    Ok(Plan::Read(Read::unlimited(query, None).into(), View::Plain))
+    Ok(Plan::query(query, View::Plain))
 }
 
 pub(super) fn books(Input { fields, .. }: &Input<'_>) -> Planned {
-    read_of(
-        &["BOOKS"],
-        &[("AT", at(fields)?.as_deref()), ("CURRENCY", fields.text("currency")?)],
-        View::Plain,
-    )
+    match filter(fields)? {
+        filter if filter == Filter::default() => Ok(Plan::query(Query::Books, View::Plain)),
+        filter => search(Subject::Books(filter), View::Plain),
+    }
 }
 
 pub(super) fn sum(Input { fields, .. }: &Input<'_>) -> Planned {
-    read_of(
-        &["SUM", "PREFIX", fields.require("prefix", Fields::text)?],
-        &[("AT", at(fields)?.as_deref())],
-        View::Plain,
-    )
+    fields.require("prefix", Fields::text)?;
+    search(Subject::Sum(filter(fields)?), View::Plain)
 }
 
 pub(super) fn accounts(Input { fields, .. }: &Input<'_>) -> Planned {
-    let at = at(fields)?;
-    let options = [
-        ("PREFIX", fields.text("prefix")?),
-        ("CURRENCY", fields.text("currency")?),
-        ("AT", at.as_deref()),
-        ("CURSOR", fields.text("cursor")?),
-    ];
-    read_of(&["ACCOUNTS", "COUNT", &limit(fields)?.to_string()], &options, View::Plain)
+    let cursor = AccountCursor::resume(fields.text("cursor")?, filter(fields)?)?;
+    search(Subject::Accounts { cursor, count: limit(fields)? }, View::Plain)
 }
 
 pub(super) fn holds(Input { fields, .. }: &Input<'_>) -> Planned {
-    let payer: Option<Account> = fields.get("account")?;
-    let options = [("ACCOUNT", payer.as_ref().map(Account::as_str)), ("CURSOR", fields.text("cursor")?)];
-    read_of(&["HOLDS", "COUNT", &limit(fields)?.to_string()], &options, View::Plain)
+    let cursor = HoldCursor::resume(fields.text("cursor")?, fields.get("account")?)?;
+    search(Subject::Holds { cursor, count: limit(fields)? }, View::Plain)
 }
 
-fn at(fields: &Fields<'_>) -> Result<Option<String>, Problem> {
-    Ok(fields.time("at")?.map(|at| at.end().to_string()))
+fn search(subject: Subject, view: View) -> Planned {
+    Ok(Plan::Read(Read::search(subject)?.into(), view))
+}
+
+fn filter(fields: &Fields<'_>) -> Result<Filter, Problem> {
+    Ok(Filter {
+        prefix: fields.get("prefix")?.unwrap_or_default(),
+        currency: fields.get("currency")?,
+        at: fields.time("at")?.map(Moment::end),
+    })
 }
 
 fn limit(fields: &Fields<'_>) -> Result<usize, Problem> {

@@ -1,10 +1,12 @@
 //! The handlers of the routes that change the bank.
 
-use super::{Input, Plan, Planned, read_of};
+use super::{Input, Plan, Planned};
 use crate::api::exchange::View;
 use crate::api::fields::Fields;
 use crate::api::problem::Problem;
-use crate::ledger::{Amount, Date, Direction, Kind, Limit, NamedTransfer, Request};
+use crate::ledger::read::Read;
+use crate::ledger::reversal::Reversal;
+use crate::ledger::{Amount, Direction, Kind, Limit, NamedTransfer, Query, Request};
 use crate::types::MAX_RESERVATION_SECONDS;
 
 pub(super) fn transact(input: &Input<'_>) -> Planned {
@@ -27,26 +29,25 @@ pub(super) fn hold(input: &Input<'_>) -> Planned {
 
 /// The path does not name the receiver, so the request begins with a look-up of its key.
 pub(super) fn post(input: &Input<'_>) -> Planned {
-    let account = input.account()?;
+    let account = input.owner()?;
     let key = input.key()?;
     let amount = input.fields.number("amount")?;
     let mut request = Request::post(&key, &account, &account.world(), amount.unwrap_or(Amount(1)));
     request.transfers.extend(transfers(&input.fields)?);
     let view = View::Posting(complete(input, request)?.into(), amount);
-    read_of(&["LOOKUP", account.as_str(), "KEY", &key], &[], view)
+    Ok(Plan::query(Query::Lookup { account, key }, view))
 }
 
 pub(super) fn reverse(input: &Input<'_>) -> Planned {
     let fields = &input.fields;
-    let stamp = input.stamp()?.to_string();
-    let date = fields.get::<Date>("date")?.map(|date| date.to_string());
-    let words: &[&str] =
-        if fields.flag("force")? { &["REVERSE", &stamp, "FORCE"] } else { &["REVERSE", &stamp] };
-    read_of(
-        words,
-        &[("MEMO", fields.text("memo")?), ("DATE", date.as_deref()), ("REF", fields.text("ref")?)],
-        View::Plain,
-    )
+    let read = Read::reversing(Reversal {
+        stamp: input.stamp()?,
+        is_forced: fields.flag("force")?,
+        memo: fields.get("memo")?.unwrap_or_default(),
+        date: fields.get("date")?,
+        reference: fields.get("ref")?.unwrap_or_default(),
+    })?;
+    Ok(Plan::Read(read.into(), View::Plain))
 }
 
 pub(super) fn open(input: &Input<'_>) -> Planned {
