@@ -43,11 +43,15 @@ impl<'a> Fields<'a> {
     }
 
     pub(super) fn wrong(&self, name: &str, why: impl Display) -> Problem {
-        Problem::malformed(match self.place {
-            Place::Query => format!("parameter {name}: {why}"),
-            Place::Body => format!("field {name}: {why}"),
-            Place::Item(list, index) => format!("field {list}[{index}].{name}: {why}"),
-        })
+        Problem::malformed(format!("{}: {why}", self.place_of(name)))
+    }
+
+    pub(super) fn place_of(&self, name: &str) -> String {
+        match self.place {
+            Place::Query => format!("parameter {name}"),
+            Place::Body => format!("field {name}"),
+            Place::Item(list, index) => format!("field {list}[{index}].{name}"),
+        }
     }
 
     /// Reads a field that must be there, with one of the methods below.

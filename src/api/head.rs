@@ -25,6 +25,7 @@ pub(crate) struct Head {
     pub(super) expects_continue: bool,
     /// Whether the body is declared as JSON without compression.
     pub(super) is_json: bool,
+    /// Whether `Accept` lists an event stream before any JSON.
     pub(super) accepts_events: bool,
     pub(super) host: Option<SmolStr>,
     pub(super) origin: Option<SmolStr>,

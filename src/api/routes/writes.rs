@@ -6,7 +6,7 @@ use crate::api::fields::Fields;
 use crate::api::problem::Problem;
 use crate::ledger::read::Read;
 use crate::ledger::reversal::Reversal;
-use crate::ledger::{Amount, Direction, Kind, Limit, NamedTransfer, Query, Request};
+use crate::ledger::{Amount, Direction, Invalid, Kind, Limit, NamedTransfer, Query, Request};
 use crate::types::MAX_RESERVATION_SECONDS;
 
 pub(super) fn transact(input: &Input<'_>) -> Planned {
@@ -102,9 +102,14 @@ fn transfers(fields: &Fields<'_>) -> Result<Vec<NamedTransfer>, Problem> {
 }
 
 fn transfer(fields: &Fields<'_>) -> Result<NamedTransfer, Problem> {
-    Ok(NamedTransfer {
-        from: fields.require("from", Fields::get)?,
-        to: fields.require("to", Fields::get)?,
-        amount: fields.require("amount", Fields::number)?,
-    })
+    let from = fields.require("from", Fields::get)?;
+    let to = fields.require("to", Fields::get)?;
+    match fields.require("amount", Fields::number)? {
+        // The other mistakes of a transfer name its accounts, but this one needs its place.
+        Amount(0) => {
+            let mistake = Invalid::ZeroAmount;
+            Err(Problem::coded(mistake.word(), format!("{}: {mistake}", fields.place_of("amount"))))
+        }
+        amount => Ok(NamedTransfer { from, to, amount }),
+    }
 }

@@ -133,6 +133,10 @@ fn web_pages_are_kept_out() {
     let passes =
         origins.map(|origin| check_origin(&head(&format!("Host: localhost:1\r\nOrigin: {origin}"))).is_ok());
     assert_eq!(passes, [true, false, false, false]);
+}
+
+#[test]
+fn a_write_has_to_be_declared_as_json() {
     for headers in [
         "",
         "Content-Type: text/plain; application/json\r\n",

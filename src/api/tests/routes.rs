@@ -81,7 +81,7 @@ fn a_mistake_is_named_with_its_place() {
         assert!(refusal(&amount(wrong), WRITE).starts_with("400 ERR field transfers[0].amount: "), "{wrong}");
     }
     for (request, beginning) in [
-        (&*amount("0"), "400 INVALID"),
+        (&*amount("0"), "400 INVALID field transfers[0].amount: "),
         (
             &amount(r#"5,"Fee":1"#),
             "400 ERR field transfers[0].Fee: it is unknown; choose from from, to, amount",
