@@ -118,25 +118,49 @@ fn interop_processes_count_each_transaction_once_and_show_an_outage() {
     browser.until("document.querySelector('#found').textContent.split('11stale: ').length === 4");
 }
 
+fn shows(browser: &mut Browser, selector: &str, text: &str) {
+    let node = format!("document.querySelector('{selector}')");
+    browser.until(&format!("{node}?.checkVisibility() && {node}.textContent.includes({})", json!(text)));
+}
+
+fn click(browser: &mut Browser, selector: &str) {
+    browser.until(&format!("(document.querySelector('{selector}').click(), true)"));
+}
+
+fn the_lists_are_shown(browser: &mut Browser, guest: &mut Guest) {
+    (10..22).for_each(|n| _ = guest.stamp(&format!("OPEN s{n}/USD")));
+    guest.stamp(&format!("DEPOSIT s10/USD {} KEY in", i64::MAX));
+    guest.stamp("HOLD s10/USD s11/USD 1500 KEY card TTL 3600 REF <b>&order DATE 2026-01-31");
+    shows(browser, "#holds", "s10/USD → s11/USD 1,500");
+    shows(browser, "#latest", "2026-01-31");
+    shows(browser, "#accounts", "s10/USD9,223,372,036,854,775,807");
+    shows(browser, "#books", "USD9,223,372,036,854,775,807");
+    click(browser, "#accounts-next");
+    shows(browser, "#accounts tbody tr", "s19/USD");
+    browser.until("(prefix.value = 's2', prefix.dispatchEvent(new Event('input')))");
+    shows(browser, "#accounts tbody tr", "s20/USD");
+    click(browser, "#holds td:last-child a");
+    shows(browser, "#found", "The reference <b>&order");
+    shows(browser, "#found tbody", "holds10/USD");
+    for width in [390, 1280] {
+        let screen = json!({"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": false});
+        browser.call("Emulation.setDeviceMetricsOverride", screen);
+        browser.until(&format!("innerWidth === {width} && books.scrollWidth <= books.clientWidth"));
+    }
+}
+
 /// The account has two lines and the balance 2^53 + 1, and the page shows it.
 fn the_books_are_shown(browser: &mut Browser, bank: &Bank, name: &str) {
     let account = name.parse().expect("a name");
     let withdraw =
         |n| Request::withdraw(&format!("<b>&{n}"), &account, Amount(2)).memo("<img src=x>\r\n\u{202e}");
     let stamps: Vec<_> = (1..=9).map(|n| bank.execute(withdraw(n)).expect("it is covered")).collect();
-    let shows = |browser: &mut Browser, selector: &str, text: &str| {
-        let node = format!("document.querySelector('{selector}')");
-        browser.until(&format!("{node}?.checkVisibility() && {node}.textContent.includes({})", json!(text)));
-    };
-    let click = |browser: &mut Browser, selector: &str| {
-        browser.until(&format!("(document.querySelector('{selector}').click(), true)"));
-    };
-    let newest = "<b>&9<img src=x>\\u000d\n\\u202e-29007199254740975";
+    let newest = "<b>&9<img src=x>\\u000d\n\\u202e-29,007,199,254,740,975";
     shows(browser, "#statement tbody tr", newest);
-    shows(browser, "#curve", "0 to 9007199254740993");
-    shows(browser, "#curve .number", "9007199254740975");
+    shows(browser, "#curve", "0 to 9,007,199,254,740,993");
+    shows(browser, "#curve .number", "9,007,199,254,740,975");
     shows(browser, "#books", "The books add up.");
-    shows(browser, "#books tbody", "EUR90071992547409759007199254740975");
+    shows(browser, "#books tbody", "EUR9,007,199,254,740,9759,007,199,254,740,975");
     shows(browser, "#latest tbody tr", "<b>&9");
     browser.until("document.querySelector('main :is(img, bdi *)') === null");
 
@@ -190,12 +214,13 @@ fn interop_people_see_the_bank_and_find_accounts_and_transactions() {
     guest.stamp(&format!("OPEN {name} LIMIT 5"));
     guest.stamp(&format!("DEPOSIT {name} 9007199254740993 KEY in"));
     let found =
-        search(&mut browser, name, &format!("Account {name} in C1 has the balance 9007199254740993."));
+        search(&mut browser, name, &format!("Account {name} in C1 has the balance 9,007,199,254,740,993."));
     assert!(found.contains("limit: 5"), "{found}");
     let figures = "1 named account, 1 key, 0 reservations; clocks ";
     browser.until(&format!("document.querySelector('.ledger').textContent.startsWith('{figures}')"));
 
     the_books_are_shown(&mut browser, &Bank::connect(&bank.config).expect("a bank"), name);
+    the_lists_are_shown(&mut browser, &mut guest);
 
     admin::ask(&config, NodeId(3), &AdminCommand::Fail).expect("S3 answers");
     browser.until("document.querySelector('#verdict').textContent.includes('S3 is down')");

@@ -61,7 +61,7 @@ fn names_keys_and_memos_survive_an_export_and_an_import() {
         run(&[&["import", "--config", &second.path, &file], flags].concat()).with_code(0);
     };
     import(&["--accounts"], &listed);
-    assert!(transfers.ends_with(",2\n"), "legs are numbered: {transfers}");
+    assert!(transfers.ends_with(",2,\n"), "legs are numbered: {transfers}");
     import(&[], &transfers);
     let unstamped = |all, csv: String| {
         let times = |entry: &Value| ["stamp", "time"].map(|name| entry[name].as_str().expect(name)).join(",");

@@ -23,6 +23,7 @@ mod docs;
 mod examples;
 mod export;
 mod failing_disk;
+mod finding;
 mod founding;
 mod full;
 mod growth;

@@ -16,12 +16,12 @@ use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{LIMIT, Running, eventually, run};
 use crate::typed_requests::script;
 
-fn reply(guest: &mut Guest) -> Value {
+pub fn reply(guest: &mut Guest) -> Value {
     to_json(read_reply(&mut guest.0).expect("a reply"))
 }
 
 /// Arrays and maps become arrays, and all other replies but null become strings.
-fn to_json(reply: Reply) -> Value {
+pub fn to_json(reply: Reply) -> Value {
     match reply {
         Reply::Array(items) => items.into_iter().map(to_json).collect(),
         Reply::Map(pairs) => pairs.into_iter().flat_map(|(key, value)| [key, value]).map(to_json).collect(),
@@ -31,20 +31,20 @@ fn to_json(reply: Reply) -> Value {
 }
 
 /// Sends a request as an array, as libraries do, and returns the reply.
-fn ask(guest: &mut Guest, request: &str) -> Value {
+pub fn ask(guest: &mut Guest, request: &str) -> Value {
     let bulks: Vec<String> =
         request.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
     guest.0.get_mut().write_all(format!("*{}\r\n{}", bulks.len(), bulks.concat()).as_bytes()).expect("room");
     reply(guest)
 }
 
-fn stamps(entries: &Value) -> Vec<Stamp> {
+pub fn stamps(entries: &Value) -> Vec<Stamp> {
     let entries = entries.as_array().unwrap_or_else(|| panic!("no entries: {entries}"));
     entries.iter().map(|entry| entry[0].as_str().and_then(|id| id.parse().ok()).expect("a stamp")).collect()
 }
 
 #[track_caller]
-fn assert_refused(reply: &Value, beginning: &str) {
+pub fn assert_refused(reply: &Value, beginning: &str) {
     assert!(reply.as_str().is_some_and(|text| text.starts_with(beginning)), "{reply}");
 }
 

@@ -27,7 +27,7 @@ fn a_survivor_that_lags_gets_what_the_other_shard_knows() {
     client.execute(Request::deposit("first", &payer, Amount(100))).expect("a deposit");
     all.agree();
     all.stop(6);
-    let order = Request::transfer("order", &payer, &shop, Amount(30)).memo("invoice 7");
+    let order = Request::transfer("order", &payer, &shop, Amount(30)).memo("invoice 7").reference("order-7");
     let stamp = client.execute(order.clone()).expect("a transfer");
     assert_eq!(client.account(&shop).expect("the outcome has arrived").balance, 30);
     drop(client);
@@ -63,6 +63,8 @@ fn a_survivor_that_lags_gets_what_the_other_shard_knows() {
     let lines = client.statement(&payer, Selection::ALL).expect("a statement");
     let last = lines.last().expect("a line");
     assert_eq!((last.stamp, last.memo.as_str(), last.balance), (stamp, "invoice 7", Some(70)));
+    assert_eq!(last.reference(), "order-7");
+    assert_eq!(client.find("order-7", Selection::ALL).map(|found| found.len()), Ok(1));
     let stream = client.journal(Selection::ALL.from(stamp)).expect("the stream");
     assert!(
         stream.iter().map(|entry| entry.kind).eq([EntryKind::Transfer, EntryKind::Restore]),

@@ -1,6 +1,7 @@
 //! Banks with encryption, certificates, users and roles.
 
 mod rights;
+mod searches;
 mod secrets;
 mod users;
 

@@ -74,7 +74,7 @@ fn only_the_true_reversal_has_its_key_and_names_its_original() {
     let reversal = server.reversal(first);
     assert_eq!(reversal.check(), Ok(()));
     let key = reversal.key.as_deref().expect("a key");
-    assert_eq!(key, "KEYHERE", "banks have stored these keys");
+    assert_eq!(key, "~reversal:1TD7HQFpwp5oXna4Z66hzMuuNqSEQnUu", "banks have stored these keys");
     for other in [
         ledger::Request::cancel(key, &own(1)),
         ledger::Request::transfer(key, &own(1), &own(0), Amount(2)),

@@ -12,11 +12,12 @@ fn spellings(arg: Arg) -> Vec<String> {
     match arg {
         Arg::Number("index") => vec!["0".into()],
         Arg::Number(_) => vec!["2".into()],
-        Arg::Text("from" | "account") => vec!["a/EUR".into()],
+        Arg::Text("from" | "account" | "payer") => vec!["a/EUR".into()],
         Arg::Text("to") => vec!["b/EUR".into()],
         Arg::Text("date") => vec!["2026-11-30".into()],
         Arg::Text("stream" | "journal") => vec!["journal".into()],
-        Arg::Text("time" | "start" | "end" | "stamp") => vec!["1798236286123".into()],
+        Arg::Text("time" | "start" | "end" | "stamp") => vec!["1798236286123-145600000002".into()],
+        Arg::Text("code") => vec!["EUR".into()],
         Arg::Text(_) => vec!["D1-2:7".into()],
         Arg::Word(word) => vec![word.into()],
         Arg::After(keyword, value) => product(vec![keyword.into()], spellings(*value)),
@@ -44,10 +45,11 @@ fn every_described_form_is_accepted() {
             let numbered = line.replace("a/EUR", "1").replace("b/EUR", "2");
             let is_accepted = [&line, &numbered].iter().any(|line| parse(&words(line)).is_ok());
             // Only named accounts take these options, and they need a key. A list needs a transfer.
-            let has_options = ["FORCE", "MEMO", "DATE"].iter().any(|option| line.contains(option));
+            let has_options = ["FORCE", "MEMO", "DATE", "REF"].iter().any(|option| line.contains(option));
             let lacks_key = request.name == "transfer" && has_options && !line.contains("KEY");
             let is_empty = request.name == "transact" && !line.contains("b/EUR");
-            assert_eq!(is_accepted, !lacks_key && !is_empty, "{line}");
+            // Only a reply has a valid cursor.
+            assert_eq!(is_accepted, !lacks_key && !is_empty && !line.contains("CURSOR"), "{line}");
         }
     }
 }

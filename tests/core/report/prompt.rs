@@ -371,12 +371,15 @@ fn hints_show_what_is_still_to_be_typed() {
 #[test]
 fn completion_offers_commands_and_servers() {
     let complete = |typed| language().completions(typed);
-    assert_eq!(complete("re"), (0, vec!["recover".into(), "restart".into(), "reshard".into()]));
+    assert_eq!(
+        complete("re"),
+        (0, vec!["recover".into(), "restart".into(), "reshard".into(), "reverse".into()])
+    );
     assert_eq!(complete("printd"), (0, vec!["PrintDatastore".into(), "PrintDB".into()]));
-    assert_eq!(complete("f"), (0, vec!["fail".into(), "freeze".into()]));
-    assert_eq!(complete("").1.len(), 44);
+    assert_eq!(complete("f"), (0, vec!["fail".into(), "freeze".into(), "find".into()]));
+    assert_eq!(complete("").1.len(), 49);
     assert_eq!(complete("statement a/EUR ").1, ["FROM", "TO", "COUNT", "REV", "--json"]);
-    assert_eq!(complete("freeze a/EUR ").1, ["IN", "OUT", "KEY", "MEMO", "DATE"]);
+    assert_eq!(complete("freeze a/EUR ").1, ["IN", "OUT", "KEY", "MEMO", "DATE", "REF"]);
     assert_eq!(complete("transfer a/EUR b/EUR 5 m").1, ["MEMO"]);
     assert_eq!(complete("transfer a/EUR m").1, Vec::<String>::new());
     assert_eq!(complete("help na").1, ["named"]);

@@ -70,8 +70,10 @@ fn the_first_line_and_the_first_key_outlive_three_disks_and_a_restore() {
     let connect = |all: &Processes| Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
     let [payer, payee] =
         ["a", "b"].map(|letter| format!("{}/EUR", letter.repeat(95)).parse::<Account>().expect("a name"));
-    let (bank, deposit) =
-        (connect(&all), Request::deposit("first", &payer, Amount(1_000_000)).memo("the first line"));
+    let (bank, deposit) = (
+        connect(&all),
+        Request::deposit("first", &payer, Amount(1_000_000)).memo("the first line").reference("start"),
+    );
     for account in [&payer, &payee] {
         bank.execute(Request::open(account, Limit::ZERO)).expect("it opens");
     }
@@ -121,6 +123,7 @@ fn the_first_line_and_the_first_key_outlive_three_disks_and_a_restore() {
     );
     assert_eq!(bank.lookup_key(&payer, "first").expect("a key"), lines[1..]);
     assert_eq!(bank.execute(deposit), Ok(first));
+    assert_eq!(bank.find("start", Selection::ALL).expect("an entry")[0].stamp, first);
     let stream = bank.journal(Selection::ALL.after(last)).expect("the stream");
     assert_eq!(
         stream.iter().map(|entry| (entry.kind, entry.backup >= Some(last))).collect::<Vec<_>>(),

@@ -25,11 +25,11 @@ impl Language {
                 let lines = offered.map(|spec| format!("{:width$}  {}", short_usage(spec), spec.brief));
                 stack([Tone::Title.paint(group.title)].into_iter().chain(lines))
             };
-            groups.each_ref().map(section).join("\n\n")
+            groups.each_ref().map(section)
         };
         let [left, right] = COLUMNS.each_ref().map(column);
-        let right = format!("{right}\n{}", request_names());
-        format!("{}\n{NOTES}", side_by_side(&[left, right], "   "))
+        let right = stack(right.into_iter().chain([request_names()]));
+        format!("{}\n{NOTES}", side_by_side(&[left.join("\n\n"), right], "   "))
     }
 }
 
