@@ -35,6 +35,7 @@ use std::collections::BTreeMap;
 pub(super) use accounts::rows_share;
 pub use accounts::{Row, Rows};
 pub(super) use commit::LedgerLock;
+pub(crate) use events::reference_hash;
 pub use events::{Anchor, Details, Event, Events, Line};
 pub(super) use keys::KeyUse;
 pub(crate) use keys::index_hashes;
@@ -43,10 +44,12 @@ pub(super) use look_ahead::Known;
 pub(crate) use lost::Unadoptable;
 pub(super) use plan::{Leg, Refusal};
 pub(super) use reservations::NamedReservation;
+pub(crate) use reservations::OpenHolds;
 
 use crate::bank::ImageError;
 use crate::bank::state_parts::{Part, StateTable};
-use crate::config::Placement;
+use crate::config::rules::RECOVERABLE;
+use crate::config::{Placement, Rules};
 use crate::ledger::{Account, AccountInfo, Stamp};
 use crate::types::ShardId;
 use accounts::Accounts;
@@ -70,12 +73,29 @@ pub struct Ledger {
     reservations: Reservations,
     /// Follows from the locks and the reservations.
     claims: Claims,
+    /// Whether the end of a reservation shows the memo of its `HOLD`. Follows from the rules.
+    passes_memos_on: bool,
 }
 
 impl Ledger {
     pub(super) fn new(placement: Placement, shard: ShardId) -> Ledger {
         let (head, accounts, keys, reservations, claims) = Default::default();
-        Ledger { placement, shard, time: 0, head, forgotten: 0, accounts, keys, reservations, claims }
+        Ledger {
+            placement,
+            shard,
+            time: 0,
+            head,
+            forgotten: 0,
+            accounts,
+            keys,
+            reservations,
+            claims,
+            passes_memos_on: false,
+        }
+    }
+
+    pub(super) fn follow_rules(&mut self, rules: Rules) {
+        self.passes_memos_on = rules.level >= RECOVERABLE;
     }
 
     /// The time of the shard, in nanoseconds since 1970. Every later stamp is above it.
@@ -116,6 +136,10 @@ impl Ledger {
 
     pub fn open_reservations(&self) -> usize {
         self.reservations.table().len()
+    }
+
+    pub(crate) fn open_holds(&self) -> OpenHolds {
+        self.reservations.share()
     }
 
     /// The earliest wall time at which a reservation ends.

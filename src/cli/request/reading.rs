@@ -4,12 +4,10 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use serde_json::{Map, json};
-
 use crate::cli::answer;
 use crate::exit::CommandError;
 use crate::ledger::read::Read;
-use crate::ledger::{Account, Balances, Books, Entry, Reading, Stamp};
+use crate::ledger::{Account, Balances, Books, Entry, Listed, ListedAccount, Reading, Stamp, json};
 use crate::print::layout::{Grid, key_text, stack};
 use crate::two_phase::Op;
 
@@ -26,8 +24,13 @@ pub(super) fn run(
             Reading::Balances(all) => {
                 return Ok(balances(read.query().accounts().unwrap_or(&[]), &all, is_json));
             }
+            Reading::List(part) => match read.collect(part) {
+                Some(page) => return Ok(list(&page, is_json)),
+                None => continue,
+            },
+            Reading::Books(all) if read.query().is_sum() => return Ok(sums(&all, is_json)),
             Reading::Books(all) => return Ok(books(&all, is_json)),
-            Reading::Accounts { .. } => return Err(answer::misplaced()),
+            Reading::Accounts { .. } | Reading::Hidden => return Err(answer::misplaced()),
         };
         let goes_on = read.advance(&page).map_err(|why| CommandError::failure(format!("error: {why}")))?;
         entries.extend(page.entries);
@@ -48,29 +51,55 @@ fn moment(at: Stamp) -> String {
     format!("at {at}, which is {}", at.to_rfc3339())
 }
 
-fn balances(accounts: &[Account], Balances { at, balances }: &Balances, is_json: bool) -> String {
+fn balances(accounts: &[Account], all @ Balances { at, balances }: &Balances, is_json: bool) -> String {
     let pairs = accounts.iter().zip(balances.iter().map(i128::to_string));
     if is_json {
-        let balances: Map<_, _> =
-            pairs.map(|(account, balance)| (account.to_string(), balance.into())).collect();
-        return json!({ "stamp": at.to_string(), "time": at.to_rfc3339(), "balances": balances }).to_string();
+        return json::balances(accounts, all).to_string();
     }
     let mut table = Grid::new(["account", "balance"]).right([1]).bare();
     pairs.for_each(|(account, balance)| table.add([safe(account.as_str()), balance]));
     format!("{table}\n{}", moment(*at))
 }
 
-fn books(Books { at, currencies }: &Books, is_json: bool) -> String {
+fn books(all @ Books { at, currencies }: &Books, is_json: bool) -> String {
     let rows =
         currencies.iter().map(|(name, all)| [name.clone(), all.issued.to_string(), all.held.to_string()]);
     if is_json {
-        let all: Map<_, _> =
-            rows.map(|[name, issued, held]| (name, json!({ "issued": issued, "held": held }))).collect();
-        return json!({ "stamp": at.to_string(), "time": at.to_rfc3339(), "currencies": all }).to_string();
+        return json::books(all).to_string();
     }
     let mut table = Grid::new(["currency", "from world", "in accounts"]).right([1, 2]).bare();
     rows.for_each(|row| table.add(row));
     format!("{table}\n{}", moment(*at))
+}
+
+fn sums(all @ Books { at, currencies }: &Books, is_json: bool) -> String {
+    let rows = currencies.iter().map(|(name, all)| [name.clone(), all.held.to_string()]);
+    if is_json {
+        return json::sums(all).to_string();
+    }
+    let mut table = Grid::new(["currency", "sum"]).right([1]).bare();
+    rows.for_each(|row| table.add(row));
+    format!("{table}\n{}", moment(*at))
+}
+
+fn list(page: &Listed, is_json: bool) -> String {
+    if is_json {
+        return json::list(page).to_string();
+    }
+    let table = match page {
+        Listed::Accounts(accounts, _) => account_table(accounts),
+        Listed::Holds(holds, _) => entry_table(holds),
+    };
+    stack([table].into_iter().chain(page.next().map(|next| format!("more with CURSOR {next}"))))
+}
+
+fn account_table(accounts: &[ListedAccount]) -> String {
+    if accounts.is_empty() {
+        return "no accounts".into();
+    }
+    let mut table = Grid::new(ListedAccount::FIELDS).right([1, 2]).bare();
+    accounts.iter().for_each(|account| table.add(account.texts().map(|text| safe(&text))));
+    table.to_string()
 }
 
 /// Each entry takes two rows or more. Only the lines of an account have a change and a balance.
@@ -117,6 +146,8 @@ fn details(entry: &Entry) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::ledger::{Amount, EntryKind, NamedTransfer};
 

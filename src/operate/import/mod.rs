@@ -11,8 +11,9 @@
 //!   need `FORCE` in the order of stamps.
 //!
 //! Then `dry_run` prints the plan, or the bank gets it: `accounts` looks for missing accounts,
-//! `late_posts` for reservations that have ended, `send` executes the requests, and `repetitions`
-//! compares those that the bank had already.
+//! `late_posts` for reservations that have ended,
+//! `send` executes the requests, `reversals` gives them the new stamps that they refer to, and
+//! `repetitions` compares those that the bank had already.
 
 mod accounts;
 mod amount;
@@ -29,6 +30,7 @@ mod proposal;
 mod reading;
 mod repetitions;
 mod requests;
+mod reversals;
 mod send;
 mod source;
 mod survey;
@@ -53,6 +55,7 @@ pub use layout::{Decimals, Layout, Renamed, parse_currency};
 use mistake::Mistakes;
 use plan::{Contents, Plan, Step};
 use repetitions::Comparison;
+use reversals::Originals;
 use send::Tally;
 use source::Source;
 
@@ -119,13 +122,17 @@ fn execute(bank: &Bank, plan: &mut Plan, args: &ImportArgs) -> Result<Tally, Com
     late_posts::find(bank, plan, args).or_usage(UNREADABLE)?;
     accounts::prepare(bank, &plan.needed_accounts(), args)?;
     let mut comparison = Comparison::new(bank.with_timeout(CHECK_TIMEOUT));
+    let mut originals = Originals::of(plan);
     let tally = send::send(plan, args.keeps_going, &interrupt_or_exit()?, |steps: &[Step]| {
-        let requests = steps.iter().map(|step| step.request.clone());
-        let results = match args.keeps_going {
-            true if plan.contents == Contents::Journal => bank.execute_until_denied(requests),
-            true => bank.execute_in_order(requests),
-            false => bank.execute_until_refused(requests),
-        };
+        let results = originals.execute(
+            steps,
+            |error| args.keeps_going && send::may_pass(plan, error),
+            |requests| match args.keeps_going {
+                true if plan.contents == Contents::Journal => bank.execute_until_denied(requests),
+                true => bank.execute_in_order(requests),
+                false => bank.execute_until_refused(requests),
+            },
+        );
         comparison.add(steps, &results);
         results
     });

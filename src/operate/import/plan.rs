@@ -59,6 +59,9 @@ pub(super) struct Plan {
     /// For a journal: its posts, and the lines of those that have to become transfers.
     pub posts: Vec<Post>,
     pub late_posts: HashSet<usize>,
+    /// For a journal: the stamps of the entries that its steps reverse.
+    pub reversed: Vec<Stamp>,
+    pub has_references: bool,
     /// Each step behind its length.
     file: BufWriter<File>,
     encoded: Vec<u8>,
@@ -80,6 +83,8 @@ impl Plan {
             expiries: HashMap::new(),
             posts: Vec::new(),
             late_posts: HashSet::new(),
+            reversed: Vec::new(),
+            has_references: false,
             file: BufWriter::with_capacity(BUFFER_BYTES, tempfile::tempfile()?),
             encoded: Vec::new(),
             written: 0,
@@ -107,6 +112,8 @@ impl Plan {
             // The receiver of a reservation need not exist.
             _ => mention(&request.account, Some(*line)),
         }
+        self.reversed.extend(request.labels.reverses());
+        self.has_references |= !request.labels.reference().is_empty();
         self.encoded.clear();
         codec::encode(step, &mut self.encoded);
         self.written += 1;

@@ -42,8 +42,7 @@ impl fmt::Display for Tally {
 }
 
 /// Passes the steps to `execute`, until an interrupt or an error. With `keeps_going`, a refusal is
-/// only listed. A journal still stops at a missing right, because the next run would put an old
-/// limit over a newer one.
+/// only listed.
 pub(super) fn send(
     plan: &Plan,
     keeps_going: bool,
@@ -62,10 +61,6 @@ pub(super) fn send(
     let mut tally = Tally { repeated: plan.known(), ..Tally::default() };
     let mut window = Window::new(if keeps_going { FIRST_PIPELINED_CHUNK } else { FIRST_CHUNK }, FULL_CHUNK);
     let mut may_advise = !keeps_going;
-    let may_pass = |error: &Error| match error {
-        Error::Denied(_) => plan.contents != Contents::Journal,
-        _ => matches!(error, Error::Declined { .. }),
-    };
     while let chunk @ [first, ..] = steps.next_chunk(window.size()).map_err(CommandError::failure)? {
         if !interrupt.is_empty() {
             let interrupted = (Exit::Interrupted, "interrupted".into(), "to continue");
@@ -79,7 +74,7 @@ pub(super) fn send(
             match result {
                 Ok(executed) if executed.is_repeated => tally.repeated += 1,
                 Ok(_) => tally.new += 1,
-                Err(error) if keeps_going && may_pass(&error) => {
+                Err(error) if keeps_going && may_pass(plan, &error) => {
                     tally.refused += 1;
                     refusals.push(format!("refused: line {}: {}", step.line, explain(&error).1));
                 }
@@ -119,6 +114,15 @@ pub(super) fn send(
         )));
     }
     Ok(tally)
+}
+
+/// Whether `--keep-going` goes on after this error. A journal stops at a missing right, because the
+/// next run would put an old limit over a newer one.
+pub(super) fn may_pass(plan: &Plan, error: &Error) -> bool {
+    match error {
+        Error::Denied(_) => plan.contents != Contents::Journal,
+        _ => matches!(error, Error::Declined { .. }),
+    }
 }
 
 /// The exit code for an error, its cause, and the condition for another run.
