@@ -155,7 +155,7 @@ impl Run {
         list.get(list.len().saturating_sub(1 + back)).cloned()
     }
 
-    /// Repeats a request, cancels its key, uses that key for something else, or reverses it.
+    /// Repeats a request, cancels its key, uses that key for something else, or reverses a payment.
     fn come_back(&mut self) -> Option<Request> {
         let earlier = self.earlier_request()?;
         let account = &earlier.account;
@@ -164,18 +164,22 @@ impl Run {
             (1, Some(key)) => Request::deposit(key, account, self.any_amount()),
             // The same key of another account is another key.
             (2, Some(key)) => Request::withdraw(key, &self.any_named(account.currency()), self.any_amount()),
-            (3 | 4, _) => self.reversal_of(&earlier).unwrap_or(earlier),
+            (3 | 4, _) => self.reversal().unwrap_or(earlier),
             _ => earlier,
         })
     }
 
-    /// The reversal of the payment under the key of a request, if one has taken effect.
-    fn reversal_of(&self, request: &Request) -> Option<Request> {
-        let checker = Some(&self.world.checker).filter(|checker| checker.lowest_level() >= RECOVERABLE)?;
-        let has_paid = |other: &Request| {
-            other.kind.pays() && (&other.account, &other.key) == (&request.account, &request.key)
-        };
-        let event = checker.events.iter().find(|event| has_paid(&event.request))?;
+    /// The reversal of one of the latest payments that have taken effect.
+    fn reversal(&mut self) -> Option<Request> {
+        if self.world.checker.lowest_level() < RECOVERABLE {
+            return None;
+        }
+        let back = self.below(RECENT) as usize;
+        let payments = self.world.checker.events.iter().rev().filter(|event| event.request.kind.pays());
+        // Pipelines have accounts of their own, whose balances they predict.
+        let is_own =
+            |request: &Request| self.ledger.requests.iter().any(|own| own.account == request.account);
+        let event = payments.filter(|event| is_own(&event.request)).take(1 + back).last()?;
         let Request { account, key, transfers, .. } = self.world.submitted(&event.request.memo)?;
         let entry = Entry {
             account: Some(account),
