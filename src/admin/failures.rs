@@ -44,7 +44,7 @@ impl Failures {
     pub fn count(&mut self, op: &Op, outcome: &Outcome) {
         let other = |place: usize| Reason::ALL.len() + place;
         let counter = match outcome {
-            Outcome::Committed | Outcome::Stamped(_) => return,
+            Outcome::Committed | Outcome::Stamped(_) | Outcome::Repeated(_) | Outcome::Skipped => return,
             _ if !op.is_transaction() => return,
             Outcome::Declined(decline) => &mut self.aborted[place_of(decline.cause)],
             Outcome::NotReserved if op.intent().is_some_and(Intent::takes_key) => {
@@ -114,5 +114,14 @@ mod tests {
         let mut later = failures;
         later.add(&failures);
         assert_eq!((later.since(&failures), failures.since(&later)), (Some(failures), None));
+    }
+
+    #[test]
+    fn a_repetition_and_a_skipped_request_are_no_failures() {
+        let op = Op::ledger(crate::ledger::Request::close(&"a/EUR".parse().expect("a name")));
+        let mut failures = Failures::default();
+        failures.count(&op, &Outcome::Repeated(crate::ledger::Stamp::ZERO));
+        failures.count(&op, &Outcome::Skipped);
+        assert_eq!(failures, Failures::default());
     }
 }

@@ -130,7 +130,9 @@ impl Exchange {
             Reading::Balances(all) => json::balances(read.query().accounts().unwrap_or_default(), &all),
             Reading::Books(books) if read.query().is_sum() => json::sums(&books),
             Reading::Books(books) => json::books(&books),
-            Reading::Accounts { .. } | Reading::Hidden => unreachable!("no such question was asked"),
+            Reading::Accounts { .. } | Reading::Hidden | Reading::Partial(..) => {
+                unreachable!("no such question was asked")
+            }
         };
         Some(self.respond(&object.to_string()))
     }

@@ -12,14 +12,15 @@ pub(super) const MAX_LIMIT: usize = 1000;
 /// The size from which a page takes no further entry.
 const FULL_BYTES: usize = 1024 * 1024;
 
-/// The range and the order of the entries that a list still has. Every server can continue it.
+/// The range and the order of the entries that a list still has, and a hash of its subject. Every
+/// server can continue it.
 #[derive(Clone, Copy)]
-pub(super) struct Cursor(pub Selection);
+pub(super) struct Cursor(pub Selection, pub u32);
 
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Selection { from, to, is_reversed, .. } = self.0;
-        write!(f, "{}.{from}.{to}", if is_reversed { "desc" } else { "asc" })
+        write!(f, "{}.{from}.{to}.{}", if is_reversed { "desc" } else { "asc" }, self.1)
     }
 }
 
@@ -29,22 +30,20 @@ impl FromStr for Cursor {
     fn from_str(text: &str) -> Result<Cursor, &'static str> {
         const WRONG: &str =
             "it is not a cursor of this list; pass the value of next unchanged, or none for the first page";
-        let [order @ ("asc" | "desc"), from, to] = text.split('.').collect::<Vec<_>>()[..] else {
+        let [order @ ("asc" | "desc"), from, to, list] = text.split('.').collect::<Vec<_>>()[..] else {
             return Err(WRONG);
         };
         let stamp = |text: &str| text.parse().ok().filter(|stamp| *stamp <= Stamp::MAX).ok_or(WRONG);
-        Ok(Cursor(Selection {
-            from: stamp(from)?,
-            to: stamp(to)?,
-            is_reversed: order == "desc",
-            ..Selection::ALL
-        }))
+        Ok(Cursor(
+            Selection { from: stamp(from)?, to: stamp(to)?, is_reversed: order == "desc", ..Selection::ALL },
+            list.parse().map_err(|_| WRONG)?,
+        ))
     }
 }
 
 /// The entries of one page so far, as JSON.
 pub(super) struct EntryPage {
-    range: Selection,
+    start: Cursor,
     limit: usize,
     entries: Vec<String>,
     bytes: usize,
@@ -52,25 +51,24 @@ pub(super) struct EntryPage {
 }
 
 impl EntryPage {
-    pub(super) fn new(range: Selection, limit: usize) -> EntryPage {
-        EntryPage { range, limit, entries: Vec::new(), bytes: 0, next: None }
+    pub(super) fn new(start: Cursor, limit: usize) -> EntryPage {
+        EntryPage { start, limit, entries: Vec::new(), bytes: 0, next: None }
     }
 
     /// The entries to ask for. One more than the limit shows whether another page follows.
     pub(super) fn selection(&self) -> Selection {
-        self.range.count(self.limit + 1)
+        self.start.0.count(self.limit + 1)
     }
 
     /// Adds as many entries as fit. Returns whether all did.
     pub(super) fn add(&mut self, entries: &[Entry]) -> bool {
         for entry in entries {
             if self.entries.len() == self.limit || self.bytes >= FULL_BYTES {
-                let range = self.range;
-                self.next = Some(Cursor(if range.is_reversed {
-                    range.to(entry.stamp)
-                } else {
-                    range.from(entry.stamp)
-                }));
+                let Cursor(range, list) = self.start;
+                self.next = Some(Cursor(
+                    if range.is_reversed { range.to(entry.stamp) } else { range.from(entry.stamp) },
+                    list,
+                ));
                 return false;
             }
             let text = entry.to_json().to_string();

@@ -205,16 +205,34 @@ impl<'a, D: Disk> Ordered<'a, D> {
     /// Whether the transaction with this key undoes the entry with that stamp (L8). Both have the
     /// same participants.
     fn is_reversal(&mut self, key: &str, original: Stamp) -> Result<bool, Doubt> {
-        let start = self.start_of(original.nanos())?;
-        let mut is_reversal = false;
-        self.look_ahead(Track::All, (start, original), |event, _| {
-            let Some(request) = event.entry.filter(|_| event.stamp == original) else {
-                return Some(original);
-            };
-            is_reversal = reversal::is_key_of(key, &event.to_entry(None)?, request.is_whole());
+        self.inspect(original, |event| {
+            Some(reversal::is_key_of(key, &event.to_entry(None)?, event.entry?.is_whole()))
+        })
+    }
+
+    /// The hash of the request with this stamp, if the shard has only some of its transfers.
+    pub(super) fn hash_if_partial(&mut self, stamp: Stamp) -> Result<Option<u128>, Doubt> {
+        self.inspect(stamp, |event| {
+            event.entry.map(|request| (!request.is_whole()).then(|| request.contents()))
+        })
+    }
+
+    /// Looks at the event of the request with this stamp. `look` returns `None` if it is malformed.
+    fn inspect<T: Default>(
+        &mut self,
+        stamp: Stamp,
+        look: impl Fn(&Event<'_>) -> Option<T>,
+    ) -> Result<T, Doubt> {
+        let start = self.start_of(stamp.nanos())?;
+        let mut found = T::default();
+        self.look_ahead(Track::All, (start, stamp), |event, _| {
+            if event.stamp != stamp || event.entry.is_none() {
+                return Some(stamp);
+            }
+            found = look(event)?;
             Some(Stamp::ZERO)
         })?;
-        Ok(is_reversal)
+        Ok(found)
     }
 
     /// The first entries of a selection. The track is settled up to `settled`.

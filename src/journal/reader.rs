@@ -193,7 +193,12 @@ fn search<D: Disk>(
         }
         // The coordinator applies the scope, once it has the transfers of all shards.
         Subject::Entry(stamp) | Subject::Original(stamp) => {
-            Reading::Page(journal.page(Track::All, Selection::ALL.from(*stamp).to(*stamp), task.at)?)
+            let page = journal.page(Track::All, Selection::ALL.from(*stamp).to(*stamp), task.at)?;
+            let needs_all = matches!(subject, Subject::Original(_)) && !page.entries.is_empty();
+            match if needs_all { journal.hash_if_partial(*stamp)? } else { None } {
+                Some(hash) => Reading::Partial(page, hash),
+                None => Reading::Page(page),
+            }
         }
     })
 }

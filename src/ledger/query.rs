@@ -324,13 +324,15 @@ pub enum Reading {
     List(List),
     /// The scope does not cover all transfers of a [`Subject::Original`].
     Hidden,
+    /// A [`Subject::Original`] that lacks transfers, with the hash of its whole request.
+    Partial(Page, u128),
 }
 
 impl Reading {
     /// The stamp up to which the accounts of the answer were settled.
     pub(crate) fn at(&self) -> Stamp {
         match self {
-            Reading::Page(page) => page.settled,
+            Reading::Page(page) | Reading::Partial(page, _) => page.settled,
             Reading::Balances(Balances { at, .. })
             | Reading::Books(Books { at, .. })
             | Reading::Accounts { at, .. }

@@ -43,6 +43,10 @@ pub(crate) enum Irreversible {
     MovesNoMoney(EntryKind),
     #[error("a part of this entry concerns only the accounts of other users; nothing was done")]
     Hidden,
+    #[error(
+        "a recovery has lost a part of this entry; nothing was done: settle it by hand, under the key settles:{0}"
+    )]
+    Partial(Stamp),
 }
 
 impl Irreversible {
@@ -50,7 +54,7 @@ impl Irreversible {
     pub(crate) fn word(self) -> &'static str {
         match self {
             Irreversible::NoEntry(_) => "NOENTRY",
-            Irreversible::MovesNoMoney(_) => "INVALID",
+            Irreversible::MovesNoMoney(_) | Irreversible::Partial(_) => "INVALID",
             Irreversible::Hidden => "NOPERM",
         }
     }
@@ -69,7 +73,11 @@ impl Reversal {
 
     /// The transaction, given the answer to [`Subject::Original`](super::Subject::Original).
     pub(crate) fn request(&self, original: &Reading) -> Result<Request, Irreversible> {
-        let Reading::Page(page) = original else { return Err(Irreversible::Hidden) };
+        let page = match original {
+            Reading::Page(page) => page,
+            Reading::Partial(..) => return Err(Irreversible::Partial(self.stamp)),
+            _ => return Err(Irreversible::Hidden),
+        };
         let entry = page.entries.first().ok_or(Irreversible::NoEntry(self.stamp))?;
         let request = undo(entry).ok_or(Irreversible::MovesNoMoney(entry.kind))?;
         let reference = if self.reference.is_empty() { entry.reference() } else { &self.reference };

@@ -164,6 +164,11 @@ impl Coordinator {
         self.pipelines.0.reserve(pipeline, op)
     }
 
+    /// Skips the operations that have not started in the pipeline of a reserved place.
+    pub(crate) fn stop_pipeline(&mut self, place: Place) {
+        self.pipelines.0.stop(place);
+    }
+
     pub(crate) fn release(&mut self, place: Place) {
         self.dormant = false;
         self.pipelines.0.release(place);
@@ -267,7 +272,7 @@ impl Coordinator {
 
     /// Submits the operations whose predecessors are all answered.
     pub(super) fn start_free(&mut self, now: Time, out: &mut Output) {
-        while let Some((tag, held)) = self.pipelines.0.next_free(out) {
+        while let Some((tag, held)) = self.pipelines.0.next_free(&self.links, out) {
             match held {
                 Held::Op(op) => self.submit(now, tag, op, out),
                 Held::Txn(txn) => self.check_accounts_exist(now, tag, Work::Txn(txn), out),

@@ -258,7 +258,7 @@ fn older_rules_refuse_the_new_requests_and_their_entries_can_be_reversed_later()
         "SUM PREFIX a",
         "FIND x",
         "BOOKS AT 0",
-        "OPEN c/EUR REF x",
+        "OPEN c/EUR REF x\r\nOPEN c/EUR",
         &format!("REVERSE {paid}"),
     ];
     let mut guests = requests.map(|_| Guest::of(&all, 2));
@@ -266,6 +266,8 @@ fn older_rules_refuse_the_new_requests_and_their_entries_can_be_reversed_later()
     for guest in &mut guests {
         assert_refused(&reply(guest), "-ERR a cluster still follows the rules of an older release");
     }
+    let behind = reply(&mut guests[5]);
+    assert!(behind.as_str().is_some_and(|text| text.parse::<Stamp>().is_ok()), "{behind}");
     assert_eq!(ask(&mut guest, "BOOKS")[1], json!([["EUR", "12", "12"]]));
     for server in 1..=6 {
         all.stop(server);

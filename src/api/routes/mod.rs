@@ -34,7 +34,11 @@ pub(super) static ROUTES: [Route; 23] = [
     post("/accounts/{name}/{currency}/freeze", &["direction"], writes::freeze),
     post("/accounts/{name}/{currency}/unfreeze", &[], writes::unfreeze),
     post("/accounts/{name}/{currency}/close", &[], writes::close),
-    post("/accounts/{name}/{currency}/holds/{key}/post", &["amount", "transfers"], writes::post),
+    post(
+        "/accounts/{name}/{currency}/holds/{key}/post",
+        &["from", "to", "amount", "transfers"],
+        writes::post,
+    ),
     post("/accounts/{name}/{currency}/holds/{key}/void", &[], writes::void),
     get("/accounts/{name}/{currency}/keys/{key}", &[], reads::lookup),
     post("/accounts/{name}/{currency}/keys/{key}/cancel", &[], writes::cancel),

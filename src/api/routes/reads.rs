@@ -8,13 +8,14 @@ use crate::api::exchange::View;
 use crate::api::fields::Fields;
 use crate::api::list::{Cursor, DEFAULT_LIMIT, EntryPage, MAX_LIMIT};
 use crate::api::problem::Problem;
+use crate::hash::crc32c::crc32c;
 use crate::ledger::read::Read;
 use crate::ledger::{AccountCursor, Filter, HoldCursor, Moment, Query, Selection, Stamp, Subject};
 
 const MAX_WAIT_MS: u64 = 300_000;
 
 pub(super) fn statement(input: &Input<'_>) -> Planned {
-    let page = entry_page(&input.fields)?;
+    let page = entry_page(&input.fields, input.owner()?.as_str())?;
     Ok(Plan::query(
         Query::Statement { account: input.owner()?, selection: page.selection() },
         View::Page(page),
@@ -22,13 +23,13 @@ pub(super) fn statement(input: &Input<'_>) -> Planned {
 }
 
 pub(super) fn lookup(input: &Input<'_>) -> Planned {
-    let page = EntryPage::new(Selection::ALL, MAX_LIMIT);
+    let page = EntryPage::new(Cursor(Selection::ALL, 0), MAX_LIMIT);
     Ok(Plan::query(Query::Lookup { account: input.owner()?, key: input.key()? }, View::Page(page)))
 }
 
 pub(super) fn find(Input { fields, .. }: &Input<'_>) -> Planned {
     let text = fields.require("ref", Fields::get)?;
-    let page = entry_page(fields)?;
+    let page = entry_page(fields, &format!("ref={text}"))?;
     search(Subject::Reference { text, selection: page.selection() }, View::Page(page))
 }
 
@@ -41,7 +42,12 @@ pub(super) fn journal(input: &Input<'_>) -> Planned {
     if input.head.accepts_events && input.head.method == "GET" {
         return events(input);
     }
-    let page = entry_page(&input.fields)?;
+    if input.head.last_event_id.is_some() {
+        return Err(Problem::malformed(
+            "header Last-Event-ID: only an event stream takes it; use after, or send Accept: text/event-stream",
+        ));
+    }
+    let page = entry_page(&input.fields, "")?;
     let wait = input.fields.within("wait", 0..=MAX_WAIT_MS, "milliseconds")?.filter(|ms| *ms > 0);
     if wait.is_some() && page.selection().is_reversed {
         return Err(input
@@ -122,15 +128,25 @@ fn start(fields: &Fields<'_>) -> Result<Stamp, Problem> {
 }
 
 /// An empty page for the entries that lie both in the range of the parameters and in the cursor's.
-fn entry_page(fields: &Fields<'_>) -> Result<EntryPage, Problem> {
+/// `subject` tells this list from others.
+fn entry_page(fields: &Fields<'_>, subject: &str) -> Result<EntryPage, Problem> {
     let is_reversed = fields.choice("order", &["asc", "desc"])?.map(|order| order == "desc");
     let all = Selection { is_reversed: is_reversed.unwrap_or(false), ..Selection::ALL };
-    let Cursor(rest) = fields.get("cursor")?.unwrap_or(Cursor(all));
+    let list = crc32c(subject.as_bytes());
+    let Cursor(rest, continued) = fields.get("cursor")?.unwrap_or(Cursor(all, list));
+    if continued != list {
+        return Err(
+            fields.wrong("cursor", "it continues another list; keep the path and ref of the first page")
+        );
+    }
     if is_reversed.is_some_and(|is_reversed| is_reversed != rest.is_reversed) {
         return Err(
             fields.wrong("order", "the cursor continues a list in the other order; leave one of the two out")
         );
     }
     let end = fields.time("to")?.map_or(Stamp::MAX, Moment::end);
-    Ok(EntryPage::new(rest.from(rest.from.max(start(fields)?)).to(rest.to.min(end)), limit(fields)?))
+    Ok(EntryPage::new(
+        Cursor(rest.from(rest.from.max(start(fields)?)).to(rest.to.min(end)), list),
+        limit(fields)?,
+    ))
 }

@@ -27,10 +27,21 @@ pub(super) fn hold(input: &Input<'_>) -> Planned {
     keyed(input, Request::single(Kind::Hold { seconds }, transfer(&input.fields)?))
 }
 
-/// The path does not name the receiver, so the request begins with a look-up of its key.
+/// Unless the body names both accounts, the request begins with a look-up of its key.
 pub(super) fn post(input: &Input<'_>) -> Planned {
     let account = input.owner()?;
     let key = input.key()?;
+    if input.fields.has("from") || input.fields.has("to") {
+        let mut request = Request::single(Kind::Post, transfer(&input.fields)?).key(&key);
+        if request.account != account {
+            return Err(input.fields.wrong(
+                "from",
+                format!("such a hold belongs to {}; name that account in the path", request.account),
+            ));
+        }
+        request.transfers.extend(transfers(&input.fields)?);
+        return write(input, request);
+    }
     let amount = input.fields.number("amount")?;
     let mut request = Request::post(&key, &account, &account.world(), amount.unwrap_or(Amount(1)));
     request.transfers.extend(transfers(&input.fields)?);

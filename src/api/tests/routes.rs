@@ -32,6 +32,10 @@ fn a_request_means_the_same_as_in_resp() {
         ),
         ("POST /accounts/a/EUR/close {}", "CLOSE a/EUR KEY k"),
         ("POST /accounts/a/EUR/holds/h%2F1/void", "VOID a/EUR KEY h/1"),
+        (
+            r#"POST /accounts/a/EUR/holds/h/post {"from":"world/EUR","to":"a/EUR","amount":5}"#,
+            "POST world/EUR a/EUR 5 KEY h",
+        ),
         ("POST /accounts/a/EUR/keys/c/cancel", "CANCEL a/EUR KEY c"),
         (
             r#"POST /holds {"from":"a/EUR","to":"b/EUR","amount":9223372036854775807,"ttl":60}"#,
@@ -106,7 +110,15 @@ fn a_mistake_is_named_with_its_place() {
         ("GET /balances", "400 ERR parameter account: "),
         ("GET /journal?limit=1001", "400 ERR parameter limit: write 1 to 1000"),
         ("GET /journal?order=desc&wait=1", "400 ERR parameter wait: "),
-        (&format!("GET /journal?order=desc&cursor=asc.{STAMP}.{STAMP}"), "400 ERR parameter order: "),
+        (&format!("GET /journal?order=desc&cursor=asc.{STAMP}.{STAMP}.0"), "400 ERR parameter order: "),
+        (
+            &format!("GET /transactions?ref=r&cursor=asc.{STAMP}.{STAMP}.0"),
+            "400 ERR parameter cursor: it continues another",
+        ),
+        (
+            r#"POST /accounts/a/EUR/holds/h/post {"from":"b/EUR","to":"a/EUR","amount":1}"#,
+            "400 ERR field from: ",
+        ),
     ] {
         let said = refusal(request, WRITE);
         assert!(said.starts_with(beginning), "{request:.80}: {said}");
@@ -140,4 +152,12 @@ fn no_field_or_parameter_is_ignored() {
             assert!(said.starts_with("400") && said.contains(&format!(" {name}: ")), "{path}{rest}: {said}");
         }
     }
+}
+
+#[test]
+fn a_list_does_not_ignore_the_id_of_an_event() {
+    assert!(
+        refusal("GET /journal", &format!("Last-Event-ID: {STAMP}\r\n"))
+            .starts_with("400 ERR header Last-Event-ID")
+    );
 }

@@ -105,10 +105,7 @@ impl Bank {
         self.notes.restore(&part)?;
         match part {
             Part::Trail(trail) => self.trail = trail,
-            Part::Rules(rules) => {
-                self.rules = rules;
-                self.ledger.follow_rules(rules);
-            }
+            Part::Rules(rules) => self.rules = rules,
             Part::Member(server, member) => _ = self.members.insert(server, member),
             Part::Users(records) => _ = self.users.merge(&records),
             Part::Lock(id, record) => self.restore_lock(id, self.plain_lock(record))?,

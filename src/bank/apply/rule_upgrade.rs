@@ -46,7 +46,6 @@ impl Bank {
             self.make_debits();
         }
         self.rules = rules;
-        self.ledger.follow_rules(rules);
         Status::Done
     }
 

@@ -22,8 +22,8 @@ use super::ledger::{StampRecord, set_length};
 use crate::bank::varint::{self, Writer};
 use crate::hash::sha256;
 use crate::ledger::{
-    Account, Amount, Date, Direction, Kind, Labels, Limit, NamedTransfer, Request, Stamp, currency_of,
-    is_world,
+    Account, Amount, Date, Direction, Entry, EntryKind, Kind, Labels, Limit, NamedTransfer, Request, Stamp,
+    currency_of, is_world,
 };
 use crate::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 
@@ -380,6 +380,12 @@ fn hash_list<'a>(kind: Kind, is_forced: bool, transfers: impl Iterator<Item = En
     let mut all = Vec::new();
     transfers.for_each(|transfer| transfer.put(&mut all, false));
     hash_request(kind, is_forced, &all)
+}
+
+/// The [hash](LedgerEntry::contents) that a list has if the entry of its payment is whole.
+pub(crate) fn hash_of_payment(entry: &Entry) -> u128 {
+    let kind = if entry.kind == EntryKind::Post { Kind::Post } else { Kind::Transfer };
+    hash_list(kind, entry.is_forced, (0..).zip(&entry.transfers).map(EntryTransfer::of))
 }
 
 /// Turns the entry with which these bytes begin into a [dry run](LedgerEntry::is_dry_run).

@@ -35,7 +35,7 @@ use crate::types::{
 
 pub use encode::*;
 pub use entry::{EntryTransfer, LedgerEntry, put_entry};
-pub(crate) use entry::{MAX_SINGLE_ENTRY_BYTES, entry_bytes, put_joined_entry, set_dry_run};
+pub(crate) use entry::{MAX_SINGLE_ENTRY_BYTES, entry_bytes, hash_of_payment, put_joined_entry, set_dry_run};
 pub(crate) use guards::require_outcomes;
 pub use guards::{Guard, GuardBlock};
 pub(crate) use ledger::ledger_bytes;

@@ -117,7 +117,7 @@ impl Ledger {
                 details.held_reference =
                     reference_hash(hold.reference).filter(|_| entry.reference.is_empty());
                 details.has_held_memo =
-                    self.passes_memos_on && entry.memo.is_empty() && !hold.memo.is_empty();
+                    !hold.reference.is_empty() && entry.memo.is_empty() && !hold.memo.is_empty();
                 hash = end_of(hash);
             }
             let purpose = Purpose::of(entry.kind);

@@ -84,8 +84,8 @@ pub struct Details {
     /// For a `POST` or `VOID` without a reference: the [hash](reference_hash) of that of its
     /// `HOLD`.
     pub held_reference: Option<u64>,
-    /// Whether a `POST` or `VOID` without a memo shows that of its `HOLD`. Those from before level
-    /// 6 do not, because an answer about the past never changes (J4).
+    /// Whether a `POST` or `VOID` without a memo shows that of its `HOLD`. Only one with a
+    /// reference passes it on, so the requests of earlier releases keep their entries.
     pub has_held_memo: bool,
 }
 
@@ -246,7 +246,9 @@ impl<'a> Event<'a> {
         let account = |name| Account::from_bytes(name).ok();
         let text = |bytes| str::from_utf8(bytes).ok().map(String::from);
         (entry.account, entry.key) = (Some(account(request.account)?), text(request.key)?);
-        entry.memo = text(request.memo)?;
+        if kind != EntryKind::Expire || !request.reference.is_empty() {
+            entry.memo = text(request.memo)?;
+        }
         entry.annex.labels = request.labels()?;
         // Nobody has asked for an expiry.
         if kind != EntryKind::Expire {

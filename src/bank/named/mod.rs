@@ -48,8 +48,7 @@ pub(crate) use reservations::OpenHolds;
 
 use crate::bank::ImageError;
 use crate::bank::state_parts::{Part, StateTable};
-use crate::config::rules::RECOVERABLE;
-use crate::config::{Placement, Rules};
+use crate::config::Placement;
 use crate::ledger::{Account, AccountInfo, Stamp};
 use crate::types::ShardId;
 use accounts::Accounts;
@@ -73,29 +72,12 @@ pub struct Ledger {
     reservations: Reservations,
     /// Follows from the locks and the reservations.
     claims: Claims,
-    /// Whether the end of a reservation shows the memo of its `HOLD`. Follows from the rules.
-    passes_memos_on: bool,
 }
 
 impl Ledger {
     pub(super) fn new(placement: Placement, shard: ShardId) -> Ledger {
         let (head, accounts, keys, reservations, claims) = Default::default();
-        Ledger {
-            placement,
-            shard,
-            time: 0,
-            head,
-            forgotten: 0,
-            accounts,
-            keys,
-            reservations,
-            claims,
-            passes_memos_on: false,
-        }
-    }
-
-    pub(super) fn follow_rules(&mut self, rules: Rules) {
-        self.passes_memos_on = rules.level >= RECOVERABLE;
+        Ledger { placement, shard, time: 0, head, forgotten: 0, accounts, keys, reservations, claims }
     }
 
     /// The time of the shard, in nanoseconds since 1970. Every later stamp is above it.

@@ -30,7 +30,9 @@ pub(super) fn run(
             },
             Reading::Books(all) if read.query().is_sum() => return Ok(sums(&all, is_json)),
             Reading::Books(all) => return Ok(books(&all, is_json)),
-            Reading::Accounts { .. } | Reading::Hidden => return Err(answer::misplaced()),
+            Reading::Accounts { .. } | Reading::Hidden | Reading::Partial(..) => {
+                return Err(answer::misplaced());
+            }
         };
         let goes_on = read.advance(&page).map_err(|why| CommandError::failure(format!("error: {why}")))?;
         entries.extend(page.entries);

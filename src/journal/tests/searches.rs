@@ -207,3 +207,11 @@ fn a_scope_hides_other_accounts_and_their_transfers() {
         );
     }
 }
+
+#[test]
+fn a_hold_without_a_reference_keeps_its_memo_to_itself() {
+    let mut server = Server::new(2, limits());
+    server.done(&hold("plain").memo("card"));
+    let voided = server.done(&ledger::Request::void("plain", &own(0)));
+    assert_eq!(server.entries(Subject::Entry(voided))[0].memo, "");
+}

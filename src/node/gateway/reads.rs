@@ -106,8 +106,12 @@ impl Reads {
         self.jobs.front().is_some_and(|job| job.number == number && !job.is_asking)
     }
 
-    /// Frees the places of a connection that has closed.
+    /// Frees the places of a connection that has closed. Its reversals are dropped, so the requests
+    /// behind them must not run.
     pub(super) fn abandon(self, coordinator: &mut Coordinator) {
+        if let Some(place) = self.jobs.iter().find_map(|job| job.read.reversal().and(job.place)) {
+            coordinator.stop_pipeline(place);
+        }
         self.jobs.into_iter().filter_map(|job| job.place).for_each(|place| coordinator.release(place));
     }
 
@@ -246,7 +250,9 @@ impl Gateway {
                 }
                 Ok(Reading::Books(books)) if job.read.query().is_sum() => Err(reading::sums(&books)),
                 Ok(Reading::Books(books)) => Err(reading::books(&books)),
-                Ok(Reading::Accounts { .. } | Reading::Hidden) => unreachable!("no such question was asked"),
+                Ok(Reading::Accounts { .. } | Reading::Hidden | Reading::Partial(..)) => {
+                    unreachable!("no such question was asked")
+                }
                 Err(why) => Err(reading::unread(&why)),
             },
             Outcome::Unsupported => Err(outcome::unsupported()),
@@ -400,5 +406,26 @@ mod tests {
         assert_eq!((0..20).filter(|number| reads.push(job(*number))).count(), 16);
         assert!(reads.is_due(0) && !reads.is_due(1));
         assert!(reads.pop().is_some() && reads.is_due(1) && reads.push(job(20)));
+    }
+
+    #[test]
+    fn no_write_runs_behind_a_dropped_reversal() {
+        use crate::config::{Timeouts, Topology};
+        use crate::two_phase::{Input, Output};
+
+        let topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 1 };
+        let now = Time::default();
+        let mut coordinator = Coordinator::hosted(topology, Timeouts::default(), now);
+        let pipeline = RequestId { token: 1, number: 0 }.pipeline();
+        let read = read("REVERSE 1798236286123-145600000001");
+        let place = Some(coordinator.reserve(pipeline, &Op::Query(Arc::new(read.query().clone()))));
+        let mut reads = Reads::default();
+        reads.push(Job { number: 0, read, login: Login::Open, began: None, is_asking: false, place });
+        let op = Op::ledger(Request::close(&"a/EUR".parse().expect("a name")));
+        let mut out = Output::default();
+        coordinator.step(now, Input::Enqueue { pipeline, tag: 1, op }, &mut out);
+        reads.abandon(&mut coordinator);
+        coordinator.step(now, Input::TurnEnd, &mut out);
+        assert_eq!(out.answers.pop().map(|answer| answer.outcome), Some(Outcome::Skipped), "O1");
     }
 }

@@ -24,7 +24,9 @@ pub(super) fn to_outcome(
             }
             _ => Reply::OK,
         },
-        Outcome::Skipped | Outcome::Sequence(_) => unreachable!("only programs send sequences"),
+        // Its connection has closed.
+        Outcome::Skipped => resp::outcome::overloaded(op.id()),
+        Outcome::Sequence(_) => unreachable!("only programs send sequences"),
         Outcome::Stamped(stamp) | Outcome::Repeated(stamp) => resp::outcome::stamped(stamp),
         Outcome::Declined(decline) => match op {
             Op::Ledger { request, .. } => {

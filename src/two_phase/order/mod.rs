@@ -21,6 +21,7 @@ use crate::hash::DenseMap;
 use crate::two_phase::group::{Group, Told};
 use crate::two_phase::groups::Groups;
 use crate::two_phase::io::{Answer, Event, Op, Output, PipelineId};
+use crate::two_phase::links::Links;
 use crate::types::Reason;
 use guards::Gates;
 use pipeline::{Pipeline, State};
@@ -115,6 +116,10 @@ impl Pipelines {
         self.all.entry(id.number).or_insert_with(|| Pipeline::new(id, self.salt)).push(0, op)
     }
 
+    pub(super) fn stop(&mut self, place: Place) {
+        pipeline_at(&mut self.all, place).stop(&mut self.agenda);
+    }
+
     /// Ends a reserved operation.
     pub(super) fn release(&mut self, place: Place) {
         self.reserved -= 1;
@@ -145,12 +150,12 @@ impl Pipelines {
 
     /// Takes out an operation whose predecessors are all answered, and skips those of pipelines
     /// that have stopped.
-    pub(super) fn next_free(&mut self, out: &mut Output) -> Option<(u64, Held)> {
+    pub(super) fn next_free(&mut self, links: &Links, out: &mut Output) -> Option<(u64, Held)> {
         loop {
             let place = self.agenda.free.pop_front()?;
             let Some(pipeline) = self.all.get_mut(&place.pipeline) else { continue };
             let Some((tag, held)) = pipeline.start(place.number) else { continue };
-            match pipeline.early_answer(place.number, &held) {
+            match pipeline.early_answer(place.number, &held, links) {
                 Some(outcome) => out.answer(tag, outcome),
                 None => return Some((tag, held)),
             }

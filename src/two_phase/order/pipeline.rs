@@ -5,7 +5,9 @@ use std::ops::Index;
 
 use super::predecessors::{LastUses, Numbers};
 use super::{Agenda, Place};
+use crate::config::rules::LEDGER;
 use crate::two_phase::io::{Op, Outcome, PipelineId, PipelineMode};
+use crate::two_phase::links::Links;
 use crate::two_phase::transaction::Txn;
 
 /// The largest [budget](Pipeline::budget), with which a pipeline begins.
@@ -108,15 +110,17 @@ impl Pipeline {
 
     /// The answer to a free operation that need not start. Each one of named accounts would
     /// otherwise wait for newer rules in its turn.
-    pub(super) fn early_answer(&self, number: u64, held: &Held) -> Option<Outcome> {
+    pub(super) fn early_answer(&self, number: u64, held: &Held, links: &Links) -> Option<Outcome> {
         if self.is_stopped {
             return Some(Outcome::Skipped);
         }
-        let is_named = match held {
-            Held::Txn(txn) => txn.request().is_some(),
-            Held::Op(op) => matches!(op, Op::Account(_)),
+        let level = match held {
+            _ if number >= self.unsupported => return None,
+            Held::Txn(txn) if txn.request().is_some() => txn.level(),
+            Held::Op(Op::Account(_)) => LEDGER,
+            _ => return None,
         };
-        (is_named && number < self.unsupported).then_some(Outcome::Unsupported)
+        links.iter().any(|link| !link.level.reaches(level)).then_some(Outcome::Unsupported)
     }
 
     pub(super) fn waiting(&self) -> usize {
@@ -271,11 +275,14 @@ impl Pipeline {
             (_, Outcome::Stamped(stamp)) if self[number].is_repeated => *outcome = Outcome::Repeated(*stamp),
             (_, Outcome::Stamped(_)) | (PipelineMode::UntilUnknown, Outcome::Declined(_)) => {}
             _ if self.is_stopped => {}
-            _ => {
-                self.is_stopped = true;
-                self.numbers().for_each(|number| self.wake(number, agenda));
-            }
+            _ => self.stop(agenda),
         }
+    }
+
+    /// Skips all operations that have not started.
+    pub(super) fn stop(&mut self, agenda: &mut Agenda) {
+        self.is_stopped = true;
+        self.numbers().for_each(|number| self.wake(number, agenda));
     }
 
     /// Notes that an operation has its answer. It ends when all of its predecessors have ended.

@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::bank::command::hash_of_payment;
 use crate::config::Placement;
 use crate::config::rules::{LEDGER, RECOVERABLE};
 use crate::ledger::{
@@ -221,7 +222,11 @@ fn has_one_account(query: &Query) -> bool {
 
 /// Joins the parts that the shards have given. `shards` is their number in the bank.
 fn join(OpenQuery { query, parts, .. }: OpenQuery, shards: usize) -> QueryResult {
-    let mut parts = parts.into_iter();
+    let whole_hash =
+        parts.iter().find_map(|part| if let Reading::Partial(_, hash) = part { Some(*hash) } else { None });
+    let mut parts = parts
+        .into_iter()
+        .map(|part| if let Reading::Partial(page, _) = part { Reading::Page(page) } else { part });
     let following =
         listed_shard(&query).filter(|shard| usize::from(shard.0) < shards).map(|shard| ShardId(shard.0 + 1));
     Ok(match (parts.next(), &*query) {
@@ -231,7 +236,16 @@ fn join(OpenQuery { query, parts, .. }: OpenQuery, shards: usize) -> QueryResult
             let settled = first.settled;
             let others =
                 parts.filter_map(|part| if let Reading::Page(page) = part { Some(page) } else { None });
-            restrict(&query, Page::merge([first].into_iter().chain(others).collect(), &selection, settled))
+            let page = Page::merge([first].into_iter().chain(others).collect(), &selection, settled);
+            match (restrict(&query, page), whole_hash) {
+                // L8: a recovery has lost some transfers, and the rest would get another key.
+                (Reading::Page(page), Some(hash))
+                    if page.entries.iter().any(|entry| hash_of_payment(entry) != hash) =>
+                {
+                    Reading::Partial(page, hash)
+                }
+                (reading, _) => reading,
+            }
         }
         // A shard answers 0 for the accounts of others, and its own part for `world`.
         (Some(Reading::Balances(Balances { at, mut balances })), _) => {

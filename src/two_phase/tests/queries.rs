@@ -133,3 +133,34 @@ fn no_time_is_called_future_while_a_shard_was_never_heard() {
     let out = world.turn([balances(&[1], Some(30))]);
     assert_eq!(result(&tell(&mut world, &out, [time(10)])), Err(Unread::NoMajority(ShardId(2))));
 }
+
+#[test]
+fn an_original_is_whole_only_if_its_parts_give_the_hash_of_its_request() {
+    let [a, b] = [1, 2].map(account_in);
+    let request =
+        crate::ledger::Request::transfer("k", &a, &b, Amount(100)).and_transfer(&b, &b.world(), Amount(10));
+    let mut bytes = Vec::new();
+    command::put_entry(&mut bytes, &request, "", |_| false);
+    let hash = command::LedgerEntry::decode(&bytes).expect("an entry").contents();
+    let stamp = Stamp::new(5, ShardId(1));
+    let part = |count: u16| {
+        let entry = Entry {
+            transfers: request.transfers[..count.into()].to_vec(),
+            annex: Annex { places: (0..count).collect(), ..Annex::default() },
+            ..Entry::new(stamp, EntryKind::Transfer)
+        };
+        Told::Reading(Reading::Partial(Page { entries: vec![entry], settled: stamp, is_cut: false }, hash))
+    };
+    for count in [1, 2] {
+        let mut world = client();
+        world
+            .coordinator
+            .links
+            .iter_mut()
+            .for_each(|link| link.level.reported(0, crate::config::rules::RECOVERABLE));
+        let out = world.turn([ask(crate::ledger::Subject::Original(stamp).into())]);
+        let out = tell(&mut world, &out, [time(9), time(9)]);
+        let joined = result(&tell(&mut world, &out, [part(1), part(count)]));
+        assert_eq!(matches!(joined, Ok(Reading::Partial(..))), count == 1, "L8");
+    }
+}

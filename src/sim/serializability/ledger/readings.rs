@@ -185,7 +185,9 @@ impl Past<'_> {
         let mut entry = Entry::new(stamp, transaction.entry_kind());
         (entry.account, entry.key) =
             (Some(request.account.clone()), request.key.as_deref().unwrap_or("").into());
-        entry.memo = request.memo.to_string();
+        if entry.kind != EntryKind::Expire || !request.labels.is_empty() {
+            entry.memo = request.memo.to_string();
+        }
         entry.annex.labels = request.labels.clone();
         if !is_expiry {
             (entry.date, entry.is_forced) = (request.date, request.is_forced);
