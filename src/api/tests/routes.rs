@@ -134,7 +134,7 @@ fn a_mistake_is_named_with_its_place() {
 #[test]
 fn no_field_or_parameter_is_ignored() {
     for route in &ROUTES {
-        let path = route.path.replace("{currency}", "EUR").replace("{stamp}", STAMP);
+        let path = route.path.replace("{name}/{currency}", "from/EUR").replace("{stamp}", STAMP);
         let is_read = route.method == "GET";
         let valid = |name| match name {
             "transfers" => Some(r#""transfers":[{"from":"a/EUR","to":"b/EUR","amount":5}]"#.into()),
