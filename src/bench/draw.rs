@@ -107,6 +107,8 @@ pub(crate) struct Source {
     shards: Vec<RangeInclusive<u64>>,
     ranks: Ranks,
     rng: SmallRng,
+    /// The operations of the last transaction that did not fit into its batch.
+    rest: Vec<Asked>,
 }
 
 /// The distribution of the first account's rank.
@@ -127,14 +129,16 @@ impl Source {
         };
         let shards =
             topology.roster().shards().map(|shard| topology.placement().first_accounts(shard)).collect();
-        Source { mix, shards, ranks, rng: SmallRng::seed_from_u64(seed) }
+        Source { mix, shards, ranks, rng: SmallRng::seed_from_u64(seed), rest: Vec::new() }
     }
 
-    /// Appends the operations of whole transactions until there are at least so many.
+    /// Appends operations until there are exactly so many. A fixed rate counts on that.
     pub(crate) fn fill(&mut self, out: &mut Vec<Asked>, count: usize) {
+        out.append(&mut self.rest);
         while out.len() < count {
             self.draw(out);
         }
+        self.rest.extend(out.drain(count..));
     }
 
     #[inline(always)]
@@ -326,5 +330,16 @@ mod tests {
         // 1 of 33 of those within its shard.
         assert!(account == 1 && (0.18..0.24).contains(&share), "{share}");
         assert_eq!(busiest(1.0), (1, 1.0));
+    }
+
+    #[test]
+    fn small_batches_have_their_size_and_lose_nothing() {
+        let mix = Mix::SmallBank { cross: 0.5 };
+        let mut source = Source::new(&TOPOLOGY, mix, 0.0, 7);
+        for expected in drawn(mix, 0.0, 100) {
+            let mut batch = Vec::new();
+            source.fill(&mut batch, 1);
+            assert_eq!(batch.iter().map(Asked::op).collect::<Vec<_>>(), [expected]);
+        }
     }
 }
