@@ -259,7 +259,10 @@ impl Replica {
         let fresh = || grants.values().filter(|(at, _)| now.since(*at) <= timeout);
         // The candidate's own vote and those of others. A new bank needs every server instead (W3).
         let voters = 1 + fresh().filter(|(_, voter)| *voter).count();
-        let may_found = !self.membership.is_founded && 1 + fresh().count() == self.servers.len();
+        // If the others can elect a leader, the campaigns of a provisional disk only hold them up.
+        let may_found = !self.membership.is_founded
+            && voters <= self.majority()
+            && 1 + fresh().count() == self.servers.len();
         if self.votes() && voters >= self.majority() || may_found {
             self.campaign(now, out);
         }
