@@ -30,7 +30,7 @@ pub(crate) enum Step {
     Refuse(Problem),
 }
 
-/// What to make of the result of a step.
+/// Determines how the result of a step becomes a response.
 #[derive(Default)]
 pub(super) enum View {
     /// The result alone decides the response.
