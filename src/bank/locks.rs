@@ -1,12 +1,9 @@
 //! The lock table: the locks of undecided YES votes (T5), by transaction.
 //!
-//! Blocks prepare and decide thousands of consecutive plain transfers of a session at once. Their
-//! locks are therefore kept in chunks of consecutive sequence numbers, in which no search, no move
-//! and no allocation is needed. Equal contents have equal representations in memory, so derived
-//! comparisons and hashes work.
+//! Equal contents have equal representations in memory, so derived comparisons and hashes work.
 
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::slice;
 use std::sync::Arc;
@@ -16,13 +13,11 @@ use serde::{Deserialize, Serialize};
 use crate::bank::Fingerprint;
 use crate::bank::digest::{GENERAL_LOCK, LOCK, Shares, fold, halves, share, share_of, stem};
 use crate::bank::named::LedgerLock;
+use crate::bank::seq_map::SeqMap;
 use crate::bank::state_parts::{Part, StateTable};
+use crate::codec;
 use crate::config::limits::LOCK_BYTES;
 use crate::types::{AccountId, Session, ShardId, Transfer, TxnId};
-
-/// The number of sequence numbers in a chunk. A chunk takes almost a kilobyte, even for a session
-/// with a single transaction in doubt.
-const CHUNK: u64 = 16;
 
 /// An account of either kind, as a lock refers to it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -216,6 +211,16 @@ impl Lock {
         self.participants().iter().fold(0, |all, shard| share_of(all, shard.0.into()))
     }
 
+    /// The size of its part. Building one for each transfer would cost two atomic operations.
+    #[inline]
+    fn image_bytes(&self, id: TxnId) -> u64 {
+        let Some(record) = self.ledger() else { return self.part(id).bytes() };
+        let variant = 0_u32;
+        let bytes = (Part::LENGTH_BYTES + codec::encoded_len(&(variant, id, record))) as u64;
+        debug_assert_eq!(bytes, self.part(id).bytes());
+        bytes
+    }
+
     pub(super) fn part(&self, id: TxnId) -> Part {
         match &self.0 {
             Form::Plain(record, _) => Part::Lock(id, *record),
@@ -230,12 +235,13 @@ impl Lock {
 pub struct LockTable {
     /// The locks of plain transfers, for sessions with at least one. Snapshots share those of each
     /// session with the living state until they change.
-    sessions: BTreeMap<Session, Arc<SessionLocks>>,
+    sessions: BTreeMap<Session, Arc<SeqMap<Lock>>>,
     /// The session that changed last. It stays out of `sessions` until [`LockTable::flush`].
     active: Option<Active>,
     plain_len: usize,
-    /// All other locks, and the bytes that they take in an image.
-    general: BTreeMap<TxnId, General>,
+    /// All other locks, their number, and the bytes that they take in an image.
+    general: BTreeMap<Session, SeqMap<General>>,
+    general_len: usize,
     general_bytes: u64,
     /// These bytes by [`Lock::quota`].
     quota_bytes: BTreeMap<u64, u64>,
@@ -253,7 +259,7 @@ struct General {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Active {
     session: Session,
-    locks: SessionLocks,
+    locks: SeqMap<Lock>,
     stem: u64,
     /// The chunk of the last lock that was added or removed, and of the last one that was peeked
     /// at.
@@ -263,7 +269,7 @@ struct Active {
 
 impl LockTable {
     pub fn len(&self) -> usize {
-        self.plain_len + self.general.len()
+        self.plain_len + self.general_len
     }
 
     pub fn is_empty(&self) -> bool {
@@ -273,7 +279,7 @@ impl LockTable {
     pub fn get(&self, id: &TxnId) -> Option<&Lock> {
         self.plain_of(id.session)
             .and_then(|locks| locks.get(id.seq, &mut 0))
-            .or_else(|| Some(&self.general.get(id)?.lock))
+            .or_else(|| Some(&self.general.get(&id.session)?.get(id.seq, &mut 0)?.lock))
     }
 
     /// All locks: first those of plain transfers, then general ones. Between two slots, each
@@ -282,7 +288,8 @@ impl LockTable {
         let sessions = self.sessions.iter().map(|(session, locks)| (*session, &**locks));
         let sessions = sessions.chain(self.active.iter().map(|active| (active.session, &active.locks)));
         let plain = sessions.flat_map(|(session, locks)| locks.iter(session));
-        plain.chain(self.general.iter().map(|(id, general)| (*id, &general.lock)))
+        let general = self.general.iter().flat_map(|(session, locks)| locks.iter(*session));
+        plain.chain(general.map(|(id, general)| (id, &general.lock)))
     }
 
     /// The legs of all locks.
@@ -292,21 +299,19 @@ impl LockTable {
 
     /// Whether a session has anything in doubt here.
     pub(crate) fn has(&self, session: Session) -> bool {
-        let [first, last] = [0, u64::MAX].map(|seq| TxnId { session, seq });
-        self.plain_of(session).is_some_and(|locks| !locks.is_empty())
-            || self.general.range(first..=last).next().is_some()
+        self.plain_of(session).is_some_and(|locks| !locks.is_empty()) || self.general.contains_key(&session)
     }
 
     /// Whether this general lock stays within [`LOCK_BYTES`].
     pub(super) fn has_room(&self, id: TxnId, lock: &Lock) -> bool {
-        self.general_bytes + lock.part(id).bytes() <= LOCK_BYTES
+        self.general_bytes + lock.image_bytes(id) <= LOCK_BYTES
     }
 
     /// Whether the locks with these participants take no more room than stays free (Q3). Those that
     /// wait for one shard thus leave half of the table to the others.
     pub(super) fn is_within_quota(&self, id: TxnId, lock: &Lock, table_bytes: u64) -> bool {
         let own = self.quota_bytes.get(&lock.quota()).copied().unwrap_or_default();
-        self.general_bytes + own + 2 * lock.part(id).bytes() <= table_bytes
+        self.general_bytes + own + 2 * lock.image_bytes(id) <= table_bytes
     }
 
     /// Adds the lock of a transaction that has none. Inlining lets a plain lock be built in place.
@@ -315,24 +320,27 @@ impl LockTable {
         let Lock(Form::Plain(record, leg)) = lock else { return self.insert_general(id, lock) };
         let Active { locks, stem, cursor, .. } = self.activate(id.session);
         let share = record.share_with(*stem, id.seq);
-        locks.insert(id.seq, record, leg, cursor);
+        locks.insert(id.seq, cursor, || Lock::plain(record, leg));
         self.shares.add(share);
         self.plain_len += 1;
     }
 
     fn insert_general(&mut self, id: TxnId, lock: Lock) {
-        let part = lock.part(id);
-        let (share, bytes) = (part.share(), part.bytes());
+        let share = lock.ledger().map_or_else(|| lock.part(id).share(), |record| record.share(id));
+        let bytes = lock.image_bytes(id);
         self.shares.add(share);
         self.general_bytes += bytes;
         *self.quota_bytes.entry(lock.quota()).or_default() += bytes;
-        self.general.insert(id, General { lock, share, bytes });
+        self.general_len += 1;
+        let locks = self.general.entry(id.session).or_default();
+        locks.insert(id.seq, &mut locks.last_cursor(), || General { lock, share, bytes });
     }
 
     #[inline(always)]
     pub(super) fn remove(&mut self, id: TxnId) -> Option<Lock> {
         let Active { locks, stem, cursor, .. } = self.activate(id.session);
-        let Some((record, leg)) = locks.remove(id.seq, cursor) else { return self.remove_general(id) };
+        let Some(lock) = locks.remove(id.seq, cursor) else { return self.remove_general(id) };
+        let Lock(Form::Plain(record, leg)) = lock else { unreachable!("other locks are kept apart") };
         let share = record.share_with(*stem, id.seq);
         self.shares.remove(share);
         self.plain_len -= 1;
@@ -340,7 +348,12 @@ impl LockTable {
     }
 
     fn remove_general(&mut self, id: TxnId) -> Option<Lock> {
-        let General { lock, share, bytes } = self.general.remove(&id)?;
+        let locks = self.general.get_mut(&id.session)?;
+        let General { lock, share, bytes } = locks.remove(id.seq, &mut 0)?;
+        if locks.is_empty() {
+            self.general.remove(&id.session);
+        }
+        self.general_len -= 1;
         self.shares.remove(share);
         self.general_bytes -= bytes;
         if let Entry::Occupied(mut own) = self.quota_bytes.entry(lock.quota()) {
@@ -352,9 +365,17 @@ impl LockTable {
         Some(lock)
     }
 
-    /// The locks of named accounts among these transactions.
+    fn pop_general(&mut self) -> Option<(TxnId, Lock)> {
+        let (session, locks) = self.general.first_key_value()?;
+        let (id, _) = locks.iter(*session).next()?;
+        Some((id, self.remove_general(id)?))
+    }
+
+    /// The locks of named accounts among these transactions of one session.
     pub(super) fn of_ledger(&self, ids: Range<TxnId>) -> impl Iterator<Item = &LedgerLock> + Clone {
-        self.general.range(ids).filter_map(|(_, general)| general.lock.ledger())
+        let locks = self.general.get(&ids.start.session);
+        let mut cursor = 0;
+        (ids.start.seq..ids.end.seq).filter_map(move |seq| locks?.get(seq, &mut cursor)?.lock.ledger())
     }
 
     /// The lock of a plain transfer. This is fast for consecutive ids.
@@ -373,7 +394,7 @@ impl LockTable {
         }
     }
 
-    fn plain_of(&self, session: Session) -> Option<&SessionLocks> {
+    fn plain_of(&self, session: Session) -> Option<&SeqMap<Lock>> {
         match &self.active {
             Some(active) if active.session == session => Some(&active.locks),
             _ => self.sessions.get(&session).map(|locks| &**locks),
@@ -411,90 +432,14 @@ impl StateTable for LockTable {
 
     fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
         let Some((session, locks)) = self.sessions.pop_first() else {
-            return self.general.pop_first().map(|(id, general)| write(general.lock.part(id)));
+            return self.pop_general().map(|(id, lock)| write(lock.part(id)));
         };
         locks.iter(session).for_each(|(id, lock)| write(lock.part(id)));
         Some(())
     }
 
     fn free_some(&mut self) -> Option<()> {
-        self.sessions.pop_first().map(drop).or_else(|| self.general.pop_first().map(drop))
-    }
-}
-
-/// The locks of the plain transfers of one session.
-#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-struct SessionLocks {
-    /// By sequence number divided by [`CHUNK`], in ascending order. No chunk is empty.
-    chunks: VecDeque<(u64, Box<Chunk>)>,
-}
-
-#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-struct Chunk {
-    len: usize,
-    locks: [Option<Lock>; CHUNK as usize],
-}
-
-/// `cursor` remembers where the last lock was found, and begins at 0. Blocks refer to consecutive
-/// transactions, so the next lock is usually there or in the following chunk.
-impl SessionLocks {
-    fn is_empty(&self) -> bool {
-        self.chunks.is_empty()
-    }
-
-    #[inline]
-    fn get(&self, seq: u64, cursor: &mut usize) -> Option<&Lock> {
-        let (_, chunk) = &self.chunks[self.find(seq, cursor).ok()?];
-        chunk.locks[(seq % CHUNK) as usize].as_ref()
-    }
-
-    fn iter(&self, session: Session) -> impl Iterator<Item = (TxnId, &Lock)> {
-        self.chunks.iter().flat_map(move |(number, chunk)| {
-            let ids = (0..CHUNK).map(move |i| TxnId { session, seq: number * CHUNK + i });
-            ids.zip(&chunk.locks).filter_map(|(id, lock)| Some((id, lock.as_ref()?)))
-        })
-    }
-
-    #[inline(always)]
-    fn insert(&mut self, seq: u64, record: PlainRecord, leg: Leg, cursor: &mut usize) {
-        let at = self.find(seq, cursor).unwrap_or_else(|at| {
-            self.chunks.insert(at, (seq / CHUNK, Box::default()));
-            at
-        });
-        let (_, chunk) = &mut self.chunks[at];
-        let place = &mut chunk.locks[(seq % CHUNK) as usize];
-        assert!(place.is_none(), "T1: a transaction gets one vote");
-        *place = Some(Lock::plain(record, leg));
-        chunk.len += 1;
-    }
-
-    #[inline(always)]
-    fn remove(&mut self, seq: u64, cursor: &mut usize) -> Option<(PlainRecord, Leg)> {
-        let at = self.find(seq, cursor).ok()?;
-        let (_, chunk) = &mut self.chunks[at];
-        let Lock(Form::Plain(record, leg)) = chunk.locks[(seq % CHUNK) as usize].take()? else {
-            unreachable!("a chunk has plain locks only")
-        };
-        chunk.len -= 1;
-        if chunk.len == 0 {
-            self.chunks.remove(at);
-        }
-        Some((record, leg))
-    }
-
-    /// The index of the chunk of a sequence number, or the position where it belongs.
-    #[inline(always)]
-    fn find(&self, seq: u64, cursor: &mut usize) -> Result<usize, usize> {
-        let wanted = seq / CHUNK;
-        for at in [*cursor, *cursor + 1] {
-            if self.chunks.get(at).is_some_and(|(chunk, _)| *chunk == wanted) {
-                *cursor = at;
-                return Ok(at);
-            }
-        }
-        let found = self.chunks.binary_search_by_key(&wanted, |(chunk, _)| *chunk);
-        *cursor = found.unwrap_or_else(|at| at);
-        found
+        self.sessions.pop_first().map(drop).or_else(|| self.pop_general().map(drop))
     }
 }
 

@@ -30,6 +30,7 @@ mod notes;
 pub mod numbered;
 mod prefetch;
 pub(crate) mod reconcile;
+mod seq_map;
 mod session;
 mod session_table;
 mod sessions;

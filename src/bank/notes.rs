@@ -90,12 +90,7 @@ impl Notes {
         notes.binary_search_by_key(&id.seq, |(seq, _)| *seq).ok().map(|at| notes[at].1)
     }
 
-    /// Sets the note of a transaction, in place of any earlier one.
-    pub(super) fn set(&mut self, id: TxnId, note: Note) {
-        self.set_all(id.session, [(id.seq, note)].into_iter());
-    }
-
-    /// Like [`Notes::set`], for several transactions of a session.
+    /// Sets the notes of transactions of a session, in place of any earlier ones.
     #[inline]
     pub(super) fn set_all(&mut self, session: Session, new: impl Iterator<Item = (u64, Note)>) {
         let mut new = new.peekable();
@@ -103,6 +98,7 @@ impl Notes {
             return;
         }
         let notes = Arc::make_mut(self.sessions.entry(session).or_default());
+        let mut next = 0;
         for (seq, note) in new {
             self.shares.add(note_share(session, (seq, note)));
             // Most sequence numbers are used in ascending order.
@@ -111,8 +107,10 @@ impl Notes {
                 self.len += 1;
                 continue;
             }
-            match notes.binary_search_by_key(&seq, |(seq, _)| *seq) {
+            let is_next = notes.get(next).is_some_and(|(other, _)| *other == seq);
+            match if is_next { Ok(next) } else { notes.binary_search_by_key(&seq, |(seq, _)| *seq) } {
                 Ok(at) => {
+                    next = at + 1;
                     self.shares.remove(note_share(session, std::mem::replace(&mut notes[at], (seq, note))))
                 }
                 Err(at) => {

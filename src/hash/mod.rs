@@ -2,6 +2,8 @@
 
 pub(crate) mod crc32c;
 pub(crate) mod sha256;
+#[cfg(target_arch = "x86_64")]
+mod sha256_avx2;
 mod spread;
 
 pub(crate) use spread::DenseMap;

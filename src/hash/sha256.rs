@@ -1,7 +1,8 @@
 //! SHA-256 of short messages that come in parts.
 //!
 //! Every transfer of named accounts needs several hashes of one to three blocks. Padding a message
-//! in one step is faster than a hasher that takes bytes as they come.
+//! in one step is faster than a hasher that takes bytes as they come. On an x86 processor without
+//! SHA instructions, the vector code of `ring` is faster than the portable code of `sha2`.
 
 use sha2::block_api::compress256;
 use smallvec::{Array, SmallVec};
@@ -14,6 +15,26 @@ const INITIAL: [u32; 8] =
 /// The hash of these parts, one after the other.
 #[inline]
 pub(crate) fn of(parts: &[&[u8]]) -> [u8; 32] {
+    if lacks_instructions() { by_ring(parts) } else { by_blocks(parts) }
+}
+
+#[inline]
+fn lacks_instructions() -> bool {
+    #[cfg(target_arch = "x86_64")]
+    return !std::arch::is_x86_feature_detected!("sha");
+    #[cfg(not(target_arch = "x86_64"))]
+    false
+}
+
+#[inline]
+fn by_ring(parts: &[&[u8]]) -> [u8; 32] {
+    let mut message = SmallVec::<[u8; 4 * BLOCK]>::new();
+    parts.iter().for_each(|part| message.extend_from_slice(part));
+    ring::digest::digest(&ring::digest::SHA256, &message).as_ref().as_chunks().0[0]
+}
+
+#[inline]
+fn by_blocks(parts: &[&[u8]]) -> [u8; 32] {
     let mut blocks = SmallVec::<[_; 4]>::new();
     pad(parts, &mut blocks);
     compress(&blocks)
@@ -32,7 +53,41 @@ pub(crate) fn of_each<'a, const PARTS: usize>(
         pad(&parts, &mut blocks);
         places.push(start..blocks.len());
     }
+    #[cfg(target_arch = "x86_64")]
+    if lacks_instructions() && places.len() > 1 && side_by_side(&blocks, &places, &mut take) {
+        return;
+    }
     places.iter().enumerate().for_each(|(n, place)| take(n, compress(&blocks[place.clone()])));
+}
+
+/// Hashes padded messages eight at a time. Returns `false` if the processor cannot do that.
+#[cfg(target_arch = "x86_64")]
+fn side_by_side(
+    blocks: &[[u8; BLOCK]],
+    places: &[std::ops::Range<usize>],
+    take: &mut impl FnMut(usize, [u8; 32]),
+) -> bool {
+    use super::sha256_avx2::{WIDTH, compress};
+
+    if !std::arch::is_x86_feature_detected!("avx2") {
+        return false;
+    }
+    for (first, places) in (0..).step_by(WIDTH).zip(places.chunks(WIDTH)) {
+        let mut state = INITIAL.map(|word| [word; WIDTH]);
+        let mut hashes = [[0; 32]; WIDTH];
+        for step in 0..places.iter().map(ExactSizeIterator::len).max().unwrap_or(0) {
+            // Any block will do for a message that has ended.
+            let next =
+                |n: usize| &blocks[places.get(n).and_then(|place| place.clone().nth(step)).unwrap_or(0)];
+            // SAFETY: the processor has these instructions.
+            unsafe { compress(&mut state, std::array::from_fn(next)) };
+            for n in (0..places.len()).filter(|n| places[*n].len() == step + 1) {
+                hashes[n] = zerocopy::transmute!(state.each_ref().map(|words| words[n].to_be_bytes()));
+            }
+        }
+        (first..).zip(&hashes[..places.len()]).for_each(|(n, hash)| take(n, *hash));
+    }
+    true
 }
 
 /// The first half of a hash.
@@ -78,9 +133,29 @@ mod tests {
             (0..bytes.len()).map(|length| <[&[u8]; 2]>::from(bytes[..length].split_at(length / 3)));
         let expected: Vec<[u8; 32]> =
             messages.clone().map(|parts| Sha256::digest(parts.concat()).into()).collect();
-        assert!(messages.clone().map(|parts| of(&parts)).eq(expected.iter().copied()));
+        for hash in [by_ring, by_blocks] {
+            assert!(messages.clone().map(|parts| hash(&parts)).eq(expected.iter().copied()));
+        }
         let mut all = Vec::new();
         of_each(messages, |n, hash| all.insert(n, hash));
         assert_eq!(all, expected);
+    }
+
+    #[cfg(target_arch = "x86_64")]
+    #[test]
+    fn messages_of_different_lengths_can_be_hashed_side_by_side() {
+        let messages: Vec<Vec<u8>> =
+            (0..43).map(|n| (n..=u8::MAX).take(usize::from(n) * 37 % 200).collect()).collect();
+        let mut blocks = SmallVec::<[_; 1]>::new();
+        let mut places = Vec::new();
+        for message in &messages {
+            let start = blocks.len();
+            pad(&[message], &mut blocks);
+            places.push(start..blocks.len());
+        }
+        let mut all = Vec::new();
+        if side_by_side(&blocks, &places, &mut |n, hash| all.insert(n, hash)) {
+            assert!(all.into_iter().eq(messages.iter().map(|message| by_ring(&[message]))));
+        }
     }
 }

@@ -7,7 +7,10 @@ use super::run::{PageCache, Probe, Record, Topic};
 use super::view::{Doubt, Source, View};
 use crate::bank::command::{self, Command, LedgerEntry};
 use crate::bank::{Finding, index_hashes};
+use crate::config::Placement;
+use crate::ledger::bucket_of;
 use crate::shard::{KeySearch, Shard};
+use crate::types::ShardId;
 use crate::types::Value;
 use crate::wal::Disk;
 
@@ -19,6 +22,8 @@ const BATCH: usize = 16;
 struct Searcher<'a, D: Disk> {
     view: &'a View<D::File>,
     source: Source<'a, D>,
+    placement: Placement,
+    shard: ShardId,
     reads_left: usize,
     doubts: &'a mut Vec<Doubt>,
 }
@@ -30,8 +35,14 @@ pub(super) fn search_keys<D: Disk>(
     shard: &mut Shard,
     doubts: &mut Vec<Doubt>,
 ) -> bool {
-    let mut searcher =
-        Searcher { view, source: Source::new(disk, view, &[]), reads_left: READS_PER_TURN, doubts };
+    let mut searcher = Searcher {
+        view,
+        source: Source::new(disk, view, &[]),
+        placement: shard.topology().placement(),
+        shard: shard.shard(),
+        reads_left: READS_PER_TURN,
+        doubts,
+    };
     shard.key_searches().all(|(blocks, search)| searcher.search(blocks, search))
 }
 
@@ -41,20 +52,26 @@ impl<D: Disk> Searcher<'_, D> {
         let reach = self.view.progress.indexed;
         search.reach = Some(search.reach.map_or(reach, |earlier| earlier.min(reach)));
         let ledger = |block| if let Ok(Command::Ledger(block)) = block { Some(block) } else { None };
-        let mut entries =
-            command::blocks(&blocks.0).filter_map(ledger).flat_map(|block| block.entries()).skip(search.done);
+        let mut entries = command::blocks(&blocks.0)
+            .filter_map(ledger)
+            .flat_map(|block| block.entries())
+            .enumerate()
+            .skip(search.done);
         let (mut batch, mut probes) = (Vec::with_capacity(BATCH), Vec::with_capacity(BATCH));
         loop {
             batch.clear();
             probes.clear();
-            batch.extend(entries.by_ref().take(BATCH));
+            let mut seen = search.done;
+            let next = entries.by_ref().inspect(|_| seen += 1);
+            batch.extend(next.filter(|(_, entry)| self.owns_key(entry)).take(BATCH));
             let runs = &self.view.runs;
-            index_hashes(&batch, |hash| {
+            index_hashes(batch.iter().map(|(_, entry)| entry), |hash| {
                 let key = probes.push_mut(Probe::new(hash));
                 runs.iter().for_each(|run| run.prefetch(key));
             });
-            for (entry, key) in batch.iter().zip(&probes) {
-                if !entry.key.is_empty() && runs.iter().any(|run| run.may_have(key)) {
+            for ((number, entry), key) in batch.iter().zip(&probes) {
+                search.done = *number;
+                if runs.iter().any(|run| run.may_have(key)) {
                     let Some(left) = self.reads_left.checked_sub(1) else { return false };
                     self.reads_left = left;
                     let found = self.find(entry, key).unwrap_or_else(|doubt| {
@@ -63,12 +80,17 @@ impl<D: Disk> Searcher<'_, D> {
                     });
                     search.findings.extend(found.map(|finding| (search.done, finding)));
                 }
-                search.done += 1;
             }
+            search.done = seen;
             if batch.len() < BATCH {
                 return true;
             }
         }
+    }
+
+    /// Only the shard of its owner remembers a key (L5).
+    fn owns_key(&self, entry: &LedgerEntry<'_>) -> bool {
+        !entry.key.is_empty() && self.placement.home_of_bucket(|| bucket_of(entry.account)) == self.shard
     }
 
     /// Looks at the events with this hash, latest first. One counts only if it has the very key.

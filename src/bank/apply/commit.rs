@@ -287,7 +287,7 @@ impl Bank {
         }
         if commit && lock.is_general() {
             effects.block_commits.add_transaction(txn.index, lock.transfers());
-            effects.transactions.push((txn.id, lock.participants().to_vec()));
+            effects.transactions.push((txn.id, lock.participants().into()));
         } else if commit {
             effects.block_commits.add_cross_shard(txn.index, lock.transfers()[0]);
         }

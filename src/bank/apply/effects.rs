@@ -1,6 +1,7 @@
 //! The effects of a slot beside the new state.
 
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use crate::bank::command::Range;
 use crate::bank::locks::Leg;
@@ -47,7 +48,7 @@ pub struct Effects {
     pub history: Vec<u8>,
     /// The committed transactions of several transfers that other shards took part in, too, each
     /// with all participants.
-    pub transactions: Vec<(TxnId, Vec<ShardId>)>,
+    pub transactions: Vec<(TxnId, SmallVec<[ShardId; 4]>)>,
     /// Everything that has happened to named accounts. Their transactions count in `commits` and
     /// `transactions` if they move money, but are no part of `history`.
     pub events: Events,
@@ -67,6 +68,7 @@ pub struct Effects {
     /// Scratch space for the current block.
     pub(super) statuses: Vec<Status>,
     pub(super) notes: Vec<Option<Note>>,
+    pub(super) stamps: Vec<(u64, Note)>,
     pub(super) legs: Vec<Leg>,
     pub(super) block_commits: commit_list::BlockCommits,
 }

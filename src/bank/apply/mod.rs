@@ -256,11 +256,14 @@ impl Bank {
                     effects.notes.extend(notes);
                 }
             }
-            Command::Outcome { commits, stamps, .. } => statuses.extend(txns.map(|txn| {
-                self.prefetch_locks(range, txn.index, !stamps.is_empty());
-                let stamp = stamps.get(txn.index).map_or(Stamp::ZERO, |stamp| stamp.get());
-                self.outcome(session, txn, command::bit(commits, txn.index), stamp, effects)
-            })),
+            Command::Outcome { commits, stamps, .. } => {
+                statuses.extend(txns.map(|txn| {
+                    self.prefetch_locks(range, txn.index, !stamps.is_empty());
+                    let stamp = stamps.get(txn.index).map_or(Stamp::ZERO, |stamp| stamp.get());
+                    self.outcome(session, txn, command::bit(commits, txn.index), stamp, effects)
+                }));
+                self.notes.set_all(range.session, effects.stamps.drain(..));
+            }
             _ => unreachable!("other blocks have no transactions"),
         }
     }

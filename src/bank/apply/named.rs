@@ -40,7 +40,7 @@ impl Bank {
             next.clear();
             entries.by_ref().take(Ledger::LOOK_AHEAD).for_each(|entry| next.push(entry));
             assert!(!next.is_empty(), "P4: the leader has counted the entries");
-            self.ledger.look_ahead(&next, &mut known);
+            self.ledger.look_ahead(block, &next, &mut known);
             for ((entry, known), seq) in next.iter().zip(&known).zip(&mut seqs) {
                 let txn = TxnRef { index: statuses.len(), id: block.range.id(seq), name: None };
                 check_guards(guards, session, txn);
@@ -109,7 +109,7 @@ impl Bank {
 
     /// Applies the decision on a transaction of named accounts whose lock was just taken out. The
     /// lock stays if a commit has no stamp, or one below that of this shard's vote (L3).
-    #[cold]
+    #[inline(never)]
     pub(super) fn settle_entry(
         &mut self,
         session: &mut ActiveSession,
@@ -126,9 +126,9 @@ impl Bank {
         self.ledger.settle(record, commit, &mut effects.events);
         match commit {
             Some(stamp) => {
-                self.notes.set(txn.id, Note::Stamp(stamp));
+                effects.stamps.push((txn.id.seq, Note::Stamp(stamp)));
                 effects.commits += 1;
-                effects.transactions.push((txn.id, record.participants.to_vec()));
+                effects.transactions.push((txn.id, SmallVec::from_slice(&record.participants)));
             }
             None => effects.aborted.push(None),
         }

@@ -220,6 +220,21 @@ impl<'a> LedgerEntry<'a> {
         self.list.map_or_else(|| hash_request(self.kind, self.is_forced, self.transfers), |hash| hash.get())
     }
 
+    /// Whether the request is one transfer that is not forced.
+    #[inline]
+    pub(crate) fn is_plain(&self) -> bool {
+        self.kind == Kind::Transfer && !self.is_forced && !self.is_list()
+    }
+
+    /// Passes the [contents](LedgerEntry::contents) of [plain](LedgerEntry::is_plain) entries to
+    /// `take`, with their numbers. This is faster than hashing one after the other.
+    #[inline]
+    pub(crate) fn hash_plain(entries: impl Iterator<Item = &'a Self>, mut take: impl FnMut(usize, u128)) {
+        let head = hashed_head(Kind::Transfer, false);
+        let messages = entries.map(|entry| [&head[..], entry.transfers]);
+        sha256::of_each(messages, |n, hash| take(n, sha256::truncate(hash)));
+    }
+
     /// Whether the entry has all transfers of its request.
     pub(crate) fn is_whole(&self) -> bool {
         self.list.is_none_or(|hash| hash.get() == hash_list(self.kind, self.is_forced, self.transfers()))
@@ -371,9 +386,17 @@ impl<'a> EntryTransfer<'a> {
 /// the memo, the date, the labels and the TTL, because a refusal would advise a new key (L5).
 /// `transfers` are encoded without places.
 fn hash_request(kind: Kind, is_forced: bool, transfers: &[u8]) -> u128 {
+    sha256::truncate(sha256::of(&[&hashed_head(kind, is_forced), transfers]))
+}
+
+#[inline]
+fn hashed_head(kind: Kind, is_forced: bool) -> [u8; 10] {
     let is_hold = matches!(kind, Kind::Hold { .. });
     let (kind, argument) = encode_kind(if is_hold { Kind::Hold { seconds: 0 } } else { kind });
-    sha256::truncate(sha256::of(&[&[kind, u8::from(is_forced)], &argument.to_le_bytes(), transfers]))
+    let mut head = [0; 10];
+    head[..2].copy_from_slice(&[kind, u8::from(is_forced)]);
+    head[2..].copy_from_slice(&argument.to_le_bytes());
+    head
 }
 
 fn hash_list<'a>(kind: Kind, is_forced: bool, transfers: impl Iterator<Item = EntryTransfer<'a>>) -> u128 {

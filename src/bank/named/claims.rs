@@ -3,12 +3,13 @@
 //! All of this follows from the locks and the reservations, so it is neither part of a digest nor
 //! of an image.
 
+use std::collections::HashSet;
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::hash::{Hash, Hasher};
 
 use super::Leg;
-use crate::bank::prefetch::prefetch;
+use super::votes::{AccountVotes, AllVotes};
+use crate::bank::prefetch::prefetch_all;
 use crate::hash::DenseMap;
 
 /// The locks and reservations of one account.
@@ -24,19 +25,19 @@ pub(super) struct Claim {
     pub releases: i128,
 }
 
-/// The claim on an account, and the nanoseconds of the votes of its locks in ascending order.
+/// The claim on an account, and the votes of its locks.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 struct Claimed {
     claim: Claim,
-    votes: VecDeque<u64>,
+    votes: AccountVotes,
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct Claims {
     /// By position, for the accounts that have any.
     accounts: DenseMap<u32, Claimed>,
-    /// The nanoseconds of the vote of each lock.
-    votes: BTreeSet<u64>,
+
+    votes: AllVotes,
     /// The hashes of the keys that locks have taken. An abort frees a key.
     pub keys: HashSet<u128>,
     /// While a recovery adds lost transactions: the earliest vote that any of them can have had.
@@ -58,22 +59,19 @@ impl Claims {
 
     #[inline]
     pub(super) fn first_vote(&self) -> Option<u64> {
-        self.votes.first().copied().into_iter().chain(self.lost_vote).min()
+        self.votes.first().into_iter().chain(self.lost_vote).min()
     }
 
     #[inline]
     pub(super) fn first_vote_on(&self, position: u32) -> Option<u64> {
-        let first = self.accounts.get(&position).and_then(|claimed| claimed.votes.front());
-        first.copied().into_iter().chain(self.lost_vote).min()
+        let first = self.accounts.get(&position).and_then(|claimed| claimed.votes.first());
+        first.into_iter().chain(self.lost_vote).min()
     }
 
     /// Brings the claim on an account into the cache.
     #[inline]
     pub(super) fn prefetch(&self, position: u32) {
-        self.accounts
-            .get(&position)
-            .into_iter()
-            .for_each(|claimed| prefetch(claimed.votes.as_slices().0.as_ptr()));
+        self.accounts.get(&position).into_iter().for_each(prefetch_all);
     }
 
     /// Adds to the reserved money of an account, or takes from it.
@@ -85,17 +83,17 @@ impl Claims {
         self.votes.insert(vote);
         for leg in legs {
             self.edit(leg.position, |Claimed { claim, votes }| {
-                votes.insert(votes.partition_point(|other| *other < vote), vote);
+                votes.insert(vote);
                 claim.count(leg, 1);
             });
         }
     }
 
     pub(super) fn unlock(&mut self, vote: u64, legs: &[Leg]) {
-        self.votes.remove(&vote);
+        self.votes.remove(vote);
         for leg in legs {
             self.edit(leg.position, |Claimed { claim, votes }| {
-                votes.remove(votes.partition_point(|other| *other < vote));
+                votes.remove(vote);
                 claim.count(leg, -1);
             });
         }

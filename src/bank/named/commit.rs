@@ -210,9 +210,10 @@ impl Ledger {
     /// have left it for a later block.
     pub(in crate::bank) fn end_if_overdue(&mut self, wall: u64, known: &Known<'_>, events: &mut Events) {
         if self.reservations.first_end().is_some_and(|(until, _)| until <= wall)
-            && self.reservations.get(known.key).is_some_and(|held| held.until <= wall && !held.is_posting)
+            && let Some(key) = known.key
+            && self.reservations.get(key).is_some_and(|held| held.until <= wall && !held.is_posting)
         {
-            self.expire(wall, known.key, events);
+            self.expire(wall, key, events);
         }
     }
 

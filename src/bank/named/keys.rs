@@ -30,8 +30,11 @@ pub(super) fn hash_key(account: &[u8], key: &[u8]) -> u128 {
 
 /// Passes the [hash](hash_key) of each entry's key to `take`, with the entry's number.
 #[inline]
-pub(super) fn hash_keys(entries: &[LedgerEntry<'_>], mut take: impl FnMut(usize, u128)) {
-    let messages = entries.iter().map(|entry| key_message(entry.account, entry.key));
+pub(super) fn hash_keys<'a>(
+    entries: impl Iterator<Item = &'a LedgerEntry<'a>>,
+    mut take: impl FnMut(usize, u128),
+) {
+    let messages = entries.map(|entry| key_message(entry.account, entry.key));
     sha256::of_each(messages, |n, hash| take(n, sha256::truncate(hash)));
 }
 
@@ -46,7 +49,10 @@ pub fn index_hash(account: &[u8], key: &[u8]) -> u64 {
 }
 
 /// Like [`index_hash`], for the key of each entry, and faster.
-pub(crate) fn index_hashes(entries: &[LedgerEntry<'_>], mut take: impl FnMut(u64)) {
+pub(crate) fn index_hashes<'a>(
+    entries: impl Iterator<Item = &'a LedgerEntry<'a>>,
+    mut take: impl FnMut(u64),
+) {
     hash_keys(entries, |_, key| take(short_hash(key)));
 }
 
@@ -54,11 +60,14 @@ pub(crate) fn index_hashes(entries: &[LedgerEntry<'_>], mut take: impl FnMut(u64
 /// is the position of the account that does not own the request, if that is in this shard.
 ///
 /// The key implies its owner, so a single transfer inside the shard fits into the number as it is.
-/// Other requests need a hash. That includes a reservation, whose receiver may be opened later.
+/// Other requests need a hash, which the caller may have. That includes a reservation, whose
+/// receiver may be opened later.
 #[inline]
-pub(super) fn contents_of(entry: &LedgerEntry<'_>, other: Option<u32>) -> u128 {
+pub(super) fn contents_of(entry: &LedgerEntry<'_>, other: Option<u32>, hash: Option<u128>) -> u128 {
     let other = other.filter(|_| entry.kind == Kind::Transfer && !entry.is_list());
-    let Some((other, only)) = other.zip(entry.transfers().next()) else { return entry.contents() | 1 };
+    let Some((other, only)) = other.zip(entry.transfers().next()) else {
+        return hash.unwrap_or_else(|| entry.contents()) | 1;
+    };
     let flags = u32::from(entry.is_forced) << 2 | u32::from(only.from == entry.account) << 1;
     u128::from(only.amount) << 64 | u128::from(other) << 32 | u128::from(flags)
 }

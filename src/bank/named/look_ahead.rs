@@ -1,11 +1,14 @@
 //! Finds the accounts and hashes the keys of several entries before their turn, so that their cache
 //! misses and their hashes overlap.
 
+use smallvec::SmallVec;
+
 use super::by_name::hash_name;
 use super::keys::hash_keys;
 use super::{Ledger, LedgerLock};
-use crate::bank::command::LedgerEntry;
+use crate::bank::command::{LedgerBlock, LedgerEntry};
 use crate::bank::prefetch::prefetch_all;
+use crate::ledger::{bucket_of, is_world};
 
 /// The facts that nearly every entry needs. No earlier entry can change them.
 #[derive(Clone, Copy, Default)]
@@ -13,8 +16,12 @@ pub(crate) struct Known<'a> {
     /// The entry's owner and the other account of its first transfer. An account without a position
     /// may be in this shard all the same.
     pub(super) accounts: [(&'a [u8], Option<u32>); 2],
-    /// The hash of its key.
-    pub(super) key: u128,
+    /// The hash of its key, unless this shard lacked the owner.
+    pub(super) key: Option<u128>,
+    /// Whether each of the two accounts is known to be in another participant.
+    pub(super) is_foreign: [bool; 2],
+    /// The hash of the request, if this shard owns a plain transfer to another participant.
+    pub(super) contents: Option<u128>,
 }
 
 impl Ledger {
@@ -34,24 +41,50 @@ impl Ledger {
     /// The most entries that [`Ledger::look_ahead`] takes at once.
     pub(in crate::bank) const LOOK_AHEAD: usize = 32;
 
+    /// Whether an account other than `world` is at home in another participant of the block.
+    #[inline]
+    fn is_foreign(&self, block: &LedgerBlock<'_>, name: &[u8]) -> bool {
+        let home = self.placement.home_of_bucket(|| bucket_of(name));
+        home != self.shard && block.includes(home) && !is_world(name)
+    }
+
     /// Fills `known` for these entries, and requests their accounts and keys for the cache.
-    pub(in crate::bank) fn look_ahead<'a>(&self, entries: &[LedgerEntry<'a>], known: &mut [Known<'a>]) {
-        let (known, mut hashes) = (&mut known[..entries.len()], [[0; 2]; Ledger::LOOK_AHEAD]);
+    pub(in crate::bank) fn look_ahead<'a>(
+        &self,
+        block: &LedgerBlock<'_>,
+        entries: &[LedgerEntry<'a>],
+        known: &mut [Known<'a>],
+    ) {
+        let (known, mut hashes) = (&mut known[..entries.len()], [[None; 2]; Ledger::LOOK_AHEAD]);
         for ((entry, known), hashes) in entries.iter().zip(&mut *known).zip(&mut hashes) {
             let first = entry.transfers().next();
             let other = first.map(|first| if first.from == entry.account { first.to } else { first.from });
-            known.accounts = [(entry.account, None), (other.unwrap_or_default(), None)];
-            *hashes = known.accounts.map(|(name, _)| hash_name(name));
-            hashes.iter().for_each(|hash| self.accounts.index().prefetch_bucket(*hash));
+            let names = [entry.account, other.unwrap_or_default()];
+            *known = Known { accounts: names.map(|name| (name, None)), ..Known::default() };
+            for (n, name) in names.into_iter().enumerate() {
+                known.is_foreign[n] = !block.is_local() && self.is_foreign(block, name);
+                hashes[n] = (!known.is_foreign[n]).then(|| hash_name(name));
+            }
+            hashes.iter().flatten().for_each(|hash| self.accounts.index().prefetch_bucket(*hash));
         }
-        hashes[..entries.len()].as_flattened().iter().for_each(|hash| self.accounts.index().prefetch(*hash));
+        hashes[..entries.len()]
+            .as_flattened()
+            .iter()
+            .flatten()
+            .for_each(|hash| self.accounts.index().prefetch(*hash));
         let accounts = known.iter_mut().flat_map(|known| &mut known.accounts);
         for ((_, position), hash) in accounts.zip(hashes.as_flattened()) {
-            *position = self.accounts.guess(*hash);
+            *position = hash.and_then(|hash| self.accounts.guess(hash));
         }
-        hash_keys(entries, |n, key| {
-            known[n].key = key;
+        let mut owned: SmallVec<[usize; Ledger::LOOK_AHEAD]> =
+            (0..known.len()).filter(|n| known[*n].accounts[0].1.is_some()).collect();
+        hash_keys(owned.iter().map(|n| &entries[*n]), |n, key| {
+            known[owned[n]].key = Some(key);
             self.keys.prefetch(key);
+        });
+        owned.retain(|n| known[*n].is_foreign[1] && entries[*n].is_plain());
+        LedgerEntry::hash_plain(owned.iter().map(|n| &entries[*n]), |n, hash| {
+            known[owned[n]].contents = Some(hash)
         });
         for (name, position) in known.iter_mut().flat_map(|known| &mut known.accounts) {
             *position = position.filter(|position| self.accounts.is_at(name, *position));

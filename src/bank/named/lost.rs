@@ -131,7 +131,7 @@ impl Ledger {
     ) -> Result<(), Unadoptable> {
         let owner = self.accounts.find(entry.account);
         // A single transfer that another shard has kept has its other account there.
-        let (hash, contents) = (hash_key(entry.account, entry.key), contents_of(entry, None));
+        let (hash, contents) = (hash_key(entry.account, entry.key), contents_of(entry, None, None));
         let key = owner.map(|owner| OwnKey { hash, contents, owner });
         let used = key.map(|key| if entry.kind == Kind::Post { end_of(key.hash) } else { key.hash });
         let is_taken = |hash| self.keys.get(hash).is_some() || self.claims.keys.contains(&hash);

@@ -29,6 +29,7 @@ mod recent_keys;
 mod reservations;
 #[cfg(test)]
 mod tests;
+mod votes;
 
 use std::collections::BTreeMap;
 

@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use super::Ledger;
 use super::accounts::Opening;
-use super::keys::{Earlier, Finding, Purpose, contents_of, end_of, ends_reservation};
+use super::keys::{Earlier, Finding, Purpose, contents_of, end_of, ends_reservation, hash_key};
 use super::look_ahead::Known;
 use crate::bank::command::{EntryTransfer, LedgerBlock, LedgerEntry};
 use crate::ledger::{Cause, Decline, Direction, Kind, Limit, Mention, Stamp, State, bucket_of, is_world};
@@ -120,8 +120,9 @@ impl Planning<'_> {
     #[inline]
     fn position(&self, name: &[u8], other: &[u8], mention: Mention) -> Result<Option<u32>, Decline> {
         // Only `world` is also in shards that are not its home.
-        let known = self.known.accounts.iter().find(|(known, _)| std::ptr::eq(*known, name));
-        match known.and_then(|(_, position)| *position).filter(|_| !is_world(name)) {
+        let known = self.known.accounts.iter().position(|(known, _)| std::ptr::eq(*known, name));
+        match known.and_then(|n| self.known.accounts[n].1).filter(|_| !is_world(name)) {
+            None if known.is_some_and(|n| self.known.is_foreign[n]) => Ok(None),
             None => self.search(name, other, mention),
             position => Ok(position),
         }
@@ -143,7 +144,8 @@ impl Planning<'_> {
     fn key(&self, owner: u32) -> OwnKey {
         let (other, _) = self.known.accounts[1];
         let other = self.position(other, self.entry.account, Mention::OWNER).ok().flatten();
-        OwnKey { hash: self.known.key, contents: contents_of(self.entry, other), owner }
+        let hash = self.known.key.unwrap_or_else(|| hash_key(self.entry.account, self.entry.key));
+        OwnKey { hash, contents: contents_of(self.entry, other, self.known.contents), owner }
     }
 
     /// Returns the leg of the account if a recovery has opened it again.

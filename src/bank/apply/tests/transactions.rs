@@ -65,7 +65,7 @@ fn several_shards_agree_on_several_transfers() {
     }
     assert_eq!(log.committed.iter().map(|c| c.transfer).collect::<Vec<_>>(), gets);
     let id = TxnId { session: s, seq: 4 };
-    assert_eq!(log.effects.transactions, [(id, ALL.to_vec())]);
+    assert_eq!(log.effects.transactions, [(id, ALL[..].into())]);
     assert!(log.bank.locks().is_empty());
 }
 

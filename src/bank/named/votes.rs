@@ -1,0 +1,104 @@
+//! Sets of undecided votes, by their nanoseconds. The earliest one limits the settled time (L3).
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
+
+const BITS: u64 = u64::BITS as u64;
+
+/// The votes of a shard. Those of a block are consecutive numbers, so each takes one bit.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(super) struct AllVotes(BTreeMap<u64, u64>);
+
+impl AllVotes {
+    #[inline]
+    pub(super) fn first(&self) -> Option<u64> {
+        self.0.first_key_value().map(|(word, bits)| word * BITS + u64::from(bits.trailing_zeros()))
+    }
+
+    pub(super) fn insert(&mut self, vote: u64) {
+        let bits = match self.0.last_entry() {
+            Some(last) if *last.key() == vote / BITS => last.into_mut(),
+            _ => self.0.entry(vote / BITS).or_default(),
+        };
+        *bits |= 1 << (vote % BITS);
+    }
+
+    pub(super) fn remove(&mut self, vote: u64) {
+        if let Entry::Occupied(mut bits) = self.0.entry(vote / BITS) {
+            *bits.get_mut() &= !(1 << (vote % BITS));
+            if *bits.get() == 0 {
+                bits.remove();
+            }
+        }
+    }
+}
+
+/// The votes on an account. Most accounts have only one, which needs no allocation.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(super) struct AccountVotes {
+    first: Option<u64>,
+    /// In ascending order.
+    later: VecDeque<u64>,
+}
+
+impl AccountVotes {
+    #[inline]
+    pub(super) fn first(&self) -> Option<u64> {
+        self.first
+    }
+
+    #[inline]
+    pub(super) fn insert(&mut self, vote: u64) {
+        match self.first {
+            None => self.first = Some(vote),
+            Some(first) if *self.later.back().unwrap_or(&first) < vote => self.later.push_back(vote),
+            // Only an image has votes in another order.
+            Some(first) => {
+                self.first = Some(first.min(vote));
+                self.later.insert(self.rank(vote), first.max(vote));
+            }
+        }
+    }
+
+    #[inline]
+    pub(super) fn remove(&mut self, vote: u64) {
+        if self.first == Some(vote) {
+            self.first = self.later.pop_front();
+        } else {
+            self.later.remove(self.rank(vote));
+        }
+    }
+
+    fn rank(&self, vote: u64) -> usize {
+        self.later.partition_point(|other| *other < vote)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn both_sets_know_their_earliest_vote(toggled in prop::collection::vec(0_u64..24, 0..200)) {
+            let mut all = AllVotes::default();
+            let mut own = AccountVotes::default();
+            let mut model = BTreeSet::new();
+            for vote in toggled.into_iter().map(|n| 9 * n) {
+                if model.remove(&vote) {
+                    all.remove(vote);
+                    own.remove(vote);
+                } else {
+                    model.insert(vote);
+                    all.insert(vote);
+                    own.insert(vote);
+                }
+                prop_assert_eq!([all.first(), own.first()], [model.first().copied(); 2]);
+            }
+        }
+    }
+}
