@@ -57,7 +57,7 @@ fn measure(what: &str, times: usize, mut ask: impl FnMut()) {
 }
 
 /// Asks all event loops for their status while `work` runs. An answer takes as long as any pause.
-fn print_pauses(context: &Context, work: impl FnOnce()) {
+fn print_pauses(context: &Context, work: impl FnOnce() + Send) {
     let is_done = AtomicBool::new(false);
     let ask =
         |server| timed(|| _ = connection::ask(context, server, &AdminCommand::Status).expect("a status"));
@@ -73,8 +73,9 @@ fn print_pauses(context: &Context, work: impl FnOnce()) {
     };
     std::thread::scope(|scope| {
         scope.spawn(probe);
-        work();
+        let ended = scope.spawn(work).join();
         is_done.store(true, Ordering::Relaxed);
+        ended.expect("the scans succeed");
     });
 }
 
@@ -119,7 +120,8 @@ pub fn run(accounts: usize, entries: usize, clusters: u16) {
         measure("SUM of a rare prefix, half-way back", SCANS, || {
             _ = bank.sum("rare", Some(middle)).expect("a sum")
         });
-        measure("SUM of all accounts, half-way back", SCANS, || {
+        // A server keeps the answer to such a long question.
+        measure("SUM of all accounts, half-way back", 1, || {
             _ = bank.sum("user", Some(middle)).expect("a sum")
         });
     });

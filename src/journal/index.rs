@@ -10,9 +10,11 @@ use std::io;
 use std::sync::Arc;
 
 use super::files::{self, Files, Span};
+use super::pace::MergePace;
 use super::run::{self, BadRun, Record, Run, Summary, Topic, Writer};
 use crate::bank::{Anchor, Event, reference_hash};
 use crate::shard::Notice;
+use crate::types::Time;
 use crate::wal::{Disk, DiskFile};
 
 /// An event is *late* if the shard's time had passed its stamp by more than these nanoseconds.
@@ -23,6 +25,8 @@ const STRETCH_BYTES: u64 = 8 * 1024;
 const MERGED_RUNS: usize = 8;
 /// A merge takes so many records at a time, and lets the keeper write in between.
 const STEP_RECORDS: usize = 128 * 1024;
+/// Merges into this tier and higher ones write hundreds of megabytes, and pause between steps.
+const PACED_TIER: u32 = 2;
 
 /// Adds the records of the event at this position.
 pub(super) fn list_event(position: u64, event: &Event<'_>, records: &mut Vec<Record>) {
@@ -103,6 +107,7 @@ pub(super) struct Index<D: Disk> {
     runs: Vec<Arc<Run<D::File>>>,
     /// The last merge comes first, so that small runs do not pile up behind a large merge.
     merges: Vec<Merge<D::File>>,
+    pace: MergePace,
     /// Merges that found no space, each with the end of the index from which it is tried again.
     postponed: Vec<(Summary, u64)>,
     /// Runs whose files are removed when no reader has them any more.
@@ -114,8 +119,8 @@ pub(super) struct Index<D: Disk> {
 impl<D: Disk> Index<D> {
     /// Loads the longest intact runs that follow each other, and removes all others.
     pub(super) fn open(disk: D) -> io::Result<Index<D>> {
-        let (runs, merges, postponed, retired, records, notices) = Default::default();
-        let mut index = Index { disk, runs, merges, postponed, retired, records, notices };
+        let (runs, merges, pace, postponed, retired, records, notices) = Default::default();
+        let mut index = Index { disk, runs, merges, pace, postponed, retired, records, notices };
         let mut names = index.disk.list()?;
         names.retain(|name| name.starts_with(run::PREFIX));
         loop {
@@ -161,13 +166,13 @@ impl<D: Disk> Index<D> {
     }
 
     /// Does the next piece of work, and returns whether there was any.
-    pub(super) fn work(&mut self, files: &mut Files<D>) -> io::Result<bool> {
+    pub(super) fn work(&mut self, now: Time, files: &mut Files<D>) -> io::Result<bool> {
         // Only a journal without gaps shows that a run belongs to other files.
         let has_no_gap = files.vouches_for(Anchor::default());
         let is_foreign = has_no_gap && !files.vouches_for(self.end());
         self.retired.extend(self.runs.pop_if(|_| is_foreign));
         self.tidy()?;
-        Ok(is_foreign || self.add_run(files)? | self.merge()?)
+        Ok(is_foreign || self.add_run(files)? | self.merge(now)?)
     }
 
     /// Removes the files of merges that have lost an input, and those that nobody reads any more.
@@ -212,6 +217,10 @@ impl<D: Disk> Index<D> {
         });
         let run = built.or_else(|e| self.abandon(summary, e))?;
         self.runs.push(Arc::new(run));
+        match self.merges.iter().map(|merge| merge.summary.tier).filter(|tier| *tier >= PACED_TIER).max() {
+            Some(tier) => self.pace.indexed(summary.records, tier),
+            None => self.pace = MergePace::default(),
+        }
         Ok(true)
     }
 
@@ -271,9 +280,16 @@ impl<D: Disk> Index<D> {
         Ok(())
     }
 
-    fn merge(&mut self) -> io::Result<bool> {
+    /// When the next step of a merge is due.
+    pub(super) fn next_step(&self) -> Option<Time> {
+        let is_paced = self.merges.last()?.summary.tier >= PACED_TIER;
+        Some(if is_paced { self.pace.next_step() } else { Time::default() })
+    }
+
+    fn merge(&mut self, now: Time) -> io::Result<bool> {
         self.begin_merge()?;
-        let Some(mut merge) = self.merges.pop() else { return Ok(false) };
+        let is_due = self.next_step().is_some_and(|due| due <= now);
+        let Some(mut merge) = self.merges.pop_if(|_| is_due) else { return Ok(false) };
         let summary = merge.summary;
         self.records.clear();
         if let Err(bad) = merge.step(&mut self.records) {
@@ -286,6 +302,9 @@ impl<D: Disk> Index<D> {
             .try_for_each(|record| merge.writer.push(*record))
             .or_else(|e| self.abandon(summary, e))?;
         if self.records.len() == STEP_RECORDS {
+            if summary.tier >= PACED_TIER {
+                self.pace.merged(now, STEP_RECORDS as u64);
+            }
             self.merges.push(merge);
             return Ok(true);
         }

@@ -10,8 +10,9 @@ use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
 
 use super::durable::Durable;
 use super::fetch::{Fetcher, Message};
-use super::files::{self, Files};
+use super::files::{self, Files, Span};
 use super::index::Index;
+use super::pace::{CHECK_INTERVAL, pause_after_check};
 use super::view::{Doubt, View};
 use crate::codec;
 use crate::shard::{Notice, Piece, Progress, Shard};
@@ -19,8 +20,6 @@ use crate::two_phase::message::Response;
 use crate::types::{ClientId, NodeId, Time, Value};
 use crate::wal::{Disk, is_full};
 
-/// The time between the checks of two files. A round over a terabyte takes a day and a half.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a lack of space.
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -62,6 +61,8 @@ pub struct Keeper<D: Disk> {
     /// The background check goes from new files to old ones. The last one began at this position.
     checked: u64,
     check_due: Time,
+    /// Whether it has been through all files since the server started.
+    is_rechecking: bool,
     /// The times until which the journal and the index wait for space.
     pauses: [Option<Time>; 2],
     is_busy: bool,
@@ -95,6 +96,7 @@ impl<D: Disk + Clone> Keeper<D> {
             shown: None,
             checked: u64::MAX,
             check_due: Time::default(),
+            is_rechecking: false,
             pauses: [None; 2],
             is_busy: true,
             has_failed: false,
@@ -125,7 +127,8 @@ impl<D: Disk + Clone> Keeper<D> {
         let fetch = (lacks).then_some(self.fetcher.due);
         let has_files = self.files.spans().next().is_some() || self.index.has_retired();
         let check = has_files.then_some(self.check_due.max(self.pauses[0].unwrap_or_default()));
-        [fetch, check, self.durable.next_deadline()].into_iter().chain(self.pauses).flatten().min()
+        let merge = self.index.next_step().filter(|_| self.pauses[1].is_none());
+        [fetch, check, merge, self.durable.next_deadline()].into_iter().chain(self.pauses).flatten().min()
     }
 
     /// Waits for a job, at most for so long. Returns `false` once the server has ended.
@@ -159,7 +162,8 @@ impl<D: Disk + Clone> Keeper<D> {
         self.is_busy = false;
         let done = self.attempt(now, 0, |keeper| keeper.write().and_then(|()| keeper.check(now)));
         let done = done.and_then(|()| self.talk(now));
-        let done = done.and_then(|()| self.attempt(now, 1, |keeper| keeper.index.work(&mut keeper.files)));
+        let done =
+            done.and_then(|()| self.attempt(now, 1, |keeper| keeper.index.work(now, &mut keeper.files)));
         self.fetcher.ask(now, &self.files.lacking());
         self.durable.ask(now, &mut self.fetcher.outbox);
         self.report(done);
@@ -217,9 +221,12 @@ impl<D: Disk + Clone> Keeper<D> {
                 spans.find(|span| span.start.position <= position).filter(|span| !span.is_damaged)
             }
             None if self.check_due <= now => {
-                self.check_due = now + CHECK_INTERVAL;
                 let older = spans.find(|span| span.start.position < self.checked);
-                older.or(self.files.spans().next_back()).inspect(|span| self.checked = span.start.position)
+                self.is_rechecking |= older.is_none();
+                let next = older.or(self.files.spans().next_back());
+                let pause = |span: Span| pause_after_check(span.bytes(), self.files.sealed().len());
+                self.check_due = now + next.filter(|_| self.is_rechecking).map_or(CHECK_INTERVAL, pause);
+                next.inspect(|span| self.checked = span.start.position)
             }
             None => None,
         };

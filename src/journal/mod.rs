@@ -33,6 +33,7 @@ mod files;
 mod index;
 mod keeper;
 mod order;
+mod pace;
 mod reader;
 mod recent;
 mod run;
@@ -91,7 +92,14 @@ pub struct Journal<D: Disk> {
 pub fn open<D: Disk + Clone>(disk: &D, shard: &Shard) -> io::Result<(Journal<D>, Keeper<D>, Reader<D>)> {
     let ((jobs, taken), (told, news), (tasks, waiting)) =
         (unbounded(), unbounded(), bounded(MAX_QUEUED_TASKS));
-    let reader = Reader::new(disk.clone(), shard.shard(), waiting, told.clone(), jobs.clone());
+    let reader = Reader::new(
+        disk.clone(),
+        shard.shard(),
+        waiting,
+        told.clone(),
+        jobs.clone(),
+        shard.limits().journal_file_bytes,
+    );
     let keeper = Keeper::open(disk, shard, taken, told)?;
     let view = Arc::new(keeper.view());
     Ok((Journal { disk: disk.clone(), view, jobs, news, tasks, is_searching: false }, keeper, reader))

@@ -1,9 +1,14 @@
 //! Answers the questions about the past for which the core has found a settled time (J4).
+//!
+//! A sum of the distant past may take longer than any time-out. It therefore takes breaks for other
+//! questions, and its answer is kept for the copies that clients and coordinators send meanwhile.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crossbeam::channel::{Receiver, Sender};
 
+use super::MAX_QUEUED_TASKS;
 use super::index::list_event;
 use super::keeper::{Job, News};
 use super::order::{Ordered, Track};
@@ -23,6 +28,11 @@ use crate::wal::Disk;
 /// The most bytes behind the runs that a reader indexes by itself. An index that lags further is
 /// being built anew, and questions have to wait for it.
 const MAX_UNINDEXED_BYTES: u64 = 256 * 1024 * 1024;
+
+/// A sum takes so many breaks for each file that it reads.
+const BREAKS_PER_FILE: u64 = 8;
+
+type Question<D> = (Task, Arc<View<<D as Disk>::File>>);
 
 /// The index of the events behind the runs. It is built when a question needs it, so a bank without
 /// readers pays nothing for it.
@@ -61,49 +71,120 @@ impl Recent {
 pub struct Reader<D: Disk> {
     disk: D,
     shard: ShardId,
-    tasks: Receiver<(Task, Arc<View<D::File>>)>,
+    tasks: Receiver<Question<D>>,
     news: Sender<News<D::File>>,
     jobs: Sender<Job>,
     recent: Recent,
+    break_bytes: u64,
+    /// The sums that have arrived during another one.
+    postponed: VecDeque<Question<D>>,
+    /// The answers to the last sums that took a break, with their questions and moments.
+    sums: VecDeque<(Arc<Query>, Stamp, Result<Reading, Unread>)>,
 }
 
-impl<D: Disk> Reader<D> {
+impl<D: Disk + Clone> Reader<D> {
     pub(super) fn new(
         disk: D,
         shard: ShardId,
-        tasks: Receiver<(Task, Arc<View<D::File>>)>,
+        tasks: Receiver<Question<D>>,
         news: Sender<News<D::File>>,
         jobs: Sender<Job>,
+        file_bytes: u64,
     ) -> Reader<D> {
-        Reader { disk, shard, tasks, news, jobs, recent: Recent::default() }
+        Reader {
+            disk,
+            shard,
+            tasks,
+            news,
+            jobs,
+            recent: Recent::default(),
+            break_bytes: file_bytes / BREAKS_PER_FILE,
+            postponed: VecDeque::new(),
+            sums: VecDeque::new(),
+        }
     }
 
     /// Whether a question waits.
     pub fn has_work(&self) -> bool {
-        !self.tasks.is_empty()
+        !self.tasks.is_empty() || !self.postponed.is_empty()
     }
 
     /// Waits for a question, and answers it. Returns `false` once the server has ended.
     pub fn work(&mut self) -> bool {
-        let Ok((task, view)) = self.tasks.recv() else { return false };
-        let told = Box::new(self.answer(&task, &view).map(Told::Reading));
-        self.news.send(News::Answer(task.client, Response::Books { request: task.request, told })).is_ok()
+        self.work_and_wake(&|| {})
     }
 
-    fn answer(&mut self, task: &Task, view: &View<D::File>) -> Result<Reading, Unread> {
+    /// Like [`Reader::work`], and calls `wake` after each answer.
+    pub(crate) fn work_and_wake(&mut self, wake: &dyn Fn()) -> bool {
+        let Some((task, view)) = self.postponed.pop_front().or_else(|| self.tasks.recv().ok()) else {
+            return false;
+        };
+        let answer = self.kept_sum(&task).unwrap_or_else(|| self.answer(&task, &view, wake));
+        self.tell(&task, answer, wake)
+    }
+
+    fn tell(&self, task: &Task, answer: Result<Reading, Unread>, wake: &dyn Fn()) -> bool {
+        let told = Box::new(answer.map(Told::Reading));
+        let sent = self.news.send(News::Answer(task.client, Response::Books { request: task.request, told }));
+        wake();
+        sent.is_ok()
+    }
+
+    fn kept_sum(&self, task: &Task) -> Option<Result<Reading, Unread>> {
+        let (.., answer) = self.sums.iter().find(|(query, at, _)| *at == task.at && *query == task.query)?;
+        Some(answer.clone())
+    }
+
+    /// Answers the questions that wait, except for further sums.
+    fn take_break(&mut self, wake: &dyn Fn()) {
+        for _ in 0..self.tasks.len() {
+            let Ok((task, view)) = self.tasks.try_recv() else { return };
+            let is_sum =
+                matches!(*task.query, Query::Books | Query::Search(Subject::Books(_) | Subject::Sum(_), _));
+            let answer = match self.kept_sum(&task) {
+                Some(answer) => answer,
+                None if !is_sum => self.answer(&task, &view, wake),
+                None if self.postponed.len() == MAX_QUEUED_TASKS => Err(Unread::Busy(self.shard)),
+                None => {
+                    self.postponed.push_back((task, view));
+                    continue;
+                }
+            };
+            self.tell(&task, answer, wake);
+        }
+    }
+
+    fn answer(&mut self, task: &Task, view: &View<D::File>, wake: &dyn Fn()) -> Result<Reading, Unread> {
         if let Some(selection) = task.query.selection()
             && !task.checks_cursor
             && (selection.count == 0 || selection.from > selection.to.min(task.at))
         {
             return Ok(Reading::Page(Page { entries: Vec::new(), settled: task.at, is_cut: false }));
         }
-        let (indexed, mut source) = (view.progress.indexed, Source::new(&self.disk, view, &task.tail));
+        let disk = self.disk.clone();
+        let (indexed, mut source) = (view.progress.indexed, Source::new(&disk, view, &task.tail));
         if task.head.saturating_sub(indexed) > MAX_UNINDEXED_BYTES {
             return Err(Unread::Incomplete(self.shard));
         }
-        let covered = self.recent.cover(indexed, task.head, &mut source);
-        let mut journal = Ordered::new(source, view, &self.recent.records, task.head);
-        match covered.and_then(|()| read(&mut journal, task, self.shard)) {
+        // The questions of a break need an index of their own.
+        let mut recent = std::mem::take(&mut self.recent);
+        let covered = recent.cover(indexed, task.head, &mut source);
+        let mut journal = Ordered::new(source, view, &recent.records, task.head);
+        let shard = self.shard;
+        let mut since_break = 0;
+        let mut is_long = false;
+        let mut progress = |bytes| {
+            since_break += bytes;
+            if since_break > self.break_bytes {
+                since_break = 0;
+                is_long = true;
+                self.take_break(wake);
+            }
+        };
+        let reading = covered.and_then(|()| read(&mut journal, task, shard, &mut progress));
+        drop(journal);
+        self.recent = recent;
+        let answer = match reading {
             Ok(Reading::Books(books)) if books.currencies.len() > Query::MAX_CURRENCIES => {
                 Err(Unread::TooManyCurrencies)
             }
@@ -111,13 +192,23 @@ impl<D: Disk> Reader<D> {
             Err(doubt) => {
                 // The keeper outlives the reader.
                 let _ = self.jobs.send(Job::Check(doubt));
-                Err(Unread::Incomplete(self.shard))
+                return Err(Unread::Incomplete(self.shard));
             }
+        };
+        if is_long {
+            self.sums.truncate(MAX_QUEUED_TASKS);
+            self.sums.push_front((task.query.clone(), task.at, answer.clone()));
         }
+        answer
     }
 }
 
-fn read<D: Disk>(journal: &mut Ordered<'_, D>, task: &Task, shard: ShardId) -> Result<Reading, Doubt> {
+fn read<D: Disk>(
+    journal: &mut Ordered<'_, D>,
+    task: &Task,
+    shard: ShardId,
+    progress: &mut dyn FnMut(u64),
+) -> Result<Reading, Doubt> {
     let (at, own) = (task.at, task.positions.first().copied().flatten());
     Ok(match (&*task.query, own) {
         (Query::Statement { account, selection }, Some(position)) => {
@@ -147,7 +238,7 @@ fn read<D: Disk>(journal: &mut Ordered<'_, D>, task: &Task, shard: ShardId) -> R
                 balances: task.positions.iter().map(balance).collect::<Result<_, _>>()?,
             })
         }
-        (Query::Books, _) => Reading::Books(scans::add_up(journal, task, shard, |_| true)?),
+        (Query::Books, _) => Reading::Books(scans::add_up(journal, task, shard, progress, |_| true)?),
         (Query::Accounts { first, .. }, _) => {
             let List { accounts, next, .. } =
                 scans::accounts(journal, task, shard, (first.position, Query::MAX_ACCOUNTS), |_| true)?;
@@ -156,7 +247,7 @@ fn read<D: Disk>(journal: &mut Ordered<'_, D>, task: &Task, shard: ShardId) -> R
                 .map(|position| ListCursor { shard, position: position as u32 });
             Reading::Accounts { at, accounts, next }
         }
-        (Query::Search(subject, scope), _) => search(journal, task, shard, subject, scope)?,
+        (Query::Search(subject, scope), _) => search(journal, task, shard, subject, scope, progress)?,
     })
 }
 
@@ -166,6 +257,7 @@ fn search<D: Disk>(
     shard: ShardId,
     subject: &Subject,
     scope: &Scope,
+    progress: &mut dyn FnMut(u64),
 ) -> Result<Reading, Doubt> {
     Ok(match subject {
         Subject::Accounts { cursor, count } => {
@@ -177,11 +269,11 @@ fn search<D: Disk>(
             Reading::List(scans::holds(journal, task, shard, (cursor.next.item.unwrap_or(0), *count), scope)?)
         }
         Subject::Books(filter) => {
-            Reading::Books(scans::add_up(journal, task, shard, |name| filter.selects(name))?)
+            Reading::Books(scans::add_up(journal, task, shard, progress, |name| filter.selects(name))?)
         }
         Subject::Sum(filter) => {
             let selects = |name: &Account| filter.selects(name) && !name.is_world() && scope.covers(name);
-            Reading::Books(scans::add_up(journal, task, shard, selects)?)
+            Reading::Books(scans::add_up(journal, task, shard, progress, selects)?)
         }
         Subject::Reference { text, selection } => {
             let hash = reference_hash(text.as_bytes()).unwrap_or_default();

@@ -23,10 +23,12 @@ fn was_open(row: &Row, shard: ShardId, at: Stamp) -> bool {
 
 /// Adds up the live balances, and takes back the events behind the moment of the question. If
 /// those are many, it finds each past balance instead. Running totals would prove nothing.
+/// `progress` hears of the bytes that were read.
 pub(super) fn add_up<D: Disk>(
     journal: &mut Ordered<'_, D>,
     task: &Task,
     shard: ShardId,
+    progress: &mut dyn FnMut(u64),
     selects: impl Fn(&Account) -> bool,
 ) -> Result<Books, Doubt> {
     let (at, start) = (task.at, journal.start_of(task.at.nanos())?);
@@ -46,6 +48,7 @@ pub(super) fn add_up<D: Disk>(
     if selected().nth(((journal.head - start) / BYTES_PER_BALANCE) as usize).is_none() {
         for (_, account) in selected() {
             add(account, journal.balance(account, at, start)?);
+            progress(BYTES_PER_BALANCE);
         }
     } else {
         // A list of changes stays in the cache, while the rows would not.
@@ -58,6 +61,7 @@ pub(super) fn add_up<D: Disk>(
                 later[line.position as usize] += line.change;
             }
             position += event.bytes.len() as u64;
+            progress(event.bytes.len() as u64);
         }
         selected()
             .for_each(|(row, account)| add(account, row.balance - later.get(account as usize).unwrap_or(&0)));

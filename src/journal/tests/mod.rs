@@ -63,6 +63,8 @@ struct Server {
     wall: u64,
     /// Whether the keeper gets its turns.
     is_kept: bool,
+    /// Whether the reader does.
+    is_read: bool,
     /// The last transaction.
     range: Range,
     /// All events that the server has computed, by position.
@@ -126,6 +128,7 @@ impl Server {
             now,
             wall,
             is_kept: false,
+            is_read: true,
             range,
             pieces,
         };
@@ -167,7 +170,7 @@ impl Server {
             if is_due {
                 self.keeper.work(self.now);
             }
-            if self.reader.has_work() {
+            if self.is_read && self.reader.has_work() {
                 self.reader.work();
             }
             if !(has_worked || is_due || self.journal.has_work() || self.shard.has_backlog()) {

@@ -155,6 +155,30 @@ fn all_pages_of_accounts_and_a_sum_show_one_moment() {
 }
 
 #[test]
+fn a_long_sum_lets_other_questions_pass_and_is_computed_once() {
+    let mut server = Server::new(2, limits());
+    let at = server.done(&pay("first", &own(0), &own(1)));
+    server.fill(40);
+    let sum = Subject::Sum(Filter { prefix: own(1).to_string(), at: Some(at), ..Filter::default() });
+    server.is_read = false;
+    for subject in [sum.clone(), sum, Subject::Entry(at)] {
+        assert_eq!(server.read(subject.into(), Some(at)), None);
+    }
+    server.reader.work();
+    // The copy needs no file.
+    for name in server.files("journal-") {
+        server.disk.take_away(&name);
+    }
+    server.reader.work();
+    server.turn(Input::WallTime(server.wall));
+    let answers: Vec<_> = server.outbox.responses.drain(..).map(reading_in).collect();
+    let [Ok(Reading::Page(_)), Ok(Reading::Books(first)), Ok(Reading::Books(copy))] = &answers[..] else {
+        panic!("Q3: {answers:?}")
+    };
+    assert_eq!((first.currencies["EUR"].held, first), (1, copy));
+}
+
+#[test]
 fn reservations_that_end_between_pages_hide_no_others() {
     let mut server = Server::new(2, limits());
     let made: Vec<Stamp> = (0..30).map(|key| server.done(&hold(&key.to_string()))).collect();

@@ -39,9 +39,7 @@ pub(super) fn start<D: SharedDisk>(
         }
     };
     let reads = move || {
-        while reader.work() {
-            reader_wakes();
-        }
+        while reader.work_and_wake(&reader_wakes) {}
     };
     Ok((journal, JournalThreads(vec![thread("journal").spawn(keeps)?, thread("books").spawn(reads)?])))
 }

@@ -1,0 +1,66 @@
+//! Paces the background work on a journal, so that it leaves the processor and the disk to the log.
+
+use std::time::Duration;
+
+use crate::types::Time;
+
+/// The shortest time between the checks of two files.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The time for a round of checks over a large journal. One beyond a terabyte takes longer.
+const ROUND: Duration = Duration::from_secs(36 * 3600);
+/// A smaller journal is checked at this rate.
+const CHECKED_BYTES_PER_SECOND: u64 = 256 * 1024;
+/// The time between two steps of a large merge while the index does not grow.
+const MERGE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The pause after checking one of so many files again. The first round after a start is faster.
+pub(super) fn pause_after_check(bytes: u64, files: usize) -> Duration {
+    let share_of_round = ROUND.div_f64(files.max(1) as f64);
+    Duration::from_secs(bytes / CHECKED_BYTES_PER_SECOND).min(share_of_round).max(CHECK_INTERVAL)
+}
+
+/// Lets large merges advance as the index grows. All servers of a cluster begin them at the same
+/// position, and at full speed they would delay the syncs of a majority.
+#[derive(Default)]
+pub(super) struct MergePace {
+    /// The number of records that may be merged without a pause.
+    credit: u64,
+    due: Time,
+}
+
+impl MergePace {
+    /// Notes new records. Each is merged once in every tier, so twice that lets merges catch up.
+    pub(super) fn indexed(&mut self, records: u64, tiers: u32) {
+        self.credit += 2 * records * u64::from(tiers);
+    }
+
+    pub(super) fn next_step(&self) -> Time {
+        if self.credit > 0 { Time::default() } else { self.due }
+    }
+
+    pub(super) fn merged(&mut self, now: Time, records: u64) {
+        self.credit = self.credit.saturating_sub(records);
+        self.due = now + MERGE_INTERVAL;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn checks_get_faster_as_the_journal_grows() {
+        let seconds = |files| pause_after_check(8 << 20, files).as_secs();
+        assert_eq!([1, 4000, 12_960, 1_000_000].map(seconds), [32, 32, 10, 1]);
+        assert_eq!(pause_after_check(500, 1), CHECK_INTERVAL);
+    }
+
+    #[test]
+    fn a_merge_outruns_the_index_and_goes_on_without_it() {
+        let now = Time::default();
+        let mut pace = MergePace::default();
+        pace.indexed(100, 3);
+        let steps = (0..100).map_while(|_| (pace.next_step() <= now).then(|| pace.merged(now, 100))).count();
+        assert_eq!((steps, pace.next_step()), (6, now + MERGE_INTERVAL));
+    }
+}
