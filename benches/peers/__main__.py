@@ -58,6 +58,7 @@ def arguments() -> argparse.Namespace:
         metavar="CLIENTS",
         help=f"numbers of TigerBeetle's clients; ratios are against the fastest (default: 1,{IN_FLIGHT})",
     )
+    add("--in-flight", type=positive, default=IN_FLIGHT, help="the bank's batches under way with (*) (default: 4)")
     add("--dir", default=f"{bank.ROOT}/target/peers", help="directory for temporary logs and data")
     add("--json", metavar="FILE", help="also write the results to this file")
     return parser.parse_args()
@@ -181,7 +182,7 @@ class Comparison:
         self.add(self.bank.plain_batches(self.args.seconds, self.args.warm_up))
 
     def named_batches(self, resp: bool) -> None:
-        self.add(self.bank.named_batches(self.args.transfers, resp))
+        self.add(self.bank.named_batches(self.args.transfers, self.args.in_flight, resp))
 
     def tigerbeetle(self, random_ids: bool) -> None:
         self.results.versions["TigerBeetle"] = tigerbeetle.version()

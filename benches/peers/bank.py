@@ -50,16 +50,16 @@ class Bank:
     def plain_batches(self, seconds: int, warm_up: int) -> Row:
         return self.measure(f"bank, batches of {BATCH:,}", 1, BATCH, [f"--seconds={seconds}", f"--warm-up={warm_up}"])
 
-    def named_batches(self, transfers: int, resp: bool) -> Row:
+    def named_batches(self, transfers: int, in_flight: int, resp: bool) -> Row:
         """Measures from the first transfer on, as TigerBeetle's benchmark does."""
         flags = ["--named", f"--transfers={transfers}", "--warm-up=0", *(["--resp"] if resp else [])]
-        return self.measure("bank, named, RESP" if resp else "bank, named, batches", 1, BATCH, flags)
+        return self.measure("bank, named, RESP" if resp else "bank, named, batches", 1, BATCH, flags, in_flight)
 
-    def measure(self, system: str, clients: int, batch: int, flags: list[str]) -> Row:
+    def measure(self, system: str, clients: int, batch: int, flags: list[str], in_flight: int = IN_FLIGHT) -> Row:
         settle()
         command = [self.executable, "bench", "--processes", "--json", "--data-dir", self.place, *flags]
         command += [f"--accounts={ACCOUNTS}", f"--balance={BALANCE}", f"--clients={clients}", f"--batch={batch}"]
-        command += [f"--in-flight={IN_FLIGHT if batch > 1 else 1}"]
+        command += [f"--in-flight={in_flight if batch > 1 else 1}"]
         bench = Child("bank bench", command, f"{self.place}/bank.log")
         try:
             bench.wait()

@@ -13,8 +13,8 @@ from common import ACCOUNTS, BATCH, IN_FLIGHT, Row
 
 COMMON = f"""All systems: three servers on this machine's loopback and one disk, with fsync. Every transfer is on the
 disks of two of the three before its client is told. It moves money between two of {ACCOUNTS:,} accounts, drawn
-uniformly. Each client has one request under way, except that the bank's client of batches has {IN_FLIGHT}. Latencies
-are those of a request. At the end, the balances add up."""
+uniformly. Each client has one request under way, except that the bank's client of batches has {IN_FLIGHT} by default.
+Latencies are those of a request. At the end, the balances add up."""
 
 # The keys are the beginnings of the rows that a note explains.
 DIFFERENCES = {

@@ -47,7 +47,7 @@ fn main() {
     write("trace.png", trace);
     write("console.png", console);
     write("peers.svg", || plot("batches with keys and a history"));
-    write("shares.svg", || plot("load, and its yardstick"));
+    write("capacity.svg", || plot("shards"));
 }
 
 fn plot(table: &str) -> Vec<u8> {

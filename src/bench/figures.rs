@@ -77,6 +77,14 @@ impl Figures {
         all.map(|ns| self.per_transfer(ns))
     }
 
+    /// The server that used the most processor time, and its nanoseconds for each transfer. With a
+    /// machine for each server, it would limit the rate.
+    fn busiest_server(&self) -> Option<(&str, f64)> {
+        let servers = self.costs.iter().filter(|(name, _)| *name != CLIENTS);
+        let (ns, name) = servers.filter_map(|(name, cost)| Some((cost.processor_ns?, name))).max()?;
+        (ns > 0 && self.measured.transfers_in_all > 0).then(|| (name.as_str(), self.per_transfer(ns)))
+    }
+
     /// The throughput as a sentence.
     pub(crate) fn headline(&self) -> String {
         let reads = match self.measured.reads {
@@ -137,6 +145,9 @@ impl Figures {
             "course": { "interval_ms": INTERVAL.as_millis() as u64, "committed": measured.course },
             "settings": self.settings,
         });
+        if let Some((name, ns)) = self.busiest_server() {
+            object["busiest_server"] = json!({ "name": name, "cpu_ns_per_transfer": rounded(ns), "projected_tps": rounded(1e9 / ns).round() });
+        }
         if let Some([first, last]) = measured.first_and_last_rate(MILLION) {
             object["first_million_tps"] = json!(first.round());
             object["last_million_tps"] = json!(last.round());
@@ -199,6 +210,12 @@ impl Figures {
         };
         let header = ["per transfer", "processor ns", "log bytes", "sent bytes", "all syncs", "RAM, MB"];
         lines.push(plain(&header[..columns], self.costs.iter().map(row).collect(), 1..columns));
+        if let Some((name, ns)) = self.busiest_server() {
+            let rate = grouped(rounded(1e9 / ns).round() as u64);
+            lines.push(format!(
+                "busiest server: {name}; a core of its own would allow about {rate} transfers/s"
+            ));
+        }
         if let Some(floor) = &self.floor {
             lines.push(format!(
                 "floor: {} transfers/s; this is {:.1} % of it, and a batch takes {:.2} times as long (p50)",

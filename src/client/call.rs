@@ -88,7 +88,7 @@ impl Bank {
         let mut last = Unanswered::default();
         let mut is_first = true;
         while may_send() {
-            self.shared.relay.submit(vec![(0, op.clone())], &to);
+            self.shared.relay.submit_and_help(vec![(0, op.clone())], &to, deadline);
             let Ok(reply) = replies.recv_deadline(deadline).map(|mut one| one.remove(0)) else { break };
             match reply.denied {
                 Some(why) if is_first => return Ok(Err(Error::Denied(why))),
@@ -147,19 +147,26 @@ impl Bank {
         let mut paused: VecDeque<(Instant, usize)> = VecDeque::new();
         let mut refusal = None;
         let (to, replies) = unbounded();
+        let payments = self.shared.lanes.begin(orders.iter().map(Borrow::borrow));
+        let began = Instant::now();
+        // The second half of the time-out is left for a definite answer.
+        let is_own_lock = |op: &Op, reply: &Reply| {
+            matches!((op, &reply.outcome), (Op::Ledger { .. }, Outcome::Aborted(Reason::LockContention)))
+                && began.elapsed() + PAUSE < (deadline - began) / 2
+                && self.shared.lanes.may_have_overtaken(began)
+        };
         while left > 0 {
             let now = Instant::now();
-            let mut ops = Vec::new();
-            while paused.front().is_some_and(|(until, _)| *until <= now) {
-                ops.extend(paused.pop_front().map(|(_, number)| op(number)));
-            }
-            while let Some(number) = scheduler.next() {
-                ops.push(op(number));
-            }
-            if !ops.is_empty() {
-                self.shared.relay.submit(ops, &to);
-            }
+            let mut ops: Vec<_> = std::iter::from_fn(|| scheduler.next()).map(op).collect();
+            payments.iter().for_each(|payments| payments.divert(&mut ops, &to));
+            let retries = std::iter::from_fn(|| paused.pop_front_if(|(until, _)| *until <= now));
+            ops.splice(..0, retries.map(|(_, number)| op(number)));
             let until = paused.front().map_or(deadline, |(until, _)| deadline.min(*until));
+            match (ops.len(), left) {
+                (0, _) => {}
+                (_, 1) => self.shared.relay.submit_and_help(ops, &to, until),
+                _ => self.shared.relay.submit(ops, &to),
+            }
             let first = replies.recv_deadline(until);
             if first.is_err() && Instant::now() >= deadline {
                 break;
@@ -171,12 +178,16 @@ impl Bank {
                     true => Err(unknown(op, Some(why))),
                     false => Err(Error::Denied(why)),
                 });
-                match denied.or_else(|| judge(op, &reply, is_unsure[number])) {
+                match denied
+                    .or_else(|| judge(op, &reply, is_unsure[number]).filter(|_| !is_own_lock(op, &reply)))
+                {
                     Some(result) => {
                         results[number] = Some(result);
                         scheduler.finish(number);
                         left -= 1;
                     }
+                    // A lane has returned it unsent.
+                    None if reply.outcome == Outcome::Skipped => paused.push_front((now, number)),
                     None => {
                         is_unsure[number] |= reply.outcome == Outcome::Unknown;
                         refusal = reply.refusal.or(refusal);

@@ -90,9 +90,9 @@
 //! # Threads and time-outs
 //!
 //! [`Bank`] and [`Session`] are handles. They are cheap to clone, and any number of threads may use
-//! them at the same time. All clones share one thread, and its connection to a server. A call gives
-//! up after the time-out of its handle, which is [`TIMEOUT`] unless [`Bank::with_timeout`] changed
-//! it.
+//! them at the same time. All clones share one thread, and its connection to a server. While they
+//! have many payments in progress, they add one of each for every shard. A call gives up after the
+//! time-out of its handle, which is [`TIMEOUT`] unless [`Bank::with_timeout`] changed it.
 //!
 //! Deliberately absent: futures; retries under another id, because only the program knows whether
 //! it still wants an aborted transfer; stale reads; admin commands.
@@ -103,6 +103,7 @@ pub mod config_file;
 pub(crate) mod config_reload;
 mod error;
 pub(crate) mod keyed;
+mod lanes;
 pub(crate) mod ledger;
 mod ordered;
 pub(crate) mod relay;
@@ -117,6 +118,7 @@ use std::time::{Duration, Instant};
 
 use crate::client::call::ClientIdOp;
 use crate::client::config_reload::ReloadedConfig;
+use crate::client::lanes::Lanes;
 use crate::client::relay::{Relay, Reply};
 use crate::two_phase::{Op, Outcome};
 use crate::types::MAX_HISTORY;
@@ -165,6 +167,7 @@ pub struct Bank {
 
 struct Shared {
     relay: Relay,
+    lanes: Lanes,
     config: ClusterConfig,
 }
 
@@ -197,13 +200,17 @@ impl Bank {
         if let Some(security) = config.context.security() {
             security.check().map_err(|e| Error::Config(e.to_string()))?;
         }
-        let relay = Relay::following(&config.context, file).map_err(|e| Error::Broken(e.to_string()))?;
+        let file = file.map(Arc::new);
+        let relay =
+            Relay::spawn(&config.context, relay::shuffled_servers(&config.context), file.clone(), false)
+                .map_err(|e| Error::Broken(e.to_string()))?;
         let patience = config.context.timeouts.unreachable() * (relay::MAX_WAIT + 1);
         let reply = relay.ask(Op::Confirm { anew: false }, patience);
         if let Ok(Reply { refusal: Some(why), .. }) = reply {
             return Err(Error::Refused(why));
         }
-        Ok(Bank { shared: Arc::new(Shared { relay, config: config.clone() }), timeout: TIMEOUT })
+        let lanes = Lanes::new(config, file);
+        Ok(Bank { shared: Arc::new(Shared { relay, lanes, config: config.clone() }), timeout: TIMEOUT })
     }
 
     /// Returns a handle to this bank with another time-out for each call. The longest time-out is

@@ -76,6 +76,10 @@ fn measure_named(flags: &[&str]) {
     let aborted = said["aborted"].as_object().expect("reasons").values().filter_map(Value::as_f64);
     let answered = number(&said, "/committed") + aborted.sum::<f64>();
     assert!(answered >= 2000.0 && answered == number(&said, "/latency_us/transfer/count"), "{said}");
+    let cost = |server: &str| number(&said, &format!("/cpu_ns_per_transfer_by/{server}"));
+    let busiest = cost(said["busiest_server"]["name"].as_str().expect("a server"));
+    assert!((1..=6).all(|n| cost(&format!("S{n}")) <= busiest), "{said}");
+    assert!((0.98e9..1.02e9).contains(&(busiest * number(&said, "/busiest_server/projected_tps"))), "{said}");
     assert_eq!(said["settings"]["named"], true);
     assert_eq!(said["settings"]["resp"], flags == ["--resp"]);
     assert_eq!(said["settings"]["http"], flags == ["--http"]);

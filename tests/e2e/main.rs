@@ -34,6 +34,7 @@ mod ids;
 mod import;
 mod inspect;
 mod kills;
+mod lanes;
 mod leaving;
 mod left_out;
 mod library;

@@ -19,13 +19,13 @@
 //! A transaction that a former gateway has left unanswered is *unknown* (T8). Only its caller sends
 //! it again.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::io;
-use std::rc::Rc;
-use std::sync::Arc;
-use std::time::Duration;
+mod handle;
 
-use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, unbounded};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crossbeam::channel::{Receiver, Sender, TryRecvError};
 use parking_lot::Mutex;
 use rand::seq::SliceRandom;
 
@@ -36,17 +36,22 @@ use crate::config::Timeouts;
 use crate::ledger::Query;
 use crate::net::call::named::{self, Stamped};
 use crate::net::call::{Call, CallAnswer, CallResult};
-use crate::net::connections::client_loop::{ClientThread, Poller};
+use crate::net::connections::client_loop::Poller;
 use crate::net::connections::tagged::Tagged;
 use crate::net::connections::{Conns, Context, Item, Received, Role};
 use crate::two_phase::{Op, Outcome, StepOutcome};
 use crate::types::{NodeId, Reason, Time};
+
+pub use handle::Relay;
 
 /// The number of calls in progress that a gateway accepts from its only client.
 pub(super) const MAX_IN_FLIGHT: usize = 8192;
 
 /// For so long, a server that had too much to do gets a call only in place of an answered one.
 const BUSY_PAUSE: Duration = Duration::from_millis(50);
+
+/// How often a lane with calls asks whether its gateway leads.
+const ROLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often each server is tried before operations are given up. The second attempt may do without
 /// encryption.
@@ -77,83 +82,29 @@ pub struct Reply {
 }
 
 /// Takes the replies of each turn together.
-type ReplyTo = Sender<Vec<Reply>>;
+pub(super) type ReplyTo = Sender<Vec<Reply>>;
 
 /// Operations with their callers' numbers, and the channel for the replies.
 type Batch = (Vec<(usize, Op)>, ReplyTo);
 
-/// A handle for the relay's thread. Dropping it stops the thread, and the gateway finishes the
-/// transactions in progress.
-pub struct Relay(ClientThread<Batch>, Arc<Mutex<GatewayTimeouts>>);
-
-/// The time-outs of the last gateway that has answered a ping, and the program's own before that.
-struct GatewayTimeouts {
+/// The facts about the gateway that callers see.
+struct GatewayInfo {
+    /// Those of the last gateway that has answered a ping, and the program's own before that.
     timeouts: Timeouts,
     /// The relay has left that gateway, and the next one may have others.
     is_outdated: bool,
+    /// Until when a [lane](super::lanes) may get payments. Its gateway has lately said that it
+    /// takes them, and leads no other server.
+    suitable_until: Option<Instant>,
 }
 
-impl GatewayTimeouts {
-    fn shared(context: &Context) -> Arc<Mutex<GatewayTimeouts>> {
-        Arc::new(Mutex::new(GatewayTimeouts { timeouts: context.timeouts, is_outdated: false }))
-    }
-}
-
-impl Relay {
-    /// Starts a relay that tries the servers in random order, so that programs spread over them.
-    pub fn start(context: &Context) -> io::Result<Relay> {
-        Relay::following(context, None)
-    }
-
-    /// Like [`Relay::start`]. Whenever a server fails, the relay looks for new addresses in `file`.
-    pub(super) fn following(context: &Context, file: Option<ReloadedConfig>) -> io::Result<Relay> {
-        Relay::spawn(context, shuffled_servers(context), file)
-    }
-
-    /// Starts a relay that tries these servers in turn.
-    pub fn start_at(context: &Context, servers: Vec<NodeId>) -> io::Result<Relay> {
-        Relay::spawn(context, servers, None)
-    }
-
-    fn spawn(context: &Context, servers: Vec<NodeId>, file: Option<ReloadedConfig>) -> io::Result<Relay> {
-        let told = GatewayTimeouts::shared(context);
-        let shared = told.clone();
-        let run = |mut poller, conns, batches| {
-            let mut relay = RelayLoop { file, told: shared, ..RelayLoop::new(conns, servers) };
-            while relay.turn(&mut poller, &batches).is_some() {}
-        };
-        ClientThread::spawn("relay", context.clone(), run).map(|thread| Relay(thread, told))
-    }
-
-    /// The time-outs of the gateway. After a change of the gateway, the first caller waits up to
-    /// `patience` for those of the next one.
-    pub(super) fn gateway_timeouts(&self, patience: Duration) -> Timeouts {
-        if std::mem::take(&mut self.1.lock().is_outdated) {
-            // The relay pings a gateway before the first call.
-            let _ = self.ask(Op::Settle, patience);
-        }
-        self.1.lock().timeouts
-    }
-
-    /// Submits operations. Each gets one reply, under the number that comes with it.
-    pub(crate) fn submit(&self, ops: Vec<(usize, Op)>, to: &ReplyTo) {
-        self.0.send((ops, to.clone()));
-    }
-
-    /// Submits one operation and waits for the reply.
-    ///
-    /// # Errors
-    ///
-    /// There was no reply within `patience`, or the thread has ended.
-    pub fn ask(&self, op: Op, patience: Duration) -> Result<Reply, RecvTimeoutError> {
-        let (to, replies) = unbounded();
-        self.0.send((vec![(0, op)], to));
-        replies.recv_timeout(patience).map(|mut replies| replies.remove(0))
-    }
-
-    /// Whether the thread has ended, which happens only after a failure.
-    pub(super) fn has_ended(&self) -> bool {
-        self.0.has_ended()
+impl GatewayInfo {
+    fn shared(context: &Context) -> Arc<Mutex<GatewayInfo>> {
+        Arc::new(Mutex::new(GatewayInfo {
+            timeouts: context.timeouts,
+            is_outdated: false,
+            suitable_until: None,
+        }))
     }
 }
 
@@ -207,7 +158,7 @@ struct Pending {
     op: Op,
     since: Time,
     /// `None` for a [replay](RelayLoop::decided).
-    caller: Option<(usize, Rc<ReplyTo>)>,
+    caller: Option<(usize, Arc<ReplyTo>)>,
 }
 
 /// The state of the server that the relay uses.
@@ -222,6 +173,9 @@ struct Gateway {
     version: u32,
     /// It gets no more calls, and has until then to answer the transactions in progress.
     leave_by: Option<Time>,
+    /// When a lane asks for its role again. A lane leaves a leader as soon as it has no calls.
+    role_due: Time,
+    leads: bool,
 }
 
 struct RelayLoop {
@@ -229,8 +183,15 @@ struct RelayLoop {
     /// The first one is the gateway, and the second one gets the probes.
     servers: Vec<NodeId>,
     gateway: Gateway,
-    told: Arc<Mutex<GatewayTimeouts>>,
-    file: Option<ReloadedConfig>,
+    told: Arc<Mutex<GatewayInfo>>,
+    file: Option<Arc<ReloadedConfig>>,
+    /// Whether the relay is a lane, and therefore asks its gateway whether it leads.
+    is_lane: bool,
+    /// Whether a caller runs the loop. It leaves new connections to the thread, because they need
+    /// files, which may hang.
+    is_lent: bool,
+    are_addresses_stale: bool,
+    is_probe_undialled: bool,
     /// Replays come first.
     unsent: VecDeque<Pending>,
     sent: Tagged<Pending>,
@@ -253,14 +214,18 @@ struct RelayLoop {
     /// The reason of each server that has rejected this program and not served it since.
     refusals: BTreeMap<NodeId, String>,
     /// The replies of this turn.
-    replies: Vec<(Rc<ReplyTo>, Vec<Reply>)>,
+    replies: Vec<(Arc<ReplyTo>, Vec<Reply>)>,
 }
 
 impl RelayLoop {
     fn new(conns: Conns, servers: Vec<NodeId>) -> RelayLoop {
         RelayLoop {
-            told: GatewayTimeouts::shared(&conns.context),
+            told: GatewayInfo::shared(&conns.context),
             file: None,
+            is_lane: false,
+            is_lent: false,
+            are_addresses_stale: false,
+            is_probe_undialled: false,
             conns,
             servers,
             gateway: Gateway::default(),
@@ -281,15 +246,15 @@ impl RelayLoop {
         self.unsent.is_empty() && self.sent.is_empty()
     }
 
-    /// Waits, then runs one turn. Returns `None` to stop.
-    fn turn(&mut self, poller: &mut Poller, batches: &Receiver<Batch>) -> Option<()> {
+    /// Waits for at most `patience`, then runs one turn. Returns `None` to stop.
+    fn turn(&mut self, poller: &mut Poller, batches: &Receiver<Batch>, patience: Duration) -> Option<()> {
         let timeout = if self.is_idle() { IDLE_TICK } else { TICK };
-        let (now, received) = poller.receive(&mut self.conns, timeout)?;
+        let (now, received) = poller.receive(&mut self.conns, timeout.min(patience))?;
         received.into_iter().for_each(|item| self.take(now, item));
         if self.is_idle() {
             (self.gateway.silent_since, self.failures) = (now, 0);
         }
-        if self.must_leave(now) {
+        if self.must_leave(now) || self.gateway.leads && self.is_idle() {
             self.change_gateway(now);
         }
         self.give_up_unsent(now);
@@ -297,7 +262,7 @@ impl RelayLoop {
         loop {
             match batches.try_recv() {
                 Ok((ops, to)) => {
-                    let to = Rc::new(to);
+                    let to = Arc::new(to);
                     let pending =
                         |(number, op)| Pending { op, since: now, caller: Some((number, to.clone())) };
                     self.unsent.extend(ops.into_iter().map(pending));
@@ -358,7 +323,12 @@ impl RelayLoop {
                 // Release 0.2.0 serves only programs that have its own.
                 _ => self.conns.context.timeouts,
             };
-            *self.told.lock() = GatewayTimeouts { timeouts, is_outdated: false };
+            let mut told = self.told.lock();
+            (told.timeouts, told.is_outdated) = (timeouts, false);
+        } else if let CallResult::Leads(leads) = result {
+            self.gateway.leads = leads && self.servers.len() > 1;
+            self.told.lock().suitable_until =
+                (!self.gateway.leads).then(|| Instant::now() + 3 * ROLE_INTERVAL);
         }
         let Some(pending) = self.sent.remove(tag) else { return };
         self.sent_replays -= usize::from(pending.caller.is_none());
@@ -371,7 +341,9 @@ impl RelayLoop {
                 self.reply(pending, outcome, trouble, None);
             }
             CallResult::Denied(why) => self.reply(pending, Outcome::Unknown, None, Some(why)),
-            CallResult::Version(..) => self.reply(pending, Outcome::Unknown, None, None),
+            CallResult::Version(..) | CallResult::Leads(_) => {
+                self.reply(pending, Outcome::Unknown, None, None)
+            }
             CallResult::Busy => {
                 self.restraint = (now + BUSY_PAUSE, self.sent.len());
                 self.unsent.push_front(pending);
@@ -401,12 +373,12 @@ impl RelayLoop {
         let refusal = self.refusals.values().next().filter(|_| is_unreached(&outcome)).cloned();
         let reply = Reply { number, outcome, refusal, trouble, denied };
         match self.replies.last_mut() {
-            Some((last, replies)) if Rc::ptr_eq(last, &to) => replies.push(reply),
+            Some((last, replies)) if Arc::ptr_eq(last, &to) => replies.push(reply),
             _ => self.replies.push((to, vec![reply])),
         }
     }
 
-    /// Dials the next server, to ask it for an operation that failed at the gateway.
+    /// Prepares to ask the next server for an operation that failed at the gateway.
     fn begin_probe(&mut self, now: Time, op: &Op) {
         let is_probing = self.probe.as_ref().is_some_and(|(until, _)| now < *until);
         if is_probing || self.gateway.leave_by.is_some() || self.servers.len() == 1 {
@@ -417,7 +389,7 @@ impl RelayLoop {
             self.servers[1..].rotate_left(1);
         }
         self.probe = Some((now + self.conns.context.timeouts.unreachable(), op.clone()));
-        self.conns.dial(now, self.servers[1], Opener::Client);
+        self.is_probe_undialled = true;
     }
 
     fn on_probe_event(&mut self, now: Time, token: usize, received: Received) {
@@ -459,9 +431,8 @@ impl RelayLoop {
         self.hang_up(self.servers[0]);
         self.servers.rotate_left(1);
         self.told.lock().is_outdated |= self.gateway.is_ready;
-        if let Some(addresses) = self.file.as_ref().map(|file| file.addresses(&self.conns.context)) {
-            self.conns.move_to(&addresses, &mut Vec::new());
-        }
+        self.told.lock().suitable_until = None;
+        self.are_addresses_stale = true;
         (self.gateway, self.probe) = (Gateway { silent_since: now, ..Gateway::default() }, None);
         self.sent_replays = 0;
         for pending in self.sent.take_all() {
@@ -507,8 +478,19 @@ impl RelayLoop {
 
     /// Dials the gateway, pings it, and sends the calls that wait, as far as each is due.
     fn send(&mut self, now: Time) {
-        if self.is_idle() {
+        if !self.is_lent && std::mem::take(&mut self.is_probe_undialled) && self.probe.is_some() {
+            self.conns.dial(now, self.servers[1], Opener::Client);
+        }
+        if self.is_lane && (!self.gateway.is_ready || self.gateway.leave_by.is_some()) {
+            self.return_payments();
+        }
+        if self.is_idle() || self.is_lent && !self.gateway.is_ready {
             return;
+        }
+        if let Some(file) = &self.file
+            && std::mem::take(&mut self.are_addresses_stale)
+        {
+            self.conns.move_to(&file.addresses(&self.conns.context), &mut Vec::new());
         }
         let Some(token) = self.conns.dial(now, self.servers[0], Opener::Client) else { return };
         let gateway = &mut self.gateway;
@@ -519,6 +501,9 @@ impl RelayLoop {
         }
         if !gateway.is_ready || gateway.leave_by.is_some() {
             return;
+        }
+        if self.is_lane && gateway.role_due <= now && self.conns.send(token, kind::CALL, &Call::ROLE) {
+            gateway.role_due = now + ROLE_INTERVAL;
         }
         let version = self.gateway.version;
         if version < VERSION && self.unsent.iter().any(|next| first_version(&next.op) > version) {
@@ -539,6 +524,15 @@ impl RelayLoop {
                 break;
             }
         }
+    }
+
+    /// Skips the payments that wait in a lane. Their callers repeat them through the main relay.
+    fn return_payments(&mut self) {
+        self.told.lock().suitable_until = None;
+        let (payments, others): (VecDeque<_>, _) =
+            self.unsent.drain(..).partition(|next| next.op.is_transaction());
+        self.unsent = others;
+        payments.into_iter().for_each(|pending| self.reply(pending, Outcome::Skipped, None, None));
     }
 
     /// The number of calls that may be in progress.

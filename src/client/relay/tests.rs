@@ -1,5 +1,6 @@
 //! Runs a relay against servers whose part the test plays.
 
+use crossbeam::channel::unbounded;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
@@ -32,6 +33,10 @@ struct Program {
 
 impl Program {
     fn start() -> Program {
+        Program::start_as(false)
+    }
+
+    fn start_as(is_lane: bool) -> Program {
         let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
         let address = |listener: &TcpListener| Address::from(listener.local_addr().expect("an address"));
         let servers: Vec<NodeId> = (1..=3).map(NodeId).collect();
@@ -41,7 +46,7 @@ impl Program {
             Timeouts { election_timeout_ms: hour, unreachable_timeout_ms: hour, ..Timeouts::default() };
         let topology = Topology { clusters: 1, ..Topology::default() };
         let context = Context { cluster_id: 1, topology, timeouts, addresses };
-        let relay = Relay::start_at(&context, servers).expect("a thread");
+        let relay = Relay::spawn(&context, servers, None, is_lane).expect("a thread");
         Program { relay, listeners, replies: unbounded() }
     }
 
@@ -73,6 +78,30 @@ impl Program {
         let mut gateway = self.accept(server);
         gateway.serve(Op::Settle, Outcome::Settled);
         gateway
+    }
+
+    /// Lets a lane connect to a server, which tells its role.
+    fn lane_gateway(&self, server: usize, leads: bool) -> Server {
+        self.submit(&[READ]);
+        let mut gateway = self.gateway(server);
+        let role = gateway.expect(Op::Settle);
+        gateway.answer(role, CallResult::Leads(leads));
+        gateway.serve(READ, Outcome::Balance(1));
+        assert_eq!(self.outcomes(), [Outcome::Balance(1)]);
+        gateway
+    }
+
+    /// Submits a transfer once the loop is free for its caller, and helps for so long.
+    fn help(&self, patience: Duration) {
+        while !self.relay.is_lent() {
+            self.submit(&[]);
+            std::thread::yield_now();
+        }
+        self.relay.submit_and_help(
+            vec![(0, Op::Transfer(PAYMENT))],
+            &self.replies.0,
+            Instant::now() + patience,
+        );
     }
 
     /// Starts a program that S1 has served once.
@@ -203,6 +232,44 @@ fn a_call_that_a_stopping_server_refuses_goes_to_the_next_one() {
     let tag = first.expect(Op::Transfer(PAYMENT));
     first.answer(tag, CallResult::Busy);
     program.gateway(2).serve(Op::Transfer(PAYMENT), Outcome::Committed);
+    assert_eq!(program.outcomes(), [Outcome::Committed]);
+}
+
+#[test]
+fn a_lane_leaves_a_leader_and_returns_the_payments_that_it_has_no_gateway_for() {
+    let lane = Program::start_as(true);
+    let mut leader = lane.lane_gateway(1, true);
+    while leader.call().is_some() {}
+    assert!(!lane.relay.is_suitable());
+    lane.submit(&[keyed()]);
+    assert_eq!(lane.outcomes(), [Outcome::Skipped]);
+    lane.lane_gateway(2, false);
+}
+
+#[test]
+fn a_lane_is_suitable_only_for_a_while_after_a_follower_has_answered() {
+    let mut relay = unconnected();
+    let before = Instant::now();
+    relay.on_answer(Time::default(), CallAnswer { tag: Call::ROLE.tag, result: CallResult::Leads(false) });
+    let until = relay.told.lock().suitable_until.expect("a follower");
+    assert!((before + ROLE_INTERVAL..=Instant::now() + 3 * ROLE_INTERVAL).contains(&until));
+    relay.change_gateway(Time::default());
+    assert_eq!(relay.told.lock().suitable_until, None);
+}
+
+#[test]
+fn the_thread_finishes_a_call_whose_caller_has_stopped_helping() {
+    let (program, mut first) = Program::connected();
+    program.help(Duration::ZERO);
+    first.serve(Op::Transfer(PAYMENT), Outcome::Committed);
+    assert_eq!(program.outcomes(), [Outcome::Committed]);
+}
+
+#[test]
+fn a_caller_leaves_new_connections_to_the_thread() {
+    let program = Program::start();
+    program.help(Duration::from_secs(3600));
+    program.gateway(1).serve(Op::Transfer(PAYMENT), Outcome::Committed);
     assert_eq!(program.outcomes(), [Outcome::Committed]);
 }
 

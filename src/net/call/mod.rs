@@ -19,6 +19,10 @@ impl Call {
     /// Asks whether a gateway serves this program. One of release 0.2.0 answers *settled*, and
     /// later ones answer with [`CallResult::Version`]. Programs of that release never use this tag.
     pub(crate) const PING: Call = Call { tag: u64::MAX, op: Op::Settle };
+
+    /// Asks whether the server leads its shard. One that takes no payments answers *settled*. So do
+    /// earlier releases, whose programs never use this tag.
+    pub(crate) const ROLE: Call = Call { tag: u64::MAX - 1, op: Op::Settle };
 }
 
 /// The answer to a [`Call`].
@@ -39,4 +43,6 @@ pub(crate) enum CallResult {
     Busy,
     /// The newest wire version of the gateway, and its time-outs.
     Version(u32, Timeouts),
+    /// The answer to [`Call::ROLE`].
+    Leads(bool),
 }

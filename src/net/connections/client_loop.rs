@@ -91,9 +91,14 @@ impl<C: Send + 'static> ClientThread<C> {
     }
 
     pub(crate) fn send(&self, command: C) {
+        self.queue(command);
+        self.wake();
+    }
+
+    /// Like [`ClientThread::send`], for a caller that runs the next turn itself.
+    pub(crate) fn queue(&self, command: C) {
         // This fails only if the thread has ended, which closes the channels that it answers on.
         let _ = self.commands.send(command);
-        let _ = self.waker.wake();
     }
 
     /// Whether the thread has ended by itself.
@@ -102,10 +107,17 @@ impl<C: Send + 'static> ClientThread<C> {
     }
 }
 
+impl<C> ClientThread<C> {
+    pub(crate) fn wake(&self) {
+        self.thread.iter().for_each(|handle| handle.thread().unpark());
+        let _ = self.waker.wake();
+    }
+}
+
 impl<C> Drop for ClientThread<C> {
     fn drop(&mut self) {
         self.commands = unbounded().0;
-        let _ = self.waker.wake();
+        self.wake();
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }

@@ -103,6 +103,9 @@ impl Gateway {
                     CallResult::Denied(denied.to_string())
                 }
                 Ok(()) if tag == Call::PING.tag => CallResult::Version(VERSION, self.settings.timeouts),
+                Ok(()) if tag == Call::ROLE.tag && !self.is_dismissed && !conns.is_unconfirmed(token) => {
+                    CallResult::Leads(self.leads)
+                }
                 // Programs send these two only to learn that this server serves them. A search for
                 // all leaders would hold up the transfers of others.
                 Ok(()) if matches!(op, Op::Confirm { .. } | Op::Settle) => {

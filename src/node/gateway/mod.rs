@@ -170,6 +170,8 @@ pub(crate) struct Gateway {
     passwords: Passwords,
     /// No more requests are accepted.
     is_dismissed: bool,
+    /// Whether this server led its shard in the last turn.
+    leads: bool,
     topology: Topology,
     served: Served,
     errors: ErrorCounts,
@@ -189,6 +191,7 @@ impl Gateway {
             security: conns.context.security().cloned(),
             passwords: Passwords::new(waker),
             is_dismissed: false,
+            leads: false,
             programs: Programs::default(),
             sequences: Sequences::default(),
             stamps: Stamps::default(),
@@ -506,6 +509,7 @@ impl Gateway {
     /// Handles the answers of servers, and passes replies to `conns`, which has the connections of
     /// clients. Returns the connections to close once these replies are sent.
     pub(crate) fn turn(&mut self, now: Time, conns: &mut Conns, shard: &Shard) -> Vec<usize> {
+        self.leads = shard.replica().is_leader();
         self.finish_logins(now, conns, shard);
         self.ask_questions(now, conns);
         let mut received: Vec<Item> = Vec::new();

@@ -1,0 +1,161 @@
+//! The callers' side of a relay, and the thread that runs its loop.
+//!
+//! Passing a single call to another thread and back costs more than sending it. The thread
+//! therefore lets go of the loop when it has nothing to do, and a caller that finds the loop free
+//! runs it until its own reply has come.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crossbeam::channel::{Receiver, RecvTimeoutError, unbounded};
+use parking_lot::Mutex;
+
+use super::{Batch, GatewayInfo, RelayLoop, Reply, ReplyTo, shuffled_servers};
+use crate::client::config_reload::ReloadedConfig;
+use crate::config::Timeouts;
+use crate::net::connections::Context;
+use crate::net::connections::client_loop::{ClientThread, Poller};
+use crate::two_phase::Op;
+use crate::types::NodeId;
+
+/// After this time the thread takes the loop back, so that it notices a broken connection.
+const LOAN: Duration = Duration::from_millis(500);
+
+/// A handle for a relay. Dropping it stops the thread, and the gateway finishes the transactions in
+/// progress.
+pub struct Relay {
+    thread: ClientThread<Batch>,
+    /// The loop, while nobody runs it.
+    lent: Arc<Mutex<Option<Driver>>>,
+    told: Arc<Mutex<GatewayInfo>>,
+}
+
+struct Driver {
+    relay: RelayLoop,
+    poller: Poller,
+    batches: Receiver<Batch>,
+}
+
+impl Driver {
+    fn turn(&mut self, patience: Duration) -> Option<()> {
+        self.relay.turn(&mut self.poller, &self.batches, patience)
+    }
+
+    fn has_work(&self) -> bool {
+        !self.relay.is_idle()
+            || self.relay.probe.as_ref().is_some_and(|(until, _)| self.poller.now() < *until)
+    }
+
+    /// Runs the loop whenever no caller does, until the handle is dropped.
+    fn run(mut self, lent: &Mutex<Option<Driver>>) -> Option<()> {
+        loop {
+            // Discards an earlier wake-up, which would end the next loan at once. This turn serves
+            // it.
+            std::thread::park_timeout(Duration::ZERO);
+            self.turn(Duration::MAX)?;
+            if !self.has_work() {
+                self.relay.is_lent = true;
+                *lent.lock() = Some(self);
+                std::thread::park_timeout(LOAN);
+                self = lent.lock().take()?;
+                self.relay.is_lent = false;
+            }
+        }
+    }
+}
+
+impl Relay {
+    /// Starts a relay that tries the servers in random order, so that programs spread over them.
+    pub fn start(context: &Context) -> io::Result<Relay> {
+        Relay::start_at(context, shuffled_servers(context))
+    }
+
+    /// Starts a relay that tries these servers in turn.
+    pub fn start_at(context: &Context, servers: Vec<NodeId>) -> io::Result<Relay> {
+        Relay::spawn(context, servers, None, false)
+    }
+
+    /// Like [`Relay::start_at`]. Whenever a server fails, the relay looks for new addresses in
+    /// `file`.
+    pub(in crate::client) fn spawn(
+        context: &Context,
+        servers: Vec<NodeId>,
+        file: Option<Arc<ReloadedConfig>>,
+        is_lane: bool,
+    ) -> io::Result<Relay> {
+        let told = GatewayInfo::shared(context);
+        let lent = Arc::new(Mutex::new(None));
+        let shared = (told.clone(), lent.clone());
+        let run = move |poller, conns, batches| {
+            let (told, lent) = shared;
+            let relay = RelayLoop { file, told, is_lane, ..RelayLoop::new(conns, servers) };
+            Driver { relay, poller, batches }.run(&lent);
+        };
+        ClientThread::spawn("relay", context.clone(), run).map(|thread| Relay { thread, lent, told })
+    }
+
+    /// The time-outs of the gateway. After a change of the gateway, the first caller waits up to
+    /// `patience` for those of the next one.
+    pub(in crate::client) fn gateway_timeouts(&self, patience: Duration) -> Timeouts {
+        if std::mem::take(&mut self.told.lock().is_outdated) {
+            // The relay pings a gateway before the first call.
+            let _ = self.ask(Op::Settle, patience);
+        }
+        self.told.lock().timeouts
+    }
+
+    /// Whether this lane has a gateway that should get payments.
+    pub(in crate::client) fn is_suitable(&self) -> bool {
+        self.told.lock().suitable_until.is_some_and(|until| Instant::now() < until) && !self.has_ended()
+    }
+
+    /// Submits operations. Each gets one reply, under the number that comes with it.
+    pub(crate) fn submit(&self, ops: Vec<(usize, Op)>, to: &ReplyTo) {
+        self.thread.send((ops, to.clone()));
+    }
+
+    /// Like [`Relay::submit`], for a caller that has nothing to do before `until` or the next
+    /// reply. It may return only then.
+    pub(in crate::client) fn submit_and_help(&self, ops: Vec<(usize, Op)>, to: &ReplyTo, until: Instant) {
+        let mut lent = self.lent.try_lock();
+        let Some(driver) = lent.as_deref_mut().and_then(Option::as_mut).filter(|driver| driver.relay.is_lent)
+        else {
+            return self.submit(ops, to);
+        };
+        self.thread.queue((ops, to.clone()));
+        // The first turn finds out whether the connection has broken, before it sends anything.
+        let mut patience = Some(Duration::ZERO);
+        while patience.and_then(|patience| driver.turn(patience)).is_some() && to.is_empty() {
+            patience = until.checked_duration_since(Instant::now()).filter(|_| driver.relay.gateway.is_ready);
+        }
+        if driver.has_work() {
+            // The next caller would otherwise take the loop again, and with it this wake-up.
+            driver.relay.is_lent = false;
+            self.thread.wake();
+        }
+    }
+
+    /// Submits one operation and waits for the reply.
+    ///
+    /// # Errors
+    ///
+    /// There was no reply within `patience`, or the thread has ended.
+    pub fn ask(&self, op: Op, patience: Duration) -> Result<Reply, RecvTimeoutError> {
+        let (to, replies) = unbounded();
+        self.thread.send((vec![(0, op)], to));
+        replies.recv_timeout(patience).map(|mut replies| replies.remove(0))
+    }
+
+    /// Whether the thread has ended, which happens only after a failure.
+    pub(in crate::client) fn has_ended(&self) -> bool {
+        self.thread.has_ended()
+    }
+}
+
+#[cfg(test)]
+impl Relay {
+    pub(super) fn is_lent(&self) -> bool {
+        self.lent.lock().is_some()
+    }
+}
