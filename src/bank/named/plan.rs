@@ -184,6 +184,10 @@ impl Planning<'_> {
         };
         let ((first, end), ends_reservation) = (finding.uses(), ends_reservation(entry.kind));
         let Some(first) = earlier(key, first)? else {
+            // The state proves this finding wrong. A second reservation would replace the first.
+            if matches!(entry.kind, Kind::Hold { .. }) && ledger.reservations.get(key).is_some() {
+                return Err(Refusal::Pending);
+            }
             return if ends_reservation { Err(Cause::NotReserved.into()) } else { Ok(None) };
         };
         if !ends_reservation || first.purpose != Purpose::Reserved {

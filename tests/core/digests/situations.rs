@@ -12,7 +12,7 @@ use shardpaxosbank::ledger::{Cause, Kind};
 use super::log::Log;
 
 /// Every name that [`kind`] returns for the logs of the simulator, which has no users.
-pub const KINDS: [&str; 44] = [
+pub const KINDS: [&str; 45] = [
     "open",
     "open for ids",
     "touch",
@@ -57,6 +57,7 @@ pub const KINDS: [&str; 44] = [
     "narrow transfers",
     "narrow prepare",
     "guards",
+    "reservation with a reference",
 ];
 
 pub fn kind(block: &Command<'_>) -> &'static str {
@@ -97,6 +98,13 @@ pub fn kind(block: &Command<'_>) -> &'static str {
         Command::Clock { .. } => "clock that forgets keys",
         Command::MoreSessions => "more sessions",
         Command::Grow { .. } => "growth",
+        Command::Ledger(block)
+            if block
+                .entries()
+                .any(|entry| matches!(entry.kind, Kind::Hold { .. }) && !entry.reference.is_empty()) =>
+        {
+            "reservation with a reference"
+        }
         Command::Ledger(block) => {
             match (block.entries().any(|entry| entry.kind == Kind::Post), block.is_local()) {
                 (false, true) => "named accounts",
