@@ -49,6 +49,7 @@ pub(crate) const LASTING_KEY: u64 = 24;
 pub(crate) const LEDGER_LOCK: u64 = 25;
 pub(crate) const NOTE: u64 = 26;
 pub(crate) const USER: u64 = 27;
+pub(crate) const GROWTH: u64 = 28;
 
 #[inline]
 pub(crate) fn share(tag: u64, key: u64, value: u64) -> u64 {

@@ -16,7 +16,7 @@ use crate::bank::digest::{
 use crate::bank::hash_table::Entry;
 use crate::bank::image::ImageError;
 use crate::bank::locks::{GeneralRecord, PlainRecord};
-use crate::bank::named::{Anchor, KeyUse, LedgerLock, NamedReservation, Row, rows_share};
+use crate::bank::named::{Anchor, Growth, KeyUse, LedgerLock, NamedReservation, Row, rows_share};
 use crate::bank::notes::{SessionNotes, notes_share};
 use crate::bank::numbered::keys::{Clock, KeyEntry};
 use crate::bank::numbered::reservations::Reservation;
@@ -102,6 +102,8 @@ pub enum Part {
     LedgerLock(TxnId, Arc<LedgerLock>),
     Notes(Session, Arc<SessionNotes>),
     Users(Arc<Records>),
+    /// A bank that has never begun to split has no such part.
+    Growth(Box<Growth>),
 }
 
 /// The number of [`Part::Rules`] in its encoding, which its level follows.
@@ -169,6 +171,7 @@ impl Part {
             Part::LedgerLock(id, record) => record.share(*id),
             Part::Notes(session, notes) => notes_share(*session, notes),
             Part::Users(records) => records_share(records),
+            Part::Growth(growth) => growth.share(),
         }
     }
 }

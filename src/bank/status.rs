@@ -69,7 +69,7 @@ impl Status {
             Status::Contended
                 | Status::Closed
                 | Status::Aborted(Reason::LockContention | Reason::NoQuorum)
-                | Status::Keyed(KeyAnswer::Pending | KeyAnswer::Late)
+                | Status::Keyed(KeyAnswer::Pending | KeyAnswer::Late | KeyAnswer::Moved)
         )
     }
 

@@ -3,6 +3,7 @@
 //! This module holds data and arithmetic only. [`crate::client::config_file`] reads `cluster.toml`
 //! and validates it with these types.
 
+mod buckets;
 pub mod limits;
 mod placement;
 mod roster;
@@ -11,6 +12,7 @@ mod settings;
 mod timeouts;
 mod topology;
 
+pub use buckets::{BucketMap, Buckets, Cut};
 pub use limits::Limits;
 pub use placement::{Placement, Scope};
 pub use roster::Roster;

@@ -7,6 +7,7 @@
 use std::ops::RangeInclusive;
 
 use super::Topology;
+use crate::config::BucketMap;
 use crate::types::{AccountId, ShardId, Transfer, named_enum};
 
 /// Answers in which shard an account lives.
@@ -41,14 +42,16 @@ impl Placement {
         self.first_home_of(account).or_else(|| self.later_place(account).map(|(shard, _)| shard))
     }
 
-    /// Returns the shard that holds the named accounts of a bucket. A bank with one shard need not
-    /// compute the bucket.
+    /// Returns the owners of the buckets before any split.
+    #[inline]
+    pub fn founding_map(&self) -> BucketMap {
+        BucketMap::new(self.shards as u16)
+    }
+
+    /// Returns the shard that held the named accounts of a bucket before any split.
     #[inline]
     pub(crate) fn home_of_bucket(&self, bucket: impl FnOnce() -> u16) -> ShardId {
-        if self.shards == 1 {
-            return ShardId(1);
-        }
-        ShardId((u64::from(bucket()) * self.shards / u64::from(Self::BUCKETS)) as u16 + 1)
+        self.founding_map().home(bucket)
     }
 
     /// Like [`Placement::home_of`], for two accounts.
@@ -81,10 +84,13 @@ impl Placement {
         Some((shard, if same { shard } else { self.first_home_of(other)? }))
     }
 
-    /// Returns the first accounts of a shard.
+    /// Returns the first accounts of a shard. An added shard has no numbered accounts.
     #[inline]
     pub fn first_accounts(&self, shard: ShardId) -> RangeInclusive<u64> {
         let before = u64::from(shard.0 - 1);
+        if before >= self.shards {
+            return self.first + 1..=self.first;
+        }
         let start = before * self.share + before.min(self.larger) + 1;
         start..=start + self.share + u64::from(before < self.larger) - 1
     }
@@ -98,6 +104,9 @@ impl Placement {
 
     /// Returns the number of later accounts that a shard has once the bank has `total` accounts.
     pub fn later_accounts(&self, shard: ShardId, total: u64) -> u64 {
+        if u64::from(shard.0) > self.shards {
+            return 0;
+        }
         let (later, round) = (total.saturating_sub(self.first), self.shards * Self::BLOCK);
         let before = u64::from(shard.0 - 1) * Self::BLOCK;
         later / round * Self::BLOCK + (later % round).saturating_sub(before).min(Self::BLOCK)

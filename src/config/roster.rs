@@ -15,6 +15,16 @@ impl Roster {
         Roster { clusters, cluster_size }
     }
 
+    /// Returns the roster with added clusters, so that it has at least so many.
+    #[must_use]
+    pub fn with_clusters(self, clusters: u16) -> Roster {
+        Roster { clusters: self.clusters.max(clusters), ..self }
+    }
+
+    pub fn clusters(self) -> u16 {
+        self.clusters
+    }
+
     pub fn shards(self) -> impl DoubleEndedIterator<Item = ShardId> {
         (1..=self.clusters).map(ShardId)
     }
@@ -35,9 +45,8 @@ impl Roster {
         (1..=self.server_count()).contains(&usize::from(server.0))
     }
 
-    /// Returns the shard that a server replicates.
+    /// Returns the shard that a server replicates, even if its cluster was added later.
     pub fn shard_of(self, server: NodeId) -> ShardId {
-        assert!(self.has_server(server), "{server} is not in this topology");
         ShardId((server.0 - 1) / self.cluster_size + 1)
     }
 

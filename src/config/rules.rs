@@ -29,7 +29,7 @@ pub(crate) const LEDGER: u32 = 5;
 
 /// The level at which every participant keeps all transfers of a transaction of named accounts
 /// (R2). It also adds dry runs (L7), a quota for locks (Q3), guards (O2), references, reversals
-/// (L8), searches, and what a recovery leaves in a state.
+/// (L8), searches, splits, and what a recovery leaves in a state.
 pub(crate) const RECOVERABLE: u32 = 6;
 
 named_enum! {

@@ -60,6 +60,7 @@ impl Topology {
         }
     }
 
+    /// The clusters with which the bank was founded, without any that were added.
     #[inline]
     pub fn roster(&self) -> Roster {
         Roster::new(self.clusters, self.servers_per_cluster)

@@ -7,7 +7,7 @@ use super::run::{PageCache, Probe, Record, Topic};
 use super::view::{Doubt, Source, View};
 use crate::bank::command::{self, Command, LedgerEntry};
 use crate::bank::{Finding, index_hashes};
-use crate::config::Placement;
+use crate::config::{Buckets, Placement};
 use crate::ledger::bucket_of;
 use crate::shard::{KeySearch, Shard};
 use crate::types::ShardId;
@@ -22,8 +22,8 @@ const BATCH: usize = 16;
 struct Searcher<'a, D: Disk> {
     view: &'a View<D::File>,
     source: Source<'a, D>,
-    placement: Placement,
-    shard: ShardId,
+    /// The buckets whose keys are searched, unless all are.
+    buckets: Option<Buckets>,
     reads_left: usize,
     doubts: &'a mut Vec<Doubt>,
 }
@@ -35,11 +35,12 @@ pub(super) fn search_keys<D: Disk>(
     shard: &mut Shard,
     doubts: &mut Vec<Doubt>,
 ) -> bool {
+    let own = shard.bank().ledger().map().buckets(shard.shard());
     let mut searcher = Searcher {
         view,
         source: Source::new(disk, view, &[]),
-        placement: shard.topology().placement(),
-        shard: shard.shard(),
+        // G1: a child may get its buckets between the search and the slot.
+        buckets: Some(own).filter(|own| (1..Placement::BUCKETS).contains(&own.len())),
         reads_left: READS_PER_TURN,
         doubts,
     };
@@ -90,7 +91,7 @@ impl<D: Disk> Searcher<'_, D> {
 
     /// Only the shard of its owner remembers a key (L5).
     fn owns_key(&self, entry: &LedgerEntry<'_>) -> bool {
-        !entry.key.is_empty() && self.placement.home_of_bucket(|| bucket_of(entry.account)) == self.shard
+        !entry.key.is_empty() && self.buckets.is_none_or(|own| own.contains(bucket_of(entry.account)))
     }
 
     /// Looks at the events with this hash, latest first. One counts only if it has the very key.

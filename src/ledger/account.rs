@@ -6,7 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use smol_str::{SmolStr, format_smolstr};
 
-use crate::config::Placement;
+use crate::config::{BucketMap, Placement};
 use crate::hash::crc32c;
 use crate::ledger::invalid::shown;
 use crate::ledger::{Invalid, Limit, Stamp};
@@ -50,6 +50,11 @@ impl Account {
     /// The shard that holds the account. `world` has a part in every shard, and so has no home.
     pub fn home(&self, placement: &Placement) -> Option<ShardId> {
         home_of_name(placement, self.as_bytes())
+    }
+
+    /// Like [`Account::home`], in a bank whose shards may have split.
+    pub fn home_in(&self, map: &BucketMap) -> Option<ShardId> {
+        (!self.is_world()).then(|| map.home(|| bucket_of(self.as_bytes())))
     }
 
     pub(crate) fn as_bytes(&self) -> &[u8] {

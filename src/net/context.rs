@@ -55,8 +55,10 @@ impl Endpoints {
 }
 
 impl Context {
+    /// All clusters that have addresses: those of the founding, and the added ones.
     pub fn roster(&self) -> Roster {
-        self.topology.roster()
+        let servers = self.addresses.last_key_value().map_or(0, |(last, _)| last.0);
+        self.topology.roster().with_clusters(servers / self.topology.servers_per_cluster)
     }
 
     pub fn placement(&self) -> Placement {

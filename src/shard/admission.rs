@@ -1,13 +1,14 @@
 //! Checks what clients ask for: their blocks must be well formed, belong to this shard, and be
 //! theirs to propose, and there must be a place for each new session.
 
+use super::settings::Settings;
 use std::fmt::Display;
 
-use crate::bank::command::{self, Command, Transaction, TransferRecords};
+use crate::bank::command::{self, Command, LedgerBlock, Transaction, TransferRecords};
 use crate::bank::{Bank, validate};
-use crate::config::Topology;
 use crate::config::limits::VALUE_BYTES;
 use crate::config::rules::{EXTENDED, LEDGER, RECOVERABLE};
+use crate::config::{Roster, Topology};
 use crate::shard::requests::ProposalQueue;
 use crate::shard::session_expiry::kept_for_coordinators;
 use crate::two_phase::message::Refusal;
@@ -26,6 +27,7 @@ fn leader_only_action(block: &Command<'_>) -> Option<&'static str> {
         Command::Forget(_) => "let a shard forget keys",
         Command::Clock { .. } | Command::WallTime(_) | Command::Raise(_) => "advance the time of a shard",
         Command::Grow { .. } => "add accounts",
+        Command::Split { .. } | Command::Copy { .. } => "split a shard",
         Command::Users(_) => "store users",
         Command::MoreSessions => "let a shard issue more sessions",
         _ => return None,
@@ -44,13 +46,14 @@ pub(super) fn free_client_sessions(bank: &Bank, queue: &ProposalQueue) -> usize 
 pub(super) struct Admission<'a> {
     shard: ShardId,
     topology: &'a Topology,
+    roster: Roster,
     /// The level of the rules that are in force.
     level: u32,
 }
 
 impl<'a> Admission<'a> {
-    pub(super) fn new(shard: ShardId, topology: &'a Topology, level: u32) -> Admission<'a> {
-        Admission { shard, topology, level }
+    pub(super) fn new(settings: &'a Settings, level: u32) -> Admission<'a> {
+        Admission { shard: settings.shard, topology: &settings.topology, roster: settings.roster, level }
     }
 
     /// Returns the size of these blocks if they are well formed and belong to this shard.
@@ -94,6 +97,11 @@ impl<'a> Admission<'a> {
                     if self.level < RECOVERABLE && block.entries().any(|entry| entry.has_labels()) =>
                 {
                     return malformed(format!("{} has rules without references and reversals", self.shard));
+                }
+                Command::Ledger(LedgerBlock { range_code: 1.., .. }) | Command::Close { added: 1.., .. }
+                    if self.level < RECOVERABLE =>
+                {
+                    return malformed(format!("{} has rules without splits", self.shard));
                 }
                 Command::Guards(_) if self.level < RECOVERABLE => {
                     return malformed(format!("{} has rules without guards", self.shard));
@@ -155,7 +163,7 @@ impl<'a> Admission<'a> {
         let mut are_known = true;
         for shard in shards {
             takes_part |= shard == self.shard;
-            are_known &= shard.0 <= self.topology.clusters;
+            are_known &= self.roster.has_shard(shard);
         }
         match takes_part && are_known {
             true => Ok(()),

@@ -1,7 +1,9 @@
-//! Lets the bank get more accounts (B5).
+//! Lets the bank get more accounts (B5) and more shards (G1 to G3).
 
+use crate::bank::command::SplitStep;
 use crate::bank::{Bank, command};
-use crate::config::rules::EXTENDED;
+use crate::config::Roster;
+use crate::config::rules::{EXTENDED, RECOVERABLE};
 use crate::shard::requests::ProposalQueue;
 
 /// The most accounts that one slot adds to the bank. Applying it takes a few milliseconds.
@@ -15,5 +17,15 @@ pub(super) fn propose_growth(total: u64, bank: &Bank, queue: &mut ProposalQueue)
         let mut bytes = Vec::new();
         command::put_grow(&mut bytes, total.min(known + MAX_NEW_ACCOUNTS_PER_SLOT));
         queue.push_own(bytes);
+    }
+}
+
+/// Queues a step of a split, which operators repeat in the same way.
+pub(super) fn propose_split(step: SplitStep, bank: &Bank, roster: Roster, queue: &mut ProposalQueue) {
+    let is_unknown = matches!(step, SplitStep::Count(clusters) if clusters > roster.clusters());
+    if bank.rules().level >= RECOVERABLE && !is_unknown {
+        let mut bytes = Vec::new();
+        command::put_split(&mut bytes, step);
+        queue.push_for_journal(bytes);
     }
 }

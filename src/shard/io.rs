@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::bank::command::SplitStep;
 use crate::bank::{Image, ImageError, NewerRules};
 use crate::config::{Rules, Timeouts};
 use crate::paxos::{self, Message, Purpose};
@@ -65,6 +66,8 @@ pub enum Input {
     Grow {
         total: u64,
     },
+    /// An operator asks for a step of a split. Only a leader acts on it.
+    Split(SplitStep),
     /// The server knows these records of users, which its shard may lack (U1).
     Users(Arc<Records>),
     /// How many bytes of records are certain to fit into the log, or `None` while the disk has

@@ -54,10 +54,10 @@ mod wall_clock;
 pub mod witness;
 
 use crate::bank::{Bank, Effects};
-use crate::config::{Limits, Timeouts, Topology, limits};
+use crate::config::{Limits, Roster, Timeouts, Topology, limits};
 use crate::paxos::{Message, Replica};
 use crate::shard::digests::Comparison;
-use crate::shard::growth::propose_growth;
+use crate::shard::growth::{propose_growth, propose_split};
 use crate::shard::jitter::Jitter;
 use crate::shard::journal::{JournalState, Orders};
 use crate::shard::key_clock::KeyClock;
@@ -142,15 +142,16 @@ impl Shard {
         bank: Bank,
     ) -> Shard {
         assert_eq!(bank.applied(), replica.decided(), "P4: a restart applies everything decided");
-        let mut recoverer = Coordinator::recoverer(topology, timeouts, now);
-        recoverer.step(now, two_phase::Input::Connected(me), &mut two_phase::Output::default());
         let shard = topology.roster().shard_of(me);
+        let roster = topology.roster().with_clusters(shard.0);
+        let recoverer = Coordinator::recoverer(topology, timeouts, now);
         let servers = topology.roster().servers_of(shard).collect();
         Shard {
             settings: Settings {
                 me,
                 shard,
                 topology,
+                roster,
                 limits: Limits::default(),
                 timeouts,
                 pace: Pace::new(&timeouts, &[]),
@@ -178,6 +179,14 @@ impl Shard {
             readmissions: Readmissions::default(),
             slow_leader: SlowLeaderDetector::default(),
         }
+        .with_roster(roster, now)
+    }
+
+    /// Sets all clusters that this server has addresses for, before it becomes a witness.
+    pub fn with_roster(self, roster: Roster, now: Time) -> Shard {
+        let mut recoverer = self.recoverer.with_roster(roster, now);
+        recoverer.step(now, two_phase::Input::Connected(self.settings.me), &mut two_phase::Output::default());
+        Shard { settings: Settings { roster, ..self.settings }, recoverer, ..self }
     }
 
     /// Sets the newest snapshot on disk, and the state that was computed from the log after it.
@@ -338,6 +347,11 @@ impl Shard {
             Input::Grow { total } => {
                 if self.is_established_leader() {
                     propose_growth(total, &self.bank, &mut self.requests);
+                }
+            }
+            Input::Split(step) => {
+                if self.is_established_leader() {
+                    propose_split(step, &self.bank, self.settings.roster, &mut self.requests);
                 }
             }
             Input::Resume => {

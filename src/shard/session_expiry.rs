@@ -386,7 +386,7 @@ pub(super) fn blocks_to_forget(sessions: &[Session], batch_bytes: usize) -> impl
     sessions.chunks((batch_bytes / BYTES_PER_FORGOTTEN_SESSION).max(1)).map(|sessions| {
         let mut blocks = Vec::new();
         for session in sessions {
-            command::put_close(&mut blocks, *session);
+            command::put_close(&mut blocks, *session, 0);
             command::put_expire(&mut blocks, *session, &[]);
         }
         Value(blocks.into())
@@ -503,7 +503,7 @@ mod tests {
         assert_eq!(due(&mut idle, &bank, 110, false), Expiring { forget: vec![fresh], retire: vec![] });
         for session in (1..=3).map(|number| Session::new(ShardId(1), number)) {
             apply(&mut idle, &mut bank, 110, &|blocks| {
-                command::put_close(blocks, session);
+                command::put_close(blocks, session, 0);
                 command::put_expire(blocks, session, &[]);
             });
         }
@@ -547,7 +547,9 @@ mod tests {
         // Eight places should be free, and four are.
         assert_eq!(retired(&mut idle, &bank, 80), [1, 11]);
         let mut blocks = Vec::new();
-        [1, 11].iter().for_each(|number| command::put_close(&mut blocks, Session::new(ShardId(1), *number)));
+        [1, 11]
+            .iter()
+            .for_each(|number| command::put_close(&mut blocks, Session::new(ShardId(1), *number), 0));
         apply(&mut idle, &mut bank, &blocks, 80);
         assert_eq!(retired(&mut idle, &bank, 160), [1, 11], "these are enough");
     }

@@ -1,6 +1,6 @@
 //! The identity and configuration of a server, which the parts of its core only read.
 
-use crate::config::{Limits, Timeouts, Topology};
+use crate::config::{Limits, Roster, Timeouts, Topology};
 use crate::shard::peer_timeouts::Pace;
 use crate::types::{NodeId, ShardId};
 
@@ -9,6 +9,8 @@ pub(super) struct Settings {
     pub me: NodeId,
     pub shard: ShardId,
     pub topology: Topology,
+    /// All clusters of the configuration, the added ones included.
+    pub roster: Roster,
     pub limits: Limits,
     /// This server's own timeouts.
     pub timeouts: Timeouts,

@@ -49,6 +49,8 @@ fn urgency(blocks: &Value) -> Urgency {
         | Command::WallTime(_)
         | Command::Forget(_)
         | Command::Clock { .. }
+        | Command::Split { .. }
+        | Command::Copy { .. }
         | Command::Grow { .. } => Urgency::NewWork,
         _ => Urgency::Release,
     };

@@ -61,12 +61,14 @@ fn block(command: Command<'_>) -> String {
         }
         Command::Fence { range, .. } if range.count == 1 => format!("fence {}", first(range)),
         Command::Fence { range, .. } => format!("fence {} to {}", first(range), range.seqs().end - 1),
-        Command::Close { session } => format!("close {session}"),
+        Command::Close { session, .. } => format!("close {session}"),
         Command::Rejoin { server, incarnation, ballot } => {
             format!("rejoin {server} disk {:x} ballot {ballot}", incarnation.0)
         }
         Command::Level { rules: Rules { level, locks }, .. } => format!("level {level} with {locks} locks"),
         Command::MoreSessions => "more sessions".into(),
+        Command::Split { step, .. } => step.to_string(),
+        Command::Copy { position, bytes } => format!("copy {} bytes from {position}", bytes.len()),
         Command::Grow { total } => format!("{total} accounts"),
         Command::Clock { now, forgotten } => format!("time {now}, keys forgotten before {forgotten}"),
         Command::Expire { session, expired: Some(Span { first, last }), .. } => {

@@ -181,6 +181,7 @@ fn answer(status: Status) -> String {
         Status::Keyed(KeyAnswer::Taken) => "no id-reused".into(),
         Status::Keyed(KeyAnswer::Pending) => "no in-doubt".into(),
         Status::Keyed(KeyAnswer::Gone) => "no not-reserved".into(),
+        Status::Keyed(KeyAnswer::Moved) => "no moved".into(),
         Status::Keyed(KeyAnswer::Late) => "no too-late".into(),
         Status::Declined => "no declined".into(),
         Status::Done => "done".into(),

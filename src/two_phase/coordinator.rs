@@ -7,7 +7,7 @@ use smol_str::SmolStr;
 use crate::bank::command::Range;
 use crate::bank::{check_form, client_id_window};
 use crate::config::rules::{LEDGER, RECOVERABLE};
-use crate::config::{Limits, Placement, Timeouts, Topology};
+use crate::config::{Limits, Placement, Roster, Timeouts, Topology};
 use crate::ledger::Request;
 use crate::two_phase::account_discovery::KnownAccounts;
 use crate::two_phase::admission_queue::{AdmissionQueue, Work};
@@ -96,6 +96,12 @@ impl Coordinator {
     /// unknown account even if the shard has no majority.
     pub(crate) fn alone(self) -> Coordinator {
         Coordinator { accounts: KnownAccounts::fixed(), ..self }
+    }
+
+    /// Adds the clusters that came after the founding, before the first step.
+    pub fn with_roster(self, roster: Roster, now: Time) -> Coordinator {
+        let links = Links::new(roster, now);
+        Coordinator { links: if self.links.is_lazy() { links.into_lazy() } else { links }, ..self }
     }
 
     /// Replaces the default limits.

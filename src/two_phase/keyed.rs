@@ -132,7 +132,7 @@ impl Group {
             KeyAnswer::Gone => Outcome::NotReserved,
             KeyAnswer::Taken => Outcome::Aborted(Reason::IdReused),
             KeyAnswer::Late if only_known => Outcome::KeysFull,
-            KeyAnswer::Pending | KeyAnswer::Late => Outcome::Unknown,
+            KeyAnswer::Pending | KeyAnswer::Late | KeyAnswer::Moved => Outcome::Unknown,
         }
     }
 

@@ -89,7 +89,7 @@ impl Coordinator {
             TaskKind::Touch { session } => command::put_touch(out, session),
             TaskKind::Fence { group } => self.groups[&group].put_fence(out),
             TaskKind::Outcome { group } => self.groups[&group].put_outcome(out),
-            TaskKind::Close { session } => command::put_close(out, session),
+            TaskKind::Close { session } => command::put_close(out, session, 0),
             TaskKind::Expire { session } => self.retirements.get(session).put_expire(session, out),
             TaskKind::Execute { group } => {
                 return self.groups[&group].put_execute(&self.topology, &self.links[index], out);

@@ -286,7 +286,8 @@ impl Bank {
             Command::Mark { session, mark } => self.sessions.advance_mark(session, mark, level),
             Command::Touch { session } if self.sessions.is_naming(session) => Status::Done,
             Command::Touch { .. } => Status::Expired,
-            Command::Close { session } => self.sessions.close(session, &self.locks, level),
+            Command::Close { added, .. } if added < self.ledger.added_clusters() => Status::Busy,
+            Command::Close { session, .. } => self.sessions.close(session, &self.locks, level),
             Command::Expire { session, live, expired } => {
                 let live = live.iter().map(|number| number.get());
                 self.sessions.expire(session, expired, live, &self.locks, level)
@@ -319,6 +320,9 @@ impl Bank {
                 self.ledger.end_overdue(wall, &mut effects.events);
                 Status::Done
             }
+            Command::Split { .. } | Command::Copy { .. } if level < RECOVERABLE => Status::Invalid,
+            Command::Split { wall, step } => self.ledger.split(wall, step, &mut effects.events),
+            Command::Copy { position, bytes } => self.ledger.copy(position, bytes, &mut effects.events),
             Command::Users(block) => {
                 self.users.merge(&block.records());
                 Status::Done

@@ -67,6 +67,9 @@ impl Bank {
             let is_same = |lock: &Lock| lock.ledger().is_some_and(|lock| lock.entry() == *entry);
             return (self.repeat_vote(txn, status, is_same), self.notes.get(txn.id));
         }
+        if !self.ledger.accepts(block) {
+            return (answer_by_key(session, txn, KeyAnswer::Moved), None);
+        }
         self.ledger.end_if_overdue(block.wall, known, &mut effects.events);
         let finding = &block.findings[txn.index];
         let (status, note) = match self.ledger.plan(block, entry, (known, finding), self.rules.excludes()) {

@@ -56,6 +56,7 @@ impl Bank {
             self.sessions.issues_more().then_some(Part::MoreSessions),
             (clock != Clock::default()).then_some(Part::Clock(clock)),
             self.ledger.head_part(),
+            self.ledger.growth_part(),
         ];
         numbers.into_iter().flatten().chain(self.sessions.floor_parts()).chain(self.balances.total_part())
     }

@@ -224,7 +224,7 @@ mod tests {
         let copied = open(&mut bank[0]);
         begin_anew(&mut bank, SECONDS).expect("numbers are left");
         let new = open(&mut bank[0]);
-        bank.iter_mut().for_each(|bank| _ = apply(bank, |out| command::put_close(out, new)));
+        bank.iter_mut().for_each(|bank| _ = apply(bank, |out| command::put_close(out, new, 0)));
         let unused = |session| bank.each_ref().map(|bank| bank.sessions().lookup(TxnId { session, seq: 1 }));
         assert_eq!(unused(copied), [None, Some(Status::Closed)], "its issuer can tell");
         assert_eq!(unused(new), [Some(Status::Closed); 2]);
@@ -292,7 +292,7 @@ mod tests {
         let sessions = [open(&mut bank[0]), open(&mut bank[0])];
         for session in sessions {
             prepare(&mut bank[1], session, 1);
-            apply(&mut bank[0], |out| command::put_close(out, session));
+            apply(&mut bank[0], |out| command::put_close(out, session, 0));
             apply(&mut bank[0], |out| command::put_expire(out, session, &[]));
         }
         begin_anew(&mut bank, SECONDS).expect("numbers are left");

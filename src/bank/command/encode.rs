@@ -66,8 +66,8 @@ fn put_records(out: &mut Vec<u8>, records: &[impl Copy + Into<TransferRecord>]) 
     records.iter().for_each(|&record| out.extend_from_slice(record.into().as_bytes()));
 }
 
-const NOBODY: [ShardId; 2] = [ShardId(0), ShardId(0)];
-const NOTHING: Range = Range { session: Session(0), first: 0, count: 0 };
+pub(super) const NOBODY: [ShardId; 2] = [ShardId(0), ShardId(0)];
+pub(super) const NOTHING: Range = Range { session: Session(0), first: 0, count: 0 };
 
 /// The size in bytes of a block of `count` transfers.
 pub(crate) const fn transfers_bytes(count: usize) -> usize {
@@ -201,8 +201,8 @@ pub mod with_client_id {
     }
 }
 
-pub(crate) fn put_close(out: &mut Vec<u8>, session: Session) {
-    put(out, CLOSE, NOBODY, Range { session, ..NOTHING }, &[]);
+pub(crate) fn put_close(out: &mut Vec<u8>, session: Session, added: u16) {
+    put(out, CLOSE, NOBODY, Range { session, first: added.into(), count: 0 }, &[]);
 }
 
 pub(crate) fn put_rejoin(out: &mut Vec<u8>, server: NodeId, incarnation: Incarnation, ballot: Ballot) {

@@ -47,6 +47,9 @@ pub struct LedgerBlock<'a> {
     pub wall: u64,
     /// The position in the journal up to which the leader has searched for the keys.
     pub searched: u64,
+    /// The [range](crate::config::BucketMap::range_code) that the sender assumes for the shard
+    /// (G6).
+    pub range_code: u16,
     /// In ascending order.
     participants: &'a [U16],
     pub(crate) findings: &'a [Finding],
@@ -55,16 +58,21 @@ pub struct LedgerBlock<'a> {
 
 impl<'a> LedgerBlock<'a> {
     /// Decodes the body of a block, but not its entries.
-    pub(super) fn decode(range: Range, shards: usize, body: &'a [u8]) -> Option<LedgerBlock<'a>> {
+    pub(super) fn decode(
+        range: Range,
+        [shards, range_code]: [u16; 2],
+        body: &'a [u8],
+    ) -> Option<LedgerBlock<'a>> {
         let (wall, rest) = take_wall_time(body)?;
         let (searched, rest) = U64::read_from_prefix(rest).ok()?;
-        let (participants, rest) = <[U16]>::ref_from_prefix_with_elems(rest, shards).ok()?;
+        let (participants, rest) = <[U16]>::ref_from_prefix_with_elems(rest, shards.into()).ok()?;
         let (findings, entries) = <[Finding]>::ref_from_prefix_with_elems(rest, range.count as usize).ok()?;
         let ascends = participants.first()?.get() > 0 && participants.is_sorted_by(|one, next| one < next);
         ascends.then_some(LedgerBlock {
             range,
             wall,
             searched: searched.get(),
+            range_code,
             participants,
             findings,
             entries,
@@ -120,7 +128,7 @@ pub(super) fn take_wall_time(body: &[u8]) -> Option<(u64, &[u8])> {
 /// Writes the wall time into all checked blocks that have one.
 pub fn set_wall_time(mut blocks: &mut [u8], wall: u64) {
     while let Ok((header, _)) = Header::read_from_prefix(blocks) {
-        if matches!(header.kind, LEDGER | WALL_TIME) {
+        if matches!(header.kind, LEDGER | WALL_TIME | super::SPLIT) {
             blocks[HEADER..][..size_of::<u64>()].copy_from_slice(&wall.to_le_bytes());
         }
         blocks = &mut blocks[header.bytes.get() as usize..];
@@ -173,6 +181,12 @@ pub fn put_ledger(
     out.resize(out.len() + range.count as usize * size_of::<Finding>(), 0);
     put_entries(out);
     set_length(&mut out[start..]);
+}
+
+/// States the range of buckets that the sender of a block assumes for its shard (G6).
+pub fn set_range_code(block: &mut [u8], range_code: u16) {
+    let (header, _) = Header::mut_from_prefix(block).expect("the block was just encoded");
+    header.participants[1].set(range_code);
 }
 
 /// Completes a block or an entry, each of which begins with its length.

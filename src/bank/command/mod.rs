@@ -13,6 +13,7 @@ mod entry;
 mod guards;
 mod ledger;
 mod records;
+mod split;
 #[cfg(test)]
 mod tests;
 
@@ -39,9 +40,10 @@ pub(crate) use entry::{MAX_SINGLE_ENTRY_BYTES, entry_bytes, hash_of_payment, put
 pub(crate) use guards::require_outcomes;
 pub use guards::{Guard, GuardBlock};
 pub(crate) use ledger::ledger_bytes;
-pub use ledger::{LedgerBlock, StampRecord, put_ledger, set_findings, set_wall_time};
+pub use ledger::{LedgerBlock, StampRecord, put_ledger, set_findings, set_range_code, set_wall_time};
 pub use records::TransferRecords;
 use records::Widths;
+pub use split::{MAX_COPY_BYTES, Parent, SplitStep, put_copy, put_split};
 
 /// The header of every block. `bytes` includes the header, so a reader can step from block to
 /// block.
@@ -231,8 +233,9 @@ pub enum Command<'a> {
     /// Sets every empty vote register of the range to NO (T1, T4).
     Fence { range: Range, names: &'a [TransferRecord] },
     /// From now on every empty register of the session counts as a NO (T7). The answer tells
-    /// whether a transaction of the session is still in doubt.
-    Close { session: Session },
+    /// whether a transaction of the session is still in doubt. The sender closes the session in so
+    /// many `added` clusters, too (G2).
+    Close { session: Session, added: u16 },
     /// Forgets a session that every shard has closed and that has no transaction in doubt anywhere
     /// (T7). The rest tells other shards about other sessions of the same issuer. `expired` is a
     /// span around the session in which all others have expired before. Without it, `live` has the
@@ -267,6 +270,10 @@ pub enum Command<'a> {
     Users(UsersBlock<'a>),
     /// Makes the transactions of the next blocks depend on earlier ones (O2).
     Guards(GuardBlock<'a>),
+    /// A step of a split, at this wall time. Only leaders propose this.
+    Split { wall: u64, step: SplitStep },
+    /// Bytes of the parent's journal from a position on (G1). Only leaders propose this.
+    Copy { position: u64, bytes: &'a [u8] },
 }
 
 /// Encoded records, which are known to be well formed.
@@ -323,7 +330,7 @@ impl<'a> Command<'a> {
     /// The session that this block refers to.
     pub fn session(&self) -> Option<Session> {
         match self {
-            Command::Close { session } | Command::Expire { session, .. } => Some(*session),
+            Command::Close { session, .. } | Command::Expire { session, .. } => Some(*session),
             other => other.used(),
         }
     }
@@ -360,6 +367,8 @@ const RAISE: u8 = 19;
 const FORGET: u8 = 20;
 const USERS: u8 = 21;
 const GUARDS: u8 = 22;
+const SPLIT: u8 = 23;
+const COPY: u8 = 24;
 
 /// The servers that a value readmits, in order.
 pub(crate) fn rejoined(value: &Value) -> Vec<(NodeId, Rejoined)> {
@@ -486,7 +495,8 @@ pub fn check(value: &[u8]) -> Result<Size, ValueError> {
             return Err(ValueError::Block(size.blocks, BlockError::Fields(GUARDS)));
         }
         size.entries += if let Command::Ledger(block) = block { block.range.count as usize } else { 0 };
-        size.needs_wall_time |= matches!(block, Command::Ledger(_) | Command::WallTime(_));
+        size.needs_wall_time |=
+            matches!(block, Command::Ledger(_) | Command::WallTime(_) | Command::Split { .. });
         size.sequences += block.work();
         size.opens += usize::from(matches!(block, Command::Open { has_client_ids: true }));
         size.new_keys += usize::from(block.attempt().is_some_and(|attempt| attempt.may_take_key()));
@@ -516,9 +526,8 @@ fn take<'a>(rest: &mut &'a [u8]) -> Result<Command<'a>, BlockError> {
         }
         TRANSACTION => header.transaction(header.range(Transfer::MAX_PER_TRANSACTION)?, body),
         MARK | CLOSE | TOUCH | EXPIRE => header.session_command(header.session()?, body),
-        OPEN | REJOIN | LEVEL | MORE_SESSIONS | CLOCK | GROW | WALL_TIME | RAISE | FORGET | USERS => {
-            header.shard_command(body)
-        }
+        OPEN | REJOIN | LEVEL | MORE_SESSIONS | CLOCK | GROW | WALL_TIME | RAISE | FORGET | USERS | SPLIT
+        | COPY => header.shard_command(body),
         kind => return Err(BlockError::UnknownKind(kind)),
     };
     command.ok_or(BlockError::Fields(header.kind))
@@ -568,6 +577,11 @@ impl Header {
             (WALL_TIME, 0, 0, 0, [0, 0], wall) if wall.len() == size_of::<u64>() => {
                 Command::WallTime(ledger::take_wall_time(wall)?.0)
             }
+            (SPLIT, 0, 0, 0, [0, 0], body) => {
+                let (wall, step) = ledger::take_wall_time(body)?;
+                Command::Split { wall, step: codec::decode(step).ok()? }
+            }
+            (COPY, 0, position, 0, [0, 0], bytes) => Command::Copy { position, bytes },
             (REJOIN, 0, round, 0, [server @ (1..), leader @ (1..)], incarnation) => Command::Rejoin {
                 server: NodeId(server),
                 incarnation: Incarnation(u128::from_le_bytes(incarnation.try_into().ok()?)),
@@ -586,7 +600,7 @@ impl Header {
         let (number, numbers) = (session.number(), <[U64]>::ref_from_bytes(body).ok()?);
         match (self.kind, self.first.get(), self.count.get() as usize, numbers) {
             (MARK, mark @ ..=MAX_SEQUENCE, 0, []) => Some(Command::Mark { session, mark }),
-            (CLOSE, 0, 0, []) => Some(Command::Close { session }),
+            (CLOSE, added, 0, []) => Some(Command::Close { session, added: added.try_into().ok()? }),
             (TOUCH, 0, 0, []) => Some(Command::Touch { session }),
             (EXPIRE, 0, count, live) if live.len() == count => {
                 let are_older = live.iter().all(|live| (1..number).contains(&live.get()));
@@ -635,9 +649,7 @@ impl Header {
                 let are_possible = stamps.iter().all(|stamp| stamp.get().nanos() <= Stamp::MAX_NANOS);
                 are_possible.then_some(Command::Outcome { range, commits, names: &[], stamps })?
             }
-            LEDGER if participants[1].0 == 0 => {
-                Command::Ledger(LedgerBlock::decode(range, participants[0].0.into(), body)?)
-            }
+            LEDGER => Command::Ledger(LedgerBlock::decode(range, participants.map(|field| field.0), body)?),
             GUARDS if participants.iter().all(|flag| flag.0 <= 1) => {
                 Command::Guards(GuardBlock::decode(range, participants.map(|flag| flag.0 == 1), body)?)
             }

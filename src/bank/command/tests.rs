@@ -39,7 +39,7 @@ fn samples() -> [Vec<u8>; 10] {
         block(|out| put_prepare(out, range(4, 2), BOTH, &transfers(2))),
         block(|out| put_outcome(out, range(4, 9), &[0b1010_0101, 1])),
         block(|out| put_fence(out, range(1 << 60, 5))),
-        block(|out| put_close(out, SESSION)),
+        block(|out| put_close(out, SESSION, 0)),
         block(|out| put_expire(out, SESSION, &[Session(1 << 48 | 2), Session(1 << 48 | 6)])),
         block(with_client_id::put_open),
         block(|out| put_touch(out, SESSION)),
@@ -80,7 +80,7 @@ fn blocks_survive_the_way_to_bytes_and_back() {
         panic!("an outcome and a fence")
     };
     let [
-        Command::Close { session: SESSION },
+        Command::Close { session: SESSION, added: 0 },
         Command::Expire { session: SESSION, live, expired: None },
         rest @ ..,
     ] = rest

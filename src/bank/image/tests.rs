@@ -37,7 +37,7 @@ fn apply(bank: &mut Bank, accounts: u64, session: Session, (kind, seq, n): (u8, 
             // Only sessions of other shards leave spans, and only with rules of level 1.
             let old = Session::new(ShardId(2), 100 + 7 * seq + n % 7);
             let span = Span { first: old.number(), last: old.number() + n % 3 };
-            command::put_close(&mut bytes, old);
+            command::put_close(&mut bytes, old, 0);
             command::put_expire_span(&mut bytes, old, span);
             command::put_more_sessions(&mut bytes);
         }

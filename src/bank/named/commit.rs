@@ -89,7 +89,7 @@ impl Ledger {
     }
 
     /// Opens an account, and this shard's part of `world` if it is the first one of its currency.
-    fn open(&mut self, name: &[u8], limit: Limit, stamp: Stamp) -> u32 {
+    pub(super) fn open(&mut self, name: &[u8], limit: Limit, stamp: Stamp) -> u32 {
         let account = Account::from_bytes(name).expect("P4: the leader has checked the entry");
         let world = account.world();
         if self.accounts.find(world.as_bytes()).is_none() {
@@ -190,7 +190,7 @@ impl Ledger {
         self.reservations.insert(reservation);
     }
 
-    fn release(&mut self, key: u128) -> NamedReservation {
+    pub(super) fn release(&mut self, key: u128) -> NamedReservation {
         let reservation = self.reservations.remove(key);
         self.claims.reserve(reservation.payer, -i128::from(reservation.transfer().amount));
         reservation
@@ -198,6 +198,10 @@ impl Ledger {
 
     /// Ends reservations whose time is over at this wall time (L4).
     pub(in crate::bank) fn end_overdue(&mut self, wall: u64, events: &mut Events) {
+        // G1: only the parent ends the reservations of a copy.
+        if !self.has_buckets() {
+            return;
+        }
         for _ in 0..MAX_ENDED {
             let Some((_, key)) = self.reservations.first_end().filter(|(until, _)| *until <= wall) else {
                 break;
@@ -229,6 +233,9 @@ impl Ledger {
     /// Begins a restored bank at a time that all its shards share. The shards of the copy were
     /// settled up to `backup` (J5).
     pub(in crate::bank) fn begin_anew(&mut self, time: u64, backup: u64, events: &mut Events) {
+        if !self.has_buckets() {
+            return;
+        }
         self.raise_time(time);
         let details = Details { backup: Some(backup), ..Details::default() };
         self.emit(Stamp::new(time, ShardId(0)), details, &[], &[], events);

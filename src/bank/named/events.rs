@@ -14,10 +14,14 @@
 //! The numbers between the stamp and the entry, and those of a line, take seven bits to a byte.
 //! Times are stored as distances. The second length lets readers walk backwards.
 
+use zerocopy::little_endian::{U16, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes};
+
 use serde::{Deserialize, Serialize};
 
 use crate::bank::command::{EntryTransfer, LedgerEntry};
 use crate::bank::varint::{self, Writer, take, take_signed};
+use crate::config::{Buckets, Cut};
 use crate::hash::{crc32c, sha256};
 use crate::ledger::{Account, Amount, Entry, EntryKind, Kind, Limit, Mention, NamedTransfer, Stamp, State};
 use crate::types::ShardId;
@@ -59,7 +63,7 @@ pub struct Event<'a> {
     pub shard_settled: u64,
     pub details: Details,
     /// The request, with at least the transfers that concern this shard. For an expiry it is the
-    /// `HOLD`, and a restore has none.
+    /// `HOLD`, and a restore and a cut have none.
     pub entry: Option<LedgerEntry<'a>>,
     lines: &'a [u8],
     /// The whole encoded event.
@@ -71,8 +75,9 @@ pub struct Event<'a> {
 pub struct Details {
     /// Whether a reservation has ended because its time was over.
     pub is_expiry: bool,
-    /// Whether a recovery has added this `POST`, whose `HOLD` is lost (R2).
-    pub has_lost_hold: bool,
+    /// Whether the event stands in for something that a recovery found lost (R2): a `POST` also for
+    /// its `HOLD`, an `OPEN` for the first one, and a `LIMIT` for a repetition of that.
+    pub is_mended: bool,
     /// The upper half of the key's hash, if this shard remembers the key.
     pub key: Option<u64>,
     /// The wall time at which the reservation ends, if the event makes one.
@@ -104,6 +109,19 @@ pub struct Line {
     pub settled: u64,
 }
 
+/// What a cut has in place of an entry (G4).
+#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct CutRecord {
+    pub child: U16,
+    /// The buckets that the child gets.
+    pub first: U16,
+    pub end: U16,
+    pub token: U64,
+    /// Of the parent's journal, accounts and reservations before the cut.
+    pub checksum: U64,
+}
+
 const LENGTH: usize = size_of::<u32>();
 /// The most bytes before the entry: the length, the flags, five times and hashes, and five numbers.
 const MAX_FACTS_BYTES: usize = LENGTH + 1 + 5 * size_of::<u64>() + 5 * varint::MAX_BYTES;
@@ -114,9 +132,11 @@ const KEY: u8 = 2;
 const UNTIL: u8 = 4;
 const TERMS: u8 = 8;
 const BACKUP: u8 = 16;
-const LOST_HOLD: u8 = 32;
+const MENDED: u8 = 32;
 const HELD_REFERENCE: u8 = 64;
 const HELD_MEMO: u8 = 128;
+/// The flags of a cut. An expiry always has a key, too.
+const CUT: u8 = EXPIRY;
 
 /// The hash under which the index lists a reference, unless that is empty.
 #[inline]
@@ -153,9 +173,21 @@ impl<'a> Event<'a> {
         let stamp = Stamp::new(u64::from_le_bytes(take_bytes(rest)?), ShardId(take(rest)?));
         let shard_time = stamp.nanos().checked_add(take(rest)?)?;
         let shard_settled = shard_time.checked_sub(take(rest)?)?;
+        if flags == CUT {
+            let cut = Event {
+                stamp,
+                shard_time,
+                shard_settled,
+                details: Details::default(),
+                entry: None,
+                lines: &[],
+                bytes,
+            };
+            return (rest.len() == size_of::<CutRecord>()).then_some(cut);
+        }
         let mut details = Details {
             is_expiry: flags & EXPIRY != 0,
-            has_lost_hold: flags & LOST_HOLD != 0,
+            is_mended: flags & MENDED != 0,
             has_held_memo: flags & HELD_MEMO != 0,
             ..Details::default()
         };
@@ -181,6 +213,24 @@ impl<'a> Event<'a> {
     /// The events with which these bytes begin, up to the first one that is not intact.
     pub fn all(mut bytes: &'a [u8]) -> impl Iterator<Item = Event<'a>> + use<'a> {
         std::iter::from_fn(move || Event::decode(bytes).inspect(|event| bytes = &bytes[event.bytes.len()..]))
+    }
+
+    /// The cut that this event is. Readers never see such an event (G9).
+    pub fn cut(&self) -> Option<Cut> {
+        let CutRecord { child, first, end, .. } = self.cut_record()?;
+        let buckets = Buckets { first: first.get(), end: end.get() };
+        Some(Cut {
+            nanos: self.stamp.nanos(),
+            parent: self.stamp.shard(),
+            child: ShardId(child.get()),
+            buckets,
+        })
+    }
+
+    pub(super) fn cut_record(&self) -> Option<CutRecord> {
+        let body =
+            (self.bytes[LENGTH] == CUT).then(|| &self.bytes[..self.bytes.len() - Event::TRAILER_BYTES])?;
+        CutRecord::read_from_suffix(body).ok().map(|(_, record)| record)
     }
 
     /// One line for each account of this shard that the event concerns, in the order of mentions.
@@ -216,6 +266,7 @@ impl<'a> Event<'a> {
             .map_while(move |line| Some((names.find(|(mention, _)| *mention == line.mention)?.1, line)))
     }
 
+    /// The kind of any event but a [cut](Event::cut).
     pub fn kind(&self) -> EntryKind {
         match self.entry.map(|entry| entry.kind) {
             None => EntryKind::Restore,
@@ -296,7 +347,7 @@ impl Events {
         lines: impl ExactSizeIterator<Item = Line>,
     ) -> &[u8] {
         let Facts { stamp, shard_time, shard_settled, details } = facts;
-        let Details { is_expiry, has_lost_hold, key, until, terms, backup, held_reference, has_held_memo } =
+        let Details { is_expiry, is_mended, key, until, terms, backup, held_reference, has_held_memo } =
             details;
         let (start, out) = (self.0.len(), &mut self.0);
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
@@ -306,7 +357,7 @@ impl Events {
             out.bytes(&[0; LENGTH]);
             out.bytes(&[flags
                 | flag(is_expiry, EXPIRY)
-                | flag(has_lost_hold, LOST_HOLD)
+                | flag(is_mended, MENDED)
                 | flag(has_held_memo, HELD_MEMO)
                 | flag(terms.is_some(), TERMS)]);
             out.bytes(&stamp.nanos().to_le_bytes());
@@ -333,6 +384,18 @@ impl Events {
         let checksum = crc32c::crc32c(&out[start..]);
         out.extend_from_slice(&checksum.to_le_bytes());
         &out[start..]
+    }
+
+    /// Appends a cut, and returns its bytes.
+    pub(super) fn push_cut(&mut self, stamp: Stamp, record: CutRecord) -> &[u8] {
+        let details = Details { is_expiry: true, ..Details::default() };
+        let facts = Facts { stamp, shard_time: stamp.nanos(), shard_settled: stamp.nanos(), details };
+        self.push(facts, record.as_bytes(), std::iter::empty())
+    }
+
+    /// Appends an event of another journal as it is.
+    pub(super) fn push_copy(&mut self, event: &Event<'_>) {
+        self.0.extend_from_slice(event.bytes);
     }
 
     pub(in crate::bank) fn clear(&mut self) {

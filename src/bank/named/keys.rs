@@ -148,7 +148,7 @@ impl Finding {
         if used.blocks_key() {
             return Some(Finding { code: Purpose::Other as u8, stamp: event.stamp.into() });
         }
-        if event.details.has_lost_hold && !ends_reservation(request.kind) {
+        if event.details.is_mended && !ends_reservation(request.kind) {
             let is_same = matches!(request.kind, Kind::Hold { .. });
             let code = Purpose::Reserved as u8 | (u8::from(is_same) * Finding::IS_SAME);
             return Some(Finding { code, stamp: event.stamp.into() });

@@ -44,8 +44,8 @@ impl Ledger {
     /// Whether an account other than `world` is at home in another participant of the block.
     #[inline]
     fn is_foreign(&self, block: &LedgerBlock<'_>, name: &[u8]) -> bool {
-        let home = self.placement.home_of_bucket(|| bucket_of(name));
-        home != self.shard && block.includes(home) && !is_world(name)
+        let home = self.map().home(|| bucket_of(name));
+        home != self.shard && self.may_include(block, home) && !is_world(name)
     }
 
     /// Fills `known` for these entries, and requests their accounts and keys for the cache.
@@ -63,7 +63,7 @@ impl Ledger {
             *known = Known { accounts: names.map(|name| (name, None)), ..Known::default() };
             for (n, name) in names.into_iter().enumerate() {
                 known.is_foreign[n] = !block.is_local() && self.is_foreign(block, name);
-                hashes[n] = (!known.is_foreign[n]).then(|| hash_name(name));
+                hashes[n] = (!known.is_foreign[n] && self.is_live(name)).then(|| hash_name(name));
             }
             hashes.iter().flatten().for_each(|hash| self.accounts.index().prefetch_bucket(*hash));
         }

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use super::accounts::Opening;
 use super::events::{Details, Events};
 use super::keys::{KeyUse, LOST_HOLD, Purpose, contents_of, end_of, hash_key, short_hash};
-use super::plan::{OwnKey, Plan};
+use super::plan::OwnKey;
 use super::{Ledger, Leg, NamedReservation};
 use crate::bank::command::{self, LedgerEntry};
-use crate::ledger::{Account, Kind, Limit, Mention, Request, Stamp, State, home_of_name};
+use crate::ledger::{Account, Kind, Limit, Mention, Request, Stamp, State, is_world};
 use crate::types::Value;
 
 /// Why a shard cannot take a lost side.
@@ -35,7 +35,7 @@ impl Ledger {
     }
 
     fn is_home(&self, name: &[u8]) -> bool {
-        home_of_name(&self.placement, name) == Some(self.shard)
+        !is_world(name) && self.owns(name)
     }
 
     /// Opens the accounts of an entry whose opening was lost, with the limit 0, and returns them.
@@ -58,9 +58,12 @@ impl Ledger {
             }
             let account = Account::from_bytes(name).expect("J1: a verified event");
             let bytes = encode(&Request::open(&account, Limit::ZERO), b"");
-            let opening = LedgerEntry::decode(&bytes).expect("it was just encoded");
-            self.commit(0, &opening, Plan { key: None, legs: Default::default() }, events);
-            self.accounts.edit(self.accounts.len() - 1, |row| row.opening = Opening::LOST);
+            let stamp = self.next_stamp(0);
+            let position = self.open(name, Limit::ZERO, stamp);
+            self.accounts.edit(position, |row| row.opening = Opening::LOST);
+            let details =
+                Details { is_mended: true, terms: Some((Limit::ZERO, State::Open)), ..Details::default() };
+            self.emit(stamp, details, &bytes, &[Leg::on(position)], events);
             opened.push(account);
         }
         opened
@@ -79,7 +82,7 @@ impl Ledger {
         self.accounts.edit(position, |row| (row.limit, row.opening) = (limit, Opening::with(limit)));
         let request = Request { kind: Kind::Limit(limit), ..entry.to_request() };
         let info = self.info(position);
-        let details = Details { terms: Some((limit, info.state)), ..Details::default() };
+        let details = Details { is_mended: true, terms: Some((limit, info.state)), ..Details::default() };
         self.emit(stamp, details, &encode(&request, entry.user), &[Leg::on(position)], events);
         info.opened
     }
@@ -112,7 +115,9 @@ impl Ledger {
             let sides =
                 [(one.from, Mention::sender(one.place), -1), (one.to, Mention::receiver(one.place), 1)];
             for (name, mention, sign) in sides {
-                let Some(position) = self.accounts.find(name) else { continue };
+                let Some(position) = self.accounts.find(name).filter(|_| self.is_live(name)) else {
+                    continue;
+                };
                 legs.entry(position).or_insert(Leg { mention, ..Leg::on(position) }).change +=
                     sign * i128::from(one.amount);
             }
@@ -129,9 +134,9 @@ impl Ledger {
         entry: &LedgerEntry<'_>,
         events: &mut Events,
     ) -> Result<(), Unadoptable> {
-        let owner = self.accounts.find(entry.account);
-        // A single transfer that another shard has kept has its other account there.
-        let (hash, contents) = (hash_key(entry.account, entry.key), contents_of(entry, None, None));
+        let owner = self.accounts.find(entry.account).filter(|_| self.owns(entry.account));
+        let (hash, contents) =
+            (hash_key(entry.account, entry.key), contents_of(entry, self.other_row(entry), None));
         let key = owner.map(|owner| OwnKey { hash, contents, owner });
         let used = key.map(|key| if entry.kind == Kind::Post { end_of(key.hash) } else { key.hash });
         let is_taken = |hash| self.keys.get(hash).is_some() || self.claims.keys.contains(&hash);
@@ -152,7 +157,7 @@ impl Ledger {
         if let Some(OwnKey { hash, owner, .. }) =
             key.filter(|key| entry.kind == Kind::Post && self.reservations.get(key.hash).is_none())
         {
-            details.has_lost_hold = true;
+            details.is_mended = true;
             let entry = Value::from_slice(entry.bytes);
             self.reserve(NamedReservation {
                 key: hash,

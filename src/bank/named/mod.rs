@@ -26,7 +26,9 @@ mod look_ahead;
 mod lost;
 mod plan;
 mod recent_keys;
+mod replay;
 mod reservations;
+mod split;
 #[cfg(test)]
 mod tests;
 mod votes;
@@ -44,13 +46,16 @@ pub use keys::{Finding, index_hash};
 pub(super) use look_ahead::Known;
 pub(crate) use lost::Unadoptable;
 pub(super) use plan::{Leg, Refusal};
+pub use replay::CopyFault;
 pub(super) use reservations::NamedReservation;
 pub(crate) use reservations::OpenHolds;
+pub(super) use split::Growth;
+pub use split::{CopyStatus, SplitStatus};
 
 use crate::bank::ImageError;
 use crate::bank::state_parts::{Part, StateTable};
 use crate::config::Placement;
-use crate::ledger::{Account, AccountInfo, Stamp};
+use crate::ledger::{Account, AccountInfo, Stamp, bucket_of};
 use crate::types::ShardId;
 use accounts::Accounts;
 use claims::Claims;
@@ -60,8 +65,8 @@ use reservations::Reservations;
 /// The named accounts of one shard. See the module documentation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Ledger {
-    placement: Placement,
     shard: ShardId,
+    growth: Growth,
     /// The nanoseconds of the latest stamp that this shard has issued or committed (L3).
     time: u64,
     /// The end of the journal (J1).
@@ -78,7 +83,8 @@ pub struct Ledger {
 impl Ledger {
     pub(super) fn new(placement: Placement, shard: ShardId) -> Ledger {
         let (head, accounts, keys, reservations, claims) = Default::default();
-        Ledger { placement, shard, time: 0, head, forgotten: 0, accounts, keys, reservations, claims }
+        let growth = Growth::new(placement.founding_map(), shard);
+        Ledger { shard, growth, time: 0, head, forgotten: 0, accounts, keys, reservations, claims }
     }
 
     /// The time of the shard, in nanoseconds since 1970. Every later stamp is above it.
@@ -102,14 +108,15 @@ impl Ledger {
         self.keys.forget(self.forgotten);
     }
 
-    /// All accounts and parts of `world` by position. A clone shares their memory.
+    /// All accounts and parts of `world` by position, the dead rows included (G8). A clone shares
+    /// their memory.
     pub fn rows(&self) -> &Rows {
         self.accounts.rows()
     }
 
-    /// The number of accounts that were opened here, the closed ones included.
+    /// The number of accounts of this shard, the closed ones included.
     pub fn opened_accounts(&self) -> u64 {
-        self.accounts.opened()
+        if self.has_buckets() { self.accounts.opened() - self.growth.dead_rows } else { 0 }
     }
 
     /// The number of recent keys in the state. One with a reservation that has ended counts twice.
@@ -127,12 +134,12 @@ impl Ledger {
 
     /// The earliest wall time at which a reservation ends.
     pub(crate) fn next_deadline(&self) -> Option<u64> {
-        self.reservations.first_end().map(|(until, _)| until)
+        self.reservations.first_end().map(|(until, _)| until).filter(|_| self.has_buckets())
     }
 
     /// The position of an account in this shard, which never changes.
     pub(crate) fn position(&self, account: &Account) -> Option<u32> {
-        self.accounts.find(account.as_bytes())
+        self.accounts.find(account.as_bytes()).filter(|_| self.is_live(account.as_bytes()))
     }
 
     /// An account of this shard, or this shard's part of `world`. Undecided transactions have not
@@ -143,7 +150,8 @@ impl Ledger {
 
     /// All accounts and parts of `world`, in the order of their opening.
     pub fn accounts(&self) -> impl Iterator<Item = (&Account, AccountInfo)> {
-        (0..self.accounts.len()).map(|position| (&self.accounts.get(position).name, self.info(position)))
+        let live = self.rows().iter_from(0).zip(0..).filter(|(row, _)| self.is_live(row.name.as_bytes()));
+        live.map(|(row, position)| (&row.name, self.info(position)))
     }
 
     /// The sum of the balances of each currency, `world` included. Over all shards it is zero,
@@ -156,7 +164,8 @@ impl Ledger {
 
     pub(crate) fn info(&self, position: u32) -> AccountInfo {
         let Row { ref name, balance, limit, state, opened, .. } = *self.accounts.get(position);
-        let opened = if name.is_world() { Stamp::ZERO } else { Stamp::new(opened, self.shard) };
+        let opener = || self.map().home_at(opened, || bucket_of(name.as_bytes()));
+        let opened = if name.is_world() { Stamp::ZERO } else { Stamp::new(opened, opener()) };
         AccountInfo { balance, reserved: self.claims.of(position).reserved, limit, state, opened }
     }
 
@@ -189,9 +198,11 @@ impl Ledger {
         stamp
     }
 
-    /// Lets no later stamp be at or before this time.
+    /// Lets no later stamp be at or before this time. A child has the time of its copy (G1).
     pub(super) fn raise_time(&mut self, time: u64) {
-        self.time = self.time.max(time);
+        if self.has_buckets() {
+            self.time = self.time.max(time);
+        }
     }
 
     /// The tables in the order of an image. All of them precede the locks.
@@ -213,6 +224,7 @@ impl Ledger {
             Part::LedgerHead { time, head, forgotten } => {
                 (self.time, self.head, self.forgotten) = (*time, *head, *forgotten)
             }
+            Part::Growth(growth) => self.growth = Growth::clone(growth),
             Part::NamedAccounts(first, rows) => self.accounts.restore(*first, rows)?,
             Part::LastingKeys(keys) => self.keys.restore(keys)?,
             Part::NamedReservations(all) => {

@@ -130,13 +130,12 @@ impl Planning<'_> {
 
     /// Like [`Planning::position`], for an account that was not found ahead.
     fn search(&self, name: &[u8], other: &[u8], mention: Mention) -> Result<Option<u32>, Decline> {
-        let Ledger { placement, shard, accounts, .. } = self.ledger;
         let unknown = Decline { cause: Cause::UnknownAccount, mention };
-        let home = placement.home_of_bucket(|| bucket_of(if is_world(name) { other } else { name }));
-        if home != *shard {
-            return if self.block.includes(home) { Ok(None) } else { Err(unknown) };
+        let home = self.ledger.map().home(|| bucket_of(if is_world(name) { other } else { name }));
+        if home != self.ledger.shard {
+            return if self.ledger.may_include(self.block, home) { Ok(None) } else { Err(unknown) };
         }
-        accounts.find(name).map(Some).ok_or(unknown)
+        self.ledger.accounts.find(name).map(Some).ok_or(unknown)
     }
 
     /// The key of the entry, whose owner is at this position.
@@ -144,24 +143,25 @@ impl Planning<'_> {
     fn key(&self, owner: u32) -> OwnKey {
         let (other, _) = self.known.accounts[1];
         let other = self.position(other, self.entry.account, Mention::OWNER).ok().flatten();
+        // G8: the first attempt may have found the other account here, before a cut.
+        let other =
+            other.or_else(|| self.ledger.has_dead_rows().then(|| self.ledger.other_row(self.entry))?);
         let hash = self.known.key.unwrap_or_else(|| hash_key(self.entry.account, self.entry.key));
         OwnKey { hash, contents: contents_of(self.entry, other, self.known.contents), owner }
     }
 
     /// Returns the leg of the account if a recovery has opened it again.
     fn open(&self, limit: Limit) -> Result<Option<Leg>, Refusal> {
-        let Ledger { accounts, shard, .. } = self.ledger;
+        let accounts = &self.ledger.accounts;
         match self.position(self.entry.account, self.entry.account, Mention::OWNER) {
             Ok(Some(position)) if accounts.get(position).opening.is_repeated_by(limit) => {
-                Err(Refusal::Repeated(Stamp::new(accounts.get(position).opened, *shard)))
+                Err(Refusal::Repeated(self.ledger.info(position).opened))
             }
             Ok(Some(position)) if accounts.get(position).opening == Opening::LOST => {
                 self.change(position).map(Some)
             }
             Ok(Some(_)) => Err(Cause::Exists.into()),
-            _ if self.ledger.placement.home_of_bucket(|| bucket_of(self.entry.account)) != *shard => {
-                Err(Cause::UnknownAccount.into())
-            }
+            _ if !self.ledger.owns(self.entry.account) => Err(Cause::UnknownAccount.into()),
             _ => Ok(None),
         }
     }

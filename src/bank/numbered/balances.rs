@@ -81,7 +81,7 @@ impl Balances {
     #[inline(always)]
     pub(in crate::bank) fn prefetch(&self, account: AccountId) {
         let index = account.0.wrapping_sub(self.first_account) as usize;
-        if account.0 <= self.topology.accounts {
+        if account.0 <= self.topology.accounts && self.first_count > 0 {
             // Which side of a transfer across shards is here cannot be predicted.
             self.accounts.prefetch(index.min(self.first_count - 1));
         } else if let Some(index) = self.later_index(account) {

@@ -85,13 +85,23 @@ pub enum KeyAnswer {
     /// needs no reservation hears this if the key was cancelled, because release 0.2.0 knows no
     /// other answer that would stop it.
     Gone = 0x54,
+    /// The sender has assumed other buckets for this shard, or the shard is about to split. Any
+    /// participant may answer this, and it has not looked at the key (G3, G6).
+    Moved = 0x55,
 }
 
 impl KeyAnswer {
     pub fn from_code(code: u8) -> Option<KeyAnswer> {
-        [KeyAnswer::Done, KeyAnswer::Taken, KeyAnswer::Pending, KeyAnswer::Late, KeyAnswer::Gone]
-            .into_iter()
-            .find(|answer| *answer as u8 == code)
+        [
+            KeyAnswer::Done,
+            KeyAnswer::Taken,
+            KeyAnswer::Pending,
+            KeyAnswer::Late,
+            KeyAnswer::Gone,
+            KeyAnswer::Moved,
+        ]
+        .into_iter()
+        .find(|answer| *answer as u8 == code)
     }
 }
 

@@ -54,9 +54,11 @@ pub(crate) fn blocks(value: &[u8]) -> Vec<String> {
             format!("outcome {}: {}", range(r), joined(stamps.iter().map(|stamp| end(stamp.get()))))
         }
         Ok(Command::Fence { range: r, .. }) => format!("fence {}", range(r)),
-        Ok(Command::Close { session }) => format!("close {session}"),
+        Ok(Command::Close { session, .. }) => format!("close {session}"),
         Ok(Command::Expire { session, .. }) => format!("expire {session}"),
         Ok(Command::MoreSessions) => "more sessions".into(),
+        Ok(Command::Split { step, .. }) => step.to_string(),
+        Ok(Command::Copy { bytes, .. }) => format!("copy {} bytes of the journal", bytes.len()),
         Ok(Command::Grow { total }) => format!("{total} accounts"),
         Ok(Command::Clock { now, .. }) => format!("time {now} ms"),
         Ok(Command::Rejoin { server, incarnation, ballot }) => {

@@ -115,7 +115,7 @@ impl Checker {
             self.coverage.see(match answer {
                 KeyAnswer::Done => Seen::KeyDone,
                 KeyAnswer::Taken => Seen::KeyTaken,
-                KeyAnswer::Pending => Seen::KeyPending,
+                KeyAnswer::Pending | KeyAnswer::Moved => Seen::KeyPending,
                 KeyAnswer::Late => Seen::KeyLate,
                 KeyAnswer::Gone => Seen::NotReserved,
             });

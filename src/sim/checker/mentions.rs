@@ -93,6 +93,7 @@ impl Checker {
                 return;
             }
             Command::Clock { forgotten, .. } => return self.forgets(shard, forgotten),
+            Command::Split { .. } | Command::Copy { .. } => return,
             Command::Grow { .. } => return self.coverage.see(Seen::Grown),
             Command::Touch { session } => {
                 statuses.iter().for_each(|status| self.sessions.touched(shard, session, *status));
@@ -103,7 +104,7 @@ impl Checker {
                 let id = TxnId { session, seq: mark };
                 return statuses.iter().for_each(|s| self.sessions.mentioned(shard, id, *s, false));
             }
-            Command::Close { session } => {
+            Command::Close { session, .. } => {
                 let coverage = &mut self.coverage;
                 return statuses.iter().for_each(|s| self.sessions.close(shard, session, *s, coverage));
             }

@@ -176,6 +176,8 @@ fn kinds(sent: &[(NodeId, Request)], to: NodeId) -> Vec<&'static str> {
         Command::Level { .. } => "level",
         Command::Clock { .. } => "clock",
         Command::MoreSessions => "more sessions",
+        Command::Split { .. } => "split",
+        Command::Copy { .. } => "copy",
         Command::Grow { .. } => "grow",
         Command::Ledger(_) => "ledger",
         Command::WallTime(_) => "wall time",

@@ -97,6 +97,8 @@ pub fn kind(block: &Command<'_>) -> &'static str {
         Command::Clock { forgotten: 0, .. } => "clock",
         Command::Clock { .. } => "clock that forgets keys",
         Command::MoreSessions => "more sessions",
+        Command::Split { .. } => "split",
+        Command::Copy { .. } => "copy",
         Command::Grow { .. } => "growth",
         Command::Ledger(block)
             if block

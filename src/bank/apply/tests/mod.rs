@@ -93,7 +93,7 @@ impl Log {
     }
 
     fn close(&mut self, session: Session) -> Status {
-        self.put(|out| command::put_close(out, session))[0]
+        self.put(|out| command::put_close(out, session, 0))[0]
     }
 
     fn expire(&mut self, session: Session, live: &[Session]) -> Status {

@@ -56,7 +56,7 @@ fn a_fence_finds_the_stamp_until_the_register_is_forgotten() {
     // The notes of a session that is never marked go when it expires.
     let size = d1.bank.image_bytes();
     d1.send("CLOSE a/EUR");
-    d1.apply(|out| command::put_close(out, range.session));
+    d1.apply(|out| command::put_close(out, range.session, 0));
     d1.apply(|out| command::put_expire(out, range.session, &[]));
     assert!(d1.bank.image_bytes() < size);
 }

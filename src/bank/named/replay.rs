@@ -1,0 +1,206 @@
+//! Builds a ledger from the events of a journal, which is how a child copies its parent (G1).
+//!
+//! An event has happened, so nothing is planned. Its lines give the changes, and the balances that
+//! they must lead to. Its bytes enter this shard's journal as they are.
+
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+
+use super::accounts::Opening;
+use super::keys::{LOST_HOLD, Purpose, contents_of, end_of, ends_reservation, hash_keys};
+use super::{Anchor, CopyStatus, Event, Events, KeyUse, Ledger, NamedReservation};
+use crate::bank::Status;
+use crate::bank::command::{LedgerEntry, Parent};
+use crate::bank::prefetch::prefetch_all;
+use crate::config::Cut;
+use crate::ledger::{Account, Kind};
+use crate::types::Value;
+
+/// Why a shard cannot continue with an event.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize, thiserror::Error)]
+pub enum CopyFault {
+    #[error("the copied journal does not lead to the parent's accounts")]
+    Differs,
+    #[error("its buckets went to an earlier cluster of that name, whose disks are lost")]
+    FoundedAgain,
+}
+
+/// A child's copy in progress.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub(super) struct Copying {
+    parent: Parent,
+    /// The beginning of the next event, which may be larger than a slot.
+    unfinished: Value,
+    fault: Option<CopyFault>,
+}
+
+impl Copying {
+    pub(super) fn new(parent: Parent) -> Copying {
+        Copying { parent, unfinished: Value::noop(), fault: None }
+    }
+
+    pub(super) fn status(&self, head: Anchor) -> CopyStatus {
+        CopyStatus {
+            parent: self.parent,
+            next: head.position + self.unfinished.len() as u64,
+            fault: self.fault,
+        }
+    }
+}
+
+impl Ledger {
+    /// Takes bytes of the parent's journal, if they continue the copy.
+    pub(in crate::bank) fn copy(&mut self, position: u64, bytes: &[u8], events: &mut Events) -> Status {
+        let continues =
+            |copying: &&Copying| copying.fault.is_none() && copying.status(self.head).next == position;
+        let Some(copying) = self.growth.copying.as_ref().filter(continues) else { return Status::Invalid };
+        let bytes = [&copying.unfinished.0, bytes].concat();
+        let start = self.head.position;
+        let fault = self.replay(&bytes, events).err();
+        let Some(copying) = &mut self.growth.copying else { return Status::Done };
+        let rest = &bytes[(self.head.position - start) as usize..];
+        // A damaged event is dropped, so the leader fetches it again.
+        let is_unfinished =
+            Event::length(rest).map_or(rest.len() < size_of::<u32>(), |length| rest.len() < length);
+        copying.unfinished = Value::from_slice(if is_unfinished { rest } else { &[] });
+        copying.fault = fault;
+        if is_unfinished && fault.is_none() { Status::Done } else { Status::Invalid }
+    }
+
+    /// Applies the intact events with which these bytes begin, up to a cut of which this shard is
+    /// the parent or the child. The ledger has no locks.
+    ///
+    /// # Errors
+    ///
+    /// The events do not continue this ledger, which is then of no further use.
+    pub(in crate::bank) fn replay(&mut self, bytes: &[u8], events: &mut Events) -> Result<(), CopyFault> {
+        let mut all = Event::all(bytes).peekable();
+        while all.peek().is_some() {
+            let next: SmallVec<[Event<'_>; Ledger::LOOK_AHEAD]> =
+                all.by_ref().take(Ledger::LOOK_AHEAD).collect();
+            let mut keys = self.look_ahead_at_events(&next).into_iter();
+            for event in &next {
+                let start = self.head.position;
+                if let Some(entry) = &event.entry {
+                    let key = event.details.key.and_then(|_| keys.next());
+                    self.replay_entry(event, entry, key).ok_or(CopyFault::Differs)?;
+                } else if let Some(cut) = event.cut() {
+                    self.replay_cut(event, cut)?;
+                }
+                self.time = self.time.max(event.shard_time);
+                self.head = self.head.after(event.bytes);
+                events.push_copy(event);
+                match &self.growth.copying {
+                    Some(Copying { parent, .. })
+                        if (start + 1..=self.head.position).contains(&parent.position)
+                            && parent.checksum != self.checksum() =>
+                    {
+                        return Err(CopyFault::Differs);
+                    }
+                    None if event.cut().is_some() => return Ok(()),
+                    _ => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Requests the memory that these events need, and returns the hashes of the keys that they
+    /// use.
+    fn look_ahead_at_events(&self, events: &[Event<'_>]) -> [u128; Ledger::LOOK_AHEAD] {
+        let positions =
+            events.iter().flat_map(Event::positions).filter(|position| *position < self.accounts.len());
+        positions.for_each(|position| prefetch_all(self.accounts.get(position)));
+        let mut keys = [0; Ledger::LOOK_AHEAD];
+        hash_keys(events.iter().filter_map(|event| event.details.key.and(event.entry.as_ref())), |n, key| {
+            keys[n] = key;
+            self.keys.prefetch(key);
+        });
+        keys
+    }
+
+    fn replay_cut(&mut self, event: &Event<'_>, cut: Cut) -> Result<(), CopyFault> {
+        let record = event.cut_record().filter(|record| record.checksum == self.checksum_at_cut());
+        let token = record.ok_or(CopyFault::Differs)?.token.get();
+        let side = match self.copy_status().map(|copy| copy.parent) {
+            Some(parent) if cut.child == self.shard && parent.token != token => {
+                return Err(CopyFault::FoundedAgain);
+            }
+            Some(parent) if cut.child == self.shard || cut.buckets.contains(parent.first_bucket) => cut.child,
+            _ => cut.parent,
+        };
+        self.growth.copying.take_if(|_| side == self.shard);
+        self.divide(cut, side);
+        Ok(())
+    }
+
+    /// Returns `None` if the event does not fit this ledger.
+    fn replay_entry(&mut self, event: &Event<'_>, entry: &LedgerEntry<'_>, key: Option<u128>) -> Option<()> {
+        if let Kind::Open(limit) = entry.kind {
+            Account::from_bytes(entry.account)
+                .ok()
+                .filter(|account| !account.is_world() && self.accounts.find(entry.account).is_none())?;
+            self.open(entry.account, limit, event.stamp);
+        }
+        let mut other = None;
+        for line in event.lines() {
+            let row = (line.position < self.accounts.len()).then(|| self.accounts.get(line.position))?;
+            row.balance.checked_add(line.change).filter(|balance| *balance == line.balance)?;
+            if row.name.as_bytes() != entry.account {
+                other = Some(line.position);
+            }
+            self.accounts.add_to_balance(line.position, line.change);
+        }
+        if let Some((limit, state)) = event.details.terms {
+            self.accounts.edit(event.positions().next()?, |row| {
+                match (entry.kind, event.details.is_mended) {
+                    (Kind::Open(_), true) => row.opening = Opening::LOST,
+                    (Kind::Limit(_), true) => row.opening = Opening::with(limit),
+                    (Kind::Limit(_), false) => row.set_limit(limit),
+                    _ => {}
+                }
+                (row.limit, row.state) = (limit, state);
+            });
+        }
+        key.map_or(Some(()), |key| self.replay_key(event, entry, key, other))
+    }
+
+    /// Uses a key up, and makes or ends its reservation. `other` is a row of the event that does
+    /// not own the key.
+    fn replay_key(
+        &mut self,
+        event: &Event<'_>,
+        entry: &LedgerEntry<'_>,
+        key: u128,
+        other: Option<u32>,
+    ) -> Option<()> {
+        let position = self.head.position;
+        let ends = event.details.is_expiry || ends_reservation(entry.kind);
+        if event.details.is_mended {
+            self.keys.push(KeyUse::new(key, LOST_HOLD, Purpose::Reserved, event.stamp, position));
+        } else if ends {
+            self.reservations.get(key)?;
+            self.release(key);
+        } else if let Some(until) = event.details.until {
+            let owner = self.accounts.find(entry.account).filter(|_| self.reservations.get(key).is_none())?;
+            let payer = self.accounts.find(entry.transfers().next()?.from)?;
+            let entry = Value::from_slice(entry.bytes);
+            self.reserve(NamedReservation { key, owner, payer, until, is_posting: false, entry });
+        }
+        let (contents, purpose) = if event.details.is_expiry {
+            (0, Purpose::Released)
+        } else if entry.blocks_key() {
+            (0, Purpose::Other)
+        } else {
+            (contents_of(entry, other.or_else(|| self.other_row(entry)), None), Purpose::of(entry.kind))
+        };
+        self.keys.push(KeyUse::new(
+            if ends { end_of(key) } else { key },
+            contents,
+            purpose,
+            event.stamp,
+            position,
+        ));
+        Some(())
+    }
+}

@@ -1,0 +1,239 @@
+//! The buckets that a shard owns, and the cut by which it gives half of them to a child.
+//!
+//! The child copies the parent's journal (`replay.rs`), so both have the same ledger at the cut.
+//! Both keep all rows, and thereby all positions. The rows of the other side are *dead* (G8).
+
+use serde::{Deserialize, Serialize};
+
+use super::events::CutRecord;
+use super::replay::{CopyFault, Copying};
+use super::{Events, Ledger};
+use crate::bank::Status;
+use crate::bank::command::{LedgerBlock, LedgerEntry, Parent, SplitStep};
+use crate::bank::digest::{GROWTH, bytes_share, share_of, stem};
+use crate::bank::state_parts::{Part, StateTable};
+use crate::codec;
+use crate::config::{BucketMap, Buckets, Cut, Placement};
+use crate::ledger::{bucket_of, is_world};
+use crate::types::ShardId;
+
+/// The nanoseconds for which a parent takes no new locks, so that it can cut (G3).
+const PAUSE: u64 = 700_000_000;
+
+/// The nanoseconds between two pauses. A lock that waits for a dead shard outlasts all of them.
+const BETWEEN_PAUSES: u64 = 3_000_000_000;
+
+/// A shard's state about added clusters.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Growth {
+    /// The number of clusters that count (G2).
+    clusters: u16,
+    /// The cuts in this shard's journal.
+    map: BucketMap,
+    /// The buckets of this shard by that map.
+    buckets: Buckets,
+    pub(super) dead_rows: u64,
+    /// The wall time at which the last pause ends.
+    paused_until: u64,
+    pub(super) copying: Option<Copying>,
+}
+
+impl Growth {
+    pub(super) fn new(map: BucketMap, shard: ShardId) -> Growth {
+        let buckets = map.buckets(shard);
+        Growth { clusters: map.founders(), map, buckets, dead_rows: 0, paused_until: 0, copying: None }
+    }
+
+    pub(in crate::bank) fn share(&self) -> u64 {
+        let mut bytes = Vec::new();
+        codec::encode(self, &mut bytes);
+        bytes_share(stem(GROWTH, 0), &bytes)
+    }
+}
+
+/// What an operator has to know about a shard to split it, or to split another into it.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct SplitStatus {
+    /// The number of clusters that the shard counts.
+    pub clusters: u16,
+    pub map: BucketMap,
+    /// The length of its journal, and the checksum of its ledger there.
+    pub position: u64,
+    pub checksum: u64,
+    pub copy: Option<CopyStatus>,
+}
+
+/// The state of a child before its cut.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct CopyStatus {
+    pub parent: Parent,
+    /// The position of the next byte that it needs.
+    pub next: u64,
+    /// Why it has stopped for good.
+    pub fault: Option<CopyFault>,
+}
+
+impl Ledger {
+    /// The owners of the buckets, by the cuts in this journal. Other shards may have split since.
+    #[inline]
+    pub fn map(&self) -> &BucketMap {
+        &self.growth.map
+    }
+
+    /// Whether the shard serves named accounts, which an added one does from its cut on.
+    #[inline]
+    pub fn has_buckets(&self) -> bool {
+        !self.growth.buckets.is_empty()
+    }
+
+    /// Whether a sender has assumed the [range](BucketMap::range_code) that this shard has.
+    #[inline]
+    pub fn has_range(&self, range_code: u16) -> bool {
+        self.has_buckets()
+            && range_code == if self.map().cuts().is_empty() { 0 } else { self.growth.buckets.end }
+    }
+
+    /// The number of clusters that this shard counts (G2).
+    pub fn counted_clusters(&self) -> u16 {
+        self.growth.clusters
+    }
+
+    /// How many of them were added after the founding.
+    pub fn added_clusters(&self) -> u16 {
+        self.growth.clusters - self.map().founders()
+    }
+
+    pub fn copy_status(&self) -> Option<CopyStatus> {
+        self.growth.copying.as_ref().map(|copying| copying.status(self.head))
+    }
+
+    pub fn split_status(&self) -> SplitStatus {
+        SplitStatus {
+            clusters: self.growth.clusters,
+            map: self.map().clone(),
+            position: self.head.position,
+            checksum: self.checksum(),
+            copy: self.copy_status(),
+        }
+    }
+
+    /// Whether an account other than `world` belongs to this shard.
+    #[inline]
+    pub(crate) fn owns(&self, name: &[u8]) -> bool {
+        self.growth.buckets.contains(bucket_of(name))
+    }
+
+    #[inline]
+    pub(super) fn has_dead_rows(&self) -> bool {
+        self.growth.dead_rows > 0
+    }
+
+    /// Whether the row with this name, if there is one, stands for an account of this shard (G8).
+    #[inline]
+    pub(super) fn is_live(&self, name: &[u8]) -> bool {
+        self.has_buckets() && (!self.has_dead_rows() || is_world(name) || self.owns(name))
+    }
+
+    /// The row, live or dead, of that account of an entry's first transfer which does not own it.
+    pub(super) fn other_row(&self, entry: &LedgerEntry<'_>) -> Option<u32> {
+        let first = entry.transfers().next()?;
+        self.accounts.find(if first.from == entry.account { first.to } else { first.from })
+    }
+
+    /// Whether a block may include the shard that has taken over from `home`, which is the owner as
+    /// far as this shard knows. Each participant checks its own range (G6).
+    #[inline]
+    pub(super) fn may_include(&self, block: &LedgerBlock<'_>, home: ShardId) -> bool {
+        block.includes(home)
+            || block.participants().any(|other| other != self.shard && other.0 > self.map().founders())
+    }
+
+    /// Whether the new transactions of a block may be planned (G3, G6).
+    #[inline]
+    pub(in crate::bank) fn accepts(&self, block: &LedgerBlock<'_>) -> bool {
+        // A wall time that has leapt back does not prolong the pause.
+        let is_paused = (1..=PAUSE).contains(&self.growth.paused_until.saturating_sub(block.wall));
+        self.has_range(block.range_code) && (block.is_local() || !is_paused)
+    }
+
+    /// A digest of what follows from the journal, even while transactions are undecided.
+    pub(super) fn checksum(&self) -> u64 {
+        bytes_share(share_of(self.rows().share(), self.open_reservations() as u64), &self.head.hash)
+    }
+
+    /// The same for a ledger without locks, whose reservations follow from the journal in full.
+    pub(super) fn checksum_at_cut(&self) -> u64 {
+        share_of(self.checksum(), self.reservations.table().share())
+    }
+
+    pub(in crate::bank) fn growth_part(&self) -> Option<Part> {
+        (self.added_clusters() > 0 || self.growth.copying.is_some())
+            .then(|| Part::Growth(Box::new(self.growth.clone())))
+    }
+
+    pub(in crate::bank) fn split(&mut self, wall: u64, step: SplitStep, events: &mut Events) -> Status {
+        match step {
+            SplitStep::Follow(_) if self.has_buckets() || self.growth.copying.is_some() => {
+                return Status::Invalid;
+            }
+            SplitStep::Follow(parent)
+                if !(1..self.shard.0).contains(&parent.shard.0)
+                    || parent.first_bucket >= Placement::BUCKETS =>
+            {
+                return Status::Invalid;
+            }
+            SplitStep::Follow(parent) => self.growth.copying = Some(Copying::new(parent)),
+            SplitStep::Count(clusters) => self.growth.clusters = self.growth.clusters.max(clusters),
+            SplitStep::Cut { child, token } => return self.cut(wall, child, token, events),
+        }
+        Status::Done
+    }
+
+    /// Cuts, or lets the locks drain for a later attempt (G3).
+    fn cut(&mut self, wall: u64, child: ShardId, token: u64, events: &mut Events) -> Status {
+        let buckets = self.growth.buckets.upper_half();
+        let is_newest = child.0 == self.growth.clusters && self.added_clusters() > 0;
+        if !is_newest || self.map().cut_for(child).is_some() || buckets.is_empty() {
+            return Status::Invalid;
+        }
+        if self.claims.first_vote().is_some() {
+            if wall.abs_diff(self.growth.paused_until) >= BETWEEN_PAUSES {
+                self.growth.paused_until = wall + PAUSE;
+            }
+            return Status::Busy;
+        }
+        let record = CutRecord {
+            child: child.0.into(),
+            first: buckets.first.into(),
+            end: buckets.end.into(),
+            token: token.into(),
+            checksum: self.checksum_at_cut().into(),
+        };
+        let stamp = self.next_stamp(wall);
+        self.head = self.head.after(events.push_cut(stamp, record));
+        self.divide(Cut { nanos: stamp.nanos(), parent: self.shard, child, buckets }, self.shard);
+        Status::Done
+    }
+
+    /// Keeps what belongs to one side of a cut (G5). A copy takes the side of its ancestor.
+    pub(super) fn divide(&mut self, cut: Cut, side: ShardId) {
+        self.growth.map.learn(&[cut]);
+        self.growth.buckets = self.map().buckets(self.shard);
+        self.growth.clusters = self.growth.clusters.max(cut.child.0);
+        self.growth.paused_until = 0;
+        let kept = self.map().buckets(side);
+        let is_dead = |name: &[u8]| !is_world(name) && !kept.contains(bucket_of(name));
+        let dropped = self.reservations.table().iter().filter(|held| is_dead(held.entry().account));
+        for key in dropped.map(|held| held.key).collect::<Vec<_>>() {
+            self.release(key);
+        }
+        self.growth.dead_rows = 0;
+        for position in 0..self.accounts.len() {
+            let name = self.accounts.get(position).name.as_bytes();
+            self.growth.dead_rows += u64::from(is_dead(name));
+            if side == cut.child && is_world(name) {
+                self.accounts.edit(position, |row| row.balance = 0);
+            }
+        }
+    }
+}
