@@ -65,7 +65,7 @@ impl Coordinator {
             timeouts,
             limits: Limits::default(),
             dormant: false,
-            links: Links::new(topology.roster(), now),
+            links: Links::new(topology.roster(), topology.placement().founding_map(), now),
             groups: Groups::default(),
             session: OwnSession::new(),
             client_sessions: ClientSessions::default(),
@@ -100,7 +100,7 @@ impl Coordinator {
 
     /// Adds the clusters that came after the founding, before the first step.
     pub fn with_roster(self, roster: Roster, now: Time) -> Coordinator {
-        let links = Links::new(roster, now);
+        let links = Links::new(roster, self.placement.founding_map(), now);
         Coordinator { links: if self.links.is_lazy() { links.into_lazy() } else { links }, ..self }
     }
 

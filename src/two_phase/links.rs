@@ -2,7 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use crate::config::Roster;
+use crate::config::{BucketMap, Cut, Roster};
 use crate::two_phase::link::{Question, SentRequest, ShardLink, TaskId, TaskKind};
 use crate::two_phase::servers::Reach;
 use crate::types::{NodeId, Reason, ShardId, Time};
@@ -12,6 +12,7 @@ use crate::types::{NodeId, Reason, ShardId, Time};
 pub(super) struct Links {
     all: Vec<ShardLink>,
     roster: Roster,
+    map: BucketMap,
     /// Whether the leader of a shard is searched for only while there is a task for it.
     is_lazy: bool,
     /// Whether shards without a majority are probed without a task, because pipelines wait.
@@ -35,9 +36,9 @@ impl DerefMut for Links {
 }
 
 impl Links {
-    pub(super) fn new(roster: Roster, now: Time) -> Links {
+    pub(super) fn new(roster: Roster, map: BucketMap, now: Time) -> Links {
         let all = roster.shards().map(|shard| ShardLink::new(shard, roster.servers_of(shard), now)).collect();
-        Links { all, roster, is_lazy: false, watches_outages: false, next_task: 1, next_request: 1 }
+        Links { all, roster, map, is_lazy: false, watches_outages: false, next_task: 1, next_request: 1 }
     }
 
     pub(super) fn into_lazy(self) -> Links {
@@ -50,6 +51,16 @@ impl Links {
 
     pub(super) fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
         self.roster.shards()
+    }
+
+    /// The owners of the buckets, as far as the shards have told (G6).
+    pub(super) fn map(&self) -> &BucketMap {
+        &self.map
+    }
+
+    /// Adds the cuts that a shard knows. Returns whether one of them is new.
+    pub(super) fn learn(&mut self, cuts: &[Cut]) -> bool {
+        self.map.learn(cuts)
     }
 
     /// The index of the link to a server's shard.
