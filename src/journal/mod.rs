@@ -28,6 +28,7 @@
 mod audit_view;
 mod copies;
 mod durable;
+mod excerpt;
 mod fetch;
 mod files;
 mod index;
@@ -52,7 +53,7 @@ use crossbeam::channel::{Receiver, Sender, bounded, unbounded};
 use crate::ledger::Unread;
 use crate::paxos::Message;
 use crate::shard::drive::Ports;
-use crate::shard::{Event, Shard, Task};
+use crate::shard::{Event, Excerpt, Shard, Task};
 use crate::two_phase::message::Response;
 use crate::wal::Disk;
 
@@ -73,6 +74,9 @@ use view::View;
 /// The number of questions that may wait for the reader. Further ones are answered *busy*.
 const MAX_QUEUED_TASKS: usize = 256;
 
+/// The same for the requests of a child, which sends one at a time.
+const MAX_QUEUED_EXCERPTS: usize = 2;
+
 /// The event loop's end of a journal.
 pub struct Journal<D: Disk> {
     disk: D,
@@ -80,6 +84,7 @@ pub struct Journal<D: Disk> {
     jobs: Sender<Job>,
     news: Receiver<News<D::File>>,
     tasks: Sender<(Task, Arc<View<D::File>>)>,
+    excerpts: Sender<(Excerpt, Arc<View<D::File>>)>,
     /// Whether a search for keys has to continue in the next turn.
     is_searching: bool,
 }
@@ -92,17 +97,22 @@ pub struct Journal<D: Disk> {
 pub fn open<D: Disk + Clone>(disk: &D, shard: &Shard) -> io::Result<(Journal<D>, Keeper<D>, Reader<D>)> {
     let ((jobs, taken), (told, news), (tasks, waiting)) =
         (unbounded(), unbounded(), bounded(MAX_QUEUED_TASKS));
+    let (excerpts, wanted) = bounded(MAX_QUEUED_EXCERPTS);
     let reader = Reader::new(
         disk.clone(),
         shard.shard(),
-        waiting,
+        (waiting, wanted),
         told.clone(),
         jobs.clone(),
         shard.limits().journal_file_bytes,
     );
     let keeper = Keeper::open(disk, shard, taken, told)?;
     let view = Arc::new(keeper.view());
-    Ok((Journal { disk: disk.clone(), view, jobs, news, tasks, is_searching: false }, keeper, reader))
+    Ok((
+        Journal { disk: disk.clone(), view, jobs, news, tasks, excerpts, is_searching: false },
+        keeper,
+        reader,
+    ))
 }
 
 impl<D: Disk> Journal<D> {
@@ -131,6 +141,10 @@ impl<D: Disk> Journal<D> {
             if self.jobs.send(job).is_err() && self.news.is_empty() {
                 return Err(io::Error::other("the keeper of the journal has ended; see its message above"));
             }
+        }
+        for excerpt in orders.excerpts {
+            // A child that gets no answer asks another server.
+            let _ = self.excerpts.try_send((excerpt, self.view.clone()));
         }
         for task in orders.tasks {
             let (client, request) = (task.client, task.request);

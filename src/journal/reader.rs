@@ -6,22 +6,22 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crossbeam::channel::{Receiver, Sender};
+use crossbeam::channel::{Receiver, Select, Sender};
 
 use super::MAX_QUEUED_TASKS;
 use super::index::list_event;
 use super::keeper::{Job, News};
 use super::order::{Ordered, Track};
 use super::run::{Record, Topic};
-use super::scans;
 use super::view::{Doubt, Source, View};
+use super::{excerpt, scans};
 use crate::bank::{index_hash, reference_hash};
 use crate::ledger::{
     Account, Balances, Entry, List, ListCursor, Page, Query, Reading, Scope, Selection, Stamp, Subject,
     Unread,
 };
-use crate::shard::Task;
-use crate::two_phase::message::{Response, Told};
+use crate::shard::{Excerpt, Task};
+use crate::two_phase::message::{Refusal, Response, Told};
 use crate::types::ShardId;
 use crate::wal::Disk;
 
@@ -33,6 +33,7 @@ const MAX_UNINDEXED_BYTES: u64 = 256 * 1024 * 1024;
 const BREAKS_PER_FILE: u64 = 8;
 
 type Question<D> = (Task, Arc<View<<D as Disk>::File>>);
+type Excerpts<D> = Receiver<(Excerpt, Arc<View<<D as Disk>::File>>)>;
 
 /// The index of the events behind the runs. It is built when a question needs it, so a bank without
 /// readers pays nothing for it.
@@ -72,6 +73,7 @@ pub struct Reader<D: Disk> {
     disk: D,
     shard: ShardId,
     tasks: Receiver<Question<D>>,
+    excerpts: Excerpts<D>,
     news: Sender<News<D::File>>,
     jobs: Sender<Job>,
     recent: Recent,
@@ -86,7 +88,7 @@ impl<D: Disk + Clone> Reader<D> {
     pub(super) fn new(
         disk: D,
         shard: ShardId,
-        tasks: Receiver<Question<D>>,
+        (tasks, excerpts): (Receiver<Question<D>>, Excerpts<D>),
         news: Sender<News<D::File>>,
         jobs: Sender<Job>,
         file_bytes: u64,
@@ -95,6 +97,7 @@ impl<D: Disk + Clone> Reader<D> {
             disk,
             shard,
             tasks,
+            excerpts,
             news,
             jobs,
             recent: Recent::default(),
@@ -106,7 +109,7 @@ impl<D: Disk + Clone> Reader<D> {
 
     /// Whether a question waits.
     pub fn has_work(&self) -> bool {
-        !self.tasks.is_empty() || !self.postponed.is_empty()
+        !self.tasks.is_empty() || !self.postponed.is_empty() || !self.excerpts.is_empty()
     }
 
     /// Waits for a question, and answers it. Returns `false` once the server has ended.
@@ -116,8 +119,16 @@ impl<D: Disk + Clone> Reader<D> {
 
     /// Like [`Reader::work`], and calls `wake` after each answer.
     pub(crate) fn work_and_wake(&mut self, wake: &dyn Fn()) -> bool {
-        let Some((task, view)) = self.postponed.pop_front().or_else(|| self.tasks.recv().ok()) else {
-            return false;
+        if !self.has_work() {
+            let mut either = Select::new();
+            either.recv(&self.tasks);
+            either.recv(&self.excerpts);
+            either.ready();
+        }
+        self.send_excerpt(wake);
+        let (task, view) = match self.postponed.pop_front().map_or_else(|| self.tasks.try_recv(), Ok) {
+            Ok(question) => question,
+            Err(error) => return error.is_empty(),
         };
         let answer = self.kept_sum(&task).unwrap_or_else(|| self.answer(&task, &view, wake));
         self.tell(&task, answer, wake)
@@ -130,6 +141,18 @@ impl<D: Disk + Clone> Reader<D> {
         sent.is_ok()
     }
 
+    /// Answers a child, if one waits. It overtakes other questions, because its accounts may be
+    /// waiting.
+    fn send_excerpt(&self, wake: &dyn Fn()) {
+        let Ok((wanted, view)) = self.excerpts.try_recv() else { return };
+        let response = excerpt::read(&self.disk, &view, &wanted).unwrap_or_else(|doubt| {
+            let _ = self.jobs.send(Job::Check(doubt));
+            Response::Refused { request: wanted.request, why: Refusal::Busy }
+        });
+        let _ = self.news.send(News::Answer(wanted.client, response));
+        wake();
+    }
+
     fn kept_sum(&self, task: &Task) -> Option<Result<Reading, Unread>> {
         let (.., answer) = self.sums.iter().find(|(query, at, _)| *at == task.at && *query == task.query)?;
         Some(answer.clone())
@@ -137,6 +160,7 @@ impl<D: Disk + Clone> Reader<D> {
 
     /// Answers the questions that wait, except for further sums.
     fn take_break(&mut self, wake: &dyn Fn()) {
+        self.send_excerpt(wake);
         for _ in 0..self.tasks.len() {
             let Ok((task, view)) = self.tasks.try_recv() else { return };
             let is_sum =

@@ -10,7 +10,6 @@ use crate::bank::{Finding, index_hashes};
 use crate::config::{Buckets, Placement};
 use crate::ledger::bucket_of;
 use crate::shard::{KeySearch, Shard};
-use crate::types::ShardId;
 use crate::types::Value;
 use crate::wal::Disk;
 

@@ -20,12 +20,17 @@ impl Shard {
             let (_, value) = self.replica.entry(slot).expect("P2: a decided slot has its value in the log");
             let value = value.clone();
             let head = self.bank.ledger().head();
+            let cuts = self.bank.ledger().map().cuts().len();
             self.bank.apply(slot, &value, &mut effects);
             if effects.newer_rules.is_some() {
                 out.newer_rules = effects.newer_rules.take();
                 return;
             }
             self.comparison.applied(slot, self.bank.digest());
+            // G4: the child gets the cut only after it is confirmed.
+            if self.bank.ledger().map().cuts().len() > cuts {
+                self.comparison.report(slot, self.bank.digest());
+            }
             if let Some(witness) = self.rollback.witness_mut().filter(|_| slot == Slot(1)) {
                 witness.founded(self.bank.digest());
             }

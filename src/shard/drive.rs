@@ -74,6 +74,7 @@ pub fn turn(
         if let Some(newer_rules) = round.newer_rules {
             return Err(std::io::Error::other(newer_rules));
         }
+        round.unlisted.map_or(Ok(()), |unlisted| Err(std::io::Error::other(unlisted)))?;
         persist(&round.paxos.records, shard, wal, ports)?;
         reserve_for_own_messages(now, shard, wal, &round.paxos, &mut out)?;
         if let Some((image, foreign)) = round.snapshot {

@@ -29,3 +29,11 @@ pub(super) fn propose_split(step: SplitStep, bank: &Bank, roster: Roster, queue:
         queue.push_for_journal(bytes);
     }
 }
+
+/// Why a server stops: it could neither close sessions nor finish transactions in this cluster
+/// (G2).
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
+#[error(
+    "the bank has grown to {0} clusters, but this server's cluster.toml lacks C{0}; start it with the file that `bank add` wrote"
+)]
+pub struct UnlistedCluster(pub u16);

@@ -8,7 +8,7 @@ use crate::bank::{Image, ImageError, NewerRules};
 use crate::config::{Rules, Timeouts};
 use crate::paxos::{self, Message, Purpose};
 use crate::shard::witness::Testimony;
-use crate::shard::{Divergence, Notice, ReadPiece};
+use crate::shard::{Divergence, Notice, ReadPiece, UnlistedCluster};
 use crate::two_phase;
 use crate::two_phase::message::{Request, Response};
 use crate::types::records::Records;
@@ -105,6 +105,8 @@ pub struct Output {
     pub stop: Option<Divergence>,
     /// If set, the server must stop at once, because the log needs a later release.
     pub newer_rules: Option<NewerRules>,
+    /// The server has to stop, because its configuration is outdated.
+    pub unlisted: Option<UnlistedCluster>,
 }
 
 /// Events of a shard, in addition to those of its replica.

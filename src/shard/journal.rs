@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::bank::{Anchor, Ledger, command};
+use crate::bank::{Anchor, Event, Ledger, command};
 use crate::config::{Limits, Timeouts};
 use crate::paxos::{Message, Replica};
 use crate::shard::SnapshotSchedule;
@@ -15,10 +15,13 @@ use crate::shard::books::Task;
 use crate::shard::leadership::Role;
 use crate::shard::requests::ProposalQueue;
 use crate::shard::settings::Settings;
-use crate::types::{NodeId, Slot, Time, Value};
+use crate::types::{ClientId, NodeId, Slot, Time, Value};
 
 /// A report about a peer's index counts for so many election time-outs.
 const REPORT_LIFETIME_IN_ELECTIONS: u32 = 3;
+
+/// A child copies while its index lags by at most so many files.
+const UNINDEXED_FILES: u64 = 3;
 
 /// Consecutive events. A piece without any only tells where the journal continues.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -67,6 +70,19 @@ pub(crate) struct Orders {
     pub syncs: bool,
     pub messages: Vec<(NodeId, Value)>,
     pub tasks: Vec<Task>,
+    pub excerpts: Vec<Excerpt>,
+}
+
+/// A child's request for bytes of the journal, which are confirmed up to `end` (G1).
+#[derive(Clone, Debug)]
+pub(crate) struct Excerpt {
+    pub client: ClientId,
+    pub request: u64,
+    /// The start of an event, at or before the first byte that the child needs.
+    pub event: u64,
+    pub position: u64,
+    pub end: u64,
+    pub tail: Vec<Piece>,
 }
 
 /// The events that are not known to be in a file.
@@ -157,6 +173,22 @@ impl JournalState {
     /// Passes a query on to the reader.
     pub(super) fn read(&mut self, task: Task) {
         self.orders.tasks.push(task);
+    }
+
+    /// Passes a child's request on to the reader.
+    pub(super) fn read_excerpt(&mut self, excerpt: Excerpt) {
+        self.orders.excerpts.push(excerpt);
+    }
+
+    /// The position up to which a majority has confirmed the events (P4).
+    pub(super) fn confirmed_end(&self, ledger: &Ledger) -> u64 {
+        self.tail.pieces.get(self.tail.handed).map_or(ledger.head(), |(_, piece)| piece.start).position
+    }
+
+    /// Whether a child may copy more. Its keys stay in memory until the index has them (J3).
+    pub(super) fn index_keeps_up(&self, ledger: &Ledger, limits: &Limits) -> bool {
+        let most = UNINDEXED_FILES * limits.journal_file_bytes + Event::MAX_BYTES as u64;
+        self.confirmed_end(ledger).saturating_sub(self.progress.indexed) <= most
     }
 
     /// See [`Tail::applied`].

@@ -17,6 +17,7 @@ mod applying;
 mod books;
 mod commit_list;
 pub mod committed_log;
+mod copying;
 mod digests;
 pub mod drive;
 mod growth;
@@ -81,9 +82,11 @@ use crate::types::{Ballot, Incidental, NodeId, Slot, SnapshotInfo, Time, Value};
 
 pub(crate) use books::Task;
 pub(crate) use commit_list::{CommitList, Run};
+use copying::Copier;
 pub use digests::Divergence;
+pub use growth::UnlistedCluster;
 pub use io::{Event, Input, Output};
-pub(crate) use journal::Tail;
+pub(crate) use journal::{Excerpt, Tail};
 pub use journal::{Notice, Piece, Progress};
 pub(crate) use requests::KeySearch;
 pub(crate) use rollback_detection::Rollback;
@@ -122,6 +125,8 @@ pub struct Shard {
     session_expiry: SessionExpiry,
     readmissions: Readmissions,
     slow_leader: SlowLeaderDetector,
+    /// The model checker splits no shard.
+    copier: Incidental<Copier>,
 }
 
 /// The parts of a server that a restart computes from the log, beside the bank.
@@ -178,6 +183,7 @@ impl Shard {
             session_expiry: SessionExpiry::default(),
             readmissions: Readmissions::default(),
             slow_leader: SlowLeaderDetector::default(),
+            copier: Incidental::default(),
         }
         .with_roster(roster, now)
     }
@@ -215,7 +221,8 @@ impl Shard {
 
     /// Makes this server a witness. It stands aside until its own witnesses have answered.
     pub(crate) fn with_witness(self, start: Start) -> Shard {
-        let witness = Witness::new(self.settings.me, self.settings.topology, &self.settings.timeouts, start);
+        let Settings { me, topology, roster, timeouts, .. } = self.settings;
+        let witness = Witness::new(me, (topology, roster), &timeouts, start);
         Shard { rollback: RollbackDetector::new(witness), ..self }
     }
 
@@ -255,6 +262,7 @@ impl Shard {
             self.key_clock.next_deadline(&self.bank, &self.settings),
             self.wall_clocks.next_report(&self.bank, &self.settings),
             self.slow_leader.next_deadline(),
+            self.copier.0.next_deadline(),
             self.rollback.next_deadline(),
         ];
         let replica =
@@ -272,6 +280,11 @@ impl Shard {
 
     /// Handles one input.
     pub fn step(&mut self, now: Time, input: Input, out: &mut Output) {
+        let counted = self.bank.ledger().counted_clusters();
+        if counted > self.settings.roster.clusters() {
+            out.unlisted = Some(UnlistedCluster(counted));
+            return;
+        }
         let turn_ends = input == Input::TurnEnd;
         self.dispatch(now, input, out);
         self.snapshots.offer(out);
@@ -308,16 +321,13 @@ impl Shard {
             Input::LogUnreadable { purpose, slot } => {
                 self.replica.log_unreadable(now, purpose, slot, &mut out.paxos);
             }
-            Input::Remote(input) => self.recovery_step(now, input, out),
+            Input::Remote(input) => self.remote_input(now, input, out),
             Input::Supports { server, level } => {
                 self.rule_changes.reported(server, level);
                 self.compare_digests();
             }
             Input::Timeouts(others) => self.keep_pace(now, &others),
-            Input::Testimony(testimony) => {
-                self.rollback.on_testimony(now, &testimony, &mut self.replica, out);
-                self.step_aside(now, out);
-            }
+            Input::Testimony(testimony) => self.on_testimony(now, &testimony, out),
             Input::WallTime(wall) => self.wall_clocks.read_own(now, wall, &self.settings),
             Input::Timer { random } => {
                 self.jitter = Jitter::new(random);
@@ -344,16 +354,9 @@ impl Shard {
                 self.witness_mut().into_iter().for_each(|witness| witness.hurry(now));
                 self.key_clock.log_present_time(now, &self.bank, &self.settings.limits);
             }
-            Input::Grow { total } => {
-                if self.is_established_leader() {
-                    propose_growth(total, &self.bank, &mut self.requests);
-                }
-            }
-            Input::Split(step) => {
-                if self.is_established_leader() {
-                    propose_split(step, &self.bank, self.settings.roster, &mut self.requests);
-                }
-            }
+            Input::Grow { .. } | Input::Split(_) if !self.is_established_leader() => {}
+            Input::Grow { total } => propose_growth(total, &self.bank, &mut self.requests),
+            Input::Split(step) => propose_split(step, &self.bank, self.settings.roster, &mut self.requests),
             Input::Resume => {
                 self.comparison.resume();
                 self.replica.resume(now, &mut out.paxos);
@@ -418,6 +421,10 @@ impl Shard {
         self.report_to_peers(now, out);
         self.wall_clocks.end_turn(now, role, &self.bank, &self.settings, &mut self.requests);
         self.journal.0.follow_index(now, role, self.bank.ledger(), &self.settings, &mut self.requests);
+        let ledger = self.bank.ledger();
+        let copy = ledger.copy_status().filter(|_| role.is_established && !role.is_stepping_down);
+        let keeps_up = copy.is_some() && self.journal.0.index_keeps_up(ledger, &self.settings.limits);
+        self.copier.0.end_turn(now, copy, keeps_up, &self.settings, &mut self.requests, out);
         let reserve = self.settings.limits.reserve_bytes;
         for (requester, response) in refuse_for_space(now, &mut self.requests, &self.replica, reserve, out) {
             self.reply(now, requester, response, out);
@@ -464,6 +471,13 @@ impl Shard {
             let peers = self.settings.topology.roster().peers_of(self.settings.me);
             out.paxos.now.extend(peers.map(|peer| (peer, report.clone())));
         }
+    }
+
+    fn on_testimony(&mut self, now: Time, testimony: &witness::Testimony, out: &mut Output) {
+        let counted = self.bank.ledger().counted_clusters();
+        self.witness_mut().into_iter().for_each(|witness| witness.count(counted));
+        self.rollback.on_testimony(now, testimony, &mut self.replica, out);
+        self.step_aside(now, out);
     }
 
     /// Lets this server leave or enter its cluster, as its witness demands (W4).

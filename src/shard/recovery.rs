@@ -40,9 +40,20 @@ impl Shard {
                 self.bank.sessions().issues_more().then(|| self.bank.sessions().expired_around(session));
             self.recovery_step(now, two_phase::Input::Retire { session, live, expired }, out);
         }
-        for blocks in blocks_to_forget(&due.forget, self.settings.limits.batch_bytes) {
+        for blocks in blocks_to_forget(
+            &due.forget,
+            self.bank.ledger().added_clusters(),
+            self.settings.limits.batch_bytes,
+        ) {
             // If the queue is full, the next check tries again.
             let _ = self.enqueue(now, Requester::Nobody, 0, blocks);
+        }
+    }
+
+    /// Handles news of the connections to other clusters, which the copier and the recoverer share.
+    pub(super) fn remote_input(&mut self, now: Time, input: two_phase::Input, out: &mut Output) {
+        if let Some(input) = self.copier.0.receive(now, input, &self.settings) {
+            self.recovery_step(now, input, out);
         }
     }
 

@@ -1,15 +1,16 @@
 //! Routes each request to the part that handles it, and each response to its requester.
 
+use crate::bank::command::MAX_COPY_BYTES;
 use crate::config::rules::LEDGER;
 use crate::paxos::Standing;
 use crate::shard::books::BooksQuery;
 use crate::shard::read_drain::{DrainConditions, ReadAccounts};
 use crate::shard::reads::{Question, ReadView};
 use crate::shard::requests::Requester;
-use crate::shard::{Event, Output, Shard};
+use crate::shard::{Event, Excerpt, Output, Shard};
 use crate::two_phase;
 use crate::two_phase::message::{Refusal, Request, Response};
-use crate::types::{Reason, Time};
+use crate::types::{ClientId, Reason, Time};
 
 impl Shard {
     /// Accepts a request, or returns its response if that is already known.
@@ -30,6 +31,9 @@ impl Shard {
         if let Request::Read { account, local: true, .. } = request {
             let balance = self.bank.balance(account).ok_or(Reason::UnknownAccount);
             return Some(Response::Balance { request: number, balance });
+        }
+        if let (Request::Journal { event, position, .. }, Requester::Client(client)) = (&request, from) {
+            return self.serve_child(now, (client, number), *event, *position).and_then(refuse);
         }
         let campaign = !matches!(request, Request::Probe { campaign: false, .. });
         if let Some(why) = self.refusal(now, campaign, out) {
@@ -62,9 +66,32 @@ impl Shard {
                 logged: self.key_clock.log_recent_time(now, &self.bank, &self.settings.limits),
             },
             Request::Probe { .. } => Question::Leading,
+            Request::Journal { .. } => unreachable!("the recoverer copies nothing"),
         };
         let decided = self.replica.decided();
         self.reads.accept(now, from, number, question, decided, &self.settings).err().and_then(refuse)
+    }
+
+    /// Lets the reader send confirmed bytes of the journal (G1). Only a leader can hasten their
+    /// confirmation, so a follower that has none sends the child on.
+    fn serve_child(
+        &mut self,
+        now: Time,
+        (client, request): (ClientId, u64),
+        event: u64,
+        position: u64,
+    ) -> Option<Refusal> {
+        let end = self.journal.0.confirmed_end(self.bank.ledger());
+        if self.rollback.stands_aside() || end <= position && self.leading.is_none() {
+            return Some(Refusal::NotLeader(None));
+        }
+        let is_near = end.saturating_sub(position) <= MAX_COPY_BYTES as u64;
+        if is_near && end < self.bank.ledger().head().position && self.leading.is_some() {
+            self.comparison.hurry(now, self.bank.applied(), self.bank.digest());
+        }
+        let tail = self.journal.0.unwritten_events().cloned().collect();
+        self.journal.0.read_excerpt(Excerpt { client, request, event, position, end, tail });
+        None
     }
 
     /// Why this server can accept no request now, if it does not lead or is about to stop leading.

@@ -382,11 +382,15 @@ fn mentioned(
 }
 
 /// Encodes the requests that close and expire these sessions, each small enough for one slot.
-pub(super) fn blocks_to_forget(sessions: &[Session], batch_bytes: usize) -> impl Iterator<Item = Value> {
-    sessions.chunks((batch_bytes / BYTES_PER_FORGOTTEN_SESSION).max(1)).map(|sessions| {
+pub(super) fn blocks_to_forget(
+    sessions: &[Session],
+    added: u16,
+    batch_bytes: usize,
+) -> impl Iterator<Item = Value> {
+    sessions.chunks((batch_bytes / BYTES_PER_FORGOTTEN_SESSION).max(1)).map(move |sessions| {
         let mut blocks = Vec::new();
         for session in sessions {
-            command::put_close(&mut blocks, *session, 0);
+            command::put_close(&mut blocks, *session, added);
             command::put_expire(&mut blocks, *session, &[]);
         }
         Value(blocks.into())

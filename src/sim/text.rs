@@ -165,6 +165,7 @@ pub(crate) fn request(request: &Request) -> String {
             format!("Read {account}{}", if *local { " locally" } else { "" })
         }
         Request::Status { id, .. } | Request::Inquire { id, .. } => format!("Status {id}"),
+        Request::Journal { position, .. } => format!("Read the journal from {position}"),
         Request::Key { key, .. } => format!("Read the key {key:x}"),
         Request::Books { ask, .. } => format!("{ask:?}"),
         Request::Account { account, settled: None, .. } => format!("Read {account}"),
@@ -229,6 +230,9 @@ pub(crate) fn response(response: &Response) -> String {
         }
         Response::Account { info: Ok(info), .. } => {
             format!("Account {}, reserved {}, {}", info.balance, info.reserved, info.state)
+        }
+        Response::Journal { position, bytes, .. } => {
+            format!("{} bytes of the journal from {position}", bytes.len())
         }
         Response::Key { is_used, .. } => format!("the key is {}", if *is_used { "used" } else { "unused" }),
         Response::Books { told, .. } => format!("{told:?}"),

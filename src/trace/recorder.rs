@@ -237,6 +237,7 @@ pub(crate) fn coordinator_sends(
             }
             Request::Status { .. }
             | Request::Inquire { .. }
+            | Request::Journal { .. }
             | Request::Clock { .. }
             | Request::Account { .. }
             | Request::Books { .. }

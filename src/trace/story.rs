@@ -315,6 +315,7 @@ impl<'a> Joiner<'a> {
             }
             Request::Status { .. }
             | Request::Inquire { .. }
+            | Request::Journal { .. }
             | Request::Clock { .. }
             | Request::ReadFull { .. }
             | Request::Account { .. }

@@ -44,6 +44,9 @@ pub enum Request {
     /// Asks a shard of level 6 whether an attempt has taken the key of a numbered account with this
     /// hash. An open reservation does not count for a request that would end it.
     Key { request: u64, key: u128, ends_reservation: bool },
+    /// Asks any server for the confirmed bytes of its journal from a position on (G1). An `event`
+    /// begins there, or shortly before.
+    Journal { request: u64, event: u64, position: u64 },
 }
 
 /// The steps of a question about the past (J4).
@@ -89,6 +92,7 @@ impl Request {
             | Request::Read { request, .. }
             | Request::Status { request, .. }
             | Request::Inquire { request, .. }
+            | Request::Journal { request, .. }
             | Request::Clock { request }
             | Request::ReadFull { request, .. }
             | Request::Statement { request, .. }
@@ -134,12 +138,15 @@ pub enum Response {
     Books { request: u64, told: Box<Result<Told, Unread>> },
     /// The answer to [`Request::Key`].
     Key { request: u64, is_used: bool },
+    /// The answer to [`Request::Journal`]. Its last whole event ends at `boundary`.
+    Journal { request: u64, position: u64, bytes: Value, boundary: u64 },
 }
 
 impl Response {
     pub fn number(&self) -> u64 {
         match self {
             Response::Done { request, .. }
+            | Response::Journal { request, .. }
             | Response::Balance { request, .. }
             | Response::Status { request, .. }
             | Response::Leading { request, .. }

@@ -354,6 +354,7 @@ pub fn note_answer(world: &World, state: &mut State, response: &Response) {
         | Response::Account { .. }
         | Response::Books { .. }
         | Response::Key { .. }
+        | Response::Journal { .. }
         | Response::Clock { .. } => {}
     }
 }

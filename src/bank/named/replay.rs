@@ -42,6 +42,7 @@ impl Copying {
     pub(super) fn status(&self, head: Anchor) -> CopyStatus {
         CopyStatus {
             parent: self.parent,
+            copied: head.position,
             next: head.position + self.unfinished.len() as u64,
             fault: self.fault,
         }

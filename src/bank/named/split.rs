@@ -67,6 +67,8 @@ pub struct SplitStatus {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct CopyStatus {
     pub parent: Parent,
+    /// The end of the last whole event that it has.
+    pub copied: u64,
     /// The position of the next byte that it needs.
     pub next: u64,
     /// Why it has stopped for good.

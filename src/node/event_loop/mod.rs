@@ -49,6 +49,7 @@ use crate::node::handshake::{Handshake, Rejection};
 use crate::node::listeners::Listeners;
 use crate::node::turn_log::{Damage, LoopState, StatusPublisher};
 use crate::shard::Input;
+use crate::shard::UnlistedCluster;
 use crate::shard::drive;
 use crate::shard::witness::Testimony;
 use crate::trace::{Recorder, ServerTap, What};
@@ -173,7 +174,8 @@ pub(crate) fn run_recorded<D: SharedDisk>(setup: Setup<D>, recorder: Option<Reco
     node.tap = recorder.map(|recorder| ServerTap::new(node.me, recorder));
     let result = node.run(&mut poll);
     if let Err(e) = &result {
-        if drive::divergence(e).is_some() || drive::newer_rules(e).is_some() {
+        let is_unlisted = e.get_ref().is_some_and(|cause| cause.is::<UnlistedCluster>());
+        if is_unlisted || drive::divergence(e).is_some() || drive::newer_rules(e).is_some() {
             log::error!("{} stops for good: {e}", node.me);
         } else {
             log::error!("{} stops for good, its disk failed: {e}", node.me);

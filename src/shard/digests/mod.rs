@@ -181,6 +181,8 @@ pub(crate) struct Comparison {
     repeat_due: Option<Time>,
     /// When the first open dispute ends.
     dispute_ends: Option<Time>,
+    /// The last slot that was compared ahead of time, and when that counts as failed.
+    hurried: (Slot, Time),
 }
 
 impl Comparison {
@@ -198,6 +200,7 @@ impl Comparison {
             confirmed: None,
             repeat_due: None,
             dispute_ends: None,
+            hurried: Default::default(),
         }
     }
 
@@ -242,6 +245,16 @@ impl Comparison {
             self.views.entry(slot).or_default().reports.insert(self.me, digest);
             self.news = true;
             self.trim();
+        }
+    }
+
+    /// Like [`Comparison::report`], for somebody who waits for a confirmation. One such report is
+    /// open at a time, because more would push each other out before the peers answer.
+    pub(crate) fn hurry(&mut self, now: Time, slot: Slot, digest: u64) {
+        let (open, until) = self.hurried;
+        if until <= now || self.confirmed.is_some_and(|(confirmed, _)| open <= confirmed) {
+            self.hurried = (slot, now + self.patience / VERDICT_WAIT_ELECTIONS);
+            self.report(slot, digest);
         }
     }
 

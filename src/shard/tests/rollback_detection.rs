@@ -33,7 +33,7 @@ fn watched((shard, now): (Shard, Time)) -> (Shard, Time) {
     let start = Start { memory: Memory::default(), disk: OWN, process: PROCESS, reach: 1 };
     let mut shard = shard.with_witness(start);
     let topology = shard.settings.topology;
-    for from in witnesses(&topology, S1, 1) {
+    for from in witnesses(&topology, topology.roster(), S1, 1) {
         shard.witness_mut().expect("a witness").hear(now, &testimony(from, 0));
     }
     turn(&mut shard, now, Input::TurnEnd);

@@ -28,7 +28,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::config::{Timeouts, Topology};
+use crate::config::{Roster, Timeouts, Topology};
 use crate::types::{Incarnation, NodeId, ShardId, Slot, Time};
 
 pub(crate) use marks::{Condition, DiskMark, Founding, ShardMark};
@@ -42,15 +42,19 @@ const START_WAIT_ELECTIONS: u32 = 2;
 const MISSED: u32 = 4;
 
 /// The servers that watch `me`, and that it watches: its peers, and those of the `reach` nearest
-/// clusters on either side. The last cluster is next to the first one.
-pub(crate) fn witnesses(topology: &Topology, me: NodeId, reach: u16) -> impl Iterator<Item = NodeId> {
+/// clusters on either side. Among those of the founding, the last one is next to the first.
+pub(crate) fn witnesses(
+    topology: &Topology,
+    roster: Roster,
+    me: NodeId,
+    reach: u16,
+) -> impl Iterator<Item = NodeId> {
     let home = topology.roster().shard_of(me);
     let is_near = move |shard: &ShardId| {
         let distance = shard.0.abs_diff(home.0);
-        distance.min(topology.clusters - distance) <= reach
+        distance <= reach || shard.0.max(home.0) <= topology.clusters && topology.clusters - distance <= reach
     };
-    let servers =
-        topology.roster().shards().filter(is_near).flat_map(|shard| topology.roster().servers_of(shard));
+    let servers = roster.shards().filter(is_near).flat_map(move |shard| roster.servers_of(shard));
     servers.filter(move |server| *server != me)
 }
 
@@ -82,6 +86,8 @@ struct Other {
 pub(crate) struct Witness {
     me: NodeId,
     topology: Topology,
+    /// The clusters whose progress it remembers. A later one may still be founded again (G2).
+    counted: u16,
     heartbeat: Duration,
     /// The time between two testimonies, once this server has stopped waiting for answers.
     pause: Duration,
@@ -106,17 +112,25 @@ pub(crate) struct Witness {
 }
 
 impl Witness {
-    pub(crate) fn new(me: NodeId, topology: Topology, timeouts: &Timeouts, start: Start) -> Witness {
+    pub(crate) fn new(
+        me: NodeId,
+        (topology, roster): (Topology, Roster),
+        timeouts: &Timeouts,
+        start: Start,
+    ) -> Witness {
         let Start { memory, disk, process, reach } = start;
         let heartbeat = timeouts.heartbeat();
         let rounds = (timeouts.election() * START_WAIT_ELECTIONS).as_micros() / heartbeat.as_micros().max(1);
         Witness {
             me,
             topology,
+            counted: topology.clusters,
             heartbeat,
             pause: heartbeat * PACE,
             process,
-            others: witnesses(&topology, me, reach).map(|server| (server, Other::default())).collect(),
+            others: witnesses(&topology, roster, me, reach)
+                .map(|server| (server, Other::default()))
+                .collect(),
             disk,
             synced: disk.synced,
             stored: Memory::default(),
@@ -130,6 +144,16 @@ impl Witness {
 
     fn home(&self) -> ShardId {
         self.topology.roster().shard_of(self.me)
+    }
+
+    /// Notes how many clusters this server's shard counts.
+    pub(crate) fn count(&mut self, clusters: u16) {
+        self.counted = clusters;
+    }
+
+    fn is_counted(&self, server: NodeId) -> bool {
+        let shard = self.topology.roster().shard_of(server);
+        shard.0 <= self.counted || shard == self.home()
     }
 
     /// The disk as it was at the start, under its present incarnation.
@@ -213,7 +237,7 @@ impl Witness {
         if m.your_shard.contradicts(self.memory.founding) {
             return false;
         }
-        if m.asks.is_none() {
+        if m.asks.is_none() && self.is_counted(m.from) {
             self.memory.raise_disk(m.from, m.disk);
             if let Some(led) = m.led {
                 self.raise(self.topology.roster().shard_of(m.from), led);

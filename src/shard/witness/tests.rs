@@ -11,7 +11,7 @@ fn disk(incarnation: u128, synced: u64) -> DiskMark {
 }
 
 fn start(me: NodeId, process: u64, disk: DiskMark, memory: Memory) -> Witness {
-    Witness::new(me, PAIR, &Timeouts::default(), Start { memory, disk, process, reach: 1 })
+    Witness::new(me, (PAIR, PAIR.roster()), &Timeouts::default(), Start { memory, disk, process, reach: 1 })
 }
 
 /// The testimony that a witness sends next to the only other one.
@@ -120,7 +120,7 @@ fn a_log_of_another_founding_stays_out_and_spoils_no_mark() {
 fn one_stale_witness_stops_no_correct_server() {
     let topology = Topology { clusters: 4, accounts: 4, ..PAIR };
     let start = Start { memory: Memory::founded(78), disk: disk(1, 0), process: 10, reach: 2 };
-    let mut sound = Witness::new(S1, topology, &Timeouts::default(), start);
+    let mut sound = Witness::new(S1, (topology, topology.roster()), &Timeouts::default(), start);
     let says = |from, founding: Option<u64>, decided| {
         let your_shard = ShardMark { founding: founding.map(Founding), decided: Slot(decided) };
         Testimony { from, answers: Some(10), your_shard, ..say(&mut witness_of_500(), None) }
@@ -139,10 +139,29 @@ fn one_stale_witness_stops_no_correct_server() {
 fn servers_watch_each_other_mutually() {
     let topology = Topology { clusters: 12, servers_per_cluster: 3, accounts: 12, initial_balance: 1 };
     for server in topology.roster().servers() {
-        assert_eq!(witnesses(&topology, server, 0).count(), 2);
-        assert_eq!(witnesses(&topology, server, 4).count(), 9 * 3 - 1);
-        for other in witnesses(&topology, server, 4) {
-            assert!(witnesses(&topology, other, 4).any(|watched| watched == server));
+        assert_eq!(witnesses(&topology, topology.roster(), server, 0).count(), 2);
+        assert_eq!(witnesses(&topology, topology.roster(), server, 4).count(), 9 * 3 - 1);
+        for other in witnesses(&topology, topology.roster(), server, 4) {
+            assert!(witnesses(&topology, topology.roster(), other, 4).any(|watched| watched == server));
         }
     }
+}
+
+#[test]
+fn an_added_cluster_is_remembered_once_it_counts() {
+    let founded = Topology { clusters: 1, ..PAIR };
+    let start = |me, process, disk| {
+        let start = Start { memory: Memory::default(), disk, process, reach: 1 };
+        Witness::new(me, (founded, PAIR.roster()), &Timeouts::default(), start)
+    };
+    for counted in [1, 2] {
+        let mut parent = start(S1, 10, disk(1, 0));
+        parent.count(counted);
+        assert!(!meet(&mut start(S2, 20, disk(2, 500)), &mut parent));
+        assert_eq!(meet(&mut start(S2, 21, disk(2, 100)), &mut parent), counted == 2);
+    }
+    // A parent from before the count hears its child all the same.
+    let mut child = start(S2, 20, disk(2, 0));
+    assert!(!meet(&mut start(S1, 10, disk(1, 500)), &mut child));
+    assert!(meet(&mut start(S1, 11, disk(1, 100)), &mut child));
 }

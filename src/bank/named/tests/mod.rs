@@ -1,8 +1,9 @@
 //! The rules of named accounts, block by block. After each slot, the state has to survive its
-//! image.
+//! image, and has to follow from its journal (G1).
 
 mod keys;
 mod limits;
+mod split;
 mod stamps;
 
 use crate::bank::command::{self, Range};
@@ -23,6 +24,7 @@ const SECOND: u64 = 1_000_000_000;
 struct Shard {
     bank: Bank,
     effects: Effects,
+    journal: Vec<u8>,
     wall: u64,
     /// The last transaction.
     range: Range,
@@ -81,7 +83,8 @@ impl Shard {
     fn after(lines: &[&str]) -> Shard {
         let bank = Bank::new(TOPOLOGY, D1).with_shipped_rules();
         let range = Range { session: Session::new(D2, 1), first: 0, count: 1 };
-        let mut shard = Shard { bank, effects: Effects::default(), wall: 1000 * SECOND, range };
+        let mut shard =
+            Shard { bank, effects: Effects::default(), journal: Vec::new(), wall: 1000 * SECOND, range };
         lines.iter().for_each(|line| _ = shard.done(line));
         shard
     }
@@ -97,7 +100,22 @@ impl Shard {
             Incoming::new(image.info(), &TOPOLOGY, self.bank.ledger().shard).expect("a likely size");
         assert!(incoming.push(&image.next_piece()));
         assert!(incoming.finish().expect("P4: the image is readable") == self.bank);
+        self.journal.extend_from_slice(self.effects.events.bytes());
+        self.check_replay();
         self.effects.results.remove(0)
+    }
+
+    fn check_replay(&self) {
+        let ledger = self.bank.ledger();
+        if ledger.added_clusters() == 0
+            && ledger.head.position == self.journal.len() as u64
+            && ledger.has_buckets()
+        {
+            let mut copy = super::Ledger::new(TOPOLOGY.placement(), ledger.shard);
+            assert_eq!(copy.replay(&self.journal, &mut Default::default()), Ok(()));
+            copy.forget_keys(ledger.forgotten);
+            assert!(copy.checksum() == ledger.checksum() && copy.keys == ledger.keys);
+        }
     }
 
     /// Sends a request as the transaction that has this id.

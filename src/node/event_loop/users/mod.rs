@@ -77,7 +77,7 @@ impl UserKeeper {
         let security =
             conns.context.security().filter(|_| conns.capabilities.highest_level >= LEDGER)?.clone();
         let (me, roster) = (shard.id(), shard.topology().roster());
-        let neighbours: Vec<NodeId> = witnesses(shard.topology(), me, WITNESS_REACH).collect();
+        let neighbours: Vec<NodeId> = witnesses(shard.topology(), roster, me, WITNESS_REACH).collect();
         let awaited = neighbours.iter().chain([&me]).map(|server| roster.shard_of(*server)).collect();
         let had_older_rules = shard.bank().applied() > Slot::ZERO && !has_rules(shard);
         let mut keeper = UserKeeper {

@@ -1,0 +1,28 @@
+//! Reads the confirmed bytes for which the child of this shard has asked (G1).
+
+use super::view::{Doubt, Source, View};
+use crate::bank::command::MAX_COPY_BYTES;
+use crate::shard::Excerpt;
+use crate::two_phase::message::Response;
+use crate::types::Value;
+use crate::wal::Disk;
+
+/// Reads as much as one block can copy. Every event is checked, so the child need not sort out
+/// damage.
+pub(super) fn read<D: Disk>(disk: &D, view: &View<D::File>, excerpt: &Excerpt) -> Result<Response, Doubt> {
+    let mut source = Source::new(disk, view, &excerpt.tail);
+    let mut bytes = Vec::new();
+    let mut next = excerpt.event;
+    while next < excerpt.end {
+        let event = source.event(next)?.bytes;
+        let rest = event.get(excerpt.position.saturating_sub(next) as usize..).unwrap_or_default();
+        let room = MAX_COPY_BYTES - bytes.len();
+        bytes.extend_from_slice(&rest[..rest.len().min(room)]);
+        if rest.len() > room {
+            break;
+        }
+        next += event.len() as u64;
+    }
+    let Excerpt { request, position, .. } = *excerpt;
+    Ok(Response::Journal { request, position, bytes: Value::from_slice(&bytes), boundary: next })
+}

@@ -1,0 +1,136 @@
+//! How the leader of a child fetches its parent's journal, and proposes it to its own log (G1).
+//!
+//! Confirmed bytes are the same on all servers of the parent (J1), so any of them may answer, and a
+//! late answer is as good as a new one. The leader stays with a server until that is silent, or has
+//! nothing more and does not lead. Nothing here is stored: a new leader continues from its state.
+
+use std::collections::BTreeSet;
+
+use crate::bank::CopyStatus;
+use crate::bank::command::{self, MAX_COPY_BYTES};
+use crate::shard::Output;
+use crate::shard::requests::ProposalQueue;
+use crate::shard::settings::Settings;
+use crate::two_phase::Input;
+use crate::two_phase::message::{Request, Response};
+use crate::types::{NodeId, Time, Value};
+
+/// The number of all its requests. Those of the recoverer, which shares the connections, begin at
+/// 1.
+const REQUEST: u64 = 0;
+
+/// The most bytes that are proposed and not applied when the leader asks for more.
+const WINDOW_BYTES: u64 = 4 * MAX_COPY_BYTES as u64;
+
+/// A child that has caught up asks so often in a heartbeat interval.
+const POLLS_PER_HEARTBEAT: u32 = 4;
+
+#[derive(Clone, Default, Debug)]
+pub(super) struct Copier {
+    connected: BTreeSet<NodeId>,
+    /// The number of times that it has turned to the next server.
+    changes: usize,
+    /// The server whose answer it awaits.
+    asked: Option<NodeId>,
+    received: Option<(u64, Value)>,
+    /// The end of the bytes that it has queued.
+    proposed: u64,
+    /// The end of the last whole event that it has received.
+    boundary: u64,
+    /// When it asks next, or gives up on an answer. `None` while it has nothing to copy.
+    due: Option<Time>,
+}
+
+impl Copier {
+    pub(super) fn next_deadline(&self) -> Option<Time> {
+        self.due
+    }
+
+    /// Takes an input from another cluster, or returns it if the recoverer needs it.
+    pub(super) fn receive(&mut self, now: Time, input: Input, settings: &Settings) -> Option<Input> {
+        let soon = now + settings.timeouts.heartbeat() / POLLS_PER_HEARTBEAT;
+        match input {
+            Input::Connected(server) => _ = self.connected.insert(server),
+            Input::Disconnected(server) => {
+                self.connected.remove(&server);
+                self.leave(server, soon);
+            }
+            Input::Unsent { request: REQUEST, .. } => return None,
+            Input::Response { from, response: Response::Journal { position, bytes, boundary, .. } } => {
+                self.boundary = boundary;
+                if self.asked.take_if(|asked| *asked == from).is_some() {
+                    self.due = Some(if bytes.len() < MAX_COPY_BYTES / 2 { soon } else { now });
+                }
+                self.received = Some((position, bytes));
+                return None;
+            }
+            Input::Response { from, response: Response::Refused { request: REQUEST, .. } } => {
+                self.leave(from, soon);
+                return None;
+            }
+            _ => {}
+        }
+        Some(input)
+    }
+
+    /// Gives up on the answer of a server.
+    fn leave(&mut self, server: NodeId, due: Time) {
+        if self.asked == Some(server) {
+            self.due = Some(due);
+        }
+    }
+
+    /// Proposes what has arrived, and asks for more. `copy` is `None` unless this server leads a
+    /// child before its cut.
+    pub(super) fn end_turn(
+        &mut self,
+        now: Time,
+        copy: Option<CopyStatus>,
+        index_keeps_up: bool,
+        settings: &Settings,
+        queue: &mut ProposalQueue,
+        out: &mut Output,
+    ) {
+        let received = self.received.take();
+        let Some(copy) = copy.filter(|copy| copy.fault.is_none()) else {
+            (self.asked, self.due, self.proposed) = (None, None, 0);
+            return;
+        };
+        // Proposals are lost if the disks are full, and void after a damaged one.
+        if self.proposed > copy.next && queue.is_empty() && !queue.has_open_slots() {
+            self.proposed = copy.next;
+            self.asked = None;
+            self.due = Some(now + settings.timeouts.heartbeat());
+        }
+        self.proposed = self.proposed.max(copy.next);
+        if let Some((_, bytes)) = received.filter(|(position, _)| *position == self.proposed) {
+            for chunk in bytes.0.chunks(settings.limits.batch_bytes.min(MAX_COPY_BYTES)) {
+                let mut block = Vec::new();
+                command::put_copy(&mut block, self.proposed, chunk);
+                queue.push_for_journal(block);
+                self.proposed += chunk.len() as u64;
+            }
+        }
+        if self.due.is_some_and(|due| now < due) {
+            return;
+        }
+        self.due = Some(now + settings.timeouts.heartbeat() / POLLS_PER_HEARTBEAT);
+        self.changes += usize::from(self.asked.take().is_some());
+        if self.proposed - copy.next > WINDOW_BYTES || !index_keeps_up {
+            return;
+        }
+        let (connected, others): (Vec<NodeId>, Vec<NodeId>) =
+            settings.roster.servers_of(copy.parent.shard).partition(|server| self.connected.contains(server));
+        out.connect.extend(others);
+        if let Some(place) = self.changes.checked_rem(connected.len()) {
+            let event =
+                if self.boundary <= self.proposed { self.boundary.max(copy.copied) } else { copy.copied };
+            out.remote.push((
+                connected[place],
+                Request::Journal { request: REQUEST, event, position: self.proposed },
+            ));
+            self.asked = Some(connected[place]);
+            self.due = Some(now + settings.timeouts.election());
+        }
+    }
+}
