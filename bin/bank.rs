@@ -469,7 +469,7 @@ fn done(text: String) -> Exit {
 #[derive(Args)]
 struct Sim {
     /// Run only this seed and summarise it; with --log, print everything that happens.
-    #[arg(long, conflicts_with_all = ["seeds", "minutes", "jobs", "keep_going", "progress"])]
+    #[arg(long, conflicts_with_all = ["seeds", "splits", "minutes", "jobs", "keep_going", "progress"])]
     seed: Option<u64>,
     /// Print everything that happens.
     #[arg(long, requires = "seed")]
@@ -480,6 +480,9 @@ struct Sim {
     /// Run the seeds from A up to, but not including, B.
     #[arg(long, value_name = "A..B", value_parser = soak::parse_range, default_value = "0..10000")]
     seeds: (u64, u64),
+    /// Run only those of the seeds in which shards split.
+    #[arg(long)]
+    splits: bool,
     /// Start no new runs after this many minutes.
     #[arg(long, value_parser = minutes)]
     minutes: Option<f64>,
@@ -508,6 +511,7 @@ impl Sim {
             None => soak::run_seeds(&Plan {
                 first: self.seeds.0,
                 end: self.seeds.1,
+                only_splits: self.splits,
                 limit: self.minutes.map(|minutes| Duration::from_secs_f64(minutes * 60.0)),
                 jobs: self.jobs.map(usize::from),
                 keep_going: self.keep_going,

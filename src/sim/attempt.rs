@@ -35,7 +35,7 @@ impl Violation {
         let text = self.message.as_bytes();
         let at = text
             .windows(3)
-            .position(|w| b"PBTLJWRQOH".contains(&w[0]) && w[1].is_ascii_digit() && w[2] == b':')?;
+            .position(|w| b"PBTLJWRQOHG".contains(&w[0]) && w[1].is_ascii_digit() && w[2] == b':')?;
         let begins = at == 0 || !text[at - 1].is_ascii_alphanumeric();
         begins.then(|| &self.message[at..at + 2])
     }

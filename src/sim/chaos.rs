@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use crate::config::Limits;
 use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::fault_scenarios::Plot;
+use crate::sim::hold_lists::HoldList;
 use crate::sim::keys::KeyedOp;
 use crate::sim::ledger::LedgerLoad;
 use crate::sim::network::{Place, Weather};
@@ -14,6 +15,7 @@ use crate::sim::plan::{FAST_US, FORGETFUL_MS, Plan};
 use crate::sim::readers::Readers;
 use crate::sim::recovery::Disasters;
 use crate::sim::serializability::ledger::Transcript;
+use crate::sim::splits::Operator;
 use crate::sim::trace::Trace;
 use crate::sim::world::{Options, World};
 use crate::trace::Recorder;
@@ -68,8 +70,10 @@ pub(super) struct Run {
     pub keyed: Vec<KeyedOp>,
     pub ledger: LedgerLoad,
     pub readers: Readers,
+    pub hold_list: Option<HoldList>,
     pub disasters: Disasters,
     pub pipelines: PipelineLoad,
+    pub operator: Operator,
     /// Servers that stay down when everything else heals.
     away: BTreeSet<NodeId>,
 }
@@ -89,7 +93,7 @@ pub(crate) fn run_recorded(seed: u64, trace: Trace, recorder: Option<&Recorder>)
 /// Runs a seed, and returns the decided values of each shard.
 pub fn decided_logs(seed: u64) -> Vec<(ShardId, Vec<Value>)> {
     let (Run { world, .. }, _) = play(seed, Trace::Off, None);
-    let shards = world.options.topology.roster().shards();
+    let shards = world.options.roster().shards();
     shards.map(|shard| (shard, world.checker.values(shard).to_vec())).collect()
 }
 
@@ -120,8 +124,10 @@ fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
         keyed: Vec::new(),
         ledger: LedgerLoad::default(),
         readers: Readers::default(),
+        hold_list: None,
         disasters: Disasters::new(seed),
         pipelines: PipelineLoad::new(seed),
+        operator: Operator::default(),
         away: BTreeSet::new(),
     };
     run.set_wall_clocks();
@@ -130,6 +136,7 @@ fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
     run.world.has_pipelines = false;
     run.heal();
     let rest_us = run.rest();
+    run.finish_splits();
     run.world.reads_back = false;
     run.follow_up();
     run.check_service();
@@ -191,21 +198,28 @@ impl Run {
             self.flap();
             self.clog();
             self.go_on_plotting();
-            self.go_on_reading();
-            self.go_on_pipelining();
-            self.disasters.watch(&self.world, self.ledger.submissions);
-            if self.plan.swarm.give_up > 0
-                && self.chance(self.plan.swarm.give_up)
+            self.go_on_splitting();
+            self.work();
+        }
+    }
+
+    /// Lets the clients take one step.
+    pub(super) fn work(&mut self) {
+        self.go_on_reading();
+        self.go_on_listing_holds();
+        self.go_on_pipelining();
+        self.disasters.watch(&self.world, self.ledger.submissions);
+        if self.plan.swarm.give_up > 0
+            && self.chance(self.plan.swarm.give_up)
+            && let Some(client) = self.any_client()
+        {
+            self.world.give_up(client);
+        }
+        for _ in 0..1 + self.below(3) {
+            if self.chance(self.plan.swarm.submit)
                 && let Some(client) = self.any_client()
             {
-                self.world.give_up(client);
-            }
-            for _ in 0..1 + self.below(3) {
-                if self.chance(self.plan.swarm.submit)
-                    && let Some(client) = self.any_client()
-                {
-                    self.ask(client);
-                }
+                self.ask(client);
             }
         }
     }
@@ -325,24 +339,23 @@ impl Run {
     /// the servers that are lost for good.
     fn heal(&mut self) {
         self.world.note(|| "healing".into());
-        let topology = self.world.options.topology;
-        topology.roster().servers().for_each(|id| self.world.give_up_rollback(id));
+        let roster = self.world.options.roster();
+        roster.servers().for_each(|id| self.world.give_up_rollback(id));
         // A server with undiscovered damage restarts, which makes it discover the damage.
-        for id in topology.roster().servers() {
+        for id in roster.servers() {
             if self.world.servers[&id].disk_fault.is_some() && self.world.servers[&id].running.is_some() {
                 self.world.crash(id);
                 self.world.start(id);
             }
         }
-        let new =
-            topology.roster().servers().filter(|id| !self.world.is_founded(topology.roster().shard_of(*id)));
+        let new = roster.servers().filter(|id| !self.world.is_founded(roster.shard_of(*id)));
         new.collect::<Vec<_>>().into_iter().for_each(|id| self.complete(id));
         let away = self.choose_away();
         self.mend_network();
         self.steady_network(self.plan.steady_us);
         self.world.thread_lag_us = self.world.thread_lag_us.min(FAST_US);
         let now = self.world.now;
-        for id in topology.roster().servers() {
+        for id in roster.servers() {
             self.world.skew(id, 1_000_000);
             self.world.slow_disk(id, 1);
             self.world.free_disk(id);
@@ -376,13 +389,13 @@ impl Run {
 
     /// Chooses the servers that stay down: those that are lost, and sometimes others.
     fn choose_away(&mut self) -> BTreeSet<NodeId> {
-        let topology = self.world.options.topology;
+        let roster = self.world.options.roster();
         // Of two servers in dispute, nobody can tell which one is wrong (P4).
         let is_missing = |id: &NodeId| {
             let server = &self.world.servers[id];
             server.is_gone() || server.misreading.is_present() || self.world.lacks_founding(*id)
         };
-        let gone: BTreeSet<NodeId> = topology.roster().servers().filter(is_missing).collect();
+        let gone: BTreeSet<NodeId> = roster.servers().filter(is_missing).collect();
         // A server that waits for its admission does not count towards any majority, but must come
         // back.
         let waits = |id: &NodeId| {
@@ -391,12 +404,12 @@ impl Run {
         };
         let mut away: BTreeSet<NodeId> = gone.iter().copied().filter(|id| !waits(id)).collect();
         if self.world.rng.one_in(2) {
-            for shard in topology.roster().shards() {
+            for shard in roster.shards() {
                 if !self.world.is_founded(shard) {
                     continue;
                 }
-                let members: Vec<NodeId> = topology.roster().servers_of(shard).collect();
-                let spare = topology.roster().spare();
+                let members: Vec<NodeId> = roster.servers_of(shard).collect();
+                let spare = roster.spare();
                 for _ in 0..spare {
                     let id = members[self.below(members.len() as u64) as usize];
                     let missing = |m: &&NodeId| away.contains(*m) || gone.contains(*m);
@@ -432,7 +445,7 @@ impl Run {
     /// earlier.
     pub(super) fn calm(&mut self, length_us: u64) {
         self.world.run_until(Time(self.world.now.0 + length_us));
-        for id in self.world.options.topology.roster().servers() {
+        for id in self.world.options.roster().servers() {
             if self.world.servers[&id].running.is_none() && !self.away.contains(&id) {
                 self.world.start(id);
             }
@@ -441,7 +454,7 @@ impl Run {
 
     /// Waits until no operation is open, and returns how long that took. Meanwhile, the last old
     /// frames are repeated.
-    fn rest(&mut self) -> u64 {
+    pub(super) fn rest(&mut self) -> u64 {
         let failures =
             |world: &World| world.coverage.count(Seen::WriteFailed) + world.coverage.count(Seen::SyncFailed);
         let (healed, failed_before) = (self.world.now, failures(&self.world));
@@ -556,7 +569,7 @@ impl Run {
     /// Checks that every reservation of a named account ends whose deadline all clocks of its
     /// cluster have reached (L4), and waits until no transaction of such accounts is in doubt.
     fn finish_ledger(&mut self) {
-        let roster = self.world.options.topology.roster();
+        let roster = self.world.options.roster();
         let reached = |shard| {
             let present = roster.servers_of(shard).filter(|id| !self.away.contains(id));
             (shard, present.filter_map(|id| self.world.wall_time(id)).min().unwrap_or_default())

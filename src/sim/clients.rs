@@ -140,7 +140,9 @@ impl World {
         let shown = if odd_clocks { self.rng.below(1 << 40) } else { 0 };
         let clock = Clock::new(Time(shown));
         let client = Client {
-            coordinator: Coordinator::new(topology, timeouts, clock.local(self.now)).with_limits(limits),
+            coordinator: Coordinator::new(topology, timeouts, clock.local(self.now))
+                .with_roster(self.options.roster(), clock.local(self.now))
+                .with_limits(limits),
             inbox: Vec::new(),
             paused: false,
             asked: BTreeMap::new(),
@@ -377,6 +379,8 @@ impl World {
         if asked.is_answered() {
             asked.answered = Some(self.checker.next_moment());
             self.coverage.see_if(was_unknown, Seen::UnknownResolved);
+            let is_read = matches!(&outcome, Outcome::Read(answer) if answer.is_ok());
+            self.coverage.see_if(is_read && self.checker.has_cut_since(asked.invoked), Seen::ReadAcrossCut);
         }
         let (op, since, committed) = (asked.op.clone(), asked.since, asked.committed);
         if outcome == Outcome::Aborted(Reason::UnknownAccount) && !matches!(op, Op::Account(_)) {

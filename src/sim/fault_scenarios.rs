@@ -224,7 +224,7 @@ impl Run {
 
     /// W3: cuts off a minority, and prepares the loss of a disk in the remaining majority.
     fn isolate(&mut self, leader: NodeId, mut others: Vec<NodeId>) {
-        let unaware = others.split_off(self.world.options.topology.roster().majority() - 1);
+        let unaware = others.split_off(self.world.options.roster().majority() - 1);
         let victim = others[0];
         others[0] = leader;
         self.world.note(|| format!("plot: {unaware:?} receive nothing, and {victim} will lose its disk"));
@@ -237,21 +237,20 @@ impl Run {
     /// Waits until a bank has just been founded and only its leader knows, and continues with
     /// `isolate` or `found_twice`.
     pub(super) fn plot_founding(&mut self) {
-        let topology = self.world.options.topology;
-        let new: Vec<ShardId> =
-            topology.roster().shards().filter(|shard| self.world.needs_founding(*shard)).collect();
+        let roster = self.world.options.roster();
+        let new: Vec<ShardId> = roster.shards().filter(|shard| self.world.needs_founding(*shard)).collect();
         let leader = |run: &Run| {
-            let servers = new.iter().flat_map(|shard| topology.roster().servers_of(*shard));
+            let servers = new.iter().flat_map(|shard| roster.servers_of(*shard));
             servers.into_iter().find(|id| run.world.servers[id].leads())
         };
         if new.is_empty()
-            || topology.servers_per_cluster == 1
+            || roster.cluster_size() == 1
             || !self.run_while(Time(2_000_000), |run| leader(run).is_none())
         {
             return;
         }
         let Some(leader) = leader(self) else { return };
-        let members: Vec<NodeId> = topology.roster().cluster_of(leader).collect();
+        let members: Vec<NodeId> = roster.cluster_of(leader).collect();
         let others = members.iter().copied().filter(|id| *id != leader).collect();
         if self.world.rng.one_in(2) { self.isolate(leader, others) } else { self.found_twice(leader, others) }
     }

@@ -18,6 +18,7 @@ impl Run {
         self.use_images();
         self.upgrade();
         self.harm_journals();
+        self.harm_cut();
     }
 
     /// Restarts a server whose release is outdated. Without this, few upgrades would be complete in
@@ -153,7 +154,7 @@ impl Run {
             self.world.take_image(id);
         } else if !server.is_gone()
             && self.world.can_spare(id)
-            && self.world.is_founded(self.world.options.topology.roster().shard_of(id))
+            && self.world.is_founded(self.world.options.roster().shard_of(id))
         {
             self.world.roll_back(id);
         }
@@ -247,7 +248,7 @@ impl Run {
     }
 
     pub(super) fn relieve(&mut self) {
-        for id in self.world.options.topology.roster().servers() {
+        for id in self.world.options.roster().servers() {
             // A supervisor restarts servers that die again and again.
             let watched = self.plan.swarm.relapse > 100 && self.world.servers[&id].running.is_none();
             if self.chance(if watched { 100 } else { self.plan.swarm.mend }) {

@@ -16,7 +16,7 @@ impl World {
     /// on one server only. The servers then restart and must recover everything together. Does
     /// nothing if a server is missing, because recovery would be impossible.
     pub(crate) fn helix(&mut self, shard: ShardId) {
-        let members: Vec<NodeId> = self.options.topology.roster().servers_of(shard).collect();
+        let members: Vec<NodeId> = self.options.roster().servers_of(shard).collect();
         let sound = |id: &NodeId| {
             let server = &self.servers[id];
             server.is_up() && !server.is_gone() && !server.disk.inner.is_bounded()
@@ -44,7 +44,7 @@ impl World {
             }
             lost += usize::from(self.servers[id].healing);
         }
-        self.coverage.see_if(lost >= self.options.topology.roster().majority(), Seen::Helix);
+        self.coverage.see_if(lost >= self.options.roster().majority(), Seen::Helix);
     }
 
     /// Damages some records of the slots of this strand: their values, or the whole record if that

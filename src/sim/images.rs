@@ -55,7 +55,7 @@ impl World {
                 disks.find(|seen| seen.incarnation == mark.incarnation && seen.synced > mark.synced)?;
             Some(Rollback { witness, disks: self.servers[&witness].disks, seen })
         };
-        let all: Vec<Rollback> = self.options.topology.roster().servers().filter_map(evidence).collect();
+        let all: Vec<Rollback> = self.options.roster().servers().filter_map(evidence).collect();
         if all.is_empty() {
             return;
         }

@@ -75,7 +75,7 @@ impl World {
     fn check_durable(&mut self, id: NodeId, Progress { written, synced, .. }: Progress) {
         let server = self.server(id);
         server.journal_written = server.journal_written.max(written);
-        let roster = self.options.topology.roster();
+        let roster = self.options.roster();
         let copies =
             roster.cluster_of(id).filter(|peer| self.servers[peer].journal_written >= synced).count();
         assert!(

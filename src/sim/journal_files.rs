@@ -78,8 +78,7 @@ impl Run {
     pub(super) fn harm_journals(&mut self) {
         if self.plan.swarm.keeper_stall > 0 && self.chance(self.plan.swarm.keeper_stall) {
             let (id, length_us) = (self.any_server(), self.below(3_000_000));
-            let (cluster, all) =
-                (self.world.options.topology.roster().cluster_of(id), self.world.rng.one_in(3));
+            let (cluster, all) = (self.world.options.roster().cluster_of(id), self.world.rng.one_in(3));
             cluster.filter(|one| all || *one == id).for_each(|one| self.world.stall_keeper(one, length_us));
         }
         if self.plan.swarm.journal_damage == 0 || !self.chance(self.plan.swarm.journal_damage) {
@@ -127,7 +126,7 @@ impl World {
 
     /// Damages a file of a journal, if other servers have all of its events for good.
     fn damage_journal(&mut self, id: NodeId) {
-        let (roster, disk) = (self.options.topology.roster(), self.servers[&id].disk.inner.clone());
+        let (roster, disk) = (self.options.roster(), self.servers[&id].disk.inner.clone());
         let files: Vec<(u64, String)> =
             names(&disk).into_iter().filter_map(|name| Some((journal_position(&name)?, name))).collect();
         if files.is_empty() {
@@ -187,7 +186,7 @@ impl World {
 
     /// Checks that a power failure could take no event before a server's own new snapshot (J2).
     pub(super) fn check_synced(&self, id: NodeId, snapshot: Slot) {
-        let (server, shard) = (&self.servers[&id], self.options.topology.roster().shard_of(id));
+        let (server, shard) = (&self.servers[&id], self.options.roster().shard_of(id));
         let end = self.checker.journal_end(shard, snapshot);
         if end > 0 && !server.was_sent_snapshot && !server.flipped && !server.journal_faults.has_occurred {
             let gap = first_gap(durable_parts(&server.disk.inner, self.checker.journal(shard)), 0..end);
@@ -217,7 +216,7 @@ impl World {
     /// Whether the running servers of a shard have its whole journal among them. Panics if a part
     /// is missing that no fault has taken (J2).
     pub(super) fn has_every_part(&self, shard: ShardId) -> bool {
-        let (journal, roster) = (self.checker.journal(shard), self.options.topology.roster());
+        let (journal, roster) = (self.checker.journal(shard), self.options.roster());
         let applied = |id| Some(self.servers[&id].running.as_ref()?.shard.bank().ledger().head().position);
         let up = roster.servers_of(shard).filter(|id| self.servers[id].is_up());
         let whole = 0..up.filter_map(applied).max().unwrap_or_default();
@@ -254,7 +253,7 @@ impl World {
 
     /// Checks the hashes in the sealed files of a server whose journal is whole (J1).
     pub(super) fn check_seals(&mut self, id: NodeId) {
-        let (disk, shard) = (&self.servers[&id].disk.inner, self.options.topology.roster().shard_of(id));
+        let (disk, shard) = (&self.servers[&id].disk.inner, self.options.roster().shard_of(id));
         let files = sealed_files(disk);
         for anchor in files.spans().flat_map(|span| [span.start, span.end]) {
             assert!(self.checker.has_anchor(shard, anchor), "J1: a file of {id} names {anchor:?}");

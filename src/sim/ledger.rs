@@ -117,11 +117,11 @@ impl Run {
     }
 
     fn new_holder(&mut self, place: usize) -> u64 {
-        let topology = self.world.options.topology;
-        let home = topology.roster().shards().nth(place % usize::from(topology.clusters));
+        let map = self.plan.final_map();
+        let home = map.owners().nth(place % map.owners().count());
         loop {
             self.ledger.names += 1;
-            if account(self.ledger.names, "EUR").home(&topology.placement()) == home {
+            if account(self.ledger.names, "EUR").home_in(&map) == home {
                 return self.ledger.names;
             }
         }

@@ -6,6 +6,7 @@
 //!   servers, `network` into messages, `partition` into links, `disk` between two operations,
 //!   `clock` into timers, `wall_clocks` into the time of day, `journal_files` into journals and
 //!   indexes. `fault_scenarios` combines faults into targeted attacks on one rule.
+//!   `splits` meanwhile gives buckets to added clusters.
 //! * [`Checker`] sees everything at once and panics with the number of the violated rule.
 //!   `promises` checks P1 for servers that restart, and `acceptances` checks P2 for servers that
 //!   lead and decide. At the end, [`serializability`] judges the transcript of the clients, and
@@ -34,6 +35,7 @@ mod disk;
 mod fault_scenarios;
 mod faults;
 mod helix;
+mod hold_lists;
 mod images;
 mod journal;
 mod journal_files;
@@ -57,6 +59,7 @@ mod server;
 mod sessions;
 mod situations;
 pub mod soak;
+mod splits;
 mod text;
 mod trace;
 mod turn;

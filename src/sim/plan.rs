@@ -10,6 +10,7 @@ use crate::config::rules::{EXTENDED, LEDGER};
 use crate::config::{Limits, Timeouts, Topology};
 use crate::sim::network::Weather;
 use crate::sim::releases::Releases;
+use crate::sim::splits::PlannedSplit;
 use crate::sim::trace::Trace;
 use crate::sim::wall_clocks::WallFaults;
 use crate::sim::workload::SplitMix64;
@@ -96,6 +97,7 @@ pub struct Plan {
     pub swarm: Swarm,
     /// The accounts that the bank gets during the run, as far as clients use them.
     pub later: Vec<AccountId>,
+    pub splits: Vec<PlannedSplit>,
     /// The number of holders of named accounts.
     pub holders: u64,
     /// Whether some amounts of named accounts come close to 64 bits.
@@ -168,7 +170,7 @@ impl Plan {
         if rng.one_in(2) {
             plan.options.releases = plan.options.releases.with_old_level(EXTENDED);
         }
-        plan.wall_faults = WallFaults::draw(rng, &topology);
+        plan.wall_faults = WallFaults::draw(rng, topology.roster());
         if !plan.options.releases.keeps_first_rules() && rng.below(5) < 2 {
             plan.use_named_accounts(rng);
         }
@@ -182,6 +184,7 @@ impl Plan {
         if rng.one_in(3) {
             plan.options.releases = plan.options.releases.with_old_level(LEDGER);
         }
+        plan.choose_splits();
         plan
     }
 
@@ -210,6 +213,7 @@ impl Plan {
         let (timeouts, limits, coordinators) = (timeouts(rng), limits(rng), 1 + rng.below(4));
         let options = Options {
             topology,
+            added_clusters: 0,
             timeouts,
             limits,
             seed,
@@ -233,6 +237,7 @@ impl Plan {
             coordinators,
             swarm,
             later,
+            splits: Vec::new(),
             holders,
             has_huge_amounts,
             wall_faults,

@@ -58,10 +58,10 @@ impl World {
         if !self.checker.allows_growth() {
             return;
         }
-        let clusters = u64::from(self.options.topology.clusters);
+        let clusters = u64::from(self.options.roster().clusters());
         let shard = ShardId(1 + self.rng.below(clusters) as u16);
         self.note(|| format!("{shard} is to have its share of {total} accounts"));
-        for id in self.options.topology.roster().servers_of(shard) {
+        for id in self.options.roster().servers_of(shard) {
             if self.servers[&id].is_up() {
                 self.push(id, Input::Grow { total });
             }
@@ -180,6 +180,7 @@ impl World {
         let (now, random) = (self.now, self.rng.next_u64());
         let limits = self.options.releases.limits(id, now, limits);
         let timeouts = self.options.releases.timeouts(Some(id), now, timeouts);
+        let roster = self.options.roster();
         let is_witness = self.options.releases.is_witness(id, now);
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         assert!(server.running.is_none(), "{id} is already running");
@@ -203,7 +204,8 @@ impl World {
             let mut log = FaultyLog::for_start(&mut wal, nothing);
             let journal_held = journal::held(&server.disk).map_err(io("the journal", "read it"))?;
             let config = ServerConfig { server: id, topology, timeouts, limits, journal_held };
-            let mut shard = drive::restore(config, local, random, &mut log, recovered)?;
+            let mut shard =
+                drive::restore(config, local, random, &mut log, recovered)?.with_roster(roster, local);
             misled = log.misreads();
             if is_witness {
                 shard = drive::watch(shard, random, &wal, WITNESS_REACH);
@@ -299,6 +301,8 @@ impl World {
         self.checker.observe(&running.shard, view, |slot| running.value(slot));
         server.misreading.started(misled);
         self.coverage.see_if(misled, Seen::Misled);
+        let copy = running.shard.bank().ledger().copy_status();
+        self.coverage.see_if(copy.is_some_and(|copy| copy.next > 0), Seen::CopyRestarted);
         server.running = Some(running);
         server.tap.iter_mut().for_each(ServerTap::restarted);
         server.record(self.now, What::Up);
@@ -326,7 +330,7 @@ impl World {
     /// Whether a server has yet to accept the founding entry that the others have decided. Until
     /// then it votes on nothing, so its cluster needs all other servers (W3).
     pub(crate) fn lacks_founding(&self, id: NodeId) -> bool {
-        let shard = self.options.topology.roster().shard_of(id);
+        let shard = self.options.roster().shard_of(id);
         self.needs_founding(shard)
             && self.is_founded(shard)
             && self.servers[&id].disks == 0
@@ -359,7 +363,7 @@ impl World {
     fn insert_new_disk(&mut self, id: NodeId) {
         // Half of the new disks are formatted by the server's own start with `--format`. Before the
         // bank is founded, all of them are.
-        let founded = self.is_founded(self.options.topology.roster().shard_of(id));
+        let founded = self.is_founded(self.options.roster().shard_of(id));
         let replaces = founded && (self.options.seed + self.servers[&id].disks).is_multiple_of(2);
         self.insert_disk(id, if replaces { Origin::Replacement } else { Origin::Provisional });
     }

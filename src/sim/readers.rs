@@ -18,7 +18,7 @@ use crate::types::{NodeId, Reason, ShardId, Time};
 const LAST_REPETITIONS: usize = 4;
 
 /// A question with its coordinator and its tag.
-type Ticket = (u32, u64);
+pub(super) type Ticket = (u32, u64);
 
 /// The readers that ask again after an answer.
 #[derive(Default)]
@@ -48,11 +48,15 @@ impl World {
     /// Checks and counts the answer to a question.
     pub(super) fn check_reading(&mut self, query: &Query, outcome: &Outcome) {
         let answer = match outcome {
+            Outcome::Read(answer) if matches!(**answer, Ok(Reading::List(_))) => return,
             Outcome::Read(answer) => answer.as_ref(),
             Outcome::Unsupported => return,
             other => panic!("J4: {other:?} is no answer to {query:?}"),
         };
         answer.iter().for_each(|reading| self.checker.told_reading(query, reading));
+        let is_before_cut =
+            query.at().zip(self.checker.map().cuts().last()).is_some_and(|(at, cut)| at.nanos() < cut.nanos);
+        self.coverage.see_if(is_before_cut && answer.is_ok(), Seen::ReadBeforeCut);
         self.coverage.see(match (query, answer) {
             (_, Ok(Reading::Page(page))) if page.entries.is_empty() => return,
             (Query::Statement { .. }, Ok(_)) => Seen::StatementRead,
@@ -84,16 +88,16 @@ impl World {
         self.submit_query(client, query);
     }
 
-    fn submit_query(&mut self, client: u32, query: Query) -> Ticket {
+    pub(super) fn submit_query(&mut self, client: u32, query: Query) -> Ticket {
         (client, self.submit(client, Op::Query(Arc::new(query))))
     }
 
     /// Whether the coordinator of a question is at work on it.
-    fn is_open(&self, (client, tag): Ticket) -> bool {
+    pub(super) fn is_open(&self, (client, tag): Ticket) -> bool {
         self.clients.get(&client).is_some_and(|client| !client.paused && !client.asked[&tag].is_answered())
     }
 
-    fn reading(&self, (client, tag): Ticket) -> Option<(&Query, &Reading)> {
+    pub(super) fn reading(&self, (client, tag): Ticket) -> Option<(&Query, &Reading)> {
         let asked = &self.clients.get(&client)?.asked[&tag];
         let (Op::Query(query), Outcome::Read(answer)) = (&asked.op, asked.outcomes.last()?) else {
             return None;
@@ -130,11 +134,16 @@ impl Run {
         self.readers.pager = self.readers.pager.or(has_pages.then_some(ticket));
     }
 
-    /// In half of the cases, a stamp at or near that of an event, or one near a clock.
+    /// In half of the cases, a stamp at or near that of an event or a cut, or one near a clock.
     fn perhaps_stamp(&mut self) -> Option<Stamp> {
         let count = self.world.checker.events.len() as u64;
         if count == 0 || self.world.rng.one_in(2) {
             return None;
+        }
+        if let Some(cut) = self.world.checker.map().cuts().last().copied()
+            && self.world.rng.one_in(4)
+        {
+            return Some(Stamp::new(cut.nanos - 1 + self.below(3), ShardId(self.below(6) as u16)));
         }
         let back = if self.world.rng.one_in(2) { self.below(count.min(4)) } else { self.below(count) };
         let (stamp, server) =
@@ -190,7 +199,7 @@ impl Run {
     /// Checks that every server gets its whole journal and a sufficient index (J2), and that the
     /// bank then finds old keys and answers questions.
     pub(super) fn finish_journals(&mut self) {
-        let roster = self.world.options.topology.roster();
+        let roster = self.world.options.roster();
         if self.world.checker.events.is_empty() {
             return;
         }

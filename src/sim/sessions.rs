@@ -1,6 +1,6 @@
 //! The logs' record of closed and expired sessions, and the conditions that hold afterwards (T7).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bank::{Span, Status};
 use crate::sim::coverage::{Coverage, Seen};
@@ -14,6 +14,8 @@ pub(crate) struct Sessions {
     /// Sessions that their issuers forgot before any other shard knew them.
     unheard: BTreeSet<Session>,
     expired: BTreeSet<(ShardId, Session)>,
+    /// The number of added clusters that each shard counted when it first closed a session.
+    added: BTreeMap<(Session, ShardId), u16>,
 }
 
 impl Sessions {
@@ -31,6 +33,16 @@ impl Sessions {
         }
         coverage.see_if(status == Status::Done, Seen::SessionClosed);
         coverage.see_if(status == Status::Yes, Seen::ExpiryWaits);
+    }
+
+    pub(crate) fn counts_at_close(&mut self, shard: ShardId, session: Session, added: u16) {
+        self.added.entry((session, shard)).or_insert(added);
+    }
+
+    /// The number of added clusters that have to close a session, too (G2).
+    pub(crate) fn added_clusters(&self, session: Session) -> u16 {
+        let closers = self.added.range((session, ShardId(0))..=(session, ShardId(u16::MAX)));
+        closers.map(|(_, added)| *added).min().unwrap_or_default()
     }
 
     /// Records that a shard has decided to let a session expire. Returns whether the shard has just

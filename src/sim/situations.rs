@@ -118,7 +118,7 @@ impl World {
 
     /// Whether a server has too many unwritten events, while no disk of its cluster is full.
     fn is_crowded_by_events(&self, id: NodeId) -> bool {
-        let mut cluster = self.options.topology.roster().cluster_of(id).map(|id| &self.servers[&id]);
+        let mut cluster = self.options.roster().cluster_of(id).map(|id| &self.servers[&id]);
         let unwritten = self.servers[&id].running.iter().flat_map(|running| running.shard.unwritten_events());
         unwritten.map(|piece| piece.bytes.len() as u64).sum::<u64>() > self.options.limits.unwritten_bytes
             && cluster.all(|server| !server.disk.inner.is_bounded())
@@ -180,7 +180,7 @@ impl World {
                 }
             }
             shard::Event::RulesProposed(rules) => {
-                let mut peers = self.options.topology.roster().peers_of(id);
+                let mut peers = self.options.roster().peers_of(id);
                 let is_early = peers.any(|peer| self.servers[&peer].highest_level < rules.level);
                 self.coverage.see_if(is_early, Seen::RulesAtMajority);
             }

@@ -156,7 +156,7 @@ impl World {
     /// Everything that clients and shards have said about named accounts.
     pub(super) fn ledger_transcript(&self) -> Transcript {
         Transcript {
-            placement: self.options.topology.placement(),
+            map: self.checker.map().clone(),
             writes: self.all_asked().filter_map(|(_, asked)| write(asked)).collect(),
             reads: self.all_asked().filter_map(|(_, asked)| read(asked)).collect(),
             questions: self.all_asked().filter_map(|(_, asked)| question(asked)).collect(),

@@ -2,7 +2,7 @@
 //! differ, drift, and are set forward and back. One of them may be wrong by years, and so may all
 //! clocks of one cluster.
 
-use crate::config::Topology;
+use crate::config::Roster;
 use crate::config::rules::LEDGER;
 use crate::shard::Input;
 use crate::sim::chaos::Run;
@@ -30,14 +30,14 @@ pub struct WallFaults {
 }
 
 impl WallFaults {
-    pub(super) fn draw(rng: &mut SplitMix64, topology: &Topology) -> WallFaults {
-        let servers: Vec<NodeId> = topology.roster().servers().collect();
+    pub(super) fn draw(rng: &mut SplitMix64, roster: Roster) -> WallFaults {
+        let servers: Vec<NodeId> = roster.servers().collect();
         let [stray, other] = [0; 2].map(|_| servers[rng.below(servers.len() as u64) as usize]);
         WallFaults {
             spread_us: [0, 1_000, 50_000, 3_000_000][rng.below(4) as usize],
             changes: if rng.one_in(2) { rng.below(60) } else { 0 },
             stray: rng.one_in(2).then_some(stray),
-            ahead: rng.one_in(4).then_some(topology.roster().shard_of(other)),
+            ahead: rng.one_in(4).then_some(roster.shard_of(other)),
         }
     }
 }
@@ -64,13 +64,13 @@ impl World {
 
 impl Run {
     pub(super) fn set_wall_clocks(&mut self) {
-        self.world.options.topology.roster().servers().for_each(|id| self.reset_wall_clock(id));
+        self.world.options.roster().servers().for_each(|id| self.reset_wall_clock(id));
     }
 
     /// Gives a clock its usual error. That of the stray server is often wrong by years on top.
     fn reset_wall_clock(&mut self, id: NodeId) {
         let WallFaults { spread_us, stray, ahead, .. } = self.plan.wall_faults;
-        let is_ahead = ahead == Some(self.world.options.topology.roster().shard_of(id));
+        let is_ahead = ahead == Some(self.world.options.roster().shard_of(id));
         let own_years = if stray == Some(id) { [-30, 0, 3, 60][self.below(4) as usize] } else { 0 };
         let years = own_years + if is_ahead { 20 } else { 0 };
         let ahead_us = years * YEAR_US as i64 + self.below(spread_us + 1) as i64;

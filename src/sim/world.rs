@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::config::limits::CLIENT_BUFFER_BYTES;
-use crate::config::{Limits, Timeouts, Topology};
+use crate::config::{Limits, Roster, Timeouts, Topology};
 use crate::paxos::Message;
 use crate::shard::Input;
 use crate::sim::acceptances::first_disk;
@@ -37,6 +37,8 @@ const NOBODY: ClientId = ClientId(u64::MAX - 1);
 #[derive(Clone, Debug)]
 pub struct Options {
     pub topology: Topology,
+    /// The clusters that all configurations list behind the founders.
+    pub added_clusters: u16,
     pub timeouts: Timeouts,
     pub limits: Limits,
     pub seed: u64,
@@ -55,6 +57,13 @@ pub struct Options {
     pub provisional: BTreeSet<NodeId>,
     pub releases: Releases,
     pub trace: Trace,
+}
+
+impl Options {
+    /// All clusters, the added ones included.
+    pub fn roster(&self) -> Roster {
+        self.topology.roster().with_clusters(self.topology.clusters + self.added_clusters)
+    }
 }
 
 pub struct World {
@@ -98,6 +107,7 @@ impl World {
     /// Formats all disks, and starts all servers but a late one.
     pub fn new(options: Options) -> World {
         let Options { topology, limits, weather, seed, segment_bytes, odd_clocks, .. } = options;
+        let roster = options.roster();
         let mut world = World {
             options,
             now: Time(0),
@@ -107,7 +117,7 @@ impl World {
             clients: BTreeMap::new(),
             departed: Vec::new(),
             opened: Vec::new(),
-            checker: Checker::new(topology, &limits),
+            checker: Checker::new(topology, roster, &limits),
             coverage: Coverage::default(),
             hash: TraceHash::default(),
             log: Vec::new(),
@@ -124,7 +134,7 @@ impl World {
             next_tag: 1,
             recorder: None,
         };
-        for id in topology.roster().servers() {
+        for id in roster.servers() {
             let shown = if odd_clocks { world.rng.below(1 << 40) } else { 0 };
             let server = Server::new(id, Clock::new(Time(shown)));
             let incarnation = first_disk(id).0;
@@ -135,7 +145,7 @@ impl World {
                 .and_then(|wal| wal.record_founding_level(world.options.releases.founding_level()))
                 .expect("W3: a new disk takes a log");
             world.servers.insert(id, server);
-            if is_provisional && world.is_founded(topology.roster().shard_of(id)) {
+            if is_provisional && world.is_founded(roster.shard_of(id)) {
                 // The bank counts the disk that it was created with, which was lost before its
                 // first use.
                 world.insert_disk(id, Origin::Provisional);
@@ -400,7 +410,7 @@ impl World {
             if server.busy_until.0 > self.now.0 + 500_000 {
                 return Some(format!("{} is stalled", server.id));
             }
-            let all = self.checker.decided(self.options.topology.roster().shard_of(server.id));
+            let all = self.checker.decided(self.options.roster().shard_of(server.id));
             if shard.bank().applied() != all {
                 let (id, applied) = (server.id, shard.bank().applied());
                 return Some(format!("P4: {id} has applied {applied} of {all} slots"));
@@ -410,13 +420,13 @@ impl World {
             }
         }
         // Without a leader, nobody knows which votes there are and which accounts they will lock.
-        let topology = self.options.topology;
+        let roster = self.options.roster();
         let led = |server: &Server| {
             let running = server.running.as_ref().filter(|_| server.is_up());
             running.is_some_and(|r| r.shard.replica().phase1_decided())
         };
-        for shard in topology.roster().shards() {
-            if !topology.roster().servers_of(shard).any(|id| led(&self.servers[&id])) {
+        for shard in roster.shards() {
+            if !roster.servers_of(shard).any(|id| led(&self.servers[&id])) {
                 return Some(format!("{shard} has no leader"));
             }
         }

@@ -249,7 +249,7 @@ function laneHeads() {
     else groups.push({ shard: lane.shard, span: 1 });
   }
   const isLater = (shard) => tx.row.reason !== "unknown-account" && accountsIn(tx, shard).some((account) => account > ABOUT.founding);
-  const range = (shard) => `${ABOUT.ranges[shard - 1].join("–")}${isLater(shard) ? ", …" : ""}`;
+  const range = (shard) => `${ABOUT.ranges[shard - 1]?.join("–") ?? "with names"}${isLater(shard) ? ", …" : ""}`;
   const shardHead = (shard) => element("span", {},
     element("b", {}, element("span", { class: "word" }, "Shard "), tx.shardName(shard)), ` on ${ABOUT.servers > 1 ? "cluster " : ""}C${shard}`,
     element("small", {}, `accounts ${range(shard)}`));

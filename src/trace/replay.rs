@@ -113,7 +113,8 @@ pub(crate) fn replay(topology: &Topology, events: &[Event]) -> Slots {
     missing.into_iter().for_each(|(key, value)| _ = values.entry(key).or_insert(value));
     let known = proposals.into_iter().map(|(key, (_, value))| (key, value));
     let mut slots: Slots = known.chain(values.clone()).map(|(key, value)| (key, entries(&value.0))).collect();
-    for shard in topology.roster().shards() {
+    let clusters = states.keys().next_back().map_or(0, |(shard, _)| shard.0);
+    for shard in topology.roster().with_clusters(clusters).shards() {
         apply_all(shard, &states, &values, &mut slots);
     }
     slots

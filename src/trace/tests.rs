@@ -33,6 +33,7 @@ fn transfer(from: u64, to: u64, amount: i64) -> Op {
 fn world(topology: Topology) -> (World, u32) {
     let mut world = World::new(Options {
         topology,
+        added_clusters: 0,
         timeouts: Timeouts::default(),
         limits: Limits::default(),
         seed: 1,

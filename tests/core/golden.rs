@@ -144,6 +144,7 @@ impl Runner {
         args.reject_next()?;
         let world = self.world.insert(World::new(Options {
             topology,
+            added_clusters: 0,
             timeouts: Timeouts { session_idle_timeout_ms, ..usual },
             limits,
             seed,

@@ -35,7 +35,16 @@ fn good(totals: &Totals) {
 }
 
 fn plan(first: u64, end: u64) -> Plan {
-    Plan { first, end, limit: None, jobs: None, keep_going: true, progress: None, bar: false }
+    Plan {
+        first,
+        end,
+        only_splits: false,
+        limit: None,
+        jobs: None,
+        keep_going: true,
+        progress: None,
+        bar: false,
+    }
 }
 
 #[cfg_attr(feature = "full", test)]

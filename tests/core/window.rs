@@ -23,6 +23,7 @@ fn a_partner_without_a_majority_does_not_use_up_the_window() {
     let topology = Topology { clusters: 2, servers_per_cluster: 1, accounts: 8, initial_balance: 1 << 40 };
     let mut world = World::new(Options {
         topology,
+        added_clusters: 0,
         timeouts: Timeouts::default(),
         limits: Limits::default(),
         seed: 1,

@@ -97,8 +97,8 @@ look_with_sim() {
     local line
     line=$(grep -m 1 -E '^seed [0-9]+:' "$log") || { tail -n 5 "$log" >&2 && fail "the simulator ended with status $status"; }
     seed=${line#seed } && seed=${seed%%:*}
-    said=$(grep -o -m 1 -E '\b[PBTLJQOWRH][0-9]:|not at rest|unanswered|spins' <<<"$line" | head -n 1) || said='a panic'
-    case $said in [PBTLJQOWRH][0-9]:) said=${said%:} && tells "rule $said broke" ;; esac
+    said=$(grep -o -m 1 -E '\b[PBTLJQOWRHG][0-9]:|not at rest|unanswered|spins' <<<"$line" | head -n 1) || said='a panic'
+    case $said in [PBTLJQOWRHG][0-9]:) said=${said%:} && tells "rule $said broke" ;; esac
     tells "repeat it with: bank sim --seed $seed --log"
     tells ' last:'
     ! grep -q '^the repeated run ended differently' "$log" || fail "seed $seed ends differently when it is repeated, see $log"

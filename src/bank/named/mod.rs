@@ -20,6 +20,7 @@ mod accounts;
 mod by_name;
 mod claims;
 mod commit;
+mod comparison;
 mod events;
 mod keys;
 mod look_ahead;

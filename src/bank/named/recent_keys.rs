@@ -43,7 +43,7 @@ impl Uses {
         &self.full.get(place / CHUNK).map_or(&self.open, |chunk| chunk)[place % CHUNK]
     }
 
-    fn iter(&self) -> impl Iterator<Item = &KeyUse> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &KeyUse> {
         (0..self.len).map(|age| self.get(age))
     }
 

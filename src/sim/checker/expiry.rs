@@ -9,17 +9,21 @@ impl Checker {
         if !self.sessions.expire(shard, session, status) {
             return;
         }
+        let counted = self
+            .topology
+            .roster()
+            .with_clusters(self.topology.clusters + self.sessions.added_clusters(session));
         let knows = |other: ShardId| {
             let mut known = self.logs[other.index()].bank.sessions().known();
             self.sessions.is_closed(other, session) || known.any(|known| known == session)
         };
-        let mut others = self.topology.roster().shards().filter(|other| *other != shard).peekable();
+        let mut others = counted.shards().filter(|other| *other != shard).peekable();
         if shard == session.shard() && others.peek().is_some() && !others.any(knows) {
             self.coverage.see(Seen::ForgottenUnheard);
             return self.sessions.forget_unheard(session);
         }
         self.coverage.see_if(shard == session.shard(), Seen::SessionExpired);
-        for other in self.topology.roster().shards() {
+        for other in counted.shards() {
             let closed = self.sessions.is_closed(other, session);
             assert!(closed, "T7: {session} expired in {shard} while it is open in {other}");
             let last = shard != session.shard() || self.sessions.is_expired(other, session);

@@ -12,6 +12,7 @@ use crate::ledger::{Account, Query, Reading};
 use crate::shard::Shard;
 use crate::sim::checker::Checker;
 use crate::sim::coverage::Seen;
+use crate::sim::serializability::ledger::home_at;
 use crate::types::{ShardId, Slot, Value};
 
 /// A reader finds an event only through the index if the shard's time had passed it by so much.
@@ -55,8 +56,7 @@ impl Checker {
         match block {
             Command::Raise(time) => {
                 let by_shard = self.logs.iter().any(|log| log.journal.time >= time);
-                let by_clocks =
-                    self.topology.roster().shards().any(|any| self.clocks_have_reached(any, time));
+                let by_clocks = self.roster.shards().any(|any| self.clocks_have_reached(any, time));
                 assert!(
                     by_shard || by_clocks,
                     "J4: {shard} is raised to {time}, beyond all shards and clocks"
@@ -115,11 +115,10 @@ impl Checker {
     /// contents are compared at the end of the run, when no event can be missing.
     pub(crate) fn told_reading(&self, query: &Query, reading: &Reading) {
         let at = reading.at();
-        for shard in self.topology.roster().shards() {
+        for shard in self.map.owners().filter(|shard| !self.map.buckets_at(at.nanos(), *shard).is_empty()) {
             let ledger = self.logs[shard.index()].bank.ledger();
-            let is_here = |account: &&Account| {
-                account.home(&self.topology.placement()).is_none_or(|home| home == shard)
-            };
+            let is_here =
+                |account: &&Account| home_at(&self.map, account, at).is_none_or(|home| home == shard);
             let of = |account| ledger.position(account).map_or(ledger.time(), |own| ledger.settled(own));
             let settled = match (query, query.accounts()) {
                 (Query::Accounts { first, .. }, _) if first.shard != shard => None,

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::bank::command::{self, Command};
 use crate::bank::{self, Bank, Effects, Status};
+use crate::config::{BucketMap, Cut};
 use crate::ledger::{Account, AccountInfo, Kind, Request, Stamp};
 use crate::sim::checker::Checker;
 use crate::sim::coverage::{Coverage, Seen};
@@ -69,6 +70,16 @@ impl Followed {
         }
     }
 
+    /// Follows a cut of which this shard is the parent or the child.
+    fn follow_cut(&mut self, shard: ShardId, cut: Cut, map: &BucketMap, coverage: &mut Coverage) {
+        assert!(cut.nanos > self.time.max(self.all_settled), "G4: {cut:?} lies in the past of {shard}");
+        coverage.see_if(self.all_settled > self.time && shard == cut.parent, Seen::CutAfterRaise);
+        self.time = cut.nanos;
+        self.settle_all(cut.nanos);
+        self.deadlines.retain(|(account, _), _| account.home_in(map) == Some(shard));
+        coverage.see_if(!self.deadlines.is_empty() && shard == cut.child, Seen::ReservationMoved);
+    }
+
     /// Takes over the locks and the settled times after a slot that began at the time `before`.
     fn follow_state(&mut self, bank: &Bank, wall: u64, before: u64) {
         self.locks.retain(|id, _| bank.locks().get(id).is_some());
@@ -81,9 +92,10 @@ impl Followed {
             });
         }
         let ledger = bank.ledger();
-        (0..)
-            .zip(ledger.accounts())
-            .for_each(|(position, (account, _))| self.settle(account, ledger.settled(position)));
+        for (account, _) in ledger.accounts() {
+            let position = ledger.position(account).expect("G8: a shard finds the accounts that it lists");
+            self.settle(account, ledger.settled(position));
+        }
         self.settle_all(ledger.all_settled());
     }
 
@@ -152,8 +164,19 @@ impl Checker {
         let (ended, before): (Vec<(TxnId, Lock)>, u64) = (ended.collect(), followed.time);
         done.extend(ended.iter().map(|(id, _)| *id));
         for event in effects.events.iter() {
+            if let Some(cut) = event.cut() {
+                if [cut.parent, cut.child].contains(&shard) {
+                    followed.follow_cut(shard, cut, &self.map, &mut self.coverage);
+                }
+                continue;
+            }
             let bank::Event { stamp, details: bank::Details { is_expiry, until, .. }, .. } = event;
             let request = event.entry.expect("only a restore has no request").to_request();
+            // A copied event counts only in the shard that made it.
+            if self.map.buckets_at(followed.time + 1, shard).is_empty() {
+                followed.follow_event(&event, &request);
+                continue;
+            }
             let lock = ended.iter().find(|(_, lock)| lock.request == request);
             let vote = lock.map_or(Vote { stamp, wall }, |(_, lock)| lock.vote);
             if lock.is_none() {
@@ -173,7 +196,9 @@ impl Checker {
                 lines,
             });
         }
-        followed.follow_state(&log.bank, wall, before);
+        if log.bank.ledger().has_buckets() {
+            followed.follow_state(&log.bank, wall, before);
+        }
         done
     }
 
@@ -181,7 +206,7 @@ impl Checker {
     /// account is decided (L6).
     pub(crate) fn told_stamp(&self, request: &Request, stamp: Stamp) {
         let (Kind::Freeze(_) | Kind::Limit(_), account) = (request.kind, &request.account) else { return };
-        let Some(home) = account.home(&self.topology.placement()) else { return };
+        let Some(home) = account.home_in(&self.map) else { return };
         for (id, Lock { vote, request: other }) in &self.logs[home.index()].ledger.locks {
             let takes_part = other.transfers.iter().any(|t| t.from == *account || t.to == *account);
             assert!(
@@ -193,16 +218,19 @@ impl Checker {
 
     /// A named account after everything that was decided.
     pub(crate) fn named_account(&self, account: &Account) -> Option<AccountInfo> {
-        self.logs[account.home(&self.topology.placement())?.index()].bank.ledger().account(account)
+        self.logs[account.home_in(&self.map)?.index()].bank.ledger().account(account)
     }
 
     /// All named accounts and parts of `world` after everything that was decided.
     pub(crate) fn named_accounts(&self) -> BTreeMap<Part, AccountInfo> {
         let of_shard = |shard: ShardId| {
-            let accounts = self.logs[shard.index()].bank.ledger().accounts();
-            accounts.map(move |(account, info)| ((shard, account.clone()), info))
+            let bank = self.completed_bank(shard);
+            bank.ledger()
+                .accounts()
+                .map(|(account, info)| ((shard, account.clone()), info))
+                .collect::<Vec<_>>()
         };
-        self.topology.roster().shards().flat_map(of_shard).collect()
+        self.roster.shards().flat_map(of_shard).collect()
     }
 
     /// Describes a lock on named accounts of a shard, or a reservation that should have ended at
@@ -211,7 +239,7 @@ impl Checker {
         let Followed { locks, deadlines, .. } = &self.logs[shard.index()].ledger;
         let lock =
             locks.iter().next().map(|(id, lock)| format!("T5: {id} {} is still in doubt", lock.request));
-        let overdue = deadlines.iter().find(|(_, until)| **until <= wall);
+        let overdue = deadlines.iter().find(|(_, until)| **until <= wall && self.ledger(shard).has_buckets());
         lock.or(
             overdue.map(|((account, _), until)| format!("L4: a reservation of {account} outlasts {until}"))
         )

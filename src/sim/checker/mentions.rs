@@ -104,7 +104,9 @@ impl Checker {
                 let id = TxnId { session, seq: mark };
                 return statuses.iter().for_each(|s| self.sessions.mentioned(shard, id, *s, false));
             }
+            Command::Close { .. } if statuses == [Status::Busy] => return,
             Command::Close { session, .. } => {
+                self.sessions.counts_at_close(shard, session, self.logs[shard.index()].lineage.added);
                 let coverage = &mut self.coverage;
                 return statuses.iter().for_each(|s| self.sessions.close(shard, session, *s, coverage));
             }

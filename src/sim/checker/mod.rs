@@ -11,6 +11,7 @@ mod keys;
 mod ledger;
 mod lookups;
 mod mentions;
+mod splits;
 mod votes;
 mod wall_time;
 
@@ -18,13 +19,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bank::command::{self, Command, Range};
 use crate::bank::{Bank, BlockResult, Committed, Effects, Fingerprint, Status};
-use crate::config::{Limits, Topology};
+use crate::config::{BucketMap, Limits, Roster, Topology};
 use crate::shard::{Divergence, Shard};
 use crate::sim::acceptances::Acceptances;
 use crate::sim::checker::journal::Journal;
 use crate::sim::checker::keys::Keys;
 use crate::sim::checker::ledger::Followed;
 use crate::sim::checker::mentions::Txn;
+use crate::sim::checker::splits::Lineage;
 use crate::sim::checker::votes::SentVotes;
 use crate::sim::checker::wall_time::WallTimes;
 use crate::sim::coverage::{Coverage, Seen};
@@ -54,6 +56,7 @@ struct ShardLog {
     balances: BTreeMap<AccountId, Vec<(Slot, u64)>>,
     ledger: Followed,
     journal: Journal,
+    lineage: Lineage,
 }
 
 /// The state of the server that is compared.
@@ -71,6 +74,8 @@ pub(crate) struct Observed {
 
 pub struct Checker {
     topology: Topology,
+    roster: Roster,
+    map: BucketMap,
     logs: Vec<ShardLog>,
     compared: BTreeMap<NodeId, Slot>,
     pub acceptances: Acceptances,
@@ -113,8 +118,8 @@ pub struct Checker {
 }
 
 impl Checker {
-    pub fn new(topology: Topology, limits: &Limits) -> Checker {
-        let logs = topology.roster().shards().map(|shard| {
+    pub fn new(topology: Topology, roster: Roster, limits: &Limits) -> Checker {
+        let logs = roster.shards().map(|shard| {
             let bank = Bank::new(topology, shard).with_limits(limits);
             let accounts = topology.placement().first_accounts(shard).map(AccountId);
             let opened = |a| (a, vec![(Slot::ZERO, topology.initial_balance)]);
@@ -126,13 +131,16 @@ impl Checker {
                 balances: accounts.map(opened).collect(),
                 ledger: Followed::default(),
                 journal: Journal::default(),
+                lineage: Lineage::default(),
             }
         });
         Checker {
             topology,
+            roster,
+            map: topology.placement().founding_map(),
             logs: logs.collect(),
             compared: BTreeMap::new(),
-            acceptances: Acceptances::new(topology.roster()),
+            acceptances: Acceptances::new(roster),
             unchecked: BTreeSet::new(),
             txns: BTreeMap::new(),
             client_ids: BTreeSet::new(),
@@ -207,7 +215,7 @@ impl Checker {
             self.acceptances.observe(server);
         }
         let me = server.id();
-        let shard = self.topology.roster().shard_of(me);
+        let shard = self.roster.shard_of(me);
         let decided = server.replica().decided();
         if restored {
             self.compared.insert(me, Slot::ZERO);
@@ -268,7 +276,7 @@ impl Checker {
 
     /// Records the value of a slot that no server has reported as decided before.
     fn first_report(&mut self, who: NodeId, slot: Slot, value: &Value, durable: bool) {
-        let shard = self.topology.roster().shard_of(who);
+        let shard = self.roster.shard_of(who);
         self.acceptances.admits(shard, slot, value);
         if durable {
             self.acceptances.check_decided(who, slot, value);
@@ -284,7 +292,7 @@ impl Checker {
 
     /// Whether a server's state differs from the right one.
     pub(crate) fn is_wrong(&self, server: &Shard) -> bool {
-        let shard = self.topology.roster().shard_of(server.id());
+        let shard = self.roster.shard_of(server.id());
         server.bank().digest() != self.digest(shard, server.bank().applied())
     }
 
@@ -296,11 +304,11 @@ impl Checker {
         self.coverage.see_if(!divergence.outvoted, Seen::StoppedInDispute);
         if !misled {
             assert!(!divergence.outvoted, "P4: its state was right: {divergence}");
-            let shard = self.topology.roster().shard_of(divergence.server);
+            let shard = self.roster.shard_of(divergence.server);
             for (_, digest) in &divergence.others {
                 let stopped = self.stopped.entry((shard, divergence.slot, *digest)).or_default();
                 stopped.insert(divergence.server);
-                let few = stopped.len() < self.topology.roster().majority();
+                let few = stopped.len() < self.roster.majority();
                 assert!(
                     few,
                     "P4: a majority was right, but all of its servers stopped: {stopped:?}, {divergence}"
@@ -336,6 +344,7 @@ impl Checker {
                 balances.push((slot, balance));
             }
         }
+        self.follow_splits(shard, value, &effects);
         let of_ledger = self.follow_ledger(shard, value, &effects);
         self.follow_journal(shard, value, &effects);
         self.coverage.see_if(effects.crowded, Seen::NoRoom);
@@ -352,6 +361,7 @@ impl Checker {
         }
         of_ledger.into_iter().for_each(|id| self.took_effect(shard, id, &[]));
         self.keys.end_slot();
+        self.logs[shard.index()].lineage.added = self.ledger(shard).added_clusters();
         let sum: i128 = self.logs.iter().map(|l| l.bank.total() as i128).sum();
         let opened = i128::from(self.topology.accounts) * i128::from(self.topology.initial_balance);
         assert_eq!(sum + self.in_transit, opened, "B2: money after slot {slot} of {shard}");
@@ -595,7 +605,7 @@ impl Checker {
                 | Request::Key { .. }
                 | Request::Probe { .. }
         ) {
-            let decided = self.decided(self.topology.roster().shard_of(server));
+            let decided = self.decided(self.roster.shard_of(server));
             self.arrivals.insert((server, client, request.number()), decided);
         }
     }

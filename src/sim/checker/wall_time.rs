@@ -45,12 +45,12 @@ impl Checker {
     /// Records that the timer of a server runs fast or jumps ahead.
     pub(crate) fn timer_gains(&mut self, server: NodeId, election: Duration) {
         let allowance = (election * READING_LIFETIME).as_nanos() as u64;
-        self.walls.allowance.insert(self.topology.roster().shard_of(server), allowance);
+        self.walls.allowance.insert(self.roster.shard_of(server), allowance);
     }
 
     /// Whether a majority of a cluster's clocks may have shown this time.
     pub(super) fn clocks_have_reached(&self, shard: ShardId, wall: u64) -> bool {
-        let (roster, WallTimes { shown, now, allowance, .. }) = (self.topology.roster(), &self.walls);
+        let (roster, WallTimes { shown, now, allowance, .. }) = (self.roster, &self.walls);
         let clocks = roster.servers_of(shard).filter_map(|server| shown.get(&server));
         let allowance = allowance.get(&shard).copied().unwrap_or_default();
         clocks.filter(|clock| now + clock.greatest_lead + allowance >= wall).count() >= roster.majority()
@@ -60,7 +60,7 @@ impl Checker {
     pub(super) fn check_wall_time(&mut self, shard: ShardId, value: &Value) -> Option<u64> {
         let wall = command::blocks(&value.0).find_map(|block| match block {
             Ok(Command::Ledger(block)) => Some(block.wall),
-            Ok(Command::WallTime(wall)) => Some(wall),
+            Ok(Command::WallTime(wall) | Command::Split { wall, .. }) => Some(wall),
             _ => None,
         })?;
         let is_reached = self.clocks_have_reached(shard, wall);
@@ -69,7 +69,7 @@ impl Checker {
             "L4: {shard} logs the wall time {wall}, which most of its clocks have not reached"
         );
         let WallTimes { shown, logged, .. } = &mut self.walls;
-        let mut clocks = self.topology.roster().servers_of(shard).filter_map(|server| shown.get(&server));
+        let mut clocks = self.roster.servers_of(shard).filter_map(|server| shown.get(&server));
         self.coverage.see_if(clocks.any(|clock| clock.last > wall + YEAR_NANOS), Seen::WallClockOutvoted);
         self.coverage.see_if(logged.insert(shard, wall).is_some_and(|last| wall < last), Seen::WallTimeFell);
         Some(wall)

@@ -55,10 +55,10 @@ impl Disasters {
         if world.checker.lowest_level() >= RECOVERABLE {
             self.old_submissions.get_or_insert(submissions);
         }
-        if !self.rng.one_in(4) {
+        if !self.rng.one_in(4) || world.options.added_clusters > 0 {
             return;
         }
-        let roster = world.options.topology.roster();
+        let roster = world.options.roster();
         let of_shard = |shard| {
             let server = roster.servers_of(shard).nth(self.rng.below(roster.cluster_size() as u64) as usize);
             (

@@ -36,6 +36,8 @@ pub struct Plan {
     /// The first seed, and the one after the last.
     pub first: u64,
     pub end: u64,
+    /// Skip the seeds in which no shard splits.
+    pub only_splits: bool,
     /// No further block begins after this time.
     pub limit: Option<Duration>,
     /// Runs at the same time; one for each core by default.
@@ -152,8 +154,10 @@ pub fn soak(plan: &Plan) -> Result<Totals, CommandError> {
         let next = || if goes_on() { seeds.lock().next() } else { None };
         let work = || {
             while let Some(seed) = next() {
-                let run = sim::attempt(seed, Trace::Off);
-                shared.lock().add(run);
+                if !plan.only_splits || !sim::Plan::draw(seed).splits.is_empty() {
+                    let run = sim::attempt(seed, Trace::Off);
+                    shared.lock().add(run);
+                }
                 bar.inc(1);
             }
         };

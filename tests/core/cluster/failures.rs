@@ -26,6 +26,7 @@ fn world(seed: u64) -> World {
     };
     World::new(Options {
         topology: TOPOLOGY,
+        added_clusters: 0,
         timeouts: Timeouts::default(),
         limits,
         seed,

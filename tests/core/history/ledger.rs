@@ -37,7 +37,7 @@ fn verdict(requests: &[Request]) -> String {
     }
     let (reads, questions, accounts) = Default::default();
     let transcript =
-        Transcript { placement: topology.placement(), writes, reads, questions, events, accounts };
+        Transcript { map: topology.placement().founding_map(), writes, reads, questions, events, accounts };
     transcript.check().expect_err("the last request must not take effect").to_string()
 }
 

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::states::States;
 use super::{Broken, Read, Reply, Transaction, Transactions, Transcript, Write};
-use crate::config::Placement;
+use crate::config::BucketMap;
 use crate::ledger::{Account, AccountInfo, Cause, Decline, Kind, NamedTransfer, Request, Stamp, State};
 
 struct Judge<'a> {
-    placement: Placement,
+    map: &'a BucketMap,
     transactions: &'a Transactions<'a>,
     states: &'a States,
     /// The first moment at which a client had heard of each transaction, or a shard had applied it.
@@ -21,7 +21,7 @@ pub(super) fn check(
     states: &States,
     known: &BTreeMap<Stamp, u64>,
 ) -> Result<(), Broken> {
-    let judge = Judge { placement: transcript.placement, transactions, states, known };
+    let judge = Judge { map: &transcript.map, transactions, states, known };
     transcript.writes.iter().try_for_each(|write| judge.check_write(write))?;
     transcript.reads.iter().try_for_each(|read| judge.check_read(read))
 }
@@ -85,10 +85,10 @@ impl Judge<'_> {
 
     /// Whether the key of a request gave this cause at some moment between the two.
     fn key_is_lookup_consistent(&self, request: &Request, cause: Cause, invoked: u64, answered: u64) -> bool {
-        let home = request.account.home(&self.placement);
+        let home = request.account.home_in(self.map);
         let uses = |until: u64| {
             let was_applied =
-                move |t: &&Transaction<'_>| home.is_some_and(|home| t.events[&home].moment <= until);
+                move |t: &&Transaction<'_>| home.is_some_and(|home| t.event(self.map, home).moment <= until);
             self.transactions
                 .values()
                 .filter(|transaction| transaction.shares_key(request))
@@ -114,7 +114,7 @@ impl Judge<'_> {
         answered: u64,
     ) -> bool {
         let account = request.account_at(decline.mention);
-        let Some(home) = account.home(&self.placement) else { return false };
+        let Some(home) = account.home_in(self.map) else { return false };
         let sum = |side: fn(&NamedTransfer) -> &Account| -> i128 {
             request.transfers.iter().filter(|t| side(t) == account).map(|t| i128::from(t.amount.0)).sum()
         };
@@ -144,7 +144,7 @@ impl Judge<'_> {
     fn check_read(&self, read: &Read) -> Result<(), Broken> {
         let Read { account, invoked, answered, info } = read;
         let window = |part| self.states.window(part, |_, stamp| self.known[&stamp] <= *invoked, *answered);
-        if let Some(home) = account.home(&self.placement) {
+        if let Some(home) = account.home_in(self.map) {
             let part = (home, account.clone());
             let states = window(&part);
             ensure!(

@@ -30,7 +30,7 @@ mod states;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::config::Placement;
+use crate::config::BucketMap;
 use crate::ledger::{
     Account, AccountInfo, Decline, Kind, NamedTransfer, Query, Reading, Request, Stamp, Unread,
 };
@@ -41,8 +41,22 @@ use states::States;
 
 pub use readings::expected_kind;
 
-/// An account in its shard, or one shard's part of `world`.
+/// An account in the shard that has it at the end, or the part of `world` beside such accounts. So
+/// the model moves nothing at a cut.
 pub type Part = (ShardId, Account);
+
+/// The shard that had the accounts of `home` at a stamp: itself, or one of its ancestors (G9).
+fn owner_at(map: &BucketMap, home: ShardId, at: Stamp) -> ShardId {
+    match map.cut_for(home) {
+        Some(cut) if at.nanos() <= cut.nanos => owner_at(map, cut.parent, at),
+        _ => home,
+    }
+}
+
+/// The shard that had an account at a stamp. `world` has none.
+pub(crate) fn home_at(map: &BucketMap, account: &Account, at: Stamp) -> Option<ShardId> {
+    account.home_in(map).map(|home| owner_at(map, home, at))
+}
 
 /// A violated rule.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -119,11 +133,12 @@ pub struct Question {
 /// Everything that is known of a run at whose end no transaction is in doubt.
 #[derive(Clone, Debug)]
 pub struct Transcript {
-    pub placement: Placement,
+    /// The owners of the buckets at the end, with all cuts.
+    pub map: BucketMap,
     pub writes: Vec<Write>,
     pub reads: Vec<Read>,
     pub questions: Vec<Question>,
-    /// Those of each shard are in the order of their application.
+    /// Those of each shard are in the order of their application. Copies are left out.
     pub events: Vec<Event>,
     /// The accounts of all shards at the end.
     pub accounts: BTreeMap<Part, AccountInfo>,
@@ -137,6 +152,13 @@ struct Transaction<'a> {
     events: BTreeMap<ShardId, &'a Event>,
 }
 
+impl Transaction<'_> {
+    /// Its event for the accounts that end in this shard.
+    fn event(&self, map: &BucketMap, home: ShardId) -> &Event {
+        self.events[&owner_at(map, home, self.stamp)]
+    }
+}
+
 type Transactions<'a> = BTreeMap<Stamp, Transaction<'a>>;
 
 impl Transcript {
@@ -145,17 +167,17 @@ impl Transcript {
     /// The first rule that the run has violated.
     pub fn check(&self) -> Result<(), Broken> {
         let transactions = self.transactions()?;
-        let mut books = Books::new(self.placement);
+        let mut books = Books::new(self.map.clone());
         let mut changes = BTreeMap::new();
         for transaction in transactions.values() {
             self.check_participants(transaction)?;
             changes.insert(transaction.stamp, books.apply(transaction)?);
         }
-        let states = States::of(&self.events, &changes)?;
+        let states = States::of(&self.map, &self.events, &changes)?;
         states.check_end(&self.accounts)?;
         let known = self.known();
         answers::check(self, &transactions, &states, &known)?;
-        let past = Past { transactions: &transactions, changes: &changes, known: &known };
+        let past = Past { map: &self.map, transactions: &transactions, changes: &changes, known: &known };
         self.questions.iter().try_for_each(|question| past.check(question))
     }
 
@@ -198,11 +220,11 @@ impl Transcript {
     /// with all.
     fn check_participants(&self, transaction: &Transaction<'_>) -> Result<(), Broken> {
         let Transaction { stamp, request, ref events, .. } = *transaction;
-        let homes = |t: &NamedTransfer| [&t.from, &t.to].map(|account| account.home(&self.placement));
+        let homes = |t: &NamedTransfer| [&t.from, &t.to].map(|account| home_at(&self.map, account, stamp));
         let pays = matches!(request.kind, Kind::Transfer | Kind::Post);
         let others = request.transfers.iter().filter(|_| pays).flat_map(homes);
         let expected: BTreeSet<ShardId> =
-            others.chain([request.account.home(&self.placement)]).flatten().collect();
+            others.chain([home_at(&self.map, &request.account, stamp)]).flatten().collect();
         let found: BTreeSet<ShardId> = events.keys().copied().collect();
         ensure!(found == expected, "T2", "{request} at {stamp} is in {found:?} instead of {expected:?}");
         for (shard, event) in events {

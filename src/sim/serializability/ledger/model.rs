@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::{Broken, Part, Transaction, Vote};
-use crate::config::Placement;
+use crate::config::BucketMap;
 use crate::ledger::{Account, Amount, Direction, Kind, Limit, NamedTransfer, Stamp, State};
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
@@ -81,15 +81,15 @@ struct Reservation {
 }
 
 pub(super) struct Books {
-    placement: Placement,
+    map: BucketMap,
     holders: BTreeMap<Account, Holder>,
     /// The keys that are used, by their accounts. Those of open reservations have one.
     keys: BTreeMap<(Account, String), Option<Reservation>>,
 }
 
 impl Books {
-    pub(super) fn new(placement: Placement) -> Books {
-        Books { placement, holders: BTreeMap::new(), keys: BTreeMap::new() }
+    pub(super) fn new(map: BucketMap) -> Books {
+        Books { map, holders: BTreeMap::new(), keys: BTreeMap::new() }
     }
 
     /// Carries out the transaction with the next stamp, and returns its effect on each account.
@@ -140,13 +140,13 @@ impl Books {
 
     /// The place of an account. `world` has its part beside the other account of the transfer.
     fn part(&self, account: &Account, other: &Account) -> Part {
-        let home = account.home(&self.placement).or(other.home(&self.placement));
+        let home = account.home_in(&self.map).or(other.home_in(&self.map));
         (home.expect("a valid request names an account other than world"), account.clone())
     }
 
     /// An account that was opened before its shard voted on the transaction.
     fn holder(&self, transaction: &Transaction<'_>, (shard, account): &Part) -> Result<&Holder, Broken> {
-        let vote = transaction.events[shard].vote.stamp;
+        let vote = transaction.event(&self.map, *shard).vote.stamp;
         let is_open = self.holders.get(account).is_some_and(|holder| holder.terms[0].0 < vote);
         ensure!(is_open, "L3", "{} has its vote at {vote}, before {account} is opened", transaction.request);
         Ok(&self.holders[account])
@@ -160,7 +160,8 @@ impl Books {
     ) -> Result<Option<NamedTransfer>, Broken> {
         let Transaction { stamp, request, is_expiry, .. } = *transaction;
         let Some(key) = &request.key else { return Ok(None) };
-        let (key, event) = ((request.account.clone(), key.to_string()), transaction.events[&owner.0]);
+        let (key, event) =
+            ((request.account.clone(), key.to_string()), transaction.event(&self.map, owner.0));
         let Vote { wall, .. } = event.vote;
         if !is_expiry && !matches!(request.kind, Kind::Post | Kind::Void) {
             let until = if let Kind::Hold { seconds } = request.kind {
@@ -206,7 +207,8 @@ impl Books {
         let Transaction { stamp, request, .. } = *transaction;
         let part = self.part(account, other);
         if !account.is_world() {
-            let (holder, vote) = (self.holder(transaction, &part)?, transaction.events[&part.0].vote.stamp);
+            let (holder, vote) =
+                (self.holder(transaction, &part)?, transaction.event(&self.map, part.0).vote.stamp);
             ensure!(
                 !holder.present_terms().is_closed,
                 "L6",
@@ -269,7 +271,7 @@ impl Books {
             if request.is_forced {
                 holder.forced = stamp;
             }
-            let floor = holder.floor(transaction.events[shard].vote.stamp);
+            let floor = holder.floor(transaction.event(&self.map, *shard).vote.stamp);
             ensure!(
                 available >= floor,
                 "L1",

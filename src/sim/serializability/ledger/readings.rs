@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 
 use super::model::{Change, Changes};
-use super::{Broken, Question, Transaction, Transactions};
+use super::{Broken, Question, Transaction, Transactions, home_at, owner_at};
+use crate::config::BucketMap;
 use crate::ledger::Request;
 use crate::ledger::{
     Account, Entry, EntryKind, Kind, ListCursor, ListedAccount, Query, Reading, Selection, Stamp, Subject,
@@ -16,6 +17,7 @@ use crate::ledger::{
 
 /// The past of a bank, in the order of stamps.
 pub(super) struct Past<'a> {
+    pub map: &'a BucketMap,
     pub transactions: &'a Transactions<'a>,
     pub changes: &'a BTreeMap<Stamp, Changes>,
     /// The first moment at which a client had heard of each transaction, or a shard had applied it.
@@ -59,6 +61,8 @@ impl Past<'_> {
     pub(super) fn check(&self, question: &Question) -> Result<(), Broken> {
         let Question { query, invoked, answer } = question;
         let reading = match answer {
+            // A list of reservations has no moment, so its reader checks it.
+            Ok(Reading::List(_)) => return Ok(()),
             Ok(reading) => reading,
             Err(why) => return self.check_refusal(query, *invoked, why),
         };
@@ -123,8 +127,12 @@ impl Past<'_> {
                     "J4",
                     "{query:?} at {at} gives {accounts:?}, not {expected:?}"
                 );
-                let is_last =
-                    || self.changes.values().flat_map(Changes::keys).all(|part| part.0 <= first.shard);
+                let is_last = || {
+                    self.changes
+                        .values()
+                        .flat_map(Changes::keys)
+                        .all(|part| owner_at(self.map, part.0, at) <= first.shard)
+                };
                 let follows = |next: ListCursor| (next.shard.0, next.position) == (first.shard.0 + 1, 0);
                 ensure!(next.map_or_else(is_last, follows), "J4", "{query:?} continues at {next:?}");
             }
@@ -230,7 +238,8 @@ impl Past<'_> {
     /// All accounts of a shard, in the order of their opening. No run has more than fit on a page.
     fn listing(&self, first: ListCursor, at: Stamp) -> Vec<ListedAccount> {
         let opens = |one: &&Transaction<'_>| {
-            matches!(one.request.kind, Kind::Open(_)) && one.stamp.shard() == first.shard
+            matches!(one.request.kind, Kind::Open(_))
+                && home_at(self.map, &one.request.account, at) == Some(first.shard)
         };
         let listed = |opening: &Transaction<'_>| {
             let account = opening.request.account.clone();

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use super::model::Changes;
-use super::{Broken, Event, Part};
+use super::{Broken, Event, Part, owner_at};
+use crate::config::BucketMap;
 use crate::ledger::{Account, AccountInfo, Kind, Stamp};
 
 /// An account after an event.
@@ -14,7 +15,11 @@ struct After {
     info: AccountInfo,
 }
 
-pub(super) struct States(BTreeMap<Part, Vec<After>>);
+pub(super) struct States {
+    parts: BTreeMap<Part, Vec<After>>,
+    /// The balance of `world` in each shard. A parent keeps all of its own at a cut (G5).
+    worlds: BTreeMap<Part, i128>,
+}
 
 /// An account before its first event. Only `world` exists then.
 fn at_first(account: &Account) -> Option<AccountInfo> {
@@ -23,11 +28,18 @@ fn at_first(account: &Account) -> Option<AccountInfo> {
 
 impl States {
     /// Adds up the changes that the model has made, and compares them with the lines of the events.
-    pub(super) fn of(events: &[Event], changes: &BTreeMap<Stamp, Changes>) -> Result<States, Broken> {
+    pub(super) fn of(
+        map: &BucketMap,
+        events: &[Event],
+        changes: &BTreeMap<Stamp, Changes>,
+    ) -> Result<States, Broken> {
         let mut all: BTreeMap<Part, Vec<After>> = BTreeMap::new();
+        let mut worlds = BTreeMap::new();
         for &Event { shard, moment, stamp, ref request, ref lines, .. } in events {
             let mut expected = BTreeMap::new();
-            for (part, change) in changes[&stamp].iter().filter(|((home, _), _)| *home == shard) {
+            for (part, change) in
+                changes[&stamp].iter().filter(|((home, _), _)| owner_at(map, *home, stamp) == shard)
+            {
                 let states = all.entry(part.clone()).or_default();
                 let mut info = states.last().map_or(AccountInfo::WORLD, |last| last.info.clone());
                 info.balance += change.balance;
@@ -38,9 +50,14 @@ impl States {
                 if matches!(request.kind, Kind::Open(_)) {
                     info.opened = stamp;
                 }
-                // A reservation has no line on `world`.
-                if !part.1.is_world() || request.kind.pays() {
+                if !part.1.is_world() {
                     expected.insert(part.1.clone(), (change.balance, info.balance));
+                } else if request.kind.pays() {
+                    // A reservation has no line on `world`.
+                    let balance: &mut i128 = worlds.entry((shard, part.1.clone())).or_default();
+                    *balance += change.balance;
+                    let line = expected.entry(part.1.clone()).or_insert((0, 0));
+                    *line = (line.0 + change.balance, *balance);
                 }
                 states.push(After { moment, stamp, info });
             }
@@ -50,15 +67,18 @@ impl States {
                 "{request} at {stamp} has the lines {lines:?}, not {expected:?}"
             );
         }
-        Ok(States(all))
+        Ok(States { parts: all, worlds })
     }
 
     /// Checks the accounts that the shards have at the end.
     pub(super) fn check_end(&self, accounts: &BTreeMap<Part, AccountInfo>) -> Result<(), Broken> {
-        for part in accounts.keys().chain(self.0.keys()) {
-            let last = self.0.get(part).and_then(|states| states.last());
-            let (found, expected) =
-                (accounts.get(part), last.map(|last| last.info.clone()).or(at_first(&part.1)));
+        for part in accounts.keys().chain(self.parts.keys()) {
+            let last = self.parts.get(part).and_then(|states| states.last());
+            let found = accounts.get(part);
+            let mut expected = last.map(|last| last.info.clone()).or(at_first(&part.1));
+            if let Some(world) = expected.as_mut().filter(|_| part.1.is_world()) {
+                world.balance = self.worlds.get(part).copied().unwrap_or_default();
+            }
             ensure!(found == expected.as_ref(), "L2", "{part:?} ends as {found:?} instead of {expected:?}");
         }
         let mut sums: BTreeMap<&str, i128> = BTreeMap::new();
@@ -78,7 +98,7 @@ impl States {
         is_needed: impl Fn(u64, Stamp) -> bool,
         end: u64,
     ) -> Vec<Option<AccountInfo>> {
-        let states = self.0.get(part).map_or(&[][..], Vec::as_slice);
+        let states = self.parts.get(part).map_or(&[][..], Vec::as_slice);
         let first = states.iter().rposition(|after| is_needed(after.moment, after.stamp));
         let reached = states[first.unwrap_or(0)..].iter().take_while(|after| after.moment <= end);
         let before = first.is_none().then(|| at_first(&part.1));
@@ -87,6 +107,6 @@ impl States {
 
     /// The parts of `world` through which money has passed.
     pub(super) fn parts_of<'a>(&'a self, world: &'a Account) -> impl Iterator<Item = &'a Part> {
-        self.0.keys().filter(move |(_, account)| account == world)
+        self.parts.keys().filter(move |(_, account)| account == world)
     }
 }
