@@ -42,7 +42,7 @@ mod varint;
 
 pub(crate) use apply::check_form;
 pub use apply::{Bank, Committed, Effects};
-pub(crate) use apply::{NewerRules, NumbersUsedUp, StoppedShards, begin_anew, begin_mended, validate};
+pub(crate) use apply::{CannotBegin, NewerRules, StoppedShards, begin_anew, begin_mended, validate};
 pub(crate) use expired_sessions::Span;
 pub use fingerprint::Fingerprint;
 pub(crate) use image::ImageError;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::copies::Extent;
 use super::stored::{Inventory, StoredFile};
 use crate::bank::command::{self, Command};
-use crate::bank::{Anchor, Bank, Lock, Rows};
+use crate::bank::{Anchor, Bank, Lock, Rows, SplitStatus};
 use crate::ledger::Account;
 use crate::shard::{Piece, Shard};
 use crate::types::{Slot, Value};
@@ -46,6 +46,8 @@ pub enum AuditAnswer {
     /// The [requests](command::LedgerEntry::identity) on which the shard has an undecided YES, or
     /// may have one in a slot that this server has not applied.
     Votes(Vec<u128>),
+    /// The counted clusters and the cuts, if the shard counts an added cluster or is one.
+    Growth(Box<SplitStatus>),
 }
 
 /// The pages of one state.
@@ -60,6 +62,7 @@ pub(crate) struct Disclosure {
     locks: Vec<Lock>,
     /// The values that the server has accepted behind its state.
     unapplied: Vec<Value>,
+    growth: Option<Box<SplitStatus>>,
 }
 
 impl Disclosure {
@@ -81,12 +84,14 @@ impl Disclosure {
             .filter(|lock| lock.ledger().is_some())
             .cloned()
             .collect();
-        Disclosure { head, settled, rows, tail: Vec::new(), locks, unapplied: Vec::new() }
+        let growth =
+            (ledger.added_clusters() > 0 || !ledger.has_buckets()).then(|| ledger.split_status().into());
+        Disclosure { head, settled, rows, growth, tail: Vec::new(), locks, unapplied: Vec::new() }
     }
 
     /// Leaves out the pages that auditors of release 0.3.0 cannot decode.
     pub(crate) fn without_votes(self) -> Disclosure {
-        Disclosure { locks: Vec::new(), unapplied: Vec::new(), ..self }
+        Disclosure { locks: Vec::new(), unapplied: Vec::new(), growth: None, ..self }
     }
 
     fn votes(&self) -> Vec<u128> {
@@ -110,7 +115,7 @@ impl Disclosure {
     pub(crate) fn pages(self, disk: &impl Disk) -> io::Result<Pages> {
         let votes: Vec<_> =
             self.votes().chunks(PAGE_ITEMS).map(|page| AuditAnswer::Votes(page.to_vec())).collect();
-        let Disclosure { head, settled, rows, tail, .. } = self;
+        let Disclosure { head, settled, rows, tail, growth, .. } = self;
         let Inventory { files, rejected } = match Inventory::of(disk) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Inventory::default(),
             listed => listed?,
@@ -132,6 +137,11 @@ impl Disclosure {
         });
         let files: Vec<_> = files.chunks(PAGE_ITEMS).map(|page| AuditAnswer::Files(page.to_vec())).collect();
         let pages = once(AuditAnswer::Head(head, settled)).chain(balances).chain(pieces).chain(files);
-        Ok(Box::new(pages.chain(votes).chain([AuditAnswer::Rejected(rejected)])))
+        Ok(Box::new(
+            pages
+                .chain(votes)
+                .chain(growth.map(AuditAnswer::Growth))
+                .chain([AuditAnswer::Rejected(rejected)]),
+        ))
     }
 }

@@ -40,7 +40,7 @@ mod search;
 mod stamp;
 
 pub use account::{Account, AccountInfo, Direction, State};
-pub(crate) use account::{bucket_of, currency_of, home_of_name, is_world};
+pub(crate) use account::{bucket_of, currency_of, is_world};
 pub use amount::{Amount, Limit};
 #[doc(hidden)]
 pub use cursor::Bookmark;

@@ -53,7 +53,7 @@ pub use effects::{Committed, Effects};
 use guards::check_guards;
 use numbered::batches::Batch;
 use numbered::prefetch::KeyHashes;
-pub(crate) use restored::{NumbersUsedUp, begin_anew, begin_mended};
+pub(crate) use restored::{CannotBegin, begin_anew, begin_mended};
 pub(crate) use stopped::StoppedShards;
 
 /// One shard's accounts, locks, vote registers and sessions after a prefix of its log.

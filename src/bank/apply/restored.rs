@@ -12,6 +12,8 @@
 //! * Sessions that the copied bank opened after the copy count as expired in every shard.
 //! * All shards get one time beyond the clock and beyond their own times, so that no stamp of the
 //!   copied bank is issued again (L3). Their journals say so, and how far the copy reached (J5).
+//!
+//! A child without its cut loses its copy, which may have events that its parent lacks (G10).
 
 use super::{Bank, Effects, StoppedShards};
 use crate::bank::{Events, Sessions, Status};
@@ -32,18 +34,26 @@ const SINCE_THE_COPY: u64 = 1 << 32;
 /// copies.
 const BY_THE_CLOCK: u64 = 1 << 47;
 
-/// A shard cannot skip the session numbers of its copy.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}: too few session numbers are left for another bank")]
-pub(crate) struct NumbersUsedUp(ShardId);
+/// Why some shards cannot begin a bank.
+#[derive(PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum CannotBegin {
+    #[error("{0}: too few session numbers are left for another bank")]
+    NoNumbers(ShardId),
+    #[error("{0} belongs to the bank, but its state is missing; use another backup")]
+    Missing(ShardId),
+    #[error(
+        "{0} lacks a split in which it took part, so some accounts would have two owners or none (G10); use another backup"
+    )]
+    LacksCut(ShardId),
+}
 
 /// Turns all shards of a copy into the beginning of another bank. `seconds` is the present time
 /// since 1970. Returns the events that this adds to the journal of each shard.
 ///
 /// # Errors
 ///
-/// A shard has too few session numbers left.
-pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<Vec<Vec<u8>>, NumbersUsedUp> {
+/// A shard has too few session numbers left, is missing, or lacks its side of a cut.
+pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<Vec<Vec<u8>>, CannotBegin> {
     begin_mended(banks, seconds, |shards| shards.finish_doubts()).map(|(events, ())| events)
 }
 
@@ -52,18 +62,19 @@ pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<Vec<Vec<u8>
 ///
 /// # Errors
 ///
-/// A shard has too few session numbers left.
+/// A shard has too few session numbers left, is missing, or lacks its side of a cut.
 pub(crate) fn begin_mended<T>(
     banks: &mut [Bank],
     seconds: u64,
     mend: impl FnOnce(&mut StoppedShards<'_>) -> T,
-) -> Result<(Vec<Vec<u8>>, T), NumbersUsedUp> {
+) -> Result<(Vec<Vec<u8>>, T), CannotBegin> {
+    align_clusters(banks)?;
     for bank in banks.iter_mut() {
         let by_the_clock = seconds.saturating_mul(IN_A_SECOND).min(BY_THE_CLOCK);
         let copied = bank.sessions.next_number();
         let next = if by_the_clock > copied { by_the_clock } else { copied + SINCE_THE_COPY };
         if next + SINCE_THE_COPY > Session::MAX_NUMBER {
-            return Err(NumbersUsedUp(bank.shard));
+            return Err(CannotBegin::NoNumbers(bank.shard));
         }
         bank.sessions.skip_to(next);
         if bank.applied == Slot::ZERO {
@@ -72,7 +83,8 @@ pub(crate) fn begin_mended<T>(
         }
     }
     let mut events = vec![Vec::new(); banks.len()];
-    let settled = banks.iter().map(|bank| bank.ledger.all_settled()).min().unwrap_or_default();
+    let owners = banks.iter().filter(|bank| bank.ledger.has_buckets());
+    let settled = owners.map(|bank| bank.ledger.all_settled()).min().unwrap_or_default();
     let mended = mend(&mut StoppedShards { banks, events: &mut events });
     raise_times(banks, seconds, settled, &mut events);
     let issuers: Vec<Sessions> = banks.iter().map(|bank| bank.sessions.clone()).collect();
@@ -87,6 +99,29 @@ pub(crate) fn begin_mended<T>(
         }
     }
     Ok((events, mended))
+}
+
+/// Empties the ledgers of the shards without buckets, and lets all count the same clusters (G10).
+fn align_clusters(banks: &mut [Bank]) -> Result<(), CannotBegin> {
+    let counted = banks.iter().map(|bank| bank.ledger.counted_clusters()).max().unwrap_or_default();
+    if banks.iter().any(|bank| bank.ledger.added_clusters() > 0) && banks.len() < usize::from(counted) {
+        return Err(CannotBegin::Missing(ShardId(counted)));
+    }
+    for cut in banks.iter().filter(|bank| bank.ledger.has_buckets()).flat_map(|bank| bank.ledger.map().cuts())
+    {
+        let lacks_cut = |side: &ShardId| !banks[side.index()].ledger.map().cuts().contains(cut);
+        if let Some(side) = [cut.parent, cut.child].into_iter().find(lacks_cut) {
+            return Err(CannotBegin::LacksCut(side));
+        }
+    }
+    // Only the last counted cluster can get buckets, and only after all earlier ones.
+    let last_owner = banks.iter().filter_map(|bank| bank.ledger.map().owners().last()).max();
+    let counted = last_owner.map_or(counted, |last| counted.min(last.0 + 1));
+    for bank in banks {
+        bank.drop_copy();
+        bank.ledger.set_counted_clusters(counted);
+    }
+    Ok(())
 }
 
 /// Sets the time of all shards, and says in their journals that those of the copy were `settled` up
@@ -282,7 +317,7 @@ mod tests {
         assert_eq!(first[0].sessions.next_number(), before + 10_000 * SINCE_THE_COPY);
         begin_anew(&mut first, u64::MAX).expect("half of them are left");
         let why = (0..).find_map(|_| begin_anew(&mut first, 0).err());
-        assert!(why.is_some_and(|why| why.0 == BOTH[0]) && first[0].sessions.next_number() < 1 << 48);
+        assert!(why == Some(CannotBegin::NoNumbers(BOTH[0])) && first[0].sessions.next_number() < 1 << 48);
     }
 
     /// D2 was copied before it heard that a session of D1 had expired, and D1 after that.

@@ -1,9 +1,11 @@
 //! Changes all shards of a bank that does not run, for `bank restore` and `bank recover`.
 
+use std::collections::HashSet;
+
 use super::{Bank, Effects};
 use crate::bank::command::{self, LedgerEntry, Range};
 use crate::bank::locks::Lock;
-use crate::bank::{BlockResult, Events, Fingerprint, Ledger, Note, Status, Unadoptable};
+use crate::bank::{BlockResult, CopyFault, Event, Events, Fingerprint, Ledger, Note, Status, Unadoptable};
 use crate::config::Rules;
 use crate::ledger::{Account, Stamp};
 use crate::types::records::Records;
@@ -37,13 +39,17 @@ impl StoppedShards<'_> {
         type Doubt = (TxnId, Vec<ShardId>, Option<Fingerprint>);
         let doubt = |(id, lock): (TxnId, &Lock)| (id, lock.participants().to_vec(), lock.name());
         let in_doubt: Vec<Doubt> = self.banks.iter().flat_map(|bank| bank.locks.iter().map(doubt)).collect();
-        for (id, participants, name) in in_doubt {
+        for (id, mut participants, name) in in_doubt {
+            // A cluster that nobody counts has no accounts, and so has not voted YES.
+            let required = participants.len();
+            participants.retain(|shard| shard.index() < self.banks.len());
             let fence = |out: &mut Vec<u8>| match name {
                 Some(name) => command::with_client_id::put_fence(out, Range::one(id), &[name]),
                 None => command::put_fence(out, Range::one(id)),
             };
             let votes: Vec<_> = participants.iter().map(|shard| self.apply(*shard, fence)).collect();
-            let commits = votes.iter().all(|vote| vote.has(Status::Yes) || vote.has(Status::YesCommitted));
+            let commits = votes.len() == required
+                && votes.iter().all(|vote| vote.has(Status::Yes) || vote.has(Status::YesCommitted));
             let stamp = votes.iter().flat_map(BlockResult::notes).flatten().filter_map(Note::stamp).max();
             for shard in participants {
                 self.apply(shard, |out| put_outcome(out, id, name, commits, stamp));
@@ -74,7 +80,7 @@ impl StoppedShards<'_> {
         let accounts = self.banks.iter().map(Bank::total_accounts).max().unwrap_or_default();
         let mut users = Records::default();
         self.banks.iter().for_each(|bank| _ = users.merge(bank.users.records()));
-        for shard in self.banks[0].topology.roster().shards() {
+        for shard in (1..=self.banks.len() as u16).map(ShardId) {
             if self.banks[shard.index()].rules.level < rules.level {
                 self.apply(shard, |out| command::put_level(out, rules, env!("CARGO_PKG_VERSION")));
             }
@@ -144,6 +150,54 @@ impl StoppedShards<'_> {
         let result = change(&mut self.banks[shard.index()].ledger, &mut events);
         self.events[shard.index()].extend_from_slice(events.bytes());
         result
+    }
+}
+
+impl Bank {
+    /// Empties the ledger of a shard that has no buckets.
+    pub(crate) fn drop_copy(&mut self) {
+        if !self.ledger.has_buckets() {
+            let counted = self.ledger.counted_clusters();
+            self.ledger = Ledger::new(self.topology.placement(), self.shard);
+            self.ledger.set_counted_clusters(counted);
+        }
+    }
+
+    /// Applies events that this shard has lost and a relative has kept (G10). Only the last one may be a cut.
+    /// `bucket` is the shard's first one, and the relative has left the keys before `forgotten` to its index.
+    pub(in crate::bank) fn extend(
+        &mut self,
+        events: &[u8],
+        bucket: u16,
+        forgotten: u64,
+    ) -> Result<(), CopyFault> {
+        // The events have the effects of these locks, and R2 commits those of other shards.
+        for id in self.locks_ended_by(events) {
+            let mut abort = Vec::new();
+            put_outcome(&mut abort, id, None, false, None);
+            self.apply(self.applied.next(), &Value(abort.into()), &mut Effects::default());
+        }
+        self.ledger.extend(events, bucket)?;
+        self.ledger.forget_keys(forgotten);
+        Ok(())
+    }
+
+    /// The locks of named accounts that had ended by the last of these events, or could no longer commit.
+    fn locks_ended_by(&self, events: &[u8]) -> Vec<TxnId> {
+        let mut locks = self.locks.iter().filter_map(|(id, lock)| Some((id, lock.ledger()?))).peekable();
+        if locks.peek().is_none() {
+            return Vec::new();
+        }
+        let settled = Event::all(events).map(|event| event.shard_settled).max().unwrap_or_default();
+        let used_keys: HashSet<_> = Event::all(events)
+            .filter_map(|event| event.entry)
+            .map(|entry| (entry.account, entry.key))
+            .collect();
+        let ended = locks.filter(|(_, lock)| {
+            let is_used = used_keys.contains(&(lock.entry().account, lock.entry().key));
+            is_used || lock.vote.nanos() <= settled
+        });
+        ended.map(|(id, _)| id).collect()
     }
 }
 

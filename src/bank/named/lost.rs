@@ -5,11 +5,12 @@
 use std::collections::BTreeMap;
 
 use super::accounts::Opening;
-use super::events::{Details, Events};
+use super::events::{Details, Event, Events};
 use super::keys::{KeyUse, LOST_HOLD, Purpose, contents_of, end_of, hash_key, short_hash};
 use super::plan::OwnKey;
+use super::replay::{CopyFault, Copying};
 use super::{Ledger, Leg, NamedReservation};
-use crate::bank::command::{self, LedgerEntry};
+use crate::bank::command::{self, LedgerEntry, Parent};
 use crate::ledger::{Account, Kind, Limit, Mention, Request, Stamp, State, is_world};
 use crate::types::Value;
 
@@ -31,7 +32,32 @@ fn encode(request: &Request, user: &[u8]) -> Vec<u8> {
 impl Ledger {
     /// Keeps the shard unsettled beyond its present time, or ends that. The lost sides lie there.
     pub(in crate::bank) fn await_lost(&mut self, awaits: bool) {
-        self.claims.lost_vote = awaits.then_some(self.time + 1);
+        self.claims.lost_vote = awaits.then_some(self.complete_until() + 1);
+    }
+
+    /// The time up to which the shard has the event or the lock of each of its transactions.
+    pub(in crate::bank) fn complete_until(&self) -> u64 {
+        self.claims.lost_vote.map_or(self.time, |vote| vote - 1)
+    }
+
+    /// Replays events of the owner of a bucket, of which only the last one may be a cut (G10).
+    pub(in crate::bank) fn extend(&mut self, events: &[u8], bucket: u16) -> Result<(), CopyFault> {
+        let Some(last) = Event::all(events).last() else { return Ok(()) };
+        if !self.has_buckets() {
+            // This shard takes the place of whichever cluster the cut names.
+            let token = last.cut_record().map_or(0, |record| record.token.get());
+            let parent = Parent {
+                shard: self.map().home(|| bucket),
+                first_bucket: bucket,
+                token,
+                position: 0,
+                checksum: 0,
+            };
+            self.growth.copying = Some(Copying::new(parent));
+        }
+        // The votes between these events are lost, so later sides may have earlier stamps.
+        self.claims.lost_vote = Some(self.complete_until().max(last.shard_settled) + 1);
+        self.replay(events, &mut Events::default())
     }
 
     fn is_home(&self, name: &[u8]) -> bool {

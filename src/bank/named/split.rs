@@ -105,6 +105,11 @@ impl Ledger {
         self.growth.clusters - self.map().founders()
     }
 
+    /// Sets that number for a new bank, in which it may be lower (G10).
+    pub(in crate::bank) fn set_counted_clusters(&mut self, clusters: u16) {
+        self.growth.clusters = clusters;
+    }
+
     pub fn copy_status(&self) -> Option<CopyStatus> {
         self.growth.copying.as_ref().map(|copying| copying.status(self.head))
     }

@@ -3,20 +3,23 @@
 //! `bank recover` and the simulator show a [`Reconciliation`] the last state, the journal and the
 //! log of each shard. `named` and `numbered` find the transactions that only some participants
 //! have, and complete or undo them (R2 to R4). The result begins like a restored bank (R1).
+//! Before all that, `relatives` gives both sides of each split their cut (G10).
 
 mod item;
 mod named;
 mod numbered;
+mod relatives;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bank::{self, Bank, Committed, Event, NumbersUsedUp, Status, StoppedShards};
+use crate::bank::{self, Bank, CannotBegin, Committed, Event, Status, StoppedShards};
 use crate::config::Topology;
 use crate::config::rules::RECOVERABLE;
 use crate::ledger::{Account, Stamp};
 use crate::types::{AccountId, ShardId, Value};
 
 pub(crate) use item::{Item, SETTLES, settling_advice};
+pub(crate) use relatives::{Extension, Journals, extend, extend_in_memory};
 
 /// The last state of a shard that is left.
 pub(crate) struct Survivor {
@@ -48,8 +51,21 @@ pub(crate) enum Irreconcilable {
     Diverged(ShardId, Stamp),
     #[error("{0} would have a balance beyond 64 bits without its lost transactions")]
     Overflow(Account),
+    /// The shard's journal is not the beginning of the donor's, or its time is beyond this one of the next event.
+    #[error("{shard} has run on without a split that the journal of {donor} has")]
+    Forked { shard: ShardId, donor: ShardId, time: u64 },
+    #[error("the journal of {donor} continues that of {shard}, but does not fit its accounts")]
+    Unreplayable { shard: ShardId, donor: ShardId },
+    #[error(
+        "the split into {0} contradicts another one, so a cluster has split again after it was started on old copies"
+    )]
+    RivalCuts(ShardId),
+    #[error("no source has the split into {child}, which came before that into {later}")]
+    LostCut { child: ShardId, later: ShardId },
+    #[error("{0}")]
+    Unreadable(String),
     #[error(transparent)]
-    Sessions(#[from] NumbersUsedUp),
+    CannotBegin(#[from] CannotBegin),
 }
 
 /// Collects the evidence for a recovery.
@@ -62,10 +78,11 @@ pub(crate) struct Reconciliation {
 }
 
 impl Reconciliation {
+    /// Takes the shards in order, after [`extend`].
     pub(crate) fn new(topology: Topology, survivors: Vec<Survivor>) -> Reconciliation {
         let (banks, are_whole): (Vec<_>, _) =
             survivors.into_iter().map(|shard| (shard.bank, shard.is_whole)).unzip();
-        let named = named::Evidence::new(topology.placement(), &banks);
+        let named = named::Evidence::new(topology.placement().founding_map(), &banks);
         Reconciliation {
             topology,
             banks,
@@ -149,14 +166,15 @@ fn check_currencies(banks: &[Bank]) -> Result<(), Irreconcilable> {
 fn doubts(are_whole: &[bool], banks: &[Bank]) -> Vec<Item> {
     let (mut items, mut seen) = (Vec::new(), BTreeSet::new());
     for (id, lock) in banks.iter().flat_map(|bank| bank.locks().iter()).filter(|(id, _)| seen.insert(*id)) {
-        let status = |shard: &ShardId| banks[shard.index()].sessions().status(id);
+        let status = |shard: &ShardId| banks.get(shard.index())?.sessions().status(id);
         let silent: Vec<_> = lock
             .participants()
             .iter()
             .filter(|shard| !matches!(status(shard), Some(Status::Yes | Status::YesCommitted)))
             .collect();
         let may_have_lost = |shard: &&ShardId| {
-            !are_whole[shard.index()] && matches!(status(shard), None | Some(Status::Expired))
+            are_whole.get(shard.index()) == Some(&false)
+                && matches!(status(shard), None | Some(Status::Expired))
         };
         if let Some(first) = silent.first().filter(|_| silent.iter().all(may_have_lost)) {
             let text = lock.ledger().map_or_else(

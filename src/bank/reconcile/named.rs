@@ -9,16 +9,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Irreconcilable, Item};
 use crate::bank::command::{self, LedgerEntry};
 use crate::bank::{Bank, Event, Status, StoppedShards, Unadoptable};
-use crate::config::Placement;
-use crate::ledger::{Account, Stamp, home_of_name};
+use crate::config::BucketMap;
+use crate::ledger::{Account, Stamp, bucket_of, is_world};
 use crate::types::{ShardId, TxnId, Value};
 
 /// Lost accounts are opened this long before the first lost transaction.
 const OPENING_LEAD_NANOS: u64 = 1_000_000_000;
 
-/// The shards of the accounts in the transfers of an entry. `world` has a part in each of them.
-fn homes<'a>(placement: &'a Placement, entry: &LedgerEntry<'a>) -> impl Iterator<Item = ShardId> + use<'a> {
-    entry.transfers().flat_map(|one| [one.from, one.to]).filter_map(|name| home_of_name(placement, name))
+/// The shards that had the accounts in the transfers of an entry at its stamp (G9). `world` has a part in each of them.
+fn homes<'a>(
+    map: &'a BucketMap,
+    stamp: Stamp,
+    entry: &LedgerEntry<'a>,
+) -> impl Iterator<Item = ShardId> + use<'a> {
+    let names = entry.transfers().flat_map(|one| [one.from, one.to]).filter(|name| !is_world(name));
+    names.map(move |name| map.home_at(stamp.nanos(), || bucket_of(name)))
 }
 
 fn decode(side: &Value) -> LedgerEntry<'_> {
@@ -37,7 +42,7 @@ type Sides = BTreeMap<ShardId, Value>;
 
 /// The transactions that some shard may lack.
 pub(super) struct Evidence {
-    placement: Placement,
+    map: BucketMap,
     /// The time of the last restore or recovery, with which all shards began.
     restored: u64,
     /// The locks of each [request](LedgerEntry::identity), with their votes.
@@ -66,24 +71,29 @@ impl Unfinished {
 }
 
 impl Evidence {
-    pub(super) fn new(placement: Placement, banks: &[Bank]) -> Evidence {
+    pub(super) fn new(mut map: BucketMap, banks: &[Bank]) -> Evidence {
+        banks.iter().for_each(|bank| _ = map.learn(bank.ledger().map().cuts()));
         let mut locks: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (shard, bank) in (1..).map(ShardId).zip(banks) {
             for (id, lock) in bank.locks().iter().filter_map(|(id, lock)| Some((id, lock.ledger()?))) {
                 locks.entry(lock.entry().identity()).or_default().push((shard, lock.vote, id));
             }
         }
-        Evidence { placement, restored: 0, locks, sides: BTreeMap::new() }
+        Evidence { map, restored: 0, locks, sides: BTreeMap::new() }
     }
 
     /// Looks at an event in the journal of a shard, and forgets its transaction once that is whole.
     pub(super) fn add(&mut self, shard: ShardId, event: &Event<'_>) {
+        // G9: a copied event counts in the journal of the shard that wrote it.
+        if self.map.cut_for(shard).is_some_and(|cut| event.shard_time <= cut.nanos) {
+            return;
+        }
         if event.details.backup.is_some() {
             self.restored = self.restored.max(event.stamp.nanos());
         }
         let Some(entry) = event.entry.filter(|entry| entry.kind.pays()) else { return };
         // Any shard may take part in a list of which this is only a part.
-        if homes(&self.placement, &entry).all(|home| home == shard) && entry.is_whole() {
+        if homes(&self.map, event.stamp, &entry).all(|home| home == shard) && entry.is_whole() {
             return;
         }
         let key = (event.stamp, entry.identity());
@@ -91,7 +101,7 @@ impl Evidence {
         sides.insert(shard, Value::from_slice(entry.bytes));
         let joined = join(&sides.values().map(decode).collect::<Vec<_>>());
         let joined = decode(&joined);
-        if homes(&self.placement, &joined).all(|home| sides.contains_key(&home)) && joined.is_whole() {
+        if homes(&self.map, event.stamp, &joined).all(|home| sides.contains_key(&home)) && joined.is_whole() {
             self.sides.remove(&key);
         }
     }
@@ -106,7 +116,8 @@ impl Evidence {
                 items.extend(txn.lacking.iter().map(|shard| Item::Unmatched(*shard, txn.describe())));
                 continue;
             }
-            let has_passed = |shard: &&ShardId| banks[shard.index()].ledger().time() >= stamp.nanos();
+            let has_passed =
+                |shard: &&ShardId| banks[shard.index()].ledger().complete_until() >= stamp.nanos();
             if let Some(shard) = txn.lacking.iter().find(has_passed) {
                 return Err(Irreconcilable::Diverged(*shard, stamp));
             }
@@ -142,10 +153,11 @@ impl Evidence {
         entries.extend(locks.iter().filter_map(|(shard, id)| lock_entry(shard, id)));
         let entry = join(&entries);
         let joined = decode(&entry);
-        let lacking: BTreeSet<ShardId> = homes(&self.placement, &joined)
+        let lacking: BTreeSet<ShardId> = homes(&self.map, stamp, &joined)
             .filter(|shard| lacks(shard) && !locks.contains_key(shard))
             .collect();
-        let blocked_in = home_of_name(&self.placement, joined.account).filter(|_| !joined.is_whole());
+        // A repetition goes to the present owner of the key.
+        let blocked_in = (!joined.is_whole()).then(|| self.map.home(|| bucket_of(joined.account)));
         Unfinished { stamp, entry, locks, lacking, blocked_in }
     }
 }

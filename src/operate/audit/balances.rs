@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, HashMap};
 
 use crate::bank::Event;
-use crate::config::Placement;
-use crate::ledger::{Account, EntryKind, bucket_of, is_world};
+use crate::config::{BucketMap, Cut};
+use crate::ledger::{Account, EntryKind, Stamp, bucket_of, is_world};
 use crate::types::ShardId;
 
-/// The shard that has the account `name` in a transfer with `other`.
-pub(super) fn home(placement: &Placement, name: &[u8], other: &[u8]) -> ShardId {
-    placement.home_of_bucket(|| bucket_of(if is_world(name) { other } else { name }))
+/// The shard that has the account `name` in a transfer with `other` at this stamp (G9).
+pub(super) fn home(map: &BucketMap, stamp: Stamp, name: &[u8], other: &[u8]) -> ShardId {
+    map.home_at(stamp.nanos(), || bucket_of(if is_world(name) { other } else { name }))
 }
 
 fn text(name: &[u8]) -> std::borrow::Cow<'_, str> {
@@ -26,7 +26,7 @@ pub(super) struct Balances {
 }
 
 impl Balances {
-    /// The number of accounts that were opened.
+    /// The number of accounts that were opened, and have not gone to another shard.
     pub(super) fn opened(&self) -> u64 {
         self.opened
     }
@@ -41,13 +41,21 @@ impl Balances {
         is_new
     }
 
+    /// Continues as one side of a cut. The rows of the other side stay as they are (G5, G8).
+    pub(super) fn divide(&mut self, cut: Cut, side: ShardId, map: &BucketMap) {
+        let kept = map.buckets_at(cut.nanos.saturating_add(1), side);
+        self.opened = 0;
+        for (name, position) in &self.positions {
+            if !is_world(name) {
+                self.opened += u64::from(kept.contains(bucket_of(name)));
+            } else if side == cut.child {
+                self.balances[*position as usize] = 0;
+            }
+        }
+    }
+
     /// Carries an event out, and says how its lines differ from the result.
-    pub(super) fn apply(
-        &mut self,
-        shard: ShardId,
-        placement: &Placement,
-        event: &Event<'_>,
-    ) -> Option<String> {
+    pub(super) fn apply(&mut self, shard: ShardId, map: &BucketMap, event: &Event<'_>) -> Option<String> {
         let (entry, mut problem) = (event.entry?, None);
         if event.kind() == EntryKind::Open {
             self.open(Account::from_bytes(entry.account).ok()?.world().as_bytes());
@@ -56,10 +64,13 @@ impl Balances {
                 return Some(format!("{} is opened a second time", text(entry.account)));
             }
         }
+        if !entry.kind.pays() && home(map, event.stamp, entry.account, entry.account) != shard {
+            problem = Some(format!("{} belongs to another shard", text(entry.account)));
+        }
         let mut changes: BTreeMap<&[u8], i128> = BTreeMap::new();
         for one in entry.transfers().filter(|_| entry.kind.pays()) {
             for (name, other, sign) in [(one.from, one.to, -1), (one.to, one.from, 1)] {
-                if home(placement, name, other) == shard {
+                if home(map, event.stamp, name, other) == shard {
                     *changes.entry(name).or_default() += sign * i128::from(one.amount);
                 }
             }

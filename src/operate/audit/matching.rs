@@ -16,7 +16,7 @@ use super::walk::Walk;
 use crate::bank::Event;
 use crate::bank::command::{self, LedgerEntry};
 use crate::bank::reconcile::{SETTLES, settling_advice};
-use crate::config::Placement;
+use crate::config::BucketMap;
 use crate::ledger::{NamedTransfer, Request, Stamp};
 use crate::types::ShardId;
 
@@ -60,12 +60,14 @@ impl Incomplete {
 }
 
 pub(super) struct Matching {
-    placement: Placement,
+    map: BucketMap,
     incomplete: BTreeMap<Stamp, Incomplete>,
     /// The stamps that each restore or recovery may have lost.
     gaps: Vec<Range<Stamp>>,
     /// The stamps of partial transactions, each with that of one that settles it.
     settling: BTreeSet<(Stamp, Stamp)>,
+    /// The transactions in which the shard of their stamp takes no part.
+    without_issuer: Vec<Spot>,
 }
 
 /// The transactions that are not whole, and no difference either.
@@ -76,8 +78,14 @@ pub(super) struct Unmatched {
 }
 
 impl Matching {
-    pub(super) fn new(placement: Placement) -> Matching {
-        Matching { placement, incomplete: BTreeMap::new(), gaps: Vec::new(), settling: BTreeSet::new() }
+    pub(super) fn new(map: BucketMap) -> Matching {
+        Matching {
+            map,
+            without_issuer: Vec::new(),
+            incomplete: BTreeMap::new(),
+            gaps: Vec::new(),
+            settling: BTreeSet::new(),
+        }
     }
 
     /// Adds one side of a transaction, and says how it contradicts the others.
@@ -104,7 +112,10 @@ impl Matching {
         };
         known.sides.push(spot);
         for (one, transfer) in entry.transfers().zip(transfers) {
-            let homes = [home(&self.placement, one.from, one.to), home(&self.placement, one.to, one.from)];
+            let homes = [
+                home(&self.map, spot.stamp, one.from, one.to),
+                home(&self.map, spot.stamp, one.to, one.from),
+            ];
             let (other, awaited) =
                 known.transfers.entry(one.place).or_insert_with(|| (transfer.clone(), homes.map(Some)));
             agrees &= *other == transfer;
@@ -123,12 +134,24 @@ impl Matching {
         // This makes a stamp unique in the bank if it is unique in the journal of its shard (L3).
         let issuer = spot.stamp.shard();
         let has_issuer = self.incomplete.remove(&spot.stamp).is_some_and(|whole| whole.has_side(issuer));
-        (!has_issuer).then(|| format!("the stamp is one of {issuer}, which takes no part in the transaction"))
+        self.without_issuer.extend((!has_issuer).then_some(spot));
+        None
     }
 
     /// Reports the sides and transfers that can no longer come.
     pub(super) fn finish(self, walks: &[Walk], differences: &mut Differences) -> Unmatched {
         let mut unmatched = Unmatched::default();
+        for spot in &self.without_issuer {
+            // G10: a recovery may have given the issuer's side to its parent or its child.
+            let issuer = spot.stamp.shard();
+            let has_relatives =
+                issuer.0 > self.map.founders() || self.map.cuts().iter().any(|cut| cut.parent == issuer);
+            if !(has_relatives && self.gaps.iter().any(|gap| gap.contains(&spot.stamp))) {
+                differences.add(spot.differs(format!(
+                    "the stamp is one of {issuer}, which takes no part in the transaction"
+                )));
+            }
+        }
         for (stamp, known) in self.incomplete.into_iter().filter(|(_, known)| !known.is_reported) {
             let have_voted =
                 known.sides.iter().any(|side| walks[side.shard.index()].precedes_audit(side.position));

@@ -6,6 +6,7 @@
 //! | `walk` | verifies the hashes of one shard, and compares its copies byte by byte |
 //! | `balances` | computes every balance anew from the transfers |
 //! | `matching` | joins the sides of each transaction |
+//! | `cuts` | compares both sides of each split |
 //! | `unique` | looks for stamps and keys that come twice |
 //! | `proof`, `report` | the hashes that an auditor keeps, and the output |
 //!
@@ -13,12 +14,13 @@
 //! file of each shard, and only those transactions of which it has not met all sides yet.
 
 mod balances;
+mod cuts;
 mod matching;
 mod proof;
 mod report;
 mod sources;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 mod unique;
 mod walk;
 
@@ -26,10 +28,11 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::path::PathBuf;
 
-use crate::config::Topology;
 use crate::config::limits::JOURNAL_FILE_BYTES;
 use crate::exit::{CommandError, Exit, deliver};
 use crate::print::progress;
+use crate::types::ShardId;
+use cuts::Cuts;
 use matching::{Matching, Unmatched};
 use proof::Proof;
 use report::{Differences, Report};
@@ -61,8 +64,10 @@ pub enum Subject {
 /// The audit cannot begin.
 pub fn audit(args: &AuditArgs) -> Result<Exit, CommandError> {
     let proofs: Vec<_> = args.since.iter().map(|since| Proof::read(since)).collect::<Result<_, _>>()?;
-    let (proofs, sources) = (proofs.concat(), Sources::of(&args.subject)?);
-    if let Some(proof) = proofs.iter().find(|proof| !sources.topology.roster().has_shard(proof.shard)) {
+    let (proofs, sources) = (proofs.concat(), Sources::around_cuts(|| Sources::of(&args.subject))?);
+    if let Some(proof) =
+        proofs.iter().find(|proof| !(1..=sources.shards.len()).contains(&proof.shard.0.into()))
+    {
         let shard = proof.shard;
         return Err(CommandError::usage(format!(
             "--since names {shard}, which this bank lacks; use its own hashes"
@@ -76,25 +81,21 @@ pub fn audit(args: &AuditArgs) -> Result<Exit, CommandError> {
 /// The differences that an audit finds in stopped shards with these whole journals.
 #[cfg(test)]
 pub(crate) fn differences_in(
-    topology: Topology,
+    topology: crate::config::Topology,
     banks: &[crate::bank::Bank],
     journals: &[Vec<u8>],
 ) -> Vec<String> {
-    let mut sources = Sources::new(topology);
-    for ((bank, journal), shard) in banks.iter().zip(journals).zip(&mut sources.shards) {
-        let state = crate::journal::Disclosure::of_bank(bank);
-        let mut source =
-            sources::Source::on_disk("S".into(), state, crate::wal::MemDisk::new()).expect("a disk");
-        let (end, bytes) = (bank.ledger().head(), crate::types::Value::from_slice(journal));
-        source.copy.tail.push(crate::shard::Piece { start: Default::default(), end, bytes });
-        shard.push(source);
-    }
-    examine(sources, &[]).differences.listed().iter().map(ToString::to_string).collect()
+    examine(tests::stopped(topology, banks, journals), &[])
+        .differences
+        .listed()
+        .iter()
+        .map(ToString::to_string)
+        .collect()
 }
 
 /// The checks to which all shards contribute.
 struct Books {
-    topology: Topology,
+    cuts: Cuts,
     matching: Matching,
     keys: Keys,
     differences: Differences,
@@ -102,12 +103,15 @@ struct Books {
     has_gap: bool,
 }
 
-fn examine(Sources { topology, shards, differences }: Sources, proofs: &[Proof]) -> Report {
-    let (matching, keys) = (Matching::new(topology.placement()), Keys::default());
-    let mut books =
-        Books { topology, matching, keys, differences, has_gap: shards.iter().any(Vec::is_empty) };
+fn examine(sources: Sources, proofs: &[Proof]) -> Report {
+    let cuts = Cuts::of(&sources);
+    let one_sided = cuts.one_sided(&sources);
+    let Sources { shards, mut differences, .. } = sources;
+    one_sided.into_iter().for_each(|difference| differences.add(difference));
+    let (matching, keys) = (Matching::new(cuts.map.clone()), Keys::default());
+    let mut books = Books { cuts, matching, keys, differences, has_gap: shards.iter().any(Vec::is_empty) };
     let walks =
-        topology.roster().shards().zip(shards).map(|(shard, sources)| Walk::new(shard, sources, proofs));
+        (1..).map(ShardId).zip(shards).map(|(shard, sources)| Walk::new(shard, sources, proofs, &books.cuts));
     let mut walks: Vec<Walk> = walks.collect();
     // Each journal is read backwards, and then forwards.
     let bytes = 2 * walks.iter().map(|walk| walk.head().position).sum::<u64>();

@@ -125,6 +125,8 @@ impl Differences {
 
 pub(super) struct ShardSummary {
     pub proof: Proof,
+    /// Whether the shard was added, and has no buckets yet.
+    pub is_idle: bool,
     pub events: u64,
     pub accounts: u64,
     /// The servers or directories that were read.
@@ -147,16 +149,19 @@ pub(super) struct Report {
 impl Report {
     /// The shards whose journal has a known end.
     fn audited(&self) -> impl Iterator<Item = &ShardSummary> {
-        self.shards.iter().filter(|shard| !shard.copies.is_empty())
+        self.shards.iter().filter(|shard| !shard.copies.is_empty() && !shard.is_idle)
     }
 
     pub(super) fn to_text(&self) -> String {
         let Differences { listed, count: differences } = &self.differences;
         let mut lines: Vec<String> = listed.iter().map(Difference::to_string).collect();
-        for ShardSummary { proof, events, accounts, copies } in self.audited() {
+        for ShardSummary { proof, events, accounts, copies, .. } in self.audited() {
             let (events, accounts) = (count(*events, "event"), count(*accounts, "account"));
             let (shard, bytes) = (proof.shard, count(proof.anchor.position, "byte"));
             lines.push(format!("{shard}: {events} in {bytes}, {accounts}; read from {}", joined(copies)));
+        }
+        for idle in self.shards.iter().filter(|shard| shard.is_idle && !shard.copies.is_empty()) {
+            lines.push(format!("{}: no accounts and no hash until its split has ended", idle.proof.shard));
         }
         if self.in_doubt > 0 {
             lines.push(format!("{} had not reached all shards yet", count(self.in_doubt, "transaction")));
@@ -184,7 +189,7 @@ impl Report {
     }
 
     pub(super) fn to_json(&self) -> Value {
-        let shard = |ShardSummary { proof, events, accounts, copies }: &ShardSummary| {
+        let shard = |ShardSummary { proof, events, accounts, copies, .. }: &ShardSummary| {
             json!({
                 "shard": proof.shard.to_string(),
                 "bytes": proof.anchor.position,

@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::Subject;
+use super::cuts::Cuts;
 use super::report::{Difference, Differences};
 use crate::admin::command::{AdminCommand, Report, SLOTS_VERSION};
 use crate::admin::connection::{AdminConnection, AskError};
 use crate::admin::status::Status;
-use crate::bank::Anchor;
-use crate::config::Topology;
+use crate::bank::{Anchor, SplitStatus};
 use crate::config::rules::LEDGER;
+use crate::config::{Cut, Topology};
 use crate::exit::{CommandError, ResultExt};
 use crate::health::poll::ask_all;
 use crate::journal::{AuditAnswer, AuditQuestion, Disclosure, JournalCopy};
@@ -28,6 +29,9 @@ use crate::wal::{Disk, FileDisk, read_identity};
 /// How long a server may take for one answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// How often the states are taken if a split falls between them.
+const ATTEMPTS: usize = 2;
+
 /// The facts that the state of one server claims.
 #[derive(Default)]
 pub(super) struct Claim {
@@ -42,6 +46,19 @@ pub(super) struct Claim {
     /// The length of the journal before the audit took any state, if the server may be running. All
     /// participants had voted on the transactions up to there.
     pub earlier_length: Option<u64>,
+    /// See [`AuditAnswer::Growth`].
+    pub growth: Option<Box<SplitStatus>>,
+}
+
+impl Claim {
+    pub(super) fn cuts(&self) -> &[Cut] {
+        self.growth.as_ref().map_or(&[], |growth| growth.map.cuts())
+    }
+
+    /// Whether the shard is a child on its way to its cut.
+    pub(super) fn is_copying(&self) -> bool {
+        self.growth.as_ref().and_then(|growth| growth.copy).is_some_and(|copy| copy.fault.is_none())
+    }
 }
 
 pub(super) struct Source {
@@ -61,6 +78,7 @@ impl Source {
             AuditAnswer::Files(files) => copy.inventory.files.extend(files),
             AuditAnswer::Rejected(names) => copy.inventory.rejected.extend(names),
             AuditAnswer::Votes(votes) => claim.votes.extend(votes),
+            AuditAnswer::Growth(growth) => claim.growth = Some(growth),
             AuditAnswer::End | AuditAnswer::Bytes(_) => {}
         }
     }
@@ -112,7 +130,7 @@ fn is_backup(dir: &Path) -> CommandError {
 /// Everything that an audit reads.
 pub(super) struct Sources {
     pub topology: Topology,
-    /// The sources of each shard, in order.
+    /// The sources of each counted shard, in order.
     pub shards: Vec<Vec<Source>>,
     /// The servers that cannot be audited.
     pub differences: Differences,
@@ -122,6 +140,19 @@ impl Sources {
     pub(super) fn new(topology: Topology) -> Sources {
         let shards = topology.roster().shards().map(|_| Vec::new()).collect();
         Sources { topology, shards, differences: Differences::default() }
+    }
+
+    /// Takes the states again if a parent's are from before its cut, and its child's from after it.
+    pub(super) fn around_cuts(
+        mut take: impl FnMut() -> Result<Sources, CommandError>,
+    ) -> Result<Sources, CommandError> {
+        for _ in 1..ATTEMPTS {
+            let sources = take()?;
+            if Cuts::of(&sources).one_sided(&sources).is_empty() {
+                return Ok(sources);
+            }
+        }
+        take()
     }
 
     pub(super) fn of(subject: &Subject) -> Result<Sources, CommandError> {
@@ -149,25 +180,46 @@ impl Sources {
         }
     }
 
-    fn add(&mut self, shard: ShardId, name: &str, source: io::Result<Source>) {
-        match source {
-            Ok(source) => self.shards[shard.index()].push(source),
-            Err(e) => self.differences.add(Difference::new(shard, format!("not audited: {e}")).of(name)),
+    /// Sorts named sources by shard, and leaves out the clusters that no state counts (G2).
+    pub(super) fn counted(topology: Topology, found: Vec<(ShardId, String, io::Result<Source>)>) -> Sources {
+        let counts = found
+            .iter()
+            .filter_map(|(.., source)| Some(source.as_ref().ok()?.claim.growth.as_ref()?.clusters));
+        let roster = topology.roster().with_clusters(counts.max().unwrap_or_default());
+        let mut sources = Sources::new(topology);
+        sources.shards.resize_with(roster.clusters().into(), Vec::new);
+        for (shard, name, source) in found.into_iter().filter(|(shard, ..)| roster.has_shard(*shard)) {
+            match source {
+                Ok(source) => sources.shards[shard.index()].push(source),
+                Err(e) => {
+                    sources.differences.add(Difference::new(shard, format!("not audited: {e}")).of(&name))
+                }
+            }
         }
+        sources
     }
 
     fn of_servers(config: &Path) -> Result<Sources, CommandError> {
         let context = &configuration::load(config)?.context;
-        let (said, mut sources) = (ask_all(context), Sources::new(context.topology));
+        let said = ask_all(context);
         if said.values().all(|said| matches!(said, Err(AskError::Unreachable(_)))) {
             let advice = advise_start(context, config);
             return Err(CommandError::usage(format!("{advice}, or audit their directories with --dirs")));
         }
+        let mut found = Vec::new();
         for (server, status) in said {
             let source = status
                 .map_err(io::Error::other)
                 .and_then(|status| Source::of_server(context, server, &status));
-            sources.add(context.roster().shard_of(server), &server.to_string(), source);
+            found.push((context.roster().shard_of(server), server.to_string(), source));
+        }
+        let sources = Sources::counted(context.topology, found);
+        let counted = sources.shards.len();
+        if counted > context.roster().clusters().into() {
+            let problem = format!(
+                "the bank has a cluster C{counted}, which this file lacks; use the file of the servers"
+            );
+            return Err(CommandError::usage(problem).about(config.display()));
         }
         Ok(sources)
     }
@@ -178,11 +230,13 @@ impl Sources {
         let identities = dirs.iter().map(|dir| identify(dir).map_err(|e| e.what()).or_failure(dir.display()));
         let identities: Vec<_> = identities.collect::<Result<_, _>>()?;
         let first = *identities.first().ok_or_else(|| CommandError::usage("name a directory to audit"))?;
-        let mut sources = Sources::new(first.topology);
+        let roster = first.topology.roster();
+        let has_several_shards =
+            identities.iter().any(|other| !roster.same_cluster(first.server, other.server));
+        let mut found = Vec::new();
         let length =
             |dir: &PathBuf| look_at_server(dir).map_or(0, |shard| shard.bank().ledger().head().position);
-        let lengths: Vec<_> =
-            dirs.iter().map(|dir| (first.topology.clusters > 1).then(|| length(dir))).collect();
+        let lengths: Vec<_> = dirs.iter().map(|dir| has_several_shards.then(|| length(dir))).collect();
         for ((dir, identity), earlier_length) in dirs.iter().zip(identities).zip(lengths) {
             let name = dir.display().to_string();
             if (identity.cluster_id, identity.topology) != (first.cluster_id, first.topology) {
@@ -193,21 +247,21 @@ impl Sources {
             let mut source = state
                 .and_then(|shard| Source::on_disk(name.clone(), Disclosure::of(&shard), FileDisk::look(dir)));
             source.iter_mut().for_each(|source| source.claim.earlier_length = earlier_length);
-            sources.add(first.topology.roster().shard_of(identity.server), &name, source);
+            found.push((roster.shard_of(identity.server), name, source));
         }
-        Ok(sources)
+        Ok(Sources::counted(first.topology, found))
     }
 
     fn of_backup(backup: &Path) -> Result<Sources, CommandError> {
         find_manifest(backup)?;
         let Stored { topology, banks, .. } = read_backup(backup)?;
-        let mut sources = Sources::new(topology);
-        for (shard, bank) in topology.roster().shards().zip(banks) {
+        let mut found = Vec::new();
+        for (shard, bank) in (1..).map(ShardId).zip(banks) {
             let name = journal_dir(backup, shard).display().to_string();
             let source =
                 Source::on_disk(name.clone(), Disclosure::of_bank(&bank), journal_disk(backup, shard));
-            sources.add(shard, &name, source);
+            found.push((shard, name, source));
         }
-        Ok(sources)
+        Ok(Sources::counted(topology, found))
     }
 }

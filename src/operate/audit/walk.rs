@@ -7,11 +7,13 @@ use indicatif::ProgressBar;
 
 use super::Books;
 use super::balances::Balances;
+use super::cuts::Cuts;
 use super::proof::Proof;
 use super::report::{Difference, Differences, ShardSummary, Spot};
 use super::sources::{Claim, Source};
 use super::unique::Stamps;
 use crate::bank::{Anchor, Event};
+use crate::config::Cut;
 use crate::journal::{JournalCopy, Part, Stretch, trace};
 use crate::ledger::Stamp;
 use crate::types::ShardId;
@@ -21,6 +23,12 @@ const SECTOR_BYTES: u64 = 512;
 
 pub(super) struct Walk {
     shard: ShardId,
+    /// The shard that wrote the next event, which is an ancestor before the shard's own cut.
+    writer: ShardId,
+    /// Whether the shard has no buckets yet. A restore may drop its copy, so that gets no hash (G10).
+    is_idle: bool,
+    /// The cuts in the states that the walk has not reached yet.
+    cuts: BTreeSet<Cut>,
     copies: Vec<JournalCopy>,
     /// One for each copy.
     claims: Vec<Claim>,
@@ -30,6 +38,8 @@ pub(super) struct Walk {
     /// The events of the present part, and the number of their bytes that are checked.
     events: Vec<u8>,
     taken: usize,
+    /// The place before these events.
+    start: Anchor,
     /// The position of the next event, or `None` behind one that cannot be read.
     position: Option<u64>,
     /// The files that differ, by copy and position. `None` stands for all missing ones.
@@ -40,13 +50,26 @@ pub(super) struct Walk {
 }
 
 impl Walk {
-    pub(super) fn new(shard: ShardId, sources: Vec<Source>, proofs: &[Proof]) -> Walk {
+    pub(super) fn new(shard: ShardId, mut sources: Vec<Source>, proofs: &[Proof], all: &Cuts) -> Walk {
+        let mut cuts: BTreeSet<Cut> =
+            sources.iter().flat_map(|source| source.claim.cuts()).copied().collect();
+        let is_idle = shard.0 > all.map.founders() && cuts.iter().all(|cut| cut.child != shard);
+        if is_idle {
+            cuts.clear();
+            for Source { claim, .. } in &mut sources {
+                (claim.head, claim.balances) = Default::default();
+            }
+        }
         let (claims, copies) = sources.into_iter().map(|Source { claim, copy }| (claim, copy)).unzip();
         let own = proofs.iter().filter(|proof| proof.shard == shard && proof.anchor != Anchor::default());
         let (parts, events, named, balances, stamps) = Default::default();
         let proofs = own.map(|proof| proof.anchor).collect();
         Walk {
             shard,
+            writer: all.writer(shard, 0),
+            is_idle,
+            cuts,
+            start: Anchor::default(),
             copies,
             claims,
             proofs,
@@ -102,6 +125,7 @@ impl Walk {
             let events = self.read(part, &mut books.differences);
             books.has_gap |= events.len() as u64 != part.bytes();
             (self.events, self.taken) = (if self.position.is_some() { events } else { Vec::new() }, 0);
+            self.start = part.start;
             bar.inc(part.bytes());
         }
         let (shard, position) = (self.shard, self.position?);
@@ -111,14 +135,22 @@ impl Walk {
             return Some(0);
         };
         let spot = Spot { shard, position, stamp: event.stamp };
+        let end = position + event.bytes.len() as u64;
+        let is_copied = self.writer != shard;
         let problems = [
-            self.stamps.check(shard, &event),
-            self.balances.apply(shard, &books.topology.placement(), &event),
-            books.keys.check(&event),
-            if books.has_gap { None } else { books.matching.add(spot, &event) },
+            self.stamps.check(self.writer, &event),
+            self.balances.apply(self.writer, &books.cuts.map, &event),
+            if is_copied { None } else { books.keys.check(&event) },
+            if is_copied || books.has_gap { None } else { books.matching.add(spot, &event) },
+            event.cut().and_then(|cut| books.cuts.check(shard, cut, self.start.follow(&self.events, end))),
         ];
+        if let Some(cut) = event.cut() {
+            self.cuts.remove(&cut);
+            self.writer = books.cuts.writer(shard, cut.nanos);
+            self.balances.divide(cut, self.writer, &books.cuts.map);
+        }
         problems.into_iter().flatten().for_each(|problem| books.differences.add(spot.differs(problem)));
-        self.position = Some(position + event.bytes.len() as u64);
+        self.position = Some(end);
         self.taken += event.bytes.len();
         self.count += 1;
         Some(event.shard_time)
@@ -184,6 +216,12 @@ impl Walk {
             let problem = format!("the journal has {now} bytes, but had {before} at the earlier audit");
             differences.add(Difference::new(shard, problem));
         }
+        for cut in self.cuts.iter().filter(|_| self.position == Some(head.position)) {
+            differences.add(Difference::new(
+                shard,
+                format!("its state has a split into {}, which its journal lacks", cut.child),
+            ));
+        }
         for copy in &self.copies {
             if let Some(failure) = &copy.failure {
                 differences
@@ -199,6 +237,7 @@ impl Walk {
         let copies = self.copies.into_iter().map(|copy| copy.name).collect();
         ShardSummary {
             proof: Proof { shard, anchor: head },
+            is_idle: self.is_idle,
             events: self.count,
             accounts: self.balances.opened(),
             copies,

@@ -137,7 +137,7 @@ impl Verified {
     }
 
     /// Whether the journal begins with the one that ends at this place.
-    pub(super) fn continues(&mut self, place: Anchor) -> Result<bool, CommandError> {
+    pub(crate) fn continues(&mut self, place: Anchor) -> Result<bool, CommandError> {
         match self.parts.iter().copied().find(|part| place.position < part.end.position) {
             Some(part) => Ok(part.start.follow(&self.events(part)?, place.position) == place),
             None => Ok(place == self.head),

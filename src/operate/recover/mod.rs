@@ -7,6 +7,8 @@
 //! transactions that it shares with other shards. The old directories are only read.
 
 mod report;
+mod shorten;
+mod survivors;
 #[cfg(test)]
 mod tests;
 
@@ -14,7 +16,7 @@ use std::io::{self, BufRead};
 use std::path::PathBuf;
 
 use crate::bank::Bank;
-use crate::bank::reconcile::{Irreconcilable, Item, Reconciled, Reconciliation};
+use crate::bank::reconcile::{self, Item, Reconciled, Reconciliation};
 use crate::client::config_file;
 use crate::exit::{CommandError, Exit, ResultExt, deliver};
 use crate::health::poll::listens;
@@ -30,6 +32,8 @@ use crate::print::layout::joined;
 use crate::shard::Piece;
 use crate::types::{AccountId, ShardId};
 use crate::wal::{Disk, FileDisk, Identity};
+use shorten::shorten;
+use survivors::Survivors;
 
 /// The arguments of `bank recover`.
 pub struct RecoverArgs {
@@ -138,28 +142,31 @@ type FindJournal<'a> = &'a dyn Fn(ShardId, &Bank, Vec<Piece>) -> Result<Verified
 fn plan<D: Disk, F: Fn() -> D>(
     identity: &Identity,
     sources: &[Source<F>],
-    remains: &mut [Remains],
+    remains: &mut Vec<Remains>,
     journal: FindJournal<'_>,
     difference_to: &[AccountId],
 ) -> Result<Recovered, CommandError> {
-    let (mut survivors, mut journals) = (Vec::new(), Vec::new());
-    for shard in remains.iter_mut() {
-        let (survivor, events) = shard.state(identity)?;
-        let mut verified = journal(shard.shard(), &survivor.bank, events)?;
-        shard.compare_journal(&mut verified)?;
-        journals.push(verified);
-        survivors.push(survivor);
-    }
+    let mut survivors = Survivors::read(identity, remains, journal)?;
+    let extensions = match reconcile::extend(&mut survivors.states, &mut survivors.journals[..]) {
+        Ok(extensions) => extensions,
+        Err(why) => {
+            drop(survivors.states);
+            shorten(remains, survivors.journals, &[], &why)?;
+            return plan(identity, sources, remains, journal, difference_to);
+        }
+    };
+    let (survivors, mut journals) = survivors.extended(&extensions, remains, journal)?;
     let times: Vec<u64> = survivors.iter().map(|survivor| survivor.bank.ledger().time()).collect();
     let mut short_logs = Vec::new();
     let mut reconciliation = Reconciliation::new(identity.topology, survivors);
-    if identity.topology.clusters > 1 {
-        for shard in remains.iter() {
-            let id = shard.shard();
-            let first =
-                shard.list(sources, |values, committed| reconciliation.add_slots(id, values, committed));
-            short_logs.extend((first.0 > 1).then_some((id, first)));
-        }
+    // Only the founders have numbered accounts.
+    let founders = usize::from(identity.topology.clusters);
+    for shard in remains[..founders].iter().filter(|_| founders > 1) {
+        let id = shard.shard();
+        let first = shard.list(sources, |values, committed| reconciliation.add_slots(id, values, committed));
+        short_logs.extend((first.0 > 1).then_some((id, first)));
+    }
+    if journals.len() > 1 {
         Verified::read_together(&mut journals, |shard, events| reconciliation.add_events(shard, events))?;
     }
     if !reconciliation.uses_numbered_accounts() {
@@ -169,41 +176,24 @@ fn plan<D: Disk, F: Fn() -> D>(
         match reconciliation.finish(seconds_now(), difference_to) {
             Ok(reconciled) => reconciled,
             Err(why) => {
-                shorten(remains, &why)?;
-                drop(journals);
+                shorten(remains, journals, &extensions, &why)?;
                 return plan(identity, sources, remains, journal, difference_to);
             }
         };
     if surplus != 0 {
         return Err(unbalanced(surplus, &items));
     }
+    remains.truncate(banks.len());
     remains.iter_mut().zip(are_whole).for_each(|(shard, is_whole)| shard.is_whole = is_whole);
-    short_logs.retain(|(id, _)| remains.iter().any(|other| other.shard() != *id && !other.is_whole));
+    short_logs
+        .retain(|(id, _)| remains[..founders].iter().any(|other| other.shard() != *id && !other.is_whole));
     items.extend(short_logs.into_iter().map(|(id, first)| Item::Unchecked(id, first)));
     let summary = remains.iter().zip(times).map(|(shard, time)| report::describe(shard, time));
-    let summary = summary.chain(remains.iter().flat_map(report::warnings)).collect();
+    let summary = summary
+        .chain(remains.iter().flat_map(report::warnings))
+        .chain(report::splits(&extensions, &banks))
+        .collect();
     Ok(Recovered { banks, journals, events, summary, items })
-}
-
-/// Drops the slots that may keep the shards from fitting. The last votes of a lone disk go first,
-/// because they may be for values that were never decided.
-fn shorten(remains: &mut [Remains], why: &Irreconcilable) -> Result<(), CommandError> {
-    let (is_shorter, remedy) = match *why {
-        Irreconcilable::Diverged(shard, stamp) => {
-            let own = &mut remains[shard.index()];
-            let remedy = format!(
-                "its snapshot is too recent to go back, so instead of {}, name directories or a backup from before \
-                 {shard} was started on old copies",
-                own.source()
-            );
-            (own.drop_votes() || own.cut_before(stamp), remedy)
-        }
-        _ => (
-            remains.iter_mut().filter_map(|shard| shard.drop_votes().then_some(())).count() > 0,
-            "restore a backup".into(),
-        ),
-    };
-    if is_shorter { Ok(()) } else { Err(CommandError::failure(format!("{why}; {remedy}"))) }
 }
 
 /// The refusal of a bank whose numbered accounts have `surplus` units too many (B2).

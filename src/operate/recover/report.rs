@@ -3,11 +3,14 @@
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+use crate::bank::Bank;
+use crate::bank::reconcile::Extension;
 use crate::ledger::Stamp;
 use crate::node::event_loop::last_backup;
 use crate::operate::backup::GivenBackup;
 use crate::operate::backup::copy::remains::Remains;
 use crate::operate::backup::copy::slots;
+use crate::types::Slot;
 use crate::wal::FileDisk;
 
 /// Servers date a backup by their own clocks, in whole seconds.
@@ -17,6 +20,12 @@ const DATING_ERROR: Duration = Duration::from_secs(1);
 pub(super) fn describe(remains: &Remains, time: u64) -> String {
     let (shard, last) = (remains.shard(), remains.last());
     let servers = remains.source();
+    if last == Slot::ZERO {
+        return format!(
+            "{shard}: nothing is left; if it had accounts, its acknowledged transactions since the split are lost; \
+             name its directories or a backup, if there are any"
+        );
+    }
     if remains.is_whole {
         return format!("{shard}: whole up to slot {last}, from {servers}");
     }
@@ -39,11 +48,10 @@ pub(super) fn describe(remains: &Remains, time: u64) -> String {
 /// Names the slots of a shard that the recovery leaves out, or cannot verify.
 pub(super) fn warnings(remains: &Remains) -> impl Iterator<Item = String> + '_ {
     let shard = remains.shard();
-    let cut = remains.cut.map(|(last, stamp)| {
+    let cut = remains.cut.as_ref().map(|(last, reason)| {
         format!(
-            "cut back: {shard} has run on without its side of {stamp}, so it loses {}, with their acknowledged \
-             transactions",
-            slots(remains.last().next(), last)
+            "cut back: {shard} {reason}, so it loses {}, with their acknowledged transactions",
+            slots(remains.last().next(), *last)
         )
     });
     let differing = remains.differing.iter().map(move |other| {
@@ -61,6 +69,16 @@ pub(super) fn warnings(remains: &Remains) -> impl Iterator<Item = String> + '_ {
         )
     });
     cut.into_iter().chain(differing).chain(bridged)
+}
+
+/// Says what the recovery has made of splits that were unfinished or lost.
+pub(super) fn splits(extensions: &[Extension], banks: &[Bank]) -> Vec<String> {
+    let extended = extensions.iter().map(|Extension { shard, donor }| {
+        format!("extended: {shard} takes the events that it lacks from the journal of {donor}")
+    });
+    let idle = (1..).zip(banks).filter(|(_, bank)| !bank.ledger().has_buckets());
+    let idle = idle.map(|(number, _)| format!("not split: D{number} begins without accounts, because no source has a split into it; repeat `bank split`"));
+    extended.chain(idle).collect()
 }
 
 /// Names the last backup that these servers have heard of, if it is newer than all that were given.

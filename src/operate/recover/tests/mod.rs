@@ -1,5 +1,6 @@
 //! Random histories of three shards, whose logs are cut at random slots.
 
+mod cuts;
 mod sources;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,14 +52,9 @@ fn transfer(from: u64, to: u64, amount: i64) -> Transfer {
     Transfer { from: AccountId(from), to: AccountId(to), amount }
 }
 
-fn blank_disk(server: NodeId) -> (MemDisk, Wal<MemDisk>) {
-    let identity = Identity {
-        cluster_id: 7,
-        topology: TOPOLOGY,
-        server,
-        incarnation: server.0.into(),
-        origin: Origin::Founder,
-    };
+fn blank_disk(topology: Topology, server: NodeId) -> (MemDisk, Wal<MemDisk>) {
+    let identity =
+        Identity { cluster_id: 7, topology, server, incarnation: server.0.into(), origin: Origin::Founder };
     let disk = MemDisk::new();
     (disk.clone(), Wal::format(disk, identity, 1 << 17).expect("an empty disk"))
 }
@@ -194,7 +190,7 @@ impl History {
         for ((shard, log), length) in SHARDS.into_iter().zip(&self.logs).zip(lengths) {
             for server in TOPOLOGY.roster().servers_of(shard).take(if length.is_some() { 1 } else { 2 }) {
                 let kept = &log[..length.unwrap_or(log.len())];
-                let (disk, mut wal) = blank_disk(server);
+                let (disk, mut wal) = blank_disk(TOPOLOGY, server);
                 (1..).zip(kept).for_each(|(slot, value)| wal.append(&vote(slot, value)));
                 wal.append(&Record::Decided(Slot(kept.len() as u64 - 1)));
                 wal.commit().expect("space");

@@ -44,7 +44,7 @@ impl History {
     /// lists of committed transactions for some slots that have none.
     fn disk(&self, server: u16, has_snapshot: bool, listed: &[u64]) -> MemDisk {
         let shard = TOPOLOGY.roster().shard_of(NodeId(server));
-        let (disk, mut wal) = blank_disk(NodeId(server));
+        let (disk, mut wal) = blank_disk(TOPOLOGY, NodeId(server));
         for (slot, value) in (1..).zip(&self.logs[shard.index()]) {
             wal.append(&vote(slot, value));
             wal.append(&Record::Decided(Slot(slot)));

@@ -24,7 +24,8 @@ impl Remains {
         cluster: &mut Cluster<'_, D>,
         backups: &[GivenBackup],
     ) -> Result<(), CommandError> {
-        let mut backups: Vec<&GivenBackup> = backups.iter().collect();
+        let mut backups: Vec<&GivenBackup> =
+            backups.iter().filter(|backup| self.shard().index() < backup.banks.len()).collect();
         backups.sort_by_key(|backup| backup.banks[self.shard().index()].applied());
         backups.into_iter().try_for_each(|backup| self.consider(topology, cluster, backup))
     }

@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 use super::cluster::{Cluster, JournalEnd};
 use super::{ShardLog, Sorted, Source, check_origins, remembered, sort};
 use crate::bank::reconcile::Survivor;
-use crate::bank::{Bank, Committed, Effects, commit_list};
+use crate::bank::{Anchor, Bank, Committed, Effects, commit_list};
+use crate::config::Topology;
 use crate::exit::CommandError;
-use crate::ledger::Stamp;
 use crate::operate::backup::GivenBackup;
 use crate::print::layout::joined;
 use crate::shard::Piece;
@@ -38,11 +38,27 @@ pub(crate) struct Remains {
     journal_ends: Vec<JournalEnd>,
     /// The sources that differ from the log, but perhaps only by votes that were overruled.
     pub differing: BTreeSet<String>,
-    /// The last slot before the log was cut back, and the transaction that it lacked.
-    pub cut: Option<(Slot, Stamp)>,
+    /// The last slot before the log was cut back, and the reason.
+    pub cut: Option<(Slot, String)>,
 }
 
 impl Remains {
+    /// A shard of which nothing is left.
+    pub(crate) fn blank(topology: Topology, shard: ShardId) -> Remains {
+        Remains {
+            log: ShardLog::of(shard, Bank::new(topology, shard), Slot::ZERO),
+            servers: Vec::new(),
+            backup: None,
+            is_whole: false,
+            known: Slot::ZERO,
+            remembered: Slot::ZERO,
+            certain: Slot::ZERO,
+            journal_ends: Vec::new(),
+            differing: BTreeSet::new(),
+            cut: None,
+        }
+    }
+
     pub(crate) fn shard(&self) -> ShardId {
         self.log.shard
     }
@@ -72,23 +88,26 @@ impl Remains {
         }
     }
 
-    /// Drops the slots in which the shard's time has reached the stamp of a transaction that it
-    /// lacks (R2). Returns `false` if its snapshot has, too.
-    pub(crate) fn cut_before(&mut self, stamp: Stamp) -> bool {
-        let precedes = |bank: &Bank| bank.ledger().time() < stamp.nanos();
-        if !precedes(&self.log.base) {
-            return false;
-        }
+    /// The time of the ledger and the end of its journal in the snapshot, and after each slot.
+    pub(crate) fn ledger_ends(&self) -> Vec<(u64, Anchor)> {
         let (mut bank, mut effects) = (self.log.base.clone(), Effects::default());
-        let first_dropped = self.log.behind_base(self.last()).position(|(slot, value)| {
+        let mut ends = vec![(bank.ledger().time(), bank.ledger().head())];
+        for (slot, value) in self.log.behind_base(self.last()) {
             bank.apply(slot, value, &mut effects);
-            !precedes(&bank)
-        });
-        let Some(kept) = first_dropped else { return false };
-        self.cut = Some((self.cut.map_or(self.last(), |(last, _)| last), stamp));
-        self.log.values.truncate(kept);
-        self.is_whole = false;
-        true
+            ends.push((bank.ledger().time(), bank.ledger().head()));
+        }
+        ends
+    }
+
+    /// Keeps only so many of these states (R2). Returns `false` if that drops no slot, or the snapshot, too.
+    pub(crate) fn cut_back(&mut self, states: usize, reason: String) -> bool {
+        let is_possible = (1..=self.log.values.len()).contains(&states);
+        if is_possible {
+            self.cut = Some((self.cut.as_ref().map_or(self.last(), |(last, _)| *last), reason));
+            self.log.values.truncate(states - 1);
+            self.is_whole = false;
+        }
+        is_possible
     }
 
     /// Drops the votes for which no majority vouches, since other values may have been decided.
@@ -149,7 +168,7 @@ impl Remains {
 /// # Errors
 ///
 /// The directories belong to different banks or contradict each other, or nothing is left of a
-/// shard.
+/// founding shard.
 pub(crate) fn read<D: Disk, F: Fn() -> D>(
     sources: &[Source<F>],
     backups: &[GivenBackup],
@@ -158,14 +177,16 @@ pub(crate) fn read<D: Disk, F: Fn() -> D>(
     let topology = identity.topology;
     let is_foreign = |backup: &&GivenBackup| {
         backup.cluster_id != format!("{:032x}", identity.cluster_id)
-            || backup.banks.len() != usize::from(topology.clusters)
+            || backup.banks.len() < usize::from(topology.clusters)
     };
     if let Some(foreign) = backups.iter().find(is_foreign) {
         return Err(CommandError::usage("it is a backup of another bank than these directories")
             .about(foreign.dir.display()));
     }
     let (mut all, mut clusters, mut memories) = (Vec::new(), Vec::new(), Vec::new());
-    for shard in topology.roster().shards() {
+    let known =
+        backups.iter().map(|backup| backup.banks.len() as u16).chain(shards.keys().map(|shard| shard.0));
+    for shard in topology.roster().with_clusters(known.max().unwrap_or_default()).shards() {
         let dirs = shards.get(&shard).map_or(&[][..], Vec::as_slice);
         let mut cluster = Cluster::open(topology, shard, dirs);
         let whole = cluster.read(Slot(u64::MAX)).ok().filter(|log| log.lost.is_none());
@@ -181,13 +202,11 @@ pub(crate) fn read<D: Disk, F: Fn() -> D>(
             certain: known.clamp(log.base.applied(), log.last()),
             log,
             servers,
-            backup: None,
             is_whole: !cluster.trusts_any,
             known,
             remembered: known,
             journal_ends,
-            differing: BTreeSet::new(),
-            cut: None,
+            ..Remains::blank(topology, shard)
         });
         clusters.push(cluster);
     }
@@ -195,11 +214,12 @@ pub(crate) fn read<D: Disk, F: Fn() -> D>(
         remains.remembered = remains.remembered.max(remembered(remains.shard(), &memories));
         remains.is_whole &= remains.remembered <= remains.last();
         remains.add_backups(&topology, &mut cluster, backups)?;
-        if remains.last() == Slot::ZERO {
+        // G10: an added shard has nothing before its cut that its parent's journal lacks.
+        if remains.last() == Slot::ZERO && topology.roster().has_shard(remains.shard()) {
             return Err(nothing_left(remains.shard(), &faults));
         }
     }
-    check_origins(all.iter().map(|remains| &remains.log))?;
+    check_origins(all.iter().map(|remains| &remains.log).filter(|log| log.last() > Slot::ZERO))?;
     Ok((identity, all, faults))
 }
 

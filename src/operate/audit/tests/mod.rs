@@ -1,12 +1,15 @@
 //! Audits of the journals of three shards, which are forged more and more thoroughly.
 
+mod cuts;
+pub(in crate::operate) mod growing;
+
 use std::time::Duration;
 
 use super::sources::Source;
 use super::*;
 use crate::bank::command::{self, Range};
 use crate::bank::{Anchor, Bank, Effects, Event, begin_anew};
-use crate::config::{Locks, Rules};
+use crate::config::{Locks, Rules, Topology};
 use crate::journal::{Disclosure, Files};
 use crate::ledger::{Account, Amount, Limit, NamedTransfer, Request, Stamp};
 use crate::shard::Piece;
@@ -167,6 +170,18 @@ impl Story {
             (HEADER_BYTES + before.concat().len(), Event::decode(&rest[0]).expect("an event").stamp);
         format!("D1, {server}/{FIRST_FILE} at offset {offset}, stamp {stamp}: ")
     }
+}
+
+/// One stopped server for each of these states, with its whole journal.
+pub(super) fn stopped(topology: Topology, banks: &[Bank], journals: &[Vec<u8>]) -> Sources {
+    let found = (1..).zip(banks).zip(journals).map(|((shard, bank), journal)| {
+        let mut source =
+            Source::on_disk("S".into(), Disclosure::of_bank(bank), MemDisk::new()).expect("a disk");
+        let (end, bytes) = (bank.ledger().head(), Value::from_slice(journal));
+        source.copy.tail.push(Piece { start: Anchor::default(), end, bytes });
+        (ShardId(shard), "S".into(), Ok(source))
+    });
+    Sources::counted(topology, found.collect())
 }
 
 /// Checks that the audit finds one difference for each of these texts, and no other.
