@@ -1,6 +1,6 @@
 //! Changes all shards of a bank that does not run, for `bank restore` and `bank recover`.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 
 use super::{Bank, Effects};
 use crate::bank::command::{self, LedgerEntry, Range};
@@ -163,8 +163,9 @@ impl Bank {
         }
     }
 
-    /// Applies events that this shard has lost and a relative has kept (G10). Only the last one may be a cut.
-    /// `bucket` is the shard's first one, and the relative has left the keys before `forgotten` to its index.
+    /// Applies events that this shard has lost and a relative has kept (G10). Only the last one may
+    /// be a cut. `bucket` is the shard's first one, and the relative has left the keys before
+    /// `forgotten` to its index.
     pub(in crate::bank) fn extend(
         &mut self,
         events: &[u8],
@@ -182,14 +183,15 @@ impl Bank {
         Ok(())
     }
 
-    /// The locks of named accounts that had ended by the last of these events, or could no longer commit.
+    /// The locks of named accounts that had ended by the last of these events, or could no longer
+    /// commit.
     fn locks_ended_by(&self, events: &[u8]) -> Vec<TxnId> {
         let mut locks = self.locks.iter().filter_map(|(id, lock)| Some((id, lock.ledger()?))).peekable();
         if locks.peek().is_none() {
             return Vec::new();
         }
         let settled = Event::all(events).map(|event| event.shard_settled).max().unwrap_or_default();
-        let used_keys: HashSet<_> = Event::all(events)
+        let used_keys: BTreeSet<_> = Event::all(events)
             .filter_map(|event| event.entry)
             .map(|entry| (entry.account, entry.key))
             .collect();

@@ -51,7 +51,8 @@ pub(crate) enum Irreconcilable {
     Diverged(ShardId, Stamp),
     #[error("{0} would have a balance beyond 64 bits without its lost transactions")]
     Overflow(Account),
-    /// The shard's journal is not the beginning of the donor's, or its time is beyond this one of the next event.
+    /// The shard's journal is not the beginning of the donor's, or its time is beyond this one of
+    /// the next event.
     #[error("{shard} has run on without a split that the journal of {donor} has")]
     Forked { shard: ShardId, donor: ShardId, time: u64 },
     #[error("the journal of {donor} continues that of {shard}, but does not fit its accounts")]

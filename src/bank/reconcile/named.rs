@@ -16,7 +16,8 @@ use crate::types::{ShardId, TxnId, Value};
 /// Lost accounts are opened this long before the first lost transaction.
 const OPENING_LEAD_NANOS: u64 = 1_000_000_000;
 
-/// The shards that had the accounts in the transfers of an entry at its stamp (G9). `world` has a part in each of them.
+/// The shards that had the accounts in the transfers of an entry at its stamp (G9). `world` has a
+/// part in each of them.
 fn homes<'a>(
     map: &'a BucketMap,
     stamp: Stamp,

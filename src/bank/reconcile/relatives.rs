@@ -1,7 +1,8 @@
 //! Gives each shard the events that it has lost and a relative has kept, its cuts included (G10).
 //!
-//! The journal of a shard is the history of whoever owned its first bucket. So two journals are equal up to
-//! the cut that parts their first buckets, and that of a child before its cut is the beginning of its parent's.
+//! The journal of a shard is the history of whoever owned its first bucket. So two journals are
+//! equal up to the cut that parts their first buckets, and that of a child before its cut is the
+//! beginning of its parent's.
 
 use std::cmp::Reverse;
 
@@ -59,7 +60,8 @@ impl Donor {
         cut.buckets.contains(bucket) != cut.buckets.contains(self.bucket)
     }
 
-    /// Applies the shared events that a shard with this first bucket lacks. Returns whether there are any.
+    /// Applies the shared events that a shard with this first bucket lacks. Returns whether there
+    /// are any.
     fn give(
         &self,
         (shard, bucket): (ShardId, u16),

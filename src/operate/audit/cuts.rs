@@ -1,7 +1,8 @@
 //! Checks that the states and journals of a bank agree about its splits (G9).
 //!
-//! A child's journal begins with the events of its ancestors. The audit computes the child's balances from them,
-//! but counts their sides and keys only in the journals of the shards that wrote them.
+//! A child's journal begins with the events of its ancestors. The audit computes the child's
+//! balances from them, but counts their sides and keys only in the journals of the shards that
+//! wrote them.
 
 use std::collections::BTreeMap;
 
@@ -44,12 +45,14 @@ impl Cuts {
         found
     }
 
-    /// The shard that wrote those events in the journal of `shard` which follow the cut at these nanoseconds, or 0.
+    /// The shard that wrote those events in the journal of `shard` which follow the cut at these
+    /// nanoseconds, or 0.
     pub(super) fn writer(&self, shard: ShardId, last_cut: u64) -> ShardId {
         self.map.home_at(last_cut.saturating_add(1), || self.map.buckets(shard).first)
     }
 
-    /// Says how a cut, behind which the journal of a shard has this hash, differs from what others have.
+    /// Says how a cut, behind which the journal of a shard has this hash, differs from what others
+    /// have.
     pub(super) fn check(&mut self, shard: ShardId, cut: Cut, anchor: Anchor) -> Option<String> {
         if !self.map.cuts().contains(&cut) {
             return Some(format!("the states do not have this split into {}", cut.child));

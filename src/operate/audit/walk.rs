@@ -25,7 +25,8 @@ pub(super) struct Walk {
     shard: ShardId,
     /// The shard that wrote the next event, which is an ancestor before the shard's own cut.
     writer: ShardId,
-    /// Whether the shard has no buckets yet. A restore may drop its copy, so that gets no hash (G10).
+    /// Whether the shard has no buckets yet. A restore may drop its copy, so that gets no hash
+    /// (G10).
     is_idle: bool,
     /// The cuts in the states that the walk has not reached yet.
     cuts: BTreeSet<Cut>,

@@ -46,8 +46,9 @@ pub(super) fn shorten(
     if is_shorter { Ok(()) } else { Err(CommandError::failure(format!("{why}; {remedy}"))) }
 }
 
-/// Drops the slots in which a shard's time has reached the stamp of a transaction that it lacks (R2), and then those in
-/// which a relative has copied them (G10). Returns whether that was possible, and the remedy if not.
+/// Drops the slots in which a shard's time has reached the stamp of a transaction that it lacks
+/// (R2), and then those in which a relative has copied them (G10). Returns whether that was
+/// possible, and the remedy if not.
 fn cut_before(
     remains: &mut [Remains],
     extensions: &[Extension],

@@ -12,7 +12,8 @@ use crate::types::{Session, ShardId, Value};
 pub(crate) const FOUNDED: Topology =
     Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 10 };
 
-/// An account in a quarter of the buckets. After [`Growing::with_two_shards`], D1 has the quarters 0 and 1.
+/// An account in a quarter of the buckets. After [`Growing::with_two_shards`], D1 has the quarters
+/// 0 and 1.
 pub(crate) fn in_quarter(quarter: u16, holder: &str) -> Account {
     let mut all = (0..).map(|n| format!("{holder}{n}/EUR").parse::<Account>().expect("a name"));
     all.find(|account| bucket_of(account.as_bytes()) / (Placement::BUCKETS / 4) == quarter)

@@ -1,4 +1,5 @@
-//! Losses before, during and after splits (G10). D3 takes account 1 from D1, while D2 has the accounts 2 and 3.
+//! Losses before, during and after splits (G10). D3 takes account 1 from D1, while D2 has the
+//! accounts 2 and 3.
 
 use super::*;
 use crate::bank::Incoming;

@@ -99,7 +99,8 @@ impl Remains {
         ends
     }
 
-    /// Keeps only so many of these states (R2). Returns `false` if that drops no slot, or the snapshot, too.
+    /// Keeps only so many of these states (R2). Returns `false` if that drops no slot, or the
+    /// snapshot, too.
     pub(crate) fn cut_back(&mut self, states: usize, reason: String) -> bool {
         let is_possible = (1..=self.log.values.len()).contains(&states);
         if is_possible {
