@@ -1,7 +1,7 @@
 //! Measures backups over the network: `cargo bench --bench measure -- backup [ACCOUNTS
 //! [TRANSFERS]]`.
 //!
-//! One cluster of three servers in this process opens ten million named accounts, and commits 20
+//! By default, one cluster of three servers in this process opens ten million named accounts, and commits 20
 //! million transfers. `bank backup` copies it, and again after 1 % more transfers. Meanwhile, each
 //! event loop is asked for an answer every millisecond. The longest wait bounds its longest pause.
 
@@ -76,10 +76,12 @@ fn measure(servers: &mut Cluster, dir: &Path) {
         child.try_wait().expect("a child").is_none()
     });
     assert!(child.wait().expect("a child").success(), "the backup has failed");
+    let state = fs::metadata(dir.join("copy/shard-1.image")).expect("an image").len();
     println!(
-        "took {:.1?} and {} MB of memory; the longest pause was {pause:.1?}, and {idle:.1?} before\n",
+        "took {:.1?} and {} MB of memory, or {:.2} times the state; the longest pause was {pause:.1?}, and {idle:.1?} before\n",
         begun.elapsed(),
-        peak / 1000
+        peak * 1024 / 1_000_000,
+        (peak * 1024) as f64 / state as f64
     );
 }
 

@@ -1,11 +1,12 @@
-//! The questions that `bank backup` asks a running server. The server keeps nothing between them,
-//! so a broken connection loses nothing.
+//! The questions that `bank backup` asks a running server. Between them, the server keeps only the
+//! log that their connection has frozen last.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use crate::admin::backup_log::{LogAnswer, LogQuestion};
 use crate::journal::StoredFile;
 use crate::types::Value;
 use crate::wal::FrozenFile;
@@ -27,6 +28,8 @@ pub enum BackupQuestion {
     Users,
     /// A backup is complete, and began so long ago.
     Done { age: Duration },
+    /// A question about the log of the last `Freeze`. Release 0.3.0 does not know it.
+    Log(LogQuestion),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -39,6 +42,7 @@ pub enum BackupAnswer {
     Users(Option<String>),
     /// When the last backup began, in seconds since 1970 on the server's clock.
     Noted(u64),
+    Log(LogAnswer),
 }
 
 pub(crate) fn fingerprint(bytes: &[u8]) -> [u8; 32] {

@@ -80,8 +80,7 @@ impl AdminConnections {
         self.0.retain(|_, connection| connection.begun.elapsed() < REUSE);
         let patience = patience(command);
         if let Some(mut kept) = self.0.remove(&server) {
-            (kept.patience, kept.begun) = (patience, Instant::now());
-            match kept.ask(command) {
+            match kept.ask_within(command, patience) {
                 Ok(report) => {
                     self.0.insert(server, kept);
                     return Ok(report);
@@ -147,6 +146,16 @@ impl AdminConnection {
     /// Sends a command, and waits for its report. After an error, the connection is of no use.
     pub(crate) fn ask(&mut self, command: &AdminCommand) -> Result<Report, AskError> {
         self.exchange(kind::ADMIN, command, kind::REPORT).map(Report::unpacked)
+    }
+
+    /// Like [`AdminConnection::ask`], with a timeout that begins now and not at the last report.
+    pub(crate) fn ask_within(
+        &mut self,
+        command: &AdminCommand,
+        timeout: Duration,
+    ) -> Result<Report, AskError> {
+        (self.patience, self.begun) = (timeout, Instant::now());
+        self.ask(command)
     }
 
     /// Sends a frame of one kind, and waits for the answer in a frame of another.

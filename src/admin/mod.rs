@@ -2,6 +2,7 @@
 
 pub(crate) mod activity;
 pub mod backup;
+pub mod backup_log;
 pub mod command;
 pub mod config_changes;
 pub mod connection;

@@ -293,13 +293,13 @@ pub(crate) fn load(
     topology: Topology,
     id: ShardId,
     snapshot: Option<SnapshotInfo>,
-    wal: &mut impl StableLog,
+    mut read_piece: impl FnMut(Slot, u64) -> std::io::Result<Option<Vec<u8>>>,
 ) -> Result<Bank, StorageError> {
     let Some(info) = snapshot else { return Ok(Bank::new(topology, id)) };
     let refused = |error| refused_snapshot(info.slot, error);
     let mut incoming = Incoming::new(info, &topology, id).map_err(refused)?;
     while let Some(n) = incoming.wanted() {
-        let piece = wal.read_piece(info.slot, n).map_err(io_error)?;
+        let piece = read_piece(info.slot, n).map_err(io_error)?;
         if !incoming.push(&piece.unwrap_or_default()) {
             break;
         }
@@ -391,7 +391,8 @@ pub fn restore(
 ) -> Result<Shard, StorageError> {
     let ServerConfig { server: me, topology, timeouts, limits, .. } = config;
     let id = topology.roster().shard_of(me);
-    let mut bank = load(topology, id, recovered.snapshot, wal)?.with_limits(&limits);
+    let mut bank =
+        load(topology, id, recovered.snapshot, |slot, n| wal.read_piece(slot, n))?.with_limits(&limits);
     bank.check_rules().map_err(|newer_rules| StorageError::Unusable(newer_rules.to_string()))?;
     let mut replayed = Replayed {
         snapshot_schedule: SnapshotSchedule::new(&limits, &bank),

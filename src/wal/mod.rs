@@ -41,6 +41,7 @@ mod direct;
 mod disk;
 mod format;
 mod founding_level;
+mod frozen_disk;
 mod memdisk;
 mod metadata_copies;
 mod next_group;
@@ -63,6 +64,7 @@ use format::{OLDEST_VERSION, VERSION};
 
 pub(crate) use disk::SharedDisk;
 pub use disk::{Disk, DiskFile, FileDisk, RealFile};
+pub(crate) use frozen_disk::FrozenDisk;
 pub(crate) use memdisk::MemFile;
 pub use memdisk::{Kept, MemDisk, Unsynced};
 pub(crate) use metadata_copies::SPARE;

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
     use crate::config::Topology;
     use crate::types::{Ballot, NodeId, Origin, Record, Slot, Value};
-    use crate::wal::{Expected, Identity, MemDisk, Wal};
+    use crate::wal::{Expected, FrozenDisk, Identity, MemDisk, Overlay, Wal};
 
     #[test]
     fn a_frozen_log_has_the_votes_of_its_moment_however_late_it_is_read() {
@@ -129,18 +129,8 @@ mod tests {
         let files = freeze(&disk).expect("a log");
         (8..=20).for_each(&mut vote);
 
-        let copy = MemDisk::new();
-        for FrozenFile { name, length, content } in files {
-            let mut bytes = match content {
-                FrozenContent::Given(bytes) => bytes,
-                FrozenContent::Stored(filled) => {
-                    read_frozen(&disk, &name, 0, filled as usize).expect("a file")
-                }
-            };
-            bytes.resize(length as usize, 0);
-            copy.overwrite(&name, bytes);
-        }
-        assert!(copy.contents("notes").is_none() && read_frozen(&disk, "notes", 0, 1).is_err());
+        let copy = Overlay::new(FrozenDisk::on(disk.clone(), files));
+        assert!(copy.open("notes").is_err() && read_frozen(&disk, "notes", 0, 1).is_err());
         let (_, found) = Wal::open(copy, Expected { cluster_id: Some(1), topology, server }).expect("a log");
         assert_eq!((found.votes.len(), found.torn, found.damaged), (7, None, Vec::new()));
     }

@@ -34,6 +34,13 @@ fn fetch(config: &str, to: &Path) -> Ran {
     run(&["backup", "--config", config, "--to", &text(to)])
 }
 
+/// Makes a backup over the network, and returns its bytes of states and logs, and of journals.
+fn fetched_bytes(config: &str, to: &Path) -> [usize; 2] {
+    let said = fetch(config, to).with_code(0).out;
+    let number = |before: &str| said.split(before).next()?.rsplit(' ').next()?.parse().ok();
+    [" bytes of states", " bytes of journals"].map(|words| number(words).expect("a number"))
+}
+
 fn restore(from: &Path, to: &Path) -> Ran {
     run(&["restore", &text(from), "--to", &text(to)])
 }

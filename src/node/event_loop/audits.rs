@@ -111,17 +111,20 @@ fn run(
     jobs: &Receiver<Job>,
     reports: &ResultSender<(ReplyTo, Report)>,
 ) {
-    let mut states: BTreeMap<Option<usize>, Option<Pages>> = BTreeMap::new();
+    let mut states: BTreeMap<Option<usize>, (Option<Pages>, backups::FrozenLog)> = BTreeMap::new();
     for job in jobs {
         match job {
             Job::Forget(token) => _ = states.remove(&Some(token)),
             Job::Answer(reply, question) => {
                 let token = if let ReplyTo::Connection(token) = reply { Some(token) } else { None };
+                let (pages, log) = states.entry(token).or_default();
                 let report = match question {
                     Question::Audit(question, state) => {
-                        answer(disk, question, state, states.entry(token).or_default()).map(Report::Audit)
+                        answer(disk, question, state, pages).map(Report::Audit)
                     }
-                    Question::Backup(question) => backups::answer(disk, users, question).map(Report::Backup),
+                    Question::Backup(question) => {
+                        backups::answer(disk, users, question, log).map(Report::Backup)
+                    }
                 };
                 reports.send((reply, report.unwrap_or_else(|e| Report::Failed(format!("{me}: {e}")))));
             }

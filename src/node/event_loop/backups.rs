@@ -7,23 +7,49 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::admin::backup::{BLOCK_BYTES, BackupAnswer, BackupQuestion, fingerprint};
+use crate::admin::backup_log::OpenLog;
 use crate::journal::Inventory;
 use crate::types::Value;
-use crate::wal::{Disk, freeze, read_frozen};
+use crate::wal::{Disk, FrozenDisk, FrozenFile, Overlay, SharedDisk, freeze, read_frozen, read_identity};
 
 /// Begins the name of the file.
 const LAST_BACKUP: &str = "backup-";
 /// The number of the journal's files in one answer.
 const PAGE_FILES: usize = 8192;
 
+/// The log that one connection has frozen last. The first question about it opens it.
+#[derive(Default)]
+pub(super) struct FrozenLog {
+    files: Option<Vec<FrozenFile>>,
+    opened: Option<OpenLog<Overlay<FrozenDisk>>>,
+}
+
+impl FrozenLog {
+    fn open(&mut self, disk: &impl SharedDisk) -> io::Result<&mut OpenLog<Overlay<FrozenDisk>>> {
+        if let Some(files) = self.files.take() {
+            let disk = Overlay::new(FrozenDisk::on(disk.clone(), files));
+            let (identity, _) = read_identity(&disk).map_err(|e| io::Error::other(e.what()))?;
+            self.opened = Some(OpenLog::open(disk, identity)?);
+        }
+        self.opened.as_mut().ok_or_else(|| io::Error::other("this connection has frozen no log"))
+    }
+}
+
 /// `users` is the path of `users.toml`, in a secured bank.
 pub(super) fn answer(
-    disk: &impl Disk,
+    disk: &impl SharedDisk,
     users: Option<&Path>,
     question: BackupQuestion,
+    log: &mut FrozenLog,
 ) -> io::Result<BackupAnswer> {
     Ok(match question {
-        BackupQuestion::Freeze => BackupAnswer::Frozen(freeze(disk).map_err(|e| io::Error::other(e.what()))?),
+        BackupQuestion::Freeze => {
+            // After a failure, nobody may take the earlier log for the present one.
+            *log = FrozenLog::default();
+            let files = freeze(disk).map_err(|e| io::Error::other(e.what()))?;
+            BackupAnswer::Frozen(log.files.insert(files).clone())
+        }
+        BackupQuestion::Log(question) => BackupAnswer::Log(log.open(disk)?.answer(question)?),
         BackupQuestion::Read { name, offset, length, unless } => {
             let bytes = read_frozen(disk, &name, offset, length.min(BLOCK_BYTES) as usize)?;
             match unless.is_some_and(|known| known == fingerprint(&bytes)) {

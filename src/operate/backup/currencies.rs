@@ -20,19 +20,21 @@ pub(crate) struct Imbalance {
 
 /// Adds up all shards in order. A transaction in doubt counts if another shard has committed it.
 pub(crate) fn check(topology: &Topology, banks: &[Bank]) -> Result<(), Imbalance> {
-    let (mut sums, placement) = (BTreeMap::<String, i128>::new(), topology.placement());
+    let mut sums = BTreeMap::<String, i128>::new();
     let mut add = |currency: &str, amount| *sums.entry(currency.into()).or_default() += amount;
-    for (shard, bank) in topology.roster().shards().zip(banks) {
+    for (shard, bank) in topology.roster().with_clusters(banks.len() as u16).shards().zip(banks) {
+        // No lock outlasts a cut, so the map tells which of its accounts are here (G3).
+        let map = bank.ledger().map();
         bank.ledger().sums().into_iter().for_each(|(currency, sum)| add(currency, sum));
         for (id, lock) in bank.locks().iter().filter_map(|(id, lock)| Some((id, lock.ledger()?))) {
             let mut statuses =
-                lock.participants.iter().map(|other| banks[other.index()].sessions().status(id));
+                lock.participants.iter().map(|other| banks.get(other.index())?.sessions().status(id));
             if !statuses.any(|status| status == Some(Status::YesCommitted)) {
                 continue;
             }
             for NamedTransfer { from, to, amount } in lock.entry().to_request().transfers() {
                 // A transfer with `world` stays inside one shard.
-                if let Some((payer, payee)) = from.home(&placement).zip(to.home(&placement)) {
+                if let Some((payer, payee)) = from.home_in(map).zip(to.home_in(map)) {
                     let sign = i128::from(payee == shard) - i128::from(payer == shard);
                     add(from.currency(), sign * i128::from(amount.0));
                 }
@@ -46,7 +48,7 @@ pub(crate) fn check(topology: &Topology, banks: &[Bank]) -> Result<(), Imbalance
 
 /// A line about the named accounts of shards that have passed [`check`], if they have any.
 pub(crate) fn describe(banks: &[Bank]) -> String {
-    let ledgers = || banks.iter().map(Bank::ledger);
+    let ledgers = || banks.iter().map(Bank::ledger).filter(|ledger| ledger.has_buckets());
     let currencies: BTreeSet<&str> = ledgers().flat_map(|ledger| ledger.sums().into_keys()).collect();
     let named = match currencies.len() {
         0 => return String::new(),

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use indicatif::ProgressBar;
 
+use super::logged_events::LoggedEvents;
 use super::manifest::History;
 use super::place::Layers;
 use crate::bank::{Anchor, Event};
@@ -65,13 +66,6 @@ impl Lost {
     }
 }
 
-/// The last events of a journal, which follow from a log.
-pub(super) fn in_log(events: Vec<Piece>) -> JournalCopy {
-    let mut log = JournalCopy::new("the log".into(), |_| Ok(Vec::new()));
-    log.tail = events;
-    log
-}
-
 pub(super) fn files_in(dir: &Path) -> JournalCopy {
     JournalCopy::on_disk(dir.display().to_string(), FileDisk::look(dir))
 }
@@ -96,6 +90,11 @@ impl Verified {
         }
     }
 
+    /// A journal without events.
+    pub(crate) fn empty() -> Verified {
+        Verified { copies: Vec::new(), of_servers: 0..0, parts: Vec::new(), head: Anchor::default() }
+    }
+
     /// The journal in the files of one directory.
     pub(super) fn in_directory(dir: &Path, head: Anchor) -> Result<Verified, Lost> {
         Verified::new(vec![files_in(dir)], head)
@@ -110,11 +109,11 @@ impl Verified {
     pub(super) fn of_servers(
         dirs: &[&Path],
         further: impl Fn() -> Vec<JournalCopy>,
-        logged: Vec<Piece>,
+        logged: &LoggedEvents,
         head: Anchor,
     ) -> Result<Verified, Lost> {
         let verify = |copy_of: fn(&Path) -> JournalCopy| {
-            let log = in_log(logged.clone());
+            let log = logged.to_copy();
             let copies = [log].into_iter().chain(dirs.iter().map(|dir| copy_of(dir))).chain(further());
             Verified::new(copies.collect(), head)
                 .map(|journal| Verified { of_servers: 1..1 + dirs.len(), ..journal })

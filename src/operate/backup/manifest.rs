@@ -7,9 +7,11 @@ use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
+use super::copy::Lineage;
 use super::place::Layers;
 use super::{read_file, unusable};
-use crate::bank::Anchor;
+use crate::admin::backup_log::LogHash;
+use crate::bank::{Anchor, Bank};
 use crate::config::Topology;
 use crate::exit::{CommandError, ResultExt, cannot_be};
 use crate::hash::crc32c;
@@ -17,11 +19,13 @@ use crate::types::{ShardId, Slot};
 use crate::wal::Disk;
 
 pub(super) const MANIFEST: &str = "backup.json";
-/// The format of new copies that have a journal.
-pub(super) const FORMAT: u32 = 3;
-/// The format of other new copies, which release 0.2.0 reads. Their states may have parts that
+/// The format of copies that have added clusters, which is the newest one.
+const FORMAT: u32 = 4;
+/// The format of other copies that have a journal, which release 0.3.0 reads.
+const FORMAT_WITHOUT_GROWTH: u32 = 3;
+/// The format of the remaining copies, which release 0.2.0 reads. Their states may have parts that
 /// earlier releases do not know.
-pub(super) const FORMAT_WITHOUT_JOURNAL: u32 = 2;
+const FORMAT_WITHOUT_JOURNAL: u32 = 2;
 /// The oldest format that this release reads.
 const OLDEST_FORMAT: u32 = 1;
 
@@ -33,6 +37,15 @@ pub(super) struct Manifest {
     /// Release 0.2.0 skips these two. It would find the checksum wrong if the content had them.
     details_crc32c: Option<u32>,
     pub details: Option<Details>,
+    /// Release 0.3.0 skips these two for the same reason. Each shard has one [`Lineage`].
+    lineages_crc32c: Option<u32>,
+    lineages: Option<Vec<StoredLineage>>,
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+struct StoredLineage {
+    snapshot_slot: u64,
+    log_hash: String,
 }
 
 #[derive(PartialEq, Serialize, Deserialize)]
@@ -85,10 +98,7 @@ pub(super) struct History {
 impl History {
     /// The last decided slot, and the end of the journal there.
     fn decided(&self) -> Option<(Slot, Anchor)> {
-        let mut hash = [0; 32];
-        for (index, byte) in hash.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(self.journal_hash.get(2 * index..2 * index + 2)?, 16).ok()?;
-        }
+        let hash = parse_hash(&self.journal_hash)?;
         Some((Slot(self.decided_slot), Anchor { position: self.journal_bytes, hash }))
     }
 
@@ -97,8 +107,27 @@ impl History {
     }
 }
 
+/// The oldest format that can hold these states.
+pub(super) fn format_for(banks: &[Bank]) -> u32 {
+    if banks.iter().any(|bank| bank.ledger().added_clusters() > 0) {
+        FORMAT
+    } else if banks.iter().any(|bank| bank.ledger().head().position > 0) {
+        FORMAT_WITHOUT_GROWTH
+    } else {
+        FORMAT_WITHOUT_JOURNAL
+    }
+}
+
 pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn parse_hash(hex: &str) -> Option<[u8; 32]> {
+    let mut hash = [0; 32];
+    for (index, byte) in hash.iter_mut().enumerate() {
+        *byte = u8::from_str_radix(hex.get(2 * index..2 * index + 2)?, 16).ok()?;
+    }
+    Some(hash)
 }
 
 fn crc(part: &impl Serialize) -> u32 {
@@ -114,12 +143,19 @@ pub(crate) fn find_manifest(dir: &Path) -> Result<(), CommandError> {
 }
 
 impl Manifest {
-    pub(super) fn new(content: Content, details: Details) -> Manifest {
+    pub(super) fn new(content: Content, details: Details, lineages: &[Lineage]) -> Manifest {
+        let store = |lineage: &Lineage| StoredLineage {
+            snapshot_slot: lineage.snapshot.0,
+            log_hash: hex(&lineage.hash.0),
+        };
+        let lineages: Vec<_> = lineages.iter().map(store).collect();
         Manifest {
             crc32c: crc(&content),
             content,
             details_crc32c: Some(crc(&details)),
             details: Some(details),
+            lineages_crc32c: Some(crc(&lineages)),
+            lineages: Some(lineages),
         }
     }
 
@@ -138,11 +174,14 @@ impl Manifest {
             )));
         }
         let details = manifest.details.as_ref();
-        if (crc(&manifest.content), details.map(crc)) != (manifest.crc32c, manifest.details_crc32c) {
+        if (crc(&manifest.content), details.map(crc)) != (manifest.crc32c, manifest.details_crc32c)
+            || manifest.lineages.as_ref().map(crc) != manifest.lineages_crc32c
+        {
             return Err(unusable(&path, "damaged: bad checksum"));
         }
         topology.validate().map_err(|e| unusable(&path, e))?;
-        if !shards.iter().map(|s| ShardId(s.shard)).eq(topology.roster().shards())
+        let roster = topology.roster().with_clusters(shards.len() as u16);
+        if !shards.iter().map(|s| ShardId(s.shard)).eq(roster.shards())
             || details.is_some_and(|details| details.histories.len() != shards.len())
         {
             return Err(unusable(&path, "it does not name every shard once"));
@@ -159,6 +198,12 @@ impl Manifest {
     /// backup's release has recorded that.
     pub(super) fn decided(&self, shard: ShardId) -> Option<(Slot, Anchor)> {
         self.details.as_ref()?.histories[shard.index()].decided()
+    }
+
+    /// How the state of a shard came about, if the backup's release has recorded that.
+    pub(super) fn lineage(&self, shard: ShardId) -> Option<Lineage> {
+        let stored = self.lineages.as_ref()?.get(shard.index())?;
+        Some(Lineage { snapshot: Slot(stored.snapshot_slot), hash: LogHash(parse_hash(&stored.log_hash)?) })
     }
 
     /// A line that says how recent the backup is, if its release has recorded that.

@@ -12,12 +12,14 @@
 pub mod copy;
 pub(crate) mod currencies;
 pub(crate) mod journal;
+mod logged_events;
 mod manifest;
 mod network;
 mod place;
 mod remote;
 pub(crate) mod restore;
 pub(crate) mod settings;
+mod spool;
 pub(crate) mod target;
 mod update;
 
@@ -29,13 +31,12 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use self::copy::{Backup, Source};
+use self::copy::{Backup, Options, Source};
 use self::journal::{Lost, Verified};
 pub(crate) use self::journal::{journal_dir, journal_disk};
+use self::logged_events::LoggedEvents;
 pub(crate) use self::manifest::find_manifest;
-use self::manifest::{
-    Content, Details, FORMAT, FORMAT_WITHOUT_JOURNAL, History, MANIFEST, Manifest, ShardFile, hex,
-};
+use self::manifest::{Content, Details, History, MANIFEST, Manifest, ShardFile, format_for, hex};
 pub use self::network::backup_servers;
 use self::place::Layers;
 pub use self::restore::{restore, verify};
@@ -51,7 +52,7 @@ use crate::operate::configuration;
 use crate::operate::data_dirs::servers;
 use crate::print;
 use crate::security::users::{self, Users};
-use crate::shard::Piece;
+
 use crate::types::records::Records;
 use crate::types::{ShardId, Slot, SnapshotInfo};
 use crate::wal::{Disk, DiskFile, FileDisk, Overlay, read_identity};
@@ -90,6 +91,11 @@ fn unusable(path: &Path, what: impl Display) -> CommandError {
     CommandError::failure(format!("{}: {what}; use another copy", path.display()))
 }
 
+/// Numbers the states of all counted clusters.
+fn with_shards(banks: &[Bank]) -> impl Iterator<Item = (ShardId, &Bank)> {
+    (1..).map(ShardId).zip(banks)
+}
+
 /// The disks in these directories.
 pub(crate) fn sources(dirs: &[PathBuf]) -> Vec<Source<impl Fn() -> Overlay>> {
     let source = |dir: &PathBuf| {
@@ -100,13 +106,18 @@ pub(crate) fn sources(dirs: &[PathBuf]) -> Vec<Source<impl Fn() -> Overlay>> {
 }
 
 fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, CommandError> {
-    let (made_at, mut backup) = (SystemTime::now(), copy::read(&sources(dirs))?);
+    let made_at = SystemTime::now();
+    // Temporary files go to the volume of the copy, because `/tmp` may be in memory.
+    let scratch = to.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("."));
+    let mut backup =
+        copy::read(&sources(dirs), Options { scratch: Some(scratch.into()), ..Options::default() })?;
     check_complete(&backup, salvage, "name the directories of all servers")?;
     let is_own = |path: &PathBuf| {
         config_file::load(path).is_ok_and(|config| config.context.cluster_id == backup.cluster_id)
     };
     let beside = dirs.iter().map(|dir| dir.with_file_name(configuration::DEFAULT)).find(is_own);
     let settings = beside.map(|path| OldSettings::read(&path)).transpose()?.unwrap_or_default();
+    settings.check_clusters(backup.banks.len())?;
     let text = fill(to, |to| {
         write_files(to, &mut backup, made_at, &settings, |shard, head, events| {
             let journal = find_journal(dirs, &[], shard, head, events).map_err(|lost| {
@@ -141,11 +152,11 @@ fn write_files(
     backup: &mut Backup,
     made_at: SystemTime,
     settings: &OldSettings,
-    mut store_journal: impl FnMut(ShardId, Anchor, Vec<Piece>) -> Result<(), CommandError>,
+    mut store_journal: impl FnMut(ShardId, Anchor, LoggedEvents) -> Result<(), CommandError>,
 ) -> Result<String, CommandError> {
-    let Backup { cluster_id, topology, banks, events, decided, left_out, .. } = backup;
+    let Backup { cluster_id, topology, banks, events, lineages, decided, left_out, .. } = backup;
     let (mut shards, mut histories, mut files) = (Vec::new(), Vec::new(), BTreeMap::new());
-    for (shard, bank) in topology.roster().shards().zip(&*banks) {
+    for (shard, bank) in with_shards(banks) {
         store_journal(shard, bank.ledger().head(), std::mem::take(&mut events[shard.index()]))?;
         let mut image = bank.image(limits::PIECE_BYTES);
         let SnapshotInfo { slot, digest, bytes, .. } = image.info();
@@ -173,14 +184,14 @@ fn write_files(
         create(&to.join(name), |mut file| file.write_all(text.as_bytes()))?;
         files.insert(name.into(), crc32c::crc32c(text.as_bytes()));
     }
-    let has_journal = banks.iter().any(|bank| bank.ledger().head().position > 0);
-    let format = if has_journal { FORMAT } else { FORMAT_WITHOUT_JOURNAL };
-    let settled = banks.iter().map(|bank| bank.ledger().all_settled()).min().filter(|time| *time > 0);
+    let format = format_for(banks);
+    let owners = banks.iter().map(Bank::ledger).filter(|ledger| ledger.has_buckets());
+    let settled = owners.map(|ledger| ledger.all_settled()).min().filter(|time| *time > 0);
     let up_to = settled.map(|time| Stamp::last_of(time).to_string());
     let made_at = humantime::format_rfc3339_seconds(made_at).to_string();
     let (cluster_id, topology, left_out) = (format!("{cluster_id:032x}"), *topology, left_out.clone());
     let content = Content { format, cluster_id, topology, shards, left_out };
-    let manifest = Manifest::new(content, Details { made_at, up_to, files, histories });
+    let manifest = Manifest::new(content, Details { made_at, up_to, files, histories }, lineages);
     create(&to.join(MANIFEST), |mut file| writeln!(file, "{}", serde_json::to_string_pretty(&manifest)?))?;
     Ok(describe(&manifest, banks))
 }
@@ -216,7 +227,7 @@ pub(crate) fn find_journal(
     backups: &[GivenBackup],
     shard: ShardId,
     head: Anchor,
-    events: Vec<Piece>,
+    events: impl Into<LoggedEvents>,
 ) -> Result<Verified, Lost> {
     let is_own = |dir: &&Path| {
         read_identity(&FileDisk::look(dir))
@@ -224,7 +235,7 @@ pub(crate) fn find_journal(
     };
     let own: Vec<&Path> = dirs.iter().map(PathBuf::as_path).filter(is_own).collect();
     let in_backups = || backups.iter().map(|backup| journal::in_backup(&backup.dir, shard)).collect();
-    Verified::of_servers(&own, in_backups, events, head)
+    Verified::of_servers(&own, in_backups, &events.into(), head)
 }
 
 /// A backup that a recovery may use.
@@ -239,14 +250,12 @@ pub(crate) struct GivenBackup {
 
 impl GivenBackup {
     pub(crate) fn read(dir: &Path) -> Result<GivenBackup, CommandError> {
-        let Stored { manifest, topology, banks, .. } = read_backup(dir)?;
+        let Stored { manifest, banks, .. } = read_backup(dir)?;
         Ok(GivenBackup {
             dir: dir.into(),
             made_at: manifest.made_at(),
-            decided: topology
-                .roster()
-                .shards()
-                .map(|shard| manifest.decided(shard).unwrap_or_default())
+            decided: with_shards(&banks)
+                .map(|(shard, _)| manifest.decided(shard).unwrap_or_default())
                 .collect(),
             cluster_id: manifest.content.cluster_id,
             banks,
@@ -282,8 +291,12 @@ fn read_file(backup: &Path, name: &str) -> Result<Vec<u8>, CommandError> {
         let mut bytes = vec![0; file.len()? as usize];
         file.read_at(&mut bytes, 0).map(|()| bytes)
     });
-    // The error names the file.
-    read.map_err(|e| CommandError::failure(format!("{e}; use another copy")))
+    read.map_err(unreadable)
+}
+
+/// The error names the file.
+fn unreadable(error: io::Error) -> CommandError {
+    CommandError::failure(format!("{error}; use another copy"))
 }
 
 fn read_settings(from: &Path, manifest: &Manifest) -> Result<OldSettings, CommandError> {
@@ -303,23 +316,36 @@ fn read_settings(from: &Path, manifest: &Manifest) -> Result<OldSettings, Comman
 }
 
 fn read_states(from: &Path, manifest: &Manifest) -> Result<Vec<Bank>, CommandError> {
-    let mut banks = Vec::new();
-    for ShardFile { shard, slot, digest, bytes, file } in &manifest.content.shards {
-        let path = from.join(file);
-        let wrong = |what: String| unusable(&path, what);
-        let digest = u64::from_str_radix(digest, 16).map_err(|e| wrong(format!("digest: {e}")))?;
-        let cut = SnapshotInfo { slot: Slot(*slot), digest, bytes: *bytes, piece_bytes: limits::PIECE_BYTES };
-        let content = read_file(from, file)?;
-        if content.len() as u64 != *bytes {
-            return Err(wrong(format!("{} bytes long instead of {bytes}", content.len())));
-        }
-        let incoming = Incoming::new(cut, &manifest.content.topology, ShardId(*shard));
-        let mut incoming = incoming.map_err(|e| unusable(&path, e))?;
-        content.chunks(limits::PIECE_BYTES as usize).for_each(|piece| _ = incoming.push(piece));
-        banks.push(incoming.finish().map_err(|e| match e {
-            ImageError::NewerRules(newer_rules) => CommandError::failure(newer_rules).about(path.display()),
-            _ => unusable(&path, e),
-        })?);
+    let Content { topology, shards, .. } = &manifest.content;
+    let banks =
+        shards.iter().map(|shard| read_state(from, topology, shard)).collect::<Result<Vec<_>, _>>()?;
+    if copy::counted_clusters(&banks) != banks.len() {
+        return Err(unusable(
+            &from.join(MANIFEST),
+            "it does not name the clusters that its states count (G2)",
+        ));
     }
     Ok(banks)
+}
+
+fn read_state(from: &Path, topology: &Topology, stored: &ShardFile) -> Result<Bank, CommandError> {
+    let ShardFile { shard, slot, digest, bytes, file } = stored;
+    let path = from.join(file);
+    let digest = u64::from_str_radix(digest, 16).map_err(|e| unusable(&path, format_args!("digest: {e}")))?;
+    let info = SnapshotInfo { slot: Slot(*slot), digest, bytes: *bytes, piece_bytes: limits::PIECE_BYTES };
+    let file = Layers::of(from, "").open(file).map_err(unreadable)?;
+    let length = file.len().map_err(unreadable)?;
+    if length != *bytes {
+        return Err(unusable(&path, format_args!("{length} bytes long instead of {bytes}")));
+    }
+    let mut incoming = Incoming::new(info, topology, ShardId(*shard)).map_err(|e| unusable(&path, e))?;
+    for (offset, length) in (0..info.pieces()).map(|n| info.piece(n)) {
+        let mut piece = vec![0; length];
+        file.read_at(&mut piece, offset).map_err(unreadable)?;
+        incoming.push(&piece);
+    }
+    incoming.finish().map_err(|e| match e {
+        ImageError::NewerRules(newer_rules) => CommandError::failure(newer_rules).about(path.display()),
+        _ => unusable(&path, e),
+    })
 }

@@ -1,17 +1,19 @@
 //! `bank backup --config`: copies a running bank over the network, in place of its previous backup.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
-use super::copy::{self, Backup, Source};
+use super::copy::{self, Backup, Base, Options, Source};
 use super::journal::{self, FetchError, files_in, journal_dir};
+use super::logged_events::LoggedEvents;
 use super::manifest::{History, Manifest, find_manifest};
 use super::place::Place;
-use super::remote::{RemoteDisk, Server, Spool};
+use super::remote::{self, BlockCache, Server};
 use super::settings::OldSettings;
 use super::update::Update;
-use super::{check_complete, create, finish, write_files};
+use super::{check_complete, create, finish, read_state, with_shards, write_files};
 use crate::admin::backup::{BackupAnswer, BackupQuestion};
 use crate::admin::connection::AskError;
 use crate::admin::status::{Role, Status};
@@ -26,12 +28,14 @@ use crate::print;
 use crate::print::layout::bytes;
 use crate::print::progress;
 use crate::security::users;
-use crate::shard::Piece;
-use crate::types::ShardId;
+
+use crate::types::{NodeId, ShardId};
 use crate::wal::Overlay;
 
 /// How long the shards may take to settle up to the present.
 const SETTLING: Duration = Duration::from_secs(5);
+/// The time between two readings in which a child may copy its cut (G10).
+const READING_PAUSE: Duration = Duration::from_millis(400);
 /// How often a journal is fetched if servers fail meanwhile. Each attempt keeps what it has got.
 const JOURNAL_ATTEMPTS: usize = 3;
 
@@ -40,10 +44,10 @@ const JOURNAL_ATTEMPTS: usize = 3;
 pub fn backup_servers(path: &Path, to: &Path, salvage: bool) -> Result<Exit, CommandError> {
     let (made_at, begun, config) = (SystemTime::now(), Instant::now(), configuration::load(path)?);
     let mut settings = OldSettings::read(path)?;
-    let statuses = usable_servers(&config, path)?;
+    let (statuses, absent) = usable_servers(&config, path)?;
     let context = Rc::new(config.context.clone());
     let servers: Vec<_> =
-        statuses.iter().map(|status| Rc::new(Server::new(context.clone(), status.server))).collect();
+        statuses.iter().map(|status| Rc::new(Server::new(context.clone(), status))).collect();
     settings.users = fetch_users(&servers)?;
     // Looking first leaves no lock in the backup of another bank.
     previous(&config, to)?;
@@ -51,11 +55,17 @@ pub fn backup_servers(path: &Path, to: &Path, salvage: bool) -> Result<Exit, Com
     if statuses.iter().any(|status| status.ledger.is_some_and(|ledger| ledger.journal.length > 0)) {
         settle(&config);
     }
-    let mut backup = fetch.states()?;
+    let backup = fetch.states();
+    // Nobody misses the servers of a cluster that is not counted (G2).
+    let counted = backup.as_ref().map_or(usize::MAX, |backup| backup.banks.len());
+    for (_, why) in absent.iter().filter(|(server, _)| context.roster().shard_of(*server).index() < counted) {
+        print::note(format_args!("warning: {why}"));
+    }
+    let mut backup = backup?;
     fetch.check_history(&backup)?;
     // An incomplete copy never replaces an earlier one.
     check_complete(&backup, salvage && fetch.histories.is_none(), "start all servers")?;
-    let journal = |shard, head, events: Vec<Piece>| fetch.journal(shard, head, &events);
+    let journal = |shard, head, events: LoggedEvents| fetch.journal(shard, head, &events);
     let text = write_files(&fetch.place.partial, &mut backup, made_at, &settings, journal)?;
     let new_users = fetch.place.partial.join(users::FILE);
     if to.join(users::FILE).exists() && !new_users.exists() {
@@ -68,8 +78,11 @@ pub fn backup_servers(path: &Path, to: &Path, salvage: bool) -> Result<Exit, Com
     Ok(finish(&(text + &fetch.describe()), &backup.left_out))
 }
 
+/// A server that cannot be read, and the reason.
+type Absent = (NodeId, String);
+
 /// The servers that can be read, with the leaders last, because they have the most to do.
-fn usable_servers(config: &ClusterConfig, path: &Path) -> Result<Vec<Status>, CommandError> {
+fn usable_servers(config: &ClusterConfig, path: &Path) -> Result<(Vec<Status>, Vec<Absent>), CommandError> {
     let (said, roster) = (ask_all(&config.context), config.context.roster());
     if said.values().all(|said| matches!(said, Err(AskError::Unreachable(_)))) {
         let advice = advise_start(&config.context, path);
@@ -92,7 +105,8 @@ fn usable_servers(config: &ClusterConfig, path: &Path) -> Result<Vec<Status>, Co
             Err(e) => absent.push((server, e.to_string())),
         }
     }
-    for shard in roster.shards() {
+    // Only the states tell which of the added clusters count.
+    for shard in config.context.topology.roster().shards() {
         let own = absent.iter().filter(|(server, _)| roster.shard_of(*server) == shard);
         let why: Vec<&str> = own.map(|(_, why)| why.as_str()).collect();
         if roster.cluster_size() - why.len() < roster.majority() {
@@ -103,9 +117,9 @@ fn usable_servers(config: &ClusterConfig, path: &Path) -> Result<Vec<Status>, Co
             )));
         }
     }
-    absent.iter().for_each(|(_, why)| print::note(format_args!("warning: {why}")));
+
     usable.sort_by_key(|status| status.role == Role::Leader);
-    Ok(usable)
+    Ok((usable, absent))
 }
 
 /// The users of any server. This also finds out whether the user may make backups.
@@ -162,25 +176,59 @@ impl Fetch {
         let dir = &self.place.partial;
         let file = tempfile::tempfile_in(dir).or_failure(cannot_be("written", dir))?;
         let bar = progress::bar(true, u64::MAX, "reading the states and their logs: {decimal_bytes}");
-        let spool = Rc::new(Spool::new(file, bar.clone()));
+        let cache = Rc::new(BlockCache::new(file, bar.clone()));
         let source = |server: &Rc<Server>| {
-            let (server, spool) = (server.clone(), spool.clone());
+            let (server, cache) = (server.clone(), cache.clone());
             Source {
                 name: server.id.to_string(),
-                open: move || Overlay::new(RemoteDisk::open(&server, &spool)),
+                open: move || Overlay::new(remote::freeze(&server, &cache)),
             }
         };
-        let backup = copy::read(&self.servers.iter().map(source).collect::<Vec<_>>());
+        let servers =
+            self.servers.iter().filter_map(|server| Some((server.id, server.log(bar.clone())?))).collect();
+        let options = Options {
+            scratch: Some(dir.clone()),
+            servers,
+            previous: self.previous_states()?,
+            pause: READING_PAUSE,
+        };
+        let backup = copy::read(&self.servers.iter().map(source).collect::<Vec<_>>(), options);
         bar.finish_and_clear();
-        spool.failure.take().map_or(Ok(()), Err).or_failure(cannot_be("written", dir))?;
+        cache.failure.take().map_or(Ok(()), Err).or_failure(cannot_be("written", dir))?;
         backup
+    }
+
+    /// The states of the previous backup from which this one can continue. A damaged one is
+    /// fetched anew.
+    fn previous_states(&self) -> Result<BTreeMap<ShardId, Rc<Base>>, CommandError> {
+        let mut states = BTreeMap::new();
+        if self.histories.is_none() {
+            return Ok(states);
+        }
+        let manifest = Manifest::read(&self.place.dir)?;
+        let topology = manifest.content.topology;
+        for stored in &manifest.content.shards {
+            let shard = ShardId(stored.shard);
+            if let Some(origin) = manifest.lineage(shard).zip(manifest.decided(shard))
+                && let Ok(bank) = read_state(&self.place.dir, &topology, stored)
+            {
+                let mut base = Base::new(bank).spool(topology, shard, Some(&self.place.partial))?;
+                (base.lineage, base.decided) = origin;
+                states.insert(shard, base.into());
+            }
+        }
+        Ok(states)
     }
 
     /// Checks that the states follow those of the previous backup. [`Fetch::journal`] compares the
     /// journals.
     fn check_history(&self, backup: &Backup) -> Result<(), CommandError> {
-        let shards = backup.topology.roster().shards().zip(&backup.banks);
-        for ((shard, bank), earlier) in shards.zip(self.histories.iter().flatten()) {
+        let histories = self.histories.as_deref().unwrap_or_default();
+        if histories.len() > backup.banks.len() && backup.left_out.is_empty() {
+            let shard = ShardId(histories.len() as u16);
+            return Err(self.other_history(shard, "the backup counts this cluster, and the bank does not"));
+        }
+        for ((shard, bank), earlier) in with_shards(&backup.banks).zip(histories) {
             if bank.sessions().floor(shard) != earlier.restoration {
                 return Err(self.other_history(shard, "one of the two was restored or recovered since"));
             }
@@ -202,12 +250,12 @@ impl Fetch {
     }
 
     /// Prepares the files of a journal that the place lacks. `events` are the last ones.
-    fn journal(&self, shard: ShardId, head: Anchor, events: &[Piece]) -> Result<(), CommandError> {
+    fn journal(&self, shard: ShardId, head: Anchor, events: &LoggedEvents) -> Result<(), CommandError> {
         let [old, new] = [&self.place.dir, &self.place.partial].map(|dir| journal_dir(dir, shard));
-        let earlier = self.histories.as_ref().map(|histories| &histories[shard.index()]);
+        let earlier = self.histories.as_ref().and_then(|histories| histories.get(shard.index()));
         let mut attempts = 1..JOURNAL_ATTEMPTS;
         loop {
-            let mut copies = vec![journal::in_log(events.to_vec()), files_in(&old), files_in(&new)];
+            let mut copies = vec![events.to_copy(), files_in(&old), files_in(&new)];
             copies.extend(self.servers.iter().filter(|server| server.shard == shard).map(Server::journal));
             let mut update = Update::begin(&old, &new).or_failure(cannot_be("written", &new))?;
             let store = |span, bytes: &[u8]| update.store(span, bytes);

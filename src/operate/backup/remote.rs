@@ -1,8 +1,11 @@
 //! The disk of a running server, read over the network.
 //!
-//! Each opening sees the log of one moment (`wal::freeze`). Its files are fetched block by
-//! block when they are read, and kept in a temporary file. A block that any opening has fetched
-//! before, also from another server of the cluster, is only compared by its fingerprint.
+//! Each opening sees the log of one moment (`wal::freeze`). The server opens that log itself, and
+//! answers questions about it (`admin::backup_log`).
+//!
+//! A server of release 0.3.0 cannot do that. Its files are fetched block by block when they are
+//! read, and kept in a temporary file. A block that any opening has fetched before, also from
+//! another server of the cluster, is only compared by its fingerprint.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -16,15 +19,20 @@ use std::time::{Duration, Instant};
 use indicatif::ProgressBar;
 
 use crate::admin::backup::{BLOCK_BYTES, BackupAnswer, BackupQuestion, fingerprint};
-use crate::admin::command::{AdminCommand, Report};
+use crate::admin::backup_log::{AskLog, LogQuestion};
+use crate::admin::command::{AdminCommand, Report, SLOTS_VERSION};
 use crate::admin::connection::{AdminConnection, AskError};
+use crate::admin::status::Status;
+use crate::codec;
 use crate::journal::{AuditAnswer, AuditQuestion, JournalCopy};
 use crate::net::connections::Context;
 use crate::types::{NodeId, ShardId};
-use crate::wal::{Disk, DiskFile, FrozenContent, FrozenFile};
+use crate::wal::{FrozenDisk, FrozenFile};
 
 /// How long a server may take for one answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// A server reads all of a log to open it, and gets another second for every so many bytes.
+const OPENED_BYTES_PER_SECOND: u64 = 20_000_000;
 /// A server that takes so long to fail is not asked again. One that fails at once may be
 /// restarting.
 const SLOW_FAILURE: Duration = Duration::from_secs(1);
@@ -35,6 +43,10 @@ const HEADER_BYTES: u64 = 4096;
 pub(super) struct Server {
     pub id: NodeId,
     pub shard: ShardId,
+    /// Whether it knows [`BackupQuestion::Log`].
+    opens_logs: bool,
+    /// The size of the log that it has frozen last.
+    frozen_bytes: Cell<u64>,
     context: Rc<Context>,
     connection: RefCell<Option<AdminConnection>>,
     /// Why the server is not asked any more.
@@ -44,16 +56,18 @@ pub(super) struct Server {
     pub journal_bytes: Cell<u64>,
 }
 
-fn another_answer() -> io::Error {
+pub(super) fn another_answer() -> io::Error {
     io::Error::other("the server answered another question")
 }
 
 impl Server {
-    pub(super) fn new(context: Rc<Context>, id: NodeId) -> Server {
+    pub(super) fn new(context: Rc<Context>, status: &Status) -> Server {
         let (connection, given_up, log_bytes, journal_bytes) = Default::default();
         Server {
-            id,
-            shard: context.roster().shard_of(id),
+            id: status.server,
+            shard: context.roster().shard_of(status.server),
+            opens_logs: status.speaks(SLOTS_VERSION),
+            frozen_bytes: Cell::new(0),
             context,
             connection,
             given_up,
@@ -71,7 +85,11 @@ impl Server {
         let is_new = kept.is_none();
         let connection =
             kept.map_or_else(|| AdminConnection::open(&self.context, self.id, ANSWER_TIMEOUT), Ok);
-        match connection.and_then(|mut connection| Ok((connection.ask(command)?, connection))) {
+        let opens = matches!(command, AdminCommand::Backup(BackupQuestion::Log(LogQuestion::Summary)));
+        let opened_bytes = if opens { self.frozen_bytes.get() } else { 0 };
+        let timeout = ANSWER_TIMEOUT + Duration::from_secs(opened_bytes / OPENED_BYTES_PER_SECOND);
+        match connection.and_then(|mut connection| Ok((connection.ask_within(command, timeout)?, connection)))
+        {
             Ok((report, connection)) => {
                 self.connection.replace(Some(connection));
                 if let Report::Failed(why) = report { Err(io::Error::other(why)) } else { Ok(report) }
@@ -90,6 +108,20 @@ impl Server {
             Report::Backup(answer) => Ok(answer),
             _ => Err(another_answer()),
         }
+    }
+
+    /// Asks about the log that the server has frozen last, if its release can open that.
+    pub(super) fn log(self: &Rc<Server>, progress: ProgressBar) -> Option<AskLog> {
+        let server = self.opens_logs.then(|| self.clone())?;
+        Some(Rc::new(move |question| {
+            let BackupAnswer::Log(answer) = server.ask(BackupQuestion::Log(question))? else {
+                return Err(another_answer());
+            };
+            let bytes = codec::encoded_len(&answer) as u64;
+            server.log_bytes.update(|sum| sum + bytes);
+            progress.inc(bytes);
+            Ok(answer)
+        }))
     }
 
     /// The files of the server's journal as they are now.
@@ -126,7 +158,7 @@ struct Block {
 type BlockName = (ShardId, Option<NodeId>, String, u64);
 
 /// The blocks that were fetched. Memory would have to hold each log once for every server.
-pub(super) struct Spool {
+pub(super) struct BlockCache {
     file: File,
     length: Cell<u64>,
     latest: RefCell<BTreeMap<BlockName, Block>>,
@@ -135,10 +167,10 @@ pub(super) struct Spool {
     pub failure: RefCell<Option<io::Error>>,
 }
 
-impl Spool {
-    pub(super) fn new(file: File, progress: ProgressBar) -> Spool {
+impl BlockCache {
+    pub(super) fn new(file: File, progress: ProgressBar) -> BlockCache {
         let (length, latest, failure) = Default::default();
-        Spool { file, length, latest, progress, failure }
+        BlockCache { file, length, latest, progress, failure }
     }
 
     fn fetch(&self, server: &Server, file: &FrozenFile, range: Range<u64>) -> io::Result<Block> {
@@ -165,65 +197,28 @@ impl Spool {
     }
 }
 
-/// The log of a server at one moment, or the reason why the server does not show it.
-pub(super) struct RemoteDisk(Result<BTreeMap<String, RemoteFile>, String>);
+/// Returns the log of a server as it is now.
+pub(super) fn freeze(server: &Rc<Server>, cache: &Rc<BlockCache>) -> FrozenDisk {
+    let files = match server.ask(BackupQuestion::Freeze) {
+        Ok(BackupAnswer::Frozen(files)) => Ok(files),
+        other => Err(other.err().unwrap_or_else(another_answer)),
+    };
+    server.frozen_bytes.set(files.iter().flatten().map(|file| file.length).sum());
+    let opening =
+        Rc::new(Opening { server: server.clone(), cache: cache.clone(), blocks: RefCell::default() });
+    FrozenDisk::new(files, move |file, stored| {
+        let (opening, file) = (opening.clone(), file.clone());
+        Ok(Box::new(move |buf, offset| opening.read(&file, stored, buf, offset)))
+    })
+}
 
-#[derive(Clone)]
-pub(super) struct RemoteFile {
+/// Reads the files of one frozen log.
+struct Opening {
     server: Rc<Server>,
-    spool: Rc<Spool>,
-    frozen: Rc<FrozenFile>,
-    /// The blocks that were read through this opening, by offset. A failure is not tried again,
-    /// because recovery would repeat it for every sector.
-    blocks: Rc<RefCell<BTreeMap<u64, Result<Block, String>>>>,
-}
-
-impl RemoteDisk {
-    pub(super) fn open(server: &Rc<Server>, spool: &Rc<Spool>) -> RemoteDisk {
-        let file = |frozen: FrozenFile| {
-            let (name, server, spool) = (frozen.name.clone(), server.clone(), spool.clone());
-            (name, RemoteFile { server, spool, frozen: Rc::new(frozen), blocks: Rc::default() })
-        };
-        RemoteDisk(match server.ask(BackupQuestion::Freeze) {
-            Ok(BackupAnswer::Frozen(files)) => Ok(files.into_iter().map(file).collect()),
-            other => Err(other.err().unwrap_or_else(another_answer).to_string()),
-        })
-    }
-
-    fn files(&self) -> io::Result<&BTreeMap<String, RemoteFile>> {
-        self.0.as_ref().map_err(|why| io::Error::other(why.clone()))
-    }
-}
-
-impl Disk for RemoteDisk {
-    type File = RemoteFile;
-
-    fn open(&self, name: &str) -> io::Result<RemoteFile> {
-        self.files()?
-            .get(name)
-            .cloned()
-            .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no such file"))
-    }
-
-    fn list(&self) -> io::Result<Vec<String>> {
-        Ok(self.files()?.keys().cloned().collect())
-    }
-
-    fn create(&self, _name: &str) -> io::Result<RemoteFile> {
-        Err(io::ErrorKind::ReadOnlyFilesystem.into())
-    }
-
-    fn remove(&self, _name: &str) -> io::Result<()> {
-        Err(io::ErrorKind::ReadOnlyFilesystem.into())
-    }
-
-    fn rename(&self, _from: &str, _to: &str) -> io::Result<()> {
-        Err(io::ErrorKind::ReadOnlyFilesystem.into())
-    }
-
-    fn sync_dir(&self) -> io::Result<()> {
-        Err(io::ErrorKind::ReadOnlyFilesystem.into())
-    }
+    cache: Rc<BlockCache>,
+    /// The blocks that were read, by file and offset. A failure is not tried again, because
+    /// recovery would repeat it for every sector.
+    blocks: RefCell<BTreeMap<(String, u64), Result<Block, String>>>,
 }
 
 /// The block that has this offset.
@@ -233,47 +228,19 @@ fn block_around(offset: u64) -> Range<u64> {
     start..start + u64::from(BLOCK_BYTES)
 }
 
-impl RemoteFile {
-    /// Fills a buffer from the first `stored` bytes of the file, as far as they reach.
-    fn read_stored(&self, mut buf: &mut [u8], mut offset: u64, stored: u64) -> io::Result<()> {
-        while !buf.is_empty() && offset < stored {
+impl Opening {
+    /// Fills a buffer from the first `stored` bytes of a file.
+    fn read(&self, file: &FrozenFile, stored: u64, mut buf: &mut [u8], mut offset: u64) -> io::Result<()> {
+        while !buf.is_empty() {
             let Range { start, end } = block_around(offset);
             let end = end.min(stored);
-            let fetch =
-                || self.spool.fetch(&self.server, &self.frozen, start..end).map_err(|e| e.to_string());
-            let block = self.blocks.borrow_mut().entry(start).or_insert_with(fetch).clone();
+            let fetch = || self.cache.fetch(&self.server, file, start..end).map_err(|e| e.to_string());
+            let block =
+                self.blocks.borrow_mut().entry((file.name.clone(), start)).or_insert_with(fetch).clone();
             let (part, rest) = buf.split_at_mut(buf.len().min((end - offset) as usize));
-            self.spool.file.read_exact_at(part, block.map_err(io::Error::other)?.at + offset - start)?;
+            self.cache.file.read_exact_at(part, block.map_err(io::Error::other)?.at + offset - start)?;
             (offset, buf) = (offset + part.len() as u64, rest);
         }
         Ok(())
-    }
-}
-
-impl DiskFile for RemoteFile {
-    fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
-        if offset.saturating_add(buf.len() as u64) > self.frozen.length {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        buf.fill(0);
-        match &self.frozen.content {
-            FrozenContent::Stored(stored) => self.read_stored(buf, offset, *stored),
-            FrozenContent::Given(bytes) => {
-                buf.iter_mut().zip(bytes.iter().skip(offset as usize)).for_each(|(to, from)| *to = *from);
-                Ok(())
-            }
-        }
-    }
-
-    fn len(&self) -> io::Result<u64> {
-        Ok(self.frozen.length)
-    }
-
-    fn write_at(&mut self, _buf: &[u8], _offset: u64) -> io::Result<()> {
-        Err(io::ErrorKind::ReadOnlyFilesystem.into())
-    }
-
-    fn sync_data(&mut self) -> io::Result<()> {
-        Err(io::ErrorKind::ReadOnlyFilesystem.into())
     }
 }

@@ -8,13 +8,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use super::journal::{Verified, journal_dir};
 use super::settings::OldSettings;
 use super::target::fill;
-use super::{Stored, currencies, describe, find_manifest, finish, read_backup, unusable};
+use super::{Stored, currencies, describe, find_manifest, finish, read_backup, unusable, with_shards};
 use crate::bank::{self, Bank};
 use crate::config::{Topology, limits};
 use crate::exit::{CommandError, Exit, ResultExt};
 use crate::ledger::Stamp;
 use crate::print::layout::joined;
-use crate::runner::cluster::server_dir;
+use crate::runner::cluster::{format_log, server_dir};
 use crate::shard::drive::{self, Checked, ServerConfig};
 use crate::shard::witness::Memory;
 use crate::types::{Origin, ShardId, Slot, Time};
@@ -55,7 +55,7 @@ fn begin_anew(
         let journal = Verified::in_backup(from, shard, bank.ledger().head());
         journal.map_err(|lost| unusable(&journal_dir(from, shard), lost))
     };
-    let journals = topology.roster().shards().zip(&*banks).map(verify).collect::<Result<_, _>>()?;
+    let journals = with_shards(banks).map(verify).collect::<Result<_, _>>()?;
     let events = bank::begin_anew(banks, seconds_now()).or_failure(from.display())?;
     currencies::check(topology, banks).map_err(|e| unusable(from, e))?;
     Ok((journals, events))
@@ -73,7 +73,7 @@ fn write_servers(
     let settings = OldSettings { certificates, ..settings };
     let directions = NewBank { cluster_id, topology, settings, banks: &banks, journals, events }.write(to)?;
     let mut text = String::new();
-    for ((shard, bank), (slot, before)) in topology.roster().shards().zip(&banks).zip(copied) {
+    for ((shard, bank), (slot, before)) in with_shards(&banks).zip(copied) {
         let (now, servers) = (bank.digest(), joined(topology.roster().servers_of(shard)));
         let digests = format!("digest {before:016x}, with new session numbers {now:016x}");
         text += &format!("{shard}: slot {slot}, {digests}, equal at {servers}\n");
@@ -104,9 +104,26 @@ impl NewBank<'_> {
     pub(crate) fn write(self, destination: &Path) -> Result<String, CommandError> {
         let NewBank { cluster_id, topology, settings, banks, journals, events } = self;
         fill(destination, |to| {
-            let directions = settings.write(to, destination, cluster_id, topology)?;
-            let shards = topology.roster().shards().zip(banks);
-            for ((shard, bank), (mut journal, events)) in shards.zip(journals.into_iter().zip(events)) {
+            let listed = settings.check_clusters(banks.len())?;
+            let directions = settings.write(to, destination, cluster_id, topology, listed)?;
+            // G2: a cluster that nobody counts has nothing, so it begins as after `bank add`.
+            let roster = topology.roster().with_clusters(listed);
+            for server in roster.shards().skip(banks.len()).flat_map(|shard| roster.servers_of(shard)) {
+                let dir = server_dir(to, server);
+                let identity = Identity {
+                    cluster_id,
+                    topology,
+                    server,
+                    incarnation: rand::random(),
+                    origin: Origin::Founder,
+                };
+                format_log(FileDisk::open(&dir).map_err(CommandError::failure)?, identity)
+                    .or_failure(dir.display())?;
+            }
+            for ((shard, bank), (journal, events)) in with_shards(banks).zip(journals.into_iter().zip(events))
+            {
+                // G10: a child without its cut may have copied events that its parent has lost.
+                let mut journal = if bank.ledger().has_buckets() { journal } else { Verified::empty() };
                 let servers = || topology.roster().servers_of(shard);
                 for server in servers() {
                     // W3: if the server was readmitted with a new disk, only that disk's

@@ -49,6 +49,21 @@ impl OldSettings {
         Ok(OldSettings { configuration, users, certificates })
     }
 
+    /// Checks that the configuration lists all counted clusters, and returns how many it lists.
+    pub(super) fn check_clusters(&self, counted: usize) -> Result<u16, CommandError> {
+        let Some(text) = &self.configuration else { return Ok(counted as u16) };
+        let config =
+            config_file::check(Path::new(configuration::DEFAULT), text).map_err(CommandError::failure)?;
+        let listed = config.context.roster().clusters();
+        if usize::from(listed) < counted {
+            return Err(CommandError::usage(format!(
+                "{} lacks C{counted}, which the bank counts (G2); replace it by the file that `bank add` has written",
+                configuration::DEFAULT
+            )));
+        }
+        Ok(listed)
+    }
+
     /// Writes all that `bank up` needs beside the servers' directories in `dir`, which will then be
     /// renamed to `to`. Returns the directions for the operator.
     pub(super) fn write(
@@ -57,11 +72,12 @@ impl OldSettings {
         to: &Path,
         cluster_id: u128,
         topology: Topology,
+        clusters: u16,
     ) -> Result<String, CommandError> {
         let (path, shown) = (dir.join(configuration::DEFAULT), to.join(configuration::DEFAULT));
         let (text, keeps_path) = match &self.configuration {
             Some(old) => self.rewrite(old, cluster_id).or_failure("the old configuration")?,
-            None => (default_configuration(cluster_id, topology)?, false),
+            None => (default_configuration(cluster_id, topology, clusters)?, false),
         };
         let is_secured =
             config_file::check(&shown, &text).map_err(CommandError::failure)?.context.security().is_some();
@@ -138,10 +154,17 @@ impl OldSettings {
     }
 }
 
-fn default_configuration(cluster_id: u128, topology: Topology) -> Result<String, CommandError> {
+/// Lists the servers of all `clusters`. The setting of that name counts only the founders.
+fn default_configuration(
+    cluster_id: u128,
+    founding: Topology,
+    clusters: u16,
+) -> Result<String, CommandError> {
+    let topology = Topology { clusters, ..founding };
     let (dir, hosts, locks) = (PathBuf::new(), Vec::new(), Locks::default());
     let args = InitArgs { dir, topology, hosts, base_port: BASE_PORT, locks, tls: false, config_only: true };
-    init::example(&args, cluster_id)
+    let [all, founders] = [clusters, founding.clusters].map(|count| format!("\nclusters = {count}"));
+    Ok(init::example(&args, cluster_id)?.replacen(&all, &founders, 1))
 }
 
 fn copy_files(from: &Path, to: &Path) -> io::Result<()> {

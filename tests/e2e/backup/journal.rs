@@ -9,7 +9,7 @@ use shardpaxosbank::internal::journal::Inventory;
 use shardpaxosbank::internal::wal::FileDisk;
 use shardpaxosbank::ledger::{Account, Amount, EntryKind, Limit, NamedTransfer, Request, Selection};
 
-use super::{backup, fetch, text};
+use super::{backup, fetched_bytes, text};
 use crate::support::processes::Processes;
 use crate::support::{LIMIT, eventually, numbered, run};
 
@@ -49,11 +49,7 @@ fn replace_disks(all: &mut Processes) {
 /// A backup over the network moves each file and each snapshot once, and later only what it lacks.
 fn fetch_three_times(all: &Processes, copy: &Path) {
     let place = all.dir.path().join("fetched");
-    let fetched = || {
-        let said = fetch(&all.path, &place).with_code(0).out;
-        let number = |before: &str| said.split(before).next()?.rsplit(' ').next()?.parse::<usize>().ok();
-        [" bytes of states", " bytes of journals"].map(|words| number(words).expect("a number"))
-    };
+    let fetched = || fetched_bytes(&all.path, &place);
     let [file, expected] = [&place, copy].map(|dir| dir.join("shard-1.journal").join(FIRST_FILE));
     let expected = fs::read(expected).expect("a file");
     let ([logs, first], [_, second]) = (fetched(), fetched());

@@ -4,9 +4,10 @@ use std::fs;
 
 use serde_json::Value;
 use shardpaxosbank::internal::wal::FileDisk;
-use shardpaxosbank::ledger::Stamp;
+use shardpaxosbank::ledger::{Amount, Limit, Request, Stamp};
 
 use super::*;
+
 use crate::local::Stops;
 use crate::support::ports::base_port;
 use crate::support::programs::traced;
@@ -168,4 +169,37 @@ fn an_earlier_backup_that_cannot_be_opened_is_not_taken_for_something_else() {
     std::os::unix::fs::symlink("backup.json", copy.join("backup.json")).expect("a link");
     let said = run(&["backup", "--config", &all.path, "--to", &copy.display().to_string()]).with_code(2).err;
     assert!(said.contains("backup.json") && said.contains("symbolic links"), "{said}");
+}
+
+#[test]
+fn a_backup_fetches_one_log_of_each_cluster_and_the_next_one_only_its_end() {
+    let all = Processes::start_clusters(2, |text| text);
+    let bank = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
+    let account = |n: u64| format!("user:{:08}/EUR", n % 2000).parse::<Account>().expect("a name");
+    let pay = |n| Request::transfer(&format!("{n}"), &account(n), &account(n + 1), Amount(1));
+    assert!(
+        bank.execute_all((0..2000).map(|n| Request::open(&account(n), Limit::NONE)))
+            .iter()
+            .all(Result::is_ok)
+    );
+    assert!(bank.execute_all((0..40_000).map(pay)).iter().all(Result::is_ok));
+
+    let copy = all.dir.path().join("copy");
+    let fetched = || fetched_bytes(&all.path, &copy).iter().sum::<usize>();
+    let first = fetched();
+    let segments =
+        [1, 4].into_iter().flat_map(|server| fs::read_dir(all.place(server)).expect("a directory").flatten());
+    let segments = segments.map(|file| file.path()).filter(|path| text(path).ends_with(".seg"));
+    let logs: usize =
+        segments.filter_map(|path| fs::read(path).expect("a file").iter().rposition(|byte| *byte != 0)).sum();
+    assert!(first < logs * 11 / 10, "{first} bytes for logs of {logs}");
+
+    assert!(bank.execute_all((40_000..40_400).map(pay)).iter().all(Result::is_ok));
+    let second = fetched();
+    assert!(second < first / 20, "{first} bytes, and then {second}");
+    run(&["audit", "--backup", &text(&copy)]).with_code(0);
+
+    fs::write(copy.join("shard-1.image"), "damaged").expect("a file");
+    assert!((first / 4..first * 3 / 4).contains(&fetched()), "only that shard is fetched anew");
+    verify(&copy).with_code(0);
 }

@@ -10,17 +10,23 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::rc::Rc;
 
-use super::{ShardLog, Source};
+use super::base::Base;
+use super::server_log::ServerLog;
+use super::values::{DecidedValues, Run};
+use super::{Options, ShardLog, Source};
+use crate::admin::backup_log::LogHash;
 use crate::bank::{Anchor, Bank, Effects, command};
-use crate::config::{Topology, limits};
+use crate::config::Topology;
 use crate::exit::CommandError;
+use crate::operate::backup::spool::Spool;
 use crate::paxos::choose;
 use crate::paxos::message::Promise;
 use crate::shard::drive;
 use crate::shard::witness::Memory;
-use crate::types::{NodeId, Origin, Rejoined, ShardId, Slot, SnapshotInfo, Value};
-use crate::wal::{Disk, Expected, Identity, Recovered, StorageError, Wal};
+use crate::types::{NodeId, Rejoined, ShardId, Slot, SnapshotInfo, Value};
+use crate::wal::{Disk, Identity, StorageError};
 
 /// The most runs of lost slots that a message names.
 const NAMED_RUNS: usize = 10;
@@ -38,23 +44,22 @@ pub(super) struct Cluster<'a, D: Disk> {
     pub trusts_any: bool,
     /// The faults of single disks, including those that cannot be opened.
     pub faults: Vec<String>,
+    pub fetched: Fetched,
 }
 
-/// The log of one server.
-struct ServerLog<'a, D: Disk> {
-    name: &'a str,
-    server: NodeId,
-    origin: Origin,
-    snapshot: Option<SnapshotInfo>,
-    promise: Promise,
-    wal: Wal<D>,
+/// The snapshots and decided values that were read. They never change, so the next reading of the
+/// cluster only compares them.
+#[derive(Default)]
+pub(super) struct Fetched {
+    spool: Spool,
+    snapshots: BTreeMap<NodeId, (Option<SnapshotInfo>, Rc<Base>)>,
+    values: DecidedValues,
 }
 
-/// The decided state and values that the disks hold.
+/// The decided states that the disks hold.
 pub(super) struct Decided {
     /// The newest state that a disk can start from.
-    base: Bank,
-    values: BTreeMap<Slot, Value>,
+    base: Rc<Base>,
     /// The last states of the disks whose logs do not reach `base`. Only its journal can show that
     /// they belong to the same history.
     pub behind: Vec<JournalEnd>,
@@ -68,46 +73,15 @@ pub(super) struct JournalEnd {
     pub decided: Option<Slot>,
 }
 
-impl<'a, D: Disk> ServerLog<'a, D> {
-    /// Opens a disk, and returns its damage, too.
-    fn open<F>((identity, source): Directory<'a, F>, disk: D) -> Result<(Self, Vec<String>), CommandError> {
-        let Identity { cluster_id, topology, server, .. } = identity;
-        let expected = Expected { cluster_id: Some(cluster_id), topology, server };
-        let (wal, recovered) = Wal::open(disk, expected).map_err(|e| CommandError::failure(e.what()))?;
-        let Recovered { incarnation, origin, promised, decided, snapshot, votes, loss, damaged, .. } =
-            recovered;
-        if let Some(((slot, ..), _)) = votes.iter().zip(decided.0 + 1..).find(|(vote, n)| vote.0.0 != *n) {
-            let what = format!("wal: damaged (W2): the next vote after slot {decided} is for slot {slot}");
-            return Err(CommandError::failure(what));
-        }
-        let votes = votes.into_iter().map(|(_, ballot, value)| (ballot, value)).collect();
-        let voter = origin == Origin::Founder;
-        let promise = Promise { ballot: promised, decided, votes, loss, incarnation, voter };
-        Ok((ServerLog { name: &source.name, server, origin, snapshot, promise, wal }, damaged))
-    }
-
-    /// The slot of the snapshot from which the log continues.
-    fn start(&self) -> Slot {
-        self.snapshot.map_or(Slot::ZERO, |snapshot| snapshot.slot)
-    }
-
-    /// Whether the disk has a vote in a cluster with these members (W3). A disk that was never
-    /// admitted has none, and a replaced disk has lost it. For a disk that founds the bank, its own
-    /// vote may be the only evidence.
-    fn votes(&self, members: &BTreeMap<NodeId, Rejoined>) -> bool {
-        let is_mine = |known: &Rejoined| known.incarnation == self.promise.incarnation;
-        let founds = || {
-            let first = self.promise.cast().filter(|(slot, ..)| *slot == Slot(1));
-            let mut named = first.flat_map(|(_, _, value)| command::rejoined(value));
-            named.any(|(server, known)| server == self.server && is_mine(&known))
-        };
-        members.get(&self.server).map_or_else(|| self.origin == Origin::Founder || founds(), is_mine)
-    }
-}
-
 impl<'a, D: Disk> Cluster<'a, D> {
     pub(crate) fn open<F: Fn() -> D>(topology: Topology, shard: ShardId, dirs: &[Directory<'a, F>]) -> Self {
-        Cluster::on_disks(topology, shard, dirs, dirs.iter().map(|(_, source)| (source.open)()).collect())
+        Cluster::on_disks(
+            topology,
+            shard,
+            dirs,
+            dirs.iter().map(|(_, source)| (source.open)()).collect(),
+            &Options::default(),
+        )
     }
 
     /// `opened` has the disk of each directory.
@@ -116,19 +90,38 @@ impl<'a, D: Disk> Cluster<'a, D> {
         shard: ShardId,
         dirs: &[Directory<'a, F>],
         opened: Vec<D>,
+        options: &Options,
     ) -> Self {
         let (mut disks, mut faults) = (Vec::new(), Vec::new());
-        for (dir, disk) in dirs.iter().zip(opened) {
-            let named = |what: String| format!("{}/{what}", dir.1.name);
-            match ServerLog::open(*dir, disk) {
+        for ((identity, source), disk) in dirs.iter().zip(opened) {
+            let named = |what: String| format!("{}/{what}", source.name);
+            match ServerLog::open(&source.name, *identity, disk, options.servers.get(&identity.server)) {
                 Ok((disk, damaged)) => {
                     disks.push(disk);
                     faults.extend(damaged.into_iter().map(named));
                 }
-                Err(e) => faults.push(named(e.message)),
+                Err(e) => faults.push(named(e.to_string())),
             }
         }
-        Cluster { topology, shard, disks, trusts_any: false, faults }
+        let fetched = Fetched { spool: Spool::new(options.scratch.as_deref()), ..Fetched::default() };
+        Cluster { topology, shard, disks, trusts_any: false, faults, fetched }
+    }
+
+    /// Skips the slots that are in the state of the previous backup, if each disk leads to that
+    /// state or has a newer snapshot (J6). Returns `false` if none does.
+    pub(super) fn continue_from(&mut self, previous: &Rc<Base>) -> bool {
+        let has_newer = |disk: &ServerLog<'_, D>| disk.snapshot_slot() > previous.lineage.snapshot;
+        let (mut leading, mut others) = (Vec::new(), Vec::new());
+        for disk in &mut self.disks {
+            if disk.leads_to(previous) { leading.push(disk) } else { others.push(&*disk) }
+        }
+        let has_decided = |disk: &ServerLog<'_, D>| disk.promise.known() >= previous.applied();
+        // The state may end with votes, which a disk with a newer snapshot may have overruled.
+        let is_chosen = others.is_empty() || leading.iter().any(|disk| has_decided(disk));
+        if is_chosen && others.iter().all(|disk| has_newer(disk) && has_decided(disk)) {
+            leading.iter_mut().for_each(|disk| disk.previous = Some(previous.clone()));
+        }
+        !leading.is_empty() || others.into_iter().any(has_newer)
     }
 
     /// Reads the log from a snapshot of the slot `newest` or an earlier one.
@@ -139,7 +132,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
     pub(crate) fn read(&mut self, newest: Slot) -> Result<ShardLog, CommandError> {
         self.check_majority(self.disks.len())?;
         let decided = self.compare(newest)?;
-        self.follow(decided, newest)
+        self.follow(decided.base, newest)
     }
 
     /// Reads the slots that any disk has behind a state from elsewhere.
@@ -148,23 +141,20 @@ impl<'a, D: Disk> Cluster<'a, D> {
             return Ok(ShardLog::of(self.shard, base, Slot::ZERO));
         }
         self.trusts_any = true;
-        let values = self.decided_values()?;
-        self.follow(Decided { base, values, behind: Vec::new() }, Slot(u64::MAX))
+        self.fetch_values()?;
+        self.follow(Base::new(base).into(), Slot(u64::MAX))
     }
 
     /// Continues a state with decided values and votes, as far as they have no gap.
-    fn follow(
-        &self,
-        Decided { base, values: decided, .. }: Decided,
-        newest: Slot,
-    ) -> Result<ShardLog, CommandError> {
-        let mut members = base.members().clone();
+    fn follow(&self, base: Rc<Base>, newest: Slot) -> Result<ShardLog, CommandError> {
+        let decided = &self.fetched.values;
+        let mut members = base.members.clone();
         let known = self.known();
-        let mut log = ShardLog::of(self.shard, base, known);
+        let mut log = ShardLog::new(self.shard, base, known);
         loop {
             let next = log.last().next();
-            let found = match decided.get(&next) {
-                Some(value) => vec![value.clone()],
+            let found = match decided.run_from(next) {
+                Some((_, run)) => run,
                 None => {
                     let promises = self.counted_promises(&members, log.last());
                     if next > known {
@@ -172,21 +162,21 @@ impl<'a, D: Disk> Cluster<'a, D> {
                     }
                     let (votes, doubtful) = choose(&promises, log.last(), self.quorum());
                     let vouched = (next.0..doubtful.map_or(u64::MAX, |slot| slot.0)).map(Slot);
-                    let open = vouched.take_while(|slot| !decided.contains_key(slot));
+                    let open = vouched.take_while(|slot| decided.run_from(*slot).is_none());
                     let chosen: Vec<Value> =
                         open.map_while(|slot| Some(votes.get(&slot)?.1.clone())).collect();
                     if chosen.is_empty() {
                         log.lost = match next <= known {
-                            true => Some(self.describe_lost(next, known, &decided, newest)?),
+                            true => Some(self.describe_lost(next, known, newest)?),
                             false => (doubtful == Some(next)).then(|| self.describe_doubt(next)),
                         };
                         return Ok(log);
                     }
-                    chosen
+                    Run::from(chosen)
                 }
             };
-            members.extend(found.iter().flat_map(command::rejoined));
-            log.values.extend(found);
+            members.extend(found.read()?.iter().flat_map(command::rejoined));
+            log.values.push(found);
         }
     }
 
@@ -205,7 +195,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
 
     /// The memories of the servers as witnesses (W4).
     pub(super) fn memories(&self) -> impl Iterator<Item = Memory> + '_ {
-        self.disks.iter().map(|disk| Memory::decode(None, disk.wal.memory().1))
+        self.disks.iter().map(|disk| Memory::decode(None, &disk.memory))
     }
 
     /// The promises of the disks that count for the slots after `decided`. A vote may show that a
@@ -231,25 +221,20 @@ impl<'a, D: Disk> Cluster<'a, D> {
     /// # Errors
     ///
     /// They are not lost, but in a snapshot that was taken during the reading.
-    fn describe_lost(
-        &self,
-        first: Slot,
-        known: Slot,
-        decided: &BTreeMap<Slot, Value>,
-        newest: Slot,
-    ) -> Result<String, CommandError> {
+    fn describe_lost(&self, first: Slot, known: Slot, newest: Slot) -> Result<String, CommandError> {
         let shard = self.shard;
-        if self.disks.iter().any(|disk| disk.start() > newest) {
+        if self.disks.iter().any(|disk| disk.snapshot_slot() > newest) {
             return Err(CommandError::failure(format!(
                 "{shard}: it takes snapshots faster than it can be read; try again when it is less busy"
             )));
         }
         let (mut runs, mut from) = (Vec::new(), first);
-        for present in decided.range(first..).map(|(slot, _)| *slot).chain([known.next()]) {
-            if from < present {
-                runs.push(super::slots(from, Slot(present.0 - 1)));
+        let later = self.fetched.values.later_runs(first).take_while(|present| present.start <= known);
+        for present in later.chain(std::iter::once(known.next()..known.next())) {
+            if from < present.start {
+                runs.push(super::slots(from, Slot(present.start.0 - 1)));
             }
-            from = present.next();
+            from = present.end;
         }
         let more = if runs.len() > NAMED_RUNS { " and more" } else { "" };
         runs.truncate(NAMED_RUNS);
@@ -276,48 +261,61 @@ impl<'a, D: Disk> Cluster<'a, D> {
     /// Two disks contradict each other, or need a later release.
     pub(crate) fn compare(&mut self, newest: Slot) -> Result<Decided, CommandError> {
         self.compare_votes()?;
-        let values = self.decided_values()?;
+        self.fetch_values()?;
         self.disks.sort_by_key(|disk| std::cmp::Reverse(disk.start()));
-        let (topology, shard) = (self.topology, self.shard);
-        let mut base: Option<(&str, Bank)> = None;
+        let mut base: Option<(&str, Rc<Base>)> = None;
         let mut compared = Vec::new();
         let mut behind = Vec::new();
-        for disk in self.disks.iter_mut().filter(|disk| disk.start() <= newest) {
+        for index in 0..self.disks.len() {
+            let disk = &self.disks[index];
+            let ServerLog { name, snapshot, .. } = *disk;
             // A disk that waits for its first snapshot, or has lost it, holds no state.
-            let is_blank = disk.snapshot.is_none() && disk.promise.decided == Slot::ZERO;
-            if is_blank || compared.contains(&disk.snapshot) {
+            let is_blank = disk.start() == Slot::ZERO && disk.promise.decided == Slot::ZERO;
+            if disk.snapshot_slot() > newest || is_blank || compared.contains(&snapshot) {
                 continue;
             }
-            let mut bank = match drive::load(topology, shard, disk.snapshot, &mut disk.wal) {
-                Ok(bank) => bank,
-                Err(e @ StorageError::Unusable(_)) => return Err(CommandError::failure(e).about(shard)),
-                Err(e) => {
-                    self.faults.push(format!("{}/{}", disk.name, e.what()));
-                    continue;
-                }
+            let Some(state) = self.fetch_base(index)? else { continue };
+            compared.push(snapshot);
+            let Some((other, later)) = &base else {
+                base = Some((name, state));
+                continue;
             };
-            compared.push(disk.snapshot);
-            match &base {
-                None => base = Some((disk.name, bank)),
-                Some((name, later)) => {
-                    if let Some(what) = difference(shard, &mut bank, &values, later) {
-                        return Err(contradict(shard, name, disk.name, what));
-                    }
-                    if bank.applied() < later.applied() {
-                        behind.push(JournalEnd {
-                            source: disk.name.into(),
-                            head: bank.ledger().head(),
-                            decided: Some(bank.applied()),
-                        });
-                    }
-                }
+            let mut bank = state.load()?;
+            if let Some(what) = difference(self.shard, &mut bank, &self.fetched.values, later)? {
+                return Err(contradict(self.shard, other, name, what));
+            }
+            if bank.applied() < later.applied() {
+                behind.push(JournalEnd {
+                    source: name.into(),
+                    head: bank.ledger().head(),
+                    decided: Some(bank.applied()),
+                });
             }
         }
-        Ok(Decided {
-            base: base.map_or_else(|| Bank::new(topology, shard), |(_, bank)| bank),
-            values,
-            behind,
-        })
+        let blank = || Base::new(Bank::new(self.topology, self.shard)).into();
+        Ok(Decided { base: base.map_or_else(blank, |(_, base)| base), behind })
+    }
+
+    /// The state from which the log of a disk continues, unless it is damaged.
+    fn fetch_base(&mut self, index: usize) -> Result<Option<Rc<Base>>, CommandError> {
+        let Cluster { topology, shard, .. } = *self;
+        let disk = &mut self.disks[index];
+        let fetched = self.fetched.snapshots.get(&disk.server).filter(|(info, _)| *info == disk.snapshot);
+        if let Some(base) = disk.previous.as_ref().or(fetched.map(|(_, base)| base)) {
+            return Ok(Some(base.clone()));
+        }
+        match drive::load(topology, shard, disk.snapshot, |slot, n| disk.piece(slot, n)) {
+            Ok(bank) => {
+                let base = Rc::new(Base::new(bank).spool(topology, shard, self.fetched.spool.dir())?);
+                self.fetched.snapshots.insert(disk.server, (disk.snapshot, base.clone()));
+                Ok(Some(base))
+            }
+            Err(e @ StorageError::Unusable(_)) => Err(CommandError::failure(e).about(shard)),
+            Err(e) => {
+                self.faults.push(format!("{}/{}", disk.name, e.what()));
+                Ok(None)
+            }
+        }
     }
 
     /// P2: a ballot has one value for each slot.
@@ -335,27 +333,49 @@ impl<'a, D: Disk> Cluster<'a, D> {
         Ok(())
     }
 
-    /// All decided values that some disk has intact, also behind its damage.
-    fn decided_values(&mut self) -> Result<BTreeMap<Slot, Value>, CommandError> {
-        let mut values: BTreeMap<Slot, (&str, Value)> = BTreeMap::new();
-        for disk in &self.disks {
+    /// Fetches each decided value from the first disk that has it intact, also behind its damage.
+    /// The other disks send their values only if their hash differs.
+    fn fetch_values(&mut self) -> Result<(), CommandError> {
+        let Fetched { spool, values, .. } = &mut self.fetched;
+        for disk in &mut self.disks {
             let (mut next, known) = (disk.start().next(), disk.promise.known());
             while next <= known {
-                let entries = disk.wal.read(next, limits::CATCH_UP_BYTES).unwrap_or_else(|e| {
-                    self.faults.push(format!("{}/{e}", disk.name));
-                    Vec::new()
-                });
-                next = entries.last().map_or(next, |(slot, ..)| *slot).next();
-                for (slot, _, value) in entries.into_iter().filter(|(slot, ..)| *slot <= known) {
-                    let (name, first) = values.entry(slot).or_insert_with(|| (disk.name, value.clone()));
-                    if *first != value {
-                        let what = format!("they have different decided values for slot {slot}");
-                        return Err(contradict(self.shard, name, disk.name, what));
+                let (name, mut earlier) = match values.run_from(next) {
+                    Some((name, run)) => (name, run.read()?),
+                    None => ("", Vec::new()),
+                };
+                earlier.truncate((known.next().0 - next.0) as usize);
+                let last = match earlier.len() as u64 {
+                    0 => values.later_runs(next).next().map_or(known, |run| known.min(Slot(run.start.0 - 1))),
+                    count => Slot(next.0 + count - 1),
+                };
+                let expected = earlier.iter().fold(LogHash::default(), LogHash::after);
+                if !earlier.is_empty() && disk.hash(next, last, LogHash::default()) == Some(expected) {
+                    next = last.next();
+                    continue;
+                }
+                let own = match disk.values(next, last) {
+                    Ok(own) => own
+                        .inspect_err(|e| self.faults.push(format!("{}/{e}", disk.name)))
+                        .unwrap_or_default(),
+                    Err(e) => {
+                        self.faults.push(e.to_string());
+                        break;
                     }
+                };
+                if let Some(index) = earlier.iter().zip(&own).position(|(first, value)| first != value) {
+                    let what =
+                        format!("they have different decided values for slot {}", next.0 + index as u64);
+                    return Err(contradict(self.shard, name, disk.name, what));
+                }
+                let first = next;
+                next = if own.is_empty() { disk.behind_gap(first) } else { Slot(first.0 + own.len() as u64) };
+                if earlier.is_empty() {
+                    values.insert(first, disk.name, own, spool)?;
                 }
             }
         }
-        Ok(values.into_iter().map(|(slot, (_, value))| (slot, value)).collect())
+        Ok(())
     }
 }
 
@@ -364,18 +384,23 @@ impl<'a, D: Disk> Cluster<'a, D> {
 fn difference(
     shard: ShardId,
     bank: &mut Bank,
-    values: &BTreeMap<Slot, Value>,
-    later: &Bank,
-) -> Option<String> {
+    values: &DecidedValues,
+    later: &Base,
+) -> Result<Option<String>, CommandError> {
     if bank.sessions().floor(shard) != later.sessions().floor(shard) {
-        return Some("they do not stem from the same `bank restore`".into());
+        return Ok(Some("they do not stem from the same `bank restore`".into()));
     }
     let mut effects = Effects::default();
-    while bank.applied() < later.applied() && effects.newer_rules.is_none() {
-        let slot = bank.applied().next();
-        bank.apply(slot, values.get(&slot)?, &mut effects);
+    while bank.applied() < later.applied() {
+        let Some((_, run)) = values.run_from(bank.applied().next()) else { return Ok(None) };
+        for (slot, value) in (bank.applied().next().0..=later.applied().0).map(Slot).zip(run.read()?) {
+            bank.apply(slot, &value, &mut effects);
+            if let Some(newer_rules) = &effects.newer_rules {
+                return Err(CommandError::failure(newer_rules).about(shard));
+            }
+        }
     }
-    (bank.digest() != later.digest()).then(|| format!("their states differ at slot {}", later.applied()))
+    Ok((bank.digest() != later.digest).then(|| format!("their states differ at slot {}", later.applied())))
 }
 
 fn contradict(shard: ShardId, one: &str, other: &str, what: impl Display) -> CommandError {

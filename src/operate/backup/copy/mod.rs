@@ -16,22 +16,36 @@
 //!
 //! Snapshots cannot be shortened. So the newest snapshot of each shard is determined first, and
 //! newer ones are not used: the state in an accepted snapshot precedes the reading of every log.
+//! So does a state of the previous backup, which may take the place of a snapshot.
 
+mod base;
 mod cluster;
+mod growth;
 pub(crate) mod remains;
+mod server_log;
+mod shard_log;
+mod values;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
 
-use self::cluster::{Cluster, Directory, enough};
-use crate::bank::command::{self, Command};
-use crate::bank::{Anchor, Bank, Effects, Status, validate};
+pub(super) use self::base::{Base, Lineage};
+use self::cluster::{Cluster, Directory, Fetched, enough};
+pub(super) use self::growth::counted_clusters;
+use self::growth::{MissingStep, Stage};
+use self::shard_log::{ShardLog, State, Trace};
+use crate::admin::backup_log::AskLog;
+use crate::bank::command::Command;
+use crate::bank::{Anchor, Bank, Status};
 use crate::config::Topology;
 use crate::exit::CommandError;
 use crate::operate::backup::currencies;
-use crate::shard::Piece;
+use crate::operate::backup::logged_events::LoggedEvents;
 use crate::shard::witness::Memory;
-use crate::types::{Session, ShardId, Slot, TxnId, Value};
+use crate::types::{NodeId, Session, ShardId, Slot, TxnId};
 use crate::wal::{Disk, Identity, newest_snapshot, read_identity};
 
 /// How often to start again if the servers advance too fast.
@@ -44,14 +58,28 @@ pub struct Source<F> {
     pub open: F,
 }
 
-/// The state of all shards in order, and the identity of their bank.
+/// The means by which a reading saves memory and traffic. It needs none of them.
+#[derive(Default)]
+pub(super) struct Options {
+    /// The directory for temporary files. Without one, the logs stay in memory.
+    pub scratch: Option<PathBuf>,
+    /// The servers that open their own logs, as these were at the last opening of their sources.
+    pub servers: BTreeMap<NodeId, AskLog>,
+    /// The states of the previous backup.
+    pub previous: BTreeMap<ShardId, Rc<Base>>,
+    /// The time that running servers get before each further reading, if two have not sufficed.
+    pub pause: Duration,
+}
+
+/// The states of all counted clusters in order, and the identity of their bank.
 #[derive(Debug)]
 pub struct Backup {
     pub cluster_id: u128,
     pub topology: Topology,
     pub banks: Vec<Bank>,
     /// The events that each shard's log adds between its snapshot and that state.
-    pub events: Vec<Vec<Piece>>,
+    pub(super) events: Vec<LoggedEvents>,
+    pub(super) lineages: Vec<Lineage>,
     /// The last slot of each state that a disk knows as decided, and the end of the journal there.
     pub decided: Vec<(Slot, Anchor)>,
     /// Names the slots that the state lacks although clients may have been told of them. The copy
@@ -67,20 +95,28 @@ pub struct Backup {
 ///
 /// The directories belong to different banks or contradict each other, a majority of a shard's
 /// servers is missing or unreadable, or the servers advance faster than they can be read.
-pub fn read<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<Backup, CommandError> {
+pub(super) fn read<D: Disk, F: Fn() -> D>(
+    sources: &[Source<F>],
+    options: Options,
+) -> Result<Backup, CommandError> {
     let Sorted { identity: Identity { cluster_id, topology, .. }, shards, nameless } = sort(sources)?;
     for shard in topology.roster().shards() {
         enough(&topology, shard, shards.get(&shard).map_or(0, Vec::len), &nameless)?;
     }
+    let pause = options.pause;
+    let mut reader = Reader { topology, shards, options, fetched: BTreeMap::new() };
     // The ends of the logs and the faults in the previous reading.
     let mut before: Option<(Vec<Slot>, Vec<String>)> = None;
     // Witnesses may be ahead of a log that is read with them, but not of one that is read later.
     let (mut attempt, mut earlier_marks) = (0, None);
     loop {
         attempt += 1;
-        let read = read_logs(topology, &shards);
+        if attempt > 2 {
+            std::thread::sleep(pause);
+        }
+        let read = reader.read_logs();
         let read = read.and_then(|(logs, faults)| Ok((state_of(&topology, &logs)?, logs, faults)));
-        let (banks, logs, mut faults) = match read {
+        let (Consistent { banks, traces, unfinished }, logs, mut faults) = match read {
             Ok(read) => read,
             Err(e) if attempt == ATTEMPTS => return Err(e),
             Err(_) => continue,
@@ -90,23 +126,24 @@ pub fn read<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<Backup, Comm
             earlier_marks.get_or_insert_with(|| logs.iter().map(|log| log.remembered).collect());
         let mut left_out = left_out(&logs, &banks, before.as_ref().map_or(&ends, |(ends, _)| ends));
         left_out.extend(logs.iter().zip(marks).filter_map(|(log, mark)| log.behind(*mark)));
+        if let Some(step) = unfinished.filter(|_| !left_out.is_empty()) {
+            left_out
+                .push(format!("{step}; if a split is under way, let the servers finish it, and try again"));
+        }
+        // A child copies its cut without any help, although no log may grow until then.
+        let may_finish = unfinished.is_some() && !pause.is_zero();
         let is_final = match &before {
             None => left_out.is_empty() && faults.is_empty(),
-            Some((earlier, _)) => left_out.is_empty() || *earlier == ends,
+            Some((earlier, _)) => left_out.is_empty() || *earlier == ends && !may_finish,
         };
         if is_final || attempt == ATTEMPTS {
             // A write that overtakes the reading looks like damage, but only once.
             faults.retain(|fault| before.as_ref().is_none_or(|(_, earlier)| earlier.contains(fault)));
-            let (events, decided) = logs.iter().zip(&banks).map(|(log, bank)| log.events(bank)).unzip();
-            return Ok(Backup {
-                cluster_id,
-                topology,
-                banks,
-                events,
-                decided,
-                left_out,
-                faults: [nameless, faults].concat(),
-            });
+            let (events, decided) = traces.into_iter().map(|trace| (trace.events, trace.decided)).unzip();
+            let lineages = logs.iter().zip(&banks).map(|(log, bank)| log.lineage(bank.applied()));
+            let lineages = lineages.collect::<Result<_, _>>()?;
+            let faults = [nameless, faults].concat();
+            return Ok(Backup { cluster_id, topology, banks, events, lineages, decided, left_out, faults });
         }
         before = Some((ends, faults));
     }
@@ -170,27 +207,63 @@ fn sort<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<Sorted<'_, F>, C
     Ok(Sorted { identity, shards, nameless })
 }
 
-/// Reads the log of each shard, and returns the faults of single disks, too.
-fn read_logs<D: Disk, F: Fn() -> D>(
+/// Reads the logs of a bank, as often as necessary.
+struct Reader<'a, F> {
     topology: Topology,
-    shards: &Shards<'_, F>,
-) -> Result<(Vec<ShardLog>, Vec<String>), CommandError> {
-    // A directory that cannot be listed is named when it is opened.
-    let snapshot = |(_, source): &Directory<'_, F>| newest_snapshot(&(source.open)()).ok();
-    let newest: Vec<Slot> =
-        shards.values().map(|dirs| dirs.iter().filter_map(snapshot).max().unwrap_or_default()).collect();
-    let (mut logs, mut faults, mut memories) = (Vec::new(), Vec::new(), Vec::new());
-    // A remote disk stays as it is opened, so the logs end at nearly the same moment.
-    let open = |dirs: &Vec<Directory<'_, F>>| dirs.iter().map(|(_, source)| (source.open)()).collect();
-    let opened: Vec<Vec<D>> = shards.values().map(open).collect();
-    for (((shard, dirs), newest), disks) in shards.iter().zip(newest).zip(opened) {
-        let mut cluster = Cluster::on_disks(topology, *shard, dirs, disks);
-        logs.push(cluster.read(newest)?);
-        faults.append(&mut cluster.faults);
-        memories.extend(cluster.memories());
+    shards: Shards<'a, F>,
+    options: Options,
+    fetched: BTreeMap<ShardId, Fetched>,
+}
+
+impl<D: Disk, F: Fn() -> D> Reader<'_, F> {
+    /// Reads the log of each counted cluster, and returns the faults of single disks, too.
+    fn read_logs(&mut self) -> Result<(Vec<ShardLog>, Vec<String>), CommandError> {
+        let Reader { topology, shards, options, fetched } = self;
+        // A directory that cannot be listed is named when it is opened.
+        let snapshot = |(_, source): &Directory<'_, F>| newest_snapshot(&(source.open)()).ok();
+        let newest: Vec<Slot> =
+            shards.values().map(|dirs| dirs.iter().filter_map(snapshot).max().unwrap_or_default()).collect();
+
+        // A remote disk stays as it is opened, so the logs end at nearly the same moment.
+        let open = |dirs: &Vec<Directory<'_, F>>| dirs.iter().map(|(_, source)| (source.open)()).collect();
+        let opened: Vec<Vec<D>> = shards.values().map(open).collect();
+        let mut counted = topology.clusters;
+        let mut readings = BTreeMap::new();
+        for (((shard, dirs), newest), disks) in shards.iter().zip(newest).zip(opened) {
+            let mut cluster = Cluster::on_disks(*topology, *shard, dirs, disks, options);
+            if options.previous.get(shard).is_some_and(|previous| !cluster.continue_from(previous)) {
+                // This shard may be from the past, and the skipped slots of the others would show that.
+                options.previous.clear();
+                return self.read_logs();
+            }
+            if let Some(earlier) = fetched.remove(shard) {
+                cluster.fetched = earlier;
+            }
+            let log = cluster.read(newest);
+            // G2: if the founders are from the past, only an added cluster knows that it counts.
+            counted = counted.max(log.as_ref().map_or(Ok(0), ShardLog::counted_clusters)?);
+            let memories: Vec<Memory> = cluster.memories().collect();
+            readings.insert(*shard, log.map(|log| (log, cluster.faults, memories)));
+            fetched.insert(*shard, cluster.fetched);
+        }
+        let (mut logs, mut faults, mut memories) = (Vec::new(), Vec::new(), Vec::new());
+        for shard in topology.roster().with_clusters(counted).shards() {
+            let (log, own_faults, own_memories) =
+                readings.remove(&shard).ok_or_else(|| not_here(shard))??;
+            logs.push(ShardLog { scratch: options.scratch.clone(), ..log });
+            faults.extend(own_faults);
+            memories.extend(own_memories);
+        }
+        logs.iter_mut().for_each(|log| log.remembered = remembered(log.shard, &memories));
+        Ok((logs, faults))
     }
-    logs.iter_mut().for_each(|log| log.remembered = remembered(log.shard, &memories));
-    Ok((logs, faults))
+}
+
+fn not_here(shard: ShardId) -> CommandError {
+    CommandError::failure(format!(
+        "{shard}: the bank counts this added cluster (G2), but none of its servers is here; name their directories, \
+         or start them and use a configuration that lists them"
+    ))
 }
 
 /// The last slot of a shard that a witness remembers as decided (W4).
@@ -202,7 +275,9 @@ fn remembered(shard: ShardId, memories: &[Memory]) -> Slot {
 fn check_origins<'a>(logs: impl Iterator<Item = &'a ShardLog> + Clone) -> Result<(), CommandError> {
     for (log, other) in logs.clone().flat_map(|log| logs.clone().map(move |other| (log, other))) {
         // A restoration tells all shards where the session numbers of each continue.
-        if other.base.sessions().floor(log.shard) < log.base.sessions().floor(log.shard) {
+        let floor = |at: &ShardLog, of: &ShardLog| at.base.sessions().floor(of.shard);
+        let is_added_later = floor(log, other) == 0 && other.shard.0 > other.base.founders;
+        if floor(other, log) < floor(log, log) && !is_added_later {
             return Err(CommandError::failure(format!(
                 "the directories of {} stem from a `bank restore` of which those of {} know nothing; use the \
                  directories of one bank",
@@ -214,7 +289,7 @@ fn check_origins<'a>(logs: impl Iterator<Item = &'a ShardLog> + Clone) -> Result
 }
 
 /// The latest consistent state that the logs lead to.
-fn state_of(topology: &Topology, logs: &[ShardLog]) -> Result<Vec<Bank>, CommandError> {
+fn state_of(topology: &Topology, logs: &[ShardLog]) -> Result<Consistent, CommandError> {
     check_origins(logs.iter())?;
     let lost: Vec<&str> = logs.iter().filter_map(|log| log.lost.as_deref()).collect();
     consistent(topology, logs).map_err(|e| match lost.is_empty() {
@@ -250,114 +325,36 @@ pub(crate) fn slots(first: Slot, last: Slot) -> String {
     if first == last { format!("slot {first}") } else { format!("slots {first} to {last}") }
 }
 
-/// The decided values of one shard since its snapshot.
-#[derive(Debug)]
-struct ShardLog {
-    shard: ShardId,
-    base: Bank,
-    /// The values of the slots after the snapshot.
-    values: Vec<Value>,
-    /// The last slot that a disk knows as decided. The values of later ones are votes.
-    known: Slot,
-    /// Why the values end too early, if damage is the cause.
-    lost: Option<String>,
-    /// The last slot that a witness remembers as decided (W4).
-    remembered: Slot,
-}
-
-impl ShardLog {
-    /// A log without values behind its snapshot.
-    fn of(shard: ShardId, base: Bank, known: Slot) -> ShardLog {
-        ShardLog { shard, base, values: Vec::new(), known, lost: None, remembered: Slot::ZERO }
-    }
-
-    /// Says so if the log ends before a decided slot, and damage is not the cause.
-    fn behind(&self, decided: Slot) -> Option<String> {
-        (self.lost.is_none() && self.last() < decided).then(|| {
-            let (shard, lacking) = (self.shard, slots(self.last().next(), decided));
-            format!("{shard}: a copy lacks {lacking}, which other servers remember; its directories are from the past (W4)")
-        })
-    }
-
-    fn last(&self) -> Slot {
-        Slot(self.base.applied().0 + self.values.len() as u64)
-    }
-
-    fn behind_base(&self, upto: Slot) -> impl Iterator<Item = (Slot, &Value)> {
-        let slots = (self.base.applied().0 + 1..=upto.0).map(Slot);
-        slots.zip(&self.values)
-    }
-
-    /// The state after `slot`, and the transactions across shards that committed between the
-    /// snapshot and that slot, each with every other participant.
-    ///
-    /// # Errors
-    ///
-    /// The log needs a later release.
-    fn at(&self, topology: &Topology, slot: Slot) -> Result<State, CommandError> {
-        let mut bank = self.base.clone();
-        let mut across = Vec::new();
-        let mut effects = Effects::default();
-        for (slot, value) in self.behind_base(slot) {
-            bank.apply(slot, value, &mut effects);
-            if let Some(newer_rules) = &effects.newer_rules {
-                return Err(CommandError::failure(newer_rules).about(self.shard));
-            }
-            for committed in effects.committed(slot, value) {
-                if let Ok((from, to)) = validate(topology, &committed.transfer)
-                    && from != to
-                {
-                    let other = if from == self.shard { to } else { from };
-                    across.push((other, slot, committed.id));
-                }
-            }
-            // The transfers that concern this shard do not name all participants of a payroll.
-            // Transactions of named accounts are in this list, too.
-            for (id, participants) in &effects.transactions {
-                let others = participants.iter().filter(|shard| **shard != self.shard);
-                across.extend(others.map(|shard| (*shard, slot, *id)));
-            }
-        }
-        Ok((bank, across))
-    }
-
-    /// The events from the snapshot up to a state that the log leads to (J5). Also returns the last
-    /// slot of that state that is known as decided, and the end of the journal there.
-    fn events(&self, state: &Bank) -> (Vec<Piece>, (Slot, Anchor)) {
-        let (known, mut known_head) = (self.known.min(state.applied()), self.base.ledger().head());
-        let (mut bank, mut effects, mut pieces) = (self.base.clone(), Effects::default(), Vec::new());
-        for (slot, value) in self.behind_base(state.applied()) {
-            let start = bank.ledger().head();
-            if start == state.ledger().head() {
-                break;
-            }
-            bank.apply(slot, value, &mut effects);
-            let (end, bytes) = (bank.ledger().head(), effects.events.bytes());
-            pieces.extend((end != start).then(|| Piece { start, end, bytes: Value::from_slice(bytes) }));
-            known_head = if slot <= known { end } else { known_head };
-        }
-        (pieces, (known, known_head))
-    }
-
-    /// The slot before the first one, up to `upto`, that holds a matching command, if there is one.
-    fn before(&self, upto: Slot, found: impl Fn(&Command<'_>) -> bool) -> Option<Slot> {
-        let holds = |value: &Value| command::blocks(&value.0).flatten().any(|command| found(&command));
-        let mut slots = self.behind_base(upto);
-        slots.find(|(_, value)| holds(value)).map(|(slot, _)| Slot(slot.0 - 1))
-    }
+/// States that fit together.
+struct Consistent {
+    banks: Vec<Bank>,
+    traces: Vec<Trace>,
+    /// A step of a split that the logs lacked before they were shortened.
+    unfinished: Option<MissingStep>,
 }
 
 /// Shortens logs until none contains an effect without its cause.
-fn consistent(topology: &Topology, logs: &[ShardLog]) -> Result<Vec<Bank>, CommandError> {
+fn consistent(topology: &Topology, logs: &[ShardLog]) -> Result<Consistent, CommandError> {
     let states: Result<Vec<_>, CommandError> = logs.iter().map(|log| log.at(topology, log.last())).collect();
     let mut states = states?;
-    while let Some((index, upto)) = contradiction(logs, &states) {
-        states[index] = logs[index].at(topology, upto)?;
+    let unfinished = growth::missing_step(states.iter().map(|(bank, _)| bank));
+    while let Some((index, slot)) = contradiction(logs, &states)? {
+        // The longer state frees its memory first.
+        states.remove(index);
+        states.insert(index, logs[index].at(topology, Slot(slot.0 - 1))?);
     }
-    let banks: Vec<Bank> = states.into_iter().map(|(bank, _)| bank).collect();
+    let (mut banks, mut traces): (Vec<_>, Vec<_>) = states.into_iter().unzip();
+    // A step in a snapshot cannot be cut off.
+    if let Some(step) = growth::missing_step(banks.iter()) {
+        return Err(CommandError::failure(format!(
+            "{step}; let the servers finish the split, or use directories of one moment"
+        )));
+    }
+    banks.truncate(counted_clusters(&banks));
+    traces.truncate(banks.len());
     check_money(topology, &banks)?;
     currencies::check(topology, &banks).map_err(from_different_moments)?;
-    Ok(banks)
+    Ok(Consistent { banks, traces, unfinished })
 }
 
 /// Checks B2: the sum of all balances is right once transfers that only one shard has applied are
@@ -367,7 +364,7 @@ fn check_money(topology: &Topology, banks: &[Bank]) -> Result<(), CommandError> 
     for (shard, bank) in topology.roster().shards().zip(banks) {
         let is_here = |account| topology.placement().home_of(account) == Some(shard);
         for (id, lock) in bank.locks().iter() {
-            let mut others = lock.participants().iter().map(|shard| &banks[shard.index()]);
+            let mut others = lock.participants().iter().filter_map(|shard| banks.get(shard.index()));
             // The other shard's register may belong to another transfer to which a client gave the
             // same id.
             let done = |other: &Bank| {
@@ -396,28 +393,32 @@ fn from_different_moments(sign: impl Display) -> CommandError {
     ))
 }
 
-type State = (Bank, Vec<(ShardId, Slot, TxnId)>);
-
-/// Finds a log that is too long, and the last slot that it may keep.
-fn contradiction(logs: &[ShardLog], states: &[State]) -> Option<(usize, Slot)> {
-    for (index, (bank, across)) in states.iter().enumerate() {
+/// Finds a log that is too long, and the first slot that it must lose.
+fn contradiction(logs: &[ShardLog], states: &[State]) -> Result<Option<(usize, Slot)>, CommandError> {
+    let stages: Vec<Stage> = states.iter().map(|(bank, _)| Stage::of(bank)).collect();
+    for (index, (bank, trace)) in states.iter().enumerate() {
+        // G10: shortening a log for another reason may have removed one side of a cut.
+        if let Some((slot, _)) = trace.stages.iter().find(|(_, stage)| stage.missing_step(&stages).is_some())
+        {
+            return Ok(Some((index, *slot)));
+        }
         // B2, T2: the other half of a committed transfer is missing. If the issuing shard has not
         // opened a session, it would treat it as expired. It is no contradiction that another shard
         // knows such a session, because a restored bank drops it.
         let missing = |other: &ShardId, id: TxnId| {
-            let there = &states[other.index()].0;
+            let Some((there, _)) = states.get(other.index()) else { return true };
             let unopened = id.session.shard() == *other && !there.sessions().has_opened(id.session);
             unopened || there.sessions().status(id).is_none()
         };
-        if let Some((_, slot, _)) = across.iter().find(|(other, _, id)| missing(other, *id)) {
-            return Some((index, Slot(slot.0 - 1)));
+        if let Some(slot) = trace.first_commit(missing)? {
+            return Ok(Some((index, slot)));
         }
         // T4: if one shard still holds a transfer in doubt, it would read *finished* in another
         // shard as a NO.
         let mut passed: BTreeMap<usize, BTreeMap<Session, u64>> = BTreeMap::new();
         for (id, lock) in bank.locks().iter() {
             for other in lock.participants().iter().map(|shard| shard.index()) {
-                let status = states[other].0.sessions().status(id);
+                let status = states.get(other).and_then(|(there, _)| there.sessions().status(id));
                 if other != index && matches!(status, Some(Status::Finished | Status::Expired)) {
                     let lowest = passed.entry(other).or_default().entry(id.session).or_insert(id.seq);
                     *lowest = id.seq.min(*lowest);
@@ -430,12 +431,12 @@ fn contradiction(logs: &[ShardLog], states: &[State]) -> Option<(usize, Slot)> {
                 Command::Expire { session, .. } => lowest.contains_key(session),
                 _ => false,
             };
-            if let Some(upto) = logs[other].before(states[other].0.applied(), passes) {
-                return Some((other, upto));
+            if let Some(slot) = logs[other].find(states[other].0.applied(), passes)? {
+                return Ok(Some((other, slot)));
             }
         }
     }
-    None
+    Ok(None)
 }
 
 #[cfg(test)]

@@ -69,14 +69,24 @@ impl Remains {
 
     /// The last state, and the events since the snapshot.
     pub(crate) fn state(&self, identity: &Identity) -> Result<(Survivor, Vec<Piece>), CommandError> {
-        let (bank, _) = self.log.at(&identity.topology, self.last())?;
-        let (events, _) = self.log.events(&bank);
+        let (bank, trace) = self.log.at(&identity.topology, self.last())?;
+        let events = trace.events.tail;
         Ok((Survivor { bank, is_whole: self.is_whole }, events))
     }
 
     /// The first slot that the disks add to a backup to which their own log does not lead.
     pub(crate) fn first_bridged(&self) -> Option<Slot> {
         (self.backup.is_some() && !self.log.values.is_empty()).then(|| self.log.base.applied().next())
+    }
+
+    /// The state with which the log begins, and its later slots.
+    fn unpack(&self) -> (Bank, Vec<(Slot, Value)>) {
+        let values = self.log.behind_base(self.last()).collect::<Result<_, _>>();
+        self.log
+            .base
+            .load()
+            .and_then(|base| Ok((base, values?)))
+            .expect("a recovery keeps its logs in memory")
     }
 
     /// Names the sources of the log.
@@ -90,10 +100,11 @@ impl Remains {
 
     /// The time of the ledger and the end of its journal in the snapshot, and after each slot.
     pub(crate) fn ledger_ends(&self) -> Vec<(u64, Anchor)> {
-        let (mut bank, mut effects) = (self.log.base.clone(), Effects::default());
+        let (mut bank, values) = self.unpack();
+        let mut effects = Effects::default();
         let mut ends = vec![(bank.ledger().time(), bank.ledger().head())];
-        for (slot, value) in self.log.behind_base(self.last()) {
-            bank.apply(slot, value, &mut effects);
+        for (slot, value) in values {
+            bank.apply(slot, &value, &mut effects);
             ends.push((bank.ledger().time(), bank.ledger().head()));
         }
         ends
@@ -151,8 +162,9 @@ impl Remains {
                 }
             }
         }
-        let (mut bank, mut effects) = (self.log.base.clone(), Effects::default());
-        for (slot, value) in self.log.behind_base(self.log.last()) {
+        let (mut bank, values) = self.unpack();
+        let mut effects = Effects::default();
+        for &(slot, ref value) in &values {
             bank.apply(slot, value, &mut effects);
             take(std::slice::from_ref(value), &effects.committed(slot, value));
         }

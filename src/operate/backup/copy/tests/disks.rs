@@ -7,7 +7,7 @@ use crate::shard::drive::Checked;
 use crate::types::{Ballot, NodeId, Origin, Record};
 use crate::wal::{MemDisk, Wal, survey};
 
-const ONE_CLUSTER: Topology = Topology { clusters: 1, accounts: 4, ..TOPOLOGY };
+pub(super) const ONE_CLUSTER: Topology = Topology { clusters: 1, accounts: 4, ..TOPOLOGY };
 const SEGMENT: &str = "wal-00000001.seg";
 
 fn accept(slot: u64, round: u64, value: Value) -> Record {
@@ -15,7 +15,7 @@ fn accept(slot: u64, round: u64, value: Value) -> Record {
 }
 
 /// Votes of the first ballot for these values, of which the first `decided` are known as decided.
-fn votes(values: &[Value], decided: u64) -> Vec<Record> {
+pub(super) fn votes(values: &[Value], decided: u64) -> Vec<Record> {
     let vote = |(slot, value): (u64, &Value)| {
         [accept(slot, 1, value.clone())]
             .into_iter()
@@ -25,12 +25,17 @@ fn votes(values: &[Value], decided: u64) -> Vec<Record> {
 }
 
 /// Six different values.
-fn six() -> Vec<Value> {
+pub(super) fn six() -> Vec<Value> {
     [open()].into_iter().chain((2..=6).map(|number| mark(1, number))).collect()
 }
 
 /// The disk of a server, which begins with a snapshot of `start` if there is one.
-fn disk_from(topology: Topology, server: u16, start: Option<&Bank>, records: &[Record]) -> MemDisk {
+pub(super) fn disk_from(
+    topology: Topology,
+    server: u16,
+    start: Option<&Bank>,
+    records: &[Record],
+) -> MemDisk {
     let (disk, server) = (MemDisk::new(), NodeId(server));
     let incarnation = server.0.into();
     let identity = Identity { cluster_id: 7, topology, server, incarnation, origin: Origin::Founder };
@@ -50,16 +55,16 @@ fn disk_from(topology: Topology, server: u16, start: Option<&Bank>, records: &[R
     disk
 }
 
-fn cluster(logs: [&[Record]; 3]) -> Vec<MemDisk> {
+pub(super) fn cluster(logs: [&[Record]; 3]) -> Vec<MemDisk> {
     (1..).zip(logs).map(|(server, records)| disk_from(ONE_CLUSTER, server, None, records)).collect()
 }
 
 /// The first byte of a record's header, and of its value.
 const HEADER: usize = 0;
-const VALUE: usize = 56;
+pub(super) const VALUE: usize = 56;
 
 /// Overwrites four bytes of the vote for a slot.
-fn damage(disk: &MemDisk, slot: u64, part: usize) {
+pub(super) fn damage(disk: &MemDisk, slot: u64, part: usize) {
     let mut at = 0;
     let find = |seen: crate::wal::Seen<'_>| {
         if seen.kind == "accept" && seen.slot == Slot(slot) {
@@ -72,21 +77,21 @@ fn damage(disk: &MemDisk, slot: u64, part: usize) {
     disk.overwrite(SEGMENT, bytes);
 }
 
-fn sources(disks: &[MemDisk]) -> Vec<Source<impl Fn() -> MemDisk>> {
+pub(super) fn sources(disks: &[MemDisk]) -> Vec<Source<impl Fn() -> MemDisk>> {
     (1..).zip(disks).map(|(n, disk)| Source { name: format!("S{n}"), open: || disk.copy() }).collect()
 }
 
-fn copy_of(disks: &[MemDisk]) -> Backup {
+pub(super) fn copy_of(disks: &[MemDisk]) -> Backup {
     read(&sources(disks)).expect("a copy")
 }
 
-fn state_after(values: &[Value]) -> Bank {
+pub(super) fn state_after(values: &[Value]) -> Bank {
     let log = log_of(ONE_CLUSTER, 1, values);
     log.at(&ONE_CLUSTER, log.last()).expect("known rules").0
 }
 
 #[track_caller]
-fn assert_whole(copy: &Backup, values: &[Value]) {
+pub(super) fn assert_whole(copy: &Backup, values: &[Value]) {
     assert_eq!(copy.left_out, Vec::<String>::new());
     let expected = state_after(values);
     assert_eq!((copy.banks[0].applied(), copy.banks[0].digest()), (expected.applied(), expected.digest()));
@@ -190,7 +195,7 @@ fn a_restored_disk_does_not_mix_with_those_of_the_copied_bank() {
     }
 }
 
-const TWO_ALONE: Topology = Topology { servers_per_cluster: 1, ..TOPOLOGY };
+pub(super) const TWO_ALONE: Topology = Topology { servers_per_cluster: 1, ..TOPOLOGY };
 
 #[test]
 fn a_restored_shard_does_not_mix_with_those_of_the_copied_bank() {

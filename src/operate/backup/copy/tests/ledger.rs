@@ -140,8 +140,7 @@ fn no_mark_takes_the_stamp_of_a_transaction_in_doubt() {
 #[test]
 fn a_snapshot_with_money_from_nowhere_is_refused() {
     let mut logs = Logs::new().vote(&[2]).commit(&[2]).logs();
-    logs[1].base = logs[1].at(&THREE, logs[1].last()).expect("known rules").0;
-    logs[1].values.clear();
+    logs[1] = compacted(&THREE, &logs[1]);
     let refused = consistent(&THREE, &logs).expect_err("30 cents from nowhere");
     assert!(refused.message.starts_with("L2: the accounts in EUR add up to 30 instead of 0"), "{refused}");
 }
@@ -183,8 +182,9 @@ fn a_restored_reservation_ends_by_the_wall_clock() {
 #[test]
 fn a_copy_has_the_events_up_to_its_state() {
     let logs = Logs::new().vote(&[1, 2]).commit(&[2]);
-    for (log, bank) in logs.logs().iter().zip(logs.copy()) {
-        assert_eq!(log.events(&bank).0.last().map(|piece| piece.end), Some(bank.ledger().head()));
+    let Consistent { banks, traces, .. } = state_of(&THREE, &logs.logs()).expect("all money is there");
+    for (bank, trace) in banks.iter().zip(traces) {
+        assert_eq!(trace.events.tail.last().map(|piece| piece.end), Some(bank.ledger().head()));
     }
 }
 

@@ -3,11 +3,14 @@
 
 mod disks;
 mod ledger;
+mod splits;
+mod traffic;
 
 use super::*;
-use crate::bank::command::Range;
+use crate::bank::Effects;
+use crate::bank::command::{self, Range};
 use crate::config::{Locks, Rules};
-use crate::types::{AccountId, Transfer};
+use crate::types::{AccountId, Transfer, Value};
 
 const TOPOLOGY: Topology = Topology { clusters: 2, servers_per_cluster: 3, accounts: 8, initial_balance: 10 };
 const BOTH: [ShardId; 2] = [ShardId(1), ShardId(2)];
@@ -50,14 +53,22 @@ fn log(shard: u16, values: &[Value]) -> ShardLog {
 
 fn log_of(topology: Topology, shard: u16, values: &[Value]) -> ShardLog {
     let shard = ShardId(shard);
-    ShardLog {
-        shard,
-        base: Bank::new(topology, shard),
-        values: values.to_vec(),
-        known: Slot::ZERO,
-        lost: None,
-        remembered: Slot::ZERO,
-    }
+    let mut log = ShardLog::of(shard, Bank::new(topology, shard), Slot::ZERO);
+    log.values.push(values.to_vec().into());
+    log
+}
+
+/// Replaces a log by a snapshot of its last state.
+fn compacted(topology: &Topology, log: &ShardLog) -> ShardLog {
+    ShardLog::of(log.shard, log.at(topology, log.last()).expect("known rules").0, log.last())
+}
+
+fn consistent(topology: &Topology, logs: &[ShardLog]) -> Result<Vec<Bank>, CommandError> {
+    super::consistent(topology, logs).map(|states| states.banks)
+}
+
+fn read<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<Backup, CommandError> {
+    super::read(sources, Options::default())
 }
 
 /// The number of slots of each log that remain in the copy.
@@ -97,9 +108,7 @@ fn a_session_that_was_never_issued_shortens_no_log() {
     let two = [mark(2, 3), prepare(1), outcome(1, true)];
     assert_eq!(lengths(&[open(), prepare(1), outcome(1, true)], &two), (3, 3));
     // A snapshot that contains such a session can still be copied.
-    let mut base = log(2, &two[..1]);
-    base.base = base.at(&TOPOLOGY, Slot(1)).expect("known rules").0;
-    base.values.clear();
+    let base = compacted(&TOPOLOGY, &log(2, &two[..1]));
     consistent(&TOPOLOGY, &[log(1, &[]), base]).expect("a restored bank drops the session");
     // The first shard opened this session, and voted, after its log was read.
     assert_eq!(lengths(&[], &[prepare(1), outcome(1, true), prepare(2)]), (0, 1));
@@ -108,9 +117,7 @@ fn a_session_that_was_never_issued_shortens_no_log() {
 /// The directories are copies from different moments, with snapshots between them.
 #[test]
 fn money_that_is_not_there_is_missed() {
-    let mut paid = log(2, &[prepare(1), outcome(1, true)]);
-    paid.base = paid.at(&TOPOLOGY, Slot(2)).expect("known rules").0;
-    paid.values.clear();
+    let paid = compacted(&TOPOLOGY, &log(2, &[prepare(1), outcome(1, true)]));
     let refused = consistent(&TOPOLOGY, &[log(1, &[open()]), paid]).expect_err("3 units from nowhere");
     assert!(refused.message.starts_with("B2: 83 units instead of 80"), "{refused}");
     // One shard has applied its half and the other holds the money, in both directions.

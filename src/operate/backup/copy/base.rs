@@ -1,0 +1,101 @@
+//! The state with which a log begins. It waits on disk, so memory has one state for each shard.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use crate::admin::backup_log::LogHash;
+use crate::bank::{Anchor, Bank, Incoming, Sessions};
+use crate::config::{Topology, limits};
+use crate::exit::{CommandError, ResultExt};
+use crate::operate::backup::spool::{Spool, Spooled};
+use crate::types::{NodeId, Rejoined, ShardId, Slot, SnapshotInfo, Value};
+
+/// Says how a state came about. Any disk with that snapshot and those values leads to it (J6).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Lineage {
+    pub snapshot: Slot,
+    /// The hash of the snapshot's digest and of all later values.
+    pub hash: LogHash,
+}
+
+impl Lineage {
+    /// The lineage of a snapshot itself. A log without one begins at slot 0.
+    pub(super) fn of(snapshot: Slot, digest: u64) -> Lineage {
+        let digest = if snapshot == Slot::ZERO { 0 } else { digest };
+        Lineage { snapshot, hash: LogHash::default().after(&Value::from_slice(&digest.to_le_bytes())) }
+    }
+}
+
+/// A snapshot or the state in a backup, with the facts that are needed without loading it.
+#[derive(Debug)]
+pub(crate) struct Base {
+    applied: Slot,
+    sessions: Sessions,
+    pub(super) digest: u64,
+    pub(super) members: BTreeMap<NodeId, Rejoined>,
+    pub(super) counted_clusters: u16,
+    pub(super) founders: u16,
+    pub lineage: Lineage,
+    /// Its last slot that is known as decided, and the end of the journal there.
+    pub decided: (Slot, Anchor),
+    content: Content,
+}
+
+#[derive(Debug)]
+enum Content {
+    Loaded(Box<Bank>),
+    Image { info: SnapshotInfo, topology: Topology, shard: ShardId, pieces: Vec<Spooled<Value>> },
+}
+
+impl Base {
+    pub(crate) fn new(bank: Bank) -> Base {
+        Base {
+            applied: bank.applied(),
+            sessions: bank.sessions().clone(),
+            digest: bank.digest(),
+            members: bank.members().clone(),
+            counted_clusters: bank.ledger().counted_clusters(),
+            founders: bank.ledger().map().founders(),
+            lineage: Lineage::of(bank.applied(), bank.digest()),
+            decided: (bank.applied(), bank.ledger().head()),
+            content: Content::Loaded(bank.into()),
+        }
+    }
+
+    /// Moves the state to a temporary file, if there is a directory for that.
+    pub(crate) fn spool(
+        self,
+        topology: Topology,
+        shard: ShardId,
+        dir: Option<&Path>,
+    ) -> Result<Base, CommandError> {
+        let (Content::Loaded(bank), Some(_)) = (&self.content, dir) else { return Ok(self) };
+        let mut spool = Spool::new(dir);
+        let mut image = bank.image(limits::PIECE_BYTES);
+        let info = image.info();
+        let pieces = (0..info.pieces()).map(|_| spool.put(Value(image.next_piece().into())));
+        let pieces = pieces.collect::<Result<_, _>>()?;
+        Ok(Base { content: Content::Image { info, topology, shard, pieces }, ..self })
+    }
+
+    pub(super) fn applied(&self) -> Slot {
+        self.applied
+    }
+
+    pub(super) fn sessions(&self) -> &Sessions {
+        &self.sessions
+    }
+
+    pub(super) fn load(&self) -> Result<Bank, CommandError> {
+        match &self.content {
+            Content::Loaded(bank) => Ok(Bank::clone(bank)),
+            Content::Image { info, topology, shard, pieces } => {
+                let mut incoming = Incoming::new(*info, topology, *shard).or_failure(shard)?;
+                for piece in pieces {
+                    incoming.push(&piece.read()?.0);
+                }
+                incoming.finish().or_failure(shard)
+            }
+        }
+    }
+}

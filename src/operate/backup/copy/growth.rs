@@ -1,0 +1,62 @@
+//! Checks that the states of a copy have got equally far with their splits (G10).
+//!
+//! The steps of a split follow each other across shards: all count the child, the parent cuts, and
+//! the child copies the cut. Only then is the next cluster counted. A copy has no step without the
+//! earlier ones. It has no cut without the child's side either, because nobody would own the
+//! child's accounts.
+
+use crate::bank::Bank;
+use crate::config::{BucketMap, Cut};
+use crate::types::ShardId;
+
+/// The steps of splits that one state has taken.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Stage {
+    clusters: u16,
+    map: BucketMap,
+}
+
+/// A step that one state needs, and that another one lacks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub(super) enum MissingStep {
+    #[error("G10: {shard} lacks the cut by which {} gave accounts to {}", cut.parent, cut.child)]
+    Cut { shard: ShardId, cut: Cut },
+    #[error("G2: {shard} does not count {child}, which has accounts")]
+    Count { shard: ShardId, child: ShardId },
+    #[error("G2: {0} has no accounts yet, but the next cluster is counted")]
+    EarlierSplit(ShardId),
+}
+
+impl Stage {
+    pub(super) fn of(bank: &Bank) -> Stage {
+        Stage { clusters: bank.ledger().counted_clusters(), map: bank.ledger().map().clone() }
+    }
+
+    /// Returns a step that this stage needs of the others. `all` has the stage of each shard.
+    pub(super) fn missing_step(&self, all: &[Stage]) -> Option<MissingStep> {
+        let cut_in = |shard: ShardId, child| all.get(shard.index())?.map.cut_for(child).copied();
+        for &cut in self.map.cuts() {
+            let mut sides = [cut.parent, cut.child].into_iter();
+            if let Some(shard) = sides.find(|side| cut_in(*side, cut.child) != Some(cut)) {
+                return Some(MissingStep::Cut { shard, cut });
+            }
+            let overlooks = |shard: &ShardId| all[shard.index()].clusters < cut.child.0;
+            if let Some(shard) = (1..cut.child.0).map(ShardId).find(overlooks) {
+                return Some(MissingStep::Count { shard, child: cut.child });
+            }
+        }
+        let mut earlier = (self.map.founders() + 1..self.clusters).map(ShardId);
+        earlier.find(|child| cut_in(*child, *child).is_none()).map(MissingStep::EarlierSplit)
+    }
+}
+
+/// Returns a step that any of the states of all shards needs of another one.
+pub(super) fn missing_step<'a>(banks: impl Iterator<Item = &'a Bank>) -> Option<MissingStep> {
+    let all: Vec<Stage> = banks.map(Stage::of).collect();
+    all.iter().find_map(|stage| stage.missing_step(&all))
+}
+
+/// The number of clusters that any of these states counts (G2).
+pub(in crate::operate::backup) fn counted_clusters(banks: &[Bank]) -> usize {
+    banks.iter().map(|bank| bank.ledger().counted_clusters().into()).max().unwrap_or(0)
+}

@@ -1,0 +1,124 @@
+//! The log of one server, which is opened here or by that server.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::rc::Rc;
+
+use super::base::{Base, Lineage};
+use crate::admin::backup_log::{AskLog, LogAnswer, LogHash, LogQuestion, LogSummary, OpenLog};
+use crate::bank::command;
+use crate::operate::backup::remote::another_answer;
+use crate::paxos::message::Promise;
+use crate::types::{NodeId, Rejoined, Slot, SnapshotInfo, Value};
+use crate::wal::{Disk, Identity};
+
+pub(super) struct ServerLog<'a, D: Disk> {
+    pub name: &'a str,
+    pub server: NodeId,
+    pub snapshot: Option<SnapshotInfo>,
+    /// The state of the previous backup, if it replaces the snapshot and the slots that lead to it.
+    pub previous: Option<Rc<Base>>,
+    pub promise: Promise,
+    /// The encoded memory of the server as a witness (W4).
+    pub memory: Vec<u8>,
+    access: Access<D>,
+}
+
+enum Access<D: Disk> {
+    Local(Box<OpenLog<D>>),
+    Remote(AskLog),
+}
+
+impl<D: Disk> Access<D> {
+    fn ask(&mut self, question: LogQuestion) -> io::Result<LogAnswer> {
+        match self {
+            Access::Local(log) => log.answer(question),
+            Access::Remote(ask) => ask(question),
+        }
+    }
+}
+
+impl<'a, D: Disk> ServerLog<'a, D> {
+    /// Opens a disk, or lets its server do so. Returns its damage, too.
+    pub(super) fn open(
+        name: &'a str,
+        identity: Identity,
+        disk: D,
+        remote: Option<&AskLog>,
+    ) -> io::Result<(Self, Vec<String>)> {
+        let mut access = match remote {
+            // A server that has failed to freeze its log may still have an earlier one.
+            Some(ask) => disk.list().map(|_| Access::Remote(ask.clone()))?,
+            None => Access::Local(OpenLog::open(disk, identity)?.into()),
+        };
+        let LogAnswer::Summary(summary) = access.ask(LogQuestion::Summary)? else {
+            return Err(another_answer());
+        };
+        let LogSummary { snapshot, promise, memory, damaged } = *summary;
+        Ok((
+            ServerLog { name, server: identity.server, snapshot, previous: None, promise, memory, access },
+            damaged,
+        ))
+    }
+
+    pub(super) fn snapshot_slot(&self) -> Slot {
+        self.snapshot.map_or(Slot::ZERO, |snapshot| snapshot.slot)
+    }
+
+    /// The slot of the state from which the log continues.
+    pub(super) fn start(&self) -> Slot {
+        self.previous.as_ref().map_or(self.snapshot_slot(), |previous| previous.applied())
+    }
+
+    /// Whether the snapshot and the values on this disk are those from which a state came.
+    pub(super) fn leads_to(&mut self, state: &Base) -> bool {
+        let own = Lineage::of(self.snapshot_slot(), self.snapshot.map_or(0, |snapshot| snapshot.digest));
+        own.snapshot == state.lineage.snapshot
+            && self.hash(own.snapshot.next(), state.applied(), own.hash) == Some(state.lineage.hash)
+    }
+
+    /// Continues a hash with the values of these slots, if all of them can be read.
+    pub(super) fn hash(&mut self, mut first: Slot, last: Slot, mut hash: LogHash) -> Option<LogHash> {
+        while first <= last {
+            (first, hash) = match self.access.ask(LogQuestion::Hash { first, last, hash }) {
+                Ok(LogAnswer::Hash { next, hash }) if next > first => (next, hash),
+                _ => return None,
+            };
+        }
+        Some(hash)
+    }
+
+    /// The first few values of these slots. The inner error concerns only the first slot.
+    pub(super) fn values(&mut self, first: Slot, last: Slot) -> io::Result<Result<Vec<Value>, String>> {
+        match self.access.ask(LogQuestion::Values { first, last })? {
+            LogAnswer::Values(values) => Ok(values),
+            _ => Err(another_answer()),
+        }
+    }
+
+    pub(super) fn piece(&mut self, slot: Slot, n: u64) -> io::Result<Option<Vec<u8>>> {
+        match self.access.ask(LogQuestion::Piece(slot, n))? {
+            LogAnswer::Piece(piece) => Ok(piece.map(|piece| piece.0.to_vec())),
+            _ => Err(another_answer()),
+        }
+    }
+
+    /// The next slot worth asking for, if this one has no value (W2).
+    pub(super) fn behind_gap(&self, slot: Slot) -> Slot {
+        let mut gaps = self.promise.loss.iter().flat_map(|loss| &loss.gaps);
+        gaps.find(|(first, last)| (*first..=*last).contains(&slot)).map_or(slot, |(_, last)| *last).next()
+    }
+
+    /// Whether the disk has a vote in a cluster with these members (W3). A disk that was never
+    /// admitted has none, and a replaced disk has lost it. For a disk that founds the bank, its own
+    /// vote may be the only evidence.
+    pub(super) fn votes(&self, members: &BTreeMap<NodeId, Rejoined>) -> bool {
+        let is_mine = |known: &Rejoined| known.incarnation == self.promise.incarnation;
+        let founds = || {
+            let first = self.promise.cast().filter(|(slot, ..)| *slot == Slot(1));
+            let mut named = first.flat_map(|(_, _, value)| command::rejoined(value));
+            named.any(|(server, known)| server == self.server && is_mine(&known))
+        };
+        members.get(&self.server).map_or_else(|| self.promise.voter || founds(), is_mine)
+    }
+}

@@ -1,0 +1,95 @@
+//! The values of a log, in runs that may wait on disk. Memory has nothing for each single slot.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use crate::exit::CommandError;
+use crate::operate::backup::spool::{Spool, Spooled};
+use crate::types::{Slot, Value};
+
+/// The values of a few consecutive slots.
+#[derive(Clone, Debug)]
+pub(super) struct Run {
+    chunk: Spooled<Vec<Value>>,
+    range: Range<usize>,
+}
+
+impl From<Vec<Value>> for Run {
+    fn from(values: Vec<Value>) -> Run {
+        Run { range: 0..values.len(), chunk: Spooled::Memory(values.into()) }
+    }
+}
+
+impl Run {
+    pub(super) fn read(&self) -> Result<Vec<Value>, CommandError> {
+        Ok(self.chunk.read()?[self.range.clone()].to_vec())
+    }
+}
+
+/// The values of any number of consecutive slots.
+#[derive(Default, Debug)]
+pub(super) struct Values {
+    runs: Vec<Run>,
+    len: usize,
+}
+
+impl Values {
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    pub(super) fn push(&mut self, run: Run) {
+        self.len += run.range.len();
+        self.runs.push(run);
+    }
+
+    pub(super) fn truncate(&mut self, len: usize) {
+        for mut run in std::mem::take(self).runs {
+            run.range.end = run.range.start + run.range.len().min(len - self.len);
+            self.push(run);
+        }
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = Result<Value, CommandError>> + '_ {
+        self.runs.iter().flat_map(|run| match run.read() {
+            Ok(values) => values.into_iter().map(Ok).collect(),
+            Err(e) => vec![Err(e)],
+        })
+    }
+}
+
+/// Decided values, which may have gaps. Each run has the name of the disk from which it came.
+#[derive(Default)]
+pub(super) struct DecidedValues(BTreeMap<Slot, (String, Run)>);
+
+impl DecidedValues {
+    /// Adds the values of slots that have none yet.
+    pub(super) fn insert(
+        &mut self,
+        first: Slot,
+        disk: &str,
+        values: Vec<Value>,
+        spool: &mut Spool,
+    ) -> Result<(), CommandError> {
+        if !values.is_empty() {
+            self.0.insert(first, (disk.into(), Run { range: 0..values.len(), chunk: spool.put(values)? }));
+        }
+        Ok(())
+    }
+
+    /// The value of a slot, with those that follow it in its run.
+    pub(super) fn run_from(&self, slot: Slot) -> Option<(&str, Run)> {
+        let (first, (disk, run)) = self.0.range(..=slot).next_back()?;
+        let range = (slot.0 - first.0) as usize..run.range.end;
+        (!range.is_empty()).then(|| (disk.as_str(), Run { chunk: run.chunk.clone(), range }))
+    }
+
+    /// The slots of each run that begins at this slot or later.
+    pub(super) fn later_runs(&self, slot: Slot) -> impl Iterator<Item = Range<Slot>> + '_ {
+        self.0.range(slot..).map(|(first, (_, run))| *first..Slot(first.0 + run.range.len() as u64))
+    }
+}

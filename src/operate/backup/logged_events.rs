@@ -1,0 +1,49 @@
+//! The last events of a journal, which follow from the log. No server may have written them yet.
+
+use std::io;
+
+use super::spool::{CHUNK_BYTES, Spool, Spooled};
+use crate::exit::CommandError;
+use crate::journal::{Extent, JournalCopy, StoredFile};
+use crate::shard::Piece;
+use crate::types::Value;
+
+#[derive(Clone, Default, Debug)]
+pub(crate) struct LoggedEvents {
+    /// Each chunk in a spool stands for a small file of the journal.
+    chunks: Vec<(StoredFile, Spooled<Value>)>,
+    /// The later events, or all of them if the spool has no directory.
+    pub(super) tail: Vec<Piece>,
+}
+
+impl From<Vec<Piece>> for LoggedEvents {
+    fn from(tail: Vec<Piece>) -> LoggedEvents {
+        LoggedEvents { chunks: Vec::new(), tail }
+    }
+}
+
+impl LoggedEvents {
+    pub(super) fn push(&mut self, piece: Piece, spool: &mut Spool) -> Result<(), CommandError> {
+        let (start, end) = (self.tail.first().unwrap_or(&piece).start, piece.end);
+        let bytes = end.position - start.position;
+        self.tail.push(piece);
+        if bytes >= CHUNK_BYTES as u64 && spool.dir().is_some() {
+            let events: Vec<_> = self.tail.drain(..).map(|piece| piece.bytes.0).collect();
+            let file = StoredFile { position: start.position, bytes, start: Some(start), end: Some(end) };
+            self.chunks.push((file, spool.put(Value(events.concat().into()))?));
+        }
+        Ok(())
+    }
+
+    pub(super) fn to_copy(&self) -> JournalCopy {
+        let chunks = self.chunks.clone();
+        let mut copy = JournalCopy::new("the log".into(), move |Extent { file, skip, length }| {
+            let (_, chunk) = &chunks[chunks.partition_point(|(stored, _)| stored.position < file)];
+            let events = chunk.read().map_err(|e| io::Error::other(e.message))?;
+            Ok(events.0[skip as usize..][..length as usize].to_vec())
+        });
+        copy.inventory.files = self.chunks.iter().map(|(file, _)| *file).collect();
+        copy.tail.clone_from(&self.tail);
+        copy
+    }
+}
