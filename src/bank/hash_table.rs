@@ -236,7 +236,7 @@ impl<E: Entry + Hash> Hash for Table<E> {
     }
 }
 
-fn bucket_of<E: Entry>(key: u128) -> usize {
+pub(super) fn bucket_of<E: Entry>(key: u128) -> usize {
     (key >> 64) as usize % E::BUCKETS
 }
 

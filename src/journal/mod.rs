@@ -34,6 +34,7 @@ mod files;
 mod index;
 mod keeper;
 mod order;
+mod ownership;
 mod pace;
 mod reader;
 mod recent;

@@ -45,7 +45,8 @@ impl Track<'_> {
 
     fn has(self, event: &Event<'_>, line: Option<Line>) -> bool {
         match self {
-            Track::All => true,
+            // G9: a cut is no entry.
+            Track::All => event.cut().is_none(),
             Track::Account(..) => line.is_some(),
             Track::Reference { hash, text, .. } => {
                 event.entry.is_some_and(|entry| entry.reference == text)
@@ -157,13 +158,29 @@ impl<'a, D: Disk> Ordered<'a, D> {
 
     /// The balance of an account after all stamps up to `at`, whose time has the `start`.
     pub(super) fn balance(&mut self, account: u32, at: Stamp, start: u64) -> Result<i128, Doubt> {
+        self.balance_since(0, account, at, start)
+    }
+
+    /// The same for an account that began at 0 when the shard had the time `since`, whatever the
+    /// earlier events say.
+    pub(super) fn balance_since(
+        &mut self,
+        since: u64,
+        account: u32,
+        at: Stamp,
+        start: u64,
+    ) -> Result<i128, Doubt> {
+        if at.nanos() <= since {
+            return Ok(0);
+        }
         let track = Track::Account(account, &[]);
-        let mut balance = match self.previous(Topic::Account(account), start)? {
-            Some(position) => {
-                track.line(&self.source.event(position)?).ok_or(Doubt::Event(position))?.balance
+        let mut balance = 0;
+        if let Some(position) = self.previous(Topic::Account(account), start)? {
+            let event = self.source.event(position)?;
+            if event.shard_time >= since {
+                balance = track.line(&event).ok_or(Doubt::Event(position))?.balance;
             }
-            None => 0,
-        };
+        }
         self.look_ahead(track, (start, at), |event, line| {
             balance += if event.stamp <= at { line?.change } else { 0 };
             Some(at)
@@ -202,8 +219,8 @@ impl<'a, D: Disk> Ordered<'a, D> {
         Ok(())
     }
 
-    /// Whether the transaction with this key undoes the entry with that stamp (L8). Both have the
-    /// same participants.
+    /// Whether the transaction with this key undoes the entry with that stamp (L8). Each participant
+    /// of the one has the other in its journal, if only as a copy.
     fn is_reversal(&mut self, key: &str, original: Stamp) -> Result<bool, Doubt> {
         self.inspect(original, |event| {
             Some(reversal::is_key_of(key, &event.to_entry(None)?, event.entry?.is_whole()))

@@ -12,6 +12,7 @@ use super::MAX_QUEUED_TASKS;
 use super::index::list_event;
 use super::keeper::{Job, News};
 use super::order::{Ordered, Track};
+use super::ownership::Ownership;
 use super::run::{Record, Topic};
 use super::view::{Doubt, Source, View};
 use super::{excerpt, scans};
@@ -234,6 +235,7 @@ fn read<D: Disk>(
     progress: &mut dyn FnMut(u64),
 ) -> Result<Reading, Doubt> {
     let (at, own) = (task.at, task.positions.first().copied().flatten());
+    let owned = Ownership::of(task, shard);
     Ok(match (&*task.query, own) {
         (Query::Statement { account, selection }, Some(position)) => {
             Reading::Page(journal.page(Track::Account(position, account.as_bytes()), *selection, at)?)
@@ -246,20 +248,22 @@ fn read<D: Disk>(
             Reading::Page(Page { entries: Vec::new(), settled: Stamp::ZERO, is_cut: false })
         }
         (Query::Stream { selection, .. }, _) => {
-            let mut page = journal.page(Track::All, *selection, at)?;
+            let mut page = journal.page(Track::All, owned.narrow(*selection), at)?;
             if task.checks_cursor {
                 page.entries.splice(..0, missed_restore(journal, selection.from.nanos(), at)?);
             }
             Reading::Page(page)
         }
-        (Query::Balances { .. }, _) => {
+        (Query::Balances { accounts, .. }, _) => {
             let start = journal.start_of(at.nanos())?;
-            let balance = |position: &Option<u32>| {
-                position.map_or(Ok(0), |position| journal.balance(position, at, start))
+            let balance = |(position, name): (&Option<u32>, &Account)| {
+                position.map_or(Ok(0), |position| {
+                    journal.balance_since(owned.counts_since(name), position, at, start)
+                })
             };
             Reading::Balances(Balances {
                 at,
-                balances: task.positions.iter().map(balance).collect::<Result<_, _>>()?,
+                balances: task.positions.iter().zip(accounts).map(balance).collect::<Result<_, _>>()?,
             })
         }
         (Query::Books, _) => Reading::Books(scans::add_up(journal, task, shard, progress, |_| true)?),
@@ -303,7 +307,7 @@ fn search<D: Disk>(
             let hash = reference_hash(text.as_bytes()).unwrap_or_default();
             Reading::Page(journal.page(
                 Track::Reference { hash, text: text.as_bytes(), scope },
-                *selection,
+                Ownership::of(task, shard).narrow(*selection),
                 task.at,
             )?)
         }
@@ -320,6 +324,7 @@ fn search<D: Disk>(
 }
 
 /// The last restore, if it precedes the time of a cursor that is no stamp of this journal (J5).
+/// A child looks at its copy, too, because a consumer hears only of a restore that all shards report.
 fn missed_restore<D: Disk>(
     journal: &mut Ordered<'_, D>,
     cursor: u64,

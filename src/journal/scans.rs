@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::order::Ordered;
+use super::ownership::Ownership;
 use super::run::Topic;
 use super::view::Doubt;
-use crate::bank::Row;
 use crate::ledger::{
     Account, Bookmark, Books, Limit, List, ListedAccount, Page, Scope, Stamp, State, Totals,
 };
@@ -15,11 +15,6 @@ use crate::wal::Disk;
 
 /// Finding one past balance through the index takes about as long as reading so many bytes.
 const BYTES_PER_BALANCE: u64 = 8 * 1024;
-
-/// `world` has no stamp of its own, and counts as open at any time.
-fn was_open(row: &Row, shard: ShardId, at: Stamp) -> bool {
-    Stamp::new(row.opened, shard) <= at
-}
 
 /// Adds up the live balances, and takes back the events behind the moment of the question. If
 /// those are many, it finds each past balance instead. Running totals would prove nothing.
@@ -31,8 +26,10 @@ pub(super) fn add_up<D: Disk>(
     progress: &mut dyn FnMut(u64),
     selects: impl Fn(&Account) -> bool,
 ) -> Result<Books, Doubt> {
+    let owned = Ownership::of(task, shard);
     let (at, start) = (task.at, journal.start_of(task.at.nanos())?);
-    let selected = || task.rows.iter_from(0).zip(0..).filter(|(row, _)| selects(&row.name));
+    let selected =
+        || task.rows.iter_from(0).zip(0..).filter(|(row, _)| selects(&row.name) && owned.includes(&row.name));
     // The totals of each currency, and whether it had an account by then.
     let mut sums: BTreeMap<&str, (Totals, bool)> = BTreeMap::new();
     let mut add = |account: u32, amount: i128| {
@@ -42,12 +39,12 @@ pub(super) fn add_up<D: Disk>(
             totals.issued -= amount;
         } else {
             totals.held += amount;
-            *has_account |= was_open(row, shard, at);
+            *has_account |= owned.was_open(row);
         }
     };
     if selected().nth(((journal.head - start) / BYTES_PER_BALANCE) as usize).is_none() {
-        for (_, account) in selected() {
-            add(account, journal.balance(account, at, start)?);
+        for (row, account) in selected() {
+            add(account, journal.balance_since(owned.counts_since(&row.name), account, at, start)?);
             progress(BYTES_PER_BALANCE);
         }
     } else {
@@ -79,10 +76,11 @@ pub(super) fn accounts<D: Disk>(
     (first, count): (u32, usize),
     selects: impl Fn(&Account) -> bool,
 ) -> Result<List, Doubt> {
+    let owned = Ownership::of(task, shard);
     let (at, start) = (task.at, journal.start_of(task.at.nanos())?);
-    let open =
-        task.rows.iter_from(first).zip(first..u32::MAX).take_while(|(row, _)| was_open(row, shard, at));
-    let mut rows = open.filter(|(row, _)| selects(&row.name) && !row.name.is_world());
+    let open = task.rows.iter_from(first).zip(first..u32::MAX).take_while(|(row, _)| owned.was_open(row));
+    let mut rows =
+        open.filter(|(row, _)| selects(&row.name) && owned.includes(&row.name) && !row.name.is_world());
     let mut list = List::empty(at);
     for (row, position) in rows.by_ref().take(count.min(List::MAX_ITEMS)) {
         let (limit, state) = terms(journal, position, at, start)?;

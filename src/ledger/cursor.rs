@@ -18,6 +18,7 @@ use crate::types::ShardId;
 /// The place at which a list continues.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Bookmark {
+    /// For reservations, a founder that stands for its descendants, too.
     pub(crate) shard: ShardId,
     /// The position of an account, or the hash of a reservation's key. `None` before the first.
     pub(crate) item: Option<u128>,

@@ -49,7 +49,7 @@ pub enum Subject {
         cursor: AccountCursor,
         count: usize,
     },
-    /// At most so many open reservations of one shard.
+    /// At most so many open reservations of one founding shard and its descendants.
     Holds {
         cursor: HoldCursor,
         count: usize,

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::bank::{Ledger, OpenHolds, Rows, command};
+use crate::config::BucketMap;
 use crate::ledger::{Account, Query, Stamp, Subject, Unread};
 use crate::shard::Piece;
 use crate::shard::journal::JournalState;
 use crate::shard::reads::ReadView;
 use crate::shard::requests::ProposalQueue;
-use crate::shard::settings::Settings;
 use crate::two_phase::message::{Ask, Told};
 use crate::types::{ClientId, Time};
 
@@ -35,6 +35,8 @@ pub(crate) struct Task {
     /// All accounts, if the question goes through them or their reservations.
     pub rows: Rows,
     pub holds: OpenHolds,
+    /// The cuts in the journal.
+    pub map: BucketMap,
     /// The end of the journal, and its newest events.
     pub head: u64,
     pub tail: Vec<Piece>,
@@ -110,11 +112,10 @@ impl BooksQuery {
         if time < goal {
             return Step::RaiseTime(goal);
         }
-        let positions =
-            match self.positions.take().map_or_else(|| positions_of(&query, ledger, view.settings), Ok) {
-                Ok(positions) => self.positions.insert(positions),
-                Err(unknown) => return Step::Tell(Err(unknown)),
-            };
+        let positions = match self.positions.take().map_or_else(|| positions_of(&query, ledger), Ok) {
+            Ok(positions) => self.positions.insert(positions),
+            Err(unknown) => return Step::Tell(Err(unknown)),
+        };
         if settled(ledger, query.accounts().and(Some(positions))) < goal {
             return Step::Wait;
         }
@@ -137,9 +138,22 @@ impl BooksQuery {
             }
             _ => Default::default(),
         };
+        let map = ledger.map().clone();
         let head = ledger.head().position;
         let tail = journal.unwritten_events().cloned().collect();
-        journal.read(Task { client, request, query, at, checks_cursor, positions, rows, holds, head, tail });
+        journal.read(Task {
+            client,
+            request,
+            query,
+            at,
+            checks_cursor,
+            positions,
+            rows,
+            holds,
+            map,
+            head,
+            tail,
+        });
         Step::Reading
     }
 }
@@ -151,11 +165,11 @@ fn settled(ledger: &Ledger, positions: Option<&[Option<u32>]>) -> u64 {
 }
 
 /// A shard has no part of `world` before its first account of that currency.
-fn positions_of(query: &Query, ledger: &Ledger, settings: &Settings) -> Result<Vec<Option<u32>>, Unread> {
-    let position = |account: &Account| match account.home(&settings.topology.placement()) {
-        Some(home) if home != settings.shard => Ok(None),
-        Some(_) => ledger.position(account).map(Some).ok_or_else(|| Unread::UnknownAccount(account.clone())),
-        None => Ok(ledger.position(account)),
+fn positions_of(query: &Query, ledger: &Ledger) -> Result<Vec<Option<u32>>, Unread> {
+    let position = |account: &Account| match account.is_world() {
+        false if !ledger.owns(account.as_bytes()) => Ok(None),
+        false => ledger.position(account).map(Some).ok_or_else(|| Unread::UnknownAccount(account.clone())),
+        true => Ok(ledger.position(account)),
     };
     query.accounts().unwrap_or_default().iter().map(position).collect()
 }

@@ -36,12 +36,12 @@ pub(super) enum Question {
     /// The state of a named account. With a stamp, the answer waits until the account is settled up
     /// to there (L6). A drain does not help with that, because the votes that it conceals still
     /// count.
-    Account { account: Account, settled: Option<Stamp> },
+    Account { account: Account, settled: Option<Stamp>, range_code: u16 },
     /// What this shard knows of a transaction, with any number of participants if the client can
     /// read them.
     Status { id: TxnId, in_full: bool },
     /// A question about the past of named accounts.
-    Books(BooksQuery),
+    Books { query: BooksQuery, range_code: u16 },
     /// See [`Request::Key`].
     Key { key: u128, ends_reservation: bool },
 }
@@ -63,11 +63,21 @@ struct Pending {
 }
 
 impl Question {
+    /// Whether it is about named accounts, and assumes a range that this state does not have (G7).
+    fn is_misrouted(&self, bank: &Bank) -> bool {
+        match self {
+            Question::Account { range_code, .. } | Question::Books { range_code, .. } => {
+                !bank.ledger().has_range(*range_code)
+            }
+            _ => false,
+        }
+    }
+
     /// The account whose balance is asked for.
     fn account_to_read(&self, bank: &Bank) -> Option<AccountRef> {
         match self {
             Question::Balance { account, .. } => Some((*account).into()),
-            Question::Account { account, settled: None } => {
+            Question::Account { account, settled: None, .. } => {
                 bank.ledger().position(account).map(AccountRef::Named)
             }
             _ => None,
@@ -83,7 +93,8 @@ impl Input {
             Request::Read { account, local: false, .. }
             | Request::ReadFull { account, .. }
             | Request::Statement { account, .. } => Some((*account).into()),
-            Request::Account { account, settled: None, .. } => {
+            Request::Account { account, settled: None, .. }
+            | Request::AccountIn { account, settled: None, .. } => {
                 bank.ledger().position(account).map(AccountRef::Named)
             }
             _ => None,
@@ -228,9 +239,9 @@ impl Reads {
             {
                 return malformed(format!("account {account} is not in {}", settings.shard));
             }
-            Question::Account { ref account, .. }
+            Question::Account { ref account, range_code: 0, .. }
                 if account
-                    .home(&settings.topology.placement())
+                    .home_in(&settings.topology.placement().founding_map())
                     .is_some_and(|home| home != settings.shard) =>
             {
                 return malformed(format!("account {account} is not in {}", settings.shard));
@@ -326,7 +337,12 @@ impl Reads {
             let response = if !pass.may_answer(&read) {
                 let why = Refusal::NotLeader(None);
                 (read.deadline <= now).then_some(Response::Refused { request: read.request, why })
-            } else if let (Question::Books(query), Requester::Client(client)) =
+            } else if read.question.is_misrouted(view.bank) {
+                // Coordinators hear of a cut from the parent, moments before the child has copied it.
+                let ledger = view.bank.ledger();
+                (ledger.has_buckets() || read.deadline <= now)
+                    .then(|| Response::Moved { request: read.request, cuts: ledger.map().cuts().to_vec() })
+            } else if let (Question::Books { query, .. }, Requester::Client(client)) =
                 (&mut read.question, read.requester)
             {
                 let timed_out = (read.deadline <= now).then_some(Err(Unread::Unsettled(view.settings.shard)));
@@ -419,8 +435,8 @@ impl Reads {
                     bank.reservations().get(key).is_some_and(|held| held.is_posting || !ends_reservation);
                 Some(Response::Key { request, is_used: is_reserved || bank.keys().get(key).is_some() })
             }
-            Question::Books(_) => unreachable!("only clients ask about the past"),
-            Question::Account { ref account, settled } => {
+            Question::Books { .. } => unreachable!("only clients ask about the past"),
+            Question::Account { ref account, settled, .. } => {
                 let info = self.account_info(account, settled, bank);
                 let info = info.or((read.deadline <= now).then_some(Err(Reason::LockContention)))?;
                 Some(Response::Account { request, info: info.map(Box::new) })
@@ -471,6 +487,7 @@ fn has_failed(response: &Response) -> bool {
         response,
         Response::Balance { balance: Err(_), .. }
             | Response::Account { info: Err(_), .. }
+            | Response::Moved { .. }
             | Response::Refused { .. }
     )
 }

@@ -39,6 +39,7 @@ impl Shard {
         if let Some(why) = self.refusal(now, campaign, out) {
             return refuse(why);
         }
+        let range_code = request.range_code();
         let question = match request {
             Request::Submit { blocks, .. } => {
                 let why = self.enqueue(now, from, number, blocks).err()?;
@@ -51,14 +52,20 @@ impl Shard {
             Request::ReadFull { account, .. } | Request::Statement { account, .. } => {
                 Question::Balance { account, in_full: true }
             }
-            Request::Account { account, settled, .. } => Question::Account { account, settled },
-            Request::Books { ask, .. } if self.bank.rules().level < LEDGER || !ask.is_valid() => {
+            Request::Account { account, settled, .. } | Request::AccountIn { account, settled, .. } => {
+                Question::Account { account, settled, range_code }
+            }
+            Request::Books { ask, .. } | Request::BooksIn { ask, .. }
+                if self.bank.rules().level < LEDGER || !ask.is_valid() =>
+            {
                 return refuse(Refusal::Malformed(format!(
                     "{} takes no such question about its journal",
                     self.settings.shard
                 )));
             }
-            Request::Books { ask, .. } => Question::Books(BooksQuery::new(now, ask)),
+            Request::Books { ask, .. } | Request::BooksIn { ask, .. } => {
+                Question::Books { query: BooksQuery::new(now, ask), range_code }
+            }
             Request::Key { key, ends_reservation, .. } => Question::Key { key, ends_reservation },
             Request::Status { id, .. } => Question::Status { id, in_full: false },
             Request::Inquire { id, .. } => Question::Status { id, in_full: true },

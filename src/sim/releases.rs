@@ -179,6 +179,7 @@ fn needs_level_6(packet: &Packet) -> bool {
         other => matches!(other, Command::Guards(_)),
     };
     match packet {
+        Packet::Request(_, Request::AccountIn { .. } | Request::BooksIn { .. }) => true,
         Packet::Request(_, Request::Key { .. } | Request::Books { ask: Ask::Resume { .. }, .. }) => true,
         Packet::Request(_, Request::Books { ask: Ask::Time(query) | Ask::Read { query, .. }, .. }) => {
             query.level() > LEDGER

@@ -167,9 +167,13 @@ pub(crate) fn request(request: &Request) -> String {
         Request::Status { id, .. } | Request::Inquire { id, .. } => format!("Status {id}"),
         Request::Journal { position, .. } => format!("Read the journal from {position}"),
         Request::Key { key, .. } => format!("Read the key {key:x}"),
-        Request::Books { ask, .. } => format!("{ask:?}"),
-        Request::Account { account, settled: None, .. } => format!("Read {account}"),
-        Request::Account { account, settled: Some(stamp), .. } => format!("Settle {account} up to {stamp}"),
+        Request::Books { ask, .. } | Request::BooksIn { ask, .. } => format!("{ask:?}"),
+        Request::Account { account, settled: None, .. }
+        | Request::AccountIn { account, settled: None, .. } => format!("Read {account}"),
+        Request::Account { account, settled: Some(stamp), .. }
+        | Request::AccountIn { account, settled: Some(stamp), .. } => {
+            format!("Settle {account} up to {stamp}")
+        }
         Request::Clock { .. } => "Clock".into(),
         Request::ReadFull { account, .. } => format!("Read {account} in full"),
         Request::Statement { account, .. } => format!("Read the transfers of {account}"),
@@ -235,6 +239,7 @@ pub(crate) fn response(response: &Response) -> String {
             format!("{} bytes of the journal from {position}", bytes.len())
         }
         Response::Key { is_used, .. } => format!("the key is {}", if *is_used { "used" } else { "unused" }),
+        Response::Moved { cuts, .. } => format!("Moved by {cuts:?}"),
         Response::Books { told, .. } => format!("{told:?}"),
         Response::Account { info: Err(reason), .. } => format!("Account refused: {reason}"),
         Response::Leading { ballot, decided, .. } => format!("Leading {ballot} decided={decided}"),

@@ -240,6 +240,8 @@ pub(crate) fn coordinator_sends(
             | Request::Journal { .. }
             | Request::Clock { .. }
             | Request::Account { .. }
+            | Request::AccountIn { .. }
+            | Request::BooksIn { .. }
             | Request::Books { .. }
             | Request::Key { .. }
             | Request::ReadFull { .. }

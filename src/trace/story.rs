@@ -319,6 +319,8 @@ impl<'a> Joiner<'a> {
             | Request::Clock { .. }
             | Request::ReadFull { .. }
             | Request::Account { .. }
+            | Request::AccountIn { .. }
+            | Request::BooksIn { .. }
             | Request::Books { .. }
             | Request::Key { .. }
             | Request::Statement { .. } => return,

@@ -181,12 +181,10 @@ impl Coordinator {
             Work::Read { shard, question, .. } => {
                 reads::begin_numbered(now, unsent.tag, shard, question, &mut self.links, out)
             }
-            Work::Account { account, shards } => {
-                self.reads.begin_account(now, unsent.tag, (account, None), &shards, &mut self.links, out)
+            Work::Account { account, .. } => {
+                self.reads.begin_account(now, unsent.tag, (account, None), &mut self.links, out)
             }
-            Work::Query { query, shards } => {
-                self.reads.begin_query(now, unsent.tag, query, &shards, &mut self.links, out)
-            }
+            Work::Query { query, .. } => self.reads.begin_query(now, unsent.tag, query, &mut self.links, out),
             Work::Txn(txn) => match txn.client_id() {
                 Some(id) => {
                     _ = prepare::begin_with_client_id(unsent.tag, id, txn, &mut self.groups, &mut self.links)

@@ -18,7 +18,7 @@ use crate::two_phase::link::{Question, ShardLink, TaskKind};
 use crate::two_phase::links::Links;
 use crate::two_phase::order::{Held, Pipelines, Place};
 use crate::two_phase::own_session::OwnSession;
-use crate::two_phase::reads::{Reads, concerns};
+use crate::two_phase::reads::{Reads, shards_of_account, shards_of_query};
 use crate::two_phase::recovery::{InDoubt, Recoveries};
 use crate::two_phase::retry::Retrier;
 use crate::two_phase::session_expiry::Retirements;
@@ -348,15 +348,9 @@ impl Coordinator {
             }
             Op::Ledger { request, user } => return self.submit_request(now, tag, request, user, out),
             Op::Account(account) => {
-                let home = account.home(&topology.placement());
-                let shards = self.links.shards().filter(|shard| home.is_none_or(|home| home == *shard));
-                Ok(Work::Account { account, shards: Participants::of(&shards.collect::<Vec<_>>()) })
+                Ok(Work::Account { shards: shards_of_account(&account, self.links.map()), account })
             }
-            Op::Query(query) => {
-                let shards =
-                    self.links.shards().filter(|shard| concerns(&query, &topology.placement(), *shard));
-                Ok(Work::Query { shards: Participants::of(&shards.collect::<Vec<_>>()), query })
-            }
+            Op::Query(query) => Ok(Work::Query { shards: shards_of_query(&query, self.links.map()), query }),
             Op::Read(account) => read(account, Question::Balance(account)),
             Op::ReadFull(account) => read(account, Question::FullBalance(account)),
             Op::Statement(account, count) => read(account, Question::Statement(account, count)),

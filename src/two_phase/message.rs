@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::bank::numbered::keys::ShardTime;
 use crate::bank::numbered::statement::Statement;
 use crate::bank::{BlockResult, Fingerprint};
+use crate::config::Cut;
 use crate::ledger::{Account, AccountInfo, Query, Reading, Stamp, Unread};
 use crate::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, TxnId, Value};
 
@@ -47,6 +48,11 @@ pub enum Request {
     /// Asks any server for the confirmed bytes of its journal from a position on (G1). An `event`
     /// begins there, or shortly before.
     Journal { request: u64, event: u64, position: u64 },
+    /// Like [`Request::Account`], which assumes the founding range, for a shard on either side of a
+    /// cut (G7).
+    AccountIn { request: u64, account: Account, settled: Option<Stamp>, range_code: u16 },
+    /// The same for [`Request::Books`].
+    BooksIn { request: u64, ask: Ask, range_code: u16 },
 }
 
 /// The steps of a question about the past (J4).
@@ -86,6 +92,15 @@ pub enum Told {
 }
 
 impl Request {
+    /// The [range](crate::config::BucketMap::range_code) that a question about named accounts
+    /// assumes.
+    pub(crate) fn range_code(&self) -> u16 {
+        match self {
+            Request::AccountIn { range_code, .. } | Request::BooksIn { range_code, .. } => *range_code,
+            _ => 0,
+        }
+    }
+
     pub fn number(&self) -> u64 {
         match self {
             Request::Submit { request, .. }
@@ -97,6 +112,8 @@ impl Request {
             | Request::ReadFull { request, .. }
             | Request::Statement { request, .. }
             | Request::Account { request, .. }
+            | Request::AccountIn { request, .. }
+            | Request::BooksIn { request, .. }
             | Request::Key { request, .. }
             | Request::Books { request, .. }
             | Request::Probe { request, .. } => *request,
@@ -140,6 +157,9 @@ pub enum Response {
     Key { request: u64, is_used: bool },
     /// The answer to [`Request::Journal`]. Its last whole event ends at `boundary`.
     Journal { request: u64, position: u64, bytes: Value, boundary: u64 },
+    /// The shard has another range than a question about named accounts assumes. These are the cuts
+    /// in its journal (G7).
+    Moved { request: u64, cuts: Vec<Cut> },
 }
 
 impl Response {
@@ -156,6 +176,7 @@ impl Response {
             | Response::FullBalance { request, .. }
             | Response::Statement { request, .. }
             | Response::Account { request, .. }
+            | Response::Moved { request, .. }
             | Response::Key { request, .. }
             | Response::Books { request, .. }
             | Response::Unsure { request } => *request,

@@ -109,7 +109,7 @@ impl Coordinator {
         out: &mut Output,
     ) {
         let request = self.links.request_number();
-        let message = self.reads.request(tag, question, request, &self.links[index].level);
+        let message = self.reads.request(tag, question, request, &self.links[index]);
         out.send.push((leader, message));
         self.note_sent(now, index, leader, request, Frame { tasks: vec![id], ..Frame::default() });
         let link = &mut self.links[index];

@@ -352,6 +352,7 @@ pub fn note_answer(world: &World, state: &mut State, response: &Response) {
         | Response::FullBalance { .. }
         | Response::Statement { .. }
         | Response::Account { .. }
+        | Response::Moved { .. }
         | Response::Books { .. }
         | Response::Key { .. }
         | Response::Journal { .. }

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::keys::hash_key;
 use crate::bank::command::{EntryTransfer, LedgerEntry, MAX_SINGLE_ENTRY_BYTES};
 use crate::bank::digest::{NAMED_RESERVATION, bytes_share, halves, share_of, stem};
-use crate::bank::hash_table::{Entry, Stored, Table};
+use crate::bank::hash_table::{Entry, Stored, Table, bucket_of};
 use crate::bank::state_parts::Part;
 use crate::ledger::Kind;
 use crate::types::Value;
@@ -121,6 +122,16 @@ impl Reservations {
 pub(crate) struct OpenHolds(Table<NamedReservation>);
 
 impl OpenHolds {
+    /// The hash of a reservation's key.
+    pub(crate) fn hash(owner: &[u8], key: &[u8]) -> u128 {
+        hash_key(owner, key)
+    }
+
+    /// The place of a hash in the order of [`OpenHolds::iter_from`], which is the same in all shards.
+    pub(crate) fn rank(hash: u128) -> impl Ord {
+        (bucket_of::<NamedReservation>(hash), hash)
+    }
+
     /// The hash of the key and the `HOLD` of each reservation, from a hash on, in an order that
     /// depends only on the hashes (J8). `selects` gets the positions of the owner and the payer.
     pub(crate) fn iter_from(

@@ -1,6 +1,7 @@
 //! One server that is alone in its cluster, with the production turn and a journal of tiny files.
 //! Its bank has a second shard, whose part the tests play.
 
+mod cuts;
 mod files;
 mod keys;
 mod reading;
@@ -32,6 +33,7 @@ const TODAY: u64 = 1_800_000_000_000_000_000;
 struct Outbox {
     responses: Vec<Response>,
     notices: Vec<Notice>,
+    remote: Vec<(NodeId, Request)>,
 }
 
 impl Ports for Outbox {
@@ -39,7 +41,9 @@ impl Ports for Outbox {
     fn client(&mut self, _: ClientId, response: Response) {
         self.responses.push(response);
     }
-    fn remote(&mut self, _: NodeId, _: Request) {}
+    fn remote(&mut self, to: NodeId, request: Request) {
+        self.remote.push((to, request));
+    }
     fn connect(&mut self, _: NodeId) {}
     fn flush(&mut self) {}
     fn synced(&mut self, _: &CommitStats) {}
@@ -94,26 +98,30 @@ fn pay(key: &str, from: &Account, to: &Account) -> ledger::Request {
 impl Server {
     /// A new server with so many accounts.
     fn new(accounts: usize, limits: Limits) -> Server {
+        let mut server = Server::found(ME, limits);
+        (0..accounts).for_each(|n| _ = server.done(&ledger::Request::open(&own(n), Limit::NONE)));
+        server
+    }
+
+    fn found(me: NodeId, limits: Limits) -> Server {
         let disk = MemDisk::new();
         let identity = Identity {
             cluster_id: 1,
             topology: TOPOLOGY,
-            server: ME,
+            server: me,
             incarnation: 1,
             origin: Origin::Founder,
         };
         drop(Wal::format(disk.clone(), identity, 1 << 19).expect("an empty disk"));
         let range = Range { session: Session::new(BOTH[1], 1), first: 0, count: 1 };
-        let mut server = Server::open(disk, limits, range, TODAY);
-        (0..accounts).for_each(|n| _ = server.done(&ledger::Request::open(&own(n), Limit::NONE)));
-        server
+        Server::open(me, disk, limits, range, TODAY)
     }
 
-    fn open(disk: MemDisk, limits: Limits, range: Range, wall: u64) -> Server {
-        let expected = Expected { cluster_id: Some(1), topology: TOPOLOGY, server: ME };
+    fn open(me: NodeId, disk: MemDisk, limits: Limits, range: Range, wall: u64) -> Server {
+        let expected = Expected { cluster_id: Some(1), topology: TOPOLOGY, server: me };
         let (mut wal, recovered) = Wal::open(disk.clone(), expected).expect("a sound log");
         let journal_held = super::held(&disk).expect("a directory");
-        let config = ServerConfig { limits, journal_held, ..ServerConfig::new(ME, TOPOLOGY) };
+        let config = ServerConfig { limits, journal_held, ..ServerConfig::new(me, TOPOLOGY) };
         let shard = drive::restore(config, Time(0), 1, &mut wal, recovered).expect("a sound log");
         let (journal, keeper, reader) = super::open(&disk, &shard).expect("a directory");
         let (outbox, now, pieces) = Default::default();
@@ -144,7 +152,7 @@ impl Server {
     fn restart(&self, harm: impl FnOnce(&MemDisk)) -> Server {
         let disk = self.disk.copy();
         harm(&disk);
-        let mut server = Server::open(disk, *self.shard.limits(), self.range, self.wall);
+        let mut server = Server::open(self.shard.id(), disk, *self.shard.limits(), self.range, self.wall);
         // The keeper learns where the state is, and has no time for more.
         server.keeper.work(server.now);
         server.is_kept = false;

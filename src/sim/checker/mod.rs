@@ -601,6 +601,8 @@ impl Checker {
                 | Request::Inquire { .. }
                 | Request::ReadFull { .. }
                 | Request::Account { .. }
+                | Request::AccountIn { .. }
+                | Request::BooksIn { .. }
                 | Request::Books { .. }
                 | Request::Key { .. }
                 | Request::Probe { .. }

@@ -58,7 +58,11 @@ impl SentVotes {
             | (Request::ReadFull { account, .. }, Response::FullBalance { .. }) => {
                 self.check_read(server, account.into(), account, before);
             }
-            (Request::Account { account, settled: None, .. }, Response::Account { info: Ok(_), .. }) => {
+            (
+                Request::Account { account, settled: None, .. }
+                | Request::AccountIn { account, settled: None, .. },
+                Response::Account { info: Ok(_), .. },
+            ) => {
                 let position = server.bank().ledger().position(&account).expect("B5: the account was read");
                 self.check_read(server, AccountRef::Named(position), account, before);
             }

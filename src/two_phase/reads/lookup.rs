@@ -38,16 +38,18 @@ impl Remembered {
 pub(super) struct Lookups(BTreeMap<u64, Lookup>);
 
 impl Lookups {
-    /// Asks all shards about an id. A lazy coordinator has to find their leaders first.
+    /// Asks the founders about an id, because clients have ids only for numbered accounts.
+    /// A lazy coordinator has to find their leaders first.
     pub(super) fn begin(&mut self, now: Time, tag: u64, id: TxnId, links: &mut Links, out: &mut Output) {
+        let founders = (1..=links.map().founders()).map(ShardId);
         if links.is_lazy() {
-            links.shards().for_each(|shard| links.search_if_idle(now, shard));
+            founders.clone().for_each(|shard| links.search_if_idle(now, shard));
         }
-        if links.shards().any(|shard| links.lacks_quorum(shard)) {
+        if founders.clone().any(|shard| links.lacks_quorum(shard)) {
             return out.answer(tag, Outcome::NoAnswer);
         }
         self.0.insert(tag, Lookup { answers: BTreeMap::new() });
-        for shard in links.shards() {
+        for shard in founders {
             links.add_task(shard, TaskKind::Read { tag, question: Question::Status(id) });
         }
     }

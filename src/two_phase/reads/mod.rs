@@ -4,6 +4,7 @@
 //! their requests, routes the responses, and answers the clients.
 
 mod key_checks;
+mod lists;
 mod lookup;
 mod named_accounts;
 mod queries;
@@ -16,8 +17,7 @@ use crate::config::rules::{EXTENDED, RECOVERABLE};
 use crate::ledger::{Account, AccountInfo, Query, Stamp, Unread};
 use crate::two_phase::group::{Group, Told};
 use crate::two_phase::io::{Answer, Outcome, Output, Retries};
-use crate::two_phase::level_gate::KnownLevel;
-use crate::two_phase::link::{Question, TaskKind};
+use crate::two_phase::link::{Question, ShardLink, TaskKind};
 use crate::two_phase::links::Links;
 use crate::two_phase::message;
 use crate::two_phase::message::{Request, Response};
@@ -28,7 +28,8 @@ use crate::two_phase::reads::queries::Queries;
 use crate::two_phase::transaction::Txn;
 use crate::types::{Reason, ShardId, Time, TxnId};
 
-pub(super) use queries::concerns;
+pub(super) use named_accounts::shards_of_account;
+pub(super) use queries::shards_of_query;
 
 /// All reads in progress.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
@@ -42,7 +43,7 @@ pub(super) struct Reads {
 }
 
 impl Reads {
-    /// Asks all shards how a transaction ended.
+    /// Asks the founding shards how a transaction ended.
     pub(super) fn begin_lookup(
         &mut self,
         now: Time,
@@ -60,11 +61,10 @@ impl Reads {
         now: Time,
         tag: u64,
         read: (Account, Option<Stamp>),
-        shards: &[ShardId],
         links: &mut Links,
         out: &mut Output,
     ) {
-        if let Some(outcome) = self.account_reads.begin(now, tag, read, shards, links) {
+        if let Some(outcome) = self.account_reads.begin(now, tag, read, links) {
             self.answer(tag, outcome, out);
         }
     }
@@ -74,11 +74,10 @@ impl Reads {
         now: Time,
         tag: u64,
         query: Arc<Query>,
-        shards: &[ShardId],
         links: &mut Links,
         out: &mut Output,
     ) {
-        if let Some(result) = self.queries.begin(now, tag, query, shards, links) {
+        if let Some(result) = self.queries.begin(now, tag, query, links) {
             self.answer(tag, Outcome::Read(Box::new(result)), out);
         }
     }
@@ -107,7 +106,7 @@ impl Reads {
             });
             self.key_checks.begin(tag, txn);
             match lookup {
-                Some(query) => self.begin_query(now, tag, Arc::new(query), &[home], links, out),
+                Some(query) => self.begin_query(now, tag, Arc::new(query), links, out),
                 None if links.add_read(now, tag, home, Question::Key) => {}
                 None => self.answer(tag, Outcome::Unknown, out),
             }
@@ -127,16 +126,16 @@ impl Reads {
     ) {
         let change = group.contents.request(i).expect("only named accounts have restrictions");
         let account = change.account().clone();
-        let shard = group.participants[0];
         let tag = group.tags[i];
         if std::mem::replace(&mut group.told[i], Told::Final) != Told::Final {
             self.first_sent.extend(group.first_sent.map(|sent| (tag, sent)));
-            self.begin_account(now, tag, (account, Some(stamp)), &[shard], links, out);
+            self.begin_account(now, tag, (account, Some(stamp)), links, out);
         }
     }
 
-    /// The request that puts a question to a shard with rules of this level.
-    pub(super) fn request(&self, tag: u64, question: Question, request: u64, level: &KnownLevel) -> Request {
+    /// The request that puts a question to a shard.
+    pub(super) fn request(&self, tag: u64, question: Question, request: u64, link: &ShardLink) -> Request {
+        let level = &link.level;
         match question {
             Question::FullBalance(account) if level.reaches(EXTENDED) => {
                 Request::ReadFull { request, account }
@@ -148,8 +147,8 @@ impl Reads {
             Question::Statement(account, count) => Request::Statement { request, account, count },
             Question::Unlocked(account, _) => Request::Read { request, account, local: false },
             Question::Key => self.key_checks.request(tag, request),
-            Question::Account => self.account_reads.request(tag, request),
-            Question::Books { .. } => self.queries.request(tag, request),
+            Question::Account => self.account_reads.request(tag, request, link.shard),
+            Question::Books { .. } => self.queries.request(tag, request, link.shard),
             // Leaders with older rules do not know this request.
             Question::Status(id) if level.reaches(EXTENDED) => Request::Inquire { request, id },
             Question::Status(id) => Request::Status { request, id },
@@ -198,8 +197,17 @@ impl Reads {
                 self.on_status(tag, shard, Remembered::new(status, name, participants), links, out);
             }
             Response::Statement { statement, .. } => self.answer(tag, Outcome::Statement(statement), out),
-            Response::Account { info, .. } => self.on_account(tag, info.map(|info| *info), links, out),
+            Response::Account { info, .. } => self.on_account(now, tag, info.map(|info| *info), links, out),
             Response::Books { told, .. } => self.on_query(now, tag, *told, links, out),
+            // G7: the read begins again with the new map. It fails only at a child that lacks its
+            // cut.
+            Response::Moved { cuts, .. } => {
+                links.learn(&cuts);
+                match question {
+                    Question::Account => self.on_account(now, tag, Err(Reason::NoQuorum), links, out),
+                    _ => self.on_query(now, tag, Err(Unread::Incomplete(shard)), links, out),
+                }
+            }
             _ => return false,
         }
         true
@@ -220,7 +228,7 @@ impl Reads {
                     self.answer(tag, Outcome::NoAnswer, out);
                 }
             }
-            Question::Account => self.on_account(tag, Err(Reason::NoQuorum), links, out),
+            Question::Account => self.on_account(now, tag, Err(Reason::NoQuorum), links, out),
             Question::Books { .. } => self.on_query(now, tag, Err(Unread::NoMajority(shard)), links, out),
             _ => self.answer(tag, Outcome::Aborted(Reason::NoQuorum), out),
         }
@@ -228,12 +236,13 @@ impl Reads {
 
     fn on_account(
         &mut self,
+        now: Time,
         tag: u64,
         info: Result<AccountInfo, Reason>,
         links: &mut Links,
         out: &mut Output,
     ) {
-        if let Some(outcome) = self.account_reads.on_answer(tag, info, links) {
+        if let Some(outcome) = self.account_reads.on_answer(now, tag, info, links) {
             self.answer(tag, outcome, out);
         }
     }
@@ -252,7 +261,7 @@ impl Reads {
     }
 
     fn on_status(&mut self, tag: u64, shard: ShardId, answer: Remembered, links: &Links, out: &mut Output) {
-        if let Some(found) = self.lookups.answered(tag, shard, answer, links.len()) {
+        if let Some(found) = self.lookups.answered(tag, shard, answer, links.map().founders().into()) {
             self.answer(tag, Outcome::Found(found), out);
         }
     }

@@ -6,27 +6,31 @@
 //! coordinator joins the answers. A single round would not do, because an acknowledged transfer may
 //! have its stamp from a shard that is not asked. A consumer that waits for the stream has a round
 //! before these, which ends as soon as the time of any shard moves.
+//!
+//! All rounds of a question use one map of buckets. If a shard has split since, the question begins
+//! again with a newer map (G7).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::bank::command::hash_of_payment;
-use crate::config::Placement;
+use crate::config::BucketMap;
 use crate::config::rules::{LEDGER, RECOVERABLE};
-use crate::ledger::{
-    Balances, Bookmark, Books, List, ListCursor, Page, Query, Reading, Stamp, Subject, Unread,
-};
+use crate::ledger::{Balances, Books, ListCursor, Page, Query, Reading, Stamp, Subject, Unread};
 use crate::two_phase::link::{Question, TaskKind};
 use crate::two_phase::links::Links;
 use crate::two_phase::message::{Ask, Request, Told};
+use crate::two_phase::reads::lists;
+use crate::two_phase::transaction::Participants;
 use crate::types::{ShardId, Time};
 
 /// A question of which one round is under way.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct OpenQuery {
     query: Arc<Query>,
-    /// The shards that have a part of the answer.
-    shards: Vec<ShardId>,
+    map: BucketMap,
+    /// The shards that the question concerns by that map.
+    shards: Participants,
     ask: Ask,
     /// The number of shards that this round has asked, and of those that have not answered.
     asked: usize,
@@ -44,8 +48,12 @@ pub(super) type QueryResult = Result<Reading, Unread>;
 pub(super) struct Queries(BTreeMap<u64, OpenQuery>);
 
 impl Queries {
-    pub(super) fn request(&self, tag: u64, request: u64) -> Request {
-        Request::Books { request, ask: self.0[&tag].ask.clone() }
+    pub(super) fn request(&self, tag: u64, request: u64, shard: ShardId) -> Request {
+        let OpenQuery { ask, map, .. } = &self.0[&tag];
+        match map.range_code(shard) {
+            0 => Request::Books { request, ask: ask.clone() },
+            range_code => Request::BooksIn { request, ask: ask.clone(), range_code },
+        }
     }
 
     pub(super) fn begin(
@@ -53,9 +61,10 @@ impl Queries {
         now: Time,
         tag: u64,
         query: Arc<Query>,
-        shards: &[ShardId],
         links: &mut Links,
     ) -> Option<QueryResult> {
+        let map = links.map().clone();
+        let shards = shards_of_query(&query, &map);
         let ask = match *query {
             _ if has_one_account(&query) && links[shards[0].index()].has_spare_weight() => {
                 Ask::Read { query: query.clone(), at: None }
@@ -67,7 +76,8 @@ impl Queries {
         };
         let open = OpenQuery {
             query,
-            shards: shards.to_vec(),
+            map,
+            shards: shards.clone(),
             ask,
             asked: 0,
             missing: 0,
@@ -75,7 +85,7 @@ impl Queries {
             wall: 0,
             parts: Vec::new(),
         };
-        self.begin_round(now, tag, open, shards, links)
+        self.begin_round(now, tag, open, &shards, links)
     }
 
     fn begin_round(
@@ -87,7 +97,7 @@ impl Queries {
         links: &mut Links,
     ) -> Option<QueryResult> {
         if shards.is_empty() {
-            return Some(join(open, links.len()));
+            return Some(join(open));
         }
         (open.asked, open.missing) = (shards.len(), shards.len());
         let question =
@@ -112,6 +122,13 @@ impl Queries {
             open.missing = 0;
         }
         match told {
+            // G7: the accounts may have left that shard. A consumer does not wait a second time.
+            Err(why) if why.is_temporary() && open.map != *links.map() => {
+                if let Query::Stream { selection, .. } = *open.query {
+                    open.query = Arc::new(Query::Stream { selection, wait_ms: 0 });
+                }
+                return self.begin(now, tag, open.query, links);
+            }
             Err(why) => return Some(Err(why)),
             Ok(Told::Time { time, wall }) => {
                 (open.time, open.wall) = (open.time.max(time), open.wall.max(wall))
@@ -134,7 +151,7 @@ impl Queries {
                 self.begin_round(now, tag, OpenQuery { ask, ..open }, &shards, links)
             }
             Ask::Time(_) => self.choose_moment(now, tag, open, links),
-            Ask::Read { .. } | Ask::Resume { .. } => Some(join(open, links.len())),
+            Ask::Read { .. } | Ask::Resume { .. } => Some(join(open)),
         }
     }
 
@@ -152,7 +169,7 @@ impl Queries {
         if !is_reached && open.query.at().is_some() {
             // The stamp may come from a shard whose clock is ahead.
             let (known, silent): (Vec<ShardId>, _) =
-                links.shards().partition(|shard| links[shard.index()].level.reaches(LEDGER));
+                open.map.owners().partition(|shard| links[shard.index()].level.reaches(LEDGER));
             return match silent.first() {
                 _ if known.len() > open.asked => self.begin_round(now, tag, open, &known, links),
                 // It has not told its level, so it has had no majority.
@@ -161,12 +178,11 @@ impl Queries {
             };
         }
         let at = if is_reached { end } else { Stamp::last_of(open.time) };
-        let mut shards = open.shards.clone();
-        if let Some(listed) = listed_shard(&open.query) {
-            shards.retain(|shard| *shard == listed);
-        }
+        let mut shards = open.shards.to_vec();
+        shards.retain(|shard| !lists::skips(&open.query, &open.map, *shard));
         let query = open.query.clone();
-        open.ask = match query.cursor().is_some() && links.iter().all(|link| link.level.reaches(RECOVERABLE))
+        open.ask = match query.cursor().is_some()
+            && shards.iter().all(|shard| links[shard.index()].level.reaches(RECOVERABLE))
         {
             true => Ask::Resume { query, at },
             false => Ask::Read { query, at: Some(at) },
@@ -175,28 +191,16 @@ impl Queries {
     }
 }
 
-/// Whether a shard has a part of the answer.
-pub(crate) fn concerns(query: &Query, placement: &Placement, shard: ShardId) -> bool {
-    // The first page of accounts fixes the moment for all shards. Reservations have no moment.
-    let needs_moment = query.at().is_none() && !matches!(query, Query::Search(Subject::Holds { .. }, _));
-    match listed_shard(query) {
-        Some(listed) if !needs_moment => listed == shard,
-        _ => query.accounts().is_none_or(|accounts| {
-            accounts.iter().any(|account| account.home(placement).is_none_or(|home| home == shard))
-        }),
-    }
-}
-
-/// The shard whose turn it is, if the question is for a list that goes through all of them.
-fn listed_shard(query: &Query) -> Option<ShardId> {
-    match query {
-        Query::Accounts { first, .. } => Some(first.shard),
-        Query::Search(Subject::Accounts { cursor, .. }, _) => Some(cursor.next.shard),
-        Query::Search(Subject::Holds { cursor, .. }, _) => {
-            cursor.payer.as_ref().is_none_or(|payer| payer.is_world()).then_some(cursor.next.shard)
-        }
-        _ => None,
-    }
+/// The shards that get the first round of a question. For a page of accounts these are all of them,
+/// because any one may have a child at which the list continues (G9).
+pub(in crate::two_phase) fn shards_of_query(query: &Query, map: &BucketMap) -> Participants {
+    let has_account = |shard: &ShardId| {
+        query.accounts().is_none_or(|accounts| {
+            accounts.iter().any(|account| account.home_in(map).is_none_or(|home| home == *shard))
+        })
+    };
+    let is_needed = |shard: &ShardId| !(lists::is_of_holds(query) && lists::skips(query, map, *shard));
+    Participants::among(map.owners().filter(has_account).filter(is_needed))
 }
 
 /// Applies the scope of a search for one entry (U3).
@@ -220,15 +224,13 @@ fn has_one_account(query: &Query) -> bool {
     matches!(query, Query::Statement { .. } | Query::Lookup { .. })
 }
 
-/// Joins the parts that the shards have given. `shards` is their number in the bank.
-fn join(OpenQuery { query, parts, .. }: OpenQuery, shards: usize) -> QueryResult {
+/// Joins the parts that the shards have given.
+fn join(OpenQuery { query, map, parts, .. }: OpenQuery) -> QueryResult {
     let whole_hash =
         parts.iter().find_map(|part| if let Reading::Partial(_, hash) = part { Some(*hash) } else { None });
     let mut parts = parts
         .into_iter()
         .map(|part| if let Reading::Partial(page, _) = part { Reading::Page(page) } else { part });
-    let following =
-        listed_shard(&query).filter(|shard| usize::from(shard.0) < shards).map(|shard| ShardId(shard.0 + 1));
     Ok(match (parts.next(), &*query) {
         (Some(Reading::Page(first)), Query::Stream { .. } | Query::Search(..))
             if let Some(selection) = query.selection() =>
@@ -271,15 +273,18 @@ fn join(OpenQuery { query, parts, .. }: OpenQuery, shards: usize) -> QueryResult
         (Some(Reading::Accounts { at, accounts, next }), _) => Reading::Accounts {
             at,
             accounts,
-            next: next.or(following.map(|shard| ListCursor { shard, position: 0 })),
+            next: next.or(lists::next_shard(&query, &map).map(|shard| ListCursor { shard, position: 0 })),
         },
-        (Some(Reading::List(list)), _) => Reading::List(List {
-            next: list.next.or(following.map(|shard| Bookmark { shard, item: None })),
-            ..list
-        }),
+        (first @ (Some(Reading::List(_)) | None), Query::Search(..)) => {
+            let list = |part| if let Reading::List(list) = part { Some(list) } else { None };
+            Reading::List(lists::join(
+                &query,
+                &map,
+                first.into_iter().chain(parts).filter_map(list).collect(),
+            ))
+        }
         (Some(only), _) => only,
         // The listing is at a shard that the bank does not have.
-        (None, Query::Search(..)) => Reading::List(List::empty(query.end())),
         (None, _) => Reading::Accounts { at: query.end(), accounts: Vec::new(), next: None },
     })
 }

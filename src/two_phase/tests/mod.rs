@@ -8,6 +8,7 @@ mod contention;
 mod copies;
 mod flow_control;
 mod keys;
+mod moved_reads;
 mod named;
 mod order;
 mod queries;

@@ -17,7 +17,7 @@ pub(super) fn client() -> World {
     world
 }
 
-fn execute(request: ledger::Request) -> Input {
+pub(super) fn execute(request: ledger::Request) -> Input {
     Input::Submit { tag: 7, op: Op::ledger(request) }
 }
 
@@ -25,18 +25,18 @@ fn pay() -> Input {
     execute(ledger::Request::transfer("k", &account_in(1), &account_in(2), Amount(1)))
 }
 
-fn stamped(status: Status, nanos: u64, shard: u16) -> BlockResult {
+pub(super) fn stamped(status: Status, nanos: u64, shard: u16) -> BlockResult {
     BlockResult::Noted(vec![(status.code(), Some(Note::Stamp(Stamp::new(nanos, ShardId(shard)))))])
 }
 
 /// Answers the last block of the request to a server. Marks may precede it.
-fn vote(sent: &[(NodeId, Request)], from: NodeId, result: BlockResult) -> Input {
+pub(super) fn vote(sent: &[(NodeId, Request)], from: NodeId, result: BlockResult) -> Input {
     let mut results = vec![one(Status::Done); kinds(sent, from).len() - 1];
     results.push(result);
     done(sent, from, results)
 }
 
-fn outcomes(out: &Output) -> Vec<Outcome> {
+pub(super) fn outcomes(out: &Output) -> Vec<Outcome> {
     out.answers.iter().map(|answer| answer.outcome.clone()).collect()
 }
 

@@ -1,0 +1,53 @@
+//! The part of an answer about the whole bank that one shard has to give (G9).
+//!
+//! Both sides of a cut have all rows and all events from before it. The parent answers for that
+//! time, and each side for its own accounts afterwards. A question about a single account needs none
+//! of this, because its present owner has its whole past.
+
+use crate::bank::Row;
+use crate::config::{BucketMap, Buckets};
+use crate::ledger::{Account, Selection, Stamp, bucket_of};
+use crate::shard::Task;
+use crate::types::ShardId;
+
+/// What a shard owned at the moment of a question.
+pub(super) struct Ownership<'a> {
+    map: &'a BucketMap,
+    at: Stamp,
+    buckets: Buckets,
+    /// The time of the cut at which the shard began, or 0 for a founder.
+    began: u64,
+}
+
+impl Ownership<'_> {
+    pub(super) fn of(task: &Task, shard: ShardId) -> Ownership<'_> {
+        let Task { ref map, at, .. } = *task;
+        let began = map.cut_for(shard).map_or(0, |cut| cut.nanos);
+        Ownership { map, at, buckets: map.buckets_at(at.nanos(), shard), began }
+    }
+
+    /// Whether the shard answers for its row with this name.
+    pub(super) fn includes(&self, name: &Account) -> bool {
+        self.map.cuts().is_empty()
+            || !self.buckets.is_empty()
+                && (name.is_world() || self.buckets.contains(bucket_of(name.as_bytes())))
+    }
+
+    /// `world` has no stamp of its own, and counts as open at any time.
+    pub(super) fn was_open(&self, row: &Row) -> bool {
+        let opener = || self.map.home_at(row.opened, || bucket_of(row.name.as_bytes()));
+        row.opened < self.at.nanos() || Stamp::new(row.opened, opener()) <= self.at
+    }
+
+    /// The time from which the lines of an account count. A child's parts of `world` begin at its
+    /// cut (G5).
+    pub(super) fn counts_since(&self, name: &Account) -> u64 {
+        if name.is_world() { self.began } else { 0 }
+    }
+
+    /// Leaves out the copied entries. The coordinator gets them from an ancestor, so reading them
+    /// again would only take time.
+    pub(super) fn narrow(&self, selection: Selection) -> Selection {
+        selection.from(selection.from.max(Stamp::new(self.began, ShardId(0))))
+    }
+}
