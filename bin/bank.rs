@@ -7,6 +7,7 @@ mod audit;
 mod backup;
 mod bench;
 mod export;
+mod growth;
 mod import;
 mod manual;
 mod recover;
@@ -125,6 +126,10 @@ enum Command {
         #[arg(long, value_name = "N")]
         accounts: u64,
     },
+    /// Add a cluster to the configuration of a bank.
+    Add(growth::Add),
+    /// Move half of a cluster's named accounts to an added one.
+    Split(growth::Split),
     /// Move money and read balances in a running bank.
     #[command(override_usage = "bank client [BANK | --config <BANK>] [COMMAND]")]
     #[command(after_help = "Without a request, this starts a prompt, for which the configuration must set \
@@ -582,6 +587,8 @@ fn execute(command: Command, typed: Option<Typed>) -> Result<Exit, CommandError>
             let form = if watch { Form::Watch } else { Form::Text };
             status::status(&bank.path(), if json { Form::Json } else { form })?
         }
+        Command::Add(add) => done(add.run()?),
+        Command::Split(split) => done(split.run()?),
         Command::Grow { config, accounts } => done(grow::grow(&config.path, accounts)?),
         Command::Client { config, request } => {
             match typed.map(ClientRequest::Typed).or(request.map(Request::into_request)) {

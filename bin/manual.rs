@@ -13,9 +13,9 @@ use shardpaxosbank::internal::print;
 
 /// The commands by purpose. The help has one line for each, so that it fits 24 rows.
 const GROUPS: [(&str, &[&str]); 4] = [
-    ("Try", &["demo", "run", "bench", "sim"]),
+    ("Try", &["demo", "run", "bench"]),
     ("Use", &["init", "up", "down", "client", "import", "export", "status"]),
-    ("Operate", &["node", "restart", "grow", "cert", "user"]),
+    ("Operate", &["node", "restart", "add", "split", "cert", "user"]),
     ("Protect", &["audit", "backup", "restore", "recover"]),
 ];
 
@@ -32,8 +32,8 @@ pub fn grouped(command: clap::Command) -> clap::Command {
             help += &format!("{about}\n");
         }
     }
-    help += "Usage: bank COMMAND. Also: help COMMAND, log, wal, man, completions, --version.\n";
-    help += &format!("Begin with the tour: {literal}bank demo{literal:#}\n");
+    help += "Also: help COMMAND, grow, sim, log, wal, man, completions, --version.\n";
+    help += &format!("Usage: bank COMMAND. Begin with the tour: {literal}bank demo{literal:#}\n");
     command.override_help(help)
 }
 

@@ -16,6 +16,13 @@
 #
 #   docker compose run --rm --no-deps -v "$PWD:/work" -w /work s1 user remove shop
 #
+# To add a cluster (docs/operating/growing.md), add services and volumes s10 to s12 like those below, and then:
+#
+#   sudo bank add C4 --config-only --host s10 --host s11 --host s12 && sudo chown -R 999 certificates
+#   for i in 1 2 3 4 5 6 7 8 9; do docker compose restart s$i; until curl -fs localhost:720$i/readyz; do sleep 1; done; done
+#   docker compose up -d
+#   docker compose run --rm --no-deps s1 split /etc/bank C1 C4
+#
 # To restore a backup into the volumes, which loses what they hold:
 #
 #   sudo bank restore COPY --to new && sudo chown -R 999 new

@@ -6,7 +6,7 @@
 #   bank cert renew --host=bank-clients{,.default,.default.svc,.default.svc.cluster.local} --host=localhost
 #   bank user add shop --role transfer --password --offline
 #   kubectl create configmap bank --from-file=cluster.toml
-#   kubectl create secret generic bank-certificates $(ls certificates/{ca.crt,S?.*,users.toml} | sed s/^/--from-file=/)
+#   kubectl create secret generic bank-certificates $(ls certificates/{ca.crt,S[0-9]*,users.toml} | sed s/^/--from-file=/)
 #   kubectl apply -f kubernetes.yaml
 #
 # The second command adds the names that clients verify: those of the Service bank-clients, here in the
@@ -22,6 +22,15 @@
 #     kubectl wait --for=condition=Ready --timeout=1h pod/bank-{0..8} && kubectl delete pod bank-$i &&
 #       kubectl wait --for=create --timeout=5m pod/bank-$i || break
 #   done
+#
+# To add a cluster (docs/operating/growing.md):
+#
+#   bank add C4 --config-only --host bank-9.bank --host bank-10.bank --host bank-11.bank
+#
+# Repeat the two commands `kubectl create`, each followed by `--dry-run=client -o yaml | kubectl replace -f -`, and restart
+# the nine pods as above. Then set `replicas` to 12, apply this file, and run in the operator's pod:
+#
+#   bank split /etc/bank C1 C4
 #
 # The names of the servers resolve only inside Kubernetes, so commands such as `bank user remove` run in the pod of
 # kubernetes-operator.yaml. kubernetes-restore.yaml fills the volumes from a backup.

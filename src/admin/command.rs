@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::admin::activity::{Activity, Tally};
 use crate::admin::backup::{BackupAnswer, BackupQuestion};
 use crate::admin::findings::Finding;
+use crate::admin::growth::{GrowthStatus, SplitReport};
 use crate::admin::status::{LedgerStatus, Status};
+use crate::bank::command::SplitStep;
 use crate::bank::numbered::money::Money;
 use crate::codec::{OLDEST_VERSION, VERSION};
 use crate::journal::{AuditAnswer, AuditQuestion, RecentEvents};
@@ -69,6 +71,8 @@ pub enum AdminCommand {
     },
     /// The server's own entry for one slot of the log.
     Slot(Slot),
+    /// The state of a split. A leader also proposes the step. This needs [`SLOTS_VERSION`].
+    Split(Option<SplitStep>),
 }
 
 impl AdminCommand {
@@ -113,9 +117,10 @@ pub enum Report {
     Backup(BackupAnswer),
     /// How a [`Report::Status`] travels to programs that speak [`SLOTS_VERSION`], with the newest
     /// wire version of its server.
-    StatusWithVersion(Box<Status>, Vec<Finding>, Option<LedgerStatus>, u32),
+    StatusWithVersion(Box<Status>, Vec<Finding>, Option<LedgerStatus>, u32, Option<GrowthStatus>),
     FullLog(Box<FullLog>),
     Slot(SlotState),
+    Split(SplitReport),
 }
 
 /// The answer to [`AdminCommand::FullLog`].
@@ -142,8 +147,9 @@ impl Report {
         match self {
             Report::Status(mut status) if version >= LEDGER_VERSION => {
                 let (findings, ledger) = (std::mem::take(&mut status.findings), status.ledger);
+                let growth = status.growth.take();
                 match version >= SLOTS_VERSION {
-                    true => Report::StatusWithVersion(status, findings, ledger, VERSION),
+                    true => Report::StatusWithVersion(status, findings, ledger, VERSION, growth),
                     false => Report::StatusWithLedger(status, findings, ledger),
                 }
             }
@@ -166,7 +172,8 @@ impl Report {
             Report::Status(Box::new(Status { findings, ledger, wire_version: Some(version), ..*status }))
         };
         match self {
-            Report::StatusWithVersion(status, findings, ledger, version) => {
+            Report::StatusWithVersion(mut status, findings, ledger, version, growth) => {
+                status.growth = growth;
                 whole(status, findings, ledger, version)
             }
             Report::StatusWithLedger(status, findings, ledger) => {

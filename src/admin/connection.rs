@@ -61,7 +61,11 @@ pub fn ask(context: &Context, server: NodeId, command: &AdminCommand) -> Result<
 }
 
 fn patience(command: &AdminCommand) -> Duration {
-    if matches!(command, AdminCommand::Status) { STATUS_TIMEOUT } else { ANSWER_TIMEOUT }
+    if matches!(command, AdminCommand::Status | AdminCommand::Split(_)) {
+        STATUS_TIMEOUT
+    } else {
+        ANSWER_TIMEOUT
+    }
 }
 
 /// The connections of a program that sends many commands in quick succession. In a secured bank,

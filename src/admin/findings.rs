@@ -67,6 +67,8 @@ named_enum! {
         StampsAhead => "stamps-ahead",
         /// This server's gateway has requests, and has long completed none (Q2).
         GatewayStalled => "gateway-stalled",
+        /// This server's shard cannot finish its copy of the shard that splits into it (G1).
+        CopyFailed => "copy-failed",
     }
 }
 

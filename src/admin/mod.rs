@@ -8,5 +8,6 @@ pub mod config_changes;
 pub mod connection;
 pub(crate) mod failures;
 pub mod findings;
+pub mod growth;
 pub mod status;
 pub(crate) mod users;

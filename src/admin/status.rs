@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::findings::Finding;
+use crate::admin::growth::GrowthStatus;
 use crate::codec::OLDEST_VERSION;
 use crate::metrics::{Latencies, ServerMetrics};
 use crate::resp::ErrorCounts;
@@ -87,6 +88,9 @@ pub struct Status {
     /// It travels beside the status, too. Servers of release 0.2.0 have none.
     #[serde(skip)]
     pub ledger: Option<LedgerStatus>,
+    /// The same holds for this part, which servers of release 0.3.0 lack as well.
+    #[serde(skip)]
+    pub growth: Option<GrowthStatus>,
     /// The newest wire version of the server, if the status came over the wire.
     #[serde(skip)]
     pub wire_version: Option<u32>,
@@ -172,7 +176,15 @@ impl Status {
             ..self.metrics
         };
         let (awaited, stopped) = (self.awaited.clone(), self.stopped.clone());
-        Status { elections: Vec::new(), metrics, awaited, stopped, findings: self.findings.clone(), ..*self }
+        Status {
+            elections: Vec::new(),
+            metrics,
+            awaited,
+            stopped,
+            findings: self.findings.clone(),
+            growth: self.growth.clone(),
+            ..*self
+        }
     }
 }
 

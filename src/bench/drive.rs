@@ -230,7 +230,8 @@ pub(crate) fn drive(
         let registry =
             poll.registry().try_clone().or_failure(format_args!("client {}: no event loop", n + 1))?;
         let conns = Conns::new(context.clone(), registry, waker.clone(), (n + 1) * STRIDE);
-        let coordinator = Coordinator::new(context.topology, context.timeouts, clock.now());
+        let coordinator = Coordinator::new(context.topology, context.timeouts, clock.now())
+            .with_roster(context.roster(), clock.now());
         clients.push(Client::new(CoordinatorIo { conns, coordinator }));
     }
     let mut driver = Driver {

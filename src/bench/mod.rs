@@ -44,6 +44,7 @@ use crate::cli::local;
 use crate::client::config_file::{self, ClusterConfig};
 use crate::config::{Locks, Settings, Topology};
 use crate::exit::{CommandError, Exit, ResultExt, cannot_be, deliver};
+use crate::health::poll;
 use crate::operate::init::{InitArgs, init, port_stride};
 use crate::print;
 use crate::print::layout::fold;
@@ -197,7 +198,8 @@ impl Bank {
     fn start(args: &BenchArgs) -> Result<Bank, CommandError> {
         let dir = args.work_dir()?;
         let (place, &BenchArgs { topology, pinned, locks, tls, .. }) = (dir.path().join("bank"), args);
-        let connect = |config: &Path| Processes::connect(&load(config)?.context).map(Box::new);
+        let connect =
+            |config: &Path| Processes::connect(&poll::counted(&load(config)?.context)).map(Box::new);
         let (mut pids, mut stops) = (BTreeMap::new(), None);
         let fleet: Box<dyn Fleet> = match &args.place {
             Place::Threads => {
@@ -210,7 +212,7 @@ impl Bank {
                 init(&InitArgs { dir, topology, hosts, base_port, locks, tls, config_only: false })?;
                 stops = Some(Stops(config.clone()));
                 local::up(&config, None)?;
-                pids = local::pids(&place, &topology);
+                pids = local::pids(&place, topology.roster());
                 connect(&config)?
             }
             Place::Elsewhere(config) => connect(config)?,

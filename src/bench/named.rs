@@ -139,7 +139,8 @@ impl Twins {
     }
 }
 
-/// Finds a name for each numbered account that belongs to the same shard.
+/// Finds a name for each numbered account that belongs to the same shard, or to one that has split
+/// from it.
 fn names(topology: &Topology) -> Vec<Account> {
     let placement = topology.placement();
     let sizes: Vec<usize> =
@@ -149,7 +150,7 @@ fn names(topology: &Topology) -> Vec<Account> {
     while left > 0
         && let Some(account) = names.next()
     {
-        let home = account.home(&placement).expect("only world has no home").index();
+        let home = account.home_in(&placement.founding_map()).expect("only world has no home").index();
         if shards[home].len() < sizes[home] {
             shards[home].push(account);
             left -= 1;

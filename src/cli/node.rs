@@ -99,7 +99,7 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     let (admin, reach) = (config.allow_admin, limits::WITNESS_REACH);
     let event_loop =
         EventLoop { poll, waker, listeners, control: commands, status: status.clone(), admin, reach };
-    let connections = affordable(config.settings.connections, 1, &topology);
+    let connections = affordable(config.settings.connections, 1, &config.context.grown_topology());
     let own_level = config.settings.highest_level;
     let highest_level = args.highest_level.map_or(own_level, |level| level.min(own_level));
     let settings = Settings { connections, highest_level, ..config.settings };
@@ -140,7 +140,7 @@ pub(super) fn configure(
     name: &str,
 ) -> Result<(NodeId, ClusterConfig, Option<ReloadedConfig>), CommandError> {
     let (mut config, file) = ReloadedConfig::open(path).map_err(CommandError::usage)?;
-    let server = config_file::parse_server(name, &config.context.topology).or_usage("--server")?;
+    let server = config_file::server_in(config.context.roster(), name).or_usage("--server")?;
     config.context.act_as(Subject::Server(server));
     if let Some(security) = config.context.security() {
         security.check().or_usage(server)?;

@@ -105,12 +105,12 @@ fn side_by_side(
     mut is_shown: impl FnMut(&Transfer) -> bool,
 ) -> String {
     let Runner { servers, letters, .. } = runner;
-    let topology = *servers.topology();
+    let roster = servers.roster();
     // The logs are read one after the other, and other clients extend them meanwhile.
     let journal_ends = journal_lengths(servers);
     let ends = present_slots(servers);
     let mut replica = |server: NodeId| {
-        let shard = topology.roster().shard_of(server);
+        let shard = roster.shard_of(server);
         let mut log = servers.log_with(server, rows == Rows::All, journal_ends[&shard]);
         if let Ok(log) = &mut log {
             log.lines.retain(|line| line.slot <= ends[&shard] && is_shown(&line.transfer));
@@ -119,23 +119,23 @@ fn side_by_side(
         Replica { server, state: servers.state(server), log }
     };
     let cluster = |shard| {
-        let wanted = topology.roster().servers_of(shard).filter(|server| wanted.contains(server));
+        let wanted = roster.servers_of(shard).filter(|server| wanted.contains(server));
         let replicas: Vec<Replica> = wanted.map(&mut replica).collect();
         (!replicas.is_empty()).then(|| ClusterLog::new(shard, &replicas, *letters))
     };
-    logs::many(&topology.roster().shards().filter_map(cluster).collect::<Vec<_>>(), rows)
+    logs::many(&roster.shards().filter_map(cluster).collect::<Vec<_>>(), rows)
 }
 
 /// One slot of the log on each server.
 pub(crate) fn slot(runner: &mut Runner, slot: Slot) -> Result<String, CommandError> {
     runner.catch_up()?;
     let servers = &mut runner.servers;
-    let topology = *servers.topology();
+    let roster = servers.roster();
     let copy = |server| {
         let slot = servers.slot(server, slot);
-        SlotCopy { server, shard: topology.roster().shard_of(server), state: servers.state(server), slot }
+        SlotCopy { server, shard: roster.shard_of(server), state: servers.state(server), slot }
     };
-    let copies: Vec<SlotCopy> = topology.roster().servers().map(copy).collect();
+    let copies: Vec<SlotCopy> = roster.servers().map(copy).collect();
     Ok(slot::table(slot, &copies, runner.letters))
 }
 
@@ -242,7 +242,8 @@ fn count_money(servers: &mut Servers, statuses: &[(NodeId, Option<Status>)], abo
     let topology = *servers.topology();
     let nothing = |shard| ShardMoney { shard, has_leader: false, servers: Vec::new() };
     let mut shards: Vec<ShardMoney> = topology.roster().shards().map(nothing).collect();
-    for (server, status) in statuses {
+    // Added clusters have no numbered accounts.
+    for (server, status) in statuses.iter().take(topology.roster().server_count()) {
         let money = match status {
             Some(status) if status.is_of_older_release() => {
                 Err(CommandError::failure("an older release, which does not add up its money"))

@@ -74,7 +74,10 @@ fn to_text(
         return Tone::Bad.paint(fold(&advise_start(context, path)));
     }
     let servers = to_table(statuses, |server| context.roster().shard_of(server).0);
-    let parts = [fold(&health.verdict()), health.table()].into_iter().chain(health.ledger_table());
+    let parts = [fold(&health.verdict()), health.table()]
+        .into_iter()
+        .chain(health.ledger_table())
+        .chain(health.share_table());
     parts.chain([servers]).collect::<Vec<_>>().join("\n")
 }
 

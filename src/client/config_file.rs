@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 
+use crate::config::Roster;
 use crate::config::{Keep, Locks, Settings, Timeouts, Topology, limits};
 use crate::net::Address;
 use crate::net::connections::{Context, Endpoints};
@@ -75,15 +76,18 @@ pub struct ClusterConfig {
     pub allow_admin: bool,
 }
 
-/// Parses a server's name in either spelling: `S4` or `n4`.
+/// Parses the name of a founding server in either spelling: `S4` or `n4`.
 pub fn parse_server(name: &str, topology: &Topology) -> Result<NodeId, String> {
+    server_in(topology.roster(), name).map_err(|e| e.message)
+}
+
+/// Like [`parse_server`], for any roster.
+pub(crate) fn server_in(roster: Roster, name: &str) -> Result<NodeId, Fault> {
     let digits = name.strip_prefix(['S', 's', 'N', 'n']).unwrap_or("");
-    let server = digits.parse().ok().map(NodeId).filter(|s| topology.roster().has_server(*s));
+    let server = digits.parse().ok().map(NodeId).filter(|server| roster.has_server(*server));
+    let last = roster.server_count();
     server.ok_or_else(|| {
-        format!(
-            "{name:?} is no server; accepted: S1 to S{} (or n1 to n{0})",
-            topology.roster().server_count()
-        )
+        Fault::new(format!("{name:?} is no server; accepted: S1 to S{last} (or n1 to n{last})"))
     })
 }
 
@@ -184,15 +188,18 @@ fn endpoints(entry: &toml::Value) -> Result<Endpoints, Fault> {
     Ok(Endpoints { peer: needed("peer")?, client: needed("client")?, admin: given("admin")? })
 }
 
-/// The addresses of all servers, each of which may occur only once.
+/// The addresses of all servers, each of which may occur only once. Servers beyond those of the
+/// founding form added clusters.
 fn addresses(
     servers: &BTreeMap<String, toml::Value>,
     topology: &Topology,
 ) -> Result<BTreeMap<NodeId, Endpoints>, Fault> {
+    let listed = servers.len().div_ceil(topology.servers_per_cluster.into());
+    let roster = topology.roster().with_clusters(listed.min(Topology::MAX_CLUSTERS.into()) as u16);
     let mut addresses = BTreeMap::new();
     let mut taken = BTreeMap::new();
     for (name, entry) in servers {
-        let server = parse_server(name, topology).map_err(Fault::new)?;
+        let server = server_in(roster, name)?;
         let endpoints = endpoints(entry).map_err(|e| Fault::within(format!("{name}:"), e))?;
         let client = (endpoints.client != endpoints.peer).then_some(&endpoints.client);
         for address in [Some(&endpoints.peer), client, endpoints.admin.as_ref()].into_iter().flatten() {
@@ -205,7 +212,11 @@ fn addresses(
             return Err(Fault::within(server, "is given twice"));
         }
     }
-    match topology.roster().servers().find(|server| !addresses.contains_key(server)) {
+    match roster.servers().find(|server| !addresses.contains_key(server)) {
+        Some(missing) if !topology.roster().has_server(missing) => Err(Fault::new(format!(
+            "has no address for {missing}; an added cluster has {} servers, like the others",
+            roster.cluster_size()
+        ))),
         Some(missing) => Err(Fault::new(format!("has no address for {missing}"))),
         None => Ok(addresses),
     }
@@ -296,6 +307,7 @@ mod tests {
             ("clusters = 1", "clusters = 1\ntls = \"on\"", None, "tls \"on\": must be \"off\", \"optional\""),
             ("S2 = \"127.0.0.1:7002\"\n", "", None, "no address for S2"),
             ("S2", "S9", None, "is no server"),
+            ("S2", "S4 = \"a:1\"\nS2", None, "no address for S5; an added cluster has 3"),
             ("_cluster = 3", "_cluster = 2", None, "--servers 2"),
             ("0001020304", "00010203", None, "32 hexadecimal"),
         ] {

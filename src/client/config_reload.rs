@@ -115,9 +115,11 @@ fn other_bank(one: &Context, other: &Context) -> Option<&'static str> {
     keys.into_iter().find_map(|(key, differs)| differs.then_some(key))
 }
 
-/// The addresses of `present`, with the protection of those in `used`.
+/// The addresses of `present`, with the protection of those in `used`. The roster is fixed while a
+/// process runs, so a deleted cluster keeps its addresses.
 fn moved(used: &Context, present: &Context) -> BTreeMap<NodeId, Endpoints> {
-    used.addresses.iter().map(|(server, at)| (*server, at.moved_to(&present.addresses[server]))).collect()
+    let follow = |server, at: &Endpoints| at.moved_to(present.addresses.get(server).unwrap_or(at));
+    used.addresses.iter().map(|(server, at)| (*server, follow(server, at))).collect()
 }
 
 /// The parts of `present` that the server `me` does not follow until it restarts.
@@ -126,7 +128,11 @@ fn needs_restart(me: NodeId, started: &ClusterConfig, present: &ClusterConfig) -
     let [old_tls, new_tls] = [started, present].map(|config| config.context.security());
     let [old_dir, new_dir] = [old_tls, new_tls].map(|tls| std::path::absolute(tls?.dir()).ok());
     let parts = [
-        ("this server's own address", started.context.addresses[&me] != present.context.addresses[&me]),
+        (
+            "this server's own address",
+            started.context.addresses.get(&me) != present.context.addresses.get(&me),
+        ),
+        ("the list of clusters", started.context.roster() != present.context.roster()),
         ("allow_admin", started.allow_admin != present.allow_admin),
         ("locks", old.locks != new.locks),
         ("tls", old_tls.map(|tls| tls.is_required()) != new_tls.map(|tls| tls.is_required())),

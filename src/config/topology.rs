@@ -32,9 +32,12 @@ impl Topology {
     /// Maximum number of accounts. Their balances are dense arrays in memory.
     pub const MAX_ACCOUNTS: u64 = 1 << 32;
 
+    /// Maximum number of clusters, added ones included.
+    pub const MAX_CLUSTERS: u16 = 1000;
+
     /// Checks the topology. The error names the command-line flag and the accepted values.
     pub fn validate(&self) -> Result<(), String> {
-        if !(1..=1000).contains(&self.clusters) {
+        if !(1..=Self::MAX_CLUSTERS).contains(&self.clusters) {
             return Err(format!("--clusters {}: must be 1 to 1000", self.clusters));
         }
         if !(1..=9).contains(&self.servers_per_cluster) || self.servers_per_cluster.is_multiple_of(2) {

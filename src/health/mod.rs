@@ -3,8 +3,11 @@
 pub(crate) mod poll;
 
 use crate::admin::findings::{Finding, Severity};
+use crate::admin::growth::{outdated_file, percent, share};
 use crate::admin::status::LedgerStatus;
+use crate::config::Roster;
 use crate::config::Topology;
+use crate::node::health::growth_lines;
 use crate::node::health::{Answers, Cluster, all_work, are, finding_lines};
 use crate::print::layout::{self, Entry, Grid, NONE, Tone, joined};
 use crate::types::NodeId;
@@ -14,6 +17,8 @@ use crate::types::NodeId;
 pub(crate) struct Health {
     topology: Topology,
     clusters: Vec<Cluster>,
+    /// Says that the configuration lacks clusters, whose health is therefore unknown.
+    outdated_file: Option<String>,
 }
 
 /// The complaint about a cluster, in the colour of a warning or an outage.
@@ -23,27 +28,29 @@ fn complaint(cluster: &Cluster) -> Option<String> {
 }
 
 impl Health {
-    pub(crate) fn new(topology: Topology, answers: &Answers<'_>) -> Health {
-        let clusters =
-            topology.roster().shards().map(|shard| Cluster::new(shard, &topology, answers)).collect();
-        Health { topology, clusters }
+    pub(crate) fn new(topology: Topology, roster: Roster, answers: &Answers<'_>) -> Health {
+        let clusters = roster.shards().map(|shard| Cluster::new(shard, &topology, answers)).collect();
+        Health { topology, clusters, outdated_file: outdated_file(roster, answers.values().copied()) }
     }
 
     /// Whether every server is ready, and none reports a fault.
     pub(crate) fn is_well(&self) -> bool {
-        self.clusters.iter().all(Cluster::is_well)
+        self.outdated_file.is_none() && self.clusters.iter().all(Cluster::is_well)
     }
 
     /// Whether all servers are up, but some are not ready, as after a start.
     pub(crate) fn is_settling(&self) -> bool {
-        !self.is_well() && self.clusters.iter().all(|cluster| cluster.absent().is_empty())
+        !self.is_well()
+            && self.clusters.iter().all(|cluster| !cluster.is_counted || cluster.absent().is_empty())
     }
 
     /// One line for each cluster with a problem, followed by advice, or a single line if the bank
     /// is well. The findings come last.
     pub(crate) fn verdict(&self) -> String {
         let mut lines: Vec<String> = self.clusters.iter().filter_map(complaint).collect();
-        lines.extend(self.is_well().then(|| Tone::Good.paint(all_work(self.clusters.len()))));
+        lines.extend(self.is_well().then(|| Tone::Good.paint(all_work(&self.clusters))));
+        lines.extend(self.outdated_file.iter().map(|what| Tone::Bad.paint(what)));
+        lines.extend(growth_lines(&self.clusters));
         let disconnected = self.disconnected();
         lines.extend((!disconnected.is_empty()).then(|| reconnect(&disconnected)));
         lines.extend(self.clusters.iter().filter_map(Cluster::restriction));
@@ -62,7 +69,7 @@ impl Health {
 
     /// The clusters without a majority or leader, as [`Health::verdict`] describes them.
     pub(crate) fn outages(&self) -> Vec<String> {
-        self.clusters.iter().filter(|cluster| !cluster.works()).filter_map(complaint).collect()
+        self.clusters.iter().filter(|cluster| cluster.is_out()).filter_map(complaint).collect()
     }
 
     pub(crate) fn disconnected(&self) -> Vec<NodeId> {
@@ -86,7 +93,10 @@ impl Health {
             table.add([
                 layout::cluster(cluster.shard).into(),
                 cluster.shard.into(),
-                format!("{} to {}{later}", accounts.start(), accounts.end()).into(),
+                match accounts.is_empty() {
+                    true => NONE.into(),
+                    false => format!("{} to {}{later}", accounts.start(), accounts.end()).into(),
+                },
                 leader,
                 cluster.lag.into(),
                 cluster.in_doubt.into(),
@@ -94,6 +104,19 @@ impl Health {
             ]);
         }
         table.to_string()
+    }
+
+    /// Each cluster's share of the names and the size of its journal, if any server tells them.
+    pub(crate) fn share_table(&self) -> Option<String> {
+        let mut table = Grid::new(["cluster", "share of names", "journal", "split from"]).right(1..3);
+        for Cluster { shard, split, .. } in &self.clusters {
+            let figures = split.as_ref().map_or([NONE; 3].map(String::from), |own| {
+                let parent = own.map.cut_for(*shard).map_or(NONE.into(), |cut| layout::cluster(cut.parent));
+                [percent(share(own, *shard)), layout::bytes(own.position), parent]
+            });
+            table.add([layout::cluster(*shard)].into_iter().chain(figures));
+        }
+        self.clusters.iter().any(|cluster| cluster.split.is_some()).then(|| table.to_string())
     }
 
     /// The named accounts and the clocks of each cluster, if any server tells them.
@@ -131,11 +154,19 @@ mod tests {
 
     use super::*;
     use crate::admin::findings::Kind;
+    use crate::admin::growth::GrowthStatus;
     use crate::admin::status::{Role, Status};
+    use crate::bank::command::Parent;
+    use crate::bank::{CopyFault, CopyStatus, SplitStatus};
+    use crate::types::ShardId;
     use crate::types::Slot;
 
     /// Nine servers in order, after a change to some of them.
     fn health(change: impl Fn(&mut Status), servers: &[u16]) -> Health {
+        grown_health(3, change, servers)
+    }
+
+    fn grown_health(founders: u16, change: impl Fn(&mut Status), servers: &[u16]) -> Health {
         let topology = Topology::default();
         let status = |server: NodeId| {
             let leads = server.0 % 3 == 1;
@@ -150,7 +181,11 @@ mod tests {
         };
         let all: Vec<Status> = topology.roster().servers().map(status).collect();
         let answers = all.iter().filter(|status| status.uptime > Duration::ZERO);
-        Health::new(topology, &answers.map(|status| (status.server, status)).collect())
+        Health::new(
+            Topology { clusters: founders, ..topology },
+            topology.roster(),
+            &answers.map(|status| (status.server, status)).collect(),
+        )
     }
 
     fn verdict(health: &Health) -> String {
@@ -257,5 +292,41 @@ mod tests {
             health(|status| (status.decided, status.applied, status.in_doubt) = (Slot(9), Slot(4), 7), &[1]);
         let line = behind.table().lines().find(|line| line.contains("C1")).expect("a row").to_string();
         assert!(line.contains("9 ┆") && line.contains("7 ┆"), "{line}");
+    }
+
+    /// Two founding clusters that count so many, and C3 with a quarter of the journal of C1.
+    fn copying(clusters: u16, fault: Option<CopyFault>, is_down: bool) -> Health {
+        let change = |status: &mut Status| {
+            let is_child = status.server.0 > 6;
+            let parent = Parent { shard: ShardId(1), first_bucket: 0, token: 1, position: 0, checksum: 0 };
+            let copy = is_child.then_some(CopyStatus { parent, next: 100, fault });
+            let map = Topology { clusters: 2, ..Topology::default() }.placement().founding_map();
+            let position = if is_child { 100 } else { 400 };
+            let growth = GrowthStatus {
+                split: SplitStatus { clusters, map, position, checksum: 0, copy },
+                listed_clusters: 3,
+            };
+            status.findings.extend(growth.finding());
+            status.growth = Some(growth);
+            status.ledger = Some(LedgerStatus::default());
+            if is_child && is_down {
+                status.uptime = Duration::ZERO;
+            }
+        };
+        grown_health(2, change, &Vec::from_iter(1..=9))
+    }
+
+    #[test]
+    fn an_added_cluster_matters_once_it_counts_or_its_copy_fails() {
+        for (health, is_well, outages, part) in [
+            (copying(2, None, false), true, 0, "C3 has copied 25 % of the journal of C1"),
+            (copying(2, None, true), true, 0, "the bank does not depend on C3 yet"),
+            (copying(3, None, true), false, 1, "C3 has no majority"),
+            (copying(2, Some(CopyFault::Differs), false), false, 0, "S9: its copy of C1 has stopped"),
+            (copying(4, None, false), false, 0, "C4 is missing from this configuration"),
+        ] {
+            assert!(verdict(&health).contains(part), "{}", verdict(&health));
+            assert_eq!((health.is_well(), health.outages().len()), (is_well, outages), "{part}");
+        }
     }
 }

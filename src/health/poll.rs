@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::admin::command::{AdminCommand, Report};
 use crate::admin::connection::{self, AskError};
+use crate::admin::growth::counted_clusters;
 use crate::admin::status::Status;
 use crate::config::rules::EXTENDED;
 use crate::health::Health;
@@ -39,8 +40,19 @@ pub(crate) fn settled<T>(mut look: impl FnMut() -> (T, Health)) -> (T, Health) {
 pub(crate) fn look(context: &Context) -> (BTreeMap<NodeId, StatusResult>, Health) {
     let statuses = ask_all(context);
     let answers = statuses.iter().filter_map(|(server, status)| Some((*server, status.as_ref().ok()?)));
-    let health = Health::new(context.topology, &answers.collect());
+    let health = Health::new(context.topology, context.roster(), &answers.collect());
     (statuses, health)
+}
+
+/// The context without the added clusters that no server is known to count (G2).
+pub(crate) fn counted(context: &Context) -> Context {
+    let mut counted = context.clone();
+    let founders = context.topology.roster();
+    if context.roster() != founders {
+        let roster = founders.with_clusters(counted_clusters(ask_all(context).values().flatten()));
+        counted.addresses.retain(|server, _| roster.has_server(*server));
+    }
+    counted
 }
 
 /// Adds the number of accounts, which servers tell only if they are asked for it.

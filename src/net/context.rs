@@ -61,6 +61,11 @@ impl Context {
         self.topology.roster().with_clusters(servers / self.topology.servers_per_cluster)
     }
 
+    /// The topology with the added clusters, for code that only counts servers or clusters.
+    pub(crate) fn grown_topology(&self) -> Topology {
+        Topology { clusters: self.roster().clusters(), ..self.topology }
+    }
+
     pub fn placement(&self) -> Placement {
         self.topology.placement()
     }

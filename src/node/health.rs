@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 
 use crate::admin::findings::{Finding, Kind, Severity};
+use crate::admin::growth::counted_clusters;
 use crate::admin::status::{LedgerStatus, Role, Status};
+use crate::bank::SplitStatus;
 use crate::config::Topology;
 use crate::node::http::{Unready, readiness};
 use crate::types::{NodeId, ShardId};
@@ -29,6 +31,11 @@ pub(crate) struct Cluster {
     pub later_accounts: u64,
     /// The figures of the server that has applied the most slots, among those that send any.
     pub ledger: Option<LedgerStatus>,
+    /// The buckets of that server, and its copy of a parent.
+    pub split: Option<SplitStatus>,
+    /// Whether the bank depends on the cluster. An added one counts from shortly before its cut
+    /// (G2).
+    pub is_counted: bool,
     /// Servers that do not answer or have stopped.
     down: Vec<NodeId>,
     /// Servers that an operator, or the list of a set, disconnected.
@@ -40,7 +47,7 @@ pub(crate) struct Cluster {
     pub findings: Vec<(NodeId, Finding)>,
     has_majority: bool,
     /// The level of the rules by which the cluster applies its log.
-    level: u32,
+    pub level: u32,
 }
 
 impl Cluster {
@@ -74,8 +81,14 @@ impl Cluster {
         let slowest = connected.iter().map(|status| status.applied.0).min().unwrap_or(0);
         let newest =
             connected.iter().filter(|status| status.ledger.is_some()).max_by_key(|status| status.applied);
+        let is_counted =
+            shard.0 <= topology.clusters || shard.0 <= counted_clusters(answers.values().copied());
+        findings
+            .retain(|(_, finding)| is_counted || finding.is(Kind::CopyFailed) || finding.is(Kind::DiskFull));
         Cluster {
             ledger: newest.and_then(|status| status.ledger),
+            split: newest.and_then(|status| Some(status.growth.as_ref()?.split.clone())),
+            is_counted,
             shard,
             leader,
             lag: highest(|status| status.decided.0).saturating_sub(slowest),
@@ -95,10 +108,16 @@ impl Cluster {
         self.has_majority && self.leader.is_some()
     }
 
-    /// Whether every server is ready, and none reports a fault.
+    /// Whether the bank needs the cluster, and it does not work.
+    pub(crate) fn is_out(&self) -> bool {
+        self.is_counted && !self.works()
+    }
+
+    /// Whether every server that counts is ready, and none reports a fault.
     pub(crate) fn is_well(&self) -> bool {
         let has_fault = self.findings.iter().any(|(_, finding)| finding.severity == Severity::Fault);
-        self.works() && self.absent().is_empty() && self.troubles.is_empty() && !has_fault
+        !has_fault
+            && (!self.is_counted || self.works() && self.absent().is_empty() && self.troubles.is_empty())
     }
 
     /// The servers that are down or disconnected.
@@ -110,6 +129,11 @@ impl Cluster {
 
     /// What is wrong, in one line, or `None` if nothing is.
     pub(crate) fn complaint(&self) -> Option<String> {
+        self.unreadiness().filter(|_| self.is_counted)
+    }
+
+    /// Like [`Cluster::complaint`], also for a cluster that does not count.
+    pub(crate) fn unreadiness(&self) -> Option<String> {
         let name = format!("C{}", self.shard.0);
         let absent = self.absent();
         if !self.has_majority {
@@ -175,9 +199,36 @@ pub(crate) fn finding_lines(clusters: &[Cluster]) -> Vec<(Severity, String)> {
     lines
 }
 
-/// Says that nothing is wrong with any of `count` clusters.
-pub(crate) fn all_work(count: usize) -> String {
-    match count {
+/// One line for each added cluster that has no accounts yet.
+pub(crate) fn growth_lines(clusters: &[Cluster]) -> impl Iterator<Item = String> {
+    clusters.iter().filter_map(|cluster| {
+        let child = cluster.shard.0;
+        if !cluster.is_counted
+            && let Some(what) = cluster.unreadiness()
+        {
+            return Some(format!("{what}; the bank does not depend on C{child} yet"));
+        }
+        let own = cluster.split.as_ref().filter(|own| own.map.buckets(cluster.shard).is_empty())?;
+        let Some(copy) = own.copy else {
+            return Some(format!("C{child} has no accounts yet; `bank split` gives it some"));
+        };
+        let parent = clusters.iter().find(|other| other.shard == copy.parent.shard);
+        let parent = parent.and_then(|parent| parent.split.as_ref());
+        let total = parent.map_or(copy.parent.position, |parent| parent.position);
+        let percent = (100 * own.position).checked_div(total).map_or(100, |percent| percent.min(100));
+        let next = match parent.and_then(|parent| parent.map.cut_for(cluster.shard)) {
+            Some(_) => "the cut is made, and its accounts wait for the rest",
+            None => "`bank split` makes the cut",
+        };
+        let line =
+            format!("C{child} has copied {percent} % of the journal of C{}; {next}", copy.parent.shard.0);
+        copy.fault.is_none().then_some(line)
+    })
+}
+
+/// Says that nothing is wrong with any cluster that counts.
+pub(crate) fn all_work(clusters: &[Cluster]) -> String {
+    match clusters.iter().filter(|cluster| cluster.is_counted).count() {
         1 => "The cluster works, and all of its servers are up".to_string(),
         count => format!("All {count} clusters work, and all of their servers are up"),
     }

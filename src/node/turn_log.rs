@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use crate::admin::activity::{Sample, Samples, Tally};
 use crate::admin::failures::Failures;
 use crate::admin::findings::{Finding, Kind};
+use crate::admin::growth::GrowthStatus;
 use crate::admin::status::{ClockDifferences, JournalStatus, Role, Status, Won, awaits};
 use crate::bank::LockTable;
 use crate::clock::uptime;
@@ -199,6 +200,10 @@ impl StatusPublisher {
             (Some(_), None) => log::info!("{server}: its journal and its index are complete again"),
             _ => {}
         }
+    }
+
+    pub(crate) fn publish_growth(&self, growth: GrowthStatus) {
+        self.status.lock().growth = Some(growth);
     }
 
     pub(crate) fn publish_backup(&self, seconds: u64) {

@@ -38,7 +38,7 @@ const MAX_NEW_ACCOUNTS: u64 = 100_000_000;
 /// theirs, and the command can be repeated.
 pub fn grow(path: &Path, accounts: u64) -> Result<String, CommandError> {
     let config = configuration::load(path)?;
-    let context = &config.context;
+    let context = &poll::counted(&config.context);
     let before = check_rules(context, path)?;
     if accounts < before {
         let what = format!("--accounts {accounts}: the bank has {before}, and accounts stay for good");
@@ -111,7 +111,7 @@ fn advise_new_rules(ShardId(cluster): ShardId, down: &[NodeId]) -> String {
 }
 
 /// Lets the leader of a cluster add accounts, and waits until a server has as many.
-fn add(context: &Context, shard: ShardId, accounts: u64) -> Result<(), CommandError> {
+pub(super) fn add(context: &Context, shard: ShardId, accounts: u64) -> Result<(), CommandError> {
     let (send, answers) = unbounded();
     for server in context.roster().servers_of(shard) {
         let (context, send) = (context.clone(), send.clone());

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write;
+use std::path::Path;
 use std::path::PathBuf;
 
 use crate::client::config_file;
@@ -59,22 +60,36 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
         let advice = "format each directory where its server runs: `bank node --format`";
         return Ok(format!("Created {shown} for {servers} servers; {advice}"));
     }
-    in_parallel("formatting", args.topology.roster().servers(), |server| {
-        let dir = server_dir(&args.dir, server);
-        let disk = FileDisk::open(&dir).map_err(CommandError::usage)?;
-        let incarnation = rand::random();
-        let identity =
-            Identity { cluster_id, topology: args.topology, server, incarnation, origin: Origin::Founder };
-        format_log(disk, identity).or_usage(dir.display())
-    })?;
-    let is_reachable =
-        args.hosts.iter().any(|host| !matches!(host.as_str(), "127.0.0.1" | "localhost" | "::1"));
+    format_founders(&args.dir, cluster_id, args.topology, args.topology.roster().servers())?;
+    let is_reachable = !args.hosts.iter().all(|host| is_local(host));
     let advice = match is_reachable && !args.tls {
         true => "\nAnybody who reaches these hosts can move all the money; `bank init --tls` protects a bank",
         false => "",
     };
     let up = format!("bank up {}", configuration::argument(&path));
     Ok(format!("Created {shown} and directories for {servers} servers; start them with `{up}`{advice}"))
+}
+
+/// Whether only this machine reaches the host.
+pub(super) fn is_local(host: &str) -> bool {
+    matches!(host, "127.0.0.1" | "localhost" | "::1" | "[::1]")
+}
+
+/// Formats a directory in `data` for each server of a new cluster.
+pub(super) fn format_founders(
+    data: &Path,
+    cluster_id: u128,
+    topology: Topology,
+    servers: impl Iterator<Item = NodeId>,
+) -> Result<(), CommandError> {
+    let format = |server| {
+        let dir = server_dir(data, server);
+        let disk = FileDisk::open(&dir).map_err(CommandError::usage)?;
+        let identity =
+            Identity { cluster_id, topology, server, incarnation: rand::random(), origin: Origin::Founder };
+        format_log(disk, identity).or_usage(dir.display())
+    };
+    in_parallel("formatting", servers, format).map(drop)
 }
 
 /// The distance between the ports for peers, clients and HTTP pages. It leaves room for all

@@ -1,7 +1,8 @@
 //! The operator's tools for a bank's data: backup, restore, recovery, audit, import and export.
-//! They also manage users and certificates, and add accounts.
+//! They also manage users and certificates, and add accounts and clusters.
 
 pub mod access;
+pub mod add;
 pub mod audit;
 pub mod backup;
 pub mod configuration;
@@ -12,3 +13,4 @@ pub mod grow;
 pub mod import;
 pub mod init;
 pub mod recover;
+pub mod split;

@@ -440,7 +440,7 @@ impl Runner {
             self.op(Op::Confirm { anew: true })?;
         }
         self.op(Op::Settle)?;
-        for (shard, reach) in self.topology().roster().shards().zip(self.reaches()?) {
+        for (shard, reach) in self.servers.roster().shards().zip(self.reaches()?) {
             let Reach::Leader { decided, .. } = reach else { continue };
             for server in self.topology().roster().servers_of(shard) {
                 if self.servers.fleet.state(server) == ServerState::Live

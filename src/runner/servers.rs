@@ -9,9 +9,11 @@ use crate::admin::status::Status;
 use crate::bank::{Committed, Event};
 use crate::config::Topology;
 use crate::config::rules::EXTENDED;
+use crate::config::{BucketMap, Roster};
 use crate::exit::CommandError;
 use crate::health::poll::settled;
 use crate::health::{Health, reconnect};
+use crate::ledger::bucket_of;
 use crate::net::connections::Context;
 use crate::print::layout::{Tone, fold};
 use crate::runner::cluster::{Fleet, unexpected};
@@ -41,6 +43,11 @@ impl Servers {
         &self.topology
     }
 
+    /// All clusters of the configuration. Set files know only the founding ones.
+    pub(crate) fn roster(&self) -> Roster {
+        self.context().roster()
+    }
+
     /// The configuration and the addresses of the servers.
     pub fn context(&self) -> &Context {
         self.fleet.context()
@@ -48,7 +55,7 @@ impl Servers {
 
     /// The servers that are in this state.
     pub(crate) fn with_state(&self, state: ServerState) -> Vec<NodeId> {
-        self.topology.roster().servers().filter(|server| self.state(*server) == state).collect()
+        self.roster().servers().filter(|server| self.state(*server) == state).collect()
     }
 
     pub fn state(&self, server: NodeId) -> ServerState {
@@ -145,14 +152,14 @@ impl Servers {
             let answered = statuses.iter_mut().filter_map(|(_, status)| status.as_mut());
             answered.for_each(|status| status.accounts = accounts);
             let answers = statuses.iter().filter_map(|(server, status)| Some((*server, status.as_ref()?)));
-            ((), Health::new(self.topology, &answers.collect()))
+            ((), Health::new(self.topology, self.roster(), &answers.collect()))
         };
         settled(look).1
     }
 
     /// The status of each server that answers.
     pub fn statuses(&mut self) -> Vec<(NodeId, Option<Status>)> {
-        let servers = self.topology.roster().servers();
+        let servers = self.roster().servers();
         let status = |server| match self.ask(server, AdminCommand::Status).inspect_err(|e| log::warn!("{e}"))
         {
             Ok(Some(Report::Status(status))) => (server, Some(*status)),
@@ -257,7 +264,12 @@ impl Servers {
         with_phases: bool,
         journal_end: u64,
     ) -> Result<Log, CommandError> {
-        let command = match self.fleet.ask(server, AdminCommand::Status)? {
+        let report = self.fleet.ask(server, AdminCommand::Status)?;
+        let map = match &report {
+            Report::Status(status) if let Some(growth) = &status.growth => growth.split.map.clone(),
+            _ => self.topology.placement().founding_map(),
+        };
+        let command = match report {
             Report::Status(status) if status.speaks(SLOTS_VERSION) => {
                 AdminCommand::FullLog { with_phases, journal_end }
             }
@@ -270,10 +282,8 @@ impl Servers {
             Report::KeyedLog(listing, keys) => (listing, Log { keys, ..older }),
             Report::FullLog(log) => {
                 let FullLog { listing, keys, phases, events } = *log;
-                let payments = events
-                    .iter()
-                    .filter_map(|(position, event)| payment(position, event, &self.topology))
-                    .collect();
+                let payments =
+                    events.iter().filter_map(|(position, event)| payment(position, event, &map)).collect();
                 (
                     listing,
                     Log {
@@ -326,11 +336,13 @@ impl Servers {
 }
 
 /// The payment in an event of a journal, if it has moved money.
-fn payment(position: u64, event: Event<'_>, topology: &Topology) -> Option<Payment> {
+fn payment(position: u64, event: Event<'_>, map: &BucketMap) -> Option<Payment> {
     let entry = event.to_entry(None).filter(|entry| entry.kind.moves_money())?;
     let accounts = entry.transfers.iter().flat_map(|one| [&one.from, &one.to]).chain(&entry.account);
-    let shards: BTreeSet<ShardId> =
-        accounts.filter_map(|account| account.home(&topology.placement())).collect();
+    let shards: BTreeSet<ShardId> = accounts
+        .filter(|account| !account.is_world())
+        .map(|account| map.home_at(entry.stamp.nanos(), || bucket_of(account.as_bytes())))
+        .collect();
     let scope = if shards.len() > 1 { Scope::CrossShard } else { Scope::IntraShard };
     Some(Payment { position, key: entry.key, transfers: entry.transfers, scope })
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use super::text::plain;
 use super::{Command, Keyed, Mistake, coordinator, invalid, keyed, malformed, transaction};
+use crate::config::Roster;
 use crate::config::Topology;
 use crate::ledger::grammar;
 use crate::types::{AccountId, NodeId, Transfer};
@@ -87,8 +88,8 @@ fn ordinary(text: &str, topology: &Topology) -> Result<Said, Mistake> {
         text.strip_suffix(')').and_then(|text| text.split_once('(')).ok_or_else(malformed)?;
     match name.trim_end() {
         "" => {}
-        "F" | "f" => return Ok(Said::Command(Command::Fail(server(inside, topology)?))),
-        "R" | "r" => return Ok(Said::Command(Command::Recover(server(inside, topology)?))),
+        "F" | "f" => return Ok(Said::Command(Command::Fail(server(inside, topology.roster())?))),
+        "R" | "r" => return Ok(Said::Command(Command::Recover(server(inside, topology.roster())?))),
         _ => return Err(malformed()),
     }
     let command = separated(inside)?.ok_or_else(malformed)?;
@@ -159,15 +160,15 @@ fn amount(text: &str) -> Result<i64, Mistake> {
         .map_err(|_| malformed("amount", text, format!("an integer from {} to {}", i64::MIN, i64::MAX)))
 }
 
-/// Parses a server of this topology, written as `S3`, `n3`, `n_3`, `N-3`, `S 3` or `3`.
-pub(crate) fn server(text: &str, topology: &Topology) -> Result<NodeId, Mistake> {
+/// Parses a server of this roster, written as `S3`, `n3`, `n_3`, `N-3`, `S 3` or `3`.
+pub(crate) fn server(text: &str, roster: Roster) -> Result<NodeId, Mistake> {
     let name = &*plain(text);
     let name = name.trim().trim_matches(['\'', '"']);
-    let accepted = || format!("S1…S{0} or n1…n{0}", topology.roster().server_count());
+    let accepted = || format!("S1…S{0} or n1…n{0}", roster.server_count());
     let digits = server_number(name).or(is_digits(name).then_some(name));
     let digits = digits.ok_or_else(|| malformed("server", name, accepted()))?;
     // A number that overflows the type is reported like one that is too large for the topology.
-    let server = digits.parse().ok().map(NodeId).filter(|server| topology.roster().has_server(*server));
+    let server = digits.parse().ok().map(NodeId).filter(|server| roster.has_server(*server));
     server.ok_or_else(|| Mistake::UnknownServer { name: name.into(), accepted: accepted() })
 }
 
@@ -189,7 +190,7 @@ pub(super) fn servers(text: &str, what: &str, topology: &Topology) -> Result<Opt
     let inside = inside.strip_suffix([',', ';']).unwrap_or(inside);
     let mut servers = BTreeSet::new();
     for name in inside.split([',', ';']).filter(|_| !inside.is_empty()) {
-        let server = server(name, topology)?;
+        let server = server(name, topology.roster())?;
         if !servers.insert(server) {
             return Err(invalid(format!("{server} stands twice in the list of {what}"), "each server once"));
         }

@@ -48,6 +48,18 @@ pub trait Disk {
     fn syncs(&self) -> u64 {
         0
     }
+
+    /// Returns the space on the file system, if there is a real one.
+    fn space(&self) -> Option<DiskSpace> {
+        None
+    }
+}
+
+/// The free bytes of a file system, and a number that tells it from the others of its machine.
+#[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
+pub struct DiskSpace {
+    pub volume: u64,
+    pub free: u64,
 }
 
 /// A disk that other threads can use as well.
@@ -279,6 +291,11 @@ impl Disk for FileDisk {
 
     fn syncs(&self) -> u64 {
         self.syncs.load(Ordering::Relaxed)
+    }
+
+    fn space(&self) -> Option<DiskSpace> {
+        let found = rustix::fs::statvfs(self.dir()).ok()?;
+        Some(DiskSpace { volume: found.f_fsid, free: found.f_bavail * found.f_frsize })
     }
 }
 

@@ -63,7 +63,7 @@ pub use decided_reader::{DecidedReader, Entry};
 use format::{OLDEST_VERSION, VERSION};
 
 pub(crate) use disk::SharedDisk;
-pub use disk::{Disk, DiskFile, FileDisk, RealFile};
+pub use disk::{Disk, DiskFile, DiskSpace, FileDisk, RealFile};
 pub(crate) use frozen_disk::FrozenDisk;
 pub(crate) use memdisk::MemFile;
 pub use memdisk::{Kept, MemDisk, Unsynced};

@@ -55,6 +55,7 @@ mod restart;
 mod rolling;
 mod run;
 mod secured;
+mod split;
 mod start;
 mod statement;
 mod stored;

@@ -14,7 +14,7 @@ use crossbeam::channel::RecvTimeoutError;
 use crate::cli::local::launch::{Launcher, Started, log_file, pid_file};
 use crate::cli::local::{cut_off, directions};
 use crate::client::config_file::{self, ClusterConfig};
-use crate::config::Topology;
+use crate::config::Roster;
 use crate::exit::{CommandError, ResultExt};
 use crate::operate::configuration;
 use crate::os::{self, ends_within};
@@ -48,7 +48,7 @@ pub(super) fn data_dir(config: &Path, given: Option<PathBuf>) -> Result<PathBuf,
 /// The servers of a configuration while they start.
 struct Starting {
     launcher: Launcher,
-    topology: Topology,
+    roster: Roster,
     data: PathBuf,
     /// Processes that were already running.
     older: BTreeMap<NodeId, OwnedFd>,
@@ -116,8 +116,8 @@ impl Starting {
     }
 
     fn has_majority(&self, cluster: ShardId) -> bool {
-        let servers = self.topology.roster().servers_of(cluster);
-        servers.filter(|server| self.running.contains(server)).count() >= self.topology.roster().majority()
+        let servers = self.roster.servers_of(cluster);
+        servers.filter(|server| self.running.contains(server)).count() >= self.roster.majority()
     }
 
     /// Succeeds if all servers run and all clusters have leaders. Otherwise, the error describes
@@ -161,20 +161,20 @@ pub fn up(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
     let begun = Instant::now();
     let directions = directions::text(&config.context, path, data.as_deref());
     let data = data_dir(path, data)?;
-    let topology = config.context.topology;
+    let roster = config.context.roster();
     let older: BTreeMap<NodeId, OwnedFd> =
-        running(&data, &topology).into_iter().map(|(server, (_, process))| (server, process)).collect();
+        running(&data, roster).into_iter().map(|(server, (_, process))| (server, process)).collect();
     let mut all = Starting {
         launcher: Launcher::new(path, &config.context, &data)?,
-        topology,
+        roster,
         data,
         running: older.keys().copied().collect(),
         older,
         started: Vec::new(),
         failed: Vec::new(),
-        leaderless: topology.roster().shards().collect(),
+        leaderless: roster.shards().collect(),
     };
-    for server in topology.roster().servers() {
+    for server in roster.servers() {
         if !all.older.contains_key(&server) {
             all.launch(server);
         }
@@ -190,7 +190,7 @@ pub fn up(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
         all.look();
     }
     all.outcome()?;
-    let run = match topology.roster().server_count() {
+    let run = match roster.server_count() {
         1 => "1 server runs".to_string(),
         count => format!("{count} servers run"),
     };
@@ -218,7 +218,7 @@ fn wait_for_leaders(config: &ClusterConfig, all: &mut Starting, begun: Instant) 
         match client.news.recv_timeout(LOOK_AFTER) {
             Ok(News::Op(Outcome::Confirmed(reaches))) => {
                 let led = |(_, reach): &(ShardId, Reach)| matches!(reach, Reach::Leader { .. });
-                let asked = all.topology.roster().shards().zip(reaches);
+                let asked = all.roster.shards().zip(reaches);
                 all.leaderless = asked.filter(|shard| !led(shard)).map(|(shard, _)| shard).collect();
                 if !all.leaderless.is_empty() {
                     ask();
@@ -241,8 +241,8 @@ fn wait_for_leaders(config: &ClusterConfig, all: &mut Starting, begun: Instant) 
 // ---- running processes ----
 
 /// The processes that run servers of this data directory and that [`up`] started.
-pub(super) fn running(data: &Path, topology: &Topology) -> BTreeMap<NodeId, (u32, OwnedFd)> {
-    running_among(data, topology.roster().servers())
+pub(super) fn running(data: &Path, roster: Roster) -> BTreeMap<NodeId, (u32, OwnedFd)> {
+    running_among(data, roster.servers())
 }
 
 fn running_among(data: &Path, servers: impl Iterator<Item = NodeId>) -> BTreeMap<NodeId, (u32, OwnedFd)> {
@@ -259,8 +259,8 @@ fn running_among(data: &Path, servers: impl Iterator<Item = NodeId>) -> BTreeMap
 }
 
 /// The process ids of these servers.
-pub(crate) fn pids(data: &Path, topology: &Topology) -> BTreeMap<NodeId, u32> {
-    running(data, topology).into_iter().map(|(server, (pid, _))| (server, pid)).collect()
+pub(crate) fn pids(data: &Path, roster: Roster) -> BTreeMap<NodeId, u32> {
+    running(data, roster).into_iter().map(|(server, (pid, _))| (server, pid)).collect()
 }
 
 /// The device and inode, which identify a file under any name.

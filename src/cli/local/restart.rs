@@ -21,6 +21,7 @@ use crate::cli::local::readiness::{self, Readiness};
 use crate::cli::node;
 use crate::client::config_file::ClusterConfig;
 use crate::exit::{CommandError, Exit, ResultExt};
+use crate::health::poll;
 use crate::net::Address;
 use crate::net::connections::Context;
 use crate::node::http::readyz::Cause;
@@ -54,7 +55,7 @@ pub fn restart(path: &Path, data: Option<PathBuf>, patience: Duration) -> Result
     let config = configuration::load(path)?;
     let data = data_dir(path, data)?;
     let _lock = lock(&data)?;
-    let left: Vec<NodeId> = pids(&data, &config.context.topology).into_keys().collect();
+    let left: Vec<NodeId> = pids(&data, config.context.roster()).into_keys().collect();
     if left.is_empty() {
         let (shown, bank) = (data.display(), configuration::argument(path));
         return Err(CommandError::failure(format!(
@@ -178,12 +179,12 @@ struct Restart {
 
 impl Restart {
     fn run(&mut self) -> Result<(), CommandError> {
-        let clusters: Vec<ShardId> = self.context.roster().shards().collect();
-        // No server is stopped if it is clear that the restart would end half-way.
-        for cluster in &clusters {
-            self.next_of(*cluster)?;
+        // No server is stopped if it is clear that the restart would end half-way. A new cluster
+        // may become ready only when the others know it.
+        for cluster in poll::counted(&self.context).roster().shards() {
+            self.next_of(cluster)?;
         }
-        for cluster in clusters {
+        for cluster in self.context.roster().shards() {
             while let Some(server) = self.next_of(cluster)? {
                 self.waiter.pause(Duration::ZERO)?;
                 let begun = Instant::now();
@@ -225,7 +226,7 @@ impl Restart {
     /// Stops the process of a server, and starts a new one.
     fn replace(&mut self, server: NodeId) -> Result<Started, CommandError> {
         self.left.retain(|other| *other != server);
-        if let Some((_, process)) = running(&self.data, &self.context.topology).remove(&server) {
+        if let Some((_, process)) = running(&self.data, self.context.roster()).remove(&server) {
             // This fails if the process has just ended, and the wait reports any other cause.
             let _ = os::terminate(&process);
             // A signal cuts a wait short, and Ctrl-C must not leave the server stopped.
@@ -269,7 +270,7 @@ impl Restart {
 
     /// A line about the servers that have no process of `bank up`, if there are any.
     fn absent(&self) -> Option<String> {
-        let pids = pids(&self.data, &self.context.topology);
+        let pids = pids(&self.data, self.context.roster());
         let is_absent = |server: &NodeId| !pids.contains_key(server) && !self.done.contains(server);
         let absent: Vec<NodeId> = self.context.roster().servers().filter(is_absent).collect();
         (!absent.is_empty())

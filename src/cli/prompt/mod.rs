@@ -54,6 +54,7 @@ pub(super) fn comment(file: &SetFile, set: &Set) -> String {
 pub(super) fn interact(runner: &mut Runner, file: &SetFile, figures: Figures) -> Result<(), Ended> {
     let language = Language {
         topology: *runner.topology(),
+        roster: runner.servers.roster(),
         has_sets: !file.sets.is_empty(),
         has_threads: runner.servers.are_threads(),
     };
@@ -122,7 +123,8 @@ impl Session<'_> {
                 _ => format!("{all}; `next` runs the first, `help` lists all commands"),
             };
         }
-        let (bank, accounts) = (shape(self.runner.topology()), self.runner.servers.count_accounts());
+        let (bank, accounts) =
+            (shape(&self.runner.servers.context().grown_topology()), self.runner.servers.count_accounts());
         let first = format!("run the first of {all}");
         let examples = [
             ("next, or Enter", first.as_str()),

@@ -11,6 +11,8 @@ use crossbeam::channel::{Sender, TryRecvError};
 use crate::admin::activity::{Activity, LISTED_IN_DOUBT};
 use crate::admin::backup::{BackupAnswer, BackupQuestion};
 use crate::admin::command::{AdminCommand, Report, withheld};
+use crate::admin::growth::SplitReport;
+use crate::bank::command::SplitStep;
 use crate::codec::{OLDEST_VERSION, kind};
 use crate::journal::AuditQuestion;
 use crate::net::connections::login::Login;
@@ -37,6 +39,8 @@ pub(super) struct PendingCommands {
     listings: Vec<(Box<ListingJob>, ReplyTo)>,
     /// The newest wire version of each operator's connection.
     pub(super) versions: BTreeMap<usize, u32>,
+    /// Operators repeat each step of a split many times, and only the first one is logged.
+    logged_step: Option<SplitStep>,
 }
 
 impl PendingCommands {
@@ -124,6 +128,7 @@ impl<D: SharedDisk> Node<D> {
                     BackupQuestion::Freeze | BackupQuestion::Users | BackupQuestion::Done { .. }
                 )
         ) || matches!(&command, AdminCommand::Absent(peers) if !peers.is_empty())
+            || matches!(command, AdminCommand::Split(Some(step)) if self.pending.logged_step.replace(step) != Some(step))
         {
             log::info!("{}: {who} sends {command:?}", self.me);
         }
@@ -191,6 +196,7 @@ impl<D: SharedDisk> Node<D> {
                 }
                 Report::Accounts(state.shard.bank().total_accounts())
             }
+            AdminCommand::Split(step) => self.split(state, step, inputs),
             AdminCommand::Activity { after } => Report::Activity(Activity {
                 samples: self.publisher.samples(after),
                 in_doubt: in_doubt(&state.shard),
@@ -198,6 +204,14 @@ impl<D: SharedDisk> Node<D> {
             }),
         };
         self.report(reply, report);
+    }
+
+    fn split(&self, state: &State<D>, step: Option<SplitStep>, inputs: &mut Vec<Input>) -> Report {
+        let ledger = state.shard.bank().ledger();
+        let leads = !self.failed && !state.shard.is_silent() && state.shard.leads_up_to_date();
+        inputs.extend(step.map(Input::Split));
+        let space = if ledger.has_buckets() { None } else { state.wal.disk().space() };
+        Report::Split(SplitReport { status: leads.then(|| ledger.split_status()), space })
     }
 
     /// Drops what absent peers have sent before they went, which would make them seem alive, and

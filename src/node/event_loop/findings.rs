@@ -5,6 +5,7 @@ use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::admin::findings::{Finding, Kind};
+use crate::admin::growth::GrowthStatus;
 use crate::codec::Opener;
 use crate::net::connections::reach::Trouble;
 use crate::net::connections::{Conns, Context, Item, Received};
@@ -86,6 +87,10 @@ impl<D: SharedDisk> Node<D> {
         findings.extend(wrong_clock);
         findings.extend(stamps_ahead(now, &state.shard));
         findings.extend(self.gateway.finding());
+        let listed_clusters = self.conns.context.roster().clusters();
+        let growth = GrowthStatus { split: state.shard.bank().ledger().split_status(), listed_clusters };
+        findings.extend(growth.finding());
+        self.publisher.publish_growth(growth);
         self.publisher.publish_inspection(findings, clocks);
     }
 
@@ -99,6 +104,11 @@ impl<D: SharedDisk> Node<D> {
 
     fn findings(&self, state: &State<D>, now: Time) -> Vec<Finding> {
         let mut findings = self.connection_findings(now);
+        // G2: a cluster that does not count yet may be stopped or deleted.
+        let counted =
+            state.shard.topology().roster().with_clusters(state.shard.bank().ledger().counted_clusters());
+        let matters = |server| counted.has_server(server) || counted.same_cluster(server, self.me);
+        findings.retain(|finding| finding.about.is_none_or(matters));
         findings.extend(self.isolation(state, now, &findings));
         if state.shard.is_silent() {
             let text = "other servers of its cluster have another state after the same slot; \

@@ -24,6 +24,7 @@ mod state;
 mod statements;
 mod users;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -40,6 +41,7 @@ use crate::admin::users::{UsersAnswer, UsersNote, UsersRequest};
 use crate::clock::{Clock, until, uptime, wall_time};
 use crate::codec::{Capabilities, Hello, Opener, kind};
 use crate::config::Settings;
+use crate::config::rules::RECOVERABLE;
 use crate::journal::Journal;
 use crate::net::connections::coordinator_io::Refusals;
 use crate::net::connections::refusals;
@@ -137,6 +139,8 @@ struct Node<D: SharedDisk> {
     listeners: Listeners,
     rejections: Refusals,
     handshake: Handshake,
+    /// The connections of clients whose release knows no splits.
+    older_clients: BTreeSet<usize>,
     retire_at: Time,
     control: Receiver<Control>,
     publisher: StatusPublisher,
@@ -222,6 +226,7 @@ impl<D: SharedDisk> Node<D> {
             listeners,
             rejections: Refusals::default(),
             handshake: Handshake::new(me, admin),
+            older_clients: BTreeSet::new(),
             retire_at: now + RETIRE_EVERY,
             control,
             publisher: StatusPublisher::new(status),
@@ -411,15 +416,7 @@ impl<D: SharedDisk> Node<D> {
         let Item { token, role, received } = item;
         match received {
             Received::Hello(hello) => return self.greet(now, token, &hello),
-            Received::Capabilities(capabilities) if role == Role::Admin => {
-                self.pending.versions.insert(token, capabilities.newest_version);
-                return;
-            }
-            Received::Capabilities(Capabilities { highest_level: level, .. }) => {
-                let Role::Peer(server) = role else { return };
-                self.note_timeouts(server, token);
-                return inputs.push(Input::Supports { server, level });
-            }
+            Received::Capabilities(theirs) => return self.take_capabilities(token, role, theirs, inputs),
             Received::Testimony(testimony, wall) => {
                 return self.take_testimony(state, now, token, role, (testimony, wall), inputs);
             }
@@ -456,7 +453,7 @@ impl<D: SharedDisk> Node<D> {
                 let why = "only operators write to the logs of shards; this user has another role";
                 return self.turn_away(token, why);
             }
-            Received::Request(request) => self.take_request(token, request, inputs),
+            Received::Request(request) => self.take_request(state, token, request, inputs),
             Received::Response(response) => {
                 let Role::Dialled(from) = role else { return };
                 inputs.push(Input::Remote(two_phase::Input::Response { from, response }));
@@ -477,7 +474,25 @@ impl<D: SharedDisk> Node<D> {
         self.publisher.turn().messages_in += 1;
     }
 
-    fn take_request(&mut self, token: usize, request: Request, inputs: &mut Vec<Input>) {
+    fn take_capabilities(&mut self, token: usize, role: Role, theirs: Capabilities, inputs: &mut Vec<Input>) {
+        match role {
+            Role::Admin => _ = self.pending.versions.insert(token, theirs.newest_version),
+            Role::Client if theirs.highest_level < RECOVERABLE => _ = self.older_clients.insert(token),
+            Role::Peer(server) => {
+                self.note_timeouts(server, token);
+                inputs.push(Input::Supports { server, level: theirs.highest_level });
+            }
+            _ => {}
+        }
+    }
+
+    fn take_request(&mut self, state: &State<D>, token: usize, request: Request, inputs: &mut Vec<Input>) {
+        // G6: such a coordinator cannot decode the answer *moved*, which precedes the cut, too.
+        if state.shard.bank().ledger().added_clusters() > 0 && self.older_clients.contains(&token) {
+            let why = "the bank has grown, and the coordinators of release 0.3.0 and earlier know no splits; \
+                       upgrade this program";
+            return self.turn_away(token, why);
+        }
         // U2: a probe only asks who leads, and may start the election that this server waits for.
         if self.conns.is_unconfirmed(token) && !matches!(request, Request::Probe { .. }) {
             let refusal = Response::Refused { request: request.number(), why: Refusal::NoQuorum };
@@ -530,6 +545,7 @@ impl<D: SharedDisk> Node<D> {
 
     fn closed(&mut self, token: usize, role: Role, inputs: &mut Vec<Input>) {
         self.other_timeouts.closed(token);
+        self.older_clients.remove(&token);
         match role {
             Role::Resp | Role::Http | Role::Caller => self.gateway.disconnected(token),
             Role::Peer(from) => self.handshake.peer_closed(from, token),

@@ -18,6 +18,7 @@ use prometheus_client::registry::Registry;
 use rustix::process::{Resource, getrlimit};
 
 use crate::admin::findings::{Finding, Kind};
+use crate::admin::growth::share;
 use crate::admin::status::{LedgerStatus, Role, Status};
 use crate::config::Roster;
 use crate::metrics::Durations;
@@ -87,6 +88,7 @@ impl Collector for Server {
         self.security(&mut page)?;
         self.transactions(&mut page)?;
         self.ledger(&mut page)?;
+        self.growth(&mut page)?;
         self.served(&mut page)?;
         self.cluster(&mut page)?;
         self.disk(&mut page)?;
@@ -300,6 +302,21 @@ impl Server {
             "The largest difference between the clocks of this cluster's servers, and between it and other clusters",
             "between",
             differences.map(|(between, by)| (between, ConstGauge::new(by.unwrap_or_default().as_secs_f64()))),
+        )
+    }
+
+    fn growth(&self, page: &mut Page<'_>) -> fmt::Result {
+        let shard = self.around.roster.shard_of(self.status.server);
+        let split = self.status.growth.as_ref().map(|growth| &growth.split);
+        let help = "The part of all names of accounts that belongs to this shard";
+        page.gauge("named_share_ratio", help, split.map_or(0.0, |split| share(split, shard)))?;
+        let help = "Clusters on which the bank depends, as far as this server has heard";
+        page.gauge("counted_clusters", help, u64::from(split.map_or(0, |split| split.clusters)))?;
+        let is_copying = split.and_then(|split| split.copy).is_some_and(|copy| copy.fault.is_none());
+        page.gauge(
+            "copying",
+            "1 while this shard copies the journal of one that splits into it",
+            u64::from(is_copying),
         )
     }
 

@@ -10,8 +10,10 @@ use serde_json::{Value, json};
 
 use crate::admin::config_changes::LatestNews;
 use crate::admin::findings::Finding;
+use crate::admin::growth::share;
 use crate::admin::status::Role;
 use crate::admin::status::{LedgerStatus, Status, awaits};
+use crate::bank::SplitStatus;
 use crate::clock::{Clock, uptime, wall_time};
 use crate::config::Roster;
 use crate::net::connections::Context;
@@ -225,6 +227,8 @@ pub(crate) fn describe(status: &Status, shard: ShardId, now: Duration) -> Value 
         "level": status.level,
         "accounts": status.accounts,
         "named": status.ledger.as_ref().map(describe_named),
+        "split": status.growth.as_ref().map(|growth| describe_split(&growth.split, shard)),
+        "listed_clusters": status.growth.as_ref().map(|growth| growth.listed_clusters),
         "journal": status.ledger.as_ref().map(describe_journal),
         "clock_difference_s": status.ledger.as_ref().map(describe_clocks),
         "disputed": status.disputed,
@@ -243,6 +247,20 @@ pub(crate) fn describe(status: &Status, shard: ShardId, now: Duration) -> Value 
 
 pub(super) fn describe_named(ledger: &LedgerStatus) -> Value {
     json!({"accounts": ledger.accounts, "keys": ledger.keys, "reservations": ledger.reservations})
+}
+
+pub(super) fn describe_split(status: &SplitStatus, shard: ShardId) -> Value {
+    let buckets = status.map.buckets(shard);
+    let copy = status.copy.map(|copy| {
+        json!({"of": copy.parent.shard.to_string(), "fault": copy.fault.map(|fault| fault.to_string())})
+    });
+    json!({
+        "share": share(status, shard),
+        "buckets": (!buckets.is_empty()).then(|| [buckets.first, buckets.end - 1]),
+        "from": status.map.cut_for(shard).map(|cut| cut.parent.to_string()),
+        "copy": copy,
+        "counted_clusters": status.clusters,
+    })
 }
 
 fn describe_journal(LedgerStatus { journal, .. }: &LedgerStatus) -> Value {

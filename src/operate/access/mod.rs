@@ -163,6 +163,25 @@ pub fn create_certificates(path: &Path) -> Result<String, CommandError> {
     ))
 }
 
+/// Issues certificates for servers that `config` lists, and the file at `path` does not list yet.
+pub(super) fn certify_added(
+    path: &Path,
+    config: ClusterConfig,
+    servers: &[NodeId],
+) -> Result<(), CommandError> {
+    let bank = Bank { config, ..Bank::open(path)? };
+    let _lock = bank.lock()?;
+    let (authority, users) = (bank.authority()?, Users::default());
+    // Names that all servers share, such as that of a load balancer, hold for the new ones too.
+    let context = &bank.config.context;
+    let names = |server| bank.certificate(&Subject::Server(server)).map_or(Vec::new(), |found| found.hosts);
+    let (mut shared, own) = (names(NodeId(1)), hosts(context, NodeId(1)));
+    shared.retain(|name| {
+        !own.contains(name) && context.roster().peers_of(NodeId(1)).all(|peer| names(peer).contains(name))
+    });
+    servers.iter().try_for_each(|server| bank.issue(&authority, Subject::Server(*server), &users, &shared))
+}
+
 /// Issues new certificates with new keys for these servers and users, or for all. `hosts` replace
 /// the further names of servers; with them, "all" means the servers only.
 ///

@@ -431,7 +431,7 @@ pub fn prepare<D: SharedDisk>(
     let retention = Retention { audit_bytes: keep.audit_bytes(), audit_age: keep.audit_age() };
     let wal = wal.with_retention(retention).or_usage(server)?;
     let EventLoop { poll, waker, listeners, control, status, admin, reach } = event_loop;
-    let shard = drive::watch(shard, rand::random(), &wal, reach);
+    let shard = drive::watch(shard.with_roster(context.roster(), clock.now()), rand::random(), &wal, reach);
     let state = State::guarded(shard, wal);
     Ok(Setup { context, state, clock, poll, waker, listeners, settings, control, status, admin })
 }

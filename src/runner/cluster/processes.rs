@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::admin::command::{AdminCommand, Report};
 use crate::admin::connection::{AdminConnections, AskError};
+use crate::admin::growth::outdated_file;
 use crate::exit::CommandError;
 use crate::net::connections::Context;
 use crate::runner::cluster::{Changed, Fleet};
@@ -42,6 +43,11 @@ impl Processes {
         let mut fleet = Processes::new(context);
         for server in context.roster().servers() {
             let state = match fleet.ask_unless_down(server, AdminCommand::Status)? {
+                Some(Report::Status(status))
+                    if let Some(why) = outdated_file(context.roster(), [&*status]) =>
+                {
+                    return Err(CommandError::usage(why));
+                }
                 Some(Report::Status(status)) if status.failed => ServerState::Failed,
                 Some(_) => fleet.check_rights(server).map(|()| ServerState::Live)?,
                 None => ServerState::Crashed,

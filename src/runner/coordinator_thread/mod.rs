@@ -113,7 +113,9 @@ impl CoordinatorThread {
         let (reports, news) = unbounded();
         let (topology, timeouts) = (context.topology, context.timeouts);
         let thread = ClientThread::spawn("coordinator", context, move |poller, conns, commands| {
-            let coordinator = adapt(Coordinator::new(topology, timeouts, poller.now()));
+            let now = poller.now();
+            let coordinator =
+                adapt(Coordinator::new(topology, timeouts, now).with_roster(conns.context.roster(), now));
             CoordinatorLoop::new(CoordinatorIo { conns, coordinator }, commands, reports, tap).run(poller);
         })?;
         Ok(CoordinatorThread { thread, news })

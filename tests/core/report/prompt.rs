@@ -14,7 +14,8 @@ use super::{assert_fits, plain, transfer};
 
 /// The prompt of `bank run`.
 fn language() -> Language {
-    Language { topology: Topology::default(), has_sets: true, has_threads: true }
+    let topology = Topology::default();
+    Language { topology, roster: topology.roster(), has_sets: true, has_threads: true }
 }
 
 fn parse(line: &str) -> Result<Option<PromptCommand>, String> {

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use super::PromptError;
 use super::vocabulary::{Spec, Takes};
-use crate::config::Topology;
+use crate::config::{Roster, Topology};
 use crate::set_file::{Command, cell};
 use crate::types::{AccountId, NodeId, Transfer};
 
@@ -109,8 +109,8 @@ pub(crate) fn names_account(spec: &Spec, argument: &str) -> bool {
 }
 
 /// Servers, each named by itself, by its cluster or shard, or by `all`.
-pub(crate) fn servers(spec: &Spec, argument: &str, topology: &Topology) -> Result<Vec<NodeId>, PromptError> {
-    let (roster, number) = (topology.roster(), |server: NodeId| u64::from(server.0));
+pub(crate) fn servers(spec: &Spec, argument: &str, roster: Roster) -> Result<Vec<NodeId>, PromptError> {
+    let number = |server: NodeId| u64::from(server.0);
     let one = |text: &str| {
         if matches!(text, "all" | "*") {
             return Some((1, roster.server_count() as u64));
@@ -122,11 +122,11 @@ pub(crate) fn servers(spec: &Spec, argument: &str, topology: &Topology) -> Resul
                 number(roster.servers_of(shard).last()?),
             ));
         }
-        let server = cell::server(text, topology).ok()?;
+        let server = cell::server(text, roster).ok()?;
         Some((number(server), number(server)))
     };
     let wrong = |text: &str| {
-        let (servers, clusters) = (roster.server_count(), topology.clusters);
+        let (servers, clusters) = (roster.server_count(), roster.clusters());
         unexpected(format!("S is a server, S1 to S{servers}, a cluster, C1 to C{clusters}, or `all`"), text)
     };
     let items = items(argument, &["s", "n", "c", "d"]);

@@ -18,7 +18,7 @@ use vocabulary::{ALL, DATASTORE, NAMED, PAST, REJOIN, Spec, Takes, Where, find};
 
 use crate::cli::output::tables::Rows;
 use crate::cli::request::{self, Page, Typed};
-use crate::config::Topology;
+use crate::config::{Roster, Topology};
 use crate::ledger::Invalid;
 use crate::print::layout::cluster;
 use crate::runner::report::Change;
@@ -110,6 +110,7 @@ pub enum PromptError {
 #[derive(Clone, Copy, Debug)]
 pub struct Language {
     pub topology: Topology,
+    pub roster: Roster,
     pub has_sets: bool,
     /// Whether the servers are threads of this process.
     pub has_threads: bool,
@@ -176,13 +177,13 @@ impl Language {
                     (Change::Restart, (servers, true)) => (Change::Rejoin, servers),
                     _ => (*change, argument.into()),
                 };
-                Ok(PromptCommand::Change(change, arguments::servers(spec, &servers, topology)?))
+                Ok(PromptCommand::Change(change, arguments::servers(spec, &servers, self.roster)?))
             }
             Takes::Log => {
                 let (servers, is_whole) = arguments::option(argument, ALL);
                 let is_whole = is_whole || starts_with(line, DATASTORE);
                 let servers =
-                    arguments::servers(spec, if is_empty(&servers) { "all" } else { &servers }, topology)?;
+                    arguments::servers(spec, if is_empty(&servers) { "all" } else { &servers }, self.roster)?;
                 Ok(PromptCommand::Log(servers, if is_whole { Rows::All } else { Rows::Abridged }))
             }
             Takes::Slot => match argument.trim_matches(is_separator).parse() {
@@ -272,9 +273,9 @@ impl Language {
         // Aliases and clusters are offered only after their first letter.
         let more = if word.is_empty() { 0 } else { usize::MAX };
         let servers = |option: Option<&str>| {
-            let clusters = self.topology.roster().shards().map(cluster).take(more);
+            let clusters = self.roster.shards().map(cluster).take(more);
             let others = ["all"].into_iter().chain(option).map(String::from);
-            let servers = self.topology.roster().servers().map(|server| server.to_string());
+            let servers = self.roster.servers().map(|server| server.to_string());
             servers.chain(clusters).chain(others).collect()
         };
         let mut offered: Vec<String> = match takes {

@@ -37,8 +37,9 @@ impl Gate {
 
     /// Notes that the server knows all users that the leader of this shard knows.
     pub(super) fn heard_leader(&mut self, now: Time, shard: ShardId) {
-        self.awaited.remove(&shard);
-        self.first_leader.get_or_insert(now);
+        if self.awaited.remove(&shard) {
+            self.first_leader.get_or_insert(now);
+        }
     }
 
     /// Notes that the server has caught up with its cluster, whose rules know no users. A new bank
@@ -91,5 +92,12 @@ mod tests {
         empty.caught_up_with_older_rules(at(1));
         assert_eq!(upgraded.entry(at(1)), Entry::Served);
         assert_eq!([1, 3].map(|now| empty.entry(at(now))), [Entry::Held, Entry::Served]);
+    }
+
+    #[test]
+    fn the_leader_of_a_cluster_that_does_not_count_lets_no_user_in() {
+        let mut gate = gate(false);
+        gate.heard_leader(at(1), ShardId(3));
+        assert_eq!(gate.entry(at(900)), Entry::Refused, "U2");
     }
 }

@@ -8,6 +8,7 @@
 mod gate;
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +27,7 @@ use crate::security::Security;
 use crate::security::users::{self, Users};
 use crate::shard::witness::witnesses;
 use crate::shard::{Input, Shard};
+use crate::types::ShardId;
 use crate::types::records::Records;
 use crate::types::{NodeId, Slot, Time};
 
@@ -41,13 +43,17 @@ const NAMED: usize = 3;
 
 const UNCONFIRMED: &str = "it has heard from no leader since it started, so it cannot tell who was \
                            removed meanwhile, and serves no user; start a majority of a cluster";
+const UNKNOWN_CLUSTER: &str = "no older cluster has told it who the users are, so it serves none; restart \
+                               the older servers with the configuration that lists this one";
 
 pub(super) struct UserKeeper {
     me: NodeId,
     /// How this server opens connections to its peers.
     as_peer: Opener,
     security: Arc<Security>,
-    neighbours: Vec<NodeId>,
+    neighbours: BTreeSet<NodeId>,
+    /// Why users are refused while the gate is closed.
+    unconfirmed: &'static str,
     known: UserRecords,
     /// The users in `known`. They are in force once they [live in the
     /// bank](Users::live_in_the_bank).
@@ -76,9 +82,15 @@ impl UserKeeper {
     pub(super) fn start(now: Time, as_peer: Opener, shard: &Shard, conns: &mut Conns) -> Option<UserKeeper> {
         let security =
             conns.context.security().filter(|_| conns.capabilities.highest_level >= LEDGER)?.clone();
-        let (me, roster) = (shard.id(), shard.topology().roster());
-        let neighbours: Vec<NodeId> = witnesses(shard.topology(), roster, me, WITNESS_REACH).collect();
-        let awaited = neighbours.iter().chain([&me]).map(|server| roster.shard_of(*server)).collect();
+        let (me, roster) = (shard.id(), conns.context.roster());
+        let mut neighbours: BTreeSet<NodeId> =
+            witnesses(shard.topology(), roster, me, WITNESS_REACH).collect();
+        let counted = shard.bank().ledger().counted_clusters();
+        let is_new = shard.shard().0 > counted;
+        neighbours.extend(roster.servers_of(ShardId(1)).filter(|_| is_new));
+        // U2: the leader of a cluster that does not count may never have heard of the bank's users.
+        let shards = neighbours.iter().chain([&me]).map(|server| roster.shard_of(*server));
+        let awaited = shards.filter(|shard| shard.0 <= counted).collect();
         let had_older_rules = shard.bank().applied() > Slot::ZERO && !has_rules(shard);
         let mut keeper = UserKeeper {
             me,
@@ -87,6 +99,7 @@ impl UserKeeper {
             held_commands: BTreeMap::new(),
             security,
             neighbours,
+            unconfirmed: if is_new { UNKNOWN_CLUSTER } else { UNCONFIRMED },
             known: UserRecords::default(),
             users: Arc::default(),
             merged_state: 0,
@@ -116,7 +129,7 @@ impl UserKeeper {
 
     /// Why no user is served, if the server has waited for a leader in vain.
     pub(super) fn refusal(&self, now: Time) -> Option<&'static str> {
-        self.gate.as_ref().filter(|gate| gate.entry(now) == Entry::Refused).map(|_| UNCONFIRMED)
+        self.gate.as_ref().filter(|gate| gate.entry(now) == Entry::Refused).map(|_| self.unconfirmed)
     }
 
     /// Keeps the command of an operator while requests are held, and otherwise returns it.
@@ -231,7 +244,10 @@ impl UserKeeper {
         let has_caught_up = (Slot(1)..=shard.bank().applied()).contains(&self.leader_decided);
         if leads(shard) {
             gate.heard_leader(now, shard.shard());
-        } else if !has_rules(shard) && (has_caught_up || shard.leads_up_to_date()) {
+        } else if !has_rules(shard)
+            && shard.bank().ledger().has_buckets()
+            && (has_caught_up || shard.leads_up_to_date())
+        {
             gate.caught_up_with_older_rules(now);
         }
         let entry = gate.entry(now);
@@ -274,7 +290,7 @@ impl UserKeeper {
     ) {
         let UsersNote { from, digest, leads, asks, records } = note;
         let is_proved = conns.login(token).is_ok_and(|login| *login == Login::Server(from));
-        if !is_proved || !self.neighbours.contains(&from) {
+        if !is_proved || !conns.context.roster().has_server(from) {
             return;
         }
         records.iter().for_each(|records| self.merge(records, conns));
@@ -300,7 +316,7 @@ impl UserKeeper {
     ) -> UsersAnswer {
         let refuse = |me: NodeId, why: &str| UsersAnswer::Refused(format!("{me}: {why}"));
         if self.gate.is_some() {
-            return refuse(self.me, UNCONFIRMED);
+            return refuse(self.me, self.unconfirmed);
         }
         if !self.security.is_required() || !has_rules(shard) {
             return UsersAnswer::OnlyFile;

@@ -138,9 +138,9 @@ impl Drop for Gatherer {
 
 /// The clusters that the console shows, in order.
 fn shown(me: NodeId, context: &Context) -> Vec<ShardId> {
-    let topology = &context.topology;
-    let (own, count) = (topology.roster().shard_of(me), SERVERS / topology.roster().cluster_size());
-    let mut shown: Vec<ShardId> = topology.roster().shards().take(count.max(1)).collect();
+    let roster = context.roster();
+    let (own, count) = (roster.shard_of(me), SERVERS / roster.cluster_size());
+    let mut shown: Vec<ShardId> = roster.shards().take(count.max(1)).collect();
     if !shown.contains(&own) {
         shown.pop();
         shown.push(own);
@@ -372,7 +372,7 @@ impl Worker {
         lookup.ask_at = Instant::now() + pause.max(RETRY);
         let shown = match &sought {
             Sought::Txn(id) => overview::transaction(*id, &found),
-            Sought::Named(account) => overview::named_account(&self.context, account, &found),
+            Sought::Named(account) => overview::named_account(&self.context, account, &found, &self.servers),
             Sought::Past(_) => found.unwrap_or_else(|why| json!({"trouble": why.to_string()})),
         };
         self.published.lock().found.insert(sought, shown.to_string());

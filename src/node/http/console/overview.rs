@@ -16,6 +16,7 @@ use crate::admin::status::{Role, Status};
 use crate::ledger::Account;
 use crate::net::connections::Context;
 use crate::node::health::{self, Cluster};
+use crate::node::http::pages::describe_split;
 use crate::node::http::pages::{VERSION, describe_clocks, describe_named, readiness};
 use crate::types::{AccountId, NodeId, ShardId, TxnId};
 
@@ -59,7 +60,7 @@ pub(super) fn bank(
         "server": me.to_string(),
         "version": VERSION,
         "verdict": verdict(&clusters, servers),
-        "other_clusters": usize::from(topology.clusters) - shown.len(),
+        "other_clusters": usize::from(context.roster().clusters()) - shown.len(),
         "clusters": boxes.collect::<Vec<_>>(),
         "step_seconds": step,
         "rate": rates(context, &clusters, servers, &steps),
@@ -85,7 +86,7 @@ fn verdict(clusters: &[Cluster], servers: &Servers) -> Value {
     }
     let (is_well, findings) = (clusters.iter().all(Cluster::is_well), health::finding_lines(clusters));
     let state = match findings.first() {
-        _ if !clusters.iter().all(Cluster::works) => "bad",
+        _ if clusters.iter().any(Cluster::is_out) => "bad",
         Some((Severity::Fault, _)) => "bad",
         Some((Severity::Note, _)) | None if is_well => "good",
         _ => "unsure",
@@ -93,7 +94,8 @@ fn verdict(clusters: &[Cluster], servers: &Servers) -> Value {
     // The first line is the headline, so outages come first.
     let (working, out): (Vec<&Cluster>, Vec<&Cluster>) = clusters.iter().partition(|cluster| cluster.works());
     let mut lines: Vec<String> = out.into_iter().chain(working).filter_map(Cluster::complaint).collect();
-    lines.extend(is_well.then(|| health::all_work(clusters.len())));
+    lines.extend(is_well.then(|| health::all_work(clusters)));
+    lines.extend(health::growth_lines(clusters));
     lines.extend(findings.into_iter().map(|(_, line)| line));
     json!({"state": state, "lines": lines})
 }
@@ -116,6 +118,9 @@ fn describe(context: &Context, cluster: &Cluster, servers: &Servers, total: u64,
         "accounts": [accounts.start(), accounts.end()],
         "later_accounts": topology.placement().later_accounts(cluster.shard, total),
         "named": cluster.ledger.as_ref().map(describe_named),
+        "split": cluster.split.as_ref().map(|split| describe_split(split, cluster.shard)),
+        "journal_bytes": cluster.ledger.map(|ledger| ledger.journal.length),
+        "counts": cluster.is_counted,
         "clock_difference_s": cluster.ledger.as_ref().map(describe_clocks),
         "works": cluster.works(),
         "leader": cluster.leader.map(|leader| leader.to_string()),
@@ -322,11 +327,15 @@ pub(super) fn transaction(id: TxnId, found: &Found) -> Value {
 }
 
 /// The reply to `ACCOUNT`. Amounts stay text, because the page would round large numbers.
-pub(super) fn named_account(context: &Context, account: &Account, found: &Found) -> Value {
+pub(super) fn named_account(context: &Context, account: &Account, found: &Found, servers: &Servers) -> Value {
+    let mut map = context.placement().founding_map();
+    for growth in servers.values().filter_map(|known| known.status()?.growth.as_ref()) {
+        map.learn(growth.split.map.cuts());
+    }
     let fields = found.as_ref().ok().map(books::fields);
     json!({
         "account": account.as_str(),
-        "cluster": account.home(&context.placement()).map(|shard| format!("C{}", shard.0)),
+        "cluster": account.home_in(&map).map(|shard| format!("C{}", shard.0)),
         "fields": fields,
         "trouble": found.as_ref().err().map(AskError::to_string),
     })

@@ -1,0 +1,225 @@
+//! `bank add`: lists another cluster in the configuration, and prepares its servers.
+//!
+//! The command talks to no server. It replaces the configuration last, so a failure leaves the bank
+//! as it was.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, fchown};
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+use toml::Spanned;
+
+use crate::client::config_file;
+use crate::config::Topology;
+use crate::exit::{CommandError, ResultExt, cannot_be};
+use crate::net::connections::Context;
+use crate::node::health::list;
+use crate::operate::access::certify_added;
+use crate::operate::configuration::{self, argument, quoted};
+use crate::operate::init::{format_founders, is_local};
+use crate::print::layout::{cluster, count};
+use crate::runner::cluster::server_dir;
+use crate::types::{NodeId, ShardId};
+
+/// Arguments of `bank add`.
+pub struct AddArgs {
+    pub config: PathBuf,
+    pub cluster: ShardId,
+    /// The hosts that the new servers use in turns. A bank on this machine needs none.
+    pub hosts: Vec<String>,
+    /// As for `bank init`. By default, the ports follow those of S1.
+    pub base_port: Option<u16>,
+    /// The parent of the servers' directories, if it is not the directory of the configuration.
+    pub data_dir: Option<PathBuf>,
+    /// Format no directories, because they belong on other machines.
+    pub config_only: bool,
+}
+
+/// Adds a cluster without accounts, and returns the next steps for the user.
+///
+/// # Errors
+///
+/// The cluster is not the next one, a host or port is invalid, the authority's key is not here, or
+/// a file cannot be written.
+pub fn add(args: &AddArgs) -> Result<String, CommandError> {
+    let path = &args.config;
+    let context = configuration::load(path)?.context;
+    check_name(args, &context)?;
+    let servers: Vec<NodeId> = context.roster().servers_of(args.cluster).collect();
+    let old = fs::read_to_string(path).or_usage(cannot_be("read", path))?;
+    let text = with_entries(&old, &entries(args, &context)?).ok_or_else(|| {
+        CommandError::usage("[servers] needs one line for each server, as `bank init` writes it")
+            .about(path.display())
+    })?;
+    let config = config_file::check(path, &text).map_err(CommandError::usage)?;
+    let data = args.data_dir.as_deref().or(path.parent()).unwrap_or(Path::new(""));
+    let mut dirs = servers.iter().map(|server| server_dir(data, *server));
+    if let Some(dir) = dirs.find(|dir| dir.exists()) {
+        let what = "is there already; use the configuration that lists it, or remove it if its cluster never counted";
+        return Err(CommandError::usage(what).about(dir.display()));
+    }
+    if context.security().is_some() {
+        certify_added(path, config, &servers)?;
+    }
+    let copy = path.with_extension(format!("before-{}.toml", cluster(args.cluster)));
+    fs::copy(path, &copy).or_usage(cannot_be("written", &copy))?;
+    if !args.config_only {
+        format_founders(data, context.cluster_id, context.topology, servers.iter().copied())?;
+    }
+    replace(path, &text).or_usage(cannot_be("written", path))?;
+    Ok(format!(
+        "Added {} with {} to {}.\nPrograms of earlier releases need the old file, which is now {}.\n{}",
+        cluster(args.cluster),
+        list(&servers),
+        path.display(),
+        copy.display(),
+        next_steps(args, &context)
+    ))
+}
+
+fn check_name(args: &AddArgs, context: &Context) -> Result<(), CommandError> {
+    let next = context.roster().clusters() + 1;
+    let why = match args.cluster.0 {
+        _ if next > Topology::MAX_CLUSTERS => {
+            format!("a bank has at most {} clusters", Topology::MAX_CLUSTERS)
+        }
+        wanted if wanted < next => {
+            format!("{} lists it already; the next cluster is C{next}", args.config.display())
+        }
+        wanted if wanted > next => format!("clusters are numbered without gaps; the next one is C{next}"),
+        _ => return Ok(()),
+    };
+    Err(CommandError::usage(why).about(cluster(args.cluster)))
+}
+
+/// The lines for `[servers]`. Each server gets the lowest ports that the file leaves on its host.
+fn entries(args: &AddArgs, context: &Context) -> Result<String, CommandError> {
+    let addresses =
+        context.addresses.values().flat_map(|at| [&at.peer, &at.client].into_iter().chain(&at.admin));
+    let machine = |host: &str| if is_local(host) { String::new() } else { host.to_string() };
+    let mut taken: BTreeSet<(String, u32)> =
+        addresses.map(|at| (machine(at.host()), at.port().into())).collect();
+    let (first, size) = (&context.addresses[&NodeId(1)], context.roster().cluster_size());
+    if args.hosts.is_empty() && !is_local(first.peer.host()) {
+        return Err(CommandError::usage(
+            "the bank runs on named hosts; name those of the new servers with --host",
+        ));
+    }
+    if args.hosts.len() > size {
+        return Err(CommandError::usage(format!(
+            "--host: a cluster has only {}",
+            count(size as u64, "server")
+        )));
+    }
+    let lowest: Vec<u32> = match args.base_port {
+        Some(base) => [1, 101, 201].map(|above| u32::from(base) + above).into(),
+        None => {
+            [&first.peer, &first.client].into_iter().chain(&first.admin).map(|at| at.port().into()).collect()
+        }
+    };
+    let mut hosts = args.hosts.iter().map(String::as_str).cycle();
+    let mut lines = String::new();
+    for server in context.roster().servers_of(args.cluster) {
+        let host = hosts.next().unwrap_or(first.peer.host());
+        let mut ports = lowest.clone();
+        while ports.iter().any(|port| taken.contains(&(machine(host), *port))) {
+            ports.iter_mut().for_each(|port| *port += 1);
+        }
+        taken.extend(ports.iter().map(|port| (machine(host), *port)));
+        let field = |(name, port)| format!("{name} = {:?}", format!("{host}:{port}"));
+        let fields: Vec<String> = ["peer", "client", "admin"].into_iter().zip(ports).map(field).collect();
+        lines += &format!("\n{server} = {{ {} }}", fields.join(", "));
+    }
+    Ok(lines)
+}
+
+/// Puts lines behind the last server of a configuration, and keeps everything else. Returns `None`
+/// if they would not belong to `[servers]` there.
+fn with_entries(text: &str, lines: &str) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Listed {
+        servers: BTreeMap<String, Spanned<toml::Value>>,
+    }
+    let servers = |text: &str| toml::from_str::<Listed>(text).ok().map(|file| file.servers);
+    let before = servers(text)?;
+    let last = before.values().map(|entry| entry.span().end).max()?;
+    let (head, tail) = text.split_at(text[last..].find(['\r', '\n']).map_or(text.len(), |rest| last + rest));
+    let longer = [head, lines, tail].concat();
+    (servers(&longer)?.len() > before.len()).then_some(longer)
+}
+
+/// Replaces a file in one step, because running servers read it.
+fn replace(path: &Path, text: &str) -> io::Result<()> {
+    let path = fs::canonicalize(path)?;
+    let dir = path.parent().expect("a file is in a directory");
+    let mut draft = tempfile::NamedTempFile::new_in(dir)?;
+    draft.write_all(text.as_bytes())?;
+    let old = fs::metadata(&path)?;
+    // Only root may give a file away, and only root has to.
+    let _ = fchown(draft.as_file(), Some(old.uid()), Some(old.gid()));
+    draft.as_file().set_permissions(old.permissions())?;
+    draft.as_file().sync_all()?;
+    draft.persist(&path)?;
+    File::open(dir)?.sync_all()
+}
+
+fn next_steps(args: &AddArgs, context: &Context) -> String {
+    let bank = argument(&args.config);
+    let split = format!(
+        "Then give it half of the named accounts of a cluster, for example:\n  bank split {bank} C1 {}",
+        cluster(args.cluster)
+    );
+    if !args.config_only && args.hosts.iter().all(|host| is_local(host)) {
+        let data = args.data_dir.as_ref().map_or(String::new(), |dir| format!(" --data-dir {}", quoted(dir)));
+        // A cluster of one server cannot restart without an outage.
+        let stop = if context.roster().cluster_size() == 1 { "down" } else { "restart" };
+        return format!(
+            "Restart the running servers, and start the new ones:\n  bank {stop} {bank}{data} && bank up {bank}{data}\n{split}"
+        );
+    }
+    let secrets = context.security().map_or(String::new(), |security| {
+        format!(
+            "Each new server needs its own certificate and key, ca.crt and users.toml from {}.\n",
+            security.dir().display()
+        )
+    });
+    let start = if args.config_only { "with `bank node --format`" } else { "each with its directory" };
+    format!(
+        "Copy the configuration to all hosts, and restart the running servers one by one.\n{secrets}Start the new servers, {start}.\n{split}"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = "cluster_id = \"000102030405060708090a0b0c0d0e0f\"\nclusters = 1\n\
+        servers_per_cluster = 3\naccounts = 10\ninitial_balance = 5\n[servers]\n\
+        S1 = { peer = \"a:1\", client = \"a:2\" }\nS2 = \"b:1\"\nS3 = \"c:1\" # old\n[keep]\nkeys = 5\n";
+
+    #[test]
+    fn new_servers_get_unused_ports_and_the_rest_of_the_file_stays() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let config = dir.path().join("cluster.toml");
+        fs::write(&config, FILE).expect("a file");
+        let mut args = AddArgs {
+            config,
+            cluster: ShardId(2),
+            hosts: Vec::new(),
+            base_port: None,
+            data_dir: None,
+            config_only: true,
+        };
+        assert!(add(&args).is_err_and(|e| e.message.contains("--host")));
+        args.hosts = vec!["a".into(), "d".into()];
+        add(&args).expect("a new cluster");
+        let added = "# old\nS4 = { peer = \"a:3\", client = \"a:4\" }\nS5 = { peer = \"d:1\", client = \"d:2\" }\n\
+                     S6 = { peer = \"a:5\", client = \"a:6\" }";
+        let read = |name| fs::read_to_string(dir.path().join(name)).expect("a file");
+        assert_eq!(read("cluster.toml"), FILE.replace("# old", added));
+        assert_eq!(read("cluster.before-C2.toml"), FILE);
+    }
+}

@@ -1,0 +1,172 @@
+//! The conditions that a bank has to meet before a split begins.
+
+use std::time::{Duration, Instant};
+
+use super::{POLL_INTERVAL, SplitArgs};
+use crate::admin::connection::AskError;
+use crate::admin::growth::outdated_file;
+use crate::admin::status::Status;
+use crate::config::rules::RECOVERABLE;
+use crate::exit::CommandError;
+use crate::health::poll;
+use crate::net::connections::Context;
+use crate::node::health::{Answers, Cluster, are, list};
+use crate::operate::configuration::{advise_start, argument};
+use crate::print::layout::{bytes, cluster};
+use crate::types::{NodeId, ShardId};
+use crate::wal::DiskSpace;
+
+/// How long servers that have just started may take to elect leaders and to follow new rules.
+const SETTLING: Duration = Duration::from_secs(5);
+/// A copy needs so many times the space of the journal, because of its index, the log and
+/// snapshots.
+const SPACE_FACTOR: u64 = 2;
+
+pub(super) fn check_names(args: &SplitArgs, context: &Context) -> Result<(), CommandError> {
+    let roster = context.roster();
+    let add = format!("`bank add {} C{}` adds a cluster", argument(&args.config), roster.clusters() + 1);
+    let [parent, child] = [args.parent, args.child].map(cluster);
+    Err(CommandError::usage(if args.parent >= args.child {
+        format!(
+            "{parent} cannot split into {child}; name the cluster that has the accounts first, and the new one second"
+        )
+    } else if !roster.has_shard(args.child) {
+        format!("{} lists no {child}; {add}", args.config.display())
+    } else if context.topology.roster().has_shard(args.child) {
+        format!("{child} has named accounts of its own; {add} that can take some")
+    } else {
+        return Ok(());
+    }))
+}
+
+/// Waits a moment until the servers allow the split. Returns the statuses of those that answer.
+pub(super) fn await_servers(args: &SplitArgs, context: &Context) -> Result<Vec<Status>, CommandError> {
+    let begun = Instant::now();
+    loop {
+        let mut statuses = Vec::new();
+        for status in poll::ask_all(context).into_values() {
+            match status {
+                Ok(status) => statuses.push(status),
+                Err(AskError::Refused(why)) => return Err(CommandError::usage(why)),
+                Err(AskError::Unreachable(_)) => {}
+            }
+        }
+        if statuses.is_empty() {
+            return Err(CommandError::failure(advise_start(context, &args.config)));
+        }
+        if let Some(why) =
+            outdated_file(context.roster(), &statuses).or_else(|| outdated_servers(args, &statuses))
+        {
+            return Err(CommandError::failure(why));
+        }
+        match unready_cluster(args, context, &statuses) {
+            None => return Ok(statuses),
+            Some(why) if begun.elapsed() > SETTLING.min(args.timeout) => {
+                return Err(CommandError::failure(why));
+            }
+            Some(_) => std::thread::park_timeout(POLL_INTERVAL),
+        }
+    }
+}
+
+/// Names the servers that would stop when the child counts (G2).
+fn outdated_servers(args: &SplitArgs, statuses: &[Status]) -> Option<String> {
+    let lacks_child =
+        |status: &&Status| status.growth.as_ref().is_none_or(|growth| growth.listed_clusters < args.child.0);
+    let servers: Vec<NodeId> = statuses.iter().filter(lacks_child).map(|status| status.server).collect();
+    (!servers.is_empty()).then(|| {
+        format!(
+            "{} without {}; restart each with this release and this configuration (`bank restart {}`)",
+            are(&servers, "running"),
+            cluster(args.child),
+            argument(&args.config)
+        )
+    })
+}
+
+/// Says which cluster is in the way. Until the child counts, all of its servers have to be ready.
+fn unready_cluster(args: &SplitArgs, context: &Context, statuses: &[Status]) -> Option<String> {
+    let answers: Answers<'_> = statuses.iter().map(|status| (status.server, status)).collect();
+    (1..=args.child.0).map(ShardId).find_map(|shard| {
+        let health = Cluster::new(shard, &context.topology, &answers);
+        if let Some(what) = health.unreadiness().filter(|_| !health.works() || !health.is_counted) {
+            return Some(format!("{what}; a split needs a leader in every cluster, and all servers of the new one"));
+        }
+        (health.level < RECOVERABLE).then(|| {
+            format!(
+                "{} still follows the rules of an older release, which has no splits; all of its servers must be up \
+                 with this release first",
+                cluster(shard)
+            )
+        })
+    })
+}
+
+/// Checks that these disks have room for so many more bytes of journal. Servers may share a disk.
+pub(super) fn check_space(
+    context: &Context,
+    disks: &[(NodeId, DiskSpace)],
+    missing: u64,
+) -> Result<(), CommandError> {
+    let place = |(server, space): &(NodeId, DiskSpace)| (context.addresses[server].peer.host(), space.volume);
+    for disk in disks {
+        let users: Vec<NodeId> =
+            disks.iter().filter(|other| place(other) == place(disk)).map(|(server, _)| *server).collect();
+        let needed = missing * SPACE_FACTOR * users.len() as u64;
+        if disk.1.free < needed {
+            return Err(CommandError::failure(format!(
+                "the disk of {} has {} free, and the copy needs about {}; make room there first",
+                list(&users),
+                bytes(disk.1.free),
+                bytes(needed)
+            )));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::admin::status::Role;
+    use crate::client::config_file;
+
+    fn context() -> Context {
+        let text = include_str!("../../../data/cluster.toml").replace("clusters = 3", "clusters = 2");
+        config_file::check(Path::new(""), &text).expect("a sound file").context
+    }
+
+    #[test]
+    fn servers_on_one_disk_need_room_for_all_of_their_copies() {
+        let disks = [(7, 1), (8, 2), (9, 2)]
+            .map(|(server, volume)| (NodeId(server), DiskSpace { volume, free: 400 }));
+        assert!(check_space(&context(), &disks, 100).is_ok());
+        assert!(check_space(&context(), &disks, 101).is_err_and(|e| e.message.contains("disk of S8 and S9")));
+    }
+
+    #[test]
+    fn a_split_needs_new_rules_everywhere_and_all_servers_of_the_child() {
+        let args = SplitArgs {
+            config: "b".into(),
+            parent: ShardId(1),
+            child: ShardId(3),
+            is_confirmed: true,
+            timeout: SETTLING,
+        };
+        let obstacle = |down: u16, level_of_c2| {
+            let status = |server: u16| {
+                let role = if server % 3 == 1 { Role::Leader } else { Role::Follower };
+                let level = if (4..=6).contains(&server) { level_of_c2 } else { RECOVERABLE };
+                Status { role, level, led_until: SETTLING, ..Status::new(NodeId(server)) }
+            };
+            let statuses: Vec<Status> = (1..=9).filter(|server| *server != down).map(status).collect();
+            unready_cluster(&args, &context(), &statuses).unwrap_or_default()
+        };
+        assert_eq!(obstacle(2, RECOVERABLE), "");
+        assert!(obstacle(4, RECOVERABLE).starts_with("C2 has no leader"));
+        assert!(obstacle(9, RECOVERABLE).starts_with("C3 works, but S9 is down"));
+        assert!(obstacle(2, RECOVERABLE - 1).starts_with("C2 still follows the rules"));
+    }
+}

@@ -1,0 +1,91 @@
+//! Finds the leaders of the shards that a split concerns, and talks to them.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use super::POLL_INTERVAL;
+use crate::admin::command::{AdminCommand, Report};
+use crate::admin::connection::{AdminConnections, AskError};
+use crate::admin::growth::SplitReport;
+use crate::bank::SplitStatus;
+use crate::bank::command::SplitStep;
+use crate::exit::CommandError;
+use crate::net::connections::Context;
+use crate::types::{NodeId, ShardId};
+use crate::wal::DiskSpace;
+
+/// A cluster in which no server has answered as the leader.
+#[derive(Debug, thiserror::Error)]
+#[error("no leader of C{} answers{}", shard.0, refusal.as_ref().map_or(String::new(), |why| format!(" ({why})")))]
+pub(super) struct Leaderless {
+    shard: ShardId,
+    refusal: Option<String>,
+}
+
+/// The connections to all shards from D1 to the child.
+pub(super) struct Leaders<'a> {
+    context: &'a Context,
+    child: ShardId,
+    connections: AdminConnections,
+    /// The server of each shard that has led last.
+    known: BTreeMap<ShardId, NodeId>,
+}
+
+impl Leaders<'_> {
+    pub(super) fn new(context: &Context, child: ShardId) -> Leaders<'_> {
+        Leaders { context, child, connections: AdminConnections::default(), known: BTreeMap::new() }
+    }
+
+    /// The state of each shard at its leader.
+    pub(super) fn states(&mut self) -> Result<Vec<SplitStatus>, Leaderless> {
+        (1..=self.child.0).map(|shard| self.state(ShardId(shard))).collect()
+    }
+
+    /// Like [`Leaders::states`], and waits for elections, unless a server refuses this user.
+    pub(super) fn await_states(&mut self, timeout: Duration) -> Result<Vec<SplitStatus>, CommandError> {
+        let begun = Instant::now();
+        loop {
+            match self.states() {
+                Err(Leaderless { refusal: Some(why), .. }) => return Err(CommandError::usage(why)),
+                Err(_) if begun.elapsed() < timeout => std::thread::park_timeout(POLL_INTERVAL),
+                states => return states.map_err(CommandError::failure),
+            }
+        }
+    }
+
+    /// Sends a step to the leader that has told the last state. The next state shows its fate.
+    pub(super) fn propose(&mut self, shard: ShardId, step: SplitStep) {
+        let _ = self.ask(self.known[&shard], Some(step));
+    }
+
+    /// The disks of those servers of the child that answer.
+    pub(super) fn spaces_of_child(&mut self) -> Vec<(NodeId, DiskSpace)> {
+        let servers = self.context.roster().servers_of(self.child);
+        servers.filter_map(|server| Some((server, self.ask(server, None).ok()?.space?))).collect()
+    }
+
+    fn state(&mut self, shard: ShardId) -> Result<SplitStatus, Leaderless> {
+        let mut servers: Vec<NodeId> = self.context.roster().servers_of(shard).collect();
+        servers.sort_by_key(|server| self.known.get(&shard) != Some(server));
+        let mut refusal = None;
+        for server in servers {
+            match self.ask(server, None) {
+                Ok(SplitReport { status: Some(status), .. }) => {
+                    self.known.insert(shard, server);
+                    return Ok(status);
+                }
+                Err(AskError::Refused(why)) => refusal = Some(why),
+                Ok(_) | Err(AskError::Unreachable(_)) => {}
+            }
+        }
+        Err(Leaderless { shard, refusal })
+    }
+
+    fn ask(&mut self, server: NodeId, step: Option<SplitStep>) -> Result<SplitReport, AskError> {
+        match self.connections.ask(self.context, server, &AdminCommand::Split(step))? {
+            Report::Split(report) => Ok(report),
+            Report::Failed(why) => Err(AskError::Refused(why)),
+            _ => Err(AskError::Refused(format!("{server} answered another question"))),
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! `bank split`: gives half of a shard's named accounts to an added cluster.
+//!
+//! The command asks the leaders for their states, and passes on the step that [`split_plan`]
+//! chooses. All progress is in the logs of the shards, so a repetition continues the split.
+
+mod checks;
+mod leaders;
+mod progress;
+
+use std::io::{self, IsTerminal};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use crate::admin::growth::{percent, remedy, share};
+use crate::bank::SplitStatus;
+use crate::bank::command::SplitStep;
+use crate::bank::split_plan::{self, Next, SplitError};
+use crate::exit::{CommandError, Exit, ResultExt};
+use crate::health::poll;
+use crate::net::connections::Context;
+use crate::operate::{configuration, grow};
+use crate::print::layout::{bytes, cluster, fold};
+use crate::types::ShardId;
+use crate::{print, signals};
+use leaders::Leaders;
+use progress::Progress;
+
+/// The time between two looks at the shards.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The time between two attempts to cut. Transfers between shards wait meanwhile (G3).
+const CUT_INTERVAL: Duration = Duration::from_millis(5);
+/// A step that was sent may still take effect, so no message says that there was no cut.
+const UNFINISHED: &str = "`bank status` shows how far the split has got, and the same command continues it";
+
+/// Arguments of `bank split`.
+pub struct SplitArgs {
+    pub config: PathBuf,
+    pub parent: ShardId,
+    pub child: ShardId,
+    /// The user knows that a cut is final.
+    pub is_confirmed: bool,
+    /// How long the split may make no progress.
+    pub timeout: Duration,
+}
+
+/// Splits a shard, or continues its split. Returns a message for the user.
+///
+/// # Errors
+///
+/// The bank is not ready for the split, the user declines or interrupts, or it makes no progress.
+pub fn split(args: &SplitArgs) -> Result<String, CommandError> {
+    let context = &configuration::load(&args.config)?.context;
+    checks::check_names(args, context)?;
+    let statuses = checks::await_servers(args, context)?;
+    let mut leaders = Leaders::new(context, args.child);
+    let shards = leaders.await_states(args.timeout)?;
+    if !matches!(plan(&shards, args.parent, 0)?, Next::Finishing | Next::Done) {
+        let missing =
+            shards[args.parent.index()].position.saturating_sub(shards[args.child.index()].position);
+        checks::check_space(context, &leaders.spaces_of_child(), missing)?;
+        confirm(args, missing)?;
+        // The child gets no numbered accounts, but its servers tell clients how many there are.
+        let accounts = statuses.iter().map(|status| status.accounts).max();
+        if let Some(accounts) = accounts.filter(|accounts| *accounts > context.topology.accounts) {
+            grow::add(context, args.child, accounts)?;
+        }
+    }
+    let shards = run(args, context, &mut leaders)?;
+    let [parent, child] = [args.parent, args.child]
+        .map(|shard| format!("{} has {}", cluster(shard), percent(share(&shards[shard.index()], shard))));
+    Ok(format!("The split is complete: {parent} of the names, and {child}"))
+}
+
+fn plan(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<Next, CommandError> {
+    split_plan::next(shards, parent, token).map_err(|e| match e {
+        SplitError::Failed { fault, .. } => CommandError::failure(format!("{e}; {}", remedy(fault))),
+        _ => CommandError::usage(e),
+    })
+}
+
+/// Says what cannot be undone, and asks a user at a terminal.
+fn confirm(args: &SplitArgs, missing: u64) -> Result<(), CommandError> {
+    let [parent, child] = [args.parent, args.child].map(cluster);
+    print::note(fold(&format!(
+        "{child} will copy {} of journal from {parent}, and then take half of its named accounts. The cut is \
+         final: clusters never merge, and once the copy is nearly complete, the bank needs {child} for good.",
+        bytes(missing)
+    )));
+    if args.is_confirmed {
+        return Ok(());
+    }
+    let mut answer = String::new();
+    if io::stdin().is_terminal() && print::notes_are_seen() {
+        print::note(format_args!("Type yes to split {parent}:"));
+        io::stdin().read_line(&mut answer).or_usage("standard input cannot be read")?;
+    }
+    match answer.trim().to_lowercase().as_str() {
+        "yes" | "y" => Ok(()),
+        _ => Err(CommandError::usage("not confirmed, so nothing was changed; --yes confirms the split")),
+    }
+}
+
+/// Takes steps until the child has its buckets. Returns the states of the shards after that.
+fn run(
+    args: &SplitArgs,
+    context: &Context,
+    leaders: &mut Leaders<'_>,
+) -> Result<Vec<SplitStatus>, CommandError> {
+    let interrupt = signals::interrupt()?;
+    let token = rand::random();
+    let mut progress = Progress::new(args.parent, args.child, Instant::now());
+    loop {
+        let mut pause = POLL_INTERVAL;
+        let obstacle = match leaders.states() {
+            Err(leaderless) => leaderless.to_string(),
+            Ok(shards) => {
+                let next = plan(&shards, args.parent, token)?;
+                // The parent was asked before the child, and may have cut in between.
+                if next == Next::Done && shards[args.parent.index()].map.cut_for(args.child).is_some() {
+                    return Ok(shards);
+                }
+                progress.observe(next, Instant::now());
+                if let Next::Propose(shard, step) = next {
+                    leaders.propose(shard, step);
+                    if matches!(step, SplitStep::Cut { .. }) {
+                        pause = CUT_INTERVAL;
+                    }
+                }
+                progress.obstacle(next)
+            }
+        };
+        if progress.last_gain().elapsed() > args.timeout {
+            let (seconds, verdict) = (args.timeout.as_secs(), poll::look(context).1.verdict());
+            return Err(CommandError::failure(format!(
+                "no progress for {seconds} s: {obstacle}\n{verdict}\n{UNFINISHED}"
+            )));
+        }
+        if interrupt.recv_timeout(pause).is_ok() {
+            return Err(CommandError::new(Exit::Interrupted, format!("interrupted; {UNFINISHED}")));
+        }
+    }
+}

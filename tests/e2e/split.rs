@@ -1,0 +1,159 @@
+//! `bank add` and `bank split`, with the mistakes that an operator may make.
+
+mod under_load;
+
+use std::fs::{self, File};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use serde_json::{Value, json};
+use shardpaxosbank::client::config_file;
+use shardpaxosbank::internal::codec::{self, Capabilities, Opener, kind};
+use shardpaxosbank::internal::net::encode;
+use shardpaxosbank::internal::two_phase::message::Request;
+use shardpaxosbank::types::NodeId;
+use tempfile::TempDir;
+
+use crate::local::{Stops, get};
+use crate::support::ports::base_port;
+use crate::support::{LIMIT, Ran, Running, bank, eventually, put, run, temp};
+
+/// A running bank that was founded with one cluster.
+struct Growing {
+    _stops: Stops,
+    dir: TempDir,
+    place: String,
+    /// It leaves room for nine servers.
+    base_port: u16,
+}
+
+impl Growing {
+    fn start(flags: &[&str]) -> Growing {
+        let (dir, base_port) = (temp(), base_port(9));
+        let place = dir.path().join("bank").display().to_string();
+        let bank = Growing { _stops: Stops(place.clone()), dir, place, base_port };
+        bank.run("init", &[&["--clusters", "1", "--base-port", &base_port.to_string()], flags].concat())
+            .with_code(0);
+        bank.run("up", &[]).with_code(0);
+        bank
+    }
+
+    fn run(&self, command: &str, arguments: &[&str]) -> Ran {
+        run(&[&[command, &self.place], arguments].concat())
+    }
+
+    fn file(&self, name: &str) -> String {
+        format!("{}/{name}", self.place)
+    }
+
+    #[track_caller]
+    fn says(&self, line: &str, code: i32, part: &str) {
+        let words: Vec<&str> = line.split(' ').collect();
+        let ran = self.run(words[0], &words[1..]);
+        let said = format!("{}{}", ran.out, ran.err).split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(ran.code == Some(code) && said.contains(part), "bank {line}: {ran:?}");
+    }
+
+    fn statuses(&self) -> Vec<Value> {
+        serde_json::from_str(&self.run("status", &["--json"]).out).expect("JSON")
+    }
+
+    fn stop_and_start(&self) {
+        self.run("down", &[]).with_code(0);
+        self.run("up", &[]).with_code(0);
+    }
+
+    fn kill(&self, server: NodeId) {
+        let pid = fs::read_to_string(self.file(&format!("{server}.pid"))).expect("a process id");
+        // SAFETY: this is a plain system call on a process of this test.
+        assert_eq!(unsafe { libc::kill(pid.trim().parse().expect("a number"), libc::SIGKILL) }, 0);
+    }
+}
+
+#[test]
+fn mistakes_on_the_way_to_a_split_are_named() {
+    let bank = Growing::start(&["--servers", "1"]);
+    bank.says("split C1 C2", 2, "lists no C2; `bank add ");
+    bank.says("add C3", 2, "the next one is C2");
+    bank.says("add S2", 2, "name the new cluster");
+    bank.says("add C2 --base-port 65500", 2, "S2");
+    bank.says("add C2", 0, "bank down ");
+    bank.says("add C2", 2, "lists it already");
+    bank.says("split C2 C1", 2, "the new one second");
+    bank.says("split C1 C2 --yes", 1, "S1 is running without C2");
+    bank.says("status", 0, "does not depend on C2");
+    bank.says("add C3", 0, "Added C3 with S3");
+    bank.stop_and_start();
+    bank.says("split C1 C3 --yes", 2, "split into that one first");
+    bank.says("split C1 C2", 2, "The cut is final");
+    bank.says("status", 0, "C2 has no accounts yet");
+
+    // A cluster that does not count may be stopped, and deleted from the file of running servers.
+    bank.kill(NodeId(3));
+    bank.says("split C1 C3 --yes --wait 1", 1, "S3 is down");
+    fs::rename(bank.file("cluster.before-C3.toml"), bank.file("cluster.toml")).expect("the old file");
+    eventually("S1 reads the file", || {
+        bank.statuses()[0].to_string().contains("the list of clusters").then_some(())
+    });
+    bank.says("add C3", 2, "S3: is there already");
+    for _ in 0..2 {
+        bank.says("split C1 C2 --yes", 0, "C1 has 50 % of the names, and C2 has 50 %");
+    }
+    bank.says("status", 0, "All 2 clusters work");
+    let outdated = run(&["status", &bank.file("cluster.before-C2.toml")]).with_code(1).out;
+    assert!(outdated.contains("C2 is missing from this configuration"), "{outdated}");
+    bank.kill(NodeId(2));
+    bank.says("status", 1, "C2 has no majority");
+}
+
+#[test]
+fn the_tools_know_a_cluster_that_was_added() {
+    let grown = Growing::start(&["--servers", "1"]);
+    for name in 'a'..='h' {
+        grown.says(&format!("client open {name}/EUR limit 9"), 0, "");
+    }
+    run(&["grow", "--config", &grown.place, "--accounts", "4000"]).with_code(0);
+    grown.says("add C2", 0, "Added C2");
+    grown.stop_and_start();
+    grown.says("split C1 C2 --yes", 0, "The split is complete");
+
+    let child = &grown.statuses()[1];
+    let split =
+        json!({"share": 0.5, "buckets": [8192, 16383], "from": "D1", "copy": null, "counted_clusters": 2});
+    assert_eq!((&child["split"], &child["accounts"]), (&split, &4000.into()));
+    assert!(
+        get(grown.base_port + 202, "/metrics").contains(r#"named_share_ratio{server="S2",shard="D2"} 0.5"#)
+    );
+    eventually("the console shows C2", || {
+        get(grown.base_port + 201, "/console.json").contains(&split.to_string()).then_some(())
+    });
+
+    let old_file = grown.file("cluster.before-C2.toml");
+    for name in 'b'..='h' {
+        run(&["client", "--config", &old_file, "transfer", &format!("{name}/EUR"), "a/EUR", "1"])
+            .with_code(0);
+    }
+    grown.says("client balance a/EUR", 0, "7");
+    let commands =
+        put(grown.dir.path(), "commands", "transfer 1 2 3\ntotal\nlog S2\nfail C2\nstatus\nrecover all\n");
+    let mut prompt = bank(&["client", &grown.place]);
+    prompt.stdin(File::open(commands).expect("a file"));
+    let said = Running::start(prompt).finish().with_code(0).out;
+    assert!(["30000", "cross-shard", "C2 has no majority"].iter().all(|part| said.contains(part)), "{said}");
+    assert!(answer_to_older_coordinator(&old_file).contains("know no splits; upgrade this program"));
+}
+
+/// Asks S1 whether it leads, as release 0.3.0 does, and reads until S1 closes the connection.
+fn answer_to_older_coordinator(config: &str) -> String {
+    let context = config_file::load(config.as_ref()).expect("a configuration").context;
+    let (mut frames, mut answer) = (Vec::new(), Vec::new());
+    encode(kind::HELLO, &mut frames, |out| codec::encode(&context.hello(NodeId(1), Opener::Client), out));
+    encode(kind::CAPABILITIES, &mut frames, |out| codec::encode(&Capabilities::up_to_level(5), out));
+    encode(kind::REQUEST, &mut frames, |out| {
+        codec::encode(&Request::Probe { request: 1, campaign: false }, out)
+    });
+    let mut stream = TcpStream::connect(context.addresses[&NodeId(1)].client.to_string()).expect("S1");
+    stream.set_read_timeout(Some(LIMIT)).and_then(|()| stream.write_all(&frames)).expect("a connection");
+    stream.read_to_end(&mut answer).expect("S1 closes the connection");
+    String::from_utf8_lossy(&answer).into()
+}
