@@ -219,8 +219,8 @@ impl<'a, D: Disk> Ordered<'a, D> {
         Ok(())
     }
 
-    /// Whether the transaction with this key undoes the entry with that stamp (L8). Each participant
-    /// of the one has the other in its journal, if only as a copy.
+    /// Whether the transaction with this key undoes the entry with that stamp (L8). Each
+    /// participant of the one has the other in its journal, if only as a copy.
     fn is_reversal(&mut self, key: &str, original: Stamp) -> Result<bool, Doubt> {
         self.inspect(original, |event| {
             Some(reversal::is_key_of(key, &event.to_entry(None)?, event.entry?.is_whole()))

@@ -1,7 +1,7 @@
 //! The part of an answer about the whole bank that one shard has to give (G9).
 //!
 //! Both sides of a cut have all rows and all events from before it. The parent answers for that
-//! time, and each side for its own accounts afterwards. A question about a single account needs none
+//! time, and each side for its own accounts afterwards. A question about one account needs none
 //! of this, because its present owner has its whole past.
 
 use crate::bank::Row;

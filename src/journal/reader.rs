@@ -324,7 +324,7 @@ fn search<D: Disk>(
 }
 
 /// The last restore, if it precedes the time of a cursor that is no stamp of this journal (J5).
-/// A child looks at its copy, too, because a consumer hears only of a restore that all shards report.
+/// A child looks at its copy, too, because a restore counts only if all shards report it.
 fn missed_restore<D: Disk>(
     journal: &mut Ordered<'_, D>,
     cursor: u64,

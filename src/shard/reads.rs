@@ -338,7 +338,7 @@ impl Reads {
                 let why = Refusal::NotLeader(None);
                 (read.deadline <= now).then_some(Response::Refused { request: read.request, why })
             } else if read.question.is_misrouted(view.bank) {
-                // Coordinators hear of a cut from the parent, moments before the child has copied it.
+                // Coordinators hear of a cut from the parent, just before the child has it.
                 let ledger = view.bank.ledger();
                 (ledger.has_buckets() || read.deadline <= now)
                     .then(|| Response::Moved { request: read.request, cuts: ledger.map().cuts().to_vec() })

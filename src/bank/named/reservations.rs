@@ -127,7 +127,7 @@ impl OpenHolds {
         hash_key(owner, key)
     }
 
-    /// The place of a hash in the order of [`OpenHolds::iter_from`], which is the same in all shards.
+    /// The place of a hash in the order of [`OpenHolds::iter_from`], which all shards share.
     pub(crate) fn rank(hash: u128) -> impl Ord {
         (bucket_of::<NamedReservation>(hash), hash)
     }

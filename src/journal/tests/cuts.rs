@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::bank::split_plan::{self, Next};
+use crate::bank::{Bank, Effects, begin_anew};
 use crate::config::{BucketMap, Timeouts};
 use crate::ledger::read::Read;
 use crate::ledger::reversal::Reversal;
@@ -403,4 +404,32 @@ fn a_list_of_reservations_that_spans_cuts_has_each_once() {
     }
     let of_one = bank.list(Subject::Holds { cursor: HoldCursor::of(&bank.account_of(4)), count: 5 });
     assert!(matches!(of_one, Listed::Holds(holds, None) if holds.len() == 2));
+}
+
+#[test]
+fn a_child_reports_a_copied_restore_to_a_consumer_that_has_missed_it() {
+    let mut founders = BOTH.map(|shard| Bank::new(TOPOLOGY, shard).with_shipped_rules());
+    let mut journal = begin_anew(&mut founders, 1).expect("new banks").remove(0);
+    let mut child = Server::found(NodeId(3), limits());
+    let shards = [&founders[0], &founders[1], child.shard.bank()].map(|bank| bank.ledger().split_status());
+    let Ok(Next::Propose(_, follow)) = split_plan::next(&shards, BOTH[0], 7) else { panic!("no first step") };
+    child.turn(Input::Split(follow));
+
+    let mut blocks = Vec::new();
+    command::put_split(&mut blocks, command::SplitStep::Count(3));
+    command::put_split(&mut blocks, command::SplitStep::Cut { child: ShardId(3), token: 7 });
+    command::set_wall_time(&mut blocks, TODAY);
+    let mut effects = Effects::default();
+    founders[0].apply(crate::types::Slot(2), &Value::from_slice(&blocks), &mut effects);
+    journal.extend_from_slice(effects.events.bytes());
+    let bytes = Value::from_slice(&journal);
+    let response = Response::Journal { request: 0, position: 0, bytes, boundary: journal.len() as u64 };
+    child.turn(Input::Remote(two_phase::Input::Response { from: ME, response }));
+
+    let selection = Selection::ALL.after(Stamp::new(TODAY - 1, BOTH[0]));
+    let ask =
+        Ask::Resume { query: Query::Stream { selection, wait_ms: 0 }.into(), at: Stamp::last_of(TODAY) };
+    let range_code = founders[0].ledger().map().range_code(ShardId(3));
+    let page = reading::page(child.ask(Request::BooksIn { request: 1, ask, range_code }).map(reading_in));
+    assert!(matches!(page.entries[..], [Entry { backup: Some(_), .. }]), "J5: {page:?}");
 }
