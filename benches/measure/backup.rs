@@ -1,7 +1,7 @@
 //! Measures backups over the network: `cargo bench --bench measure -- backup [ACCOUNTS
 //! [TRANSFERS]]`.
 //!
-//! By default, one cluster of three servers in this process opens ten million named accounts, and commits 20
+//! One cluster of three servers in this process opens ten million named accounts, and commits 20
 //! million transfers. `bank backup` copies it, and again after 1 % more transfers. Meanwhile, each
 //! event loop is asked for an answer every millisecond. The longest wait bounds its longest pause.
 

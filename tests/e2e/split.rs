@@ -1,5 +1,6 @@
 //! `bank add` and `bank split`, with the mistakes that an operator may make.
 
+mod backups;
 mod under_load;
 
 use std::fs::{self, File};

@@ -13,8 +13,9 @@ use crate::bank::{self, Bank};
 use crate::config::{Topology, limits};
 use crate::exit::{CommandError, Exit, ResultExt};
 use crate::ledger::Stamp;
+use crate::operate::init::format_founders;
 use crate::print::layout::joined;
-use crate::runner::cluster::{format_log, server_dir};
+use crate::runner::cluster::server_dir;
 use crate::shard::drive::{self, Checked, ServerConfig};
 use crate::shard::witness::Memory;
 use crate::types::{Origin, ShardId, Slot, Time};
@@ -108,18 +109,8 @@ impl NewBank<'_> {
             let directions = settings.write(to, destination, cluster_id, topology, listed)?;
             // G2: a cluster that nobody counts has nothing, so it begins as after `bank add`.
             let roster = topology.roster().with_clusters(listed);
-            for server in roster.shards().skip(banks.len()).flat_map(|shard| roster.servers_of(shard)) {
-                let dir = server_dir(to, server);
-                let identity = Identity {
-                    cluster_id,
-                    topology,
-                    server,
-                    incarnation: rand::random(),
-                    origin: Origin::Founder,
-                };
-                format_log(FileDisk::open(&dir).map_err(CommandError::failure)?, identity)
-                    .or_failure(dir.display())?;
-            }
+            let idle = roster.shards().skip(banks.len()).flat_map(|shard| roster.servers_of(shard));
+            format_founders(to, cluster_id, topology, idle)?;
             for ((shard, bank), (journal, events)) in with_shards(banks).zip(journals.into_iter().zip(events))
             {
                 // G10: a child without its cut may have copied events that its parent has lost.

@@ -192,4 +192,14 @@ mod tests {
         assert_eq!(at("/media/keys").rewrite(&text("'/etc/keys'", 1), 2), moved);
         assert_eq!(at("/etc/keys").rewrite(&text("'/etc/keys'", 1), 2), Ok((text("'/etc/keys'", 2), true)));
     }
+
+    #[test]
+    fn a_new_configuration_lists_added_clusters_and_keeps_the_founding() {
+        let topology = Topology::default();
+        let text = default_configuration(1, topology, 12).expect("free ports");
+        let context = config_file::check(Path::new("cluster.toml"), &text).expect("a configuration").context;
+        assert_eq!((context.topology, context.roster().clusters()), (topology, 12));
+        let settings = OldSettings { configuration: Some(text), ..OldSettings::default() };
+        assert!(settings.check_clusters(13).is_err_and(|e| e.message.contains("lacks C13")));
+    }
 }

@@ -171,7 +171,7 @@ fn an_earlier_backup_that_cannot_be_opened_is_not_taken_for_something_else() {
     assert!(said.contains("backup.json") && said.contains("symbolic links"), "{said}");
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_backup_fetches_one_log_of_each_cluster_and_the_next_one_only_its_end() {
     let all = Processes::start_clusters(2, |text| text);
     let bank = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);

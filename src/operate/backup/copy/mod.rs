@@ -67,7 +67,7 @@ pub(super) struct Options {
     pub servers: BTreeMap<NodeId, AskLog>,
     /// The states of the previous backup.
     pub previous: BTreeMap<ShardId, Rc<Base>>,
-    /// The time that running servers get before each further reading, if two have not sufficed.
+    /// The least time between further readings of running servers, if two have not sufficed.
     pub pause: Duration,
 }
 
@@ -104,6 +104,7 @@ pub(super) fn read<D: Disk, F: Fn() -> D>(
         enough(&topology, shard, shards.get(&shard).map_or(0, Vec::len), &nameless)?;
     }
     let pause = options.pause;
+    let polls = crossbeam::channel::tick(pause);
     let mut reader = Reader { topology, shards, options, fetched: BTreeMap::new() };
     // The ends of the logs and the faults in the previous reading.
     let mut before: Option<(Vec<Slot>, Vec<String>)> = None;
@@ -112,7 +113,7 @@ pub(super) fn read<D: Disk, F: Fn() -> D>(
     loop {
         attempt += 1;
         if attempt > 2 {
-            std::thread::sleep(pause);
+            polls.recv().expect("ticks never end");
         }
         let read = reader.read_logs();
         let read = read.and_then(|(logs, faults)| Ok((state_of(&topology, &logs)?, logs, faults)));
@@ -232,7 +233,7 @@ impl<D: Disk, F: Fn() -> D> Reader<'_, F> {
         for (((shard, dirs), newest), disks) in shards.iter().zip(newest).zip(opened) {
             let mut cluster = Cluster::on_disks(*topology, *shard, dirs, disks, options);
             if options.previous.get(shard).is_some_and(|previous| !cluster.continue_from(previous)) {
-                // This shard may be from the past, and the skipped slots of the others would show that.
+                // If this shard is from the past, the skipped slots of the others show it.
                 options.previous.clear();
                 return self.read_logs();
             }
