@@ -5,6 +5,9 @@
 //! which may use any server: reads, ordered calls, retries, and the payments of a lane that is not
 //! ready.
 //!
+//! The gateways tell their lanes of splits. A child that the program's file lacks shares the lane of
+//! its parent.
+//!
 //! A request may overtake the outcome of an earlier one that took another gateway (T3), and meet
 //! its lock. The library then repeats it. With exclusive locks that would be the usual case, so
 //! such a bank gets no lanes.
@@ -20,10 +23,10 @@ use parking_lot::Mutex;
 use super::ClusterConfig;
 use super::config_reload::ReloadedConfig;
 use super::relay::{Relay, ReplyTo, shuffled_servers};
-use crate::config::Placement;
+use crate::config::BucketMap;
 use crate::config::rules::Locks;
 use crate::net::connections::Context;
-use crate::two_phase::Op;
+use crate::two_phase::{Op, owner_home};
 use crate::types::ShardId;
 
 /// The number of payments in progress from which a program is busy.
@@ -42,7 +45,7 @@ struct Lane {
 
 pub(super) struct Lanes {
     context: Context,
-    placement: Placement,
+    map: Mutex<BucketMap>,
     file: Option<Arc<ReloadedConfig>>,
     /// By shard.
     all: Vec<Lane>,
@@ -64,7 +67,7 @@ impl Lanes {
         let shards = context.roster().shards().filter(|_| config.settings.locks != Locks::Exclusive);
         let all = shards.map(|_| Lane::default()).collect();
         Lanes {
-            placement: context.topology.placement(),
+            map: Mutex::new(context.topology.placement().founding_map()),
             context,
             file,
             all,
@@ -90,11 +93,6 @@ impl Lanes {
         self.used.lock().is_some_and(|used| used.min(began).elapsed() < lock_time)
     }
 
-    fn shard_of(&self, op: &Op) -> ShardId {
-        let Op::Ledger { request, .. } = op else { unreachable!("lanes take only payments") };
-        request.account().home(&self.placement).expect("callers check a request, and `world` owns none")
-    }
-
     /// The relay of a lane, if it is ready. Otherwise the lane gets ready for later calls.
     fn ready(&self, shard: ShardId) -> Option<&Relay> {
         let lane = &self.all[shard.index()];
@@ -104,6 +102,7 @@ impl Lanes {
             Relay::spawn(&self.context, servers, self.file.clone(), true).ok()
         };
         let relay = lane.relay.get_or_init(start).as_ref()?;
+        relay.add_cuts_to(&mut self.map.lock());
         if relay.is_suitable() {
             return Some(relay);
         }
@@ -123,11 +122,12 @@ impl Payments<'_> {
         if ops.is_empty() || lanes.in_progress.load(Ordering::Relaxed) < BUSY_PAYMENTS {
             return;
         }
+        let map = lanes.map.lock().clone();
         let mut parts = vec![Vec::new(); lanes.all.len()];
         if self.count < DIVIDED_PAYMENTS || parts.len() == 1 {
-            std::mem::swap(&mut parts[lanes.shard_of(&ops[0].1).index()], ops);
+            std::mem::swap(&mut parts[shard_of(&map, &ops[0].1).index()], ops);
         } else {
-            ops.drain(..).for_each(|op| parts[lanes.shard_of(&op.1).index()].push(op));
+            ops.drain(..).for_each(|op| parts[shard_of(&map, &op.1).index()].push(op));
         }
         for (shard, part) in lanes.context.roster().shards().zip(parts).filter(|(_, part)| !part.is_empty()) {
             match lanes.ready(shard) {
@@ -150,4 +150,9 @@ impl Drop for Payments<'_> {
             *self.lanes.used.lock() = Some(Instant::now());
         }
     }
+}
+
+fn shard_of(map: &BucketMap, op: &Op) -> ShardId {
+    let Op::Ledger { request, .. } = op else { unreachable!("lanes take only payments") };
+    owner_home(map, request)
 }

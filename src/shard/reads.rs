@@ -420,7 +420,7 @@ impl Reads {
                 // Others may contradict this state (P4). To hide the level would be worse: a
                 // coordinator would take new accounts for unknown ones.
                 let level = bank.rules().level;
-                Some(Response::Leading { request, ballot, decided, level })
+                Some(Response::leading(request, ballot, decided, level, bank.ledger().map().cuts()))
             }
             Question::Time { logged } if read.deadline <= now && !key_clock.may_tell_time(logged, bank) => {
                 Some(Response::Refused { request, why: Refusal::Busy })

@@ -38,7 +38,8 @@ impl Shard {
         for (session, live) in due.retire {
             let expired =
                 self.bank.sessions().issues_more().then(|| self.bank.sessions().expired_around(session));
-            self.recovery_step(now, two_phase::Input::Retire { session, live, expired }, out);
+            let clusters = self.bank.ledger().counted_clusters();
+            self.recovery_step(now, two_phase::Input::Retire { session, live, expired, clusters }, out);
         }
         for blocks in blocks_to_forget(
             &due.forget,

@@ -242,7 +242,9 @@ pub(crate) fn response(response: &Response) -> String {
         Response::Moved { cuts, .. } => format!("Moved by {cuts:?}"),
         Response::Books { told, .. } => format!("{told:?}"),
         Response::Account { info: Err(reason), .. } => format!("Account refused: {reason}"),
-        Response::Leading { ballot, decided, .. } => format!("Leading {ballot} decided={decided}"),
+        Response::Leading { ballot, decided, .. } | Response::LeadingWithCuts { ballot, decided, .. } => {
+            format!("Leading {ballot} decided={decided}")
+        }
         Response::Refused { why, .. } => match why {
             Refusal::NotLeader(Some(leader)) => format!("Refused, {leader} leads"),
             Refusal::NotLeader(None) => "Refused, no leader".into(),

@@ -64,6 +64,7 @@ impl Coordinator {
                 if let Some((key, _)) = txn.key_mut() {
                     key.accepted(&self.links);
                 }
+                txn.reroute(self.links.map());
                 self.find_leaders(now, txn.participants());
             }
         }
@@ -153,6 +154,7 @@ impl Coordinator {
     fn check_ready(&mut self, now: Time, unsent: &mut Unsent, out: &mut Output) -> Result<(), Stop> {
         let needs_session = unsent.needs_session();
         if let Work::Txn(txn) = &mut unsent.work {
+            txn.reroute(self.links.map());
             let obstacle = self.links.obstacle(now, txn.participants());
             let obstacle = obstacle
                 .filter(|why| *why != Reason::StorageFull || !(txn.claim_reserve() || txn.uses_reserve()));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use crate::config::Timeouts;
+use crate::config::{BucketMap, Timeouts};
 use crate::ledger::{Account, Query};
 use crate::two_phase::account_discovery::AccountCheck;
 use crate::two_phase::batch::{Batch, Batches};
@@ -189,6 +189,11 @@ impl AdmissionQueue {
     #[inline(always)]
     pub(super) fn push_plain(&mut self, tag: u64, transfer: Transfer, homes: (ShardId, ShardId)) {
         self.batches.push_plain(tag, transfer, homes);
+    }
+
+    /// See [`Batches::reroute`]. Other transactions get their new routes when they are next checked.
+    pub(super) fn reroute_batches(&mut self, map: &BucketMap) {
+        self.batches.reroute(map);
     }
 
     /// See [`Batches::offer`].

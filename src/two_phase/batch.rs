@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::config::BucketMap;
 use crate::hash::DenseMap;
 use crate::two_phase::transaction::{Contents, Participants, Txn};
 use crate::types::{Incidental, ShardId, Transfer};
@@ -153,6 +154,17 @@ impl Batches {
         overdue
     }
 
+    /// Forms the batches again by a newer map (G6).
+    pub(super) fn reroute(&mut self, map: &BucketMap) {
+        self.named = Incidental::default();
+        for (_, Queue { tags, items }) in std::mem::take(&mut self.others) {
+            for (tag, mut txn) in tags.into_iter().zip(items) {
+                txn.reroute(map);
+                self.push(tag, txn);
+            }
+        }
+    }
+
     /// The number of transactions in `others`.
     fn count_others(&self) -> usize {
         self.others.iter().map(|(_, queue)| queue.tags.len()).sum()
@@ -224,7 +236,11 @@ mod tests {
             let [from, to] = [from, to].map(|name| name.parse::<Account>().expect("a name"));
             batches.push(
                 tag,
-                Txn::ledger(&topology, Request::transfer("k", &from, &to, Amount(1)).into(), "".into()),
+                Txn::ledger(
+                    &topology.placement().founding_map(),
+                    Request::transfer("k", &from, &to, Amount(1)).into(),
+                    "".into(),
+                ),
             );
             if tag == 1000 {
                 batches.others.remove(0);

@@ -48,7 +48,7 @@ impl ClientSessions {
     /// those that were asked before.
     pub(super) fn open(&mut self, now: Time, tag: u64, links: &mut Links, out: &mut Output) {
         let tried = self.opening.entry(tag).or_default();
-        let untried = || links.iter().filter(|link| !tried.contains(&link.shard));
+        let untried = || links.founders().iter().filter(|link| !tried.contains(&link.shard));
         let usable = |link: &&ShardLink| {
             let looked_for_anew = links.is_lazy() && link.tasks.is_empty();
             (link.servers.reach != Reach::NoQuorum || looked_for_anew) && link.full_until <= now
@@ -59,7 +59,7 @@ impl ClientSessions {
             .map(|link| link.shard);
         let Some(shard) = shard else {
             let no_room = self.end_opening(tag);
-            let is_full = links.iter().any(|link| link.full_until > now);
+            let is_full = links.founders().iter().any(|link| link.full_until > now);
             let why = match (is_full, no_room) {
                 (true, _) => Reason::StorageFull,
                 (false, true) => Reason::NoSession,

@@ -6,6 +6,7 @@
 //! them have confirmed it (T7).
 
 use crate::two_phase::coordinator::Coordinator;
+use crate::two_phase::cuts;
 use crate::two_phase::group::{Group, Verdict};
 use crate::two_phase::io::{Event, Outcome, Output};
 use crate::two_phase::link::TaskKind;
@@ -31,6 +32,7 @@ impl Coordinator {
         let commits = verdicts.iter().all(|verdict| *verdict == Verdict::Commit);
         if !commits {
             let group = self.groups.get_mut(&group_id).expect("it was just read");
+            cuts::ask_moved(now, group, &mut self.links, out);
             self.pipelines.0.review(group, out);
             self.retrier.retry_failed(now, group, &mut self.admission, &self.links, &self.timeouts, out);
             for i in (0..verdicts.len()).filter(|i| verdicts[*i] == Verdict::Abort(Reason::StorageFull)) {

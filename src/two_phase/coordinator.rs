@@ -7,7 +7,7 @@ use smol_str::SmolStr;
 use crate::bank::command::Range;
 use crate::bank::{check_form, client_id_window};
 use crate::config::rules::{LEDGER, RECOVERABLE};
-use crate::config::{Limits, Placement, Roster, Timeouts, Topology};
+use crate::config::{BucketMap, Cut, Limits, Placement, Roster, Timeouts, Topology};
 use crate::ledger::Request;
 use crate::two_phase::account_discovery::KnownAccounts;
 use crate::two_phase::admission_queue::{AdmissionQueue, Work};
@@ -41,6 +41,8 @@ pub struct Coordinator {
     /// fields determine this flag, but computing it takes a look at every link. In a large bank, a
     /// server would spend most of its time on that if it did so in each turn.
     pub(super) dormant: bool,
+    /// Whether the added clusters are asked for cuts, because an owner cannot be reached.
+    pub(super) seeks_children: bool,
     pub(super) links: Links,
     pub(super) groups: Groups,
     pub(super) session: OwnSession,
@@ -65,6 +67,7 @@ impl Coordinator {
             timeouts,
             limits: Limits::default(),
             dormant: false,
+            seeks_children: false,
             links: Links::new(topology.roster(), topology.placement().founding_map(), now),
             groups: Groups::default(),
             session: OwnSession::new(),
@@ -114,6 +117,16 @@ impl Coordinator {
         self.session.current()
     }
 
+    /// The owners of the buckets, as far as this coordinator knows.
+    pub(crate) fn map(&self) -> &BucketMap {
+        self.links.map()
+    }
+
+    /// Adds the cuts that the shard of the hosting server knows.
+    pub(crate) fn learn(&mut self, cuts: &[Cut]) {
+        self.links.learn(cuts);
+    }
+
     /// The tags of the operations that have these ids in a group in progress, in order.
     pub(crate) fn tags_of(&self, range: Range) -> Option<&[u64]> {
         self.links.iter().find_map(|link| {
@@ -134,9 +147,9 @@ impl Coordinator {
         })
     }
 
-    /// Whether all shards but one are known to have rules of this level or a higher one.
+    /// Whether all founders but one are known to have rules of this level or a higher one.
     pub(crate) fn others_have_level(&self, except: ShardId, level: u32) -> bool {
-        self.links.iter().all(|link| link.shard == except || link.level.reaches(level))
+        self.links.founders().iter().all(|link| link.shard == except || link.level.reaches(level))
     }
 
     /// An upper bound for the bytes that all present retirements may still send to any one shard.
@@ -206,6 +219,9 @@ impl Coordinator {
 
     /// Whether no client waits for anything that this shard could answer.
     pub(super) fn is_idle(&self, link: &ShardLink) -> bool {
+        if !link.is_owner {
+            return link.tasks.is_empty() && !self.seeks_children && !self.waiters.need_leaders();
+        }
         self.links.is_lazy()
             && link.tasks.is_empty()
             && !self.links.is_watched(link.shard)
@@ -240,8 +256,8 @@ impl Coordinator {
             }
             // The leader asks again later.
             Input::Retire { .. } if self.retirements.len() >= self.limits.recoveries => {}
-            Input::Retire { session, live, expired } => {
-                self.retirements.begin(now, session, (live, expired), &mut self.links, out);
+            Input::Retire { session, live, expired, clusters } => {
+                self.retirements.begin(now, session, (live, expired), clusters, &mut self.links, out);
             }
             Input::Abandon => {
                 self.recoveries.abandon_all(&mut self.groups, &mut self.links, out);
@@ -267,7 +283,7 @@ impl Coordinator {
             }
             Op::Transfer(transfer) => Txn::transfer(&self.topology, None, transfer),
             Op::Transaction { id: None, transfers } => Txn::transfers(&self.topology, None, transfers),
-            Op::Ledger { request, user } => Ok(Txn::ledger(&self.topology, request, user)),
+            Op::Ledger { request, user } => Ok(Txn::ledger(self.links.map(), request, user)),
             op => return self.pipelines.0.hold(tag, Held::Op(op)),
         };
         match txn {
@@ -320,9 +336,9 @@ impl Coordinator {
         out: &mut Output,
     ) {
         self.dormant = false;
-        let txn = Txn::ledger(&self.topology, request, user);
+        let txn = Txn::ledger(self.links.map(), request, user);
         let level = if txn.prefers_newer_rules() { RECOVERABLE } else { LEDGER };
-        if self.admission.has_queue() || !self.links.iter().all(|link| link.level.reaches(level)) {
+        if self.admission.has_queue() || !self.links.founders().iter().all(|link| link.level.reaches(level)) {
             return self.accept(now, tag, Work::Txn(txn), out);
         }
         self.find_leaders(now, txn.participants());
@@ -372,9 +388,13 @@ impl Coordinator {
     /// Looks for the leaders that a transaction of this coordinator needs.
     pub(super) fn find_leaders(&mut self, now: Time, participants: &[ShardId]) {
         if self.links.is_lazy() {
-            // The first shard that answers opens the session.
+            // The first founder that answers opens the session.
             let opens = self.session().is_none() && !self.admission.has_waiting();
-            let all = self.links.shards().filter(|shard| opens || participants.contains(shard));
+            let founders = self.topology.roster();
+            let all = self
+                .links
+                .shards()
+                .filter(|shard| opens && founders.has_shard(*shard) || participants.contains(shard));
             all.for_each(|shard| self.links.search_unless_watched(now, shard));
         }
     }

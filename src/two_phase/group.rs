@@ -46,6 +46,8 @@ pub(super) struct Group {
     pub contents_bytes: usize,
     /// Whether named accounts take the form of level 6. All copies must have the same form (T2).
     pub is_recoverable: bool,
+    /// The range of buckets that is assumed for each participant (G6). Empty while no cut is known.
+    pub range_codes: Vec<u16>,
     /// What the id stands for, if a client chose it. The group then has one transaction.
     pub fingerprint: Option<Fingerprint>,
     pub tags: Vec<u64>,
@@ -77,6 +79,7 @@ impl Group {
             told: vec![Told::Nothing; tags.len()],
             contents_bytes: contents.bytes(),
             is_recoverable: false,
+            range_codes: Vec::new(),
             contents,
             fingerprint: None,
             tags,
@@ -326,7 +329,11 @@ impl Group {
         if let Some(guards) = &self.guards {
             guards.put(self.range, self.index(link.shard), out);
         }
+        let start = out.len();
         let own = self.contents.put(topology, self.range, &self.participants, link, self.is_recoverable, out);
+        if let Some(code) = self.range_codes.get(self.index(link.shard)) {
+            command::set_range_code(&mut out[start..], *code);
+        }
         BlockCount { guards: self.guards.is_some().into(), own }
     }
 

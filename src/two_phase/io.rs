@@ -274,6 +274,8 @@ pub enum Input {
         session: Session,
         live: Vec<Session>,
         expired: Option<Span>,
+        /// The number of clusters that the shard counts (G2).
+        clusters: u16,
     },
     /// Stop all recoveries: this server lost the leadership, or leads in another ballot.
     Abandon,

@@ -132,7 +132,8 @@ impl Group {
             KeyAnswer::Gone => Outcome::NotReserved,
             KeyAnswer::Taken => Outcome::Aborted(Reason::IdReused),
             KeyAnswer::Late if only_known => Outcome::KeysFull,
-            KeyAnswer::Pending | KeyAnswer::Late | KeyAnswer::Moved => Outcome::Unknown,
+            KeyAnswer::Pending | KeyAnswer::Late => Outcome::Unknown,
+            KeyAnswer::Moved => self.txn(i).unsent(Reason::NoQuorum),
         }
     }
 
@@ -142,12 +143,14 @@ impl Group {
             && self.contents.key(i).is_some_and(|key| key.encoded().may_take_key())
     }
 
-    /// What the key says about transaction `i`, if it is a NO because of that.
+    /// What the key says about transaction `i`, if it is a NO because of that. Any participant may say
+    /// *moved*, which yields only to the news that an earlier attempt took effect (G6).
     pub(crate) fn key_answer(&self, i: usize) -> Option<KeyAnswer> {
-        self.votes.iter().flatten().find_map(|statuses| match statuses[i] {
+        let answers = self.votes.iter().flatten().filter_map(|statuses| match statuses[i] {
             Status::Keyed(answer) => Some(answer),
             _ => None,
-        })
+        });
+        answers.max_by_key(|answer| (*answer == KeyAnswer::Done, *answer == KeyAnswer::Moved))
     }
 }
 

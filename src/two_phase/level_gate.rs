@@ -5,7 +5,7 @@
 //! a low level only if a leader has reported it since the operation arrived, and keeps asking while
 //! the operation waits.
 //!
-//! Named accounts wait until all shards have their level, so that none of them is refused for its
+//! Named accounts wait until all founders have their level, so that none of them is refused for its
 //! name alone. A shard without a majority does not keep them from the others.
 
 use std::slice;
@@ -41,9 +41,13 @@ impl KnownLevel {
         self.highest >= level
     }
 
+    pub(crate) fn raise(&mut self, level: u32) {
+        self.highest = self.highest.max(level);
+    }
+
     /// A leader has answered the probe with this number.
     pub(crate) fn reported(&mut self, probe: u64, level: u32) {
-        self.highest = self.highest.max(level);
+        self.raise(level);
         self.last_probe = self.last_probe.max(probe);
         self.was_unreachable = false;
         self.forget_question();
@@ -122,7 +126,7 @@ fn links_below<'a>(
     Requirement { shards, level, is_everywhere, .. }: Requirement<'_>,
     links: &'a Links,
 ) -> impl Iterator<Item = &'a ShardLink> + Clone {
-    let all = if is_everywhere { &links[..] } else { &[] };
+    let all = if is_everywhere { links.founders() } else { &[] };
     let is_below = move |link: &&ShardLink| !link.level.reaches(level);
     let others =
         all.iter().filter(is_below).filter(|l| !l.level.was_unreachable && !shards.contains(&l.shard));

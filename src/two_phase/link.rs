@@ -179,6 +179,10 @@ pub(super) struct ShardLink {
     pub servers: Servers,
     pub level: KnownLevel,
     pub clock: ShardClock,
+    /// Whether the shard is known to have buckets.
+    pub is_owner: bool,
+    /// The earliest time at which its leader may be asked for cuts again.
+    pub next_cut_question: Time,
     /// How many connections to servers of this shard have ended.
     pub losses: u64,
     pub tasks: BTreeMap<TaskId, Task>,
@@ -221,6 +225,8 @@ impl ShardLink {
             servers: Servers::new(servers, now),
             level: KnownLevel::default(),
             clock: ShardClock::default(),
+            is_owner: true,
+            next_cut_question: Time::default(),
             losses: 0,
             tasks: BTreeMap::new(),
             ready: BTreeSet::new(),

@@ -2,17 +2,21 @@
 
 use std::ops::{Deref, DerefMut};
 
+use crate::config::rules::RECOVERABLE;
 use crate::config::{BucketMap, Cut, Roster};
 use crate::two_phase::link::{Question, SentRequest, ShardLink, TaskId, TaskKind};
 use crate::two_phase::servers::Reach;
 use crate::types::{NodeId, Reason, ShardId, Time};
 
-/// One link for each shard, by the index of the shard.
+/// One link for each shard, by the index of the shard. Added clusters have one even while they idle.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Links {
     all: Vec<ShardLink>,
+    /// The clusters whose addresses are known.
     roster: Roster,
     map: BucketMap,
+    /// Whether the map has changed since the last turn ended.
+    has_new_cuts: bool,
     /// Whether the leader of a shard is searched for only while there is a task for it.
     is_lazy: bool,
     /// Whether shards without a majority are probed without a task, because pipelines wait.
@@ -37,8 +41,36 @@ impl DerefMut for Links {
 
 impl Links {
     pub(super) fn new(roster: Roster, map: BucketMap, now: Time) -> Links {
-        let all = roster.shards().map(|shard| ShardLink::new(shard, roster.servers_of(shard), now)).collect();
-        Links { all, roster, map, is_lazy: false, watches_outages: false, next_task: 1, next_request: 1 }
+        let mut links = Links {
+            all: Vec::new(),
+            roster,
+            map,
+            has_new_cuts: false,
+            is_lazy: false,
+            watches_outages: false,
+            next_task: 1,
+            next_request: 1,
+        };
+        links.extend_to(ShardId(roster.clusters()), now);
+        links
+    }
+
+    /// Adds the missing links up to a shard. A cluster without addresses is like one that is down.
+    pub(super) fn extend_to(&mut self, last: ShardId, now: Time) {
+        for shard in (1..=last.0).skip(self.all.len()).map(ShardId) {
+            let mut link = ShardLink::new(shard, self.roster.servers_of(shard), now);
+            link.is_owner = shard.0 <= self.map.founders();
+            self.all.push(link);
+        }
+    }
+
+    pub(super) fn has_address(&self, server: NodeId) -> bool {
+        self.roster.has_server(server)
+    }
+
+    /// The links to the founding shards. Only these issue sessions, and can be below level 6 while they own buckets.
+    pub(super) fn founders(&self) -> &[ShardLink] {
+        &self.all[..self.map.founders().into()]
     }
 
     pub(super) fn into_lazy(self) -> Links {
@@ -50,7 +82,7 @@ impl Links {
     }
 
     pub(super) fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
-        self.roster.shards()
+        (1..=self.all.len() as u16).map(ShardId)
     }
 
     /// The owners of the buckets, as far as the shards have told (G6).
@@ -60,7 +92,27 @@ impl Links {
 
     /// Adds the cuts that a shard knows. Returns whether one of them is new.
     pub(super) fn learn(&mut self, cuts: &[Cut]) -> bool {
-        self.map.learn(cuts)
+        if !self.map.learn(cuts) {
+            return false;
+        }
+        for shard in self.map.owners() {
+            self.extend_to(shard, Time::default());
+            let link = &mut self.all[shard.index()];
+            // G2: all clusters count a child before its cut, which they can do only at this level.
+            link.level.raise(RECOVERABLE);
+            if !std::mem::replace(&mut link.is_owner, true) && link.leader().is_none() {
+                // It may have been stopped while it had no buckets, so the search begins again.
+                link.servers.reach = Reach::Searching;
+                link.was_idle = true;
+            }
+        }
+        self.has_new_cuts = true;
+        true
+    }
+
+    /// Whether a cut was learnt since the last call.
+    pub(super) fn take_new_cuts(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_cuts)
     }
 
     /// The index of the link to a server's shard.
@@ -119,7 +171,8 @@ impl Links {
     /// Keeps probing the shards without a majority while operations wait in pipelines. Each of them
     /// would otherwise begin a search of its own, one after the other (Q2).
     pub(super) fn watch_outages(&mut self, pipelines_wait: impl FnOnce() -> bool) {
-        self.watches_outages = self.shards().any(|shard| self.lacks_quorum(shard)) && pipelines_wait();
+        self.watches_outages =
+            self.all.iter().any(|link| link.is_owner && self.lacks_quorum(link.shard)) && pipelines_wait();
     }
 
     /// Whether a shard lacks a majority, and has been probed ever since.

@@ -160,9 +160,19 @@ pub enum Response {
     /// The shard has another range than a question about named accounts assumes. These are the cuts
     /// in its journal (G7).
     Moved { request: u64, cuts: Vec<Cut> },
+    /// Like [`Response::Leading`], from a shard with cuts in its journal (G6).
+    LeadingWithCuts { request: u64, ballot: Ballot, decided: Slot, level: u32, cuts: Vec<Cut> },
 }
 
 impl Response {
+    /// A leader's answer to a probe. Older releases understand it unless there are cuts.
+    pub(crate) fn leading(request: u64, ballot: Ballot, decided: Slot, level: u32, cuts: &[Cut]) -> Response {
+        match cuts {
+            [] => Response::Leading { request, ballot, decided, level },
+            _ => Response::LeadingWithCuts { request, ballot, decided, level, cuts: cuts.to_vec() },
+        }
+    }
+
     pub fn number(&self) -> u64 {
         match self {
             Response::Done { request, .. }
@@ -170,6 +180,7 @@ impl Response {
             | Response::Balance { request, .. }
             | Response::Status { request, .. }
             | Response::Leading { request, .. }
+            | Response::LeadingWithCuts { request, .. }
             | Response::Refused { request, .. }
             | Response::Found { request, .. }
             | Response::Clock { request, .. }

@@ -31,7 +31,7 @@
 //!
 //! If a shard has no majority or no space, `unavailable.rs` decides what the client hears.
 //! `flow_control.rs` holds groups back while a shard has enough to do. `named.rs` routes the
-//! transactions of named accounts, and finds their stamps.
+//! transactions of named accounts, and finds their stamps. `cuts.rs` finds out about splits.
 //!
 //! # The parts
 //!
@@ -51,7 +51,7 @@
 //! | `Waiters` | `waiters.rs` | clients that wait for all shards |
 //! | `Recoveries` | `recovery.rs` | transactions of dead coordinators |
 //! | `Retirements` | `session_expiry.rs` | sessions that are expiring |
-//! | `Links` | `links.rs` | each shard's leader, level, clock, tasks and requests |
+//! | `Links` | `links.rs` | each shard's leader, level, clock, buckets, tasks and requests |
 //!
 //! # Invariants
 //!
@@ -82,6 +82,7 @@ mod client_sessions;
 mod clock;
 mod commit;
 mod coordinator;
+mod cuts;
 mod flow_control;
 mod group;
 mod groups;
@@ -110,6 +111,7 @@ mod waiters;
 pub use coordinator::Coordinator;
 pub(crate) use io::Answer;
 pub use io::{Event, Found, Input, Op, Outcome, Output, PipelineId, PipelineMode, Retries, StepOutcome};
+pub(crate) use named::{owner_home, spans_shards};
 pub(crate) use order::Place;
 
 pub(crate) use client_sessions::SIGNS_OF_LIFE;

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use smol_str::SmolStr;
 
 use crate::bank::{Note, Status, command};
-use crate::config::{Placement, Topology};
+use crate::config::{BucketMap, Placement, Topology};
 use crate::ledger::{Account, Decline, Kind, NamedTransfer, Request, Stamp, bucket_of};
 use crate::two_phase::group::Group;
 use crate::two_phase::transaction::Participants;
@@ -23,7 +23,9 @@ const DRY_RUN_AMOUNT: u128 = 1 << 43;
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct LedgerBody {
     pub request: Arc<Request>,
-    user: SmolStr,
+    pub user: SmolStr,
+    /// The number of cuts in the map that routed it. The map of a coordinator only grows.
+    known_cuts: u16,
     /// An upper bound for the size of its block. Later steps need it often, when the request has
     /// left the cache.
     pub block_bytes: usize,
@@ -40,14 +42,14 @@ pub(super) struct LedgerBody {
     pub buckets: SmallVec<[u16; 8]>,
 }
 
-/// The shards of the accounts of a transfer. `world` has its part beside the other account.
+/// The founding shards of the accounts of a transfer. `world` has its part beside the other account.
 fn homes<'a>(placement: &'a Placement, transfer: &'a NamedTransfer) -> impl Iterator<Item = ShardId> + 'a {
     [&transfer.from, &transfer.to].into_iter().filter_map(|account| account.home(placement))
 }
 
 /// The shard of the account to which a valid request belongs.
-pub(super) fn owner_home(placement: &Placement, request: &Request) -> ShardId {
-    request.account().home(placement).expect("callers check a request, and `world` owns none")
+pub(crate) fn owner_home(map: &BucketMap, request: &Request) -> ShardId {
+    request.account().home_in(map).expect("callers check a request, and `world` owns none")
 }
 
 /// The accounts whose shards take part in a request.
@@ -58,24 +60,29 @@ fn concerned(request: &Request) -> impl Iterator<Item = &Account> {
 }
 
 /// The shards that take part in a request, in ascending order.
-pub(super) fn participants(placement: &Placement, request: &Request) -> Participants {
-    Participants::among(concerned(request).filter_map(|account| account.home(placement)))
+pub(super) fn participants(map: &BucketMap, request: &Request) -> Participants {
+    Participants::among(concerned(request).filter_map(|account| account.home_in(map)))
+}
+
+/// Whether several shards take part in a request.
+#[inline]
+pub(crate) fn spans_shards(map: &BucketMap, request: &Request) -> bool {
+    has_several_owners(map) && participants(map, request).len() > 1
+}
+
+#[inline]
+fn has_several_owners(map: &BucketMap) -> bool {
+    map.founders() > 1 || !map.cuts().is_empty()
 }
 
 impl LedgerBody {
     /// Also returns the shards that take part.
     #[inline(always)]
-    pub(super) fn new(
-        topology: &Topology,
-        request: Arc<Request>,
-        user: SmolStr,
-    ) -> (LedgerBody, Participants) {
+    pub(super) fn new(map: &BucketMap, request: Arc<Request>, user: SmolStr) -> (LedgerBody, Participants) {
         let (mut buckets, mut participants) = (SmallVec::new(), Participants::of(&[ShardId(1)]));
-        if topology.clusters > 1 {
-            let placement = topology.placement();
+        if has_several_owners(map) {
             concerned(&request).for_each(|account| buckets.push(bucket_of(account.as_bytes())));
-            participants =
-                Participants::among(buckets.iter().map(|bucket| placement.home_of_bucket(|| *bucket)));
+            participants = Participants::among(buckets.iter().map(|bucket| map.home(|| *bucket)));
         }
         let block_bytes = command::ledger_bytes(participants.len(), &request, &user);
         let is_restriction = matches!(request.kind(), Kind::Freeze(_) | Kind::Limit(_));
@@ -86,6 +93,7 @@ impl LedgerBody {
         let body = LedgerBody {
             request,
             user,
+            known_cuts: map.cuts().len() as u16,
             block_bytes,
             is_restriction,
             uses_reserve: false,
@@ -97,7 +105,13 @@ impl LedgerBody {
         (body, participants)
     }
 
+    #[inline]
+    pub(super) fn is_routed_by(&self, map: &BucketMap) -> bool {
+        usize::from(self.known_cuts) == map.cuts().len()
+    }
+
     /// Appends the entry for a participant below level 6, or with `None` the whole one (R2).
+    /// A bank with such a participant has never split.
     pub(super) fn put(&self, topology: &Topology, shard: Option<ShardId>, out: &mut Vec<u8>) {
         let is_own = |t: &NamedTransfer| {
             shard.is_none_or(|shard| homes(&topology.placement(), t).any(|home| home == shard))
@@ -111,6 +125,17 @@ impl LedgerBody {
 }
 
 impl Group {
+    /// Notes the ranges that all copies of a new group state, whatever the coordinator learns later.
+    /// A parent would otherwise leave an account to a child that takes no part (G6).
+    pub(super) fn fix_ranges(&mut self, map: &BucketMap) {
+        if map.cuts().is_empty() || self.contents.ledger(0).is_none() {
+            return;
+        }
+        let mut bodies = (0..self.tags.len()).filter_map(|i| self.contents.ledger(i));
+        assert!(bodies.all(|body| body.is_routed_by(map)), "G6: participants and ranges come from one map");
+        self.range_codes = self.participants.iter().map(|shard| map.range_code(*shard)).collect();
+    }
+
     /// The notes of those votes on transaction `i` that `is_wanted` selects.
     fn notes_of(&self, i: usize, is_wanted: impl Fn(Status) -> bool) -> impl Iterator<Item = Note> {
         self.notes.iter().zip(&self.votes).filter_map(move |(notes, votes)| {

@@ -1,7 +1,8 @@
 //! The coordinator's own session, which gives its transactions their sequence numbers.
 //!
-//! The coordinator opens the session through the log of some shard. It replaces the session when a
-//! shard has closed it, or when an unfinished transaction keeps its window from moving.
+//! The coordinator opens the session through the log of a founder. It replaces the session when a
+//! shard has closed it, when an unfinished transaction keeps its window from moving, and after a
+//! split.
 
 use std::time::Duration;
 
@@ -90,7 +91,7 @@ impl OwnSession {
         if self.state != State::Missing || self.ask_after > now {
             return;
         }
-        let (behind, first) = links.split_at(self.ask_first);
+        let (behind, first) = links.founders().split_at(self.ask_first);
         let in_turn = || first.iter().chain(behind);
         let usable = |link: &&ShardLink| link.servers.reach != Reach::NoQuorum && link.full_until <= now;
         let with_leader = in_turn().find(|link| link.leader().is_some() && link.full_until <= now);
@@ -129,6 +130,20 @@ impl OwnSession {
             self.reset();
             out.events.push(Event::SessionLost { session, expired });
         }
+    }
+
+    /// Gives up a session that may be older than a cut, even one that is still on its way. It may have
+    /// expired before its issuer counted the child, which would then remember it for ever (G2).
+    pub(super) fn leave_at_cut(&mut self, links: &mut Links) {
+        if self.state != State::NotNeeded {
+            links.cancel(|kind| kind == TaskKind::Open);
+            self.reset();
+        }
+    }
+
+    /// Whether a session is missing, and no shard that issues them has a majority.
+    pub(super) fn lacks_issuer(&self, links: &Links) -> bool {
+        self.state == State::Missing && links.founders().iter().all(|link| links.lacks_quorum(link.shard))
     }
 
     /// Gives up the own session. The next one begins with sequence number 1.

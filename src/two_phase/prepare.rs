@@ -29,6 +29,7 @@ impl Coordinator {
         let form = |participants: &[ShardId], uses_reserve: bool, batch: &mut dyn Batch| {
             let obstacle =
                 links.obstacle(now, participants).filter(|why| !uses_reserve || *why != Reason::StorageFull);
+            let obstacle = obstacle.or(session.lacks_issuer(links).then_some(Reason::NoQuorum));
             if let Some(why) = obstacle.or(session.obstacle(now, timeouts.read())) {
                 refused.extend(batch.take_all(participants).into_iter().map(|(tag, txn)| (tag, txn, why)));
             } else {
@@ -95,7 +96,7 @@ impl Coordinator {
 
     /// Takes back the groups that were never sent, because their session is lost. They would keep
     /// those of the next session waiting (Q1), until that one has expired as well.
-    fn withdraw_unsent(&mut self, now: Time) {
+    pub(super) fn withdraw_unsent(&mut self, now: Time) {
         let is_unsent =
             |group: &Group| group.first_sent.is_none() && group.home.is_none() && group.may_retry(0);
         let unsent: Vec<u64> =
@@ -196,6 +197,7 @@ pub(super) fn begin_with_client_id(
 fn begin_group(mut group: Group, groups: &mut Groups, links: &mut Links) -> u64 {
     let has_level = |shard: &ShardId| links[shard.index()].level.reaches(RECOVERABLE);
     group.is_recoverable = group.contents.request(0).is_some() && group.participants.iter().all(has_level);
+    group.fix_ranges(links.map());
     let group_id = groups.add(group);
     for shard in &groups[&group_id].participants {
         links.add_task(*shard, TaskKind::Execute { group: group_id });

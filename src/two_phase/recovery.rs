@@ -73,6 +73,7 @@ impl Recoveries {
         if begun.is_some_and(|group_id| !groups[&group_id].awaits_others()) {
             return;
         }
+        participants.iter().for_each(|shard| links.extend_to(*shard, now));
         let has_room = |shard: ShardId| links[shard.index()].group_tasks() < max_per_shard;
         let is_free =
             |shard| has_room(shard) && begun.is_none_or(|group_id| !links.has_task_of(shard, group_id));

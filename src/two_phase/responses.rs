@@ -34,6 +34,10 @@ impl Coordinator {
                     self.leave_old_leader(now, index, from, out);
                 }
             }
+            (Response::LeadingWithCuts { request, ballot, decided, level, cuts }, _) => {
+                self.links.learn(&cuts);
+                self.on_response(now, from, Response::Leading { request, ballot, decided, level }, out);
+            }
             (Response::Clock { request, now: shard_time, is_full }, _) => {
                 self.links[index].clock.answered(request, from, shard_time, is_full);
             }
@@ -99,7 +103,9 @@ impl Coordinator {
                 self.session.opened(*session);
                 out.events.push(Event::SessionOpened(*session));
             }
-            (TaskKind::Open, _) => self.session.no_room(now, self.links.len(), self.timeouts.election()),
+            (TaskKind::Open, _) => {
+                self.session.no_room(now, self.links.founders().len(), self.timeouts.election())
+            }
             (TaskKind::OpenFor { tag }, BlockResult::Opened(session)) => {
                 self.client_sessions.on_opened(now, tag, *session, &mut self.admission, &mut self.links, out);
             }

@@ -1,5 +1,6 @@
 //! Retries transfers that failed although nothing is wrong with them: their session was closed
-//! before they were executed, or other transactions in progress held money that they need.
+//! before they were executed, other transactions in progress held money that they need, or a shard
+//! was splitting.
 //!
 //! Such a transfer is aborted for good, so a retry is a new transaction under a new id. A
 //! transfer whose id a client chose is never retried: its register says NO.
@@ -21,12 +22,19 @@ const RETRY_TIMEOUT: Duration = Duration::from_millis(100);
 /// The pause before the first retry. It doubles with each further one.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
 
+/// The least time for which a transaction waits for a split. It outlasts a parent's pause (G3).
+const MIN_SPLIT_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// The longest pause of a transaction that waits for a split.
+const MAX_SPLIT_PAUSE: Duration = Duration::from_millis(32);
+
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Attempt {
     /// When the transfer was first sent.
     first_sent: Time,
-    /// When it was first aborted.
+    /// When it was first aborted, or when its wait for a split began or ended.
     since: Time,
+    is_moved: bool,
     pause: Duration,
     /// A transfer with a key has only one answer, which may be *unknown*.
     has_key: bool,
@@ -64,10 +72,12 @@ impl Retrier {
         first_sent: Time,
         timeout: Duration,
         has_key: bool,
+        is_moved: bool,
     ) -> Option<Time> {
         let first = Attempt {
             first_sent,
             since: now,
+            is_moved,
             pause: FIRST_PAUSE,
             has_key,
             retries: Retries::default(),
@@ -75,13 +85,18 @@ impl Retrier {
         };
         let attempt = self.attempts.entry(tag).or_insert(first);
         attempt.count_pause(first_sent);
+        // The wait for a split must not use up the time for the locks that follow it.
+        if std::mem::replace(&mut attempt.is_moved, is_moved) != is_moved {
+            attempt.since = now;
+            attempt.pause = FIRST_PAUSE;
+        }
         // Coordinators that compete for the same money should not try again at the same time.
         let jitter = Duration::from_micros(now.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54);
         let at = now + attempt.pause + jitter;
         if at.since(attempt.since) > timeout {
             return None;
         }
-        attempt.pause = (attempt.pause * 2).min(RETRY_TIMEOUT);
+        attempt.pause = (attempt.pause * 2).min(if is_moved { MAX_SPLIT_PAUSE } else { RETRY_TIMEOUT });
         attempt.last_pause = Some((now, at));
         self.count += 1;
         Some(at)
@@ -134,14 +149,21 @@ impl Retrier {
             // An attempt that comes after an undecided one waits as a read waits for a hold (T6).
             // So does one for whose key there may be room once others are decided.
             let waits = group.key_answer(i) == Some(KeyAnswer::Pending) || group.may_lack_room(i);
-            let timeout = if waits { timeouts.read() } else { RETRY_TIMEOUT };
+            let is_moved = group.key_answer(i) == Some(KeyAnswer::Moved);
+            let timeout = if is_moved {
+                timeouts.read().max(MIN_SPLIT_TIMEOUT)
+            } else if waits {
+                timeouts.read()
+            } else {
+                RETRY_TIMEOUT
+            };
             if group.never_executed(i) || group.has_passed_dry_run(i) {
                 retry_at_once(now, group, i, admission, links);
-            } else if waits || group.is_contended(i) {
+            } else if is_moved || waits || group.is_contended(i) {
                 let tag = group.tags[i];
                 let first_sent = group.first_sent.unwrap_or(now);
                 let has_key = group.contents.key_home(i).is_some();
-                if let Some(end) = self.add(now, tag, first_sent, timeout, has_key) {
+                if let Some(end) = self.add(now, tag, first_sent, timeout, has_key, is_moved) {
                     admission.park(Wait::Pause(end), next_attempt(now, group, i, links));
                     group.told[i] = Told::Final;
                     transfers += 1;

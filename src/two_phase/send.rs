@@ -89,7 +89,7 @@ impl Coordinator {
             TaskKind::Touch { session } => command::put_touch(out, session),
             TaskKind::Fence { group } => self.groups[&group].put_fence(out),
             TaskKind::Outcome { group } => self.groups[&group].put_outcome(out),
-            TaskKind::Close { session } => command::put_close(out, session, 0),
+            TaskKind::Close { session } => self.retirements.get(session).put_close(session, &self.links, out),
             TaskKind::Expire { session } => self.retirements.get(session).put_expire(session, out),
             TaskKind::Execute { group } => {
                 return self.groups[&group].put_execute(&self.topology, &self.links[index], out);
@@ -159,8 +159,9 @@ impl Coordinator {
             // A session cannot expire while one shard is unreachable, and closing it would only
             // fill the logs. Nobody looks for the leader of a shard that has answered already.
             TaskKind::Close { session } => {
-                return self.retirements.get(session).is_begun()
-                    || self.links.iter().all(|l| l.leader().is_some());
+                let retirement = self.retirements.get(session);
+                return retirement.is_begun()
+                    || retirement.shards().all(|shard| self.links[shard.index()].leader().is_some());
             }
             _ => return true,
         };

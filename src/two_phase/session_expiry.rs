@@ -30,12 +30,23 @@ pub(super) struct Retirement {
     /// which all others have.
     live: Vec<Session>,
     expired_around: Option<Span>,
+    /// The number of clusters that the issuer counts. The session reaches no others (G2).
+    clusters: u16,
     /// Shards that have closed the session and have nothing of it in doubt.
     clean: BTreeSet<ShardId>,
     expired: BTreeSet<ShardId>,
 }
 
 impl Retirement {
+    pub(super) fn put_close(&self, session: Session, links: &Links, out: &mut Vec<u8>) {
+        command::put_close(out, session, self.clusters - links.map().founders());
+    }
+
+    /// The shards in which the session has to end.
+    pub(super) fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
+        (1..=self.clusters).map(ShardId)
+    }
+
     pub(crate) fn put_expire(&self, session: Session, out: &mut Vec<u8>) {
         match self.expired_around {
             Some(span) => command::put_expire_span(out, session, span),
@@ -72,19 +83,27 @@ impl Retirements {
         self.0.values().map(|retirement| retirement.block_bytes() as u64).sum()
     }
 
-    /// Closes a session in every shard, unless its retirement has begun.
+    /// Closes a session in every counted shard, unless its retirement has begun.
     pub(super) fn begin(
         &mut self,
         now: Time,
         session: Session,
         (live, expired_around): (Vec<Session>, Option<Span>),
+        clusters: u16,
         links: &mut Links,
         out: &mut Output,
     ) {
         let Entry::Vacant(place) = self.0.entry(session) else { return };
-        place.insert(Retirement { live, expired_around, clean: BTreeSet::new(), expired: BTreeSet::new() });
+        let retirement = place.insert(Retirement {
+            live,
+            expired_around,
+            clusters,
+            clean: BTreeSet::new(),
+            expired: BTreeSet::new(),
+        });
         out.events.push(Event::Retiring { session });
-        links.shards().for_each(|shard| links.ask(now, shard, TaskKind::Close { session }));
+        links.extend_to(ShardId(clusters), now);
+        retirement.shards().for_each(|shard| links.ask(now, shard, TaskKind::Close { session }));
     }
 
     /// Takes the next step after a shard has answered a task of this kind.
@@ -110,15 +129,16 @@ impl Retirements {
             _ => (&mut retirement.expired, true),
         };
         done.insert(shard);
+        let counted = usize::from(retirement.clusters);
         let (done, issuer) = (done.len(), session.shard());
-        if expires && done == links.len() {
+        if expires && done == counted {
             self.0.remove(&session);
             out.events.push(Event::SessionExpired { session });
-        } else if expires && done == links.len() - 1 {
+        } else if expires && done == counted - 1 {
             // The issuer comes last, so it always knows every session that another shard knows.
             links.add_task(issuer, TaskKind::Expire { session });
-        } else if !expires && done == links.len() {
-            let first = links.shards().filter(|shard| *shard != issuer || done == 1);
+        } else if !expires && done == counted {
+            let first = retirement.shards().filter(|shard| *shard != issuer || done == 1);
             first.for_each(|shard| _ = links.add_task(shard, TaskKind::Expire { session }));
         }
     }

@@ -14,8 +14,8 @@ use crate::bank::numbered::keys::ShardTime;
 use crate::bank::numbered::reservations::{Deadline, Intent, Ttl};
 use crate::bank::numbered::transaction;
 use crate::bank::{Fingerprint, validate};
-use crate::config::Topology;
 use crate::config::rules::{EXTENDED, LEDGER, RECOVERABLE};
+use crate::config::{BucketMap, Topology};
 use crate::ledger::Request;
 use crate::two_phase::io::Outcome;
 use crate::two_phase::keyed::Key;
@@ -210,14 +210,26 @@ impl Txn {
 
     /// A transaction of named accounts.
     #[inline(always)]
-    pub(crate) fn ledger(topology: &Topology, request: Arc<Request>, user: SmolStr) -> Txn {
-        let (body, participants) = LedgerBody::new(topology, request, user);
+    pub(crate) fn ledger(map: &BucketMap, request: Arc<Request>, user: SmolStr) -> Txn {
+        let (body, participants) = LedgerBody::new(map, request, user);
         let identity = match participants[..] {
             _ if body.request.key.is_none() => Identity::Anonymous,
             [only] => Identity::LastingKey(only),
-            _ => Identity::LastingKey(named::owner_home(&topology.placement(), &body.request)),
+            _ => Identity::LastingKey(named::owner_home(map, &body.request)),
         };
         Txn { body: Body::Ledger(body), identity, participants }
+    }
+
+    /// Routes a transaction of named accounts again if its map is outdated (G6). Its size and its need
+    /// for a dry run depend on the participants, so it is built anew.
+    #[inline]
+    pub(super) fn reroute(&mut self, map: &BucketMap) {
+        let Some(body) = self.ledger_body().filter(|body| !body.is_routed_by(map)) else { return };
+        let uses_reserve = body.uses_reserve;
+        *self = Txn::ledger(map, body.request.clone(), body.user.clone());
+        if uses_reserve {
+            self.claim_reserve();
+        }
     }
 
     /// The body, if the transaction is one of named accounts.

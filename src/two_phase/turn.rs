@@ -1,6 +1,7 @@
 //! The end of a turn: time-outs, new groups, requests to the leaders, and probes.
 
 use crate::two_phase::coordinator::Coordinator;
+use crate::two_phase::cuts;
 use crate::two_phase::flow_control;
 use crate::two_phase::io::Output;
 use crate::two_phase::message::Request;
@@ -12,6 +13,7 @@ impl Coordinator {
     /// time.
     pub(super) fn turn_end(&mut self, now: Time, out: &mut Output) {
         let earlier_answers = out.answers.len();
+        self.follow_cuts(now, out);
         for index in 0..self.links.len() {
             self.expire_lost(now, index, out);
             if self.is_idle(&self.links[index]) {
@@ -42,6 +44,19 @@ impl Coordinator {
         if self.dormant {
             // T8: the last waiter may have been answered after the probes, and no turn follows.
             self.links.iter_mut().for_each(|link| link.was_idle = true);
+        }
+    }
+
+    /// Routes the unsent transactions anew after a cut, and looks for cuts that a parent cannot tell (G6).
+    fn follow_cuts(&mut self, now: Time, out: &mut Output) {
+        if self.links.take_new_cuts() {
+            self.session.leave_at_cut(&mut self.links);
+            self.withdraw_unsent(now);
+            self.admission.reroute_batches(self.links.map());
+        }
+        self.seeks_children = cuts::may_have_orphans(now, &self.links, &self.timeouts);
+        if self.seeks_children {
+            cuts::ask_added(now, &mut self.links, &self.timeouts, out);
         }
     }
 
@@ -81,7 +96,7 @@ impl Coordinator {
                 let campaign = self.links[index].servers.may_campaign(now, server, &self.timeouts);
                 let request = self.links.request_number();
                 out.send.push((server, Request::Probe { request, campaign }));
-            } else {
+            } else if self.links.has_address(server) {
                 out.connect.push(server);
             }
         }

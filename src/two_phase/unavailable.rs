@@ -11,6 +11,7 @@ use std::time::Duration;
 use crate::config::rules::RECOVERABLE;
 use crate::two_phase::admission_queue::Wait;
 use crate::two_phase::coordinator::Coordinator;
+use crate::two_phase::cuts;
 use crate::two_phase::group::{Told, Verdict};
 use crate::two_phase::io::{Event, Op, Outcome, Output};
 use crate::two_phase::link::{Question, SentRequest, TaskId, TaskKind};
@@ -26,7 +27,7 @@ impl Coordinator {
     /// Why a shard cannot execute this operation at present, if the coordinator knows a reason.
     pub(crate) fn trouble(&self, now: Time, op: &Op) -> Option<Reason> {
         if let Op::Ledger { request, .. } = op {
-            return self.links.obstacle(now, &named::participants(&self.topology.placement(), request));
+            return self.links.obstacle(now, &named::participants(self.links.map(), request));
         }
         let accounts = op.transfers().iter().flat_map(|t| [t.from, t.to]);
         let shards: Vec<ShardId> =
@@ -132,6 +133,7 @@ impl Coordinator {
         }
         // The shard may have reached the level at which keys can be read.
         level_gate::ask_for_level(now, shard, RECOVERABLE, &mut self.links, &self.timeouts, out);
+        cuts::ask_full(now, shard, &mut self.links, out);
         self.requeue(now, index, sent, true, out);
         clients.into_iter().for_each(|(_, kind)| {
             self.client_sessions.on_unavailable(now, shard, kind, &mut self.admission, &mut self.links, out)
@@ -229,6 +231,7 @@ impl Coordinator {
 
     /// Answers a transaction of which no copy from this coordinator can take effect (T8).
     pub(super) fn refuse(&mut self, now: Time, tag: u64, mut txn: Txn, why: Reason, out: &mut Output) {
+        txn.reroute(self.links.map());
         match why {
             Reason::StorageFull if txn.claim_reserve() => self.admission.push_ready(tag, txn),
             Reason::StorageFull if reads::can_read_key(&txn, &self.links) => {

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::{Batch, GatewayInfo, RelayLoop, Reply, ReplyTo, shuffled_servers};
 use crate::client::config_reload::ReloadedConfig;
-use crate::config::Timeouts;
+use crate::config::{BucketMap, Timeouts};
 use crate::net::connections::Context;
 use crate::net::connections::client_loop::{ClientThread, Poller};
 use crate::two_phase::Op;
@@ -108,6 +108,11 @@ impl Relay {
     /// Whether this lane has a gateway that should get payments.
     pub(in crate::client) fn is_suitable(&self) -> bool {
         self.told.lock().suitable_until.is_some_and(|until| Instant::now() < until) && !self.has_ended()
+    }
+
+    /// Adds the cuts that this lane has heard of to a map.
+    pub(in crate::client) fn add_cuts_to(&self, map: &mut BucketMap) {
+        map.learn(&self.told.lock().cuts);
     }
 
     /// Submits operations. Each gets one reply, under the number that comes with it.

@@ -32,7 +32,7 @@ use rand::seq::SliceRandom;
 use crate::bank::numbered::reservations::Intent;
 use crate::client::config_reload::ReloadedConfig;
 use crate::codec::{OLDEST_VERSION, Opener, VERSION, kind};
-use crate::config::Timeouts;
+use crate::config::{Cut, Timeouts};
 use crate::ledger::Query;
 use crate::net::call::named::{self, Stamped};
 use crate::net::call::{Call, CallAnswer, CallResult};
@@ -96,6 +96,8 @@ struct GatewayInfo {
     /// Until when a [lane](super::lanes) may get payments. Its gateway has lately said that it
     /// takes them, and leads no other server.
     suitable_until: Option<Instant>,
+    /// The cuts that a lane's gateway has told, as far as the program has addresses for the children.
+    cuts: Vec<Cut>,
 }
 
 impl GatewayInfo {
@@ -104,6 +106,7 @@ impl GatewayInfo {
             timeouts: context.timeouts,
             is_outdated: false,
             suitable_until: None,
+            cuts: Vec::new(),
         }))
     }
 }
@@ -325,7 +328,9 @@ impl RelayLoop {
             };
             let mut told = self.told.lock();
             (told.timeouts, told.is_outdated) = (timeouts, false);
-        } else if let CallResult::Leads(leads) = result {
+        } else if let CallResult::Leads(leads, ref cuts) = result {
+            let roster = self.conns.context.roster();
+            self.told.lock().cuts = cuts.iter().copied().filter(|cut| roster.has_shard(cut.child)).collect();
             self.gateway.leads = leads && self.servers.len() > 1;
             self.told.lock().suitable_until =
                 (!self.gateway.leads).then(|| Instant::now() + 3 * ROLE_INTERVAL);
@@ -341,7 +346,7 @@ impl RelayLoop {
                 self.reply(pending, outcome, trouble, None);
             }
             CallResult::Denied(why) => self.reply(pending, Outcome::Unknown, None, Some(why)),
-            CallResult::Version(..) | CallResult::Leads(_) => {
+            CallResult::Version(..) | CallResult::Leads(..) => {
                 self.reply(pending, Outcome::Unknown, None, None)
             }
             CallResult::Busy => {

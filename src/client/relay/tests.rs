@@ -9,7 +9,7 @@ use crate::bank::numbered::reservations::Intent;
 use crate::codec;
 use crate::config::{Timeouts, Topology};
 use crate::net::{Address, FrameReader, encode};
-use crate::types::{AccountId, Transfer};
+use crate::types::{AccountId, ShardId, Transfer};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 const PAYMENT: Transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 3 };
@@ -85,7 +85,7 @@ impl Program {
         self.submit(&[READ]);
         let mut gateway = self.gateway(server);
         let role = gateway.expect(Op::Settle);
-        gateway.answer(role, CallResult::Leads(leads));
+        gateway.answer(role, CallResult::Leads(leads, Vec::new()));
         gateway.serve(READ, Outcome::Balance(1));
         assert_eq!(self.outcomes(), [Outcome::Balance(1)]);
         gateway
@@ -250,7 +250,10 @@ fn a_lane_leaves_a_leader_and_returns_the_payments_that_it_has_no_gateway_for() 
 fn a_lane_is_suitable_only_for_a_while_after_a_follower_has_answered() {
     let mut relay = unconnected();
     let before = Instant::now();
-    relay.on_answer(Time::default(), CallAnswer { tag: Call::ROLE.tag, result: CallResult::Leads(false) });
+    relay.on_answer(
+        Time::default(),
+        CallAnswer { tag: Call::ROLE.tag, result: CallResult::Leads(false, Vec::new()) },
+    );
     let until = relay.told.lock().suitable_until.expect("a follower");
     assert!((before + ROLE_INTERVAL..=Instant::now() + 3 * ROLE_INTERVAL).contains(&until));
     relay.change_gateway(Time::default());
@@ -328,4 +331,21 @@ fn a_gateway_of_release_0_2_0_gets_no_call_that_it_cannot_decode() {
     let ping = new.expect(Op::Settle);
     new.answer(ping, CallResult::Version(codec::VERSION, Timeouts::default()));
     new.expect(read);
+}
+
+#[test]
+fn a_lane_keeps_the_cuts_whose_children_its_program_can_reach() {
+    let mut relay = unconnected();
+    let last = relay.conns.context.roster().clusters();
+    let cuts = [last, last + 1].map(|child| Cut {
+        nanos: child.into(),
+        parent: ShardId(1),
+        child: ShardId(child),
+        buckets: Default::default(),
+    });
+    relay.on_answer(
+        Time::default(),
+        CallAnswer { tag: Call::ROLE.tag, result: CallResult::Leads(false, cuts.to_vec()) },
+    );
+    assert_eq!(relay.told.lock().cuts, cuts[..1]);
 }

@@ -4,7 +4,7 @@ pub(crate) mod named;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::Timeouts;
+use crate::config::{Cut, Timeouts};
 use crate::two_phase::{Op, Outcome};
 use crate::types::Reason;
 
@@ -43,6 +43,6 @@ pub(crate) enum CallResult {
     Busy,
     /// The newest wire version of the gateway, and its time-outs.
     Version(u32, Timeouts),
-    /// The answer to [`Call::ROLE`].
-    Leads(bool),
+    /// The answer to [`Call::ROLE`], with the cuts that the gateway knows.
+    Leads(bool, Vec<Cut>),
 }

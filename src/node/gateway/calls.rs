@@ -104,7 +104,7 @@ impl Gateway {
                 }
                 Ok(()) if tag == Call::PING.tag => CallResult::Version(VERSION, self.settings.timeouts),
                 Ok(()) if tag == Call::ROLE.tag && !self.is_dismissed && !conns.is_unconfirmed(token) => {
-                    CallResult::Leads(self.leads)
+                    CallResult::Leads(self.leads, self.io.coordinator.map().cuts().to_vec())
                 }
                 // Programs send these two only to learn that this server serves them. A search for
                 // all leaders would hold up the transfers of others.

@@ -66,7 +66,7 @@ fn server(shard: &Shard, load: &Load) -> Fields {
         ("shardpaxosbank_version", env!("CARGO_PKG_VERSION").into()),
         ("server", shard.id().to_string()),
         ("cluster", format!("C{}", shard.shard().0)),
-        ("clusters", topology.clusters.to_string()),
+        ("clusters", ledger.counted_clusters().to_string()),
         ("servers_per_cluster", topology.servers_per_cluster.to_string()),
         ("accounts", shard.bank().total_accounts().to_string()),
         ("shard_named_accounts", ledger.opened_accounts().to_string()),

@@ -187,6 +187,8 @@ impl Gateway {
     /// loop.
     pub(crate) fn new(conns: Conns, waker: Arc<Waker>, settings: Settings, now: Time) -> Gateway {
         let topology = conns.context.topology;
+        let coordinator =
+            Coordinator::hosted(topology, settings.timeouts, now).with_roster(conns.context.roster(), now);
         Gateway {
             security: conns.context.security().cloned(),
             passwords: Passwords::new(waker),
@@ -196,7 +198,7 @@ impl Gateway {
             sequences: Sequences::default(),
             stamps: Stamps::default(),
             progress: Progress::default(),
-            io: CoordinatorIo { conns, coordinator: Coordinator::hosted(topology, settings.timeouts, now) },
+            io: CoordinatorIo { conns, coordinator },
             settings,
             clients: DenseMap::default(),
             pending: Tagged::new(),
@@ -469,7 +471,8 @@ impl Gateway {
     #[inline(always)]
     fn begin(&mut self, now: Time, from: Requester, op: Op, form: Form) {
         self.statements += usize::from(matches!(op, Op::Statement(..)));
-        let (timing, names_bytes) = (Timing::of(&self.topology, &op), names_bytes(&op));
+        let (timing, names_bytes) =
+            (Timing::of(&self.topology, self.io.coordinator.map(), &op), names_bytes(&op));
         self.names_bytes += names_bytes;
         self.questions.count_of(&op).into_iter().for_each(|count| *count += 1);
         let (tag, coordinator) = (self.pending.next_tag(), &mut self.io.coordinator);
@@ -510,6 +513,7 @@ impl Gateway {
     /// clients. Returns the connections to close once these replies are sent.
     pub(crate) fn turn(&mut self, now: Time, conns: &mut Conns, shard: &Shard) -> Vec<usize> {
         self.leads = shard.replica().is_leader();
+        self.io.coordinator.learn(shard.bank().ledger().map().cuts());
         self.finish_logins(now, conns, shard);
         self.ask_questions(now, conns);
         let mut received: Vec<Item> = Vec::new();

@@ -1,10 +1,10 @@
 //! Decides in which statistics the duration of a request counts.
 
 use crate::bank::validate;
-use crate::config::{Scope, Topology};
+use crate::config::{BucketMap, Scope, Topology};
 use crate::metrics::{Durations, Served};
 use crate::node::gateway::reads;
-use crate::two_phase::Op;
+use crate::two_phase::{Op, spans_shards};
 
 #[derive(Clone, Copy)]
 pub(super) enum Timing {
@@ -15,7 +15,7 @@ pub(super) enum Timing {
 
 impl Timing {
     /// `None` if there are no statistics for such an operation.
-    pub(super) fn of(topology: &Topology, op: &Op) -> Option<Timing> {
+    pub(super) fn of(topology: &Topology, map: &BucketMap, op: &Op) -> Option<Timing> {
         let is_within = match op {
             Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => {
                 Scope::of(transfer, topology)? == Scope::IntraShard
@@ -30,14 +30,7 @@ impl Timing {
                 is_within
             }
             Op::Ledger { request, .. } if !request.kind().pays() => return None,
-            Op::Ledger { .. } if topology.clusters == 1 => true,
-            Op::Ledger { request, .. } => {
-                let placement = topology.placement();
-                let accounts = request.transfers().iter().flat_map(|transfer| [&transfer.from, &transfer.to]);
-                let mut homes = accounts.filter_map(|account| account.home(&placement));
-                let first = homes.next()?;
-                homes.all(|home| home == first)
-            }
+            Op::Ledger { request, .. } => !spans_shards(map, request),
             // The time of a wait says nothing about the bank.
             Op::Query(_) if reads::waits(op) => return None,
             Op::Read(_) | Op::ReadFull(_) | Op::Statement(..) | Op::Account(_) | Op::Query(_) => {

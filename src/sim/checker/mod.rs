@@ -621,6 +621,7 @@ impl Checker {
         if matches!(
             response,
             Response::Leading { .. }
+                | Response::LeadingWithCuts { .. }
                 | Response::Status { .. }
                 | Response::Found { .. }
                 | Response::FullBalance { .. }

@@ -5,6 +5,7 @@ use std::ops::Index;
 
 use super::predecessors::{LastUses, Numbers};
 use super::{Agenda, Place};
+use crate::config::BucketMap;
 use crate::config::rules::LEDGER;
 use crate::two_phase::io::{Op, Outcome, PipelineId, PipelineMode};
 use crate::two_phase::links::Links;
@@ -120,7 +121,7 @@ impl Pipeline {
             Held::Op(Op::Account(_)) => LEDGER,
             _ => return None,
         };
-        links.iter().any(|link| !link.level.reaches(level)).then_some(Outcome::Unsupported)
+        links.founders().iter().any(|link| !link.level.reaches(level)).then_some(Outcome::Unsupported)
     }
 
     pub(super) fn waiting(&self) -> usize {
@@ -207,6 +208,16 @@ impl Pipeline {
     /// Takes out an operation with its tag, if it waits for nothing.
     pub(super) fn start(&mut self, number: u64) -> Option<(u64, Held)> {
         self.is_free(number).then(|| self.take(number, State::Started))
+    }
+
+    /// Routes the transaction at this place by the present map, if it waits (G6).
+    pub(super) fn reroute(&mut self, number: u64, map: &BucketMap) {
+        if !map.cuts().is_empty()
+            && self.state(number) == State::Waiting
+            && let Some(Held::Txn(txn)) = &mut self.entry(number).held
+        {
+            txn.reroute(map);
+        }
     }
 
     /// The transaction at this place, if it waits and the pipeline may send one ahead.

@@ -116,6 +116,7 @@ impl Planner<'_> {
         is_local_only: bool,
         out: &mut Output,
     ) -> Option<()> {
+        pipeline.reroute(place.number, self.sender.links.map());
         let txn = pipeline.candidate(place.number)?;
         let awaited = pipeline[place.number].awaited;
         let is_plain = txn.as_plain().is_some();

@@ -15,7 +15,9 @@ mod queries;
 mod recovery;
 mod servers;
 mod sessions;
+mod shards;
 mod space;
+mod splits;
 mod statements;
 
 use std::time::Duration;

@@ -1,135 +1,23 @@
-//! Pipelines against the states of three shards. In each round, a shard answers what it has got.
-
-use std::collections::BTreeMap;
+//! Pipelines against the states of three shards.
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
+use super::shards::{SHIPPED, Shards};
 use super::*;
-use crate::bank::Effects;
 use crate::bank::numbered::reservations::Intent;
-use crate::config::rules::{HIGHEST_LEVEL, LEDGER};
+use crate::config::rules::LEDGER;
 use crate::config::{Locks, Rules};
 use crate::ledger::{self, Account, Amount, Limit, Stamp};
 
 const THREE: Topology = Topology { clusters: 3, servers_per_cluster: 1, accounts: 9, initial_balance: 1000 };
-const SHIPPED: Rules = Rules { level: HIGHEST_LEVEL, locks: Locks::Shared };
-
-struct Shards {
-    coordinator: Coordinator,
-    banks: Vec<Bank>,
-    now: Time,
-    out: Output,
-    under_way: Vec<(NodeId, Request)>,
-    answers: BTreeMap<u64, Outcome>,
-    tags: u64,
-    rounds: usize,
-    put_off: usize,
-    /// Delays some requests by a round, so that others overtake them.
-    disorder: Option<SmallRng>,
-    silent: Option<NodeId>,
-}
-
-fn apply(bank: &mut Bank, blocks: &[u8]) -> Vec<BlockResult> {
-    let mut effects = Effects::default();
-    command::check(blocks).expect("valid blocks");
-    bank.apply(bank.applied().next(), &Value::from_slice(blocks), &mut effects);
-    effects.results
-}
 
 impl Shards {
     /// The coordinator has a session, and each shard has an open named account without a limit.
     fn new(rules: Rules) -> Shards {
-        let mut level = Vec::new();
-        command::put_level(&mut level, rules, "");
-        let mut banks: Vec<Bank> = THREE.roster().shards().map(|shard| Bank::new(THREE, shard)).collect();
-        banks.iter_mut().for_each(|bank| _ = apply(bank, &level));
-        let coordinator = Coordinator::new(THREE, Timeouts::default(), START);
-        let mut shards = Shards {
-            coordinator,
-            banks,
-            now: START,
-            out: Output::default(),
-            under_way: Vec::new(),
-            answers: BTreeMap::new(),
-            tags: 0,
-            rounds: 0,
-            put_off: 0,
-            disorder: None,
-            silent: None,
-        };
-        THREE.roster().servers().for_each(|server| shards.step(Input::Connected(server)));
+        let mut shards = Shards::found(THREE, 3, rules);
         shards.run((1..=3).map(|shard| Op::ledger(ledger::Request::open(&named(shard), Limit::NONE))));
         shards
-    }
-
-    fn step(&mut self, input: Input) {
-        self.coordinator.step(self.now, input, &mut self.out);
-    }
-
-    fn enqueue(&mut self, mode: PipelineMode, op: Op) -> u64 {
-        self.tags += 1;
-        self.step(Input::Enqueue { pipeline: PipelineId { number: 0, mode }, tag: self.tags, op });
-        self.tags
-    }
-
-    fn round(&mut self) {
-        self.rounds += 1;
-        assert!(self.rounds < 2000, "O1: a pipeline hangs");
-        self.now = self.now + Duration::from_millis(1);
-        self.step(Input::TurnEnd);
-        self.under_way.append(&mut self.out.send);
-        for (from, request) in std::mem::take(&mut self.under_way) {
-            let is_delayed =
-                self.silent == Some(from) || self.disorder.as_mut().is_some_and(|rng| rng.random_bool(0.3));
-            match (!is_delayed).then(|| self.respond(from, &request)).flatten() {
-                Some(response) => self.step(Input::Response { from, response }),
-                None => self.under_way.push((from, request)),
-            }
-        }
-        for event in self.out.events.drain(..) {
-            self.put_off += if let Event::PutOff { transfers } = event { transfers } else { 0 };
-        }
-        self.answers.extend(self.out.answers.drain(..).map(|answer| (answer.tag, answer.outcome)));
-    }
-
-    /// `None` for a read that waits for a lock. The clock of D2 is far ahead of the others.
-    fn respond(&mut self, server: NodeId, asked: &Request) -> Option<Response> {
-        let bank = &mut self.banks[server.index()];
-        let request = asked.number();
-        Some(match asked {
-            Request::Probe { .. } => Response::Leading {
-                request,
-                ballot: Ballot::new(1, server),
-                decided: bank.applied(),
-                level: bank.rules().level,
-            },
-            Request::Clock { .. } => Response::Clock { request, now: 1, is_full: false },
-            Request::Read { account, .. } if bank.is_locked(*account) => return None,
-            Request::Read { account, .. } => {
-                Response::Balance { request, balance: Ok(bank.balance(*account)?) }
-            }
-            Request::Submit { blocks, .. } => {
-                let mut blocks = blocks.0.to_vec();
-                command::set_wall_time(&mut blocks, self.now.0 * if server == S2 { 2000 } else { 1000 });
-                Response::Done { request, results: apply(bank, &blocks) }
-            }
-            other => panic!("{other:?}"),
-        })
-    }
-
-    fn run_as(&mut self, mode: PipelineMode, ops: impl IntoIterator<Item = Op>) -> Vec<Outcome> {
-        let tags: Vec<u64> = ops.into_iter().map(|op| self.enqueue(mode, op)).collect();
-        self.rounds = 0;
-        while !tags.iter().all(|tag| self.answers.contains_key(tag)) {
-            self.round();
-        }
-        assert!(self.coordinator.pipelines.0.is_empty());
-        tags.iter().map(|tag| self.answers[tag].clone()).collect()
-    }
-
-    fn run(&mut self, ops: impl IntoIterator<Item = Op>) -> Vec<Outcome> {
-        self.run_as(PipelineMode::Overlapping, ops)
     }
 }
 

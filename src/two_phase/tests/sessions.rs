@@ -12,6 +12,7 @@ fn retire(number: u64, live: &[u64]) -> Input {
         session: session(1, number),
         live: live.iter().map(|number| session(1, *number)).collect(),
         expired: None,
+        clusters: 2,
     }
 }
 
@@ -54,7 +55,7 @@ fn a_session_expires_when_every_shard_has_closed_it_and_has_nothing_in_doubt() {
 fn an_expiry_names_a_span_where_all_shards_know_spans() {
     let mut world = World::recoverer();
     let expired = Some(Span { first: 3, last: 9 });
-    let out = world.turn([Input::Retire { session: session(1, 7), live: Vec::new(), expired }]);
+    let out = world.turn([Input::Retire { session: session(1, 7), live: Vec::new(), expired, clusters: 2 }]);
     let out = world.turn([S1, S2].map(|server| done(&out.send, server, vec![one(Status::Done)])));
     let (_, blocks) = frame(&out.send, S2);
     let told = command::blocks(&blocks.0).next();

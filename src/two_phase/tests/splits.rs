@@ -1,0 +1,401 @@
+//! Transactions while D1 splits (G2, G6). The account `x` stays, `y` moves to the child, and `z`
+//! belongs to D2 in a bank with two founders.
+
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+
+use super::shards::{SHIPPED, Shards};
+use super::*;
+use crate::bank::command::{Parent, SplitStep};
+use crate::config::Placement;
+use crate::ledger::{self, Account, Amount, Limit, bucket_of};
+
+const S3: NodeId = NodeId(3);
+
+/// The accounts `x`, `y` and `z`.
+fn accounts(founders: u16) -> [Account; 3] {
+    let eighths = if founders == 1 { [0, 4, 7] } else { [0, 2, 7] };
+    eighths.map(|eighth| {
+        let is_there = |account: &Account| bucket_of(account.as_bytes()) / (Placement::BUCKETS / 8) == eighth;
+        (0..).map(|n| format!("{n}/EUR").parse().expect("a name")).find(is_there).expect("some name")
+    })
+}
+
+/// A bank with a child that follows D1, and one more cluster that stays idle. Each account has 100.
+fn bank(founders: u16) -> (Shards, [Account; 3]) {
+    let mut shards = Shards::found(Topology { clusters: founders, ..TOPOLOGY }, founders + 2, SHIPPED);
+    let accounts = accounts(founders);
+    for account in &accounts {
+        shards.run([open(account), pay("first", &account.world(), account, 100)]);
+    }
+    let parent = Parent { shard: ShardId(1), first_bucket: 0, token: 7, position: 0, checksum: 0 };
+    shards.split(shards.child(), SplitStep::Follow(parent));
+    (shards, accounts)
+}
+
+fn open(account: &Account) -> Op {
+    Op::ledger(ledger::Request::open(account, Limit::ZERO))
+}
+
+fn pay(key: &str, from: &Account, to: &Account, amount: u64) -> Op {
+    Op::ledger(ledger::Request::transfer(key, from, to, Amount(amount)))
+}
+
+fn has_committed(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Stamped(_))
+}
+
+#[track_caller]
+fn assert_committed(outcomes: &[Outcome]) {
+    assert!(outcomes.iter().all(has_committed), "G6: {outcomes:?}");
+}
+
+impl Shards {
+    fn child(&self) -> NodeId {
+        NodeId(self.coordinator.topology.clusters + 1)
+    }
+
+    fn split(&mut self, server: NodeId, step: SplitStep) -> bool {
+        self.apply(server, |blocks| command::put_split(blocks, step))[0].has(Status::Done)
+    }
+
+    fn count_child(&mut self) {
+        let clusters = self.child().0;
+        (1..=clusters).for_each(|server| assert!(self.split(NodeId(server), SplitStep::Count(clusters))));
+    }
+
+    /// Returns `false` if the parent has locks, and pauses instead.
+    fn try_cut(&mut self) -> bool {
+        self.count_child();
+        self.split(S1, SplitStep::Cut { child: ShardId(self.child().0), token: 7 })
+    }
+
+    fn copy(&mut self) {
+        let journal = self.journals[0].clone();
+        self.apply(self.child(), |blocks| command::put_copy(blocks, 0, &journal));
+        assert!(self.banks[self.child().index()].ledger().has_buckets());
+    }
+
+    fn cut_and_copy(&mut self) {
+        while !self.try_cut() {
+            self.round();
+        }
+        self.copy();
+    }
+
+    /// Tells the coordinator of the cut, as a gateway in the parent does.
+    fn tell_cut(&mut self) {
+        self.coordinator.learn(self.banks[0].ledger().map().cuts());
+    }
+
+    fn wait(&mut self, rounds: usize) {
+        self.rounds = 0;
+        (0..rounds).for_each(|_| self.round());
+    }
+
+    fn start(&mut self, op: Op) -> u64 {
+        self.enqueue(PipelineMode::Overlapping, op)
+    }
+
+    fn stop(&mut self, server: NodeId) {
+        self.silent = Some(server);
+        self.step(Input::Disconnected(server));
+    }
+
+    /// Replaces the coordinator by one whose file lists so many clusters.
+    fn restart(&mut self, new: fn(Topology, Timeouts, Time) -> Coordinator, clusters: u16) {
+        let topology = self.coordinator.topology;
+        let roster = topology.roster().with_clusters(clusters);
+        self.coordinator = new(topology, Timeouts::default(), self.now).with_roster(roster, self.now);
+        self.under_way.clear();
+        self.out = Output::default();
+        roster.servers().for_each(|server| self.step(Input::Connected(server)));
+    }
+
+    /// The balance at the owner, once the outcomes have arrived.
+    fn balance(&mut self, account: &Account) -> i128 {
+        self.wait(30);
+        let home = account.home_in(self.banks[0].ledger().map()).expect("not `world`");
+        self.banks[home.index()].ledger().account(account).expect("an account").balance
+    }
+
+    fn retire(&mut self, session: Session) {
+        let clusters = self.banks[0].ledger().counted_clusters();
+        self.step(Input::Retire { session, live: Vec::new(), expired: None, clusters });
+        self.wait(10);
+    }
+}
+
+#[test]
+fn a_transfer_that_was_routed_inside_the_parent_reaches_the_child() {
+    for is_told in [false, true] {
+        let (mut shards, [x, y, _]) = bank(1);
+        let tag = shards.start(pay("k", &x, &y, 10));
+        shards.cut_and_copy();
+        if is_told {
+            shards.tell_cut();
+        }
+        assert_committed(&shards.await_all(&[tag]));
+        assert!(shards.rounds < 10, "{}", shards.rounds);
+        assert_eq!([shards.balance(&x), shards.balance(&y)], [90, 110]);
+    }
+}
+
+#[test]
+fn a_second_copy_states_the_range_of_the_first() {
+    let (mut shards, [x, y, _]) = bank(1);
+    shards.silent = Some(S1);
+    let tag = shards.start(pay("k", &x, &y, 10));
+    shards.round();
+    shards.under_way.clear();
+    shards.stop(S1);
+    shards.cut_and_copy();
+    shards.tell_cut();
+    shards.silent = None;
+    shards.step(Input::Connected(S1));
+    assert_committed(&shards.await_all(&[tag]));
+    assert_eq!([shards.balance(&x), shards.balance(&y)], [90, 110]);
+}
+
+#[test]
+fn requests_with_and_without_keys_wait_for_a_child_that_still_copies() {
+    let (mut shards, [x, y, z]) = bank(1);
+    assert!(shards.try_cut());
+    let tags = [pay("k", &x, &y, 10), open(&z)].map(|op| shards.start(op));
+    shards.wait(1000);
+    shards.copy();
+    assert_committed(&shards.await_all(&tags));
+    assert!(shards.rounds < 40, "{}", shards.rounds);
+}
+
+#[test]
+fn a_child_that_never_gets_its_cut_is_like_a_shard_without_a_majority() {
+    let (mut shards, [x, y, z]) = bank(1);
+    assert!(shards.try_cut());
+    let tags = [pay("k", &x, &y, 10), open(&z)].map(|op| shards.start(op));
+    shards.wait(10);
+    shards.now = shards.now + Timeouts::default().read();
+    assert_eq!(shards.await_all(&tags), [Outcome::Unknown, Outcome::Aborted(Reason::NoQuorum)]);
+}
+
+#[test]
+fn a_large_transfer_gets_a_dry_run_once_it_crosses_shards() {
+    let (mut shards, [x, y, _]) = bank(1);
+    shards.run([pay("much", &x.world(), &x, 1 << 50)]);
+    shards.cut_and_copy();
+    assert_committed(&shards.run([pay("k", &x, &y, 1 << 50)]));
+    let id = TxnId { session: shards.coordinator.session().expect("a session"), seq: 1 };
+    assert_eq!(shards.banks[1].sessions().status(id), Some(Status::Aborted(Reason::LockContention)), "L7");
+}
+
+/// The pause passes without a cut, and the transfer then needs money that is still locked.
+#[test]
+fn the_pause_of_a_parent_leaves_a_transfer_its_time_for_locks() {
+    let (mut shards, [x, _, z]) = bank(2);
+    shards.silent = Some(S2);
+    shards.step(Input::Submit { tag: 100, op: pay("in", &z, &x, 50) });
+    shards.round();
+    let delayed = std::mem::take(&mut shards.under_way);
+    shards.silent = None;
+    assert!(!shards.try_cut());
+    let tag = shards.start(pay("out", &x, &z, 150));
+    shards.wait(740);
+    shards.under_way.extend(delayed);
+    assert_committed(&shards.await_all(&[100, tag]));
+}
+
+#[test]
+fn a_repetition_is_answered_by_the_owner_of_its_key() {
+    let (mut shards, [x, y, z]) = bank(2);
+    let ops = [pay("k", &y, &x, 100), pay("k", &z, &y, 100)];
+    let first = shards.run(ops.clone());
+    shards.wait(5);
+    assert!(shards.try_cut());
+    // D1 says *moved*, but D2 knows the key.
+    assert_eq!(shards.run([ops[1].clone()]), first[1..]);
+    assert_eq!(shards.rounds, 1);
+    shards.copy();
+    assert_eq!(shards.run(ops), first);
+}
+
+#[test]
+fn the_refusal_of_a_payee_does_not_answer_a_repetition_whose_payer_has_moved() {
+    let (mut shards, [_, y, z]) = bank(2);
+    let first = shards.run([pay("k", &y, &z, 10)]);
+    assert_committed(&shards.run([pay("all", &z, &z.world(), 110)]));
+    assert_committed(&shards.run([Op::ledger(ledger::Request::close(&z).key("end"))]));
+    shards.cut_and_copy();
+    assert_eq!(shards.run([pay("k", &y, &z, 10)]), first);
+}
+
+/// Only the first transfer needs locks, so the pause does not stop the second one.
+#[test]
+fn a_local_transfer_stays_behind_one_that_waits_for_the_pause() {
+    let (mut shards, [x, y, z]) = bank(2);
+    shards.run([pay("locks", &y, &z, 1)]);
+    assert!(!shards.try_cut());
+    let outcomes = shards.run([pay("across", &x, &z, 100), pay("local", &x, &y, 100)]);
+    assert!(matches!(outcomes[..], [Outcome::Stamped(_), Outcome::Declined(_)]), "O2: {outcomes:?}");
+}
+
+#[test]
+fn a_split_at_any_moment_leaves_the_results_of_a_pipeline_as_they_are() {
+    for seed in 0..60 {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let founders = rng.random_range(1..=2);
+        let (mut one_by_one, accounts) = bank(founders);
+        let any = |key: u32| {
+            let from = rng.random_range(0..3);
+            let to = (from + rng.random_range(1..3)) % 3;
+            pay(&key.to_string(), &accounts[from], &accounts[to], rng.random_range(1..90))
+        };
+        let ops: Vec<Op> = (0..40).map(any).collect();
+        let expected: Vec<Outcome> = ops.iter().flat_map(|op| one_by_one.run([op.clone()])).collect();
+
+        let mut shards = Shards { disorder: rng.random_bool(0.5).then(|| rng.clone()), ..bank(founders).0 };
+        let mut tags: Vec<u64> = ops[..20].iter().map(|op| shards.start(op.clone())).collect();
+        shards.wait(rng.random_range(0..4));
+        while !shards.try_cut() {
+            shards.round();
+        }
+        if rng.random() {
+            shards.tell_cut();
+        }
+        tags.extend(ops[20..].iter().map(|op| shards.start(op.clone())));
+        shards.wait(rng.random_range(0..20));
+        shards.copy();
+        for (outcome, expected) in shards.await_all(&tags).iter().zip(&expected) {
+            assert!(
+                outcome == expected || has_committed(outcome) && has_committed(expected),
+                "O1: seed {seed}: {outcome:?}"
+            );
+        }
+        accounts.iter().for_each(|account| assert_eq!(shards.balance(account), one_by_one.balance(account)));
+    }
+}
+
+#[test]
+fn a_long_pipeline_is_still_sent_ahead_after_a_cut() {
+    let (mut shards, [x, y, _]) = bank(1);
+    shards.cut_and_copy();
+    assert_committed(&shards.run((0..100).map(|key| pay(&key.to_string(), &x, &y, 1))));
+    assert!(shards.rounds < 10, "{}", shards.rounds);
+}
+
+#[test]
+fn an_idle_cluster_is_neither_asked_nor_dialled() {
+    for new in [Coordinator::new, Coordinator::hosted] {
+        let (mut shards, [x, y, _]) = bank(1);
+        shards.restart(new, 3);
+        shards.stop(S3);
+        shards.silent = Some(S2);
+        let outcomes = shards.run([pay("k", &x, &y, 1), Op::Open]);
+        assert!(matches!(outcomes[..], [Outcome::Stamped(_), Outcome::Opened(_)]));
+        assert!(shards.rounds < 10 && shards.under_way.is_empty() && shards.out.connect.is_empty());
+    }
+}
+
+#[test]
+fn a_child_is_found_while_its_parent_is_down() {
+    for is_fresh in [false, true] {
+        let (mut shards, [_, y, z]) = bank(2);
+        // The child has answered a probe before its cut.
+        shards.run([Op::Confirm { anew: true }]);
+        shards.cut_and_copy();
+        if is_fresh {
+            shards.restart(Coordinator::hosted, 4);
+        }
+        shards.stop(S1);
+        assert_committed(&shards.run([pay("k", &y, &z, 10)]));
+        assert!(shards.rounds < 100, "{}", shards.rounds);
+    }
+}
+
+#[test]
+fn a_child_that_was_stopped_before_its_cut_is_searched_for_again() {
+    let (mut shards, [x, y, _]) = bank(1);
+    shards.stop(S2);
+    shards.run([Op::Confirm { anew: true }]);
+    shards.silent = None;
+    shards.step(Input::Connected(S2));
+    shards.cut_and_copy();
+    shards.tell_cut();
+    assert_committed(&shards.run([pay("k", &x, &y, 10)]));
+}
+
+#[test]
+fn a_parent_without_disk_space_tells_its_cuts() {
+    let (mut shards, [_, y, _]) = bank(1);
+    shards.cut_and_copy();
+    shards.start(open(&y));
+    shards.step(Input::TurnEnd);
+    let request = shards.out.send.pop().expect("a request").1.number();
+    shards.step(Input::Response {
+        from: S1,
+        response: Response::Refused { request, why: Refusal::StorageFull },
+    });
+    shards.round();
+    assert_committed(&shards.run([open(&y)]));
+}
+
+#[test]
+fn only_founders_issue_sessions() {
+    let (mut shards, [_, y, _]) = bank(1);
+    shards.cut_and_copy();
+    shards.restart(Coordinator::hosted, 3);
+    shards.stop(S1);
+    assert_eq!(shards.run([open(&y)]), [Outcome::Aborted(Reason::NoQuorum)]);
+    assert_eq!(shards.run([Op::Open]), [Outcome::Aborted(Reason::NoSession)]);
+}
+
+#[test]
+fn an_owner_without_addresses_counts_as_down() {
+    let (mut shards, [x, y, _]) = bank(1);
+    shards.cut_and_copy();
+    shards.restart(Coordinator::hosted, 1);
+    let outcomes = shards.run([open(&x), open(&y)]);
+    assert!(
+        matches!(outcomes[..], [Outcome::Stamped(_), Outcome::Aborted(Reason::NoQuorum)]),
+        "{outcomes:?}"
+    );
+    assert_eq!(shards.out.connect, []);
+}
+
+#[test]
+fn a_session_that_expired_before_the_child_counted_never_reaches_it() {
+    let (mut shards, [_, y, z]) = bank(1);
+    let session = shards.coordinator.session().expect("a session");
+    shards.retire(session);
+    assert!(shards.banks[0].sessions().is_expired(session));
+    shards.cut_and_copy();
+    shards.tell_cut();
+    assert_committed(&shards.run([pay("k", &y, &z, 10)]));
+    assert!(shards.banks[1].sessions().known().all(|known| known != session), "G2");
+}
+
+/// D1 has committed, and the coordinator dies before the child hears of it.
+#[test]
+fn a_session_lasts_until_a_recoverer_has_finished_its_transfer_in_the_child() {
+    let (mut shards, [x, y, _]) = bank(1);
+    shards.cut_and_copy();
+    shards.run([pay("k", &x, &y, 10)]);
+    let session = shards.coordinator.session().expect("a session");
+    shards.silent = Some(S2);
+    assert_eq!([shards.balance(&x), shards.balance(&y)], [90, 100]);
+    shards.restart(Coordinator::recoverer, 3);
+    shards.step(Input::Disconnected(S3));
+    shards.silent = None;
+    shards.run([Op::Confirm { anew: true }]);
+    // The child is slow to answer the close.
+    shards.silent = Some(S2);
+    shards.retire(session);
+    shards.silent = None;
+    shards.round();
+    assert!(!shards.banks[0].sessions().is_expired(session), "G2");
+
+    let participants = vec![ShardId(1), ShardId(2)];
+    shards.step(Input::Recover { id: TxnId { session, seq: 1 }, name: None, participants, home: ShardId(2) });
+    assert_eq!(shards.balance(&y), 110);
+    shards.retire(session);
+    assert!(shards.banks[..2].iter().all(|bank| bank.sessions().is_expired(session)));
+}
