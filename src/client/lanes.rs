@@ -5,8 +5,8 @@
 //! which may use any server: reads, ordered calls, retries, and the payments of a lane that is not
 //! ready.
 //!
-//! The gateways tell their lanes of splits. A child that the program's file lacks shares the lane of
-//! its parent.
+//! The gateways tell their lanes of splits. A child that the program's file lacks shares the lane
+//! of its parent.
 //!
 //! A request may overtake the outcome of an earlier one that took another gateway (T3), and meet
 //! its lock. The library then repeats it. With exclusive locks that would be the usual case, so

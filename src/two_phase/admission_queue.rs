@@ -191,7 +191,8 @@ impl AdmissionQueue {
         self.batches.push_plain(tag, transfer, homes);
     }
 
-    /// See [`Batches::reroute`]. Other transactions get their new routes when they are next checked.
+    /// See [`Batches::reroute`]. Other transactions get their new routes when they are next
+    /// checked.
     pub(super) fn reroute_batches(&mut self, map: &BucketMap) {
         self.batches.reroute(map);
     }

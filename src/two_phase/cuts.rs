@@ -22,7 +22,8 @@ use crate::types::{ShardId, Time};
 /// The time between two questions to a shard that refuses transactions.
 const QUESTION_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Asks the participants that have voted *moved*. If a probe is lost, the next attempt causes another.
+/// Asks the participants that have voted *moved*. If a probe is lost, the next attempt causes
+/// another.
 pub(super) fn ask_moved(now: Time, group: &Group, links: &mut Links, out: &mut Output) {
     for (shard, votes) in group.participants.iter().zip(&group.votes) {
         if votes.as_ref().is_some_and(|votes| votes.contains(&Status::Keyed(KeyAnswer::Moved))) {

@@ -143,8 +143,8 @@ impl Group {
             && self.contents.key(i).is_some_and(|key| key.encoded().may_take_key())
     }
 
-    /// What the key says about transaction `i`, if it is a NO because of that. Any participant may say
-    /// *moved*, which yields only to the news that an earlier attempt took effect (G6).
+    /// What the key says about transaction `i`, if it is a NO because of that. Any participant may
+    /// say *moved*, which yields only to the news that an earlier attempt took effect (G6).
     pub(crate) fn key_answer(&self, i: usize) -> Option<KeyAnswer> {
         let answers = self.votes.iter().flatten().filter_map(|statuses| match statuses[i] {
             Status::Keyed(answer) => Some(answer),

@@ -8,7 +8,8 @@ use crate::two_phase::link::{Question, SentRequest, ShardLink, TaskId, TaskKind}
 use crate::two_phase::servers::Reach;
 use crate::types::{NodeId, Reason, ShardId, Time};
 
-/// One link for each shard, by the index of the shard. Added clusters have one even while they idle.
+/// One link for each shard, by the index of the shard. Added clusters have one even while they
+/// idle.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Links {
     all: Vec<ShardLink>,
@@ -68,7 +69,8 @@ impl Links {
         self.roster.has_server(server)
     }
 
-    /// The links to the founding shards. Only these issue sessions, and can be below level 6 while they own buckets.
+    /// The links to the founding shards. Only these issue sessions, and can be below level 6 while
+    /// they own buckets.
     pub(super) fn founders(&self) -> &[ShardLink] {
         &self.all[..self.map.founders().into()]
     }

@@ -42,7 +42,8 @@ pub(super) struct LedgerBody {
     pub buckets: SmallVec<[u16; 8]>,
 }
 
-/// The founding shards of the accounts of a transfer. `world` has its part beside the other account.
+/// The founding shards of the accounts of a transfer. `world` has its part beside the other
+/// account.
 fn homes<'a>(placement: &'a Placement, transfer: &'a NamedTransfer) -> impl Iterator<Item = ShardId> + 'a {
     [&transfer.from, &transfer.to].into_iter().filter_map(|account| account.home(placement))
 }
@@ -125,8 +126,8 @@ impl LedgerBody {
 }
 
 impl Group {
-    /// Notes the ranges that all copies of a new group state, whatever the coordinator learns later.
-    /// A parent would otherwise leave an account to a child that takes no part (G6).
+    /// Notes the ranges that all copies of a new group state, whatever the coordinator learns
+    /// later. A parent would otherwise leave an account to a child that takes no part (G6).
     pub(super) fn fix_ranges(&mut self, map: &BucketMap) {
         if map.cuts().is_empty() || self.contents.ledger(0).is_none() {
             return;

@@ -132,8 +132,9 @@ impl OwnSession {
         }
     }
 
-    /// Gives up a session that may be older than a cut, even one that is still on its way. It may have
-    /// expired before its issuer counted the child, which would then remember it for ever (G2).
+    /// Gives up a session that may be older than a cut, even one that is still on its way. It may
+    /// have expired before its issuer counted the child, which would then remember it for ever
+    /// (G2).
     pub(super) fn leave_at_cut(&mut self, links: &mut Links) {
         if self.state != State::NotNeeded {
             links.cancel(|kind| kind == TaskKind::Open);

@@ -220,8 +220,8 @@ impl Txn {
         Txn { body: Body::Ledger(body), identity, participants }
     }
 
-    /// Routes a transaction of named accounts again if its map is outdated (G6). Its size and its need
-    /// for a dry run depend on the participants, so it is built anew.
+    /// Routes a transaction of named accounts again if its map is outdated (G6). Its size and its
+    /// need for a dry run depend on the participants, so it is built anew.
     #[inline]
     pub(super) fn reroute(&mut self, map: &BucketMap) {
         let Some(body) = self.ledger_body().filter(|body| !body.is_routed_by(map)) else { return };

@@ -47,7 +47,8 @@ impl Coordinator {
         }
     }
 
-    /// Routes the unsent transactions anew after a cut, and looks for cuts that a parent cannot tell (G6).
+    /// Routes the unsent transactions anew after a cut, and looks for cuts that a parent cannot
+    /// tell (G6).
     fn follow_cuts(&mut self, now: Time, out: &mut Output) {
         if self.links.take_new_cuts() {
             self.session.leave_at_cut(&mut self.links);

@@ -96,7 +96,8 @@ struct GatewayInfo {
     /// Until when a [lane](super::lanes) may get payments. Its gateway has lately said that it
     /// takes them, and leads no other server.
     suitable_until: Option<Instant>,
-    /// The cuts that a lane's gateway has told, as far as the program has addresses for the children.
+    /// The cuts that a lane's gateway has told, as far as the program has addresses for the
+    /// children.
     cuts: Vec<Cut>,
 }
 
