@@ -400,6 +400,13 @@ struct Node {
     /// The data directory of this server.
     #[arg(long)]
     data_dir: PathBuf,
+    /// Move old files of the journal to this directory, which may be on a slower and cheaper
+    /// volume. Each server needs its own, which must exist and be empty at first.
+    #[arg(long, value_name = "DIR")]
+    cold_dir: Option<PathBuf>,
+    /// A full file of the journal moves once its last entry is so old.
+    #[arg(long, value_name = "HOURS", default_value_t = 24, requires = "cold_dir")]
+    cold_after_hours: u32,
     /// Format the directory first if it holds no server yet. This flag can stay in the start
     /// command: if the bank exists already, the server catches up from the others, and votes once
     /// they have readmitted it.
@@ -567,6 +574,8 @@ fn execute(command: Command, typed: Option<Typed>) -> Result<Exit, CommandError>
             config: node.config.path,
             server: node.server,
             data_dir: node.data_dir,
+            cold_dir: node.cold_dir,
+            cold_after_hours: node.cold_after_hours,
             format: node.format,
             rejoin: node.rejoin,
             listen: node.listen,

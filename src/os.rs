@@ -169,3 +169,8 @@ impl Timer {
         Ok(())
     }
 }
+
+/// The available and the total bytes of the file system that holds a directory.
+pub(crate) fn disk_space(dir: &std::path::Path) -> Option<(u64, u64)> {
+    rustix::fs::statvfs(dir).ok().map(|fs| (fs.f_bavail * fs.f_frsize, fs.f_blocks * fs.f_frsize))
+}

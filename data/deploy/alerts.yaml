@@ -75,14 +75,14 @@ groups:
 
       # ---- findings: every kind that has no rule of its own ----
       - alert: BankFault
-        expr: shardpaxosbank_findings{severity="fault", kind!~"unreachable|isolated|disk-full|journal-incomplete|index-behind"} > 0
+        expr: shardpaxosbank_findings{severity="fault", kind!~"unreachable|isolated|disk-full|cold-unavailable|journal-incomplete|index-behind"} > 0
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.server }} reports the fault {{ $labels.kind }}. `bank status` names the cause and the remedy."
           runbook: docs/runbooks.md#bankfault
       - alert: BankWarning
-        expr: shardpaxosbank_findings{severity="warning", kind!~"certificate-expires|clock-differs"} > 0
+        expr: shardpaxosbank_findings{severity="warning", kind!~"certificate-expires|clock-differs|disk-filling|cold-slow"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -103,6 +103,25 @@ groups:
         annotations:
           summary: "Only {{ $value | humanizePercentage }} of the disk of {{ $labels.server }} is free."
           runbook: docs/runbooks.md#bankdisknearlyfull
+      # Each server measures its own rate, and leaves out files that come and go.
+      - alert: BankDiskFillsUp
+        expr: |
+          (
+            label_replace(shardpaxosbank_disk_free_bytes / shardpaxosbank_disk_fill_bytes_per_second, "directory", "data", "", "")
+            or label_replace(shardpaxosbank_cold_free_bytes / shardpaxosbank_cold_fill_bytes_per_second, "directory", "cold", "", "")
+          ) < 48 * 3600
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "At the present rate, the {{ $labels.directory }} disk of {{ $labels.server }} will be full in {{ $value | humanizeDuration }}."
+          runbook: docs/runbooks.md#bankdiskfillsup
+      - alert: BankColdDirectory
+        expr: max without (kind, severity) (shardpaxosbank_findings{kind=~"cold-unavailable|cold-slow"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cold directory of {{ $labels.server }} is slow, full or gone. Requests under new keys go on; `bank status` names the cause."
+          runbook: docs/runbooks.md#bankcolddirectory
       - alert: BankDiskSlow
         expr: histogram_quantile(0.99, rate(shardpaxosbank_sync_duration_seconds_bucket[5m])) > 0.1
         for: 10m

@@ -23,6 +23,9 @@
 #   docker compose up -d
 #   docker compose run --rm --no-deps s1 split /etc/bank C1 C4
 #
+# To keep old history on a cheaper disk, give each server an empty folder there that belongs to the user 999. Add it to
+# the server's volumes, as in "/mnt/cold/s1:/var/lib/bank-cold", and add "--cold-dir", "/var/lib/bank-cold" to its command.
+#
 # To restore a backup into the volumes, which loses what they hold:
 #
 #   sudo bank restore COPY --to new && sudo chown -R 999 new

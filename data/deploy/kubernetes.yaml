@@ -16,6 +16,10 @@
 # of a cluster run. If a server later loses its volume, it gets a new one, catches up, and is readmitted by
 # the others.
 #
+# At 1,000 transfers a second, a volume of 20 GiB lasts a day and a half. To keep old history on cheaper volumes, enable the
+# two blocks "cold" below, and add `--cold-dir /var/lib/bank-cold --cold-after-hours 6` to the command. For a bank that
+# runs, `kubectl delete statefulset bank --cascade=orphan` first: it keeps the pods, and lets the volume claims change.
+#
 # A changed pod template takes effect when the pods are restarted. This stops each one only while all nine are ready:
 #
 #   for i in 0 1 2 3 4 5 6 7 8; do
@@ -155,6 +159,8 @@ spec:
               readOnly: true
             - name: data
               mountPath: /var/lib/bank
+            # - name: cold
+            #   mountPath: /var/lib/bank-cold
             - name: config
               mountPath: /etc/bank
           resources:
@@ -180,3 +186,11 @@ spec:
         resources:
           requests:
             storage: 20Gi
+    # - metadata:
+    #     name: cold
+    #   spec:
+    #     accessModes: ["ReadWriteOnce"]
+    #     storageClassName: YOUR-CHEAPER-CLASS
+    #     resources:
+    #       requests:
+    #         storage: 500Gi

@@ -33,6 +33,11 @@ named_enum! {
         /// Servers of one cluster have different states after the same slot (P4).
         StatesDiffer => "states-differ",
         DiskFull => "disk-full",
+        /// A disk of this server will soon be full, at the present rate.
+        DiskFilling => "disk-filling",
+        /// This server cannot read or write the directory for its old journal files (J9).
+        ColdUnavailable => "cold-unavailable",
+        ColdSlow => "cold-slow",
         /// A part of this server's journal is missing or damaged (J2).
         JournalIncomplete => "journal-incomplete",
         /// This server does not know yet whether its journal is complete.
@@ -83,7 +88,7 @@ impl Kind {
         match self {
             Kind::CertificateExpires | Kind::ClockDiffers | Kind::RestartNeeded => Severity::Warning,
             Kind::ShortHistory | Kind::JournalUnchecked | Kind::TimeoutsDiffer => Severity::Note,
-            Kind::UsersFileIgnored => Severity::Warning,
+            Kind::UsersFileIgnored | Kind::DiskFilling | Kind::ColdSlow => Severity::Warning,
             Kind::UsersFileBehind | Kind::UsersUnconfirmed => Severity::Note,
             _ => Severity::Fault,
         }

@@ -65,6 +65,8 @@ pub struct Status {
     /// When the last backup over the network began, in seconds since 1970, or 0.
     #[serde(skip)]
     pub last_backup: u64,
+    #[serde(skip)]
+    pub volumes: VolumeStatus,
     /// Accounts in the whole bank, and in this shard. Others have to ask for them, too.
     #[serde(skip)]
     pub accounts: u64,
@@ -129,6 +131,22 @@ impl JournalStatus {
         let unindexed = length.saturating_sub(progress.indexed);
         JournalStatus { length, unwritten, unindexed, lacking: progress.lacking }
     }
+}
+
+/// A server's volumes. The rates are the bytes by which their free space falls in a second.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct VolumeStatus {
+    pub fill_rate: u64,
+    pub cold: Option<ColdStatus>,
+}
+
+/// The directory for the old files of a server's journal.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct ColdStatus {
+    pub journal_bytes: u64,
+    /// The available and the total bytes, while the volume is there.
+    pub space: Option<(u64, u64)>,
+    pub fill_rate: u64,
 }
 
 /// How far wall clocks are apart (L4). `None` means that the server knows no such other clock.

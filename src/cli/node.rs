@@ -19,9 +19,10 @@ use crate::client::config_reload::ReloadedConfig;
 use crate::clock::Clock;
 use crate::config::{Settings, limits};
 use crate::exit::{CommandError, Exit, ResultExt};
+use crate::journal::cold::ColdOptions;
 use crate::net::connections::{Audience, Context, Endpoints};
 use crate::net::{Address, listen};
-use crate::node::event_loop::{self, Control, poll_and_waker};
+use crate::node::event_loop::{self, Control, Directories, poll_and_waker};
 use crate::node::http::{self, Pages};
 use crate::os::socket_of;
 use crate::print;
@@ -46,6 +47,9 @@ pub struct NodeArgs {
     pub config: PathBuf,
     pub server: String,
     pub data_dir: PathBuf,
+    /// The directory for old journal files, and the age at which they move there.
+    pub cold_dir: Option<PathBuf>,
+    pub cold_after_hours: u32,
     pub format: bool,
     pub rejoin: bool,
     /// The host to listen on, if it differs from the one in the configuration.
@@ -104,7 +108,8 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     let highest_level = args.highest_level.map_or(own_level, |level| level.min(own_level));
     let settings = Settings { connections, highest_level, ..config.settings };
     let context = config.context;
-    let setup = prepare(server, context.clone(), settings, clock, log, event_loop)?;
+    let mut setup = prepare(server, context.clone(), settings, clock, log, event_loop)?;
+    setup.directories = directories(&args)?;
     // Serves the pages until this function returns.
     let pages = || Pages::new(status.clone(), context.clone(), clock).with_directory(&args.data_dir);
     let serve = |address| bind(address, host, |found| http::serve(found, pages().with_news(news.clone())));
@@ -122,6 +127,13 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     // A closed channel would have stopped the loop.
     drop(control);
     ended.map(|()| Exit::Success).or_failure("the server has stopped for good")
+}
+
+/// This does not look at the cold directory, because a server has to start while that hangs.
+fn directories(args: &NodeArgs) -> Result<Directories, CommandError> {
+    let dir = args.cold_dir.as_ref().map(std::path::absolute).transpose().or_usage("--cold-dir")?;
+    let after = Duration::from_secs(3600) * args.cold_after_hours;
+    Ok(Directories { data: Some(args.data_dir.clone()), cold: dir.map(|dir| ColdOptions { dir, after }) })
 }
 
 /// Returns the function that passes news of the configuration to the pages and to the event loop.

@@ -10,7 +10,8 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::files;
+use super::cold::location;
+
 use super::stored::{Inventory, StoredFile};
 use crate::bank::{Anchor, Event};
 use crate::config::limits::JOURNAL_FILE_BYTES;
@@ -34,9 +35,14 @@ impl Extent {
     /// The largest extent that is read at once.
     pub(crate) const MAX_BYTES: u64 = 1024 * 1024;
 
-    /// Reads as much of the extent as the file has.
+    /// Reads as much of the extent as the file has. This may wait for the cold directory.
     pub(crate) fn read(self, disk: &impl Disk) -> io::Result<Vec<u8>> {
-        files::read_events(disk, self.file, self.skip.min(MAX_PART_BYTES), self.length.min(Extent::MAX_BYTES))
+        location::read_events(
+            disk,
+            self.file,
+            self.skip.min(MAX_PART_BYTES),
+            self.length.min(Extent::MAX_BYTES),
+        )
     }
 }
 
@@ -47,7 +53,7 @@ pub(crate) struct JournalCopy {
     pub inventory: Inventory,
     /// The events that follow from a log, in order. The files may lack these.
     pub tail: Vec<Piece>,
-    /// Why the files cannot be read any more.
+    /// Why the files, or some of the cold ones, cannot be read any more.
     pub failure: Option<io::Error>,
     read: Box<dyn FnMut(Extent) -> io::Result<Vec<u8>>>,
 }
@@ -114,7 +120,7 @@ impl JournalCopy {
         for file in self.files_near(positions).to_vec() {
             let (first, end) = (file.position.max(positions.start), file.positions().end.min(positions.end));
             for from in (first..end).step_by(Extent::MAX_BYTES as usize) {
-                if self.failure.is_some() {
+                if self.failure.as_ref().is_some_and(|e| !location::is_unavailable(e)) {
                     return bytes;
                 }
                 let length = Extent::MAX_BYTES.min(end - from);

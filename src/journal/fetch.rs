@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::files::Files;
+use super::files::{Files, Span};
 use crate::bank::{Anchor, Event};
 use crate::config::{Limits, Timeouts};
 use crate::shard::Notice;
@@ -46,6 +46,31 @@ pub(super) enum Message {
     Synced(u64),
 }
 
+/// The piece of a file that answers a [`Message::Want`].
+#[derive(Clone, Copy)]
+pub(super) struct Wanted {
+    end: u64,
+    start: Anchor,
+    from: u64,
+    pub length: u64,
+}
+
+impl Wanted {
+    /// The number of bytes before it among the events of its file.
+    pub(super) fn skip(self) -> u64 {
+        self.from - self.start.position
+    }
+
+    pub(super) fn answer(self, bytes: Vec<u8>) -> Message {
+        let Wanted { end, start, from, .. } = self;
+        if bytes.is_empty() {
+            Message::Lack { end }
+        } else {
+            Message::Part { end, start, from, bytes: Value(bytes.into()) }
+        }
+    }
+}
+
 /// The events that have arrived for the end of a lacking part.
 struct Received {
     start: Anchor,
@@ -70,6 +95,8 @@ pub(super) struct Fetcher {
     piece_bytes: u64,
     max_file_bytes: u64,
     pub outbox: Vec<(NodeId, Message)>,
+    /// The requests for pieces of cold files, which the keeper passes on.
+    pub for_cold_files: Vec<(Span, NodeId, Wanted)>,
 }
 
 impl Fetcher {
@@ -86,6 +113,7 @@ impl Fetcher {
             piece_bytes: limits.piece_bytes.into(),
             max_file_bytes: limits.journal_file_bytes + Event::MAX_BYTES as u64,
             outbox: Vec::new(),
+            for_cold_files: Vec::new(),
         }
     }
 
@@ -129,8 +157,8 @@ impl Fetcher {
             |end| self.is_asking && self.open.as_ref().is_some_and(|(open, _)| open.position == end);
         match message {
             Message::Want { end, from } => {
-                let answer = self.serve(end, from, files)?;
-                self.outbox.push((peer, answer));
+                let answer = self.serve(peer, end, from, files)?;
+                self.outbox.extend(answer.map(|answer| (peer, answer)));
             }
             Message::Part { end, start, from, bytes } if is_awaited(end) => {
                 if let Some((end, Received { start, bytes, .. })) = self.receive(now, start, from, &bytes.0)
@@ -150,19 +178,25 @@ impl Fetcher {
         Ok(())
     }
 
-    fn serve<D: Disk>(&self, end: u64, from: Option<u64>, files: &Files<D>) -> io::Result<Message> {
+    fn serve<D: Disk>(
+        &mut self,
+        peer: NodeId,
+        end: u64,
+        from: Option<u64>,
+        files: &Files<D>,
+    ) -> io::Result<Option<Message>> {
         let span = files.spans().rev().find(|span| span.start.position < end && end <= span.end.position);
         let earlier = || files.start_before(from.filter(|from| *from < end)?);
         let Some(start) = span.map(|span| span.start).or_else(earlier) else {
-            return Ok(Message::Lack { end });
+            return Ok(Some(Message::Lack { end }));
         };
         let from = from.filter(|from| (start.position..end).contains(from)).unwrap_or(start.position);
-        let bytes = files.read(start.position, from - start.position, self.piece_bytes.min(end - from))?;
-        Ok(if bytes.is_empty() {
-            Message::Lack { end }
-        } else {
-            Message::Part { end, start, from, bytes: Value(bytes.into()) }
-        })
+        let wanted = Wanted { end, start, from, length: self.piece_bytes.min(end - from) };
+        if let Some(file) = files.cold_file(start.position) {
+            self.for_cold_files.push((file, peer, wanted));
+            return Ok(None);
+        }
+        Ok(Some(wanted.answer(files.read(start.position, wanted.skip(), wanted.length)?)))
     }
 
     /// Adds bytes to those that have arrived, and returns the file once it is whole and verified. A

@@ -203,6 +203,9 @@ impl<D: Disk> Index<D> {
         let Some(&span) = next.filter(|span| span.start == start && !span.is_damaged) else {
             return Ok(false);
         };
+        if !files.prepare_for_index(span) {
+            return Ok(false);
+        }
         let own = files.has_written(span).then(|| files.read(start.position, 0, span.bytes())).transpose()?;
         if own.is_none_or(|bytes| !self.list_file(span, &bytes)) {
             let Some(bytes) = files.check(span)? else { return Ok(true) };

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
 
+use super::cold::mover::Mover;
+use super::cold::worker::Outcome;
 use super::durable::Durable;
 use super::fetch::{Fetcher, Message};
 use super::files::{self, Files, Span};
@@ -30,6 +32,12 @@ pub(super) enum Job {
     Sync,
     Message(NodeId, Value),
     Check(Doubt),
+    /// A worker has finished the mover's order.
+    Cold(Outcome),
+    /// A worker has read the answer to a peer.
+    Send(NodeId, Message),
+    /// The server has ended. A worker that hangs would keep the channel open.
+    Stop,
 }
 
 /// A message to the event loop.
@@ -48,6 +56,7 @@ pub struct Keeper<D: Disk> {
     files: Files<D>,
     index: Index<D>,
     fetcher: Fetcher,
+    pub(super) mover: Option<Mover>,
     jobs: Receiver<Job>,
     news: Sender<News<D::File>>,
     /// The pieces that wait, and `None` for each sync between them.
@@ -67,6 +76,7 @@ pub struct Keeper<D: Disk> {
     pauses: [Option<Time>; 2],
     is_busy: bool,
     has_failed: bool,
+    is_stopped: bool,
 }
 
 impl<D: Disk + Clone> Keeper<D> {
@@ -84,6 +94,7 @@ impl<D: Disk + Clone> Keeper<D> {
             files: Files::open(disk.clone(), shard.limits().journal_file_bytes)?,
             index: Index::open(disk.clone())?,
             fetcher: Fetcher::new(sources, shard.timeouts(), shard.limits()),
+            mover: None,
             jobs,
             news,
             writes: VecDeque::new(),
@@ -100,6 +111,7 @@ impl<D: Disk + Clone> Keeper<D> {
             pauses: [None; 2],
             is_busy: true,
             has_failed: false,
+            is_stopped: false,
         })
     }
 
@@ -113,7 +125,11 @@ impl<D: Disk + Clone> Keeper<D> {
         };
         // Nothing vouches for the files before the first piece.
         let sealed = if self.files.head().is_some() { self.files.sealed().clone() } else { Arc::default() };
-        View { sealed, active: self.files.active(), runs, progress }
+        View { sealed, active: self.files.active(), runs, progress, cold: None }
+    }
+
+    pub(super) fn has_moved_files(&self) -> bool {
+        self.files.moved_bytes() > 0
     }
 
     /// When [`Keeper::work`] has something to do, unless a job arrives before.
@@ -128,12 +144,19 @@ impl<D: Disk + Clone> Keeper<D> {
         let has_files = self.files.spans().next().is_some() || self.index.has_retired();
         let check = has_files.then_some(self.check_due.max(self.pauses[0].unwrap_or_default()));
         let merge = self.index.next_step().filter(|_| self.pauses[1].is_none());
-        [fetch, check, merge, self.durable.next_deadline()].into_iter().chain(self.pauses).flatten().min()
+        let cold = self.mover.as_ref().and_then(Mover::next_deadline);
+        [fetch, check, merge, cold, self.durable.next_deadline()]
+            .into_iter()
+            .chain(self.pauses)
+            .flatten()
+            .min()
     }
 
     /// Waits for a job, at most for so long. Returns `false` once the server has ended.
     pub fn wait(&mut self, patience: Duration) -> bool {
-        self.jobs.recv_timeout(patience).map(|job| self.take(job)) != Err(RecvTimeoutError::Disconnected)
+        !self.is_stopped
+            && self.jobs.recv_timeout(patience).map(|job| self.take(job))
+                != Err(RecvTimeoutError::Disconnected)
     }
 
     /// Whether the event loop has to look at its end of the journal.
@@ -148,6 +171,13 @@ impl<D: Disk + Clone> Keeper<D> {
             Job::Message(from, bytes) => self.messages.push((from, bytes)),
             Job::Check(Doubt::Event(position)) => _ = self.doubts.insert(position),
             Job::Check(Doubt::Run(bad)) => self.index.distrust(bad),
+            Job::Cold(outcome) => {
+                if let Some(mover) = &mut self.mover {
+                    mover.outcome = Some(outcome);
+                }
+            }
+            Job::Send(to, message) => self.fetcher.outbox.push((to, message)),
+            Job::Stop => self.is_stopped = true,
         }
     }
 
@@ -164,9 +194,33 @@ impl<D: Disk + Clone> Keeper<D> {
         let done = done.and_then(|()| self.talk(now));
         let done =
             done.and_then(|()| self.attempt(now, 1, |keeper| keeper.index.work(now, &mut keeper.files)));
-        self.fetcher.ask(now, &self.files.lacking());
+        let done = done.and_then(|()| self.tend_cold_files(now));
+        self.fetch(now);
         self.durable.ask(now, &mut self.fetcher.outbox);
         self.report(done);
+    }
+
+    fn tend_cold_files(&mut self, now: Time) -> io::Result<()> {
+        let Some(mover) = &mut self.mover else { return Ok(()) };
+        for (file, peer, wanted) in self.fetcher.for_cold_files.drain(..) {
+            if !mover.serve(file, peer, wanted) {
+                self.fetcher.outbox.push((peer, wanted.answer(Vec::new())));
+            }
+        }
+        let indexed = self.shown.as_ref().map_or(0, |view| view.progress.indexed);
+        self.is_busy |= mover.work(now, &mut self.files, indexed)?;
+        Ok(())
+    }
+
+    fn fetch(&mut self, now: Time) {
+        let mut lacking = self.files.lacking();
+        if let Some(mover) = self.mover.as_ref().filter(|_| !lacking.is_empty()) {
+            lacking.retain(|(_, end)| mover.may_fetch(*end));
+            if lacking.is_empty() {
+                self.fetcher.due = now + PAUSE;
+            }
+        }
+        self.fetcher.ask(now, &lacking);
     }
 
     /// Runs one kind of work unless it is paused. It returns whether more is left, and a lack of

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  event loop                          keeper                       reader
-//!  Shard ─ Journal::tend ─ events ───► files.rs  writes, checks
+//!  Shard ─ Journal::tend ─ events ───► files/    writes, checks
 //!            │  ▲                      fetch.rs  repairs from peers
 //!            │  └───────── View ────── index.rs  builds, merges
 //!            ├─ search.rs: old keys
@@ -22,10 +22,13 @@
 //!   effect only if its leader has searched an intact index up to that point.
 //! * **J4** A read answers only for a time up to which its accounts are settled, from the journal
 //!   of the very state that says so.
+//! * **J9** A file leaves for the [`cold`] directory only when its copy is durable. None of the
+//!   three parts waits for that directory, and its absence is no gap.
 //!
-//! Deliberately absent: clocks and threads.
+//! Deliberately absent: clocks and threads, except to time the cold directory.
 
 mod audit_view;
+pub mod cold;
 mod copies;
 mod durable;
 mod excerpt;
@@ -69,6 +72,7 @@ pub use recent::RecentEvents;
 pub(crate) use stored::Survey;
 pub use stored::{Inventory, StoredFile};
 
+use cold::events::EventCache;
 use keeper::{Job, News};
 use view::View;
 
@@ -88,6 +92,13 @@ pub struct Journal<D: Disk> {
     excerpts: Sender<(Excerpt, Arc<View<D::File>>)>,
     /// Whether a search for keys has to continue in the next turn.
     is_searching: bool,
+    cold_events: Option<EventCache>,
+}
+
+impl<D: Disk> Drop for Journal<D> {
+    fn drop(&mut self) {
+        let _ = self.jobs.send(Job::Stop);
+    }
 }
 
 /// Opens the journal of a server that was just restored from this disk.
@@ -110,7 +121,16 @@ pub fn open<D: Disk + Clone>(disk: &D, shard: &Shard) -> io::Result<(Journal<D>,
     let keeper = Keeper::open(disk, shard, taken, told)?;
     let view = Arc::new(keeper.view());
     Ok((
-        Journal { disk: disk.clone(), view, jobs, news, tasks, excerpts, is_searching: false },
+        Journal {
+            disk: disk.clone(),
+            view,
+            jobs,
+            news,
+            tasks,
+            excerpts,
+            is_searching: false,
+            cold_events: None,
+        },
         keeper,
         reader,
     ))
@@ -134,7 +154,9 @@ impl<D: Disk> Journal<D> {
         }
         let orders = shard.journal_orders(self.view.progress);
         let mut doubts = Vec::new();
-        self.is_searching = !search::search_keys(&self.disk, &self.view, shard, &mut doubts);
+        self.cold_events.iter_mut().for_each(EventCache::receive);
+        self.is_searching =
+            !search::search_keys(&self.disk, &self.view, self.cold_events.as_mut(), shard, &mut doubts);
         let writes = orders.pieces.into_iter().map(Job::Write).chain(orders.syncs.then_some(Job::Sync));
         let messages = orders.messages.into_iter().map(|(from, bytes)| Job::Message(from, bytes));
         for job in writes.chain(messages).chain(doubts.into_iter().map(Job::Check)) {

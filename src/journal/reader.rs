@@ -9,6 +9,7 @@ use std::sync::Arc;
 use crossbeam::channel::{Receiver, Select, Sender};
 
 use super::MAX_QUEUED_TASKS;
+use super::cold::Handover;
 use super::index::list_event;
 use super::keeper::{Job, News};
 use super::order::{Ordered, Track};
@@ -79,6 +80,7 @@ pub struct Reader<D: Disk> {
     jobs: Sender<Job>,
     recent: Recent,
     break_bytes: u64,
+    pub(super) handover: Option<Handover<D::File>>,
     /// The sums that have arrived during another one.
     postponed: VecDeque<Question<D>>,
     /// The answers to the last sums that took a break, with their questions and moments.
@@ -103,9 +105,16 @@ impl<D: Disk + Clone> Reader<D> {
             jobs,
             recent: Recent::default(),
             break_bytes: file_bytes / BREAKS_PER_FILE,
+            handover: None,
             postponed: VecDeque::new(),
             sums: VecDeque::new(),
         }
+    }
+
+    /// Another reader of the same journal, with its own queues.
+    pub(super) fn sibling(&self, queues: (Receiver<Question<D>>, Excerpts<D>)) -> Reader<D> {
+        let file_bytes = self.break_bytes * BREAKS_PER_FILE;
+        Reader::new(self.disk.clone(), self.shard, queues, self.news.clone(), self.jobs.clone(), file_bytes)
     }
 
     /// Whether a question waits.
@@ -131,8 +140,8 @@ impl<D: Disk + Clone> Reader<D> {
             Ok(question) => question,
             Err(error) => return error.is_empty(),
         };
-        let answer = self.kept_sum(&task).unwrap_or_else(|| self.answer(&task, &view, wake));
-        self.tell(&task, answer, wake)
+        let answer = self.kept_sum(&task).or_else(|| self.answer(&task, &view, wake));
+        answer.is_none_or(|answer| self.tell(&task, answer, wake))
     }
 
     fn tell(&self, task: &Task, answer: Result<Reading, Unread>, wake: &dyn Fn()) -> bool {
@@ -146,7 +155,13 @@ impl<D: Disk + Clone> Reader<D> {
     /// waiting.
     fn send_excerpt(&self, wake: &dyn Fn()) {
         let Ok((wanted, view)) = self.excerpts.try_recv() else { return };
-        let response = excerpt::read(&self.disk, &view, &wanted).unwrap_or_else(|doubt| {
+        let read = excerpt::read(&self.disk, &view, &wanted);
+        if let (Err(doubt), Some(cold)) = (&read, &self.handover)
+            && cold.excerpt(&self.disk, &view, *doubt, &wanted)
+        {
+            return;
+        }
+        let response = read.unwrap_or_else(|doubt| {
             let _ = self.jobs.send(Job::Check(doubt));
             Response::Refused { request: wanted.request, why: Refusal::Busy }
         });
@@ -168,7 +183,10 @@ impl<D: Disk + Clone> Reader<D> {
                 matches!(*task.query, Query::Books | Query::Search(Subject::Books(_) | Subject::Sum(_), _));
             let answer = match self.kept_sum(&task) {
                 Some(answer) => answer,
-                None if !is_sum => self.answer(&task, &view, wake),
+                None if !is_sum => {
+                    let Some(answer) = self.answer(&task, &view, wake) else { continue };
+                    answer
+                }
                 None if self.postponed.len() == MAX_QUEUED_TASKS => Err(Unread::Busy(self.shard)),
                 None => {
                     self.postponed.push_back((task, view));
@@ -179,17 +197,23 @@ impl<D: Disk + Clone> Reader<D> {
         }
     }
 
-    fn answer(&mut self, task: &Task, view: &View<D::File>, wake: &dyn Fn()) -> Result<Reading, Unread> {
+    /// Returns `None` if the reader of the cold directory will answer.
+    fn answer(
+        &mut self,
+        task: &Task,
+        view: &View<D::File>,
+        wake: &dyn Fn(),
+    ) -> Option<Result<Reading, Unread>> {
         if let Some(selection) = task.query.selection()
             && !task.checks_cursor
             && (selection.count == 0 || selection.from > selection.to.min(task.at))
         {
-            return Ok(Reading::Page(Page { entries: Vec::new(), settled: task.at, is_cut: false }));
+            return Some(Ok(Reading::Page(Page { entries: Vec::new(), settled: task.at, is_cut: false })));
         }
         let disk = self.disk.clone();
         let (indexed, mut source) = (view.progress.indexed, Source::new(&disk, view, &task.tail));
         if task.head.saturating_sub(indexed) > MAX_UNINDEXED_BYTES {
-            return Err(Unread::Incomplete(self.shard));
+            return Some(Err(Unread::Incomplete(self.shard)));
         }
         // The questions of a break need an index of their own.
         let mut recent = std::mem::take(&mut self.recent);
@@ -214,17 +238,20 @@ impl<D: Disk + Clone> Reader<D> {
                 Err(Unread::TooManyCurrencies)
             }
             Ok(reading) => Ok(reading),
+            Err(doubt) if self.handover.as_ref().is_some_and(|cold| cold.task(&disk, view, doubt, task)) => {
+                return None;
+            }
             Err(doubt) => {
                 // The keeper outlives the reader.
                 let _ = self.jobs.send(Job::Check(doubt));
-                return Err(Unread::Incomplete(self.shard));
+                return Some(Err(Unread::Incomplete(self.shard)));
             }
         };
         if is_long {
             self.sums.truncate(MAX_QUEUED_TASKS);
             self.sums.push_front((task.query.clone(), task.at, answer.clone()));
         }
-        answer
+        Some(answer)
     }
 }
 

@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::copies::{Extent, JournalCopy, overlay};
+use super::files;
+use super::stored::Inventory;
 use crate::bank::Event;
 use crate::shard::Shard;
 use crate::types::Value;
@@ -18,11 +20,16 @@ pub struct RecentEvents {
 
 impl RecentEvents {
     /// Reads backwards from the position `end`, or from the end of a shorter journal. It stops
-    /// after [`Extent::MAX_BYTES`], and at events that this server lacks.
+    /// after [`Extent::MAX_BYTES`], and at events that this server lacks. The event loop calls
+    /// this, so it also stops at cold files (J9).
     pub(crate) fn read(shard: &Shard, disk: &impl SharedDisk, end: u64) -> RecentEvents {
         let end = end.min(shard.bank().ledger().head().position);
         let first = end.saturating_sub(Extent::MAX_BYTES);
-        let mut bytes = JournalCopy::on_disk(shard.id().to_string(), disk.clone()).stored(&(first..end));
+        let hot = disk.clone();
+        let read = move |extent: Extent| files::read_events(&hot, extent.file, extent.skip, extent.length);
+        let mut copy = JournalCopy::new(shard.id().to_string(), read);
+        copy.inventory = Inventory::of(disk).unwrap_or_default();
+        let mut bytes = copy.stored(&(first..end));
         for piece in shard.unwritten_events() {
             overlay(&mut bytes, first, &piece.bytes.0, piece.start.position);
         }

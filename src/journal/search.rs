@@ -3,6 +3,7 @@
 //! The filters in memory rule out nearly every new key. The others need the disk, and each turn
 //! reads only a few of them, so a flood of old keys cannot stall the event loop.
 
+use super::cold::events::EventCache;
 use super::run::{PageCache, Probe, Record, Topic};
 use super::view::{Doubt, Source, View};
 use crate::bank::command::{self, Command, LedgerEntry};
@@ -21,6 +22,8 @@ const BATCH: usize = 16;
 struct Searcher<'a, D: Disk> {
     view: &'a View<D::File>,
     source: Source<'a, D>,
+    disk: &'a D,
+    cold_events: Option<&'a mut EventCache>,
     /// The buckets whose keys are searched, unless all are.
     buckets: Option<Buckets>,
     reads_left: usize,
@@ -31,6 +34,7 @@ struct Searcher<'a, D: Disk> {
 pub(super) fn search_keys<D: Disk>(
     disk: &D,
     view: &View<D::File>,
+    cold_events: Option<&mut EventCache>,
     shard: &mut Shard,
     doubts: &mut Vec<Doubt>,
 ) -> bool {
@@ -38,6 +42,8 @@ pub(super) fn search_keys<D: Disk>(
     let mut searcher = Searcher {
         view,
         source: Source::new(disk, view, &[]),
+        disk,
+        cold_events,
         // G1: a child may get its buckets between the search and the slot.
         buckets: Some(own).filter(|own| (1..Placement::BUCKETS).contains(&own.len())),
         reads_left: READS_PER_TURN,
@@ -101,12 +107,23 @@ impl<D: Disk> Searcher<'_, D> {
             while let Some(position) = run.around(Record::new(topic, end), &mut cache)?[0]
                 .and_then(|last| last.position_under(topic))
             {
-                if let Some(finding) = Finding::of(request, &self.source.event(position)?) {
+                if let Some(finding) = self.examine(request, position)? {
                     return Ok(Some(finding));
                 }
                 end = position;
             }
         }
         Ok(None)
+    }
+
+    fn examine(&mut self, request: &LedgerEntry<'_>, position: u64) -> Result<Option<Finding>, Doubt> {
+        let doubt = match self.source.event(position) {
+            Ok(event) => return Ok(Finding::of(request, &event)),
+            Err(doubt) => doubt,
+        };
+        let cache = self.cold_events.as_mut().ok_or(doubt)?;
+        let file = self.view.cold_file(self.disk, position).ok_or(doubt)?;
+        // J9: the event loop does not wait for the cold directory.
+        Ok(cache.get(file, position).map_or(Some(Finding::uncertain()), |event| Finding::of(request, &event)))
     }
 }

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use super::cold::location;
 use super::files::{self, HEADER_BYTES, Header, PREFIX, REJECTED};
 use super::run::{self, Run};
 use crate::bank::Anchor;
@@ -55,11 +56,18 @@ impl Inventory {
         let mut inventory = Inventory::default();
         for (position, header) in files::read_headers(disk)? {
             let Some(file) = files::open(disk, &files::file_name(position))? else { continue };
-            // A running server may have created the file just before its header was read.
+            // A running server may have created the file just before its header was read, or have
+            // moved it since.
             let length = file.len()?;
-            let header = if header.start.is_some() { header } else { Header::read(disk, position)? };
+            let header = if header.start.is_some() && length > HEADER_BYTES {
+                header
+            } else {
+                Header::of(&file, position)
+            };
             let sealed = header.end.map_or(u64::MAX, |end| end.position - position);
-            let bytes = length.saturating_sub(HEADER_BYTES).min(sealed);
+            let bytes = header
+                .cold_file()
+                .map_or(length.saturating_sub(HEADER_BYTES).min(sealed), |cold| cold.bytes());
             inventory.files.push(StoredFile { position, bytes, start: header.start, end: header.end });
         }
         let is_rejected = |name: &String| name.starts_with(PREFIX) && name.ends_with(REJECTED);
@@ -82,6 +90,7 @@ impl Survey {
     pub(crate) fn of(disk: &impl Disk) -> io::Result<Survey> {
         let mut survey = Survey { inventory: Inventory::of(disk)?, ..Survey::default() };
         let mut before = Anchor::default();
+        let mut unavailable = Vec::new();
         for file in &survey.inventory.files {
             let mut fault = |what: String| survey.faults.push(format!("{}{what}", file.name()));
             let Some(start) = file.start else {
@@ -97,7 +106,13 @@ impl Survey {
             } else if start.position == before.position && start != before {
                 fault(": damaged (J1): it begins with another hash than the previous file ends with".into());
             }
-            let reached = start.follow(&files::read_events(disk, file.position, 0, file.bytes)?, u64::MAX);
+            let reached = match location::read_events(disk, file.position, 0, file.bytes) {
+                Err(e) if location::is_unavailable(&e) => {
+                    unavailable.push(e);
+                    file.end.unwrap_or(start)
+                }
+                read => start.follow(&read?, u64::MAX),
+            };
             match file.end {
                 Some(end) if reached.position < end.position => fault(format!(
                     " at offset {}: damaged (J1): no intact event",
@@ -111,6 +126,10 @@ impl Survey {
             let end = file.end.unwrap_or(reached);
             before = if end.position >= before.position { end } else { before };
         }
+        survey.faults.extend(unavailable.first().map(|first| match unavailable.len() {
+            1 => first.to_string(),
+            all => format!("{first}; {all} cold files cannot be read in all"),
+        }));
         for name in disk.list()?.iter().filter(|name| name.starts_with(run::PREFIX) && !name.contains('.')) {
             let Some(file) = files::open(disk, name)? else { continue };
             let is_intact = Run::load(file).is_some_and(|run| is_intact(&run));

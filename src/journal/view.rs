@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use super::files::{HEADER_BYTES, Span};
+use super::cold::{Proof, Volume};
+use super::files::{HEADER_BYTES, Header, Span};
 use super::run::{BadRun, Run};
 use crate::bank::Event;
 use crate::shard::{Piece, Progress};
 use crate::wal::{Disk, DiskFile};
 
 /// The size of a read for a single event, and of one that continues the previous read.
-const SMALL_READ: u64 = 1024;
+pub(super) const SMALL_READ: u64 = 1024;
 const LARGE_READ: u64 = 64 * 1024;
 
 /// The files and runs that the keeper has made available. Nothing in it changes.
@@ -18,6 +19,8 @@ pub(super) struct View<F> {
     pub active: Option<Span>,
     pub runs: Vec<Arc<Run<F>>>,
     pub progress: Progress,
+    /// Only the views of the reader that may wait for the cold directory have it.
+    pub cold: Option<Arc<Volume>>,
 }
 
 impl<F> View<F> {
@@ -25,6 +28,11 @@ impl<F> View<F> {
         (self.progress, self.active) == (other.progress, other.active)
             && self.sealed == other.sealed
             && self.runs.iter().map(Arc::as_ptr).eq(other.runs.iter().map(Arc::as_ptr))
+    }
+
+    /// The file in the cold directory that has this position. It may have moved after this view.
+    pub(super) fn cold_file(&self, disk: &impl Disk, position: u64) -> Option<Span> {
+        Header::read(disk, self.span_at(position)?.start.position).ok()?.cold_file()
     }
 
     fn span_at(&self, position: u64) -> Option<Span> {
@@ -117,6 +125,14 @@ impl<'a, D: Disk> Source<'a, D> {
         let (_, file) = self.file.insert(open?);
         self.window_at = from.max(start);
         self.window.resize((to.min(span.end.position) - self.window_at) as usize, 0);
+        if let Some(volume) = &self.view.cold
+            && let Some(cold) = Header::of(&*file, start).cold_file()
+        {
+            let length = self.window.len();
+            let read = volume.read(cold, self.window_at - start, length as u64, Proof::Seal);
+            self.window = read.ok().filter(|bytes| bytes.len() == length).unwrap_or_default();
+            return (!self.window.is_empty()).then_some(());
+        }
         file.read_at(&mut self.window, HEADER_BYTES + self.window_at - start)
             .inspect_err(|_| self.window.clear())
             .ok()

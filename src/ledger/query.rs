@@ -361,7 +361,9 @@ pub enum Unread {
     NoMajority(ShardId),
     #[error("shard {0} still waits for the outcome of a transaction, or for disk space; ask again later")]
     Unsettled(ShardId),
-    #[error("the leader of shard {0} is still fetching or indexing a part of its journal; ask again later")]
+    #[error(
+        "the leader of shard {0} is still fetching or indexing a part of its journal, or cannot read its cold directory; ask again later"
+    )]
     Incomplete(ShardId),
     #[error("shard {0} has too many questions about its journal; ask again later")]
     Busy(ShardId),

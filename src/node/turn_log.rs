@@ -11,7 +11,7 @@ use crate::admin::activity::{Sample, Samples, Tally};
 use crate::admin::failures::Failures;
 use crate::admin::findings::{Finding, Kind};
 use crate::admin::growth::GrowthStatus;
-use crate::admin::status::{ClockDifferences, JournalStatus, Role, Status, Won, awaits};
+use crate::admin::status::{ClockDifferences, JournalStatus, Role, Status, VolumeStatus, Won, awaits};
 use crate::bank::LockTable;
 use crate::clock::uptime;
 use crate::metrics::{Counts, Served, ServerMetrics};
@@ -204,6 +204,10 @@ impl StatusPublisher {
 
     pub(crate) fn publish_growth(&self, growth: GrowthStatus) {
         self.status.lock().growth = Some(growth);
+    }
+
+    pub(crate) fn publish_volumes(&self, volumes: VolumeStatus) {
+        self.status.lock().volumes = volumes;
     }
 
     pub(crate) fn publish_backup(&self, seconds: u64) {

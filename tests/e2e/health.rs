@@ -3,6 +3,7 @@
 
 mod backups;
 mod clocks;
+mod cold;
 mod journal;
 mod prometheus;
 mod requests;
@@ -152,8 +153,8 @@ fn swapped(a: u16, b: u16) -> [(u16, u16); 2] {
     [(a, b), (b, a)]
 }
 
-/// These two alerts judge the machine on which the test runs.
-const ABOUT_THE_BANK: &str = r#"alertname!~"BankDiskSlow|BankDiskNearlyFull""#;
+/// These alerts judge the machine on which the test runs.
+const ABOUT_THE_BANK: &str = r#"alertname!~"BankDiskSlow|BankDiskNearlyFull|BankDiskFillsUp""#;
 
 #[cfg_attr(feature = "full", test)]
 fn a_healthy_bank_raises_nothing_whatever_strangers_and_clients_get_wrong() {
@@ -183,7 +184,15 @@ fn a_healthy_bank_raises_nothing_whatever_strangers_and_clients_get_wrong() {
     recording.spares(ABOUT_THE_BANK);
 
     // The kinds that are left out here have rules of their own.
-    let own_rules = [Kind::Isolated, Kind::DiskFull, Kind::CertificateExpires, Kind::ClockDiffers];
+    let own_rules = [
+        Kind::Isolated,
+        Kind::DiskFull,
+        Kind::DiskFilling,
+        Kind::ColdUnavailable,
+        Kind::ColdSlow,
+        Kind::CertificateExpires,
+        Kind::ClockDiffers,
+    ];
     for (name, severity) in Kind::ALL
         .iter()
         .filter(|kind| !own_rules.contains(kind) && !Kind::is_repair(kind.name()))
@@ -356,6 +365,7 @@ fn every_alert_has_a_test_and_every_kind_of_finding_is_documented() {
         include_str!("health.rs"),
         include_str!("health/backups.rs"),
         include_str!("health/clocks.rs"),
+        include_str!("health/cold.rs"),
         include_str!("health/journal.rs"),
         include_str!("health/requests.rs"),
         include_str!("health/secrets.rs"),

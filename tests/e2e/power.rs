@@ -120,6 +120,7 @@ impl Bank {
             control: commands,
             status,
             admin: true,
+            directories: event_loop::Directories::default(),
         };
         let thread = std::thread::spawn(move || event_loop::run(setup));
         server.running = Some((control, waker, thread));

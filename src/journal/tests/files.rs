@@ -7,13 +7,13 @@ use crate::journal::files::HEADER_BYTES;
 use crate::journal::{Files, RecentEvents, Span};
 
 /// The pieces of a journal with five files. Journals of different names have equal lengths.
-fn pieces(name: &str) -> Vec<Piece> {
+pub(super) fn pieces(name: &str) -> Vec<Piece> {
     let mut server = Server::new(2, limits());
     (10..28).for_each(|key| _ = server.done(&pay(&format!("{name}{key}"), &own(0), &own(1))));
     server.pieces.into_values().collect()
 }
 
-fn written<'a>(pieces: impl IntoIterator<Item = &'a Piece>) -> (MemDisk, Files<MemDisk>) {
+pub(super) fn written<'a>(pieces: impl IntoIterator<Item = &'a Piece>) -> (MemDisk, Files<MemDisk>) {
     let disk = MemDisk::new();
     let mut files = Files::open(disk.clone(), FILE_BYTES).expect("a directory");
     pieces.into_iter().for_each(|piece| files.write(piece).expect("space"));
@@ -21,7 +21,7 @@ fn written<'a>(pieces: impl IntoIterator<Item = &'a Piece>) -> (MemDisk, Files<M
 }
 
 /// The files of a server that has started again at the end of these pieces.
-fn reopened(disk: &MemDisk, pieces: &[Piece]) -> Files<MemDisk> {
+pub(super) fn reopened(disk: &MemDisk, pieces: &[Piece]) -> Files<MemDisk> {
     let mut files = Files::open(disk.clone(), FILE_BYTES).expect("a directory");
     files.write(&Piece::empty(pieces[pieces.len() - 1].end)).expect("space");
     files

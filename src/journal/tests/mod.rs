@@ -1,6 +1,7 @@
 //! One server that is alone in its cluster, with the production turn and a journal of tiny files.
 //! Its bank has a second shard, whose part the tests play.
 
+mod cold;
 mod cuts;
 mod files;
 mod keys;

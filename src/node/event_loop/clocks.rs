@@ -110,7 +110,7 @@ fn judge(me: NodeId, clocks: &BTreeMap<NodeId, u64>) -> Option<Finding> {
 }
 
 /// A rounded duration, so that servers with the same wrong time have the same finding.
-fn roughly(duration: Duration) -> String {
+pub(super) fn roughly(duration: Duration) -> String {
     let (unit, seconds) = match duration.as_secs() {
         ..100 => ("s", 1.0),
         100..6000 => ("min", 60.0),

@@ -91,6 +91,8 @@ impl<D: SharedDisk> Node<D> {
         let growth = GrowthStatus { split: state.shard.bank().ledger().split_status(), listed_clusters };
         findings.extend(growth.finding());
         self.publisher.publish_growth(growth);
+        findings.extend(self.volumes.inspect(now));
+        self.publisher.publish_volumes(self.volumes.status());
         self.publisher.publish_inspection(findings, clocks);
     }
 

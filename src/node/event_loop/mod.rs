@@ -23,6 +23,7 @@ mod settings;
 mod state;
 mod statements;
 mod users;
+mod volumes;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -43,6 +44,7 @@ use crate::codec::{Capabilities, Hello, Opener, kind};
 use crate::config::Settings;
 use crate::config::rules::RECOVERABLE;
 use crate::journal::Journal;
+use crate::journal::cold::Volume;
 use crate::net::connections::coordinator_io::Refusals;
 use crate::net::connections::refusals;
 use crate::net::connections::{Audience, Conns, Context, Item, Received, Role};
@@ -74,6 +76,8 @@ pub use state::State;
 pub(crate) use state::{StateReader, Unreadable};
 use statements::{Asked, Statements};
 use users::UserKeeper;
+pub use volumes::Directories;
+use volumes::Volumes;
 
 const LISTENER: Token = Token(0);
 const WAKER: Token = Token(1);
@@ -117,6 +121,7 @@ pub struct Setup<D: SharedDisk> {
     pub status: Arc<Mutex<Status>>,
     /// Whether operators may send admin commands over the wire.
     pub admin: bool,
+    pub directories: Directories,
 }
 
 /// Creates the poll of a server, and the waker for its control channel.
@@ -149,6 +154,7 @@ struct Node<D: SharedDisk> {
     other_timeouts: OtherTimeouts,
     config_news: Option<Arc<ConfigNews>>,
     completeness: Completeness,
+    volumes: Volumes,
     inspect_at: Time,
     /// An operator has disconnected the server.
     failed: bool,
@@ -191,7 +197,19 @@ pub(crate) fn run_recorded<D: SharedDisk>(setup: Setup<D>, recorder: Option<Reco
 
 impl<D: SharedDisk> Node<D> {
     fn new(setup: Setup<D>) -> io::Result<(Node<D>, Poll)> {
-        let Setup { context, state, clock, poll, waker, listeners, settings, control, status, admin } = setup;
+        let Setup {
+            context,
+            state,
+            clock,
+            poll,
+            waker,
+            listeners,
+            settings,
+            control,
+            status,
+            admin,
+            directories,
+        } = setup;
         let State { shard, wal, .. } = &*state.lock();
         let now = clock.now();
         let registry = poll.registry();
@@ -202,7 +220,9 @@ impl<D: SharedDisk> Node<D> {
         let (statements, gateway_waker) = (Statements::new(me, waker.clone()), waker.clone());
         let audits = Audits::new(me, waker.clone(), &context);
         status.lock().last_backup = last_backup(wal.disk());
-        let (journal, _journal_threads) = journal::start(wal.disk(), shard, clock, &waker)?;
+        let cold = Volume::of(wal.disk(), wal.identity(), directories.cold, context.security().is_some())
+            .map(Arc::new);
+        let (journal, _journal_threads) = journal::start(wal.disk(), shard, cold.as_ref(), clock, &waker)?;
         let mut conns = Conns::new(context, registry.try_clone()?, waker, FIRST_CONN);
         let gateway_conns = conns.sibling(GATEWAY_FIRST_CONN)?;
         let probes = Probes::of(me, &conns.context, || conns.sibling(FIRST_PROBE))?;
@@ -232,6 +252,7 @@ impl<D: SharedDisk> Node<D> {
             publisher: StatusPublisher::new(status),
             probes,
             completeness: Completeness::default(),
+            volumes: Volumes::new(me, directories.data, cold),
             inspect_at: now,
             failed: false,
             leaving: None,

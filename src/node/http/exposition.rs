@@ -92,6 +92,7 @@ impl Collector for Server {
         self.served(&mut page)?;
         self.cluster(&mut page)?;
         self.disk(&mut page)?;
+        self.volumes(&mut page)?;
         self.network(&mut page)
     }
 }
@@ -204,6 +205,18 @@ impl Server {
             "Snapshots of other servers that this one installed",
             metrics.counts.snapshots_installed,
         )
+    }
+
+    fn volumes(&self, page: &mut Page<'_>) -> fmt::Result {
+        let help = "How fast the file system of the log fills up, over the last hour";
+        page.gauge("disk_fill_bytes_per_second", help, self.status.volumes.fill_rate)?;
+        let Some(cold) = self.status.volumes.cold else { return Ok(()) };
+        page.gauge("journal_cold_bytes", "Part of the journal in the cold directory", cold.journal_bytes)?;
+        let Some((free, size)) = cold.space else { return Ok(()) };
+        page.gauge("cold_free_bytes", "Bytes available on the file system of the cold directory", free)?;
+        page.gauge("cold_size_bytes", "Size of the file system of the cold directory", size)?;
+        let help = "How fast the file system of the cold directory fills up, over the last hour";
+        page.gauge("cold_fill_bytes_per_second", help, cold.fill_rate)
     }
 
     fn network(&self, page: &mut Page<'_>) -> fmt::Result {
@@ -459,7 +472,9 @@ mod tests {
         let security =
             Some(Condition { expires: Some(1), authority_expires: Some(1), ..Condition::default() });
         let around = Surroundings { security, space: Some((1, 2)), ..crate::node::http::tests::around(0.0) };
-        let page = page(Status::new(NodeId(1)), Duration::ZERO, around);
+        let mut status = Status::new(NodeId(1));
+        status.volumes.cold.get_or_insert_default().space = Some((1, 2));
+        let page = page(status, Duration::ZERO, around);
         let shown: BTreeSet<&str> = page.lines().filter_map(|line| line.split(['{', ' ']).next()).collect();
         let files = [
             include_str!("../../../data/deploy/alerts.yaml"),

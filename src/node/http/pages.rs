@@ -21,6 +21,7 @@ use crate::net::connections::login::Login;
 use crate::node::http::console::{self, Console};
 use crate::node::http::exposition;
 use crate::node::http::readyz::{FAILED, LEADS, LEARNER, REPAIRING};
+use crate::os;
 use crate::security::Security;
 use crate::types::{NodeId, ShardId};
 
@@ -105,7 +106,6 @@ impl Pages {
     }
 
     fn surroundings(&self) -> exposition::Surroundings {
-        let found = self.dir.as_ref().and_then(|dir| rustix::fs::statvfs(dir).ok());
         let refused_configs = self.news.lock().as_ref().map_or(0, |news| news.failed_reloads);
         exposition::Surroundings {
             refused_configs,
@@ -113,7 +113,7 @@ impl Pages {
             started: self.started,
             wall: Duration::from_nanos(wall_time()).as_secs_f64(),
             security: self.security.as_ref().map(|security| security.condition()),
-            space: found.map(|fs| (fs.f_bavail * fs.f_frsize, fs.f_blocks * fs.f_frsize)),
+            space: self.dir.as_deref().and_then(os::disk_space),
         }
     }
 

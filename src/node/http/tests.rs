@@ -158,6 +158,7 @@ const NUMBERS: &[(&str, f64)] = &[
     ("wal_appended_bytes_total", 4096.0),
     ("wal_size_bytes", 8388608.0),
     ("disk_full", 0.0),
+    ("disk_fill_bytes_per_second", 0.0),
     ("repairing", 0.0),
     ("backup_timestamp_seconds", 1.7e9),
     ("damage_found_total", 1.0),

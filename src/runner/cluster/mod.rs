@@ -433,7 +433,19 @@ pub fn prepare<D: SharedDisk>(
     let EventLoop { poll, waker, listeners, control, status, admin, reach } = event_loop;
     let shard = drive::watch(shard.with_roster(context.roster(), clock.now()), rand::random(), &wal, reach);
     let state = State::guarded(shard, wal);
-    Ok(Setup { context, state, clock, poll, waker, listeners, settings, control, status, admin })
+    Ok(Setup {
+        context,
+        state,
+        clock,
+        poll,
+        waker,
+        listeners,
+        settings,
+        control,
+        status,
+        admin,
+        directories: event_loop::Directories::default(),
+    })
 }
 
 impl Fleet for Cluster {

@@ -13,15 +13,15 @@ use super::{Recording, Watched};
 use crate::support::processes::Guest;
 use crate::support::{LIMIT, eventually, numbered};
 
-const FIRST_FILE: &str = "journal-0000000000000000";
-const SERVERS: [usize; 3] = [1, 2, 3];
+pub(super) const FIRST_FILE: &str = "journal-0000000000000000";
+pub(super) const SERVERS: [usize; 3] = [1, 2, 3];
 
 /// A bank of one cluster in which one payment was made.
-struct Paid {
-    bank: Watched,
-    client: Bank,
+pub(super) struct Paid {
+    pub bank: Watched,
+    pub client: Bank,
     /// The payer and the payee, whose names are long.
-    accounts: [Account; 2],
+    pub accounts: [Account; 2],
     payment: Request,
     stamp: Stamp,
 }
@@ -39,7 +39,7 @@ impl Paid {
     }
 
     /// The payment lies in a sealed file, its key has left the memory, and snapshots follow it.
-    fn long_ago() -> Paid {
+    pub(super) fn long_ago() -> Paid {
         let paid = Paid::at(Watched::start(1, "[keep]\nsnapshot_mib = 1\naudit_mib = 0"));
         let [a, b] = &paid.accounts;
         let there_and_back = [(a, b), (b, a)].map(|(from, to)| NamedTransfer::new(from, to, Amount(1)));
@@ -79,7 +79,7 @@ impl Paid {
         });
     }
 
-    fn file(&self, server: usize) -> PathBuf {
+    pub(super) fn file(&self, server: usize) -> PathBuf {
         self.bank.all.place(server).join(FIRST_FILE)
     }
 
@@ -95,7 +95,7 @@ impl Paid {
     }
 
     /// Checks that the payment has kept its key and its line, and was made once.
-    fn is_remembered(&self) {
+    pub(super) fn is_remembered(&self) {
         assert_eq!(self.client.execute(self.payment.clone()).expect("a repetition"), self.stamp);
         let lines = self.client.statement(&self.accounts[1], Selection::ALL.count(2)).expect("a statement");
         assert_eq!((lines[1].stamp, lines[1].balance), (self.stamp, Some(7)));

@@ -10,6 +10,8 @@
 //! After a restart, the state may lag behind the files. The events ahead of it stay on the disk,
 //! because the server may continue from a snapshot and never compute them again (J2).
 
+mod stubs;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -24,6 +26,7 @@ pub(super) const PREFIX: &str = "journal-";
 /// Ends the name of a file that was set aside.
 pub(super) const REJECTED: &str = ".rejected";
 const MAGIC: &[u8; 8] = b"SPBjour\n";
+const STUB_MAGIC: &[u8; 8] = b"SPBcold\n";
 /// The offsets of the two anchors in the header. Each is followed by its checksum.
 const START: usize = MAGIC.len();
 const SEAL: usize = 64;
@@ -61,19 +64,26 @@ pub(super) struct Header {
     pub end: Option<Anchor>,
     /// This is not stored, because the next check finds the damage again.
     is_damaged: bool,
+    /// In a stub, the end of the file in the cold directory.
+    cold_end: Option<Anchor>,
 }
 
 impl Header {
-    fn sealed(Span { start, end, is_damaged }: Span) -> Header {
-        Header { start: Some(start), end: Some(end), is_damaged }
+    pub(super) fn sealed(Span { start, end, is_damaged }: Span) -> Header {
+        Header { start: Some(start), end: Some(end), is_damaged, cold_end: None }
     }
 
     fn span(&self) -> Option<Span> {
         Some(Span { start: self.start?, end: self.end?, is_damaged: self.is_damaged })
     }
 
-    fn encode(&self) -> Vec<u8> {
-        let mut bytes = MAGIC.to_vec();
+    /// The events of the file in the cold directory, if this is its stub.
+    pub(super) fn cold_file(&self) -> Option<Span> {
+        Some(Span { start: self.start?, end: self.cold_end?, is_damaged: false })
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut bytes = if self.cold_end.is_some() { STUB_MAGIC } else { MAGIC }.to_vec();
         for (anchor, end) in [(self.start, SEAL), (self.end, HEADER_BYTES as usize)] {
             if let Some(anchor) = anchor {
                 codec::encode(&anchor, &mut bytes);
@@ -85,9 +95,13 @@ impl Header {
     }
 
     pub(super) fn read(disk: &impl Disk, position: u64) -> io::Result<Header> {
+        Ok(open(disk, &file_name(position))?.map(|file| Header::of(&file, position)).unwrap_or_default())
+    }
+
+    pub(super) fn of(file: &impl DiskFile, position: u64) -> Header {
         let mut bytes = [0; HEADER_BYTES as usize];
-        if open(disk, &file_name(position))?.is_none_or(|file| file.read_at(&mut bytes, 0).is_err()) {
-            return Ok(Header::default());
+        if file.read_at(&mut bytes, 0).is_err() {
+            return Header::default();
         }
         let anchor = |offset: usize| {
             let (anchor, rest) = bytes[offset..].split_at(ANCHOR_BYTES);
@@ -96,7 +110,9 @@ impl Header {
                 .filter(|_| rest.starts_with(&crc32c::crc32c(anchor).to_le_bytes()))
         };
         let start = anchor(START).filter(|start| start.position == position);
-        Ok(Header { start, end: anchor(SEAL).filter(|end| end.position > position), is_damaged: false })
+        let end = anchor(SEAL).filter(|end| end.position > position);
+        let cold_end = end.filter(|_| start.is_some() && bytes.starts_with(STUB_MAGIC));
+        Header { start, end, is_damaged: false, cold_end }
     }
 }
 
@@ -140,6 +156,16 @@ pub(super) fn publish<D: Disk>(disk: &D, file: &mut D::File, name: &str) -> io::
     disk.sync_dir().map_err(final_error)
 }
 
+/// Replaces a file atomically and durably.
+pub(super) fn write_whole<D: Disk>(disk: &D, name: &str, head: &[u8], rest: &[u8]) -> io::Result<D::File> {
+    let mut file = create(disk, &unfinished(name))?;
+    if let Err(e) = file.write_at(head, 0).and_then(|()| file.write_at(rest, head.len() as u64)) {
+        return remove(disk, &unfinished(name)).and(Err(e));
+    }
+    publish(disk, &mut file, name)?;
+    Ok(file)
+}
+
 /// The name of a file while it is written. The next start removes such files.
 pub(super) fn unfinished(name: &str) -> String {
     format!("{name}.new")
@@ -176,6 +202,7 @@ pub fn held(disk: &impl Disk) -> io::Result<u64> {
         spans.push(span);
         end = span.end;
     }
+    spans.retain(|span| headers[&span.start.position].cold_end.is_none());
     for span in spans.into_iter().filter(|span| end.position - span.end.position < RECENT_BYTES) {
         let bytes = read_events(disk, span.start.position, 0, span.bytes())?;
         let mut intact = 0;
@@ -191,7 +218,10 @@ pub fn held(disk: &impl Disk) -> io::Result<u64> {
 
 /// See [`Files::read`].
 pub(super) fn read_events(disk: &impl Disk, position: u64, skip: u64, length: u64) -> io::Result<Vec<u8>> {
-    let Some(file) = open(disk, &file_name(position))? else { return Ok(Vec::new()) };
+    Ok(open(disk, &file_name(position))?.map(|file| read_from(&file, skip, length)).unwrap_or_default())
+}
+
+pub(super) fn read_from(file: &impl DiskFile, skip: u64, length: u64) -> Vec<u8> {
     let offset = HEADER_BYTES + skip;
     let mut bytes = vec![0; file.len().unwrap_or(0).saturating_sub(offset).min(length) as usize];
     for (n, part) in bytes.chunks_mut(READ_BYTES).enumerate() {
@@ -199,7 +229,7 @@ pub(super) fn read_events(disk: &impl Disk, position: u64, skip: u64, length: u6
             part.fill(0);
         }
     }
-    Ok(bytes)
+    bytes
 }
 
 /// The files of one journal, and their only writer.
@@ -217,6 +247,7 @@ pub struct Files<D: Disk> {
     written_from: u64,
     /// The end of the last piece.
     head: Option<Anchor>,
+    loads: stubs::Loads,
     /// The damage that was found since somebody last took it out.
     pub notices: Vec<Notice>,
 }
@@ -237,6 +268,7 @@ impl<D: Disk> Files<D> {
             active: None,
             written_from: u64::MAX,
             head: None,
+            loads: stubs::Loads::default(),
             notices,
         };
         files.list_spans(u64::MAX);
@@ -314,6 +346,11 @@ impl<D: Disk> Files<D> {
             }
         };
         while head != piece.end {
+            if let Some(end) = self.pass_stub(head, piece)? {
+                head = end;
+                continue;
+            }
+
             let start = self.active().map_or(head, |span| span.start).position;
             let next_file = self.headers.range(start + 1..).next().map_or(u64::MAX, |(next, _)| *next);
             let limit = next_file.min((start / self.file_bytes + 1) * self.file_bytes);
@@ -442,7 +479,9 @@ impl<D: Disk> Files<D> {
     fn settle(&mut self, trusted: Anchor) -> io::Result<()> {
         self.remove_repeated(trusted.position)?;
         let (mut limit, mut below) = (trusted, trusted.position);
-        while let Some((&position, header)) = self.headers.range(..below).next_back() {
+        while let Some((&position, _)) = self.headers.range(..below).next_back() {
+            self.fit_stub(position, limit);
+            let header = self.headers[&position];
             let fitting =
                 header.span().filter(|span| span.end == limit || span.end.position < limit.position);
             let span = if fitting.is_some() { fitting } else { self.adopt(position, limit)? };
@@ -454,6 +493,10 @@ impl<D: Disk> Files<D> {
 
     /// Seals a file behind its last event before `limit`, or gives it up.
     fn adopt(&mut self, position: u64, limit: Anchor) -> io::Result<Option<Span>> {
+        if self.cold_file(position).is_some() {
+            return self.reject(position).map(|()| None);
+        }
+
         let earlier =
             self.headers.range(..position).next_back().map_or(Some(Anchor::default()), |(_, one)| one.end);
         let start = self.headers[&position].start.or(earlier.filter(|end| end.position == position));
@@ -511,12 +554,7 @@ impl<D: Disk> Files<D> {
     }
 
     fn replace(&mut self, position: u64, header: Header, bytes: &[u8]) -> io::Result<D::File> {
-        let name = file_name(position);
-        let mut file = create(&self.disk, &unfinished(&name))?;
-        if let Err(e) = file.write_at(&header.encode(), 0).and_then(|()| file.write_at(bytes, HEADER_BYTES)) {
-            return remove(&self.disk, &unfinished(&name)).and(Err(e));
-        }
-        publish(&self.disk, &mut file, &name)?;
+        let file = write_whole(&self.disk, &file_name(position), &header.encode(), bytes)?;
         self.headers.insert(position, header);
         Ok(file)
     }
@@ -540,7 +578,7 @@ impl<D: Disk> Files<D> {
     }
 
     /// Reads at most `length` bytes of the events in the file that begins at `position`, after
-    /// `skip` bytes. Zeros stand for whatever cannot be read.
+    /// `skip` bytes. Zeros stand for whatever cannot be read. A stub has no events.
     ///
     /// # Errors
     ///
@@ -550,13 +588,18 @@ impl<D: Disk> Files<D> {
     }
 
     /// Verifies one of the [files](Files::spans), and returns its events if they are intact.
-    /// Otherwise they count as [lacking](Files::lacking) from now on.
+    /// Otherwise they count as [lacking](Files::lacking) from now on. A cold file is only put in
+    /// line for its check.
     ///
     /// # Errors
     ///
     /// The disk is full or has failed.
     pub fn check(&mut self, span: Span) -> io::Result<Option<Vec<u8>>> {
         let (position, is_active) = (span.start.position, self.active() == Some(span));
+        if self.cold_file(position).is_some() {
+            return Ok(self.check_cold(span));
+        }
+
         let bytes = self.read(position, 0, span.bytes())?;
         let reached = span.start.follow(&bytes, span.end.position);
         if reached == span.end {

@@ -1,0 +1,118 @@
+//! The files in a cold directory: ordinary sealed files of one journal, and an empty file whose
+//! name says which server owns them. Any call may wait for ever.
+
+use std::io::{self, ErrorKind};
+
+use crate::journal::files::{self, Header, REJECTED, Span};
+use crate::wal::{Disk, Identity};
+
+const OWNER: &str = "owner-";
+
+/// How a reader knows that bytes belong to its journal.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::journal) enum Proof {
+    /// It checks only the checksums of events, so the file must have the seal of the stub (J9).
+    Seal,
+    /// It follows the running hash, so it can use a file whose seal is damaged.
+    Hash,
+}
+
+/// Reads at most `length` bytes of the events of a file that has moved, after `skip` bytes.
+///
+/// # Errors
+///
+/// The file cannot be opened. Another file in its place counts as a missing one.
+pub(super) fn read(
+    disk: &impl Disk,
+    file: Span,
+    skip: u64,
+    length: u64,
+    proof: Proof,
+) -> io::Result<Vec<u8>> {
+    let opened = disk.open(&file.file_name())?;
+    let seal = Header::of(&opened, file.start.position).end;
+    if seal.map_or(proof == Proof::Seal, |seal| seal != file.end) {
+        let text = format!("{} is not the file that has moved there", file.file_name());
+        return Err(io::Error::new(ErrorKind::NotFound, text));
+    }
+    Ok(files::read_from(&opened, skip, length))
+}
+
+/// The cold directory of one server, on any kind of disk.
+pub(super) trait Directory: Send + Sync {
+    /// Fails unless the directory is there, and belongs to this server.
+    fn check_owner(&self) -> io::Result<()>;
+    /// Makes an empty directory this server's.
+    fn claim(&self) -> io::Result<()>;
+    /// See [`read`].
+    fn read(&self, file: Span, skip: u64, length: u64, proof: Proof) -> io::Result<Vec<u8>>;
+    /// Makes a sealed file durable, and reads it back.
+    fn store(&self, file: Span, bytes: &[u8]) -> io::Result<()>;
+}
+
+/// Opens the directory anew for each call, because another volume may have been mounted.
+pub(super) struct Owned<F> {
+    /// Its argument says whether the caller writes.
+    open: F,
+    marker: String,
+}
+
+impl<F> Owned<F> {
+    /// The incarnation does not count, so a server keeps the directory when its own disk is
+    /// replaced.
+    pub(super) fn new(owner: &Identity, open: F) -> Owned<F> {
+        Owned { open, marker: format!("{OWNER}{}-{:032x}", owner.server, owner.cluster_id) }
+    }
+}
+
+fn is_empty(disk: &impl Disk) -> io::Result<bool> {
+    Ok(disk.list()?.iter().all(|name| name == "lost+found" || name.starts_with('.')))
+}
+
+impl<D: Disk, F: Fn(bool) -> io::Result<D> + Send + Sync> Directory for Owned<F> {
+    fn check_owner(&self) -> io::Result<()> {
+        let disk = (self.open)(false)?;
+        match disk.open(&self.marker) {
+            Err(e) if e.kind() == ErrorKind::NotFound => {}
+            opened => return opened.map(drop),
+        }
+        let names = disk.list()?;
+        Err(io::Error::other(match names.iter().find_map(|name| name.strip_prefix(OWNER)?.split_once('-')) {
+            Some((server, bank)) => format!("it belongs to {server} of the bank {bank}"),
+            None if is_empty(&disk)? => format!("it is empty, and lacks the file {}", self.marker),
+            None => format!("it has other files, and lacks the file {}", self.marker),
+        }))
+    }
+
+    fn claim(&self) -> io::Result<()> {
+        if is_empty(&(self.open)(false)?)? {
+            let locked = (self.open)(true)?;
+            // Another server may have been faster.
+            if is_empty(&locked)? {
+                locked.create(&self.marker)?;
+            }
+        }
+        self.check_owner()?;
+        (self.open)(true)?.sync_dir()
+    }
+
+    fn read(&self, file: Span, skip: u64, length: u64, proof: Proof) -> io::Result<Vec<u8>> {
+        read(&(self.open)(false)?, file, skip, length, proof)
+    }
+
+    fn store(&self, file: Span, bytes: &[u8]) -> io::Result<()> {
+        self.check_owner()?;
+        let disk = (self.open)(true)?;
+        let name = file.file_name();
+        // A file with other events may be all that is left of an earlier history.
+        if Header::read(&disk, file.start.position)?.end.is_some_and(|end| end != file.end) {
+            disk.rename(&name, &format!("{name}{REJECTED}"))?;
+        }
+        files::write_whole(&disk, &name, &Header::sealed(file).encode(), bytes)?;
+        self.check_owner()?;
+        if self.read(file, 0, file.bytes(), Proof::Seal)? != bytes {
+            return Err(io::Error::other(format!("{name} differs from what was just written")));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,92 @@
+//! The file in a data directory that names its cold directory. Through it, audits, backups and
+//! recoveries find the files that have moved, whether the server runs or not.
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crossbeam::channel::{Receiver, TryRecvError, bounded};
+use parking_lot::Mutex;
+
+use super::directory::{self, Proof};
+use crate::journal::files::{self, HEADER_BYTES, Header, Span};
+use crate::wal::{Disk, DiskFile, FileDisk};
+
+/// It has one line of text, so that an operator can point a copied directory elsewhere.
+const FILE: &str = "cold-dir";
+const MAX_PATH_BYTES: u64 = 4096;
+/// Shorter than the time for which a backup waits for a server.
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
+
+type PendingRead = Receiver<io::Result<Vec<u8>>>;
+
+/// The reads that have timed out. Their directories get no further ones until they have ended.
+static STUCK: Mutex<Vec<(PathBuf, PendingRead)>> = Mutex::new(Vec::new());
+
+/// A cold file cannot be read, which says nothing about the other files of its journal.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{file}: it has moved to the cold directory, and cannot be read there ({cause}); mount that volume, or correct its path in the file {FILE}"
+)]
+struct Unavailable {
+    file: String,
+    cause: io::Error,
+}
+
+pub(in crate::journal) fn is_unavailable(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|inner| inner.is::<Unavailable>())
+}
+
+pub(super) fn unknown() -> io::Error {
+    io::Error::other(format!(
+        "the file {FILE} is missing from the data directory; --cold-dir tells the server where its old journal files are"
+    ))
+}
+
+/// The cold directory that the server of this data directory has used last.
+pub(super) fn recorded(disk: &impl Disk) -> Option<PathBuf> {
+    let file = disk.open(FILE).ok()?;
+    let mut bytes = vec![0; file.len().ok()?.min(MAX_PATH_BYTES) as usize];
+    file.read_at(&mut bytes, 0).ok()?;
+    Some(OsStr::from_bytes(bytes.strip_suffix(b"\n").unwrap_or(&bytes)).into())
+}
+
+pub(super) fn record(disk: &impl Disk, path: &Path) -> io::Result<()> {
+    files::write_whole(disk, FILE, path.as_os_str().as_bytes(), b"\n").map(drop)
+}
+
+/// Like [`files::read_events`], but follows a stub. The caller has to verify the running hash.
+pub(in crate::journal) fn read_events(
+    disk: &impl Disk,
+    position: u64,
+    skip: u64,
+    length: u64,
+) -> io::Result<Vec<u8>> {
+    let Some(opened) = files::open(disk, &files::file_name(position))? else { return Ok(Vec::new()) };
+    if opened.len().is_ok_and(|bytes| bytes == HEADER_BYTES)
+        && let Some(file) = Header::of(&opened, position).cold_file()
+    {
+        let read = recorded(disk).ok_or_else(unknown).and_then(|dir| read_in_time(dir, file, skip, length));
+        return read.map_err(|cause| io::Error::other(Unavailable { file: file.file_name(), cause }));
+    }
+    Ok(files::read_from(&opened, skip, length))
+}
+
+/// A read from a file cannot be cancelled, so a thread makes it.
+fn read_in_time(dir: PathBuf, file: Span, skip: u64, length: u64) -> io::Result<Vec<u8>> {
+    let timed_out = io::Error::new(io::ErrorKind::TimedOut, format!("{} does not answer", dir.display()));
+    STUCK.lock().retain(|(_, read)| matches!(read.try_recv(), Err(TryRecvError::Empty)));
+    if STUCK.lock().iter().any(|(stuck, _)| *stuck == dir) {
+        return Err(timed_out);
+    }
+    let (result, pending) = bounded(1);
+    let disk = FileDisk::look(&dir);
+    let read = move || _ = result.send(directory::read(&disk, file, skip, length, Proof::Hash));
+    std::thread::Builder::new().name("cold audit".into()).spawn(read)?;
+    pending.recv_timeout(READ_TIMEOUT).unwrap_or_else(|_| {
+        STUCK.lock().push((dir, pending));
+        Err(timed_out)
+    })
+}

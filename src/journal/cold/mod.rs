@@ -1,0 +1,104 @@
+//! A second, cheaper directory for the old files of a journal (J9).
+//!
+//! A file that has moved there leaves a *stub* under its name, which has only its header. So a
+//! server knows its whole journal without the volume, and an absent volume is no gap.
+//!
+//! ```text
+//!  keeper ────── mover.rs ── moves, checks ───► worker.rs ───────┐
+//!     └───────── mover.rs ── peers' requests ─┬► worker.rs ──────┼─► volume.rs ─► directory.rs
+//!  event loop ── events.rs ─ old keys ────────┘                  │
+//!  reader ────── questions that meet a stub ──► a second reader ─┘
+//! ```
+//!
+//! Only the two workers and the second reader wait for the volume. Audits, backups and the tools
+//! that run without a server find it through [`location`].
+
+mod directory;
+pub(super) mod events;
+pub(super) mod location;
+pub(super) mod mover;
+mod volume;
+pub(super) mod worker;
+
+use std::io;
+use std::sync::Arc;
+
+use crossbeam::channel::{Sender, bounded};
+
+use super::view::{Doubt, View};
+use super::{Journal, Keeper, MAX_QUEUED_EXCERPTS, MAX_QUEUED_TASKS, Reader};
+use crate::shard::{Excerpt, Task};
+use crate::wal::Disk;
+
+pub(super) use directory::Proof;
+pub use volume::ColdOptions;
+pub(crate) use volume::{Trouble, Volume};
+
+use events::EventCache;
+use mover::Mover;
+use worker::Worker;
+
+/// The number of small reads that may wait for the volume. Further ones are repeated later.
+const MAX_QUEUED_READS: usize = 4096;
+
+/// The parts of a journal that wait for the volume. Each needs a thread of its own.
+pub(crate) struct Workers<D: Disk> {
+    /// Moves and verifies whole files.
+    pub files: Worker<D>,
+    /// Reads the events of old keys, and the pieces that peers ask for.
+    pub reads: Worker<D>,
+    pub reader: Reader<D>,
+}
+
+/// Gives a journal that was just opened its cold directory, if it has one.
+///
+/// # Errors
+///
+/// Files have moved, and nothing says where to.
+pub(crate) fn attach<D: Disk + Clone>(
+    volume: Option<&Arc<Volume>>,
+    journal: &mut Journal<D>,
+    keeper: &mut Keeper<D>,
+    reader: &mut Reader<D>,
+) -> io::Result<Option<Workers<D>>> {
+    let Some(volume) = volume else {
+        return if keeper.has_moved_files() { Err(location::unknown()) } else { Ok(None) };
+    };
+    let (files, queued_files) = bounded(1);
+    let (reads, queued_reads) = bounded(MAX_QUEUED_READS);
+    let (tasks, queued_tasks) = bounded(MAX_QUEUED_TASKS);
+    let (excerpts, queued_excerpts) = bounded(MAX_QUEUED_EXCERPTS);
+    journal.cold_events = Some(EventCache::new(reads.clone()));
+    keeper.mover = Some(Mover::new(volume.clone(), files, reads));
+    reader.handover = Some(Handover { volume: volume.clone(), tasks, excerpts });
+    let worker = |orders| Worker::new(journal.disk.clone(), volume.clone(), orders, journal.jobs.clone());
+    let reader = reader.sibling((queued_tasks, queued_excerpts));
+    Ok(Some(Workers { files: worker(queued_files), reads: worker(queued_reads), reader }))
+}
+
+/// Passes the questions that need a cold file to the second reader, so that they delay no others.
+pub(super) struct Handover<F> {
+    volume: Arc<Volume>,
+    tasks: Sender<(Task, Arc<View<F>>)>,
+    excerpts: Sender<(Excerpt, Arc<View<F>>)>,
+}
+
+impl<F> Handover<F> {
+    /// Returns whether the second reader will answer a question that has failed with this doubt.
+    pub(super) fn task(&self, disk: &impl Disk, view: &View<F>, doubt: Doubt, task: &Task) -> bool {
+        self.view(disk, view, doubt).is_some_and(|view| self.tasks.try_send((task.clone(), view)).is_ok())
+    }
+
+    /// The same for the request of a child.
+    pub(super) fn excerpt(&self, disk: &impl Disk, view: &View<F>, doubt: Doubt, excerpt: &Excerpt) -> bool {
+        self.view(disk, view, doubt)
+            .is_some_and(|view| self.excerpts.try_send((excerpt.clone(), view)).is_ok())
+    }
+
+    fn view(&self, disk: &impl Disk, view: &View<F>, doubt: Doubt) -> Option<Arc<View<F>>> {
+        let Doubt::Event(position) = doubt else { return None };
+        view.cold_file(disk, position).filter(|_| !self.volume.hangs())?;
+        let cold = Some(self.volume.clone());
+        Some(Arc::new(View { sealed: view.sealed.clone(), runs: view.runs.clone(), cold, ..*view }))
+    }
+}

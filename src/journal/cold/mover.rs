@@ -1,0 +1,171 @@
+//! The keeper's side of the cold directory. It decides which file moves or is verified next, gives
+//! a worker one order at a time, and never waits for the outcome.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crossbeam::channel::Sender;
+
+use super::Volume;
+use super::worker::{Order, Outcome};
+use crate::bank::Anchor;
+use crate::journal::fetch::Wanted;
+use crate::journal::files::{Files, Span};
+use crate::shard::Notice;
+use crate::types::{NodeId, Time};
+use crate::wal::{Disk, is_full};
+
+/// The time between two probes, and between two looks for a file that is old enough.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after an order that has failed.
+const RETRY: Duration = Duration::from_secs(5);
+/// A server fetches no further old files while so many wait for their move.
+pub(in crate::journal) const MAX_FETCHED_FILES: usize = 16;
+
+pub(in crate::journal) struct Mover {
+    volume: Arc<Volume>,
+    orders: Sender<Order>,
+    reads: Sender<Order>,
+    is_waiting: bool,
+    pub outcome: Option<Outcome>,
+    /// Whether the last probe has succeeded.
+    is_present: bool,
+    probe_due: Time,
+    copy_due: Time,
+    load_due: Time,
+    /// The positions of the fetched files that are old, and have not moved yet.
+    fetched: BTreeSet<u64>,
+}
+
+impl Mover {
+    pub(super) fn new(volume: Arc<Volume>, orders: Sender<Order>, reads: Sender<Order>) -> Mover {
+        let now = Time::default();
+        Mover {
+            volume,
+            orders,
+            reads,
+            is_waiting: false,
+            outcome: None,
+            is_present: false,
+            probe_due: now,
+            copy_due: now,
+            load_due: now,
+            fetched: BTreeSet::new(),
+        }
+    }
+
+    pub(in crate::journal) fn next_deadline(&self) -> Option<Time> {
+        (!self.is_waiting).then_some(self.probe_due)
+    }
+
+    /// Returns whether a worker will answer a peer's request for a piece of a cold file.
+    pub(in crate::journal) fn serve(&self, file: Span, peer: NodeId, wanted: Wanted) -> bool {
+        !self.volume.hangs() && self.reads.try_send(Order::Serve { file, peer, wanted }).is_ok()
+    }
+
+    /// Whether the lacking part with this end may be fetched. The data directory is too small for
+    /// the whole journal, so old parts wait for the moves (J9).
+    pub(in crate::journal) fn may_fetch(&self, end: Anchor) -> bool {
+        self.fetched.len() < MAX_FETCHED_FILES || self.fetched.last().is_some_and(|old| *old < end.position)
+    }
+
+    /// Takes the outcome of the last order, and gives the next one. `indexed` is the end of the
+    /// index. Returns whether the index can go on.
+    pub(in crate::journal) fn work<D: Disk>(
+        &mut self,
+        now: Time,
+        files: &mut Files<D>,
+        indexed: u64,
+    ) -> io::Result<bool> {
+        let has_loaded = matches!(self.outcome, Some(Outcome::Loaded(..)));
+        if let Some(outcome) = self.outcome.take() {
+            self.is_waiting = false;
+            match self.conclude(now, outcome, files) {
+                Err(e) if is_full(&e) => self.copy_due = now + RETRY,
+                done => done?,
+            }
+        }
+        for notice in &files.notices {
+            if let Notice::Fetched { start, .. } = notice
+                && files.hot_span(*start).is_some_and(|span| self.is_old(files, span))
+            {
+                self.fetched.insert(*start);
+                self.copy_due = self.copy_due.min(now);
+            }
+        }
+        self.fetched.retain(|position| files.hot_span(*position).is_some());
+        if !self.is_waiting
+            && let Some(order) = self.next_order(now, files, indexed)
+        {
+            self.is_waiting = true;
+            self.orders.try_send(order).map_err(|_| {
+                io::Error::other("the thread for cold files has ended; see its message above")
+            })?;
+        }
+        Ok(has_loaded)
+    }
+
+    fn conclude<D: Disk>(&mut self, now: Time, outcome: Outcome, files: &mut Files<D>) -> io::Result<()> {
+        match outcome {
+            Outcome::Probed { is_present } => {
+                // It may have come back without its files.
+                if is_present && !self.is_present {
+                    files.doubt_cold_neighbours(u64::MAX);
+                    self.load_due = now;
+                }
+                self.is_present = is_present;
+                self.probe_due = now + INTERVAL;
+                files.keep_room_for_stubs();
+            }
+            Outcome::Copied(span) => files.leave_stub(span)?,
+            Outcome::Suspect(span) => {
+                self.copy_due = now + RETRY;
+                if files.hot_span(span.start.position) == Some(span) {
+                    files.check(span)?;
+                }
+            }
+            Outcome::CopyFailed => self.copy_due = now + RETRY,
+            Outcome::Loaded(span, bytes) => files.loaded(span, bytes),
+            Outcome::LoadFailed(span) => {
+                self.load_due = now + RETRY;
+                files.doubt_cold(span.start.position);
+            }
+        }
+        Ok(())
+    }
+
+    fn next_order<D: Disk>(&mut self, now: Time, files: &mut Files<D>, indexed: u64) -> Option<Order> {
+        if self.probe_due <= now {
+            let moved_bytes = files.moved_bytes();
+            self.volume.set_moved_bytes(moved_bytes);
+            return Some(Order::Probe { has_moved_files: moved_bytes > 0 });
+        }
+        if !self.is_present || files.head().is_none() {
+            return None;
+        }
+        let may_load = self.load_due <= now;
+        if self.copy_due <= now && !(may_load && files.index_waits()) {
+            match self.next_to_move(files, indexed) {
+                Some(span) => return Some(Order::Copy(span)),
+                None => self.copy_due = now + INTERVAL,
+            }
+        }
+        may_load.then(|| files.next_to_load())?.map(|(file, span)| Order::Load { file, span })
+    }
+
+    /// A file stays until it is indexed, so that new keys do not depend on the volume (J9). Fetched
+    /// ones cannot wait for that, because they arrive backwards, and the index is built forwards.
+    fn next_to_move<D: Disk>(&self, files: &Files<D>, indexed: u64) -> Option<Span> {
+        let oldest =
+            files.oldest_hot_span().filter(|span| span.end.position <= indexed && self.is_old(files, *span));
+        let fetched = self.fetched.last().and_then(|position| files.hot_span(*position));
+        fetched.into_iter().chain(oldest).find(|span| files.vouches_for(span.end))
+    }
+
+    /// A file whose time cannot be read counts as old, and the attempt to move it finds its damage.
+    fn is_old<D: Disk>(&self, files: &Files<D>, span: Span) -> bool {
+        self.volume.is_old(files.time_at_end(span).unwrap_or(0))
+    }
+}

@@ -1,0 +1,207 @@
+//! A server's access to its cold directory. It times every call and remembers the errors, so that
+//! the event loop can report on a volume that it never touches.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use super::directory::{Directory, Owned, Proof};
+use super::location;
+use crate::clock::wall_time;
+use crate::journal::files::Span;
+use crate::os;
+use crate::security::keep_private;
+use crate::wal::{Disk, FileDisk, Identity};
+
+/// A call is slow if it takes longer than this, and as long again for each MiB.
+const SLOW: Duration = Duration::from_secs(1);
+/// A slow call hangs after this further time.
+const HANGING: Duration = Duration::from_secs(3);
+/// A slow call is reported for so long after its end.
+const SLOW_REPORTED: Duration = Duration::from_secs(30);
+
+/// Where and when the full files of a journal move.
+#[derive(Clone, Debug)]
+pub struct ColdOptions {
+    /// An absolute path.
+    pub dir: PathBuf,
+    /// The age of a file's last event.
+    pub after: Duration,
+}
+
+/// What is wrong with a volume.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Trouble {
+    Unreadable(String),
+    Unwritable(String),
+    Slow,
+}
+
+#[derive(Default)]
+struct Health {
+    /// For each call in progress, the time from which it is slow.
+    calls: Vec<Instant>,
+    last_slow: Option<Instant>,
+    /// The errors of the last call of each kind.
+    probe: Option<String>,
+    load: Option<String>,
+    store: Option<String>,
+    space: Option<(u64, u64)>,
+    moved_bytes: u64,
+}
+
+/// The cold directory of a running server. Its lock is never held during a call to the disk.
+pub(crate) struct Volume {
+    options: ColdOptions,
+    directory: Box<dyn Directory>,
+    /// The wall clock, in nanoseconds since 1970.
+    clock: fn() -> u64,
+    health: Mutex<Health>,
+}
+
+impl Volume {
+    /// The volume of the server with the data directory `hot`, which this does not touch yet.
+    /// Without options, a server reads the files that have moved earlier, and moves no more.
+    pub(crate) fn of(
+        hot: &impl Disk,
+        owner: &Identity,
+        options: Option<ColdOptions>,
+        is_private: bool,
+    ) -> Option<Volume> {
+        let options =
+            options.or_else(|| Some(ColdOptions { dir: location::recorded(hot)?, after: Duration::MAX }))?;
+        let dir = options.dir.clone();
+        let warned = std::sync::Once::new();
+        let open = move |writes: bool| {
+            if writes
+                && is_private
+                && let Err(e) = keep_private(&dir)
+            {
+                warned.call_once(|| {
+                    log::warn!(
+                        "{}: other users can read the journal in it, and `chmod 700` fails: {e}",
+                        dir.display()
+                    )
+                });
+            }
+            if writes { FileDisk::open(&dir) } else { Ok(FileDisk::look(&dir)) }
+        };
+        Some(Volume::new(options, owner, wall_time, open))
+    }
+
+    /// `open` opens the directory, for writing if its argument is true.
+    pub(in crate::journal) fn new<D: Disk>(
+        options: ColdOptions,
+        owner: &Identity,
+        clock: fn() -> u64,
+        open: impl Fn(bool) -> io::Result<D> + Send + Sync + 'static,
+    ) -> Volume {
+        Volume { options, directory: Box::new(Owned::new(owner, open)), clock, health: Mutex::default() }
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.options.dir
+    }
+
+    /// The available and the total bytes of its file system, at the last probe.
+    pub(crate) fn space(&self) -> Option<(u64, u64)> {
+        self.health.lock().space
+    }
+
+    /// The size of the events that have moved.
+    pub(crate) fn moved_bytes(&self) -> u64 {
+        self.health.lock().moved_bytes
+    }
+
+    pub(super) fn set_moved_bytes(&self, bytes: u64) {
+        self.health.lock().moved_bytes = bytes;
+    }
+
+    pub(crate) fn trouble(&self) -> Option<Trouble> {
+        if self.hangs() {
+            return Some(Trouble::Unreadable("it does not answer".into()));
+        }
+        let health = self.health.lock();
+        let is_slow = health.last_slow.is_some_and(|end| end.elapsed() < SLOW_REPORTED);
+        let unreadable = health.probe.clone().or(health.load.clone()).map(Trouble::Unreadable);
+        unreadable.or(health.store.clone().map(Trouble::Unwritable)).or(is_slow.then_some(Trouble::Slow))
+    }
+
+    pub(super) fn hangs(&self) -> bool {
+        self.health.lock().calls.iter().any(|slow_from| slow_from.elapsed() > HANGING)
+    }
+
+    /// Whether a file that ends at this time of its shard is old enough to move.
+    pub(super) fn is_old(&self, nanos: u64) -> bool {
+        Duration::from_nanos((self.clock)().saturating_sub(nanos)) >= self.options.after
+    }
+
+    // ---- calls that wait for the volume ----
+
+    fn timed<T>(&self, bytes: u64, call: impl FnOnce() -> T) -> T {
+        let slow_from = Instant::now() + SLOW * (1 + (bytes >> 20) as u32);
+        self.health.lock().calls.push(slow_from);
+        let result = call();
+        let mut health = self.health.lock();
+        if let Some(own) = health.calls.iter().position(|call| *call == slow_from) {
+            health.calls.swap_remove(own);
+        }
+        health.last_slow = Some(Instant::now()).filter(|now| *now > slow_from).or(health.last_slow);
+        result
+    }
+
+    /// Returns whether the directory is this server's, and the data directory names it.
+    pub(super) fn probe(&self, hot: &impl Disk, has_moved_files: bool) -> bool {
+        let is_recorded = location::recorded(hot).is_some_and(|path| path == self.path());
+        // J9: once a directory has been in use, an empty one is a mount point without its volume.
+        let may_claim = !is_recorded && !has_moved_files;
+        let found = self.timed(0, || {
+            if may_claim { self.directory.claim() } else { self.directory.check_owner() }
+                .map(|()| os::disk_space(self.path()))
+        });
+        let space = found.as_ref().ok().copied().flatten();
+        let done = found.and_then(|_| if is_recorded { Ok(()) } else { location::record(hot, self.path()) });
+        let mut health = self.health.lock();
+        health.space = space;
+        health.probe = done.err().map(|e| e.to_string());
+        health.probe.is_none()
+    }
+
+    /// Reads at most `length` bytes of the events in a file, after `skip` bytes.
+    pub(in crate::journal) fn read(
+        &self,
+        file: Span,
+        skip: u64,
+        length: u64,
+        proof: Proof,
+    ) -> io::Result<Vec<u8>> {
+        self.timed(length, || self.directory.read(file, skip, length, proof))
+    }
+
+    /// The verified events of `span`, which `file` begins with. `None` if they are damaged or
+    /// missing.
+    ///
+    /// # Errors
+    ///
+    /// The volume cannot be read, which says nothing about the file (J9).
+    pub(super) fn load(&self, file: Span, span: Span) -> io::Result<Option<Vec<u8>>> {
+        let attempt = || match self.read(file, 0, span.bytes(), Proof::Seal) {
+            Ok(bytes) if span.start.follow(&bytes, span.end.position) == span.end => Ok(Some(bytes)),
+            Err(e) if e.kind() != ErrorKind::NotFound => Err(e),
+            _ => self.timed(0, || self.directory.check_owner()).map(|()| None),
+        };
+        // The volume may have returned between the read and the check of its owner.
+        let loaded = attempt().and_then(|bytes| if bytes.is_some() { Ok(bytes) } else { attempt() });
+        self.health.lock().load = loaded.as_ref().err().map(io::Error::to_string);
+        loaded
+    }
+
+    /// Returns whether the file is durable in the directory.
+    pub(super) fn store(&self, file: Span, bytes: &[u8]) -> bool {
+        let stored = self.timed(file.bytes(), || self.directory.store(file, bytes));
+        self.health.lock().store = stored.as_ref().err().map(io::Error::to_string);
+        stored.is_ok()
+    }
+}

@@ -1,0 +1,121 @@
+//! Waits for the cold directory on behalf of the keeper and the event loop.
+
+use std::sync::Arc;
+
+use crossbeam::channel::{Receiver, Sender};
+
+use super::events::Arrival;
+use super::{Proof, Volume};
+use crate::bank::Event;
+use crate::journal::fetch::{Message, Wanted};
+use crate::journal::files::{self, Span};
+use crate::journal::keeper::Job;
+use crate::journal::view::{Doubt, SMALL_READ};
+use crate::types::NodeId;
+use crate::wal::Disk;
+
+/// A request to a worker. Each `file` is the span in a stub.
+pub(in crate::journal) enum Order {
+    Probe {
+        has_moved_files: bool,
+    },
+    /// Copy a sealed file of the data directory.
+    Copy(Span),
+    /// Read and verify the events of `span`.
+    Load {
+        file: Span,
+        span: Span,
+    },
+    Serve {
+        file: Span,
+        peer: NodeId,
+        wanted: Wanted,
+    },
+    Event {
+        file: Span,
+        position: u64,
+        reply: Sender<Arrival>,
+    },
+}
+
+/// The result of an order about the volume or a whole file.
+pub(in crate::journal) enum Outcome {
+    Probed {
+        is_present: bool,
+    },
+    /// The copy is durable.
+    Copied(Span),
+    /// The file in the data directory could not be verified.
+    Suspect(Span),
+    CopyFailed,
+    /// Without bytes, the file is damaged or missing.
+    Loaded(Span, Option<Vec<u8>>),
+    LoadFailed(Span),
+}
+
+/// Carries out orders, one after the other.
+pub(crate) struct Worker<D> {
+    hot: D,
+    volume: Arc<Volume>,
+    pub(in crate::journal) orders: Receiver<Order>,
+    keeper: Sender<Job>,
+}
+
+impl<D: Disk> Worker<D> {
+    pub(super) fn new(
+        hot: D,
+        volume: Arc<Volume>,
+        orders: Receiver<Order>,
+        keeper: Sender<Job>,
+    ) -> Worker<D> {
+        Worker { hot, volume, orders, keeper }
+    }
+
+    /// Waits for an order, and carries it out. Returns `false` once the server has ended.
+    pub(crate) fn work(&self) -> bool {
+        let Ok(order) = self.orders.recv() else { return false };
+        let job = match order {
+            Order::Probe { has_moved_files } => {
+                Job::Cold(Outcome::Probed { is_present: self.volume.probe(&self.hot, has_moved_files) })
+            }
+            Order::Copy(span) => Job::Cold(self.copy(span)),
+            Order::Load { file, span } => Job::Cold(
+                self.volume
+                    .load(file, span)
+                    .map_or(Outcome::LoadFailed(span), |bytes| Outcome::Loaded(span, bytes)),
+            ),
+            Order::Serve { file, peer, wanted } => Job::Send(peer, self.serve(file, wanted)),
+            Order::Event { file, position, reply } => {
+                let event = self.event(file, position);
+                if event.is_none() {
+                    let _ = self.keeper.send(Job::Check(Doubt::Event(position)));
+                }
+                return reply.send((position, event)).is_ok();
+            }
+        };
+        self.keeper.send(job).is_ok()
+    }
+
+    fn copy(&self, span: Span) -> Outcome {
+        let bytes = files::read_events(&self.hot, span.start.position, 0, span.bytes()).unwrap_or_default();
+        if span.start.follow(&bytes, span.end.position) != span.end {
+            Outcome::Suspect(span)
+        } else if self.volume.store(span, &bytes) {
+            Outcome::Copied(span)
+        } else {
+            Outcome::CopyFailed
+        }
+    }
+
+    fn serve(&self, file: Span, wanted: Wanted) -> Message {
+        wanted.answer(self.volume.read(file, wanted.skip(), wanted.length, Proof::Hash).unwrap_or_default())
+    }
+
+    fn event(&self, file: Span, position: u64) -> Option<Vec<u8>> {
+        let read = |length| self.volume.read(file, position - file.start.position, length, Proof::Seal).ok();
+        let first = read(SMALL_READ)?;
+        let length = Event::length(&first)?;
+        let bytes = if length <= first.len() { first } else { read(length as u64)? };
+        Event::frame(&bytes).map(<[u8]>::to_vec)
+    }
+}

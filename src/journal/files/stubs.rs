@@ -1,0 +1,193 @@
+//! The stubs of the files that have moved to the cold directory (J9).
+//!
+//! A stub is written once. If the state or a fetched file begins inside of a cold file, only the
+//! span in memory gets shorter, so the events behind it stay (J2). Nothing here touches the volume.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use super::{Files, Header, Span, create, remove};
+use crate::bank::{Anchor, Event};
+use crate::shard::{Notice, Piece};
+use crate::wal::{Disk, DiskFile, is_full};
+
+/// A file that gives up its space for a stub, so that files can leave a disk that is full.
+const RESERVE: &str = "cold-reserve";
+const RESERVE_BYTES: usize = 64 * 1024;
+/// While so many cold files wait for their check, others are left to the next round.
+const MAX_DOUBTED: usize = 64;
+
+/// The cold files that a worker has to read.
+#[derive(Default)]
+pub(super) struct Loads {
+    /// The position of the file for which the index waits.
+    for_index: Option<u64>,
+    /// Its verified events.
+    loaded: Option<(Span, Vec<u8>)>,
+    doubted: BTreeSet<u64>,
+}
+
+impl<D: Disk> Files<D> {
+    /// The span in the stub at this position, if there is one.
+    pub(in crate::journal) fn cold_file(&self, position: u64) -> Option<Span> {
+        self.headers.get(&position)?.cold_file()
+    }
+
+    /// The sealed file at this position, unless it has moved or is damaged.
+    pub(in crate::journal) fn hot_span(&self, position: u64) -> Option<Span> {
+        self.headers.get(&position).and_then(hot_span)
+    }
+
+    pub(in crate::journal) fn oldest_hot_span(&self) -> Option<Span> {
+        self.headers.values().find_map(hot_span)
+    }
+
+    pub(in crate::journal) fn moved_bytes(&self) -> u64 {
+        self.headers.values().filter_map(Header::cold_file).map(|file| file.bytes()).sum()
+    }
+
+    /// The shard's time at the last event of a file. The time of the file itself would make fetched
+    /// and restored ones young.
+    pub(in crate::journal) fn time_at_end(&self, span: Span) -> Option<u64> {
+        let last = |bytes: usize| {
+            self.read(span.start.position, span.bytes().checked_sub(bytes as u64)?, bytes as u64).ok()
+        };
+        let event = last(Event::length(&last(Event::TRAILER_BYTES)?)?)?;
+        Some(Event::decode(&event)?.shard_time)
+    }
+
+    /// Replaces a file whose copy is durable, unless the file has changed meanwhile.
+    pub(in crate::journal) fn leave_stub(&mut self, span: Span) -> io::Result<()> {
+        let position = span.start.position;
+        if self.hot_span(position) != Some(span) {
+            return Ok(());
+        }
+        let stub = Header { cold_end: Some(span.end), ..Header::sealed(span) };
+        match self.replace(position, stub, &[]) {
+            Err(e) if is_full(&e) => remove(&self.disk, RESERVE)?,
+            done => return done.map(drop),
+        }
+        self.replace(position, stub, &[])?;
+        self.keep_room_for_stubs();
+        Ok(())
+    }
+
+    /// Creates the reserve if it is missing, and if there is space for it.
+    pub(in crate::journal) fn keep_room_for_stubs(&self) {
+        if self.disk.open(RESERVE).and_then(|file| file.len()).unwrap_or(0) < RESERVE_BYTES as u64 {
+            let _ =
+                create(&self.disk, RESERVE).and_then(|mut file| file.write_at(&vec![0; RESERVE_BYTES], 0));
+        }
+    }
+
+    /// Lets the file at this position end at `limit`, if it is a cold one that reaches beyond.
+    pub(super) fn fit_stub(&mut self, position: u64, limit: Anchor) {
+        if let Some(header) = self.headers.get_mut(&position)
+            && let Some(end) = header.cold_end
+        {
+            header.end = Some(if limit.position < end.position { limit } else { end });
+        }
+    }
+
+    /// Advances the head over the events of a piece that a cold file has already, as after a
+    /// restart from an earlier state. Returns the new head if it has moved.
+    pub(super) fn pass_stub(&mut self, head: Anchor, piece: &Piece) -> io::Result<Option<Anchor>> {
+        let last =
+            self.headers.range(..=head.position).next_back().and_then(|(_, header)| header.cold_file());
+        let Some(file) = last.filter(|file| self.active.is_none() && head.position < file.end.position)
+        else {
+            return Ok(None);
+        };
+        let position = file.start.position;
+        let next_file = self.headers.range(position + 1..).next().map_or(u64::MAX, |(next, _)| *next);
+        let rest = &piece.bytes.0[(head.position - piece.start.position) as usize..];
+        let end = head.follow(rest, file.end.position.min(next_file));
+        assert!(end.position > head.position, "J1: a piece begins with an intact event");
+        let is_foreign = head.position == position && head != file.start
+            || end.position >= file.end.position && end != file.end;
+        if is_foreign {
+            self.reject(position)?;
+            self.list_spans(head.position);
+            return Ok(None);
+        }
+        self.headers.entry(position).and_modify(|header| header.end = Some(end));
+        self.head = Some(end);
+        self.list_spans(end.position);
+        Ok(Some(end))
+    }
+
+    // ---- reading through a worker ----
+
+    /// Whether [`Files::check`] can give the index the events of a file now. If not, they are
+    /// ordered.
+    pub(in crate::journal) fn prepare_for_index(&mut self, span: Span) -> bool {
+        let Some(file) = self.cold_file(span.start.position) else { return true };
+        let is_growing = span.end != file.end && self.head == Some(span.end);
+        self.loads.loaded.take_if(|(loaded, _)| *loaded != span);
+        self.loads.for_index = (self.loads.loaded.is_none() && !is_growing).then_some(span.start.position);
+        self.loads.loaded.is_some()
+    }
+
+    pub(in crate::journal) fn index_waits(&self) -> bool {
+        self.loads.for_index.is_some()
+    }
+
+    /// The events of a cold file, if a worker has just verified them. Otherwise one will.
+    pub(super) fn check_cold(&mut self, span: Span) -> Option<Vec<u8>> {
+        let loaded = self.loads.loaded.take_if(|(loaded, _)| *loaded == span);
+        if loaded.is_none() && self.loads.doubted.len() < MAX_DOUBTED {
+            self.doubt_cold(span.start.position);
+        }
+        loaded.map(|(_, bytes)| bytes)
+    }
+
+    pub(in crate::journal) fn doubt_cold(&mut self, position: u64) {
+        self.loads.doubted.insert(position);
+    }
+
+    /// Orders checks of the nearest cold files that count as intact. Files are rarely lost alone.
+    pub(in crate::journal) fn doubt_cold_neighbours(&mut self, position: u64) {
+        let is_intact = |(_, header): &(&u64, &Header)| header.cold_end.is_some() && !header.is_damaged;
+        let nearest =
+            [self.headers.range(..position).rfind(is_intact), self.headers.range(position..).find(is_intact)];
+        self.loads.doubted.extend(nearest.into_iter().flatten().map(|(position, _)| *position));
+    }
+
+    /// The next cold file to read, and the part of it that counts.
+    pub(in crate::journal) fn next_to_load(&mut self) -> Option<(Span, Span)> {
+        loop {
+            let position = self.loads.for_index.or_else(|| self.loads.doubted.pop_last())?;
+            if let Some(found) =
+                self.headers.get(&position).and_then(|header| header.cold_file().zip(header.span()))
+            {
+                return Some(found);
+            }
+            self.loads.for_index = None;
+        }
+    }
+
+    /// Takes the verified events of a cold file. Without any, the file counts as lacking.
+    pub(in crate::journal) fn loaded(&mut self, span: Span, bytes: Option<Vec<u8>>) {
+        let position = span.start.position;
+        let is_for_index = self.loads.for_index.take_if(|wanted| *wanted == position).is_some();
+        let is_current = |header: &&mut Header| header.cold_end.is_some() && header.span() == Some(span);
+        let Some(header) = self.headers.get_mut(&position).filter(is_current) else { return };
+        header.is_damaged = bytes.is_none();
+        if span.is_damaged != bytes.is_none() {
+            self.list_spans(self.head.map_or(u64::MAX, |head| head.position));
+        }
+        match bytes {
+            Some(bytes) if is_for_index => self.loads.loaded = Some((span, bytes)),
+            None if !span.is_damaged => {
+                let text = format!("{}: damaged or missing in the cold directory (J1)", span.file_name());
+                self.notices.push(Notice::Damaged(text));
+                self.doubt_cold_neighbours(position);
+            }
+            _ => {}
+        }
+    }
+}
+
+fn hot_span(header: &Header) -> Option<Span> {
+    header.span().filter(|span| header.cold_end.is_none() && !span.is_damaged)
+}

@@ -1,0 +1,306 @@
+//! Files that move to a cold directory, and the failures of that directory (J9).
+
+use std::io;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::files::{pieces, reopened, written};
+use super::*;
+use crate::bank::numbered::keys::KeyAnswer;
+use crate::journal::cold::mover::MAX_FETCHED_FILES;
+use crate::journal::cold::{self, ColdOptions, Trouble, Volume, Workers};
+use crate::journal::files::{HEADER_BYTES, file_name};
+use crate::journal::{Files, Inventory};
+use crate::ledger::Selection;
+use crate::wal::Kept;
+
+const REPEATED: Status = Status::Keyed(KeyAnswer::Done);
+const PENDING: Status = Status::Keyed(KeyAnswer::Pending);
+const HOUR: u64 = 3_600_000_000_000;
+
+/// The place of a cold directory.
+struct Mount {
+    disk: Option<MemDisk>,
+    /// Nobody else may touch it.
+    is_workers_turn: bool,
+}
+
+/// A server whose files of [`TODAY`] are old. Its workers run only when a test lets them.
+struct Tiered {
+    server: Server,
+    workers: Workers<MemDisk>,
+    volume: Arc<Volume>,
+    mount: Arc<Mutex<Mount>>,
+}
+
+fn old_payment() -> ledger::Request {
+    pay("old", &own(0), &own(1))
+}
+
+fn server_with(first: &ledger::Request, transfers: u64) -> Server {
+    let mut server = Server::new(2, limits());
+    server.done(first);
+    server.fill(transfers);
+    server
+}
+
+impl Tiered {
+    /// Starts a server from a copy of another one's data directory.
+    fn start(from: &Server, cold: Option<&MemDisk>) -> Tiered {
+        let mut server = Server::open(from.disk.copy(), limits(), from.range, from.wall);
+        let mount = Arc::new(Mutex::new(Mount { disk: cold.cloned(), is_workers_turn: false }));
+        let shared = mount.clone();
+        let open = move |_| {
+            let mount = shared.lock();
+            assert!(mount.is_workers_turn, "J9: only workers wait for the cold directory");
+            mount.disk.clone().ok_or(io::Error::from(io::ErrorKind::NotFound))
+        };
+        let options = ColdOptions { dir: "cold".into(), after: Duration::from_nanos(HOUR) };
+        let volume = Arc::new(Volume::new(options, server.wal.identity(), || TODAY + 2 * HOUR, open));
+        let workers =
+            cold::attach(Some(&volume), &mut server.journal, &mut server.keeper, &mut server.reader);
+        server.turn(Input::WallTime(server.wall));
+        Tiered { server, workers: workers.expect("a volume").expect("workers"), volume, mount }
+    }
+
+    /// A server whose files have moved, and its cold directory.
+    fn moved(first: &ledger::Request, transfers: u64) -> (Tiered, MemDisk) {
+        let cold = MemDisk::new();
+        let mut tiered = Tiered::start(&server_with(first, transfers), Some(&cold));
+        tiered.run(2);
+        assert!(tiered.stubs() > 2 && tiered.hot_files() == 0);
+        (tiered, cold)
+    }
+
+    /// Lets each worker carry out one order. Returns whether there was any.
+    fn step(&mut self) -> bool {
+        self.mount.lock().is_workers_turn = true;
+        let Workers { files, reads, reader } = &mut self.workers;
+        let worked = [
+            !files.orders.is_empty() && files.work(),
+            !reads.orders.is_empty() && reads.work(),
+            reader.has_work() && reader.work(),
+        ];
+        self.mount.lock().is_workers_turn = false;
+        worked.contains(&true)
+    }
+
+    fn run(&mut self, seconds: u32) {
+        for _ in 0..seconds {
+            self.server.now = self.server.now + Duration::from_secs(1);
+            self.server.turn(Input::Timer { random: 1 });
+            while self.step() {
+                self.server.turn(Input::WallTime(self.server.wall));
+            }
+        }
+    }
+
+    fn stubs(&self) -> usize {
+        let is_stub = |name: &&String| {
+            self.server.disk.contents(name).is_some_and(|bytes| bytes.starts_with(b"SPBcold"))
+        };
+        self.server.files("journal-").iter().filter(is_stub).count()
+    }
+
+    /// The number of sealed files in the data directory.
+    fn hot_files(&self) -> usize {
+        let files = Inventory::of(&self.server.disk).expect("a directory").files;
+        files.iter().filter(|file| file.end.is_some()).count() - self.stubs()
+    }
+
+    /// The answer to the old payment when the coordinator repeats it.
+    fn repeat(&mut self) -> Status {
+        let first = self.server.execute(&old_payment()).0;
+        assert!([PENDING, REPEATED].contains(&first), "{first:?}");
+        self.run(1);
+        self.server.execute(&old_payment()).0
+    }
+
+    /// The number of lines in the payer's statement.
+    fn lines(&mut self) -> Result<usize, Unread> {
+        let read = self
+            .server
+            .read(Query::Statement { account: own(0), selection: Selection::ALL.count(1000) }, None);
+        self.run(1);
+        match read.or_else(|| self.server.outbox.responses.pop().map(reading_in)).expect("an answer")? {
+            Reading::Page(page) => Ok(page.entries.len()),
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[test]
+fn old_files_move_and_are_found_there() {
+    let (mut tiered, cold) = Tiered::moved(&old_payment(), 20);
+    let stubs = tiered.stubs();
+    tiered.server.wall += 2 * HOUR;
+    tiered.server.fill(20);
+    tiered.run(3);
+    assert!(tiered.stubs() <= stubs + 1 && tiered.hot_files() > 2, "young files stay");
+    for mut tiered in [Tiered::start(&tiered.server, Some(&cold)), tiered] {
+        assert_eq!((tiered.repeat(), tiered.lines()), (REPEATED, Ok(42)));
+        assert_eq!((tiered.volume.trouble(), &tiered.server.outbox.notices), (None, &Vec::new()));
+    }
+}
+
+#[test]
+fn no_crash_during_a_move_loses_a_file() {
+    let server = server_with(&old_payment(), 12);
+    let kept = |all| if all { Kept::Whole } else { Kept::Lost };
+    for (step, case) in (1..=6).chain([99]).flat_map(|step| (0..16).map(move |case| (step, case))) {
+        let [fails_cold, fails_sync, hot_keeps, cold_keeps] = [1, 2, 4, 8].map(|bit| case & bit != 0);
+        let cold = MemDisk::new();
+        let mut tiered = Tiered::start(&server, Some(&cold));
+        let failing = if fails_cold { &cold } else { &tiered.server.disk };
+        if fails_sync {
+            failing.fail_sync(step)
+        } else {
+            failing.fail_write(step)
+        }
+        while tiered.step() {
+            tiered.server.keeper.work(tiered.server.now);
+        }
+        tiered.server.disk.crash(|_| kept(hot_keeps));
+        cold.crash(|_| kept(cold_keeps));
+        for disk in [&tiered.server.disk, &cold] {
+            disk.fail_sync(1 << 40);
+            disk.fail_write(1 << 40);
+        }
+        let mut again = Tiered::start(&tiered.server, Some(&cold));
+        again.run(2);
+        assert_eq!(
+            (again.repeat(), again.lines(), again.hot_files()),
+            (REPEATED, Ok(14), 0),
+            "{step}, {case}"
+        );
+    }
+}
+
+#[test]
+fn a_volume_that_hangs_delays_neither_new_keys_nor_recent_history() {
+    let (tiered, cold) = Tiered::moved(&old_payment(), 20);
+    let Tiered { server, .. } = &mut Tiered::start(&tiered.server, Some(&cold));
+    let statement = |selection| Query::Statement { account: own(0), selection };
+    assert_eq!(server.execute(&old_payment()).0, PENDING);
+    assert_eq!(server.read(statement(Selection::ALL.count(5)), None), None);
+    let head = server.shard.bank().ledger().head().position;
+    for _ in 0..20 {
+        server.wall += HOUR;
+        server.fill(10);
+    }
+    assert!(server.shard.bank().ledger().forgotten() > head && server.shard.has_whole_journal());
+    assert!(matches!(server.read(statement(Selection::ALL.reversed().count(1)), None), Some(Ok(_))));
+}
+
+#[test]
+fn a_missing_empty_or_foreign_volume_is_no_gap_and_gets_no_file() {
+    let (moved, cold) = Tiered::moved(&old_payment(), 20);
+    // It has an intact event with another key at the place of the old payment.
+    let (_, foreign) = Tiered::moved(&pay("odd", &own(0), &own(1)), 20);
+    foreign.rename(&format!("owner-S1-{:032x}", 1), "owner-S4-1").expect("its marker");
+    for (wrong, cause) in
+        [(None, "not found"), (Some(MemDisk::new()), "is empty"), (Some(foreign), "belongs to S4")]
+    {
+        let names = || wrong.as_ref().map(|disk| disk.list().expect("a directory"));
+        let before = names();
+        let mut tiered = Tiered::start(&moved.server, Some(&cold));
+        // The volume goes between a probe and the check of a file.
+        tiered.step();
+        tiered.mount.lock().disk = wrong.clone();
+        tiered.server.turn(Input::WallTime(TODAY));
+        tiered.run(1);
+        tiered.server.fill(20);
+        tiered.run(20);
+        assert_eq!((tiered.repeat(), tiered.lines()), (PENDING, Err(Unread::Incomplete(BOTH[0]))));
+        assert!(matches!(tiered.volume.trouble(), Some(Trouble::Unreadable(why)) if why.contains(cause)));
+        assert!(tiered.server.shard.has_whole_journal() && names() == before);
+        tiered.mount.lock().disk = Some(cold.copy());
+        tiered.run(2);
+        assert_eq!((tiered.repeat(), tiered.lines(), tiered.hot_files()), (REPEATED, Ok(42), 0));
+        assert_eq!((tiered.volume.trouble(), tiered.server.outbox.notices), (None, Vec::new()));
+    }
+}
+
+#[test]
+fn files_wait_for_a_full_volume_and_then_leave_a_full_disk() {
+    let (mut tiered, cold) = Tiered::moved(&old_payment(), 20);
+    cold.set_capacity(Some(cold.used() + 200));
+    tiered.server.fill(20);
+    tiered.run(2);
+    assert!(matches!(tiered.volume.trouble(), Some(Trouble::Unwritable(_))) && tiered.hot_files() > 2);
+    assert_eq!((tiered.repeat(), tiered.lines()), (REPEATED, Ok(42)));
+    tiered.server.disk.set_capacity(Some(tiered.server.disk.used()));
+    cold.set_capacity(None);
+    tiered.run(6);
+    assert_eq!((tiered.volume.trouble(), tiered.hot_files()), (None, 0));
+}
+
+#[test]
+fn a_lost_index_is_built_from_the_cold_directory() {
+    let (moved, cold) = Tiered::moved(&old_payment(), 40);
+    moved.server.files("index-").iter().for_each(|name| moved.server.disk.take_away(name));
+    let mut tiered = Tiered::start(&moved.server, Some(&cold));
+    assert!(!tiered.server.shard.has_whole_journal());
+    tiered.run(1);
+    assert_eq!((tiered.repeat(), tiered.hot_files()), (REPEATED, 0));
+}
+
+/// The server fetches the events from itself, as it would from a peer.
+#[test]
+fn a_repair_fetches_only_a_few_files_ahead_of_their_moves() {
+    let (mut tiered, cold) = Tiered::moved(&old_payment(), 100);
+    let intact = cold.contents(&file_name(0));
+    let names = cold.list().expect("a directory");
+    names.iter().filter(|name| name.starts_with("journal-")).for_each(|name| flip(&cold, name, 80));
+    cold.set_capacity(Some(cold.used()));
+    tiered.run(20);
+    assert!(!tiered.server.shard.has_whole_journal());
+    assert_eq!(tiered.hot_files(), MAX_FETCHED_FILES);
+    cold.set_capacity(None);
+    tiered.run(20);
+    assert!(tiered.server.shard.has_whole_journal() && cold.contents(&file_name(0)) == intact);
+    assert_eq!((tiered.repeat(), tiered.hot_files()), (REPEATED, 0));
+}
+
+#[test]
+fn a_damaged_file_does_not_move() {
+    let cold = MemDisk::new();
+    let mut tiered = Tiered::start(&server_with(&old_payment(), 40), Some(&cold));
+    flip(&tiered.server.disk, &file_name(0), HEADER_BYTES as usize + 9);
+    tiered.run(8);
+    assert_eq!((cold.contents(&file_name(0)), tiered.hot_files()), (None, 1));
+}
+
+#[test]
+fn a_state_that_lags_behind_cold_files_keeps_them() {
+    let pieces = pieces("a");
+    let (disk, mut files) = written(&pieces);
+    files.seal().expect("space");
+    let spans = files.sealed().clone();
+    spans.iter().for_each(|span| files.leave_stub(*span).expect("space"));
+    let is_unchanged = |files: &Files<MemDisk>| *files.sealed() == spans && files.oldest_hot_span().is_none();
+    for known in 1..pieces.len() {
+        let mut replaying = reopened(&disk.copy(), &pieces[..known]);
+        for piece in &pieces[known..] {
+            assert_eq!(replaying.lacking(), []);
+            replaying.write(piece).expect("space");
+        }
+        let mut jumping = reopened(&disk.copy(), &pieces[..known]);
+        jumping.write(&pieces[known]).expect("space");
+        jumping.write(&Piece::empty(spans[spans.len() - 1].end)).expect("space");
+        assert!(is_unchanged(&replaying) && is_unchanged(&jumping), "J2: from piece {known}");
+    }
+    assert!(!reopened(&disk, &self::pieces("b")).lacking().is_empty(), "J1: the stubs of another journal");
+}
+
+#[test]
+fn a_server_with_stubs_needs_to_know_its_cold_directory() {
+    let (mut tiered, _) = Tiered::moved(&old_payment(), 20);
+    let Server { disk, wal, journal, keeper, reader, .. } = &mut tiered.server;
+    assert!(
+        Volume::of(disk, wal.identity(), None, false)
+            .is_some_and(|volume| volume.path() == tiered.volume.path())
+    );
+    assert!(cold::attach(None, journal, keeper, reader).is_err_and(|e| e.to_string().contains("--cold-dir")));
+}

@@ -1,0 +1,189 @@
+//! Reports on a server's volumes: when each will be full, and what is wrong with the cold one.
+
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::clocks::roughly;
+use crate::admin::findings::{Finding, Kind};
+use crate::admin::status::{ColdStatus, VolumeStatus};
+use crate::journal::cold::{ColdOptions, Trouble, Volume};
+use crate::os;
+use crate::types::{NodeId, Time};
+
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
+/// A forecast needs a quarter of an hour, and looks back for an hour.
+const MIN_SAMPLES: usize = 90;
+const MAX_SAMPLES: usize = 360;
+/// A disk is reported if it will be full within this time. The alert has the same limit.
+const WARNING_TIME: Duration = Duration::from_secs(48 * 3600);
+
+/// The directories of a server that runs as a process.
+#[derive(Clone, Default, Debug)]
+pub struct Directories {
+    pub data: Option<PathBuf>,
+    pub cold: Option<ColdOptions>,
+}
+
+/// The recent history of the free space on one file system.
+#[derive(Default)]
+struct Forecast {
+    samples: VecDeque<(Time, u64)>,
+    bytes_per_second: u64,
+}
+
+impl Forecast {
+    fn add(&mut self, now: Time, space: Option<(u64, u64)>) {
+        match space {
+            Some((free, _)) => self.samples.push_back((now, free)),
+            None => self.samples.clear(),
+        }
+        if self.samples.len() > MAX_SAMPLES {
+            self.samples.pop_front();
+        }
+        self.bytes_per_second = self.rate().unwrap_or(0);
+    }
+
+    /// Snapshots and merges take space for a while, so each third of the samples counts with its
+    /// most free space. The smaller of the two losses counts, so that one large file is no trend.
+    fn rate(&self) -> Option<u64> {
+        let third = Some(self.samples.len()).filter(|count| *count >= MIN_SAMPLES)? / 3;
+        let most_free =
+            |n: usize| self.samples.iter().rev().skip(n * third).take(third).map(|(_, free)| *free).max();
+        let [late, middle, early] = [most_free(0)?, most_free(1)?, most_free(2)?];
+        let lost = early.saturating_sub(middle).min(middle.saturating_sub(late));
+        (2 * lost).checked_div(self.samples[2 * third].0.since(self.samples[0].0).as_secs())
+    }
+
+    fn finding(&self, directory: &str, remedy: &str) -> Option<Finding> {
+        let left = Duration::from_secs(self.samples.back()?.1.checked_div(self.bytes_per_second)?);
+        (left < WARNING_TIME).then(|| {
+            let text = format!(
+                "at the present rate, the disk of its {directory} directory will be full in {}; {remedy}",
+                roughly(left)
+            );
+            Finding::new(Kind::DiskFilling, text)
+        })
+    }
+}
+
+pub(super) struct Volumes {
+    me: NodeId,
+    data: Option<PathBuf>,
+    cold: Option<Arc<Volume>>,
+    data_forecast: Forecast,
+    cold_forecast: Forecast,
+    sample_due: Time,
+    /// Whether the log's last word on the cold directory is a fault.
+    has_logged_fault: bool,
+}
+
+impl Volumes {
+    pub(super) fn new(me: NodeId, data: Option<PathBuf>, cold: Option<Arc<Volume>>) -> Volumes {
+        Volumes {
+            me,
+            data,
+            cold,
+            data_forecast: Forecast::default(),
+            cold_forecast: Forecast::default(),
+            sample_due: Time::default(),
+            has_logged_fault: false,
+        }
+    }
+
+    /// Takes samples if that is due, and returns the present findings.
+    pub(super) fn inspect(&mut self, now: Time) -> impl Iterator<Item = Finding> + use<> {
+        if self.sample_due <= now {
+            self.sample_due = now + SAMPLE_INTERVAL;
+            self.data_forecast.add(now, self.data.as_deref().and_then(os::disk_space));
+            self.cold_forecast.add(now, self.cold.as_deref().and_then(Volume::space));
+        }
+        let trouble = self.cold.as_deref().and_then(cold_finding);
+        let fault = trouble.as_ref().filter(|finding| finding.is(Kind::ColdUnavailable));
+        match (std::mem::replace(&mut self.has_logged_fault, fault.is_some()), fault) {
+            (false, Some(fault)) => log::warn!("{}: {}", self.me, fault.text),
+            (true, None) => log::info!("{}: its cold directory works again", self.me),
+            _ => {}
+        }
+        let remedy = match self.cold {
+            Some(_) => "enlarge it, or lower --cold-after-hours",
+            None => "enlarge it, or move old history to another volume with --cold-dir",
+        };
+        [
+            trouble,
+            self.data_forecast.finding("data", remedy),
+            self.cold_forecast.finding("cold", "enlarge it"),
+        ]
+        .into_iter()
+        .flatten()
+    }
+
+    pub(super) fn status(&self) -> VolumeStatus {
+        let cold = self.cold.as_ref().map(|volume| ColdStatus {
+            journal_bytes: volume.moved_bytes(),
+            space: volume.space(),
+            fill_rate: self.cold_forecast.bytes_per_second,
+        });
+        VolumeStatus { fill_rate: self.data_forecast.bytes_per_second, cold }
+    }
+}
+
+/// The server stays ready, because all servers may share one storage system.
+fn cold_finding(volume: &Volume) -> Option<Finding> {
+    let (kind, what) = match volume.trouble()? {
+        Trouble::Unreadable(why) => (
+            Kind::ColdUnavailable,
+            format!(
+                "cannot be used ({why}); requests under new keys go on, but old keys and old history need it; \
+             mount its volume, or see docs/runbooks.md#bankcolddirectory"
+            ),
+        ),
+        Trouble::Unwritable(why) => (
+            Kind::ColdUnavailable,
+            format!(
+                "takes no files ({why}), so they stay in the data directory; enlarge or repair its volume"
+            ),
+        ),
+        Trouble::Slow => {
+            (Kind::ColdSlow, "is slow, and so are old keys and reads of old history; check its volume".into())
+        }
+    };
+    Some(Finding::new(kind, format!("its cold directory {} {what}", volume.path().display())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GB: u64 = 1_000_000_000;
+
+    /// The warning after so many minutes, for a disk with this free space at each second.
+    fn warning(minutes: u64, free: impl Fn(u64) -> u64) -> Option<String> {
+        let mut forecast = Forecast::default();
+        for second in (0..=minutes * 60).step_by(10) {
+            forecast.add(Time::default() + Duration::from_secs(second), Some((free(second), 0)));
+        }
+        forecast.finding("data", "").map(|finding| finding.text)
+    }
+
+    #[test]
+    fn a_disk_that_fills_steadily_is_reported_with_its_time() {
+        let steady = |second: u64| 20 * GB - 150_000 * second;
+        let snapshots = |second: u64| steady(second) - GB * u64::from(second % 300 > 200);
+        for text in [warning(120, steady), warning(120, snapshots)] {
+            assert!(text.as_ref().is_some_and(|text| text.contains("will be full in 35 h")), "{text:?}");
+        }
+        assert_eq!(warning(10, steady), None, "too early to tell");
+        assert_eq!(warning(120, |second| steady(second) + 20 * GB), None, "three days are left");
+        assert_eq!(warning(120, |second| steady(second) + 5 * GB * (second / 7200)), None, "just enlarged");
+    }
+
+    #[test]
+    fn one_large_file_and_files_that_come_and_go_are_no_trend() {
+        for minutes in (15..120).step_by(7) {
+            assert_eq!(warning(minutes, |second| if second < 1000 { 20 * GB } else { GB }), None);
+            assert_eq!(warning(minutes, |second| 2 * GB - second % 240 * 5_000_000), None);
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Old history in a cold directory whose volume hangs, disappears and comes back.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{CWD, Mode, mkfifoat};
+use shardpaxosbank::ledger::{Amount, Request};
+
+use super::journal::{FIRST_FILE, Paid, SERVERS};
+use crate::support::processes::Guest;
+use crate::support::{eventually, run};
+
+const STUB_BYTES: u64 = 128;
+
+/// A bank whose servers have their cold directories on one volume.
+struct Tiered {
+    paid: Paid,
+    /// A link to the directory that stands for the mounted volume.
+    mount: PathBuf,
+}
+
+impl Tiered {
+    fn dir(&self, volume: &str, server: usize) -> PathBuf {
+        self.mount.with_file_name(volume).join(server.to_string())
+    }
+
+    fn mount(&self, volume: &str) {
+        SERVERS
+            .into_iter()
+            .for_each(|server| fs::create_dir_all(self.dir(volume, server)).expect("a directory"));
+        let link = self.mount.with_extension("new");
+        std::os::unix::fs::symlink(volume, &link)
+            .and_then(|()| fs::rename(link, &self.mount))
+            .expect("a link");
+    }
+
+    fn launch(&mut self, server: usize, flag: &str) {
+        let all = &mut self.paid.bank.all;
+        let mut command = all.command(server, flag);
+        command.args(["--cold-after-hours", "0", "--cold-dir"]).arg(self.mount.join(server.to_string()));
+        all.launch_as(server, command);
+        all.listens(server);
+    }
+
+    fn restart(&mut self) {
+        SERVERS.into_iter().for_each(|server| self.paid.bank.all.stop(server));
+        SERVERS.into_iter().for_each(|server| self.launch(server, "--format"));
+    }
+
+    fn has_moved(&self, server: usize) {
+        let size = |path: &Path| fs::metadata(path).map_or(0, |data| data.len());
+        let cold = self.dir("volume", server).join(FIRST_FILE);
+        eventually("a move", || {
+            (size(&cold) > STUB_BYTES && size(&self.paid.file(server)) == STUB_BYTES).then_some(())
+        });
+    }
+
+    fn serves_only_new_keys(&self, key: &str, cause: &str) {
+        let Paid { bank, client, accounts: [a, b], .. } = &self.paid;
+        bank.status_says(1, cause);
+        SERVERS.into_iter().for_each(|server| bank.readyz_says(server, 200, "ok"));
+        let mut guest = Guest::of(&bank.all, 1);
+        guest.send(&format!("TRANSFER {a} {b} 7 KEY first"));
+        for (from, to) in [(a, b), (b, a)] {
+            client.execute(Request::transfer(key, from, to, Amount(1))).expect("a new key");
+        }
+        let reply = guest.reply();
+        assert!(reply.starts_with("-UNKNOWN"), "{reply}");
+        assert_eq!(SERVERS.map(|server| bank.metric(server, "damage_found")), [0.0; 3]);
+        bank.record_when(3, "cold-unavailable", 0.0)
+            .fires("BankColdDirectory", "")
+            .spares(r#"alertname="BankFault""#);
+    }
+
+    fn predicts_full_disks(&self) {
+        let recording = self.paid.bank.record_when(3, "journal_cold_bytes", 0.0).with("_free_bytes", 1e9);
+        recording.spares(r#"alertname=~"BankDiskFillsUp|BankColdDirectory""#);
+        recording.clone().with("_fill_bytes", 5e3).spares(r#"alertname="BankDiskFillsUp""#);
+        recording.clone().with("disk_fill_bytes", 6e3).fires("BankDiskFillsUp", r#"directory="data""#);
+        recording.with("cold_fill_bytes", 6e3).fires("BankDiskFillsUp", r#"directory="cold""#);
+    }
+
+    fn is_found_by_the_tools(&mut self) {
+        let all = &mut self.paid.bank.all;
+        let config = all.path.clone();
+        let dirs = all.dir.path().display().to_string();
+        let target = tempfile::tempdir().expect("a directory");
+        let to = |name: &str| target.path().join(name).display().to_string();
+        run(&["audit", "--config", &config]).with_code(0);
+        run(&["backup", "--config", &config, "--to", &to("online")]).with_code(0);
+        SERVERS.into_iter().for_each(|server| all.stop(server));
+        run(&["wal", "verify", &dirs]).with_code(0);
+        run(&["audit", "--dirs", &dirs]).with_code(0);
+        run(&["backup", &dirs, "--to", &to("offline")]).with_code(0);
+        fs::remove_dir_all(self.dir("volume", 1)).expect("a directory");
+        run(&["recover", "--config", &config, &dirs, "--to", &to("recovered"), "--yes"]).with_code(0);
+        for command in [["wal", "verify", &dirs], ["audit", "--dirs", &dirs]] {
+            let said = run(&command).with_code(1).out;
+            assert!(said.contains("cold-dir") && !said.contains("damaged"), "{said}");
+        }
+    }
+}
+
+#[cfg_attr(feature = "full", test)]
+fn old_history_moves_and_new_keys_go_on_without_its_volume() {
+    let paid = Paid::long_ago();
+    let mut tiered = Tiered { mount: paid.bank.all.dir.path().join("mount"), paid };
+    tiered.mount("volume");
+    tiered.restart();
+    SERVERS.into_iter().for_each(|server| tiered.has_moved(server));
+    tiered.predicts_full_disks();
+
+    // Opening a named pipe waits for ever, like a call to a file server that is gone.
+    for server in SERVERS {
+        let hanging = tiered.dir("hanging", server);
+        fs::create_dir_all(&hanging).expect("a directory");
+        for file in fs::read_dir(tiered.dir("volume", server)).expect("a directory").flatten() {
+            mkfifoat(CWD, hanging.join(file.file_name()), Mode::RWXU).expect("a pipe");
+        }
+    }
+    tiered.mount("hanging");
+    tiered.serves_only_new_keys("hanging", "it does not answer");
+    tiered.mount("empty");
+    tiered.restart();
+    tiered.serves_only_new_keys("empty", "it is empty");
+    tiered.mount("volume");
+    tiered.paid.bank.is_well();
+    tiered.paid.is_remembered();
+
+    // Both repairs get the file from the cold directory of a peer.
+    fs::remove_file(tiered.dir("volume", 3).join(FIRST_FILE)).expect("a file");
+    tiered.paid.bank.all.kill(3);
+    tiered.launch(3, "--format");
+    tiered.has_moved(3);
+    tiered.paid.bank.all.kill(2);
+    fs::remove_dir_all(tiered.paid.bank.all.place(2)).expect("a directory");
+    tiered.launch(2, "--rejoin");
+    tiered.has_moved(2);
+    tiered.paid.bank.is_well();
+    tiered.is_found_by_the_tools();
+}
