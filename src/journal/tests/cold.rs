@@ -48,7 +48,7 @@ fn server_with(first: &ledger::Request, transfers: u64) -> Server {
 impl Tiered {
     /// Starts a server from a copy of another one's data directory.
     fn start(from: &Server, cold: Option<&MemDisk>) -> Tiered {
-        let mut server = Server::open(from.disk.copy(), limits(), from.range, from.wall);
+        let mut server = Server::open(ME, from.disk.copy(), limits(), from.range, from.wall);
         let mount = Arc::new(Mutex::new(Mount { disk: cold.cloned(), is_workers_turn: false }));
         let shared = mount.clone();
         let open = move |_| {
