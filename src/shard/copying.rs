@@ -22,6 +22,8 @@ const REQUEST: u64 = 0;
 /// The most bytes that are proposed and not applied when the leader asks for more.
 const WINDOW_BYTES: u64 = 4 * MAX_COPY_BYTES as u64;
 
+/// A block may have so many bytes, however small batches are.
+const MIN_COPY_BYTES: usize = 64;
 /// A child that has caught up asks so often in a heartbeat interval.
 const POLLS_PER_HEARTBEAT: u32 = 4;
 
@@ -104,7 +106,7 @@ impl Copier {
         }
         self.proposed = self.proposed.max(copy.next);
         if let Some((_, bytes)) = received.filter(|(position, _)| *position == self.proposed) {
-            for chunk in bytes.0.chunks(settings.limits.batch_bytes.min(MAX_COPY_BYTES)) {
+            for chunk in bytes.0.chunks(settings.limits.batch_bytes.clamp(MIN_COPY_BYTES, MAX_COPY_BYTES)) {
                 let mut block = Vec::new();
                 command::put_copy(&mut block, self.proposed, chunk);
                 queue.push_for_journal(block);

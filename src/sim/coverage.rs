@@ -287,6 +287,9 @@ situations! {
     RecoveryCompleted "a recovery gave a shard its side of a transaction (R2)",
     RecoveryUndid "a recovery undid a transaction of numbered accounts (R3)",
     RecoveryOpened "a recovery opened an account again (R2)",
+    RecoveryCutParent "a recovery gave a parent the cut that it had lost (G10)",
+    RecoveryCutChild "a recovery gave a child the cut that it lacked (G10)",
+    RecoveryEmptiedChild "a recovery emptied a child whose cut nobody had (G10)",
     RecoveryOverruled "a recovery began with a vote for a value that was never decided (R1)",
 }
 

@@ -2,13 +2,14 @@
 //!
 //! During a run, this module notes now and then how far each shard has got, and what one of its
 //! servers holds. At the end, it stops the bank at some of these moments, leaves some shards only
-//! what one server had earlier, and calls the functions of `bank recover`. `named` and `numbered`
-//! compare the result with what really happened.
+//! what one server had earlier, and calls the functions of `bank recover`. `named`, `numbered` and
+//! `splits` compare the result with what really happened.
 
 mod named;
 mod numbered;
+mod splits;
 
-use crate::bank::reconcile::{Irreconcilable, Item, Reconciled, Reconciliation, Survivor};
+use crate::bank::reconcile::{Irreconcilable, Item, Reconciled, Reconciliation, Survivor, extend_in_memory};
 use crate::bank::{Bank, Committed, Effects};
 use crate::config::rules::RECOVERABLE;
 use crate::sim::coverage::Seen;
@@ -55,7 +56,7 @@ impl Disasters {
         if world.checker.lowest_level() >= RECOVERABLE {
             self.old_submissions.get_or_insert(submissions);
         }
-        if !self.rng.one_in(4) || world.options.added_clusters > 0 {
+        if !self.rng.one_in(4) {
             return;
         }
         let roster = world.options.roster();
@@ -104,12 +105,16 @@ fn replay(world: &World, shard: ShardId, held: &Held) -> Replayed {
     Replayed { bank, values, committed, journal }
 }
 
-fn reconcile(world: &World, logs: &[Held], shards: &[Replayed]) -> Result<Reconciled, Irreconcilable> {
+/// The journals of the shards become those that the recovered bank continues (G10).
+fn reconcile(world: &World, logs: &[Held], shards: &mut [Replayed]) -> Result<Reconciled, Irreconcilable> {
     let survivor =
         |(held, shard): (&Held, &Replayed)| Survivor { bank: shard.bank.clone(), is_whole: held.is_whole };
-    let mut reconciliation =
-        Reconciliation::new(world.options.topology, logs.iter().zip(shards).map(survivor).collect());
-    for (id, shard) in (1..).map(ShardId).zip(shards) {
+    let mut survivors: Vec<Survivor> = logs.iter().zip(&*shards).map(survivor).collect();
+    let mut journals: Vec<Vec<u8>> = shards.iter().map(|shard| shard.journal.clone()).collect();
+    extend_in_memory(&mut survivors, &mut journals)?;
+    let mut reconciliation = Reconciliation::new(world.options.topology, survivors);
+    for ((id, shard), journal) in (1..).map(ShardId).zip(shards).zip(journals) {
+        shard.journal = journal;
         reconciliation.add_slots(id, &shard.values, &shard.committed);
         reconciliation.add_events(id, &shard.journal);
     }
@@ -123,13 +128,18 @@ fn check_recovery(world: &mut World, logs: &[Held], old_submissions: u64) {
             .map(|(shard, held)| format!("{shard} at {} with {} votes", held.decided, held.votes.len()));
         format!("a recovery begins with {}", ends.collect::<Vec<_>>().join(", "))
     });
-    let shards: Vec<Replayed> = by_shard().map(|(shard, held)| replay(world, shard, held)).collect();
+    let mut shards: Vec<Replayed> = by_shard().map(|(shard, held)| replay(world, shard, held)).collect();
     let is_overruled =
         by_shard().any(|(shard, held)| !world.checker.values(shard)[held.decided..].starts_with(&held.votes));
     world.coverage.see_if(is_overruled, Seen::RecoveryOverruled);
-    let recovered = match reconcile(world, logs, &shards) {
+    let recovered = match reconcile(world, logs, &mut shards) {
         Ok(recovered) => recovered,
         Err(Irreconcilable::Overflow(_)) => return,
+        Err(Irreconcilable::LostCut { child, .. })
+            if splits::joined_map(world, &shards).cut_for(child).is_none() =>
+        {
+            return;
+        }
         Err(_) if is_overruled => {
             let decided: Vec<Held> = logs.iter().map(|held| Held { votes: Vec::new(), ..*held }).collect();
             return check_recovery(world, &decided, old_submissions);
@@ -147,5 +157,6 @@ fn check_recovery(world: &mut World, logs: &[Held], old_submissions: u64) {
     if !is_overruled {
         numbered::check(world, &shards, &recovered);
     }
+    splits::check(world, &shards, &recovered.banks);
     named::check(world, &shards, recovered, (old_submissions, is_overruled));
 }

@@ -8,8 +8,9 @@ use crate::bank::command::{self, LedgerEntry, Range};
 use crate::bank::numbered::keys::KeyAnswer;
 use crate::bank::reconcile::{Item, Reconciled};
 use crate::bank::{Bank, BlockResult, Effects, Event, Finding, Note, Status};
-use crate::config::{Limits, Placement};
+use crate::config::{BucketMap, Limits};
 use crate::ledger::{Account, Cause, Kind, Request, Stamp};
+use crate::sim::serializability::ledger::home_at;
 use crate::sim::world::World;
 use crate::types::{Session, ShardId, Value};
 
@@ -20,44 +21,63 @@ type Payments = BTreeMap<Stamp, (Request, Vec<ShardId>)>;
 struct Restarted<'a> {
     bank: Bank,
     events: &'a [Event<'a>],
-    session: Option<Session>,
+    session: Session,
+    range_code: u16,
+}
+
+fn apply(bank: &mut Bank, put: impl FnOnce(&mut Vec<u8>)) -> BlockResult {
+    let (mut bytes, mut effects) = (Vec::new(), Effects::default());
+    put(&mut bytes);
+    bank.apply(bank.applied().next(), &Value(bytes.into()), &mut effects);
+    effects.results.remove(0)
 }
 
 impl Restarted<'_> {
-    fn apply(&mut self, put: impl FnOnce(&mut Vec<u8>)) -> BlockResult {
-        let (mut bytes, mut effects) = (Vec::new(), Effects::default());
-        put(&mut bytes);
-        self.bank.apply(self.bank.applied().next(), &Value(bytes.into()), &mut effects);
-        effects.results.remove(0)
-    }
-
     /// The vote on a request whose key belongs to this shard.
     fn repeat(&mut self, request: &Request, participants: &[ShardId]) -> BlockResult {
-        let session = self.session.unwrap_or_else(|| match self.apply(command::put_open) {
-            BlockResult::Opened(session) => *self.session.insert(session),
-            other => panic!("R1: a recovered shard opens no session: {other:?}"),
-        });
         let mut bytes = Vec::new();
         command::put_entry(&mut bytes, request, "", |_| true);
         let entry = LedgerEntry::decode(&bytes).expect("it was just encoded");
         let finding =
             self.events.iter().rev().find_map(|event| Finding::of(&entry, event)).map(|found| (0, found));
-        let (range, searched) =
-            (Range { session, first: self.bank.applied().0, count: 1 }, self.bank.ledger().head().position);
-        self.apply(|out| {
+        let (range, searched) = (
+            Range { session: self.session, first: self.bank.applied().0, count: 1 },
+            self.bank.ledger().head().position,
+        );
+        apply(&mut self.bank, |out| {
             command::put_ledger(out, range, participants, |out| out.extend(&bytes));
+            command::set_range_code(out, self.range_code);
             command::set_findings(out, searched, finding.as_slice());
         })
     }
 }
 
-fn home(placement: &Placement, request: &Request) -> ShardId {
-    request.account().home(placement).expect("`world` owns no request")
+/// Starts the recovered shards. Added ones use the sessions of founders.
+fn restart<'a>(map: &BucketMap, banks: Vec<Bank>, events: &'a [Vec<Event<'a>>]) -> Vec<Restarted<'a>> {
+    let mut banks: Vec<Bank> = banks.into_iter().map(|bank| bank.with_limits(&Limits::default())).collect();
+    let open = |bank| match apply(bank, command::put_open) {
+        BlockResult::Opened(session) => session,
+        other => panic!("R1: a recovered shard opens no session: {other:?}"),
+    };
+    let sessions: Vec<Session> = banks.iter_mut().take(map.founders().into()).map(open).collect();
+    let shards = (1..).map(ShardId).zip(banks).zip(events).zip(sessions.into_iter().cycle());
+    shards
+        .map(|(((shard, bank), events), session)| Restarted {
+            bank,
+            events,
+            session,
+            range_code: map.range_code(shard),
+        })
+        .collect()
 }
 
-fn participants(placement: &Placement, request: &Request) -> Vec<ShardId> {
+fn home(map: &BucketMap, request: &Request) -> ShardId {
+    request.account().home_in(map).expect("`world` owns no request")
+}
+
+fn participants(map: &BucketMap, request: &Request, at: Stamp) -> Vec<ShardId> {
     let accounts = request.transfers().iter().flat_map(|one| [&one.from, &one.to]);
-    accounts.filter_map(|account| account.home(placement)).collect::<BTreeSet<_>>().into_iter().collect()
+    accounts.filter_map(|account| home_at(map, account, at)).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// The transfers that are left of a transaction, if it was reported as partial.
@@ -77,7 +97,7 @@ pub(super) fn check(
     (old_submissions, is_overruled): (u64, bool),
 ) {
     let Reconciled { banks, events: added, items, .. } = recovered;
-    let placement = &world.options.topology.placement();
+    let map = &super::splits::joined_map(world, shards);
     let events: Vec<Vec<Event<'_>>> = shards
         .iter()
         .zip(&added)
@@ -87,7 +107,8 @@ pub(super) fn check(
     for (shard, event) in
         (1..).map(ShardId).zip(&events).flat_map(|(shard, all)| all.iter().map(move |event| (shard, event)))
     {
-        let Some(entry) = event.entry.filter(|entry| entry.kind.pays()) else { continue };
+        let is_copy = map.buckets_at(event.shard_time, shard).is_empty();
+        let Some(entry) = event.entry.filter(|entry| entry.kind.pays() && !is_copy) else { continue };
         let memo = String::from_utf8_lossy(entry.memo);
         let is_old = memo.parse::<u64>().is_ok_and(|number| number <= old_submissions);
         assert!(is_old || entry.is_whole(), "R2: at level 6, {shard} keeps only a part of {}", event.stamp);
@@ -95,19 +116,13 @@ pub(super) fn check(
             || (world.submitted(&memo).expect("L5: a client has asked for each transaction"), Vec::new());
         paid.entry(event.stamp).or_insert_with(new).1.push(shard);
     }
-    check_sides(placement, &paid, &items, &banks);
-    let restart = |(bank, events): (Bank, _)| Restarted {
-        bank: bank.with_limits(&Limits::default()),
-        events,
-        session: None,
-    };
-    let mut restarted: Vec<Restarted<'_>> =
-        banks.into_iter().zip(events.iter().map(Vec::as_slice)).map(restart).collect();
+    check_sides(map, &paid, &items, &banks);
+    let mut restarted = restart(map, banks, &events);
     // The keys are in the states at first, and then only in the journals (J3).
     for _ in 0..2 {
         for (stamp, (request, _)) in &paid {
-            let vote = restarted[home(placement, request).index()]
-                .repeat(request, &participants(placement, request));
+            let vote = restarted[home(map, request).index()]
+                .repeat(request, &participants(map, request, Stamp::MAX));
             let expected =
                 part(&items, *stamp).map_or(Note::Stamp(*stamp), |_| Note::Decline(Cause::KeyReused.into()));
             assert_eq!(
@@ -120,22 +135,25 @@ pub(super) fn check(
             let whole = paid.iter().filter(|(stamp, _)| part(&items, **stamp).is_none());
             repeat_earlier(
                 world,
+                map,
                 &mut restarted,
                 &items,
                 &whole.map(|(_, (request, _))| request).collect::<Vec<_>>(),
             );
         }
-        restarted.iter_mut().for_each(|shard| _ = shard.apply(|out| command::put_forget(out, u64::MAX)));
+        restarted
+            .iter_mut()
+            .for_each(|shard| _ = apply(&mut shard.bank, |out| command::put_forget(out, u64::MAX)));
     }
 }
 
-fn check_sides(placement: &Placement, paid: &Payments, items: &[Item], banks: &[Bank]) {
+fn check_sides(map: &BucketMap, paid: &Payments, items: &[Item], banks: &[Bank]) {
     let mut balances = BTreeMap::<&Account, i128>::new();
     for (stamp, (request, found)) in paid {
         let kept = part(items, *stamp).unwrap_or(request);
         assert_eq!(
             *found,
-            participants(placement, kept),
+            participants(map, kept, *stamp),
             "R2: the shards that have {request} after a recovery"
         );
         for one in kept.transfers() {
@@ -151,21 +169,28 @@ fn check_sides(placement: &Placement, paid: &Payments, items: &[Item], banks: &[
 }
 
 /// Repeats the lost openings, and the reservations that these transactions have spent.
-fn repeat_earlier(world: &World, restarted: &mut [Restarted<'_>], items: &[Item], paid: &[&Request]) {
+fn repeat_earlier(
+    world: &World,
+    map: &BucketMap,
+    restarted: &mut [Restarted<'_>],
+    items: &[Item],
+    paid: &[&Request],
+) {
     for event in &world.checker.events {
-        let (request, shard) = (&event.request, &mut restarted[event.shard.index()]);
+        let owner = home(map, &event.request);
+        let (request, shard) = (&event.request, &mut restarted[owner.index()]);
         let spends = |post: &&Request| {
             (post.kind, &post.account, &post.key) == (Kind::Post, &request.account, &request.key)
         };
         match request.kind {
             Kind::Open(limit) if items.contains(&Item::Opened(request.account.to_string())) => {
-                let stamp = shard.repeat(request, &[event.shard]).notes().flatten().find_map(Note::stamp);
+                let stamp = shard.repeat(request, &[owner]).notes().flatten().find_map(Note::stamp);
                 let found =
                     shard.bank.ledger().account(&request.account).map(|info| (Some(info.opened), info.limit));
                 assert_eq!(found, Some((stamp, limit)), "R2: the repetition of {request} after a recovery");
             }
             Kind::Hold { .. } if paid.iter().any(spends) => {
-                let vote = shard.repeat(request, &[event.shard]);
+                let vote = shard.repeat(request, &[owner]);
                 assert!(
                     vote.has(Status::Keyed(KeyAnswer::Done)),
                     "R2: {request} gets {vote:?} after a recovery"
