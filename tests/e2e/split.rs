@@ -1,6 +1,7 @@
 //! `bank add` and `bank split`, with the mistakes that an operator may make.
 
 mod backups;
+mod lost_disks;
 mod under_load;
 
 use std::fs::{self, File};

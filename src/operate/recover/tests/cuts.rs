@@ -258,7 +258,7 @@ fn random_history(rng: &mut SplitMix64) -> Growing {
     bank
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn no_surviving_event_is_lost_wherever_the_logs_of_a_growing_bank_end() {
     for seed in 0..100 {
         let mut rng = SplitMix64::new(seed);
