@@ -23,7 +23,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 /// The time between two questions to an event loop.
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 
-fn add_entries(bank: &Bank, accounts: &[Account], numbers: std::ops::Range<usize>, orders: usize) {
+pub fn add_entries(bank: &Bank, accounts: &[Account], numbers: std::ops::Range<usize>, orders: usize) {
     let send = |first: usize| {
         let mut random = SplitMix64::new(first as u64);
         let request = |number: usize| {

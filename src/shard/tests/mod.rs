@@ -83,6 +83,22 @@ fn a_prepare_and_its_outcome_in_one_slot_leave_nothing_in_doubt() {
     assert!(!out.events.iter().any(|e| matches!(e, Event::Recovering { .. })));
 }
 
+#[test]
+fn a_server_whose_file_lacks_a_counted_cluster_stops() {
+    for listed in [2, 3] {
+        let (shard, now) = leader_of_three();
+        let mut shard = shard.with_roster(THREES.roster().with_clusters(listed), now);
+        let mut block = Vec::new();
+        command::put_split(&mut block, command::SplitStep::Count(3));
+        let mut out = Output::default();
+        let slot = shard.replica.propose(Value(block.into()), &mut out.paxos);
+        let own = out.paxos.after.drain(..).map(|(from, message)| Input::Peer { from, message });
+        turn_of_many(&mut shard, now, own.chain([accepted_by_s2(slot.0)]).collect());
+        shard.step(now, Input::TurnEnd, &mut out);
+        assert_eq!(out.unlisted, (listed == 2).then_some(UnlistedCluster(3)));
+    }
+}
+
 /// S1 of a cluster of three, which leads in ballot 1.S1 with the promise of S2. The bank has one
 /// more such cluster, and the rules that ship.
 fn leader_of_three() -> (Shard, Time) {

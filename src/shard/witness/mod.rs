@@ -188,7 +188,9 @@ impl Witness {
 
     fn weigh_foundings(&mut self) {
         let Some(own) = self.memory.founding else { return };
-        let named = || self.others.values().filter_map(|other| other.your_shard.founding);
+        // A cluster that does not count may be left over from before a restore.
+let counted = || self.others.iter().filter(|(server, _)| self.is_counted(**server));
+let named = || counted().filter_map(|(_, other)| other.your_shard.founding);
         self.is_foreign = 2 * named().filter(|founding| *founding != own).count() > named().count();
     }
 

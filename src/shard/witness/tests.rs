@@ -165,3 +165,19 @@ fn an_added_cluster_is_remembered_once_it_counts() {
     assert!(!meet(&mut start(S1, 10, disk(1, 500)), &mut child));
     assert!(meet(&mut start(S1, 11, disk(1, 100)), &mut child));
 }
+
+#[test]
+fn a_cluster_that_does_not_count_cannot_stop_a_restored_bank() {
+    let mut old = start(S1, 10, disk(1, 500), Memory::default());
+    let mut left_over = start(S2, 20, disk(2, 0), Memory::default());
+    old.founded(1);
+    meet(&mut old, &mut left_over);
+    left_over.hear(Time(0), &say(&mut old, Some(9)));
+    for counted in [1, 2] {
+        let mut restored = start(S1, 11, disk(3, 0), Memory::default());
+        restored.founded(2);
+        restored.count(counted);
+        meet(&mut restored, &mut left_over);
+        assert_eq!(restored.is_foreign(), counted == 2);
+    }
+}
