@@ -60,13 +60,13 @@ enum Measurement {
     },
     /// The longest pauses that snapshots cause.
     Snapshots,
-/// A split of one cluster under load.
-Split {
-#[arg(default_value_t = 1_000_000)]
-accounts: usize,
-#[arg(default_value_t = 10_000_000)]
-entries: usize,
-},
+    /// A split of one cluster under load.
+    Split {
+        #[arg(default_value_t = 1_000_000)]
+        accounts: usize,
+        #[arg(default_value_t = 10_000_000)]
+        entries: usize,
+    },
 }
 
 fn main() {
@@ -78,6 +78,7 @@ fn main() {
         Measurement::HotPaths => hot_paths::run(),
         Measurement::Restart => restart::run(),
         Measurement::Searches { accounts, entries, clusters } => searches::run(accounts, entries, clusters),
-        Measurement::Snapshots => snapshots::run(),Measurement::Split { accounts, entries } => split::run(accounts, entries),
+        Measurement::Snapshots => snapshots::run(),
+        Measurement::Split { accounts, entries } => split::run(accounts, entries),
     }
 }

@@ -46,8 +46,13 @@ fn under_load(bank: &Bank, accounts: &[Account], rate: f64, work: impl FnOnce() 
     let ticks = tick(Duration::from_secs_f64(CALL as f64 / rate));
     let send = || {
         let mut random = SplitMix64::new(rand::random());
-        let mut call = || execute(bank, (0..CALL).map(|_| transfer(pick(accounts, &mut random), accounts, &mut random)));
-        ticks.iter().take_while(|_| !is_done.load(Ordering::Relaxed)).map(|_| timed(|| _ = call())).collect::<Vec<_>>()
+        let mut call =
+            || execute(bank, (0..CALL).map(|_| transfer(pick(accounts, &mut random), accounts, &mut random)));
+        ticks
+            .iter()
+            .take_while(|_| !is_done.load(Ordering::Relaxed))
+            .map(|_| timed(|| _ = call()))
+            .collect::<Vec<_>>()
     };
     std::thread::scope(|scope| {
         let senders: Vec<_> = (0..2 * SENDERS).map(|_| scope.spawn(send)).collect();

@@ -37,6 +37,8 @@ pub enum SplitError {
     TooSmall(ShardId),
     #[error("C{} is a copy of C{}, and can take only that cluster's accounts", child.0, parent.0)]
     OtherParent { child: ShardId, parent: ShardId },
+    #[error("C{} began its copy before the bank was restored; stop its servers, and give them the directories of the restore or new ones", .0.0)]
+    Outdated(ShardId),
     #[error("C{} cannot go on: {fault}", child.0)]
     Failed { child: ShardId, fault: CopyFault },
 }
@@ -67,12 +69,22 @@ pub fn next(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<Next,
         if is_cut {
             return Err(SplitError::Failed { child, fault: CopyFault::FoundedAgain });
         }
-        let SplitStatus { position, checksum, .. } = shards[parent.index()];
-        let parent = Parent { shard: parent, first_bucket: buckets(parent).first, token, position, checksum };
+        let SplitStatus { position, checksum, restoration, .. } = shards[parent.index()];
+        let parent = Parent {
+            shard: parent,
+            first_bucket: buckets(parent).first,
+            token,
+            position,
+            checksum,
+            restoration,
+        };
         return Ok(Next::Propose(child, SplitStep::Follow(parent)));
     };
     if copy.parent.shard != parent {
         return Err(SplitError::OtherParent { child, parent: copy.parent.shard });
+    }
+    if copy.parent.restoration != shards[parent.index()].restoration {
+        return Err(SplitError::Outdated(child));
     }
     copy.fault.map_or(Ok(()), |fault| Err(SplitError::Failed { child, fault }))?;
     let total = shards[parent.index()].position;

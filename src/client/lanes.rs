@@ -86,6 +86,10 @@ impl Lanes {
         })
     }
 
+    pub(super) fn note_use(&self) {
+        *self.used.lock() = Some(Instant::now());
+    }
+
     /// Whether a call that began then may have met the lock of an earlier call of this program. A
     /// recoverer ends such a lock if its gateway does not (T4).
     pub(super) fn may_have_overtaken(&self, began: Instant) -> bool {
@@ -133,7 +137,7 @@ impl Payments<'_> {
             match lanes.ready(shard) {
                 Some(relay) => {
                     self.uses_lanes.set(true);
-                    *lanes.used.lock() = Some(Instant::now());
+                    lanes.note_use();
                     relay.submit(part, to);
                 }
                 None => ops.extend(part),
@@ -147,7 +151,7 @@ impl Drop for Payments<'_> {
     fn drop(&mut self) {
         self.lanes.in_progress.fetch_sub(self.count, Ordering::Relaxed);
         if self.uses_lanes.get() {
-            *self.lanes.used.lock() = Some(Instant::now());
+            self.lanes.note_use();
         }
     }
 }

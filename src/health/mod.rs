@@ -298,12 +298,19 @@ mod tests {
     fn copying(clusters: u16, fault: Option<CopyFault>, is_down: bool) -> Health {
         let change = |status: &mut Status| {
             let is_child = status.server.0 > 6;
-            let parent = Parent { shard: ShardId(1), first_bucket: 0, token: 1, position: 0, checksum: 0 };
-            let copy = is_child.then_some(CopyStatus { parent, next: 100, fault });
+            let parent = Parent {
+                shard: ShardId(1),
+                first_bucket: 0,
+                token: 1,
+                position: 0,
+                checksum: 0,
+                restoration: 0,
+            };
+            let copy = is_child.then_some(CopyStatus { parent, copied: 100, next: 100, fault });
             let map = Topology { clusters: 2, ..Topology::default() }.placement().founding_map();
             let position = if is_child { 100 } else { 400 };
             let growth = GrowthStatus {
-                split: SplitStatus { clusters, map, position, checksum: 0, copy },
+                split: SplitStatus { clusters, map, position, checksum: 0, restoration: 0, copy },
                 listed_clusters: 3,
             };
             status.findings.extend(growth.finding());

@@ -85,7 +85,7 @@ impl Disclosure {
             .cloned()
             .collect();
         let growth =
-            (ledger.added_clusters() > 0 || !ledger.has_buckets()).then(|| ledger.split_status().into());
+            (ledger.added_clusters() > 0 || !ledger.has_buckets()).then(|| bank.split_status().into());
         Disclosure { head, settled, rows, growth, tail: Vec::new(), locks, unapplied: Vec::new() }
     }
 

@@ -39,8 +39,8 @@ pub(super) struct Copier {
     proposed: u64,
     /// The end of the last whole event that it has received.
     boundary: u64,
-/// How far its proposals have taken effect, and since when.
-progress: (u64, Time),
+    /// How far its proposals have taken effect, and since when.
+    progress: (u64, Time),
     /// When it asks next, or gives up on an answer. `None` while it has nothing to copy.
     due: Option<Time>,
 }
@@ -102,15 +102,15 @@ impl Copier {
         };
         // Proposals are lost if the disks are full, and the later ones are then void.
         let (reached, since) = self.progress;
-if self.proposed <= copy.next || reached < copy.next {
-    self.progress = (copy.next, now);
-    self.proposed = self.proposed.max(copy.next);
-} else if now.since(since) >= settings.timeouts.election() {
-    self.progress = (copy.next, now);
-    self.proposed = copy.next;
-}
-if let Some((_, bytes)) = received.filter(|(position, _)| *position == self.proposed) {
-            for chunk in bytes.0.chunks(settings.limits.batch_bytes.min(MAX_COPY_BYTES)) {
+        if self.proposed <= copy.next || reached < copy.next {
+            self.progress = (copy.next, now);
+            self.proposed = self.proposed.max(copy.next);
+        } else if now.since(since) >= settings.timeouts.election() {
+            self.progress = (copy.next, now);
+            self.proposed = copy.next;
+        }
+        if let Some((_, bytes)) = received.filter(|(position, _)| *position == self.proposed) {
+            for chunk in bytes.0.chunks(settings.limits.batch_bytes.clamp(MIN_COPY_BYTES, MAX_COPY_BYTES)) {
                 let mut block = Vec::new();
                 command::put_copy(&mut block, self.proposed, chunk);
                 queue.push_for_journal(block);
@@ -153,8 +153,17 @@ mod tests {
     fn a_lost_proposal_is_fetched_again_and_a_silent_server_is_left() {
         let topology = Topology { clusters: 1, ..Topology::default() };
         let timeouts = Timeouts::default();
-        let settings = Settings { me: NodeId(4), shard: ShardId(2), topology, roster: topology.roster().with_clusters(2), limits: Limits::default(), timeouts, pace: Pace::new(&timeouts, &[]) };
-        let parent = Parent { shard: ShardId(1), first_bucket: 0, token: 0, position: 0, checksum: 0 };
+        let settings = Settings {
+            me: NodeId(4),
+            shard: ShardId(2),
+            topology,
+            roster: topology.roster().with_clusters(2),
+            limits: Limits::default(),
+            timeouts,
+            pace: Pace::new(&timeouts, &[]),
+        };
+        let parent =
+            Parent { shard: ShardId(1), first_bucket: 0, token: 0, position: 0, checksum: 0, restoration: 0 };
         let copy = CopyStatus { parent, copied: 0, next: 0, fault: None };
         let mut copier = Copier::default();
         // The queue never gets empty, as under load.
@@ -168,7 +177,12 @@ mod tests {
             Some((to.0, position))
         };
         assert_eq!(turn(Input::Connected(NodeId(1))), Some((1, 0)));
-        let response = Response::Journal { request: REQUEST, position: 0, bytes: Value::from_slice(&[1; 9]), boundary: 9 };
+        let response = Response::Journal {
+            request: REQUEST,
+            position: 0,
+            bytes: Value::from_slice(&[1; 9]),
+            boundary: 9,
+        };
         assert_eq!(turn(Input::Response { from: NodeId(1), response }), None);
         assert_eq!(turn(Input::Connected(NodeId(2))), Some((1, 9)));
         assert_eq!(turn(Input::TurnEnd), Some((2, 0)));

@@ -96,8 +96,7 @@ impl World {
 
     /// What a split needs next, after everything that was decided.
     fn true_next(&self, PlannedSplit { parent, child, .. }: PlannedSplit) -> Next {
-        let statuses: Vec<_> =
-            (1..=child.0).map(|shard| self.checker.ledger(ShardId(shard)).split_status()).collect();
+        let statuses: Vec<_> = (1..=child.0).map(|shard| self.checker.split_status(ShardId(shard))).collect();
         split_plan::next(&statuses, parent, 0).unwrap_or_else(|e| panic!("G1: {parent} cannot split: {e}"))
     }
 }
@@ -154,7 +153,7 @@ impl Run {
             && let Some(running) = &server.running
             && !server.misreading.is_present()
         {
-            self.operator.statuses.insert(shard, running.shard.bank().ledger().split_status());
+            self.operator.statuses.insert(shard, running.shard.bank().split_status());
         }
     }
 

@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 use super::commit::{answer_by_key, existing_answer};
 use super::guards::check_guards;
 use super::{Bank, Effects, TxnRef};
+use crate::bank::SplitStatus;
 use crate::bank::command::{GuardBlock, LedgerBlock, LedgerEntry, Range};
 use crate::bank::locks::Lock;
 use crate::bank::named::{Known, Ledger, Refusal};
@@ -142,6 +143,11 @@ impl Bank {
         );
         Range::extend(&mut effects.settled, txn.id);
         Status::Done
+    }
+
+    /// A restore, and nothing else, gives a shard a floor for its own sessions.
+    pub fn split_status(&self) -> SplitStatus {
+        self.ledger.split_status(self.sessions.floor(self.shard))
     }
 
     /// The named accounts of this shard.

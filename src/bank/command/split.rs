@@ -51,6 +51,8 @@ pub struct Parent {
     /// makes a wrong copy final.
     pub position: u64,
     pub checksum: u64,
+    /// A number that changes when it is restored or recovered, which may replace what was copied.
+    pub restoration: u64,
 }
 
 /// Appends a step, for [`set_wall_time`](super::set_wall_time) to complete.

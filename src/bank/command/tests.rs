@@ -149,7 +149,9 @@ fn each_wrong_field_is_refused() {
         assert!(refused(&open, at, &[1]), "an open with something at {at}");
     }
     assert!(refused(&mark, COUNT, &[1]));
-    assert!(refused(&close, COUNT, &[1]) && refused(&close, FIRST, &[0, 0, 1]) && refused(&expire, FIRST, &[1]));
+    assert!(
+        refused(&close, COUNT, &[1]) && refused(&close, FIRST, &[0, 0, 1]) && refused(&expire, FIRST, &[1])
+    );
     assert!(refused(&expire, COUNT, &[1]) && refused(&expire, COUNT, &[3]));
     for number in [0, 7, 1 << 48] {
         let others = expire[..expire.len() - 8].len();

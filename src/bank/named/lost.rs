@@ -47,6 +47,7 @@ impl Ledger {
             // This shard takes the place of whichever cluster the cut names.
             let token = last.cut_record().map_or(0, |record| record.token.get());
             let parent = Parent {
+                restoration: 0,
                 shard: self.map().home(|| bucket),
                 first_bucket: bucket,
                 token,

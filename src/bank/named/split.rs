@@ -60,6 +60,8 @@ pub struct SplitStatus {
     /// The length of its journal, and the checksum of its ledger there.
     pub position: u64,
     pub checksum: u64,
+    /// See [`Parent::restoration`].
+    pub restoration: u64,
     pub copy: Option<CopyStatus>,
 }
 
@@ -114,8 +116,9 @@ impl Ledger {
         self.growth.copying.as_ref().map(|copying| copying.status(self.head))
     }
 
-    pub fn split_status(&self) -> SplitStatus {
+    pub(in crate::bank) fn split_status(&self, restoration: u64) -> SplitStatus {
         SplitStatus {
+            restoration,
             clusters: self.growth.clusters,
             map: self.map().clone(),
             position: self.head.position,

@@ -6,8 +6,10 @@ use std::net::{TcpListener, TcpStream};
 
 use super::*;
 use crate::bank::numbered::reservations::Intent;
+use crate::client::{Bank, ClusterConfig};
 use crate::codec;
 use crate::config::{Timeouts, Topology};
+use crate::ledger::{Account, Request, Stamp};
 use crate::net::{Address, FrameReader, encode};
 use crate::types::{AccountId, ShardId, Transfer};
 
@@ -348,4 +350,35 @@ fn a_lane_keeps_the_cuts_whose_children_its_program_can_reach() {
         CallAnswer { tag: Call::ROLE.tag, result: CallResult::Leads(false, cuts.to_vec()) },
     );
     assert_eq!(relay.told.lock().cuts, cuts[..1]);
+}
+
+#[test]
+fn a_request_that_may_have_met_the_lock_of_its_own_lane_is_repeated() {
+    let program = Program::start();
+    let address = Address::from(program.listeners[0].local_addr().expect("an address"));
+    let topology = Topology { clusters: 1, servers_per_cluster: 1, ..Topology::default() };
+    let timeouts =
+        Timeouts { election_timeout_ms: 60_000, unreachable_timeout_ms: 60_000, ..Timeouts::default() };
+    let context =
+        Context { cluster_id: 1, topology, timeouts, addresses: [(NodeId(1), address.into())].into() };
+    let config = ClusterConfig { context, settings: Default::default(), allow_admin: false };
+    let calls = std::thread::spawn(move || {
+        let bank = Bank::connect_to(&config).expect("a bank").with_timeout(TEST_TIMEOUT);
+        let account: Account = "alice/EUR".parse().expect("a name");
+        let alone = bank.execute(Request::close(&account));
+        bank.shared.lanes.note_use();
+        [alone, bank.execute(Request::close(&account))]
+    });
+    let mut gateway = program.accept(1);
+    let locked = Outcome::Aborted(Reason::LockContention);
+    let mut outcomes = [locked.clone(), locked, Outcome::Stamped(Stamp::ZERO)].into_iter();
+    while let Some(call) = gateway.call() {
+        let outcome = match call.op {
+            Op::Settle => Outcome::Settled,
+            _ => outcomes.next().expect("three attempts"),
+        };
+        gateway.answer(call.tag, CallResult::Done(outcome, None));
+    }
+    let [alone, repeated] = calls.join().expect("results");
+    assert!(alone.is_err() && repeated.is_ok(), "{alone:?}, {repeated:?}");
 }

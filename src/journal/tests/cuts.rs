@@ -140,7 +140,7 @@ impl Growing {
     fn split_until(&mut self, (parent, child): (u16, u16), goal: Next) {
         self.servers.iter_mut().for_each(|server| server.wall += 1000);
         for _ in 0..1000 {
-            let status = |server: &Server| server.shard.bank().ledger().split_status();
+            let status = |server: &Server| server.shard.bank().split_status();
             let shards: Vec<_> = self.servers[..child.into()].iter().map(status).collect();
             match split_plan::next(&shards, ShardId(parent), 7).expect("a possible split") {
                 next if next == goal => return,
@@ -411,7 +411,7 @@ fn a_child_reports_a_copied_restore_to_a_consumer_that_has_missed_it() {
     let mut founders = BOTH.map(|shard| Bank::new(TOPOLOGY, shard).with_shipped_rules());
     let mut journal = begin_anew(&mut founders, 1).expect("new banks").remove(0);
     let mut child = Server::found(NodeId(3), limits());
-    let shards = [&founders[0], &founders[1], child.shard.bank()].map(|bank| bank.ledger().split_status());
+    let shards = [&founders[0], &founders[1], child.shard.bank()].map(|bank| bank.split_status());
     let Ok(Next::Propose(_, follow)) = split_plan::next(&shards, BOTH[0], 7) else { panic!("no first step") };
     child.turn(Input::Split(follow));
 

@@ -211,7 +211,7 @@ impl<D: SharedDisk> Node<D> {
         let leads = !self.failed && !state.shard.is_silent() && state.shard.leads_up_to_date();
         inputs.extend(step.map(Input::Split));
         let space = if ledger.has_buckets() { None } else { state.wal.disk().space() };
-        Report::Split(SplitReport { status: leads.then(|| ledger.split_status()), space })
+        Report::Split(SplitReport { status: leads.then(|| state.shard.bank().split_status()), space })
     }
 
     /// Drops what absent peers have sent before they went, which would make them seem alive, and

@@ -88,7 +88,7 @@ impl<D: SharedDisk> Node<D> {
         findings.extend(stamps_ahead(now, &state.shard));
         findings.extend(self.gateway.finding());
         let listed_clusters = self.conns.context.roster().clusters();
-        let growth = GrowthStatus { split: state.shard.bank().ledger().split_status(), listed_clusters };
+        let growth = GrowthStatus { split: state.shard.bank().split_status(), listed_clusters };
         findings.extend(growth.finding());
         self.publisher.publish_growth(growth);
         findings.extend(self.volumes.inspect(now));

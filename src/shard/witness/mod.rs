@@ -189,8 +189,8 @@ impl Witness {
     fn weigh_foundings(&mut self) {
         let Some(own) = self.memory.founding else { return };
         // A cluster that does not count may be left over from before a restore.
-let counted = || self.others.iter().filter(|(server, _)| self.is_counted(**server));
-let named = || counted().filter_map(|(_, other)| other.your_shard.founding);
+        let counted = || self.others.iter().filter(|(server, _)| self.is_counted(**server));
+        let named = || counted().filter_map(|(_, other)| other.your_shard.founding);
         self.is_foreign = 2 * named().filter(|founding| *founding != own).count() > named().count();
     }
 

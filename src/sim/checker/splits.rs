@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use zerocopy::IntoBytes;
 
+use crate::bank::SplitStatus;
 use crate::bank::command::{self, Command, LedgerBlock, MAX_COPY_BYTES, SplitStep};
 use crate::bank::numbered::keys::KeyAnswer;
 use crate::bank::{Bank, BlockResult, Effects, Finding, Ledger, Note, Status};
@@ -34,6 +35,10 @@ impl Checker {
     /// The ledger of a shard after everything that was decided.
     pub(crate) fn ledger(&self, shard: ShardId) -> &Ledger {
         self.logs[shard.index()].bank.ledger()
+    }
+
+    pub(crate) fn split_status(&self, shard: ShardId) -> SplitStatus {
+        self.logs[shard.index()].bank.split_status()
     }
 
     /// Whether a shard has cut since this moment of the clients.

@@ -28,7 +28,8 @@ fn bank(founders: u16) -> (Shards, [Account; 3]) {
     for account in &accounts {
         shards.run([open(account), pay("first", &account.world(), account, 100)]);
     }
-    let parent = Parent { shard: ShardId(1), first_bucket: 0, token: 7, position: 0, checksum: 0 };
+    let parent =
+        Parent { shard: ShardId(1), first_bucket: 0, token: 7, position: 0, checksum: 0, restoration: 0 };
     shards.split(shards.child(), SplitStep::Follow(parent));
     (shards, accounts)
 }

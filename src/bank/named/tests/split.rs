@@ -54,7 +54,7 @@ impl Shard {
     }
 
     fn as_parent(&self) -> Parent {
-        let status = self.bank.ledger().split_status();
+        let status = self.bank.split_status();
         let first_bucket = status.map.buckets(self.id()).first;
         Parent {
             shard: self.id(),
@@ -62,6 +62,7 @@ impl Shard {
             token: TOKEN,
             position: status.position,
             checksum: status.checksum,
+            restoration: status.restoration,
         }
     }
 
@@ -221,7 +222,7 @@ fn a_wrong_copy_and_a_second_founding_take_no_buckets() {
 fn the_plan_counts_everywhere_before_it_cuts() {
     let mut all = [Shard::parent(), Shard::added(D2), Shard::added(D3)];
     let next = |all: &[Shard; 3], parent| {
-        split_plan::next(&all.each_ref().map(|shard| shard.bank.ledger().split_status()), parent, TOKEN)
+        split_plan::next(&all.each_ref().map(|shard| shard.bank.split_status()), parent, TOKEN)
     };
     let mut steps = Vec::new();
     for _ in 0..7 {
@@ -239,4 +240,15 @@ fn the_plan_counts_everywhere_before_it_cuts() {
         ["D3: follow D1", "D1: 3 clusters", "D2: 3 clusters", "D3: 3 clusters", "D1: split into D3"]
     );
     assert_eq!([D1, D2].map(|parent| next(&all, parent)), [Ok(Next::Done), Err(SplitError::HasBuckets(D3))]);
+}
+
+#[test]
+fn a_copy_from_before_a_restore_gets_no_cut() {
+    let mut d1 = Shard::parent();
+    let mut restored = [d1.bank.clone(), Shard::added(D2).bank];
+    d1.local("TRANSFER x y 1 KEY lost");
+    let d3 = d1.follower(D3, d1.as_parent());
+    crate::bank::begin_anew(&mut restored, 2000).expect("a whole bank");
+    let shards = [&restored[0], &restored[1], &d3.bank].map(Bank::split_status);
+    assert_eq!(split_plan::next(&shards, D1, TOKEN), Err(SplitError::Outdated(D3)));
 }

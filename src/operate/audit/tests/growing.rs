@@ -151,10 +151,16 @@ impl Growing {
     /// Lets a child begin its copy, and catch up.
     pub(crate) fn follow(&mut self, parent: u16, child: u16) {
         let shard = ShardId(parent);
-        let status = self.banks[shard.index()].ledger().split_status();
+        let status = self.banks[shard.index()].split_status();
         let first_bucket = status.map.buckets(shard).first;
-        let parent =
-            Parent { shard, first_bucket, token: 7, position: status.position, checksum: status.checksum };
+        let parent = Parent {
+            shard,
+            first_bucket,
+            token: 7,
+            position: status.position,
+            checksum: status.checksum,
+            restoration: status.restoration,
+        };
         assert!(self.step(child, SplitStep::Follow(parent)));
         self.copy(child);
     }

@@ -27,7 +27,8 @@ fn split() -> [Vec<Value>; 3] {
     let parent = vec![level(), count(3), open(), prepare(1), outcome(1, true), cut];
     let (_, trace) = log(1, &parent).at(&TOPOLOGY, Slot(6)).expect("known rules");
     let copy = value(|out| command::put_copy(out, 0, &trace.events.tail[0].bytes.0));
-    let follow = Parent { shard: ShardId(1), first_bucket: 0, token: 7, position: 0, checksum: 0 };
+    let follow =
+        Parent { shard: ShardId(1), first_bucket: 0, token: 7, position: 0, checksum: 0, restoration: 0 };
     [
         parent,
         vec![level(), count(3), prepare(1)],
