@@ -117,7 +117,7 @@ pub enum Report {
     Backup(BackupAnswer),
     /// How a [`Report::Status`] travels to programs that speak [`SLOTS_VERSION`], with the newest
     /// wire version of its server.
-    StatusWithVersion(Box<Status>, Vec<Finding>, Option<LedgerStatus>, u32, Option<GrowthStatus>),
+    StatusWithVersion(Box<Status>, Vec<Finding>, Option<LedgerStatus>, u32, Option<Box<GrowthStatus>>),
     FullLog(Box<FullLog>),
     Slot(SlotState),
     Split(SplitReport),
@@ -147,7 +147,7 @@ impl Report {
         match self {
             Report::Status(mut status) if version >= LEDGER_VERSION => {
                 let (findings, ledger) = (std::mem::take(&mut status.findings), status.ledger);
-                let growth = status.growth.take();
+                let growth = status.growth.take().map(Box::new);
                 match version >= SLOTS_VERSION {
                     true => Report::StatusWithVersion(status, findings, ledger, VERSION, growth),
                     false => Report::StatusWithLedger(status, findings, ledger),
@@ -173,7 +173,7 @@ impl Report {
         };
         match self {
             Report::StatusWithVersion(mut status, findings, ledger, version, growth) => {
-                status.growth = growth;
+                status.growth = growth.map(|growth| *growth);
                 whole(status, findings, ledger, version)
             }
             Report::StatusWithLedger(status, findings, ledger) => {

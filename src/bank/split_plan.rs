@@ -92,6 +92,8 @@ pub fn next(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<Next,
     let uncounted = (1..=child.0).map(ShardId).find(|shard| shards[shard.index()].clusters < child.0);
     Ok(match uncounted {
         _ if is_cut => Next::Finishing,
+        // Sessions cannot expire while the counts differ.
+        Some(shard) if shards[0].clusters >= child.0 => Next::Propose(shard, SplitStep::Count(child.0)),
         _ if young.position < copy.parent.position.max(total.saturating_sub(MAX_LAG_BYTES)) => {
             Next::Copying { copied: young.position, total }
         }

@@ -366,7 +366,7 @@ impl Coordinator {
             Op::Account(account) => {
                 Ok(Work::Account { shards: shards_of_account(&account, self.links.map()), account })
             }
-            Op::Query(query) => Ok(Work::Query { shards: shards_of_query(&query, self.links.map()), query }),
+            Op::Query(query) => Ok(Work::Query { shards: shards_of_query(&query, &self.links), query }),
             Op::Read(account) => read(account, Question::Balance(account)),
             Op::ReadFull(account) => read(account, Question::FullBalance(account)),
             Op::Statement(account, count) => read(account, Question::Statement(account, count)),

@@ -79,6 +79,8 @@ struct Other {
     asks: Option<u64>,
     /// What it last said about this server's shard.
     your_shard: ShardMark,
+    /// Whether it leads a founder whose log is not the one that this server remembers.
+    leads_another_bank: bool,
 }
 
 /// One server's part in W4. See the module documentation.
@@ -192,6 +194,9 @@ impl Witness {
         let counted = || self.others.iter().filter(|(server, _)| self.is_counted(**server));
         let named = || counted().filter_map(|(_, other)| other.your_shard.founding);
         self.is_foreign = 2 * named().filter(|founding| *founding != own).count() > named().count();
+        // G10: founders that were restored without this added cluster own its accounts again.
+        let is_added = self.home().0 > self.topology.clusters;
+        self.is_foreign |= is_added && self.others.values().any(|other| other.leads_another_bank);
     }
 
     /// The rounds for which this server still waits for answers, or 0 if it waits no more.
@@ -233,6 +238,10 @@ impl Witness {
         let is_first_answer =
             m.answers == Some(self.process) && !std::mem::replace(&mut other.answered, true);
         other.your_shard = m.your_shard;
+        let sender = self.topology.roster().shard_of(m.from);
+        let remembered = self.memory.shard(sender);
+        other.leads_another_bank = sender.0 <= self.topology.clusters
+            && m.led.is_some_and(|led| remembered.contradicts(led.founding));
         self.weigh_foundings();
         // Which of two foundings is the right one is left to `is_foreign`, and is never stored. A
         // single stale directory could otherwise stop a correct bank for good.
@@ -242,7 +251,7 @@ impl Witness {
         if m.asks.is_none() && self.is_counted(m.from) {
             self.memory.raise_disk(m.from, m.disk);
             if let Some(led) = m.led {
-                self.raise(self.topology.roster().shard_of(m.from), led);
+                self.raise(sender, led);
             }
         }
         self.raise(self.home(), m.your_shard);

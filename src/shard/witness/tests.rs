@@ -181,3 +181,18 @@ fn a_cluster_that_does_not_count_cannot_stop_a_restored_bank() {
         assert_eq!(restored.is_foreign(), counted == 2);
     }
 }
+
+#[test]
+fn a_child_stands_aside_while_its_founders_run_another_bank() {
+    let begun = Start { memory: Memory::default(), disk: disk(2, 0), process: 20, reach: 1 };
+    let mut child =
+        Witness::new(S2, (Topology { clusters: 1, ..PAIR }, PAIR.roster()), &Timeouts::default(), begun);
+    child.founded(7);
+    for founding in [1, 2, 1] {
+        let mut parent = start(S1, 10, disk(1, 500), Memory::default());
+        parent.founded(founding);
+        meet(&mut parent, &mut child);
+        child.hear(Time(0), &say(&mut parent, Some(9)));
+        assert_eq!(child.is_foreign(), founding == 2);
+    }
+}

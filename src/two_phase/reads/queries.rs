@@ -64,7 +64,7 @@ impl Queries {
         links: &mut Links,
     ) -> Option<QueryResult> {
         let map = links.map().clone();
-        let shards = shards_of_query(&query, &map);
+        let shards = shards_of_query(&query, links);
         let ask = match *query {
             _ if has_one_account(&query) && links[shards[0].index()].has_spare_weight() => {
                 Ask::Read { query: query.clone(), at: None }
@@ -191,15 +191,18 @@ impl Queries {
     }
 }
 
-/// The shards that get the first round of a question. For a page of accounts these are all of them,
-/// because any one may have a child at which the list continues (G9).
-pub(in crate::two_phase) fn shards_of_query(query: &Query, map: &BucketMap) -> Participants {
+/// The shards that get the first round of a question. With added clusters, a page of accounts asks
+/// all of them, because any one may have a child at which the list continues (G9).
+pub(in crate::two_phase) fn shards_of_query(query: &Query, links: &Links) -> Participants {
+    let map = links.map();
+    let has_grown = links.len() > usize::from(map.founders());
+    let asks_few = lists::is_of_holds(query) || query.at().is_some() && !has_grown;
     let has_account = |shard: &ShardId| {
         query.accounts().is_none_or(|accounts| {
             accounts.iter().any(|account| account.home_in(map).is_none_or(|home| home == *shard))
         })
     };
-    let is_needed = |shard: &ShardId| !(lists::is_of_holds(query) && lists::skips(query, map, *shard));
+    let is_needed = |shard: &ShardId| !(asks_few && lists::skips(query, map, *shard));
     Participants::among(map.owners().filter(has_account).filter(is_needed))
 }
 

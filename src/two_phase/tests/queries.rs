@@ -6,7 +6,7 @@ use super::named::{account_in, client};
 use super::*;
 use crate::ledger::labels::Annex;
 use crate::ledger::{
-    Amount, Entry, EntryKind, NamedTransfer, Page, Query, Reading, Selection, Stamp, Unread,
+    Amount, Entry, EntryKind, ListCursor, NamedTransfer, Page, Query, Reading, Selection, Stamp, Unread,
 };
 use crate::two_phase::message::{Ask, Told};
 
@@ -163,4 +163,11 @@ fn an_original_is_whole_only_if_its_parts_give_the_hash_of_its_request() {
         let joined = result(&tell(&mut world, &out, [part(1), part(count)]));
         assert_eq!(matches!(joined, Ok(Reading::Partial(..))), count == 1, "L8");
     }
+}
+
+#[test]
+fn a_page_of_accounts_needs_only_its_shard_in_a_bank_without_added_clusters() {
+    let first = ListCursor { shard: ShardId(2), position: 0 };
+    let out = client().turn([ask(Query::Accounts { first, at: Some(Stamp::last_of(5)) })]);
+    assert_eq!(asks(&out).count(), 1);
 }

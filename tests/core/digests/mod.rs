@@ -111,7 +111,14 @@ fn stored_logs_have_every_kind_of_block_at_every_level() {
         Reason::InsufficientBalance,
         Reason::IdReused,
     ];
-    let answers = [KeyAnswer::Done, KeyAnswer::Taken, KeyAnswer::Pending, KeyAnswer::Late, KeyAnswer::Gone];
+    let answers = [
+        KeyAnswer::Done,
+        KeyAnswer::Taken,
+        KeyAnswer::Pending,
+        KeyAnswer::Late,
+        KeyAnswer::Gone,
+        KeyAnswer::Moved,
+    ];
     let others = [
         Status::Committed,
         Status::YesCommitted,

@@ -12,7 +12,7 @@ use shardpaxosbank::ledger::{Cause, Kind};
 use super::log::Log;
 
 /// Every name that [`kind`] returns for the logs of the simulator, which has no users.
-pub const KINDS: [&str; 45] = [
+pub const KINDS: [&str; 47] = [
     "open",
     "open for ids",
     "touch",
@@ -58,6 +58,8 @@ pub const KINDS: [&str; 45] = [
     "narrow prepare",
     "guards",
     "reservation with a reference",
+    "split",
+    "copy",
 ];
 
 pub fn kind(block: &Command<'_>) -> &'static str {

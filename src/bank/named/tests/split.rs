@@ -252,3 +252,13 @@ fn a_copy_from_before_a_restore_gets_no_cut() {
     let shards = [&restored[0], &restored[1], &d3.bank].map(Bank::split_status);
     assert_eq!(split_plan::next(&shards, D1, TOKEN), Err(SplitError::Outdated(D3)));
 }
+
+#[test]
+fn a_count_that_has_begun_is_finished_although_the_child_lags() {
+    let mut d1 = Shard::parent();
+    let mut d3 = Shard::added(D3);
+    d3.step(SplitStep::Follow(d1.as_parent()));
+    d1.step(SplitStep::Count(3));
+    let shards = [d1, Shard::added(D2), d3].map(|shard| shard.bank.split_status());
+    assert_eq!(split_plan::next(&shards, D1, TOKEN), Ok(Next::Propose(D2, SplitStep::Count(3))));
+}
