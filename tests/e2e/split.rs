@@ -141,7 +141,7 @@ fn the_tools_know_a_cluster_that_was_added() {
     let mut prompt = bank(&["client", &grown.place]);
     prompt.stdin(File::open(commands).expect("a file"));
     let said = Running::start(prompt).finish().with_code(0).out;
-    assert!(["30000", "cross-shard", "C2 has no majority"].iter().all(|part| said.contains(part)), "{said}");
+    assert!(["30000", "(b/EUR, a/EUR, 1)", "C2 has no majority"].iter().all(|part| said.contains(part)), "{said}");
     assert!(answer_to_older_coordinator(&old_file).contains("know no splits; upgrade this program"));
 }
 
