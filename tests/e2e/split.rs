@@ -36,6 +36,13 @@ impl Growing {
         let bank = Growing { _stops: Stops(place.clone()), dir, place, base_port };
         bank.run("init", &[&["--clusters", "1", "--base-port", &base_port.to_string()], flags].concat())
             .with_code(0);
+        // Twelve unoptimised servers on a few cores take long to apply a copy.
+        let text = fs::read_to_string(bank.file("cluster.toml")).expect("a configuration");
+        put(
+            bank.place.as_ref(),
+            "cluster.toml",
+            &text.replace("election_timeout_ms = 300", "election_timeout_ms = 700"),
+        );
         bank.run("up", &[]).with_code(0);
         bank
     }
@@ -141,7 +148,10 @@ fn the_tools_know_a_cluster_that_was_added() {
     let mut prompt = bank(&["client", &grown.place]);
     prompt.stdin(File::open(commands).expect("a file"));
     let said = Running::start(prompt).finish().with_code(0).out;
-    assert!(["30000", "(b/EUR, a/EUR, 1)", "C2 has no majority"].iter().all(|part| said.contains(part)), "{said}");
+    assert!(
+        ["30000", "(b/EUR, a/EUR, 1)", "C2 has no majority"].iter().all(|part| said.contains(part)),
+        "{said}"
+    );
     assert!(answer_to_older_coordinator(&old_file).contains("know no splits; upgrade this program"));
 }
 

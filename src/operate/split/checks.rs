@@ -12,6 +12,7 @@ use crate::health::poll;
 use crate::net::connections::Context;
 use crate::node::health::{Answers, Cluster, are, list};
 use crate::operate::configuration::{advise_start, argument};
+use crate::print;
 use crate::print::layout::{bytes, cluster};
 use crate::types::{NodeId, ShardId};
 use crate::wal::DiskSpace;
@@ -42,6 +43,7 @@ pub(super) fn check_names(args: &SplitArgs, context: &Context) -> Result<(), Com
 /// Waits a moment until the servers allow the split. Returns the statuses of those that answer.
 pub(super) fn await_servers(args: &SplitArgs, context: &Context) -> Result<Vec<Status>, CommandError> {
     let begun = Instant::now();
+    let mut has_told = false;
     loop {
         let mut statuses = Vec::new();
         for status in poll::ask_all(context).into_values() {
@@ -59,10 +61,17 @@ pub(super) fn await_servers(args: &SplitArgs, context: &Context) -> Result<Vec<S
         {
             return Err(CommandError::failure(why));
         }
+        // A child that copies is busy, and may need longer to be ready than one that idles.
+        let is_begun =
+            statuses.iter().flat_map(|status| &status.growth).any(|growth| growth.split.copy.is_some());
+        let timeout = if is_begun { args.timeout } else { SETTLING.min(args.timeout) };
         match unready_cluster(args, context, &statuses) {
             None => return Ok(statuses),
-            Some(why) if begun.elapsed() > SETTLING.min(args.timeout) => {
+            Some(why) if begun.elapsed() > timeout => {
                 return Err(CommandError::failure(why));
+            }
+            Some(why) if begun.elapsed() > SETTLING && !std::mem::replace(&mut has_told, true) => {
+                print::note(format_args!("waiting, because {why}"))
             }
             Some(_) => std::thread::park_timeout(POLL_INTERVAL),
         }

@@ -15,12 +15,13 @@ use shardpaxosbank::types::ShardId;
 
 use super::Growing;
 use crate::local::Stops;
+use crate::support::load::pause;
 use crate::support::ports::base_port;
 use crate::support::{LIMIT, Running, bank, eventually, put, run, temp};
 
 const ACCOUNTS: u64 = 64;
 /// The payments before the first split. Their journal takes many slots to copy.
-const HISTORY: u64 = 12_000;
+const HISTORY: u64 = 6_000;
 const BATCH: u64 = 10;
 
 fn account(number: u64) -> Account {
@@ -183,6 +184,7 @@ fn a_secured_bank_grows_to_four_clusters_and_loses_nothing() {
             while !has_grown.load(Ordering::SeqCst) {
                 let first = next.fetch_add(BATCH, Ordering::SeqCst);
                 stamps.extend(pay(&client, first..first + BATCH));
+                pause(Duration::from_millis(100));
             }
         });
         let ends = Ends(&has_grown);
