@@ -164,7 +164,7 @@ fn check_removal_of_a_user(grown: &Growing) {
     eventually("every server refuses the user", || (serving() == 0).then_some(()));
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_secured_bank_grows_to_four_clusters_and_loses_nothing() {
     let grown = Growing::start(&["--tls"]);
     let config = grown.file("cluster.toml");
