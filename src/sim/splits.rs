@@ -65,6 +65,9 @@ impl Plan {
                 self.options.provisional.extend(roster.servers_of(child));
             }
         }
+        // Only witnesses compare digests when they start. A server needs that to continue a journal
+        // which was confirmed between the regular comparisons, as at a cut.
+        self.options.releases = self.options.releases.clone().with_witnesses();
         self.holders = self.holders.max(roster.clusters().into());
         self.wall_faults = WallFaults::draw(rng, roster);
         // A split needs each cluster at some time.
