@@ -49,6 +49,13 @@ pub(crate) fn is_tmpfs(dir: &Path) -> bool {
     statfs(dir).is_ok_and(|system| system.f_type == libc::TMPFS_MAGIC)
 }
 
+/// Whether `dir` is in memory or in a container's layer, and `other` is on another file system.
+pub(crate) fn may_vanish_without(dir: &Path, other: &Path) -> bool {
+    let device = |path: &Path| rustix::fs::stat(path).ok().map(|stat| stat.st_dev);
+    let is_layer = statfs(dir).is_ok_and(|system| system.f_type == libc::OVERLAYFS_SUPER_MAGIC);
+    (is_layer || is_tmpfs(dir)) && device(dir) != device(other)
+}
+
 // ---- sockets ----
 
 /// Ends a TCP connection whose peer accepts no data for this long.

@@ -8,7 +8,7 @@ RUN cargo build --release --locked --bin bank
 FROM debian:bookworm-slim
 RUN groupadd --system --gid 999 bank \
     && useradd --system --uid 999 --gid bank --home-dir /var/lib/bank bank \
-    && install --directory --owner bank --group bank /var/lib/bank /var/lib/bank-cold
+    && install --directory --owner bank --group bank /var/lib/bank
 COPY --from=build /src/target/release/bank /usr/local/bin/bank
 USER 999
 VOLUME /var/lib/bank

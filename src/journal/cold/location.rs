@@ -10,15 +10,18 @@ use std::time::Duration;
 use crossbeam::channel::{Receiver, TryRecvError, bounded};
 use parking_lot::Mutex;
 
-use super::directory::{self, Proof};
+use super::directory::{self, Directory, Owned, Proof};
 use crate::journal::files::{self, HEADER_BYTES, Header, Span};
-use crate::wal::{Disk, DiskFile, FileDisk};
+use crate::wal::{Disk, DiskFile, FileDisk, Identity, read_identity};
 
 /// It has one line of text, so that an operator can point a copied directory elsewhere.
 const FILE: &str = "cold-dir";
 const MAX_PATH_BYTES: u64 = 4096;
 /// Shorter than the time for which a backup waits for a server.
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Servers send their errors as text, so these words are part of the protocol.
+const UNAVAILABLE: &str = "it has moved to the cold directory, and cannot be read there";
 
 type PendingRead = Receiver<io::Result<Vec<u8>>>;
 
@@ -27,16 +30,19 @@ static STUCK: Mutex<Vec<(PathBuf, PendingRead)>> = Mutex::new(Vec::new());
 
 /// A cold file cannot be read, which says nothing about the other files of its journal.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "{file}: it has moved to the cold directory, and cannot be read there ({cause}); mount that volume, or correct its path in the file {FILE}"
-)]
+#[error("{file}: {UNAVAILABLE} ({cause}); mount that volume, or correct its path in the file {FILE}")]
 struct Unavailable {
     file: String,
     cause: io::Error,
 }
 
 pub(in crate::journal) fn is_unavailable(error: &io::Error) -> bool {
-    error.get_ref().is_some_and(|inner| inner.is::<Unavailable>())
+    reports_unavailable(&error.to_string())
+}
+
+/// Whether the message of an error names an unavailable cold file among its causes.
+pub(crate) fn reports_unavailable(message: &str) -> bool {
+    message.contains(UNAVAILABLE)
 }
 
 pub(super) fn unknown() -> io::Error {
@@ -68,22 +74,36 @@ pub(in crate::journal) fn read_events(
     if opened.len().is_ok_and(|bytes| bytes == HEADER_BYTES)
         && let Some(file) = Header::of(&opened, position).cold_file()
     {
-        let read = recorded(disk).ok_or_else(unknown).and_then(|dir| read_in_time(dir, file, skip, length));
+        // A recovery also reads directories that have lost their identity.
+        let owner = read_identity(disk).ok().map(|(identity, _)| identity);
+        let read =
+            recorded(disk).ok_or_else(unknown).and_then(|dir| read_in_time(dir, owner, file, skip, length));
         return read.map_err(|cause| io::Error::other(Unavailable { file: file.file_name(), cause }));
     }
     Ok(files::read_from(&opened, skip, length))
 }
 
 /// A read from a file cannot be cancelled, so a thread makes it.
-fn read_in_time(dir: PathBuf, file: Span, skip: u64, length: u64) -> io::Result<Vec<u8>> {
+fn read_in_time(
+    dir: PathBuf,
+    owner: Option<Identity>,
+    file: Span,
+    skip: u64,
+    length: u64,
+) -> io::Result<Vec<u8>> {
     let timed_out = io::Error::new(io::ErrorKind::TimedOut, format!("{} does not answer", dir.display()));
     STUCK.lock().retain(|(_, read)| matches!(read.try_recv(), Err(TryRecvError::Empty)));
     if STUCK.lock().iter().any(|(stuck, _)| *stuck == dir) {
         return Err(timed_out);
     }
     let (result, pending) = bounded(1);
-    let disk = FileDisk::look(&dir);
-    let read = move || _ = result.send(directory::read(&disk, file, skip, length, Proof::Hash));
+    let path = dir.clone();
+    let read = move || {
+        let open = |_: bool| io::Result::Ok(FileDisk::look(&path));
+        let owned = owner.map_or(Ok(()), |owner| Owned::new(&owner, open).check_owner());
+        let disk = FileDisk::look(&path);
+        let _ = result.send(owned.and_then(|()| directory::read(&disk, file, skip, length, Proof::Hash)));
+    };
     std::thread::Builder::new().name("cold audit".into()).spawn(read)?;
     pending.recv_timeout(READ_TIMEOUT).unwrap_or_else(|_| {
         STUCK.lock().push((dir, pending));

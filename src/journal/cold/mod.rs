@@ -31,6 +31,7 @@ use crate::shard::{Excerpt, Task};
 use crate::wal::Disk;
 
 pub(super) use directory::Proof;
+pub(crate) use location::reports_unavailable;
 pub use volume::ColdOptions;
 pub(crate) use volume::{Trouble, Volume};
 

@@ -130,7 +130,7 @@ impl Mover {
             Outcome::Loaded(span, bytes) => files.loaded(span, bytes),
             Outcome::LoadFailed(span) => {
                 self.load_due = now + RETRY;
-                files.doubt_cold(span.start.position);
+                files.load_failed(span.start.position);
             }
         }
         Ok(())

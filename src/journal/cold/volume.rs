@@ -39,10 +39,16 @@ pub(crate) enum Trouble {
     Slow,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    Read,
+    Write,
+}
+
 #[derive(Default)]
 struct Health {
     /// For each call in progress, the time from which it is slow.
-    calls: Vec<Instant>,
+    calls: Vec<(Access, Instant)>,
     last_slow: Option<Instant>,
     /// The errors of the last call of each kind.
     probe: Option<String>,
@@ -66,6 +72,7 @@ impl Volume {
     /// Without options, a server reads the files that have moved earlier, and moves no more.
     pub(crate) fn of(
         hot: &impl Disk,
+        hot_path: PathBuf,
         owner: &Identity,
         options: Option<ColdOptions>,
         is_private: bool,
@@ -75,6 +82,11 @@ impl Volume {
         let dir = options.dir.clone();
         let warned = std::sync::Once::new();
         let open = move |writes: bool| {
+            if writes && os::may_vanish_without(&dir, &hot_path) {
+                return Err(io::Error::other(
+                    "it is in memory or in a container's layer; mount a volume there",
+                ));
+            }
             if writes
                 && is_private
                 && let Err(e) = keep_private(&dir)
@@ -123,14 +135,26 @@ impl Volume {
         if self.hangs() {
             return Some(Trouble::Unreadable("it does not answer".into()));
         }
+        let stuck = self.is_overdue(Access::Write).then(|| "it does not answer".to_string());
         let health = self.health.lock();
         let is_slow = health.last_slow.is_some_and(|end| end.elapsed() < SLOW_REPORTED);
         let unreadable = health.probe.clone().or(health.load.clone()).map(Trouble::Unreadable);
-        unreadable.or(health.store.clone().map(Trouble::Unwritable)).or(is_slow.then_some(Trouble::Slow))
+        unreadable
+            .or(stuck.or(health.store.clone()).map(Trouble::Unwritable))
+            .or(is_slow.then_some(Trouble::Slow))
     }
 
+    /// Whether reads hang. A slow write says nothing about them.
     pub(super) fn hangs(&self) -> bool {
-        self.health.lock().calls.iter().any(|slow_from| slow_from.elapsed() > HANGING)
+        self.is_overdue(Access::Read)
+    }
+
+    fn is_overdue(&self, access: Access) -> bool {
+        self.health
+            .lock()
+            .calls
+            .iter()
+            .any(|(kind, slow_from)| *kind == access && slow_from.elapsed() > HANGING)
     }
 
     /// Whether a file that ends at this time of its shard is old enough to move.
@@ -140,12 +164,12 @@ impl Volume {
 
     // ---- calls that wait for the volume ----
 
-    fn timed<T>(&self, bytes: u64, call: impl FnOnce() -> T) -> T {
+    fn timed<T>(&self, access: Access, bytes: u64, call: impl FnOnce() -> T) -> T {
         let slow_from = Instant::now() + SLOW * (1 + (bytes >> 20) as u32);
-        self.health.lock().calls.push(slow_from);
+        self.health.lock().calls.push((access, slow_from));
         let result = call();
         let mut health = self.health.lock();
-        if let Some(own) = health.calls.iter().position(|call| *call == slow_from) {
+        if let Some(own) = health.calls.iter().position(|call| *call == (access, slow_from)) {
             health.calls.swap_remove(own);
         }
         health.last_slow = Some(Instant::now()).filter(|now| *now > slow_from).or(health.last_slow);
@@ -153,11 +177,11 @@ impl Volume {
     }
 
     /// Returns whether the directory is this server's, and the data directory names it.
-    pub(super) fn probe(&self, hot: &impl Disk, has_moved_files: bool) -> bool {
+    pub(in crate::journal) fn probe(&self, hot: &impl Disk, has_moved_files: bool) -> bool {
         let is_recorded = location::recorded(hot).is_some_and(|path| path == self.path());
         // J9: once a directory has been in use, an empty one is a mount point without its volume.
         let may_claim = !is_recorded && !has_moved_files;
-        let found = self.timed(0, || {
+        let found = self.timed(Access::Read, 0, || {
             if may_claim { self.directory.claim() } else { self.directory.check_owner() }
                 .map(|()| os::disk_space(self.path()))
         });
@@ -177,7 +201,7 @@ impl Volume {
         length: u64,
         proof: Proof,
     ) -> io::Result<Vec<u8>> {
-        self.timed(length, || self.directory.read(file, skip, length, proof))
+        self.timed(Access::Read, length, || self.directory.read(file, skip, length, proof))
     }
 
     /// The verified events of `span`, which `file` begins with. `None` if they are damaged or
@@ -190,7 +214,7 @@ impl Volume {
         let attempt = || match self.read(file, 0, span.bytes(), Proof::Seal) {
             Ok(bytes) if span.start.follow(&bytes, span.end.position) == span.end => Ok(Some(bytes)),
             Err(e) if e.kind() != ErrorKind::NotFound => Err(e),
-            _ => self.timed(0, || self.directory.check_owner()).map(|()| None),
+            _ => self.timed(Access::Read, 0, || self.directory.check_owner()).map(|()| None),
         };
         // The volume may have returned between the read and the check of its owner.
         let loaded = attempt().and_then(|bytes| if bytes.is_some() { Ok(bytes) } else { attempt() });
@@ -199,9 +223,21 @@ impl Volume {
     }
 
     /// Returns whether the file is durable in the directory.
-    pub(super) fn store(&self, file: Span, bytes: &[u8]) -> bool {
-        let stored = self.timed(file.bytes(), || self.directory.store(file, bytes));
+    pub(in crate::journal) fn store(&self, file: Span, bytes: &[u8]) -> bool {
+        let stored = self.timed(Access::Write, file.bytes(), || self.directory.store(file, bytes));
         self.health.lock().store = stored.as_ref().err().map(io::Error::to_string);
         stored.is_ok()
+    }
+}
+
+#[cfg(test)]
+impl Volume {
+    /// Lets the calls in progress seem to have begun long ago.
+    pub(in crate::journal) fn age_calls(&self) {
+        self.health.lock().calls.iter_mut().for_each(|(_, slow_from)| *slow_from -= 2 * HANGING);
+    }
+
+    pub(in crate::journal) fn is_writing(&self) -> bool {
+        self.health.lock().calls.iter().any(|(kind, _)| *kind == Access::Write)
     }
 }

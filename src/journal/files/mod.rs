@@ -596,7 +596,8 @@ impl<D: Disk> Files<D> {
     /// The disk is full or has failed.
     pub fn check(&mut self, span: Span) -> io::Result<Option<Vec<u8>>> {
         let (position, is_active) = (span.start.position, self.active() == Some(span));
-        if self.cold_file(position).is_some() {
+        if let Some(file) = self.cold_file(position) {
+            self.check_stub(file)?;
             return Ok(self.check_cold(span));
         }
 

@@ -1,12 +1,12 @@
 //! The stubs of the files that have moved to the cold directory (J9).
 //!
-//! A stub is written once. If the state or a fetched file begins inside of a cold file, only the
+//! A stub never changes. If the state or a fetched file begins inside of a cold file, only the
 //! span in memory gets shorter, so the events behind it stay (J2). Nothing here touches the volume.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 
-use super::{Files, Header, Span, create, remove};
+use super::{Files, Header, Span, create, remove, write_whole};
 use crate::bank::{Anchor, Event};
 use crate::shard::{Notice, Piece};
 use crate::wal::{Disk, DiskFile, is_full};
@@ -25,6 +25,8 @@ pub(super) struct Loads {
     /// Its verified events.
     loaded: Option<(Span, Vec<u8>)>,
     doubted: BTreeSet<u64>,
+    /// Those that could not be read. They take turns when no other file waits.
+    failed: VecDeque<u64>,
 }
 
 impl<D: Disk> Files<D> {
@@ -62,13 +64,27 @@ impl<D: Disk> Files<D> {
         if self.hot_span(position) != Some(span) {
             return Ok(());
         }
-        let stub = Header { cold_end: Some(span.end), ..Header::sealed(span) };
+        let stub = stub_of(span);
         match self.replace(position, stub, &[]) {
             Err(e) if is_full(&e) => remove(&self.disk, RESERVE)?,
             done => return done.map(drop),
         }
         self.replace(position, stub, &[])?;
         self.keep_room_for_stubs();
+        Ok(())
+    }
+
+    /// Writes the stub of a cold file again if it is missing or damaged.
+    pub(super) fn check_stub(&mut self, file: Span) -> io::Result<()> {
+        if Header::read(&self.disk, file.start.position)?.cold_file() != Some(file) {
+            let name = file.file_name();
+            // A whole file that was copied over the stub may be the only good one.
+            let events = self.read(file.start.position, 0, 1)?;
+            if events.is_empty() {
+                write_whole(&self.disk, &name, &stub_of(file).encode(), &[])?;
+                self.notices.push(Notice::Damaged(format!("{name}: damaged (J1): its stub")));
+            }
+        }
         Ok(())
     }
 
@@ -136,13 +152,13 @@ impl<D: Disk> Files<D> {
     pub(super) fn check_cold(&mut self, span: Span) -> Option<Vec<u8>> {
         let loaded = self.loads.loaded.take_if(|(loaded, _)| *loaded == span);
         if loaded.is_none() && self.loads.doubted.len() < MAX_DOUBTED {
-            self.doubt_cold(span.start.position);
+            self.loads.doubted.insert(span.start.position);
         }
         loaded.map(|(_, bytes)| bytes)
     }
 
-    pub(in crate::journal) fn doubt_cold(&mut self, position: u64) {
-        self.loads.doubted.insert(position);
+    pub(in crate::journal) fn load_failed(&mut self, position: u64) {
+        self.loads.failed.push_back(position);
     }
 
     /// Orders checks of the nearest cold files that count as intact. Files are rarely lost alone.
@@ -156,13 +172,16 @@ impl<D: Disk> Files<D> {
     /// The next cold file to read, and the part of it that counts.
     pub(in crate::journal) fn next_to_load(&mut self) -> Option<(Span, Span)> {
         loop {
-            let position = self.loads.for_index.or_else(|| self.loads.doubted.pop_last())?;
+            let Loads { for_index, doubted, failed, .. } = &mut self.loads;
+            doubted.retain(|position| !failed.contains(position));
+            let urgent = for_index.filter(|position| !failed.contains(position));
+            let position = urgent.or_else(|| doubted.pop_last()).or_else(|| failed.pop_front())?;
             if let Some(found) =
                 self.headers.get(&position).and_then(|header| header.cold_file().zip(header.span()))
             {
                 return Some(found);
             }
-            self.loads.for_index = None;
+            self.loads.for_index.take_if(|wanted| *wanted == position);
         }
     }
 
@@ -190,4 +209,8 @@ impl<D: Disk> Files<D> {
 
 fn hot_span(header: &Header) -> Option<Span> {
     header.span().filter(|span| header.cold_end.is_none() && !span.is_damaged)
+}
+
+fn stub_of(file: Span) -> Header {
+    Header { cold_end: Some(file.end), ..Header::sealed(file) }
 }

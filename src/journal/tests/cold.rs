@@ -11,7 +11,7 @@ use crate::bank::numbered::keys::KeyAnswer;
 use crate::journal::cold::mover::MAX_FETCHED_FILES;
 use crate::journal::cold::{self, ColdOptions, Trouble, Volume, Workers};
 use crate::journal::files::{HEADER_BYTES, file_name};
-use crate::journal::{Files, Inventory};
+use crate::journal::{Extent, Files, Inventory, JournalCopy};
 use crate::ledger::Selection;
 use crate::wal::Kept;
 
@@ -299,8 +299,94 @@ fn a_server_with_stubs_needs_to_know_its_cold_directory() {
     let (mut tiered, _) = Tiered::moved(&old_payment(), 20);
     let Server { disk, wal, journal, keeper, reader, .. } = &mut tiered.server;
     assert!(
-        Volume::of(disk, wal.identity(), None, false)
+        Volume::of(disk, "hot".into(), wal.identity(), None, false)
             .is_some_and(|volume| volume.path() == tiered.volume.path())
     );
     assert!(cold::attach(None, journal, keeper, reader).is_err_and(|e| e.to_string().contains("--cold-dir")));
+}
+
+fn only_stubs() -> (MemDisk, Files<MemDisk>) {
+    let (disk, mut files) = written(&pieces("a"));
+    files.seal().expect("space");
+    files.sealed().clone().iter().for_each(|span| files.leave_stub(*span).expect("space"));
+    (disk, files)
+}
+
+#[test]
+fn a_lost_or_damaged_stub_is_reported_and_written_again() {
+    let (disk, mut files) = only_stubs();
+    let (span, stub) = (files.sealed()[0], disk.contents(&file_name(0)));
+    for count in 1..=2 {
+        if count == 1 {
+            disk.take_away(&file_name(0));
+        } else {
+            flip(&disk, &file_name(0), 80);
+        }
+        files.check(span).expect("space");
+        assert_eq!((&disk.contents(&file_name(0)), files.notices.len()), (&stub, count));
+    }
+}
+
+#[test]
+fn a_file_that_never_opens_lets_the_others_be_checked() {
+    let (_, mut files) = only_stubs();
+    let (good, bad) = (files.sealed()[0], files.sealed()[1]);
+    files.prepare_for_index(bad);
+    files.load_failed(bad.start.position);
+    files.check(good).and(files.check(bad)).expect("space");
+    assert_eq!([files.next_to_load(), files.next_to_load()], [Some((good, good)), Some((bad, bad))]);
+}
+
+#[test]
+fn an_audit_does_not_read_the_volume_of_another_server() {
+    let (tiered, cold) = Tiered::moved(&old_payment(), 20);
+    let dir = tempfile::tempdir().expect("a directory");
+    let write = |name: &str, bytes: &[u8]| std::fs::write(dir.path().join(name), bytes).expect("space");
+    tiered.server.disk.overwrite("cold-dir", dir.path().display().to_string().into_bytes());
+    write(&file_name(0), &cold.contents(&file_name(0)).expect("a file"));
+    write("owner-S2-1", &[]);
+    let read = || Extent { file: 0, skip: 0, length: 9 }.read(&tiered.server.disk);
+    assert!(read().is_err_and(|e| e.to_string().contains("belongs to S2")));
+    write(&format!("owner-S1-{:032x}", 1), &[]);
+    assert_eq!(read().expect("its own volume").len(), 9);
+}
+
+#[test]
+fn a_remote_server_remains_a_source_without_one_cold_file() {
+    let (disk, mut files) = written(&pieces("a"));
+    let (moved, hot) = (files.sealed()[0], files.sealed()[1]);
+    files.leave_stub(moved).expect("space");
+    let inventory = Inventory::of(&disk).expect("a directory");
+    let ask = move |extent: Extent| extent.read(&disk).map_err(|e| io::Error::other(format!("S1: {e}")));
+    let mut copy = JournalCopy::new("S1".into(), ask);
+    copy.inventory = inventory;
+    let events = files.read(hot.start.position, 0, hot.bytes()).expect("a file");
+    assert!(copy.stored(&(0..hot.end.position)).ends_with(&events) && copy.failure.is_some());
+}
+
+#[test]
+fn a_write_that_hangs_leaves_the_volume_readable() {
+    let (Tiered { volume, mount, .. }, _) = Tiered::moved(&old_payment(), 20);
+    let span = only_stubs().1.sealed()[0];
+    std::thread::scope(|scope| {
+        let mut held = mount.lock();
+        held.is_workers_turn = true;
+        scope.spawn(|| volume.store(span, &[]));
+        while !volume.is_writing() {
+            std::thread::yield_now();
+        }
+        volume.age_calls();
+        assert!(matches!(volume.trouble(), Some(Trouble::Unwritable(_))));
+    });
+}
+
+#[test]
+fn a_directory_in_memory_is_claimed_only_beside_its_data_directory() {
+    let server = Server::new(2, limits());
+    let dir = tempfile::tempdir_in("/dev/shm").expect("a directory in memory");
+    for (hot, is_claimed) in [("/", false), ("/dev/shm", true)] {
+        let options = Some(ColdOptions { dir: dir.path().into(), after: Duration::ZERO });
+        let volume = Volume::of(&server.disk, hot.into(), server.wal.identity(), options, false);
+        assert_eq!(volume.expect("a volume").probe(&server.disk, false), is_claimed);
+    }
 }

@@ -220,8 +220,10 @@ impl<D: SharedDisk> Node<D> {
         let (statements, gateway_waker) = (Statements::new(me, waker.clone()), waker.clone());
         let audits = Audits::new(me, waker.clone(), &context);
         status.lock().last_backup = last_backup(wal.disk());
-        let cold = Volume::of(wal.disk(), wal.identity(), directories.cold, context.security().is_some())
-            .map(Arc::new);
+        let data = directories.data.clone().unwrap_or_default();
+        let cold =
+            Volume::of(wal.disk(), data, wal.identity(), directories.cold, context.security().is_some())
+                .map(Arc::new);
         let (journal, _journal_threads) = journal::start(wal.disk(), shard, cold.as_ref(), clock, &waker)?;
         let mut conns = Conns::new(context, registry.try_clone()?, waker, FIRST_CONN);
         let gateway_conns = conns.sibling(GATEWAY_FIRST_CONN)?;

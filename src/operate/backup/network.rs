@@ -225,8 +225,14 @@ impl Fetch {
     fn check_history(&self, backup: &Backup) -> Result<(), CommandError> {
         let histories = self.histories.as_deref().unwrap_or_default();
         if histories.len() > backup.banks.len() && backup.left_out.is_empty() {
-            let shard = ShardId(histories.len() as u16);
-            return Err(self.other_history(shard, "the backup counts this cluster, and the bank does not"));
+            // The vote that counted a cluster may have been overruled since.
+            let content = Manifest::read(&self.place.dir)?.content;
+            for stored in content.shards.iter().skip(backup.banks.len()) {
+                if read_state(&self.place.dir, &content.topology, stored)?.ledger().has_buckets() {
+                    let why = "it has accounts in the backup, and the bank does not count it";
+                    return Err(self.other_history(ShardId(stored.shard), why));
+                }
+            }
         }
         for ((shard, bank), earlier) in with_shards(&backup.banks).zip(histories) {
             if bank.sessions().floor(shard) != earlier.restoration {

@@ -4,6 +4,7 @@ use super::FindJournal;
 use crate::bank::Anchor;
 use crate::bank::reconcile::{Extension, Irreconcilable, Journals, Survivor};
 use crate::exit::CommandError;
+use crate::journal::cold::reports_unavailable;
 use crate::operate::backup::copy::remains::Remains;
 use crate::operate::backup::journal::Verified;
 use crate::shard::Piece;
@@ -37,7 +38,7 @@ impl Survivors {
             let journal = match find(shard, &state.bank, logged.clone()) {
                 Ok(mut journal) => own.compare_journal(&mut journal).map(|()| journal)?,
                 // A damaged copy is given up, and reported if it had more than its parent.
-                Err(_) if !ledger.has_buckets() => {
+                Err(e) if !ledger.has_buckets() && !reports_unavailable(&e.message) => {
                     state.bank.drop_copy();
                     find(shard, &state.bank, Vec::new())?
                 }

@@ -7,6 +7,11 @@ use crate::operate::audit::tests::growing::{FOUNDED, Growing, accounts, deposit,
 
 /// Recovers from the disks of all shards that have a log, and returns the new bank with the report.
 fn try_recover(bank: &Growing) -> Result<(Growing, String), CommandError> {
+    try_recover_with(bank, None)
+}
+
+/// With a `failure`, the journals of children before their cuts cannot be read.
+fn try_recover_with(bank: &Growing, failure: Option<&str>) -> Result<(Growing, String), CommandError> {
     let mut disks = Vec::new();
     for (server, log) in (1..).zip(&bank.logs).filter(|(_, log)| !log.is_empty()) {
         let (disk, mut wal) = blank_disk(FOUNDED, NodeId(server));
@@ -19,6 +24,11 @@ fn try_recover(bank: &Growing) -> Result<(Growing, String), CommandError> {
         disks.iter().map(|disk| Source { name: "S".into(), open: || disk.copy() }).collect();
     let (identity, mut remains, _) = remains::read(&sources, &[])?;
     let journal = |shard, bank: &Bank, events| {
+        if let Some(why) =
+            failure.filter(|_| !bank.ledger().has_buckets() && bank.ledger().head().position > 0)
+        {
+            return Err(CommandError::failure(why));
+        }
         find_journal(&[], &[], shard, bank.ledger().head(), events).or_failure(shard)
     };
     let mut recovered = plan(&identity, &sources, &mut remains, &journal, &[])?;
@@ -289,4 +299,13 @@ fn no_surviving_event_is_lost_wherever_the_logs_of_a_growing_bank_end() {
         );
         assert!(!report.contains("cut back") && !report.contains("differs"), "seed {seed}: {report}");
     }
+}
+
+#[test]
+fn a_copy_is_not_given_up_for_a_missing_volume() {
+    let mut bank = Growing::new();
+    bank.follow(1, 2);
+    let unmounted = "journal-0: it has moved to the cold directory, and cannot be read there";
+    assert!(try_recover_with(&bank, Some(unmounted)).is_err_and(|e| e.message == unmounted));
+    assert!(try_recover_with(&bank, Some("damaged")).is_ok());
 }
