@@ -1,7 +1,8 @@
 //! Chooses the next step of a split from the states of the shards.
 //!
 //! `bank split` and the simulator ask this again and again, and keep no state of their own. A split
-//! can therefore be stopped and continued at any point. An outdated state only repeats a step.
+//! can therefore be stopped and continued at any point. An outdated state causes no harmful step,
+//! but may cause a false error, so the command asks leaders.
 
 use crate::bank::command::{Parent, SplitStep};
 use crate::bank::{CopyFault, SplitStatus};

@@ -64,18 +64,19 @@ pub fn add(args: &AddArgs) -> Result<String, CommandError> {
     if context.security().is_some() {
         certify_added(path, config, &servers)?;
     }
-    let copy = path.with_extension(format!("before-{}.toml", cluster(args.cluster)));
+    let file_before = |added| path.with_extension(format!("before-{}.toml", cluster(added)));
+    let copy = file_before(args.cluster);
     fs::copy(path, &copy).or_usage(cannot_be("written", &copy))?;
     if !args.config_only {
         format_founders(data, context.cluster_id, context.topology, servers.iter().copied())?;
     }
     replace(path, &text).or_usage(cannot_be("written", path))?;
     Ok(format!(
-        "Added {} with {} to {}.\nPrograms of earlier releases need the old file, which is now {}.\n{}",
+        "Added {} with {} to {}.\nPrograms of earlier releases need the file without added clusters, {}.\n{}",
         cluster(args.cluster),
         list(&servers),
         path.display(),
-        copy.display(),
+        file_before(ShardId(context.topology.clusters + 1)).display(),
         next_steps(args, &context)
     ))
 }
@@ -166,10 +167,16 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
+/// The clusters split in turns, so that their shares stay as equal as they can be.
+fn suggested_parent(founders: u16, child: ShardId) -> ShardId {
+    ShardId(child.0 - (founders << ((child.0 - 1) / founders).ilog2()))
+}
+
 fn next_steps(args: &AddArgs, context: &Context) -> String {
     let bank = argument(&args.config);
     let split = format!(
-        "Then give it half of the named accounts of a cluster, for example:\n  bank split {bank} C1 {}",
+        "Then give it half of the named accounts of a cluster, for example:\n  bank split {bank} {} {}",
+        cluster(suggested_parent(context.topology.clusters, args.cluster)),
         cluster(args.cluster)
     );
     if !args.config_only && args.hosts.iter().all(|host| is_local(host)) {
@@ -221,5 +228,10 @@ mod tests {
         let read = |name| fs::read_to_string(dir.path().join(name)).expect("a file");
         assert_eq!(read("cluster.toml"), FILE.replace("# old", added));
         assert_eq!(read("cluster.before-C2.toml"), FILE);
+        for (added, hint) in [(3, "C1 C3"), (4, "C2 C4")] {
+            args.cluster = ShardId(added);
+            let said = add(&args).expect("a new cluster");
+            assert!(said.contains("before-C2.toml") && said.contains(hint), "{said}");
+        }
     }
 }

@@ -10,7 +10,10 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 use shardpaxosbank::client::config_file;
+use shardpaxosbank::internal::admin::command::AdminCommand;
+use shardpaxosbank::internal::admin::connection;
 use shardpaxosbank::internal::codec::{self, Capabilities, Opener, kind};
+use shardpaxosbank::internal::journal::AuditQuestion;
 use shardpaxosbank::internal::net::encode;
 use shardpaxosbank::internal::two_phase::message::Request;
 use shardpaxosbank::types::NodeId;
@@ -153,6 +156,9 @@ fn the_tools_know_a_cluster_that_was_added() {
         "{said}"
     );
     assert!(answer_to_older_coordinator(&old_file).contains("know no splits; upgrade this program"));
+    let context = config_file::load(old_file.as_ref()).expect("a configuration").context;
+    let older_audit = connection::ask(&context, NodeId(1), &AdminCommand::Audit(AuditQuestion::Begin));
+    assert!(format!("{older_audit:?}").contains("know no splits"), "{older_audit:?}");
 }
 
 /// Asks S1 whether it leads, as release 0.3.0 does, and reads until S1 closes the connection.

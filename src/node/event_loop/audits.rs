@@ -59,6 +59,11 @@ impl Audits {
         disk: &impl SharedDisk,
     ) {
         let state = match question {
+            AuditQuestion::Begin if !shard.bank().ledger().map().cuts().is_empty() => {
+                let why =
+                    "the bank has grown, and auditors of older releases know no splits; upgrade this program";
+                return self.worker.refuse((reply, Report::Failed(format!("{}: {why}", self.me))));
+            }
             AuditQuestion::Begin => Some(Disclosure::of(shard).without_votes().into()),
             AuditQuestion::BeginWithVotes => Some(Disclosure::of(shard).into()),
             AuditQuestion::Continue | AuditQuestion::Read(_) => None,
