@@ -153,7 +153,7 @@ impl Pipeline {
         let open = self.numbers();
         let number = open.end;
         let mut predecessors = match self.id.mode {
-            PipelineMode::UntilRefused => self.uses.add_barrier(open),
+            PipelineMode::UntilRefused => self.uses.add_in_sequence(op, open),
             _ => self.uses.add(op, open),
         };
         predecessors.retain(|earlier| self.state(*earlier) != State::Ended);

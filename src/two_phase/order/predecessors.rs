@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use crate::hash::DenseMap;
 use crate::hash::crc32c::crc32c;
-use crate::ledger::Account;
+use crate::ledger::{Account, bucket_of};
 use crate::two_phase::io::Op;
 use crate::types::TxnId;
 
@@ -24,12 +24,16 @@ const MIN_ACCOUNTS: usize = 4096;
 #[derive(Clone, Default, Debug)]
 struct Uses {
     write: u64,
+    /// The last write in which the account's shard takes part. A reservation only names its
+    /// receiver, so no guard in that shard could refer to it (O2).
+    voted: u64,
     reads: Vec<u64>,
 }
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct LastUses {
-    /// By a hash of the account or the id. A collision only adds a predecessor.
+    /// By a hash of the account or the id. Names that collide share a shard, so that only adds a
+    /// predecessor.
     accounts: DenseMap<u64, Uses>,
     /// Keeps a client from choosing accounts that collide in the table.
     salt: u64,
@@ -58,11 +62,17 @@ impl LastUses {
         };
         follow(self.barrier);
         let writes = op.is_transaction();
-        for_each_account(op, |account| {
+        for_each_account(op, |account, takes_part| {
             let salted = (account ^ self.salt).wrapping_mul(self.salt | 1);
             let uses = self.accounts.entry(salted ^ (salted >> 32)).or_default();
             follow(uses.write);
             if writes {
+                if uses.voted != uses.write {
+                    follow(uses.voted);
+                }
+                if takes_part {
+                    uses.voted = open.end;
+                }
                 uses.write = open.end;
                 uses.reads.drain(..).for_each(&mut follow);
                 return;
@@ -77,8 +87,18 @@ impl LastUses {
         earlier
     }
 
-    /// Like [`LastUses::add`], for a barrier.
-    pub(super) fn add_barrier(&mut self, open: Range<u64>) -> Numbers {
+    /// Like [`LastUses::add`], for an operation that also follows the previous one (O4). That one
+    /// alone is not enough, because it may lack a shard in which the order of an account counts.
+    pub(super) fn add_in_sequence(&mut self, op: &Op, open: Range<u64>) -> Numbers {
+        let previous = open.clone().next_back();
+        let mut earlier = self.add(op, open);
+        if earlier.last().copied() != previous {
+            earlier.extend(previous);
+        }
+        earlier
+    }
+
+    fn add_barrier(&mut self, open: Range<u64>) -> Numbers {
         (std::mem::replace(&mut self.barrier, open.end).max(open.start)..open.end).collect()
     }
 
@@ -98,23 +118,36 @@ fn reads_everything(op: &Op) -> bool {
     }
 }
 
-/// An id that a client chose counts as an account, so that a lookup follows its transfer.
-fn for_each_account(op: &Op, mut visit: impl FnMut(u64)) {
-    let of_name = |account: &Account| 1 << 63 | u64::from(crc32c(account.as_bytes()));
+/// Visits each account, and says whether its shard takes part. An id that a client chose counts as
+/// an account, so that a lookup follows its transfer.
+fn for_each_account(op: &Op, mut visit: impl FnMut(u64, bool)) {
+    let of_name = |account: &Account| {
+        1 << 63 | u64::from(bucket_of(account.as_bytes())) << 32 | u64::from(crc32c(account.as_bytes()))
+    };
     let of_id = |id: TxnId| (1 << 62) ^ id.session.0.rotate_left(16) ^ (id.seq << 40);
     match op {
-        Op::Ledger { request, .. } if request.transfers().is_empty() => visit(of_name(request.account())),
+        Op::Ledger { request, .. } if request.transfers().is_empty() => {
+            visit(of_name(request.account()), true)
+        }
         Op::Ledger { request, .. } => {
             let accounts = request.transfers().iter().flat_map(|transfer| [&transfer.from, &transfer.to]);
-            accounts.filter(|account| !account.is_world()).map(of_name).for_each(visit);
+            for account in accounts.filter(|account| !account.is_world()) {
+                visit(of_name(account), request.kind().pays() || account == request.account());
+            }
         }
-        Op::Account(account) => visit(of_name(account)),
-        Op::Query(query) => query.accounts().unwrap_or_default().iter().map(of_name).for_each(visit),
-        Op::Read(account) | Op::ReadFull(account) | Op::Statement(account, _) => visit(account.0),
-        Op::Lookup(id) => visit(of_id(*id)),
+        Op::Account(account) => visit(of_name(account), true),
+        Op::Query(query) => {
+            query.accounts().unwrap_or_default().iter().for_each(|account| visit(of_name(account), true))
+        }
+        Op::Read(account) | Op::ReadFull(account) | Op::Statement(account, _) => visit(account.0, true),
+        Op::Lookup(id) => visit(of_id(*id), true),
         _ => {
-            let accounts = op.transfers().iter().flat_map(|transfer| [transfer.from.0, transfer.to.0]);
-            accounts.chain(op.id().map(of_id)).for_each(visit);
+            let pays = op.intent().is_none_or(|intent| !intent.is_local());
+            for transfer in op.transfers() {
+                visit(transfer.from.0, true);
+                visit(transfer.to.0, pays);
+            }
+            op.id().into_iter().for_each(|id| visit(of_id(id), true));
         }
     }
 }
@@ -151,5 +184,17 @@ mod tests {
             uses.add(&Op::Read(AccountId(number % 2 * number)), number - 9..number);
         }
         assert!(uses.accounts.len() < 2 * MIN_ACCOUNTS && uses.accounts[&0].reads.len() < 20);
+    }
+
+    #[test]
+    fn an_operation_of_another_shard_hides_no_earlier_write() {
+        let [a, b] = ["a/EUR", "b/EUR"].map(|name| name.parse::<Account>().expect("a name"));
+        let deposit = |account| Op::ledger(Request::deposit("k", account, Amount(1)));
+        let hold = Op::ledger(Request::hold("h", &a, &b, Amount(1), std::time::Duration::from_secs(1)));
+        let mut uses = LastUses::default();
+        uses.add(&deposit(&b), 1..1);
+        uses.add(&hold, 1..2);
+        assert_eq!(uses.add(&deposit(&b), 1..3)[..], [1, 2]);
+        assert_eq!(uses.add_in_sequence(&deposit(&a), 1..4)[..], [2, 3]);
     }
 }
