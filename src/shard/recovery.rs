@@ -1,6 +1,7 @@
 //! Recovery (T4): how a leader finishes transactions that stay in doubt. Its recoverer is the same
 //! coordinator that clients use.
 
+use crate::config::rules::RECOVERABLE;
 use crate::shard::requests::Requester;
 use crate::shard::session_expiry::blocks_to_forget;
 use crate::shard::{Event, Output, Shard};
@@ -36,16 +37,18 @@ impl Shard {
         let after = self.settings.pace.session_idle;
         let due = self.session_expiry.poll(now, after, &self.bank, &self.replica, &self.requests);
         for (session, live) in due.retire {
-            let expired =
-                self.bank.sessions().issues_more().then(|| self.bank.sessions().expired_around(session));
+            // A list of live sessions could name one that expires without a child, which would keep
+            // it.
+            let uses_spans = self.bank.sessions().issues_more() || self.bank.ledger().added_clusters() > 0;
+            let expired = uses_spans.then(|| self.bank.sessions().expired_around(session));
             let clusters = self.bank.ledger().counted_clusters();
             self.recovery_step(now, two_phase::Input::Retire { session, live, expired, clusters }, out);
         }
-        for blocks in blocks_to_forget(
-            &due.forget,
-            self.bank.ledger().added_clusters(),
-            self.settings.limits.batch_bytes,
-        ) {
+        // No other cluster knows these sessions, so the close also holds for one that is about to
+        // count.
+        let listed = self.settings.roster.clusters() - self.settings.topology.clusters;
+        let added = if self.bank.rules().level >= RECOVERABLE { listed } else { 0 };
+        for blocks in blocks_to_forget(&due.forget, added, self.settings.limits.batch_bytes) {
             // If the queue is full, the next check tries again.
             let _ = self.enqueue(now, Requester::Nobody, 0, blocks);
         }
