@@ -37,6 +37,24 @@ fn have_applied(banks: &[Bank], id: TxnId, mut shards: impl Iterator<Item = Shar
     shards.all(|shard| side(&banks[shard.index()], shard, id) == Side::Applied)
 }
 
+/// The transfers that each shard knows under one id.
+type Known = BTreeMap<ShardId, Vec<Transfer>>;
+
+/// Separates transactions to which a client gave one id, and which committed in different shards.
+/// They stay together if a shard has forgotten which one it has.
+fn tell_apart(banks: &[Bank], id: TxnId, mut known: Known) -> impl Iterator<Item = (TxnId, Known)> {
+    let name = move |shard: &ShardId| banks[shard.index()].sessions().name(id);
+    let is_certain = known.keys().all(|shard| name(shard).is_some());
+    std::iter::from_fn(move || {
+        let first = name(known.keys().next()?);
+        let (same, others) = std::mem::take(&mut known)
+            .into_iter()
+            .partition(|(shard, _)| !is_certain || name(shard) == first);
+        known = others;
+        Some((id, same))
+    })
+}
+
 /// Whether the numbered accounts of a shard are no longer as they were founded. The clock of its
 /// keys runs only while it has some, so it shows those that are forgotten.
 pub(super) fn are_used(topology: &Topology, bank: &Bank) -> bool {
@@ -62,7 +80,7 @@ struct Prepare {
 /// The transactions that some shard has not applied, with the transfers that each shard knows.
 pub(super) struct Evidence {
     placement: Placement,
-    transactions: BTreeMap<TxnId, BTreeMap<ShardId, Vec<Transfer>>>,
+    transactions: BTreeMap<TxnId, Known>,
     /// A client may have given one id to several transactions.
     prepares: BTreeMap<TxnId, Vec<Prepare>>,
     /// Whether any log has a committed transaction.
@@ -149,7 +167,8 @@ impl Evidence {
     /// sessions that they never opened.
     pub(super) fn judge(mut self, banks: &[Bank], items: &mut Vec<Item>) -> Changes {
         let mut changes = Changes::default();
-        for (id, mut known) in std::mem::take(&mut self.transactions) {
+        let all = std::mem::take(&mut self.transactions).into_iter();
+        for (id, mut known) in all.flat_map(|(id, known)| tell_apart(banks, id, known)) {
             let sides = self.follow_locks(banks, id, &mut known);
             let side_of = |account| self.placement.home_of(account).map(|home| sides[&home]);
             // Both shards of a transfer may list it.
@@ -193,12 +212,7 @@ impl Evidence {
 
     /// Adds the transfers in the locks of a transaction, which may name further shards. Returns the
     /// sides of all shards that are named.
-    fn follow_locks(
-        &self,
-        banks: &[Bank],
-        id: TxnId,
-        known: &mut BTreeMap<ShardId, Vec<Transfer>>,
-    ) -> BTreeMap<ShardId, Side> {
+    fn follow_locks(&self, banks: &[Bank], id: TxnId, known: &mut Known) -> BTreeMap<ShardId, Side> {
         let mut sides: BTreeMap<_, _> = known.keys().map(|shard| (*shard, Side::Applied)).collect();
         for (shard, bank) in (1..).map(ShardId).zip(banks) {
             // A client may have given the same id to another transaction.
