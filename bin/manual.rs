@@ -32,8 +32,8 @@ pub fn grouped(command: clap::Command) -> clap::Command {
             help += &format!("{about}\n");
         }
     }
-    help += "Also: help COMMAND, grow, sim, log, wal, man, completions, --version.\n";
-    help += &format!("Usage: bank COMMAND. Begin with the tour: {literal}bank demo{literal:#}\n");
+    help += "Usage: bank COMMAND. Also: help COMMAND, grow, sim, log, wal, man, completions,\n";
+    help += &format!("--version. Begin with the tour: {literal}bank demo{literal:#}\n");
     command.override_help(help)
 }
 

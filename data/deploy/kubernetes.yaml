@@ -32,9 +32,8 @@
 #   bank add C4 --config-only --host bank-9.bank --host bank-10.bank --host bank-11.bank
 #
 # Repeat the two commands `kubectl create`, each followed by `--dry-run=client -o yaml | kubectl replace -f -`, and restart
-# the nine pods as above. Then set `replicas` to 12, apply this file, and run in the operator's pod:
-#
-#   bank split /etc/bank C1 C4
+# the nine pods as above. Then set `replicas` to 12, apply this file, and run `bank split /etc/bank C1 C4` in the
+# operator's pod.
 #
 # The names of the servers resolve only inside Kubernetes, so commands such as `bank user remove` run in the pod of
 # kubernetes-operator.yaml. kubernetes-restore.yaml fills the volumes from a backup.

@@ -128,6 +128,10 @@ impl Server {
     fn call(&mut self) -> Option<Call> {
         loop {
             while let Some(frame) = self.reader.next_frame(1 << 20).expect("frames of our own") {
+                if frame.kind == kind::NAMED_CALLS {
+                    let (tag, request) = named::decode_calls(frame.payload).expect("calls").swap_remove(0);
+                    return Some(Call { tag, op: Op::ledger(request) });
+                }
                 if frame.kind == kind::CALL {
                     return Some(codec::decode(frame.payload).expect("a call"));
                 }
@@ -373,11 +377,11 @@ fn a_request_that_may_have_met_the_lock_of_its_own_lane_is_repeated() {
     let locked = Outcome::Aborted(Reason::LockContention);
     let mut outcomes = [locked.clone(), locked, Outcome::Stamped(Stamp::ZERO)].into_iter();
     while let Some(call) = gateway.call() {
-        let outcome = match call.op {
-            Op::Settle => Outcome::Settled,
-            _ => outcomes.next().expect("three attempts"),
+        let result = match call.op {
+            Op::Settle => CallResult::Version(VERSION, timeouts),
+            _ => CallResult::Done(outcomes.next().expect("three attempts"), None),
         };
-        gateway.answer(call.tag, CallResult::Done(outcome, None));
+        gateway.answer(call.tag, result);
     }
     let [alone, repeated] = calls.join().expect("results");
     assert!(alone.is_err() && repeated.is_ok(), "{alone:?}, {repeated:?}");
