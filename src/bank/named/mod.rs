@@ -140,7 +140,12 @@ impl Ledger {
 
     /// The position of an account in this shard, which never changes.
     pub(crate) fn position(&self, account: &Account) -> Option<u32> {
-        self.accounts.find(account.as_bytes()).filter(|_| self.is_live(account.as_bytes()))
+        self.row_of(account).filter(|_| self.is_live(account.as_bytes()))
+    }
+
+    /// The position of an account's row, which may be dead (G8).
+    pub(crate) fn row_of(&self, account: &Account) -> Option<u32> {
+        self.accounts.find(account.as_bytes())
     }
 
     /// An account of this shard, or this shard's part of `world`. Undecided transactions have not

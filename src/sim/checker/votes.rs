@@ -63,7 +63,8 @@ impl SentVotes {
                 | Request::AccountIn { account, settled: None, .. },
                 Response::Account { info: Ok(_), .. },
             ) => {
-                let position = server.bank().ledger().position(&account).expect("B5: the account was read");
+                // A cut may have taken the account after the answer, in the same turn.
+                let position = server.bank().ledger().row_of(&account).expect("B5: the account was read");
                 self.check_read(server, AccountRef::Named(position), account, before);
             }
             _ => {}
