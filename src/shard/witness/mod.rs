@@ -25,7 +25,7 @@ mod marks;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::config::{Roster, Timeouts, Topology};
@@ -79,8 +79,6 @@ struct Other {
     asks: Option<u64>,
     /// What it last said about this server's shard.
     your_shard: ShardMark,
-    /// Whether it leads a founder whose log is not the one that this server remembers.
-    leads_another_bank: bool,
 }
 
 /// One server's part in W4. See the module documentation.
@@ -107,6 +105,8 @@ pub(crate) struct Witness {
     may_store: bool,
     /// Follows from `others`, but every turn asks for it.
     is_foreign: bool,
+    /// The founders whose last leader had another log than this server remembers.
+    restored_founders: BTreeSet<ShardId>,
     /// The rounds of questions that are left before the server starts without some answers. A
     /// process that is suspended uses up none of them.
     rounds: u32,
@@ -139,6 +139,7 @@ impl Witness {
             memory,
             may_store: true,
             is_foreign: false,
+            restored_founders: BTreeSet::new(),
             rounds: rounds as u32 + 1,
             due: Time::default(),
         }
@@ -196,7 +197,7 @@ impl Witness {
         self.is_foreign = 2 * named().filter(|founding| *founding != own).count() > named().count();
         // G10: founders that were restored without this added cluster own its accounts again.
         let is_added = self.home().0 > self.topology.clusters;
-        self.is_foreign |= is_added && self.others.values().any(|other| other.leads_another_bank);
+        self.is_foreign |= is_added && !self.restored_founders.is_empty();
     }
 
     /// The rounds for which this server still waits for answers, or 0 if it waits no more.
@@ -239,9 +240,12 @@ impl Witness {
             m.answers == Some(self.process) && !std::mem::replace(&mut other.answered, true);
         other.your_shard = m.your_shard;
         let sender = self.topology.roster().shard_of(m.from);
-        let remembered = self.memory.shard(sender);
-        other.leads_another_bank = sender.0 <= self.topology.clusters
-            && m.led.is_some_and(|led| remembered.contradicts(led.founding));
+        if let Some(led) = m.led.filter(|led| sender.0 <= self.topology.clusters && led.founding.is_some()) {
+            match self.memory.shard(sender).contradicts(led.founding) {
+                true => self.restored_founders.insert(sender),
+                false => self.restored_founders.remove(&sender),
+            };
+        }
         self.weigh_foundings();
         // Which of two foundings is the right one is left to `is_foreign`, and is never stored. A
         // single stale directory could otherwise stop a correct bank for good.

@@ -194,5 +194,7 @@ fn a_child_stands_aside_while_its_founders_run_another_bank() {
         meet(&mut parent, &mut child);
         child.hear(Time(0), &say(&mut parent, Some(9)));
         assert_eq!(child.is_foreign(), founding == 2);
+        child.hear(Time(0), &say(&mut parent, None));
+        assert_eq!(child.is_foreign(), founding == 2, "the loss of a leader changes nothing");
     }
 }
