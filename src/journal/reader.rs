@@ -157,8 +157,9 @@ impl<D: Disk + Clone> Reader<D> {
         let Ok((wanted, view)) = self.excerpts.try_recv() else { return };
         let read = excerpt::read(&self.disk, &view, &wanted);
         if let (Err(doubt), Some(cold)) = (&read, &self.handover)
-            && cold.excerpt(&self.disk, &view, *doubt, &wanted)
+            && cold.excerpt(&self.disk, &view, *doubt, &wanted).is_some()
         {
+            // If the queue is full, the child asks again.
             return;
         }
         let response = read.unwrap_or_else(|doubt| {
@@ -238,10 +239,12 @@ impl<D: Disk + Clone> Reader<D> {
                 Err(Unread::TooManyCurrencies)
             }
             Ok(reading) => Ok(reading),
-            Err(doubt) if self.handover.as_ref().is_some_and(|cold| cold.task(&disk, view, doubt, task)) => {
-                return None;
-            }
             Err(doubt) => {
+                if let Some(is_queued) =
+                    self.handover.as_ref().and_then(|cold| cold.task(&disk, view, doubt, task))
+                {
+                    return (!is_queued).then_some(Err(Unread::Busy(self.shard)));
+                }
                 // The keeper outlives the reader.
                 let _ = self.jobs.send(Job::Check(doubt));
                 return Some(Err(Unread::Incomplete(self.shard)));

@@ -85,15 +85,21 @@ pub(super) struct Handover<F> {
 }
 
 impl<F> Handover<F> {
-    /// Returns whether the second reader will answer a question that has failed with this doubt.
-    pub(super) fn task(&self, disk: &impl Disk, view: &View<F>, doubt: Doubt, task: &Task) -> bool {
-        self.view(disk, view, doubt).is_some_and(|view| self.tasks.try_send((task.clone(), view)).is_ok())
+    /// Passes on a question that has failed with this doubt. Returns whether the queue had room, or
+    /// `None` if the second reader could not answer either.
+    pub(super) fn task(&self, disk: &impl Disk, view: &View<F>, doubt: Doubt, task: &Task) -> Option<bool> {
+        Some(self.tasks.try_send((task.clone(), self.view(disk, view, doubt)?)).is_ok())
     }
 
-    /// The same for the request of a child.
-    pub(super) fn excerpt(&self, disk: &impl Disk, view: &View<F>, doubt: Doubt, excerpt: &Excerpt) -> bool {
-        self.view(disk, view, doubt)
-            .is_some_and(|view| self.excerpts.try_send((excerpt.clone(), view)).is_ok())
+    /// Like [`Handover::task`], for the request of a child.
+    pub(super) fn excerpt(
+        &self,
+        disk: &impl Disk,
+        view: &View<F>,
+        doubt: Doubt,
+        excerpt: &Excerpt,
+    ) -> Option<bool> {
+        Some(self.excerpts.try_send((excerpt.clone(), self.view(disk, view, doubt)?)).is_ok())
     }
 
     fn view(&self, disk: &impl Disk, view: &View<F>, doubt: Doubt) -> Option<Arc<View<F>>> {

@@ -1,8 +1,10 @@
 //! A server's access to its cold directory. It times every call and remembers the errors, so that
 //! the event loop can report on a volume that it never touches.
 
+use std::collections::HashMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -48,7 +50,7 @@ enum Access {
 #[derive(Default)]
 struct Health {
     /// For each call in progress, the time from which it is slow.
-    calls: Vec<(Access, Instant)>,
+    calls: HashMap<ThreadId, (Access, Instant)>,
     last_slow: Option<Instant>,
     /// The errors of the last call of each kind.
     probe: Option<String>,
@@ -153,7 +155,7 @@ impl Volume {
         self.health
             .lock()
             .calls
-            .iter()
+            .values()
             .any(|(kind, slow_from)| *kind == access && slow_from.elapsed() > HANGING)
     }
 
@@ -166,13 +168,16 @@ impl Volume {
 
     fn timed<T>(&self, access: Access, bytes: u64, call: impl FnOnce() -> T) -> T {
         let slow_from = Instant::now() + SLOW * (1 + (bytes >> 20) as u32);
-        self.health.lock().calls.push((access, slow_from));
+        self.health.lock().calls.insert(thread::current().id(), (access, slow_from));
         let result = call();
         let mut health = self.health.lock();
-        if let Some(own) = health.calls.iter().position(|call| *call == (access, slow_from)) {
-            health.calls.swap_remove(own);
+        if health
+            .calls
+            .remove(&thread::current().id())
+            .is_some_and(|(_, slow_from)| slow_from < Instant::now())
+        {
+            health.last_slow = Some(Instant::now());
         }
-        health.last_slow = Some(Instant::now()).filter(|now| *now > slow_from).or(health.last_slow);
         result
     }
 
@@ -234,10 +239,10 @@ impl Volume {
 impl Volume {
     /// Lets the calls in progress seem to have begun long ago.
     pub(in crate::journal) fn age_calls(&self) {
-        self.health.lock().calls.iter_mut().for_each(|(_, slow_from)| *slow_from -= 2 * HANGING);
+        self.health.lock().calls.values_mut().for_each(|(_, slow_from)| *slow_from -= 2 * HANGING);
     }
 
-    pub(in crate::journal) fn is_writing(&self) -> bool {
-        self.health.lock().calls.iter().any(|(kind, _)| *kind == Access::Write)
+    pub(in crate::journal) fn has_calls(&self) -> bool {
+        !self.health.lock().calls.is_empty()
     }
 }

@@ -10,8 +10,8 @@ use super::*;
 use crate::bank::numbered::keys::KeyAnswer;
 use crate::journal::cold::mover::MAX_FETCHED_FILES;
 use crate::journal::cold::{self, ColdOptions, Trouble, Volume, Workers};
-use crate::journal::files::{HEADER_BYTES, file_name};
-use crate::journal::{Extent, Files, Inventory, JournalCopy};
+use crate::journal::files::{HEADER_BYTES, Span, file_name};
+use crate::journal::{Extent, Files, Inventory, JournalCopy, MAX_QUEUED_EXCERPTS, MAX_QUEUED_TASKS};
 use crate::ledger::Selection;
 use crate::wal::Kept;
 
@@ -364,20 +364,51 @@ fn a_remote_server_remains_a_source_without_one_cold_file() {
     assert!(copy.stored(&(0..hot.end.position)).ends_with(&events) && copy.failure.is_some());
 }
 
-#[test]
-fn a_write_that_hangs_leaves_the_volume_readable() {
+/// The trouble of a volume while this call hangs, and after it has ended.
+fn trouble_with(call: impl FnOnce(&Volume, Span) + Send) -> [Option<Trouble>; 2] {
     let (Tiered { volume, mount, .. }, _) = Tiered::moved(&old_payment(), 20);
     let span = only_stubs().1.sealed()[0];
-    std::thread::scope(|scope| {
+    let meanwhile = std::thread::scope(|scope| {
         let mut held = mount.lock();
         held.is_workers_turn = true;
-        scope.spawn(|| volume.store(span, &[]));
-        while !volume.is_writing() {
+        scope.spawn(|| call(&volume, span));
+        while !volume.has_calls() {
             std::thread::yield_now();
         }
         volume.age_calls();
-        assert!(matches!(volume.trouble(), Some(Trouble::Unwritable(_))));
+        volume.trouble()
     });
+    [meanwhile, volume.trouble()]
+}
+
+#[test]
+fn a_write_that_hangs_leaves_the_volume_readable() {
+    let trouble = trouble_with(|volume, span| _ = volume.store(span, &[]));
+    assert!(matches!(trouble, [Some(Trouble::Unwritable(_)), _]), "{trouble:?}");
+}
+
+#[test]
+fn a_read_that_ends_late_shows_a_slow_volume() {
+    let trouble = trouble_with(|volume, span| _ = volume.read(span, 0, 1, cold::Proof::Seal));
+    assert!(matches!(trouble, [Some(Trouble::Unreadable(_)), Some(Trouble::Slow)]), "{trouble:?}");
+}
+
+#[test]
+fn full_queues_cause_no_checks_of_a_slow_volume() {
+    let (mut tiered, _) = Tiered::moved(&old_payment(), 20);
+    let mut read = || {
+        tiered.server.read(Query::Statement { account: own(0), selection: Selection::ALL.count(1000) }, None)
+    };
+    let refusal = (0..=MAX_QUEUED_TASKS).find_map(|_| read());
+    assert!(matches!(refusal, Some(Err(Unread::Busy(_)))), "{refusal:?}");
+    for _ in 0..=MAX_QUEUED_EXCERPTS {
+        assert!(tiered.server.ask(Request::Journal { request: 0, event: 0, position: 0 }).is_none());
+    }
+    assert!(tiered.workers.files.orders.is_empty());
+    tiered.run(1);
+    let has_events =
+        |response: &Response| matches!(response, Response::Journal { bytes, .. } if !bytes.0.is_empty());
+    assert!(tiered.server.outbox.responses.iter().any(has_events), "a child copies cold files");
 }
 
 #[test]
