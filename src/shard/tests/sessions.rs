@@ -3,6 +3,8 @@
 
 use super::*;
 use crate::bank::{BlockResult, Status};
+use crate::config::rules::RECOVERABLE;
+use crate::config::{Locks, Rules};
 
 fn request(number: u64, put: impl FnOnce(&mut Vec<u8>)) -> Input {
     let mut blocks = Vec::new();
@@ -140,4 +142,39 @@ fn a_session_that_an_election_found_expires_in_every_shard() {
     let out = turn(&mut shard, later, request(1, command::put_open));
     assert!(!out.connect.is_empty(), "the other shard is asked");
     assert_eq!(shard.replica().entry(Slot(3)), None, "nothing is forgotten meanwhile");
+}
+
+#[test]
+fn an_unused_session_is_forgotten_behind_a_count() {
+    let (shard, start) = leader_of_three();
+    let mut shard = shard.with_roster(THREES.roster().with_clusters(3), start);
+    turn(&mut shard, start, request(1, command::with_client_id::put_open));
+    let (sessions, _) = opened(&decide(&mut shard, start, 1));
+    let (mut count, mut out) = (Vec::new(), Output::default());
+    command::put_split(&mut count, command::SplitStep::Count(3));
+    shard.replica.propose(Value(count.into()), &mut out.paxos);
+    let own = out.paxos.after.drain(..).map(|(from, message)| Input::Peer { from, message });
+    turn_of_many(&mut shard, start, own.collect());
+    let now = start + after(1);
+    pass(&mut shard, start, now);
+    turn(&mut shard, now, Input::Supports { server: S1, level: 0 });
+    decide(&mut shard, now, 2);
+    decide(&mut shard, now, 3);
+    assert_eq!(shard.bank().ledger().added_clusters(), 1);
+    assert!(shard.bank().sessions().is_expired(sessions[0]));
+}
+
+#[test]
+fn a_child_gets_no_list_of_live_sessions() {
+    let mut slots = [Vec::new(), Vec::new(), Vec::new()];
+    command::put_level(&mut slots[0], Rules { level: RECOVERABLE, locks: Locks::Shared }, "");
+    command::put_split(&mut slots[1], command::SplitStep::Count(3));
+    command::put_open(&mut slots[2]);
+    let votes = slots.map(|blocks| (Ballot::ZERO, Value(blocks.into()))).to_vec();
+    let (shard, start) = elected(Bank::new(THREES, ShardId(1)), votes);
+    let mut shard = shard.with_roster(THREES.roster().with_clusters(3), start);
+    decide(&mut shard, start, 3);
+    assert!(!shard.bank().sessions().issues_more());
+    (1..=10).for_each(|n| shard.retire_sessions(start + after(8) * n, &mut Output::default()));
+    assert!(format!("{:?}", shard.recoverer).contains("expired_around: Some"));
 }
