@@ -86,6 +86,10 @@ pub struct Split {
     /// Split without asking.
     #[arg(long)]
     yes: bool,
+    /// Split even if the copy does not fit into the new data directories, because its old files
+    /// move to cold ones.
+    #[arg(long)]
+    no_space_check: bool,
     /// Give up after this many seconds without progress.
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=86_400))]
@@ -97,6 +101,13 @@ impl Split {
         let hint = "name the cluster that splits and the new one, as in `bank split mybank C1 C4`";
         let (config, [parent, child]) = self.operands.parse(hint)?;
         let timeout = Duration::from_secs(self.wait.into());
-        split(&SplitArgs { config, parent, child, is_confirmed: self.yes, timeout })
+        split(&SplitArgs {
+            config,
+            parent,
+            child,
+            is_confirmed: self.yes,
+            checks_space: !self.no_space_check,
+            timeout,
+        })
     }
 }

@@ -23,7 +23,6 @@ mod report;
 mod usage;
 
 use std::collections::BTreeMap;
-use std::io::{self, IsTerminal};
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -152,15 +151,12 @@ fn confirm(config: &Path, is_confirmed: bool) -> Result<(), CommandError> {
          undo them",
         config.display()
     ));
-    if is_confirmed || !(io::stdin().is_terminal() && print::notes_are_seen()) {
+    if is_confirmed || !print::is_interactive() || print::confirm("Type yes to change these balances:") {
         return Ok(());
     }
-    print::note("Type yes to change these balances:");
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).or_usage("standard input cannot be read")?;
-    let refused = "not confirmed, so nothing was changed; without --config the benchmark starts its own bank";
-    let is_yes = matches!(answer.trim().to_lowercase().as_str(), "yes" | "y");
-    if is_yes { Ok(()) } else { Err(CommandError::usage(refused)) }
+    Err(CommandError::usage(
+        "not confirmed, so nothing was changed; without --config the benchmark starts its own bank",
+    ))
 }
 
 /// A bank that can be measured.

@@ -294,7 +294,7 @@ mod tests {
         assert!(line.contains("9 ┆") && line.contains("7 ┆"), "{line}");
     }
 
-    /// Two founding clusters that count so many, and C3 with a quarter of the journal of C1.
+    /// Two founding clusters that count so many, and C3 with a quarter of C1's journal.
     fn copying(clusters: u16, fault: Option<CopyFault>, is_down: bool) -> Health {
         let change = |status: &mut Status| {
             let is_child = status.server.0 > 6;
@@ -308,7 +308,7 @@ mod tests {
             };
             let copy = is_child.then_some(CopyStatus { parent, copied: 100, next: 100, fault });
             let map = Topology { clusters: 2, ..Topology::default() }.placement().founding_map();
-            let position = if is_child { 100 } else { 400 };
+            let (position, clusters) = if is_child { (100, 2) } else { (400, clusters) };
             let growth = GrowthStatus {
                 split: SplitStatus { clusters, map, position, checksum: 0, restoration: 0, copy },
                 listed_clusters: 3,
@@ -328,6 +328,7 @@ mod tests {
         for (health, is_well, outages, part) in [
             (copying(2, None, false), true, 0, "C3 has copied 25 % of the journal of C1"),
             (copying(2, None, true), true, 0, "the bank does not depend on C3 yet"),
+            (copying(3, None, false), true, 0, "only some clusters count it"),
             (copying(3, None, true), false, 1, "C3 has no majority"),
             (copying(2, Some(CopyFault::Differs), false), false, 0, "S9: its copy of C1 has stopped"),
             (copying(4, None, false), false, 0, "C4 is missing from this configuration"),

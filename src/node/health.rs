@@ -83,8 +83,8 @@ impl Cluster {
             connected.iter().filter(|status| status.ledger.is_some()).max_by_key(|status| status.applied);
         let is_counted =
             shard.0 <= topology.clusters || shard.0 <= counted_clusters(answers.values().copied());
-        findings
-            .retain(|(_, finding)| is_counted || finding.is(Kind::CopyFailed) || finding.is(Kind::DiskFull));
+        let stops_a_copy = [Kind::CopyFailed, Kind::DiskFull, Kind::ColdUnavailable];
+        findings.retain(|(_, finding)| is_counted || stops_a_copy.iter().any(|kind| finding.is(*kind)));
         Cluster {
             ledger: newest.and_then(|status| status.ledger),
             split: newest.and_then(|status| Some(status.growth.as_ref()?.split.clone())),
@@ -218,6 +218,9 @@ pub(crate) fn growth_lines(clusters: &[Cluster]) -> impl Iterator<Item = String>
         let percent = (100 * own.position).checked_div(total).map_or(100, |percent| percent.min(100));
         let next = match parent.and_then(|parent| parent.map.cut_for(cluster.shard)) {
             Some(_) => "the cut is made, and its accounts wait for the rest",
+            None if cluster.is_counted && own.clusters < child => {
+                "only some clusters count it, so sessions may not expire until `bank split` goes on"
+            }
             None => "`bank split` makes the cut",
         };
         let line =

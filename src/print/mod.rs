@@ -66,6 +66,18 @@ pub(crate) fn line(text: impl Display) -> io::Result<()> {
     out.flush()
 }
 
+/// Whether somebody would see a question, and could type an answer.
+pub(crate) fn is_interactive() -> bool {
+    io::stdin().is_terminal() && notes_are_seen()
+}
+
+/// Asks a question, and returns whether the next line of standard input says yes.
+pub(crate) fn confirm(question: impl Display) -> bool {
+    note(question);
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).is_ok() && matches!(answer.trim().to_lowercase().as_str(), "yes" | "y")
+}
+
 /// Turns colours off for the whole program if `TERM` is `dumb` and `CLICOLOR_FORCE` is not set.
 ///
 /// The libraries that choose colours do this by themselves, unless the environment contains `CI`.

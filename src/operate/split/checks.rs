@@ -124,7 +124,8 @@ pub(super) fn check_space(
         let needed = missing * SPACE_FACTOR * users.len() as u64;
         if disk.1.free < needed {
             return Err(CommandError::failure(format!(
-                "the disk of {} has {} free, and the copy needs about {}; make room there first",
+                "the disk of {} has {} free, and the copy needs about {}; make room there first, or add \
+                 --no-space-check if old files move to a cold directory with room",
                 list(&users),
                 bytes(disk.1.free),
                 bytes(needed)
@@ -162,6 +163,7 @@ mod tests {
             parent: ShardId(1),
             child: ShardId(3),
             is_confirmed: true,
+            checks_space: true,
             timeout: SETTLING,
         };
         let obstacle = |down: u16, level_of_c2| {

@@ -7,7 +7,6 @@ mod checks;
 mod leaders;
 mod progress;
 
-use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -15,7 +14,7 @@ use crate::admin::growth::{percent, remedy, share};
 use crate::bank::SplitStatus;
 use crate::bank::command::SplitStep;
 use crate::bank::split_plan::{self, Next, SplitError};
-use crate::exit::{CommandError, Exit, ResultExt};
+use crate::exit::{CommandError, Exit};
 use crate::health::poll;
 use crate::net::connections::Context;
 use crate::operate::{configuration, grow};
@@ -39,6 +38,8 @@ pub struct SplitArgs {
     pub child: ShardId,
     /// The user knows that a cut is final.
     pub is_confirmed: bool,
+    /// Whether the child's data directories must have room for the whole copy.
+    pub checks_space: bool,
     /// How long the split may make no progress.
     pub timeout: Duration,
 }
@@ -57,7 +58,9 @@ pub fn split(args: &SplitArgs) -> Result<String, CommandError> {
     if !matches!(plan(&shards, args.parent, 0)?, Next::Finishing | Next::Done) {
         let missing =
             shards[args.parent.index()].position.saturating_sub(shards[args.child.index()].position);
-        checks::check_space(context, &leaders.spaces_of_child(), missing)?;
+        if args.checks_space {
+            checks::check_space(context, &leaders.spaces_of_child(), missing)?;
+        }
         confirm(args, missing)?;
         // The child gets no numbered accounts, but its servers tell clients how many there are.
         let accounts = statuses.iter().map(|status| status.accounts).max();
@@ -86,18 +89,12 @@ fn confirm(args: &SplitArgs, missing: u64) -> Result<(), CommandError> {
          final: clusters never merge, and once the copy is nearly complete, the bank needs {child} for good.",
         bytes(missing)
     )));
-    if args.is_confirmed {
+    if args.is_confirmed
+        || print::is_interactive() && print::confirm(format_args!("Type yes to split {parent}:"))
+    {
         return Ok(());
     }
-    let mut answer = String::new();
-    if io::stdin().is_terminal() && print::notes_are_seen() {
-        print::note(format_args!("Type yes to split {parent}:"));
-        io::stdin().read_line(&mut answer).or_usage("standard input cannot be read")?;
-    }
-    match answer.trim().to_lowercase().as_str() {
-        "yes" | "y" => Ok(()),
-        _ => Err(CommandError::usage("not confirmed, so nothing was changed; --yes confirms the split")),
-    }
+    Err(CommandError::usage("not confirmed, so nothing was changed; --yes confirms the split"))
 }
 
 /// Takes steps until the child has its buckets. Returns the states of the shards after that.

@@ -63,7 +63,10 @@ impl Progress {
             _ => self.bar = None,
         }
         let stage = Stage::of(next);
-        if stage > self.furthest {
+        // A count that an earlier command began is finished first, however far the child lags.
+        let resumes =
+            matches!((self.furthest, stage), (Stage::Counting(ShardId(2..)), Stage::Copying { .. }));
+        if stage > self.furthest || resumes {
             (self.furthest, self.last_gain) = (stage, now);
             if stage == Stage::Cutting {
                 print::note(format_args!("{} has caught up, and {} makes the cut", self.child, self.parent));
@@ -92,8 +95,8 @@ impl Progress {
             Stage::Following => stores_nothing(child),
             Stage::Counting(shard) => stores_nothing(&cluster(shard)),
             Stage::Copying { lag } => format!(
-                "{child} is {} behind {parent}, and does not gain on it; check its disks and its network, or lower the \
-                 load on {parent}",
+                "{child} is {} behind {parent}, and does not gain on it; check its disks, its network and any cold \
+                 directories, or lower the load on {parent}",
                 bytes(lag.0)
             ),
             Stage::Cutting => format!(
@@ -118,6 +121,7 @@ mod tests {
         let mut progress = Progress::new(ShardId(1), ShardId(2), begun);
         let cut = Next::Propose(ShardId(1), SplitStep::Cut { child: ShardId(2), token: 1 });
         let steps = [
+            (Next::Propose(ShardId(2), SplitStep::Count(2)), true, "does not store"),
             (Next::Copying { copied: 0, total: 100 }, true, "does not gain"),
             (Next::Copying { copied: 50, total: 160 }, false, "does not gain"),
             (Next::Copying { copied: 90, total: 170 }, true, "does not gain"),
