@@ -1,4 +1,4 @@
-//! What servers tell operators about added clusters and splits.
+//! The reports of servers about added clusters and splits.
 
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +46,7 @@ pub(crate) fn percent(share: f64) -> String {
     format!("{} %", (share * 1000.0).round() / 10.0)
 }
 
-/// What an operator can do about a failed copy.
+/// The remedy for a failed copy.
 pub(crate) fn remedy(fault: CopyFault) -> &'static str {
     match fault {
         CopyFault::Differs => "run `bank audit`, and see docs/operating/growing.md",

@@ -90,7 +90,7 @@ pub struct Status {
     /// It travels beside the status, too. Servers of release 0.2.0 have none.
     #[serde(skip)]
     pub ledger: Option<LedgerStatus>,
-    /// The same holds for this part, which servers of release 0.3.0 lack as well.
+    /// It travels beside the status, too. Servers up to release 0.3.0 have none.
     #[serde(skip)]
     pub growth: Option<GrowthStatus>,
     /// The newest wire version of the server, if the status came over the wire.

@@ -48,12 +48,6 @@ impl Placement {
         BucketMap::new(self.shards as u16)
     }
 
-    /// Returns the shard that held the named accounts of a bucket before any split.
-    #[inline]
-    pub(crate) fn home_of_bucket(&self, bucket: impl FnOnce() -> u16) -> ShardId {
-        self.founding_map().home(bucket)
-    }
-
     /// Like [`Placement::home_of`], for two accounts.
     #[inline]
     pub fn homes_of(&self, one: AccountId, other: AccountId) -> Option<(ShardId, ShardId)> {

@@ -49,7 +49,7 @@ impl Account {
 
     /// The shard that holds the account. `world` has a part in every shard, and so has no home.
     pub fn home(&self, placement: &Placement) -> Option<ShardId> {
-        home_of_name(placement, self.as_bytes())
+        self.home_in(&placement.founding_map())
     }
 
     /// Like [`Account::home`], in a bank whose shards may have split.
@@ -120,11 +120,6 @@ fn is_usual(name: &[u8]) -> bool {
         && name[0] != b'/'
         && is_currency(currency)
         && are_printable
-}
-
-/// The shard of the account with this name, or `None` for `world`, which has a part in each.
-pub(crate) fn home_of_name(placement: &Placement, name: &[u8]) -> Option<ShardId> {
-    (!is_world(name)).then(|| placement.home_of_bucket(|| bucket_of(name)))
 }
 
 /// Small letters are no currency, because a slip would found a second euro.

@@ -109,7 +109,7 @@ pub struct Line {
     pub settled: u64,
 }
 
-/// What a cut has in place of an entry (G4).
+/// The contents of a cut, which take the place of an entry (G4).
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
 pub(super) struct CutRecord {

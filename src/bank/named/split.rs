@@ -51,7 +51,7 @@ impl Growth {
     }
 }
 
-/// What an operator has to know about a shard to split it, or to split another into it.
+/// A shard's state as the parent or the child of a split.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct SplitStatus {
     /// The number of clusters that the shard counts.
