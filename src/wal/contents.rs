@@ -416,6 +416,21 @@ mod tests {
         assert_eq!((contents.known, contents.last()), (Slot(3), Slot(4)));
     }
 
+    /// W2: a lost record may have replaced the vote for any slot that was undecided.
+    #[test]
+    fn undecided_votes_in_front_of_a_lost_record_are_in_doubt() {
+        let at = Position::start_of(1);
+        let mut contents = Contents::default();
+        for slot in 1..=3 {
+            contents.note(Kind::Accept, Slot(slot), Ballot::ZERO, at).expect("in order");
+        }
+        contents.raise_decided(Slot(1));
+        contents.lose(1, at).expect("not too much");
+        assert_eq!([1, 2, 3].map(|slot| contents.is_hidden(Slot(slot))), [false, true, true]);
+        contents.raise_decided(Slot(3));
+        assert_eq!(contents.gaps(), [(Slot(2), Slot(3))], "P2: an old vote is not the decided value");
+    }
+
     /// The server's own snapshot is newer than the damage, which therefore raises no doubts about
     /// later slots.
     #[test]

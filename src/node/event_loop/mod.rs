@@ -22,6 +22,8 @@ mod outputs;
 mod settings;
 mod state;
 mod statements;
+#[cfg(test)]
+mod tests;
 mod users;
 mod volumes;
 

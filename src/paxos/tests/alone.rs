@@ -295,6 +295,19 @@ fn a_leader_keeps_one_window_in_flight() {
     assert!(!s1.can_propose() && s1.confirmed_round() == 0 && !s1.phase1_decided());
 }
 
+/// The echo of a round in progress may have left before the read arrived.
+#[test]
+fn a_read_is_not_confirmed_by_a_round_that_began_before_it() {
+    let (mut s1, now) = leader();
+    let ballot = s1.promised();
+    let earlier = s1.begin_round(&mut Output::default());
+    let read = s1.begin_round(&mut Output::default());
+    step(&mut s1, now, |r, out| r.message(now, S2, echo(ballot, earlier, 3), out));
+    assert!(s1.confirmed_round() < read, "P5: a read waits for a new round");
+    step(&mut s1, now, |r, out| r.message(now, S2, echo(ballot, read, 3), out));
+    assert_eq!(s1.confirmed_round(), read);
+}
+
 /// The echo of the round in which something was sent may have left before it arrived. The echo of a
 /// later round did not.
 #[test]

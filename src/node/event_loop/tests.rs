@@ -1,0 +1,68 @@
+//! The requests that a server passes on to its core. Its loop does not run, and it has no sockets.
+
+use super::*;
+use crate::bank::command::{self, SplitStep};
+use crate::bank::{Bank, Effects};
+use crate::config::{Timeouts, Topology, limits};
+use crate::paxos::{DurableState, Replica};
+use crate::runner::cluster::{Blank, EventLoop, open_log, prepare};
+use crate::shard::Shard;
+use crate::types::{Origin, ShardId, Slot, Value};
+use crate::wal::FileDisk;
+
+const ME: NodeId = NodeId(1);
+const TOPOLOGY: Topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 1 };
+
+fn node_in(dir: &std::path::Path) -> (Node<FileDisk>, Poll) {
+    let log = open_log(dir, ME, TOPOLOGY, None, Blank::Format(1, Origin::Founder)).expect("a log");
+    let context = Context {
+        cluster_id: 1,
+        topology: TOPOLOGY,
+        timeouts: Timeouts::default(),
+        addresses: Default::default(),
+    };
+    let (poll, waker) = poll_and_waker().expect("a poll");
+    let control = crossbeam::channel::never();
+    let status = Arc::new(Mutex::new(Status::new(ME)));
+    let event_loop = EventLoop {
+        poll,
+        waker,
+        listeners: Vec::new(),
+        control,
+        status,
+        admin: false,
+        reach: limits::WITNESS_REACH,
+    };
+    let setup = prepare(ME, context, Settings::default(), Clock::start(), log, event_loop).expect("a core");
+    Node::new(setup).expect("a server")
+}
+
+/// A core that has counted an added cluster, as it does before a split (G2).
+fn grown_shard() -> Shard {
+    let mut bank = Bank::new(TOPOLOGY, ShardId(1)).with_shipped_rules();
+    let mut blocks = Vec::new();
+    command::put_split(&mut blocks, SplitStep::Count(2));
+    bank.apply(Slot(1), &Value(blocks.into()), &mut Effects::default());
+    assert_eq!(bank.ledger().added_clusters(), 1);
+    let durable = DurableState { decided: Slot(1), ..DurableState::default() };
+    let replica = Replica::new(ME, vec![ME], Timeouts::default(), Time(0), 1, durable);
+    Shard::new(ME, TOPOLOGY, Timeouts::default(), Time(0), replica, bank)
+}
+
+#[test]
+fn an_older_coordinator_is_served_only_until_the_bank_grows() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut node, _poll) = node_in(dir.path());
+    let state = node.state.clone();
+    let mut is_served = |level: u32| {
+        let token = FIRST_CONN + level as usize;
+        let mut inputs = Vec::new();
+        node.take_capabilities(token, Role::Client, Capabilities::up_to_level(level), &mut inputs);
+        node.take_request(&state.lock(), token, Request::Probe { request: 1, campaign: false }, &mut inputs);
+        !inputs.is_empty()
+    };
+    assert!(is_served(RECOVERABLE - 1));
+    state.lock().shard = grown_shard();
+    assert!(!is_served(RECOVERABLE - 1), "G6: it cannot find the accounts that have moved");
+    assert!(is_served(RECOVERABLE) && is_served(RECOVERABLE + 1));
+}
