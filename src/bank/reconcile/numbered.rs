@@ -23,18 +23,29 @@ enum Side {
     Lost,
 }
 
-fn side(bank: &Bank, shard: ShardId, id: TxnId) -> Side {
+/// The side of `shard` in the transaction that `source` has under this id.
+fn side(banks: &[Bank], shard: ShardId, source: ShardId, id: TxnId) -> Side {
+    let bank = &banks[shard.index()];
+    // A vote that was never decided may be for another transaction with the same id.
+    let names = bank.sessions().name(id).zip(banks[source.index()].sessions().name(id));
+    let is_another = names.is_some_and(|(own, wanted)| own != wanted)
+        || bank.locks().get(&id).is_some_and(|lock| !lock.participants().contains(&source));
     // An issuer takes a session that it has never opened for an expired one.
     let is_unopened = id.session.shard() == shard && !bank.sessions().has_opened(id.session);
-    match bank.sessions().status(id).filter(|_| !is_unopened) {
+    match bank.sessions().status(id).filter(|_| !is_unopened && !is_another) {
         Some(Status::YesCommitted | Status::Finished | Status::Expired) => Side::Applied,
         Some(Status::Yes) => Side::Locked,
         _ => Side::Lost,
     }
 }
 
-fn have_applied(banks: &[Bank], id: TxnId, mut shards: impl Iterator<Item = ShardId>) -> bool {
-    shards.all(|shard| side(&banks[shard.index()], shard, id) == Side::Applied)
+fn others_have_applied(
+    banks: &[Bank],
+    source: ShardId,
+    id: TxnId,
+    mut shards: impl Iterator<Item = ShardId>,
+) -> bool {
+    shards.all(|shard| shard == source || side(banks, shard, source, id) == Side::Applied)
 }
 
 /// The transfers that each shard knows under one id.
@@ -108,7 +119,7 @@ impl Evidence {
     pub(super) fn add_prepares(&mut self, banks: &[Bank], shard: ShardId, value: &Value) {
         for block in command::blocks(&value.0).flatten() {
             let Command::Transaction { id, transaction, name } = block else { continue };
-            if have_applied(banks, id, transaction.participants().filter(|other| *other != shard)) {
+            if others_have_applied(banks, shard, id, transaction.participants()) {
                 continue;
             }
             let transfers: Vec<Transfer> = transaction.transfers().collect();
@@ -156,8 +167,7 @@ impl Evidence {
         for own in committed.chunk_by(|one, next| one.id == next.id) {
             let id = own[0].id;
             let transfers: Vec<Transfer> = own.iter().map(|one| one.transfer).collect();
-            let others = self.participants(id, shard, &transfers).into_iter().filter(|other| *other != shard);
-            if !have_applied(banks, id, others) {
+            if !others_have_applied(banks, shard, id, self.participants(id, shard, &transfers).into_iter()) {
                 self.transactions.entry(id).or_default().insert(shard, transfers);
             }
         }
@@ -226,14 +236,14 @@ impl Evidence {
                 known.insert(shard, lock.transfers().to_vec());
             }
         }
-        while let Some(shard) = known
-            .iter()
-            .flat_map(|(shard, own)| self.participants(id, *shard, own))
-            .find(|home| !sides.contains_key(home))
-        {
-            let bank = &banks[shard.index()];
-            sides.insert(shard, side(bank, shard, id));
-            known.extend(bank.locks().get(&id).map(|lock| (shard, lock.transfers().to_vec())));
+        while let Some((source, shard)) = known.iter().find_map(|(source, own)| {
+            let mut participants = self.participants(id, *source, own).into_iter();
+            Some((*source, participants.find(|home| !sides.contains_key(home))?))
+        }) {
+            let side = side(banks, shard, source, id);
+            sides.insert(shard, side);
+            let lock = banks[shard.index()].locks().get(&id).filter(|_| side == Side::Locked);
+            known.extend(lock.map(|lock| (shard, lock.transfers().to_vec())));
         }
         sides
     }
@@ -252,6 +262,51 @@ impl Changes {
         for (account, change) in self.balances {
             let owed = shards.change_balance(account, change) - change;
             items.extend((owed > 0).then_some(Item::Owes(account, owed)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bank::Effects;
+    use crate::bank::command::{Range, with_client_id};
+    use crate::bank::reconcile::{Reconciliation, Survivor};
+
+    const TOPOLOGY: Topology =
+        Topology { clusters: 3, servers_per_cluster: 1, accounts: 6, initial_balance: 10 };
+
+    fn apply(bank: &mut Bank, put: impl FnOnce(&mut Vec<u8>)) -> Vec<Committed> {
+        let (mut bytes, mut effects) = (Vec::new(), Effects::default());
+        put(&mut bytes);
+        let (slot, value) = (bank.applied().next(), Value::from_slice(&bytes));
+        bank.apply(slot, &value, &mut effects);
+        effects.committed(slot, &value)
+    }
+
+    #[test]
+    fn the_lock_of_another_transfer_with_the_same_id_is_no_side() {
+        let [d1, d2, d3] = [1, 2, 3].map(ShardId);
+        let transfer = |from, to| Transfer { from: AccountId(from), to: AccountId(to), amount: 4 };
+        let range = Range { session: Session::new(d1, 1), first: 1, count: 1 };
+        let paid = transfer(1, 5);
+        for (rival, payer, mark) in
+            [(transfer(2, 6), d1, 1), (transfer(3, 6), d2, 1), (transfer(3, 6), d2, 2)]
+        {
+            let mut banks = [d1, d2, d3].map(|shard| Bank::new(TOPOLOGY, shard));
+            apply(&mut banks[0], with_client_id::put_open);
+            apply(&mut banks[0], |out| with_client_id::put_prepare(out, range, [d1, d3], &[paid]));
+            let committed =
+                apply(&mut banks[0], |out| with_client_id::put_outcome(out, range, &[1], &[paid.into()]));
+            apply(&mut banks[0], |out| command::put_mark(out, range.session, mark));
+            apply(&mut banks[2], |out| with_client_id::put_prepare(out, range, [payer, d3], &[rival]));
+            let survivors = banks.map(|bank| Survivor { bank, is_whole: false });
+            let mut reconciliation = Reconciliation::new(TOPOLOGY, survivors.into());
+            reconciliation.add_slots(d1, &[], &committed);
+            let banks = reconciliation.finish(1, &[]).expect("shards that fit").banks;
+            let accounts = banks.iter().flat_map(|bank| bank.balances().accounts().iter());
+            let balances: Vec<u64> = accounts.map(|account| account.available()).collect();
+            assert_eq!(balances, [6, 10, 10, 10, 14, 10], "{rival:?}");
         }
     }
 }
