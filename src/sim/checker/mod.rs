@@ -593,7 +593,8 @@ impl Checker {
 
     /// Records the arrival of a request at a server.
     pub(crate) fn arrived(&mut self, server: NodeId, client: ClientId, request: &Request) {
-        self.sent_votes.arrived(server, client, request);
+        let cuts = self.logs[self.roster.shard_of(server).index()].bank.ledger().map().cuts().len();
+        self.sent_votes.arrived(server, client, request, cuts);
         if matches!(
             request,
             Request::Read { local: false, .. }

@@ -11,27 +11,35 @@ use crate::shard::Shard;
 use crate::two_phase::message::{Request, Response};
 use crate::types::{ClientId, NodeId, ShardId, TxnId};
 
+struct Arrival {
+    request: Request,
+    /// The number of votes that had been sent.
+    votes: usize,
+    /// The number of cuts that the shard had decided.
+    cuts: usize,
+}
+
 #[derive(Default)]
 pub(crate) struct SentVotes {
-    /// Requests without an answer, by server, client and number, each with the number of votes that
-    /// had been sent when it arrived.
-    asked: BTreeMap<(NodeId, ClientId, u64), (Request, usize)>,
+    /// Requests without an answer, by server, client and number.
+    asked: BTreeMap<(NodeId, ClientId, u64), Arrival>,
     /// The shard's YES on each transaction: how many others had been sent before it, and by which
     /// servers it was sent.
     sent: BTreeMap<(ShardId, TxnId), (usize, BTreeSet<NodeId>)>,
 }
 
 impl SentVotes {
-    pub(crate) fn arrived(&mut self, server: NodeId, client: ClientId, request: &Request) {
+    pub(crate) fn arrived(&mut self, server: NodeId, client: ClientId, request: &Request, cuts: usize) {
         if !matches!(request, Request::Probe { .. } | Request::Read { local: true, .. }) {
-            self.asked.insert((server, client, request.number()), (request.clone(), self.sent.len()));
+            let arrival = Arrival { request: request.clone(), votes: self.sent.len(), cuts };
+            self.asked.insert((server, client, request.number()), arrival);
         }
     }
 
     pub(crate) fn replied(&mut self, server: &Shard, client: ClientId, response: &Response) {
         let me = server.id();
-        let Some((asked, before)) = self.asked.remove(&(me, client, response.number())) else { return };
-        match (asked, response) {
+        let Some(arrival) = self.asked.remove(&(me, client, response.number())) else { return };
+        match (arrival.request, response) {
             (Request::Submit { blocks, .. }, Response::Done { results, .. }) => {
                 let blocks = command::blocks(&blocks.0).map(|block| block.expect("P4: the leader took it"));
                 for (block, result) in blocks.zip(results) {
@@ -56,7 +64,7 @@ impl SentVotes {
             }
             (Request::Read { account, .. }, Response::Balance { balance: Ok(_), .. })
             | (Request::ReadFull { account, .. }, Response::FullBalance { .. }) => {
-                self.check_read(server, account.into(), account, before);
+                self.check_read(server, account.into(), account, arrival.votes);
             }
             (
                 Request::Account { account, settled: None, .. }
@@ -64,8 +72,11 @@ impl SentVotes {
                 Response::Account { info: Ok(_), .. },
             ) => {
                 // A cut may have taken the account after the answer, in the same turn.
-                let position = server.bank().ledger().row_of(&account).expect("B5: the account was read");
-                self.check_read(server, AccountRef::Named(position), account, before);
+                let ledger = server.bank().ledger();
+                let was_cut = ledger.map().cuts().len() > arrival.cuts;
+                let position = if was_cut { ledger.row_of(&account) } else { ledger.position(&account) };
+                let position = position.expect("G8: an account was read that the shard does not have");
+                self.check_read(server, AccountRef::Named(position), account, arrival.votes);
             }
             _ => {}
         }
