@@ -184,7 +184,7 @@ impl Witness {
     }
 
     /// Whether this server's log belongs to another founding than its shard: more of its witnesses
-    /// name another one than its own.
+    /// name another one than its own, or the founders were restored without its cluster (G10).
     pub(crate) fn is_foreign(&self) -> bool {
         self.is_foreign
     }
