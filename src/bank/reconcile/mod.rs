@@ -9,6 +9,8 @@ mod item;
 mod named;
 mod numbered;
 mod relatives;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -106,8 +108,7 @@ impl Reconciliation {
 
     /// Looks at consecutive slots of a shard's log, and at the transactions that commit in them.
     pub(crate) fn add_slots(&mut self, shard: ShardId, values: &[Value], committed: &[Committed]) {
-        values.iter().for_each(|value| self.numbered.add_prepares(&self.banks, shard, value));
-        self.numbered.add(&self.banks, shard, committed);
+        self.numbered.add(&self.banks, shard, values, committed);
     }
 
     /// Whether a state, or a slot that was added, shows any use of numbered accounts.
