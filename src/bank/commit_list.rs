@@ -21,6 +21,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use crate::bank::Fingerprint;
 use crate::bank::apply::Committed;
 use crate::bank::command::{self, BlockError, Command, bit};
 use crate::types::{AccountId, Slot, Transfer, Value};
@@ -157,27 +158,52 @@ pub enum HistoryError {
 ///
 /// The history does not belong to these values.
 pub fn decode(first: Slot, values: &[Value], bytes: &[u8]) -> Result<Vec<Committed>, HistoryError> {
+    decode_as(first, values, bytes, |committed, _| committed)
+}
+
+/// A committed transfer, and the name in the outcome that committed it. Only a transaction across
+/// shards with a client's id has one. Its register forgets the name when the session moves on.
+pub(crate) type WithName = (Committed, Option<Fingerprint>);
+
+/// Like [`decode`], for a reader that must tell transactions with the same id apart.
+pub(crate) fn decode_with_names(
+    first: Slot,
+    values: &[Value],
+    bytes: &[u8],
+) -> Result<Vec<WithName>, HistoryError> {
+    decode_as(first, values, bytes, |committed, name| (committed, name))
+}
+
+fn decode_as<T>(
+    first: Slot,
+    values: &[Value],
+    bytes: &[u8],
+    entry: impl Fn(Committed, Option<Fingerprint>) -> T,
+) -> Result<Vec<T>, HistoryError> {
     let mut committed = Vec::new();
     let mut rest = Rest(bytes);
     for (slot, value) in (first.0..).map(Slot).zip(values) {
-        let mut add = |id, transfer| committed.push(Committed { slot, id, transfer });
+        let mut add = |id, transfer, name| committed.push(entry(Committed { slot, id, transfer }, name));
         for block in command::blocks(&value.0) {
             match block? {
                 Command::Transfers { range, records, .. } => {
                     let bits = rest.take((range.count as usize).div_ceil(8))?;
                     let set = range.seqs().zip(records.iter()).enumerate().filter(|(i, _)| bit(bits, *i));
-                    set.for_each(|(_, (seq, transfer))| add(range.id(seq), transfer));
+                    set.for_each(|(_, (seq, transfer))| add(range.id(seq), transfer, None));
                 }
                 Command::Transaction { id, transaction, .. } if transaction.is_local() => {
                     let committed = bit(rest.take(1)?, 0);
-                    transaction.transfers().filter(|_| committed).for_each(|transfer| add(id, transfer));
+                    transaction
+                        .transfers()
+                        .filter(|_| committed)
+                        .for_each(|transfer| add(id, transfer, None));
                 }
-                Command::Outcome { range, .. } => {
+                outcome @ Command::Outcome { range, .. } => {
                     let bits = rest.take((range.count as usize).div_ceil(8))?;
                     let (widths, sizes) = rest.columns()?;
                     for (i, seq) in range.seqs().enumerate().filter(|(i, _)| bit(bits, *i)) {
                         for _ in 0..sizes.get(&(i as u32)).copied().unwrap_or(1) {
-                            add(range.id(seq), rest.transfer(widths)?);
+                            add(range.id(seq), rest.transfer(widths)?, outcome.name(i));
                         }
                     }
                 }

@@ -80,6 +80,12 @@ impl Effects {
         committed.expect("a history fits the value that it was written for")
     }
 
+    /// Like [`Effects::committed`], with the names in the outcomes.
+    pub(crate) fn committed_with_names(&self, slot: Slot, value: &Value) -> Vec<commit_list::WithName> {
+        let committed = commit_list::decode_with_names(slot, std::slice::from_ref(value), &self.history);
+        committed.expect("a history fits the value that it was written for")
+    }
+
     pub(super) fn clear(&mut self) {
         self.results.clear();
         self.commits = 0;

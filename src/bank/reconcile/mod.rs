@@ -14,7 +14,8 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bank::{self, Bank, CannotBegin, Committed, Event, Status, StoppedShards};
+use crate::bank::commit_list::WithName;
+use crate::bank::{self, Bank, CannotBegin, Event, Status, StoppedShards};
 use crate::config::Topology;
 use crate::config::rules::RECOVERABLE;
 use crate::ledger::{Account, Stamp};
@@ -107,7 +108,7 @@ impl Reconciliation {
     }
 
     /// Looks at consecutive slots of a shard's log, and at the transactions that commit in them.
-    pub(crate) fn add_slots(&mut self, shard: ShardId, values: &[Value], committed: &[Committed]) {
+    pub(crate) fn add_slots(&mut self, shard: ShardId, values: &[Value], committed: &[WithName]) {
         self.numbered.add(&self.banks, shard, values, committed);
     }
 

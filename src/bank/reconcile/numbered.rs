@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::item::{Item, describe};
 use crate::bank::command::{self, Command};
+use crate::bank::commit_list::WithName;
 use crate::bank::numbered::keys::{hash_contents, hash_key};
 use crate::bank::numbered::reservations::Intent;
-use crate::bank::{Bank, Committed, Fingerprint, Lock, Status, StoppedShards};
+use crate::bank::{Bank, Fingerprint, Lock, Status, StoppedShards};
 use crate::config::{Placement, Topology};
 use crate::types::{AccountId, Session, ShardId, Transfer, TxnId, Value};
 
@@ -48,18 +49,6 @@ fn have_applied(banks: &[Bank], txn: Identity, mut shards: impl Iterator<Item = 
 
 /// The transfers that each shard knows of one transaction.
 type Known = BTreeMap<ShardId, Vec<Transfer>>;
-
-/// The names of the transactions with a client's id that these slots commit. A register forgets its
-/// name when the session moves on, but the outcome in the log keeps it.
-fn committed_names(values: &[Value]) -> BTreeMap<TxnId, Fingerprint> {
-    let mut names = BTreeMap::new();
-    for block in values.iter().flat_map(|value| command::blocks(&value.0).flatten()) {
-        let Command::Outcome { range, commits, names: [_, ..], .. } = block else { continue };
-        let committed = range.seqs().enumerate().filter(|(i, _)| command::bit(commits, *i));
-        names.extend(committed.filter_map(|(i, seq)| Some((range.id(seq), block.name(i)?))));
-    }
-    names
-}
 
 /// Whether the numbered accounts of a shard are no longer as they were founded. The clock of its
 /// keys runs only while it has some, so it shows those that are forgotten.
@@ -157,13 +146,13 @@ impl Evidence {
     }
 
     /// Looks at consecutive slots in the log of a shard, and the transactions that commit in them.
-    pub(super) fn add(&mut self, banks: &[Bank], shard: ShardId, values: &[Value], committed: &[Committed]) {
+    pub(super) fn add(&mut self, banks: &[Bank], shard: ShardId, values: &[Value], committed: &[WithName]) {
         values.iter().for_each(|value| self.add_prepares(banks, shard, value));
-        let names = committed_names(values);
         self.has_commits |= !committed.is_empty();
-        for own in committed.chunk_by(|one, next| one.id == next.id) {
-            let txn = Identity { id: own[0].id, name: names.get(&own[0].id).copied() };
-            let transfers: Vec<Transfer> = own.iter().map(|one| one.transfer).collect();
+        for own in committed.chunk_by(|(one, _), (next, _)| one.id == next.id) {
+            let (first, name) = own[0];
+            let txn = Identity { id: first.id, name };
+            let transfers: Vec<Transfer> = own.iter().map(|(one, _)| one.transfer).collect();
             let others =
                 self.participants(txn, shard, &transfers).into_iter().filter(|other| *other != shard);
             if !have_applied(banks, txn, others) {

@@ -18,7 +18,7 @@ fn transfer(from: u64, to: u64) -> Transfer {
 struct Log {
     bank: Bank,
     values: Vec<Value>,
-    committed: Vec<Committed>,
+    committed: Vec<WithName>,
 }
 
 impl Log {
@@ -27,7 +27,7 @@ impl Log {
         put(&mut bytes);
         let (slot, value) = (self.bank.applied().next(), Value::from_slice(&bytes));
         self.bank.apply(slot, &value, &mut effects);
-        self.committed.extend(effects.committed(slot, &value));
+        self.committed.extend(effects.committed_with_names(slot, &value));
         self.values.push(value);
     }
 
@@ -92,4 +92,20 @@ fn one_transfer_is_completed_while_its_rival_is_undone() {
     logs[0].commit(transfer(1, 3));
     logs[3].commit(transfer(5, 7));
     assert_eq!(recovered_balances(&logs), [6, 10, 14, 10, 10, 10, 10, 10]);
+}
+
+#[test]
+fn a_refused_outcome_does_not_name_a_transaction() {
+    let (paid, rival) = (transfer(1, 5), transfer(2, 6));
+    for outcomes in [[paid, rival], [rival, paid]] {
+        let mut logs = logs();
+        logs[0].prepare(paid);
+        logs[0].apply(|out| {
+            outcomes
+                .iter()
+                .for_each(|one| with_client_id::put_outcome(out, shared_id(), &[1], &[(*one).into()]));
+        });
+        logs[2].prepare(rival);
+        assert_eq!(recovered_balances(&logs), [6, 10, 10, 10, 14, 10, 10, 10], "{outcomes:?}");
+    }
 }

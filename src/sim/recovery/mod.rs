@@ -9,8 +9,9 @@ mod named;
 mod numbered;
 mod splits;
 
+use crate::bank::commit_list::WithName;
 use crate::bank::reconcile::{Irreconcilable, Item, Reconciled, Reconciliation, Survivor, extend_in_memory};
-use crate::bank::{Bank, Committed, Effects};
+use crate::bank::{Bank, Effects};
 use crate::config::rules::RECOVERABLE;
 use crate::sim::coverage::Seen;
 use crate::sim::workload::SplitMix64;
@@ -34,7 +35,7 @@ struct Held {
 struct Replayed {
     bank: Bank,
     values: Vec<Value>,
-    committed: Vec<Committed>,
+    committed: Vec<WithName>,
     journal: Vec<u8>,
 }
 
@@ -99,7 +100,7 @@ fn replay(world: &World, shard: ShardId, held: &Held) -> Replayed {
     let (mut effects, mut committed, mut journal) = (Effects::default(), Vec::new(), Vec::new());
     for (slot, value) in (1..).map(Slot).zip(&values) {
         bank.apply(slot, value, &mut effects);
-        committed.extend(effects.committed(slot, value));
+        committed.extend(effects.committed_with_names(slot, value));
         journal.extend_from_slice(effects.events.bytes());
     }
     Replayed { bank, values, committed, journal }

@@ -13,7 +13,7 @@ use crate::types::{AccountId, ShardId, TxnId};
 pub(super) fn check(world: &World, shards: &[Replayed], recovered: &Reconciled) {
     let topology = world.options.topology;
     let applied: Vec<BTreeSet<TxnId>> =
-        shards.iter().map(|shard| shard.committed.iter().map(|done| done.id).collect()).collect();
+        shards.iter().map(|shard| shard.committed.iter().map(|(done, _)| done.id).collect()).collect();
     let is_undone = |id: TxnId, participants: &[ShardId]| {
         let start = format!("{id} ");
         recovered.items.iter().any(|item| match item {

@@ -9,8 +9,9 @@ use std::collections::BTreeSet;
 
 use super::cluster::{Cluster, JournalEnd};
 use super::{ShardLog, Sorted, Source, check_origins, remembered, sort};
+use crate::bank::commit_list::WithName;
 use crate::bank::reconcile::Survivor;
-use crate::bank::{Anchor, Bank, Committed, Effects, commit_list};
+use crate::bank::{Anchor, Bank, Effects, commit_list};
 use crate::config::Topology;
 use crate::exit::CommandError;
 use crate::operate::backup::GivenBackup;
@@ -139,7 +140,7 @@ impl Remains {
     pub(crate) fn list<D: Disk, F: Fn() -> D>(
         &self,
         sources: &[Source<F>],
-        mut take: impl FnMut(&[Value], &[Committed]),
+        mut take: impl FnMut(&[Value], &[WithName]),
     ) -> Slot {
         // Each run of slots has its first one, and the one behind its last.
         let mut runs: Vec<(Slot, Slot)> = Vec::new();
@@ -151,11 +152,11 @@ impl Remains {
             while let Ok(Some(entries)) = audit.advance(&disk) {
                 for entry in entries {
                     let Entry::History { from, values, bytes } = entry else { continue };
-                    let Ok(mut committed) = commit_list::decode(from, &values, &bytes) else {
+                    let Ok(mut committed) = commit_list::decode_with_names(from, &values, &bytes) else {
                         take(&values, &[]);
                         continue;
                     };
-                    committed.retain(|committed| committed.slot <= self.log.base.applied());
+                    committed.retain(|(committed, _)| committed.slot <= self.log.base.applied());
                     let start = runs.pop_if(|(_, end)| *end == from).map_or(from, |(start, _)| start);
                     runs.push((start, Slot(from.0 + values.len() as u64)));
                     take(&values, &committed);
@@ -166,7 +167,7 @@ impl Remains {
         let mut effects = Effects::default();
         for &(slot, ref value) in &values {
             bank.apply(slot, value, &mut effects);
-            take(std::slice::from_ref(value), &effects.committed(slot, value));
+            take(std::slice::from_ref(value), &effects.committed_with_names(slot, value));
         }
         runs.sort_unstable_by_key(|(_, end)| *end);
         let extend =
