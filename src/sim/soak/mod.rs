@@ -7,7 +7,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -18,12 +18,11 @@ use crate::print::progress;
 use crate::sim::{self, Coverage, Trace, Violation};
 
 mod command;
+mod queue;
 
 pub use command::{parse_range, run_seed, run_seeds};
+use queue::Queue;
 
-/// The number of seeds between two checks of the time limit, and between two writes of the progress
-/// file.
-const BLOCK: u64 = 50;
 /// This many runs together must have met every situation.
 pub const FULL_COVERAGE: u64 = 500;
 /// One in so many transcripts may be too hard to judge. All other rules are checked in those runs
@@ -38,7 +37,7 @@ pub struct Plan {
     pub end: u64,
     /// Skip the seeds in which no shard splits.
     pub only_splits: bool,
-    /// No further block begins after this time.
+    /// No further block of seeds begins after this time. The first one always runs.
     pub limit: Option<Duration>,
     /// Runs at the same time; one for each core by default.
     pub jobs: Option<usize>,
@@ -136,7 +135,7 @@ impl Totals {
 ///
 /// The progress file cannot be read or written, or belongs to another range or another simulator.
 pub fn soak(plan: &Plan) -> Result<Totals, CommandError> {
-    let mut totals = match &plan.progress {
+    let totals = match &plan.progress {
         Some(file) if file.exists() => resume(file, plan)?,
         _ => Totals { next: plan.first, ..Totals::default() },
     };
@@ -144,38 +143,21 @@ pub fn soak(plan: &Plan) -> Result<Totals, CommandError> {
     let template = "{wide_bar} {pos}/{len} seeds, {per_sec:0}, {eta} left";
     let bar = progress::bar(plan.bar, plan.end.saturating_sub(plan.first), template);
     bar.set_position(totals.next - plan.first);
-    let (before, started) = (totals.wall, Instant::now());
-    while totals.next < plan.end && plan.limit.is_none_or(|limit| started.elapsed() < limit) {
-        let block = totals.next..plan.end.min(totals.next + BLOCK);
-        let known = totals.violations.len();
-        let (seeds, shared) = (Mutex::new(block.clone()), Mutex::new(&mut totals));
-        // The violations of an earlier part of a resumed range do not stop this block.
-        let goes_on = || plan.keep_going || shared.lock().violations.len() == known;
-        let next = || if goes_on() { seeds.lock().next() } else { None };
-        let work = || {
-            while let Some(seed) = next() {
-                if !plan.only_splits || !sim::Plan::draw(seed).splits.is_empty() {
-                    let run = sim::attempt(seed, Trace::Off);
-                    shared.lock().add(run);
-                }
-                bar.inc(1);
-            }
-        };
-        thread::scope(|scope| (0..jobs).for_each(|_| _ = scope.spawn(work)));
-        totals.violations.sort_by_key(|v| v.seed);
-        totals.unjudged.sort_unstable();
-        totals.wall = before + started.elapsed();
-        if !totals.violations.is_empty() && !plan.keep_going {
-            totals.next = totals.violations[0].seed;
-            break;
+    let queue = Mutex::new(Queue::new(plan, totals));
+    let next = || queue.lock().take();
+    let work = || {
+        while let Some(seed) = next() {
+            let is_wanted = !plan.only_splits || !sim::Plan::draw(seed).splits.is_empty();
+            let run = is_wanted.then(|| sim::attempt(seed, Trace::Off));
+            let mut queue = queue.lock();
+            queue.finish(seed, run);
+            // The bar stands still at a seed that never ends.
+            bar.set_position(queue.first_unfinished() - plan.first);
         }
-        totals.next = block.end;
-        if let Some(file) = &plan.progress {
-            save(file, plan, &totals).or_usage(cannot_be("written", file))?;
-        }
-    }
+    };
+    thread::scope(|scope| (0..jobs).for_each(|_| _ = scope.spawn(work)));
     bar.finish_and_clear();
-    Ok(totals)
+    queue.into_inner().into_totals()
 }
 
 fn save(file: &Path, plan: &Plan, totals: &Totals) -> io::Result<()> {

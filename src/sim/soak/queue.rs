@@ -1,0 +1,159 @@
+//! Hands out the seeds of a range, and adds up their results in the order of the seeds.
+//!
+//! One run can take as long as fifty others. No thread waits for it: only the later results do, so
+//! that the progress file never counts a seed that a resumed range would run again.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use super::{Plan, Totals, save};
+use crate::exit::{CommandError, ResultExt, cannot_be};
+use crate::sim::{Summary, Violation};
+
+/// The number of seeds between two checks of the time limit, and between two writes of the progress
+/// file.
+const BLOCK: u64 = 50;
+
+/// The result of a seed, unless it was skipped.
+type Run = Option<Result<Summary, Violation>>;
+
+pub(super) struct Queue<'a> {
+    plan: &'a Plan,
+    totals: Totals,
+    /// The seed at which this part of the range began, and when.
+    first: u64,
+    started: Instant,
+    /// The time up to which the totals count the wall time.
+    counted: Instant,
+    next: u64,
+    /// The results that wait for an earlier seed.
+    waiting: BTreeMap<u64, Run>,
+    /// A violation ends the range.
+    is_stopped: bool,
+    saved: Result<(), CommandError>,
+}
+
+impl<'a> Queue<'a> {
+    pub(super) fn new(plan: &'a Plan, totals: Totals) -> Queue<'a> {
+        let (first, now) = (totals.next, Instant::now());
+        Queue {
+            plan,
+            totals,
+            first,
+            started: now,
+            counted: now,
+            next: first,
+            waiting: BTreeMap::new(),
+            is_stopped: false,
+            saved: Ok(()),
+        }
+    }
+
+    /// The next seed to run, if the range goes on.
+    pub(super) fn take(&mut self) -> Option<u64> {
+        let seed = self.next;
+        let is_late = self.plan.limit.is_some_and(|limit| self.started.elapsed() >= limit);
+        let ends_here = self.follows_block(seed) && (is_late || self.failed_seed().is_some());
+        if seed >= self.plan.end || ends_here || self.is_stopped || self.saved.is_err() {
+            return None;
+        }
+        self.next += 1;
+        Some(seed)
+    }
+
+    pub(super) fn finish(&mut self, seed: u64, run: Run) {
+        self.is_stopped |= matches!(run, Some(Err(_))) && !self.plan.keep_going;
+        let now = Instant::now();
+        self.totals.wall += now - std::mem::replace(&mut self.counted, now);
+        self.waiting.insert(seed, run);
+        while let Some(run) = self.waiting.remove(&self.totals.next) {
+            run.into_iter().for_each(|run| self.totals.add(run));
+            self.totals.next += 1;
+            if let Some(file) = &self.plan.progress
+                && self.follows_block(self.totals.next)
+                && self.failed_seed().is_none()
+                && self.saved.is_ok()
+            {
+                self.saved = save(file, self.plan, &self.totals).or_usage(cannot_be("written", file));
+            }
+        }
+    }
+
+    pub(super) fn first_unfinished(&self) -> u64 {
+        self.totals.next
+    }
+
+    /// The totals, after all seeds that were taken have finished.
+    pub(super) fn into_totals(self) -> Result<Totals, CommandError> {
+        let next = self.failed_seed().unwrap_or(self.totals.next);
+        self.saved.map(|()| Totals { next, ..self.totals })
+    }
+
+    /// Whether a block ends just before this seed.
+    fn follows_block(&self, seed: u64) -> bool {
+        seed == self.plan.end || seed > self.first && (seed - self.first).is_multiple_of(BLOCK)
+    }
+
+    /// The seed whose violation ends the range. It may belong to an earlier part.
+    fn failed_seed(&self) -> Option<u64> {
+        self.totals.violations.first().filter(|_| !self.plan.keep_going).map(|violation| violation.seed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::iter;
+    use std::path::Path;
+
+    use super::super::resume;
+    use super::*;
+
+    fn plan(file: &Path, keep_going: bool) -> Plan {
+        let progress = Some(file.to_owned());
+        Plan {
+            first: 0,
+            end: 3 * BLOCK,
+            only_splits: false,
+            limit: None,
+            jobs: None,
+            keep_going,
+            progress,
+            bar: false,
+        }
+    }
+
+    fn violation(seed: u64) -> Run {
+        Some(Err(Violation { seed, message: String::new(), place: String::new() }))
+    }
+
+    #[test]
+    fn a_slow_seed_holds_up_only_the_progress_file() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let file = directory.path().join("progress.json");
+        let plan = plan(&file, true);
+        let mut queue = Queue::new(&plan, Totals::default());
+        assert!(iter::from_fn(|| queue.take()).eq(0..plan.end));
+        let slow = BLOCK + 1;
+        (0..plan.end).rev().filter(|seed| *seed != slow).for_each(|seed| queue.finish(seed, violation(seed)));
+        let saved = resume(&file, &plan).expect("the first block");
+        assert_eq!((saved.next, saved.runs), (BLOCK, BLOCK));
+        queue.finish(slow, violation(slow));
+        let saved = resume(&file, &plan).expect("all blocks");
+        assert!(saved.violations.iter().map(|violation| violation.seed).eq(0..plan.end));
+    }
+
+    #[test]
+    fn a_range_that_stops_at_a_violation_resumes_before_it() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let file = directory.path().join("progress.json");
+        let plan = plan(&file, false);
+        let mut queue = Queue::new(&plan, Totals::default());
+        let (taken, failed) = (0..2 * BLOCK + 1, BLOCK + 1);
+        taken.clone().for_each(|seed| assert_eq!(queue.take(), Some(seed)));
+        queue.finish(failed, violation(failed));
+        assert_eq!(queue.take(), None);
+        taken.filter(|seed| *seed != failed).for_each(|seed| queue.finish(seed, None));
+        assert_eq!(queue.into_totals().expect("totals").next, failed);
+        assert_eq!(resume(&file, &plan).expect("the first block").next, BLOCK);
+    }
+}
