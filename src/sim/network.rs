@@ -295,7 +295,7 @@ impl Network {
         let twice = matches!(packet, Packet::Peer(_)) && chance(rng, weather.duplication);
         self.coverage.see_if(twice, Seen::FrameTwice);
         let mut arrivals = Vec::new();
-        for _ in 0..1 + u32::from(twice) {
+        for packet in std::iter::repeat_n(packet, 1 + usize::from(twice)) {
             let delay = weather.min_delay_us + rng.below(weather.max_delay_us - weather.min_delay_us + 1);
             let mut arrival = Time(at.0 + delay + slow + lag);
             let straggles = payload && chance(rng, weather.straggle);
@@ -312,7 +312,7 @@ impl Network {
                 *last = arrival;
             }
             *latest = arrival.max(*latest);
-            arrivals.push((arrival, packet.clone()));
+            arrivals.push((arrival, packet));
         }
         arrivals
     }

@@ -170,7 +170,8 @@ impl World {
         for (server, connection) in self.connections.remove_all_of(owner) {
             let at = Time(self.now.0 + 1 + self.rng.below(20_000));
             let packet = Packet::Close(connection);
-            self.schedule(at, Event::Arrive { from: owner, to: Place::Server(server), packet });
+            let (to, packet) = (Place::Server(server), Box::new(packet));
+            self.schedule(at, Event::Arrive { from: owner, to, packet });
         }
     }
 

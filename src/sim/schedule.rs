@@ -1,6 +1,6 @@
 //! The events that are yet to happen, in the order of their times.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::sim::network::{Packet, Place};
 use crate::types::{ClientId, NodeId, Time};
@@ -12,7 +12,8 @@ pub(crate) enum Event {
     Arrive {
         from: Place,
         to: Place,
-        packet: Packet,
+        /// The schedule moves its events often, so they must be small.
+        packet: Box<Packet>,
     },
     Wake(Place),
     /// A thread of a server's journal does its next piece of work.
@@ -27,25 +28,25 @@ pub(crate) enum Event {
 
 #[derive(Default)]
 pub(crate) struct Schedule {
-    /// By time and number, so that events of the same time keep their order. The map moves its
-    /// values often, so they are boxed.
-    events: BTreeMap<(Time, u64), Box<Event>>,
-    added: u64,
+    /// By time. Events of the same time keep their order. Most new events belong near the front,
+    /// where inserting is cheap.
+    events: VecDeque<(Time, Event)>,
     taken: u64,
     /// The next turn of each place. Other `Wake` events are outdated.
-    turns: BTreeMap<Place, Time>,
+    turns: BTreeMap<Place, Option<Time>>,
 }
 
 impl Schedule {
     pub(crate) fn add(&mut self, at: Time, event: Event) {
-        self.events.insert((at, self.added), Box::new(event));
-        self.added += 1;
+        let position = self.events.partition_point(|(other, _)| *other <= at);
+        self.events.insert(position, (at, event));
     }
 
     /// Schedules a turn for this place, unless an earlier one is due.
     pub(crate) fn add_turn(&mut self, at: Time, place: Place) {
-        if self.turns.get(&place).is_none_or(|due| at < *due) {
-            self.turns.insert(place, at);
+        let turn = self.turns.entry(place).or_default();
+        if turn.is_none_or(|due| at < due) {
+            *turn = Some(at);
             self.add(at, Event::Wake(place));
         }
     }
@@ -56,24 +57,20 @@ impl Schedule {
 
     /// Whether a place has its turn at this time. The turn is no longer due afterwards.
     pub(crate) fn take_turn(&mut self, at: Time, place: Place) -> bool {
-        let is_due = self.turns.get(&place) == Some(&at);
-        if is_due {
-            self.turns.remove(&place);
-        }
-        is_due
+        self.turns.get_mut(&place).is_some_and(|turn| turn.take_if(|due| *due == at).is_some())
     }
 
     /// The time of the next event.
     pub(crate) fn next_time(&self) -> Option<Time> {
-        self.events.first_key_value().map(|((at, _), _)| *at)
+        self.events.front().map(|(at, _)| *at)
     }
 
     /// Removes the next event. Panics if the run has had too many.
     pub(crate) fn take(&mut self) -> Option<(Time, Event)> {
-        let ((at, _), event) = self.events.pop_first()?;
+        let next = self.events.pop_front()?;
         self.taken += 1;
         assert!(self.taken < EVENTS_LIMIT, "livelock: more than {EVENTS_LIMIT} events");
-        Some((at, *event))
+        Some(next)
     }
 
     /// Removes the packets under way for which `is_taken` returns true, and returns them in the
@@ -83,9 +80,9 @@ impl Schedule {
         mut is_taken: impl FnMut(Place, Place, &Packet) -> bool,
     ) -> Vec<(Place, Place, Packet)> {
         let mut removed = Vec::new();
-        self.events.retain(|_, event| match &**event {
+        self.events.retain(|(_, event)| match event {
             Event::Arrive { from, to, packet } if is_taken(*from, *to, packet) => {
-                removed.push((*from, *to, packet.clone()));
+                removed.push((*from, *to, Packet::clone(packet)));
                 false
             }
             _ => true,

@@ -196,7 +196,7 @@ impl World {
         let Some((at, event)) = self.events.take() else { return false };
         self.now = at;
         match event {
-            Event::Arrive { from, to, packet } => self.arrive(from, to, packet),
+            Event::Arrive { from, to, packet } => self.arrive(from, to, *packet),
             Event::Wake(place) if self.events.take_turn(at, place) => match place {
                 Place::Server(id) => self.server_turn(id),
                 Place::Client(id) => self.client_turn(id),
@@ -232,7 +232,7 @@ impl World {
 
     pub(super) fn send(&mut self, at: Time, from: Place, to: Place, packet: Packet) {
         for (arrival, packet) in self.network.route(&mut self.rng, at, from, to, packet) {
-            self.schedule(arrival, Event::Arrive { from, to, packet });
+            self.schedule(arrival, Event::Arrive { from, to, packet: Box::new(packet) });
         }
     }
 
@@ -251,7 +251,7 @@ impl World {
                 Packet::Request(_, request) if !self.is_alive(from) => Packet::Late(request),
                 packet => packet,
             };
-            self.schedule(self.now, Event::Arrive { from, to, packet });
+            self.schedule(self.now, Event::Arrive { from, to, packet: Box::new(packet) });
         }
     }
 
@@ -372,7 +372,7 @@ impl World {
             let Place::Server(server) = end else { continue };
             let Some(connection) = self.connections.remove(owner, server) else { continue };
             let packet = Packet::Close(connection);
-            self.schedule(self.now, Event::Arrive { from: owner, to: end, packet });
+            self.schedule(self.now, Event::Arrive { from: owner, to: end, packet: Box::new(packet) });
             self.tell(owner, two_phase::Input::Disconnected(server));
         }
     }
@@ -381,7 +381,7 @@ impl World {
     pub(crate) fn redeliver(&mut self) {
         if let Some((from, to, packet)) = self.network.kept_frame(&mut self.rng, self.now) {
             self.note(|| format!("an old frame from {from} to {to} is delivered again"));
-            self.schedule(self.now, Event::Arrive { from, to, packet });
+            self.schedule(self.now, Event::Arrive { from, to, packet: Box::new(packet) });
         }
     }
 
