@@ -291,6 +291,9 @@ impl Shard {
         self.follow_leadership(now, out);
         self.apply_decided(now, out);
         if turn_ends {
+            if self.comparison.has_reported_in_vain() {
+                self.compare_digests();
+            }
             self.comparison.turn_end(now, out);
             self.rollback.testify(now, &self.replica, out);
             self.begin_snapshot(out);

@@ -268,6 +268,17 @@ impl Comparison {
             .is_some_and(|view| slot == applied || slot < applied && view.differs())
     }
 
+    /// Whether this server has moved on from its last report, and a peer has answered that one
+    /// without a digest. The peer may have passed the slot, so only a later one can be confirmed.
+    pub(crate) fn has_reported_in_vain(&self) -> bool {
+        let latest = self.views.range(..=self.reached).rfind(|(_, view)| view.reports.contains_key(&self.me));
+        latest.is_some_and(|(slot, view)| {
+            *slot < self.reached
+                && view.shown.keys().any(|peer| !view.reports.contains_key(peer))
+                && matches!(view.judge(self.me, self.servers.len()), Finding::Open)
+        })
+    }
+
     /// Handles a report from another server.
     pub(crate) fn hear(&mut self, from: NodeId, m: &Digests, out: &mut Output) {
         if m.slot == Slot::ZERO || from == self.me || !self.servers.contains(&from) {

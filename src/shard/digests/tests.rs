@@ -456,3 +456,26 @@ fn what_a_majority_agrees_on_later_settles_what_differed_before() {
     world.turn(1, |_, _| ());
     assert!(world.stopped.is_empty());
 }
+
+#[test]
+fn a_report_about_a_slot_that_the_peers_have_passed_calls_for_a_later_one() {
+    let mut world = World::new(3);
+    let is_in_vain = |world: &World| world.servers[&NodeId(1)].has_reported_in_vain();
+    (2..=3).for_each(|id| world.turn(id, |server, _| server.report(Slot(6), RIGHT)));
+    world.pass(patience());
+    // S1 restarts, and the others believe that it knows their digests.
+    world.servers.insert(NodeId(1), World::new(3).servers[&NodeId(1)].clone());
+    world.turn(1, |server, _| server.report(Slot(5), RIGHT));
+    world.pass(patience());
+    assert!(!is_in_vain(&world), "it has nothing newer to report");
+    world.apply(1, Slot(6), RIGHT);
+    world.pass(patience());
+    assert!(is_in_vain(&world) && world.servers[&NodeId(1)].confirmed().is_none());
+
+    world.turn(1, |server, _| server.report(Slot(6), RIGHT));
+    world.apply(1, Slot(7), RIGHT);
+    assert!(!is_in_vain(&world), "it waits for the answers");
+    world.pass(patience());
+    assert_eq!(world.servers[&NodeId(1)].confirmed(), Some((Slot(6), RIGHT)));
+    assert!(!is_in_vain(&world));
+}
