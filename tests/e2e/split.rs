@@ -98,6 +98,7 @@ fn mistakes_on_the_way_to_a_split_are_named() {
     bank.stop_and_start();
     bank.says("split C1 C3 --yes", 2, "split into that one first");
     bank.says("split C1 C2", 2, "The cut is final");
+    bank.says("split C1 C2", 2, "C2 has nothing left to copy from C1");
     bank.says("status", 0, "C2 has no accounts yet");
 
     // A cluster that does not count may be stopped, and deleted from the file of running servers.
@@ -112,6 +113,13 @@ fn mistakes_on_the_way_to_a_split_are_named() {
         bank.says("split C1 C2 --yes", 0, "C1 has 50 % of the names, and C2 has 50 %");
     }
     bank.says("status", 0, "All 2 clusters work");
+    for log in ["S1.log", "S2.log"] {
+        let cuts = eventually("the cut in a log", || {
+            let text = fs::read_to_string(bank.file(log)).expect("a log");
+            Some(text.matches("C1 gave half of its named accounts to C2").count()).filter(|count| *count > 0)
+        });
+        assert_eq!(cuts, 1, "{log}");
+    }
     let outdated = run(&["status", &bank.file("cluster.before-C2.toml")]).with_code(1).out;
     assert!(outdated.contains("C2 is missing from this configuration"), "{outdated}");
     bank.kill(NodeId(2));

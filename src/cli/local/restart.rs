@@ -128,6 +128,25 @@ enum Obstacle {
     Lasting(CommandError),
 }
 
+/// The last reason for a wait that the user was told, and how long the wait had lasted by then.
+#[derive(Default)]
+struct Told {
+    reason: String,
+    waited: Duration,
+}
+
+impl Told {
+    /// Returns whether to tell this reason now. It may contain a number that changes all the time,
+    /// so the pauses grow with the wait.
+    fn update(&mut self, waited: Duration, reason: &str) -> bool {
+        let is_due = reason != self.reason && waited > self.waited + SILENCE.max(self.waited / 4);
+        if is_due {
+            *self = Told { reason: reason.into(), waited };
+        }
+        is_due
+    }
+}
+
 /// Waits for conditions, and hears Ctrl-C meanwhile.
 struct Waiter(Receiver<()>);
 
@@ -146,7 +165,7 @@ impl Waiter {
         patience: Duration,
         mut attempt: impl FnMut() -> Result<T, Obstacle>,
     ) -> Result<T, CommandError> {
-        let (begun, mut told) = (Instant::now(), false);
+        let (begun, mut told) = (Instant::now(), Told::default());
         loop {
             let why = match attempt() {
                 Ok(result) => return Ok(result),
@@ -156,8 +175,9 @@ impl Waiter {
             if begun.elapsed() > patience {
                 return Err(CommandError::failure(format!("after {} s, {why}", patience.as_secs())));
             }
-            if begun.elapsed() > SILENCE && !std::mem::replace(&mut told, true) {
-                print::note(format_args!("waiting, because {}", why.lines().next().unwrap_or_default()));
+            let reason = why.lines().next().unwrap_or_default();
+            if told.update(begun.elapsed(), reason) {
+                print::note(format_args!("waiting, because {reason}"));
             }
             self.pause(PAUSE)?;
         }
@@ -363,5 +383,15 @@ mod tests {
         for cluster in ["L", "LF-", "LNN", "HHH", "LFR", "LFF--", "LFNNN"] {
             assert_eq!(order_of(cluster), None, "{cluster}");
         }
+    }
+
+    #[test]
+    fn a_new_reason_to_wait_is_told_after_a_pause() {
+        let mut told = Told::default();
+        let reasons = [(1, "a"), (3, "a"), (4, "b"), (6, "b"), (30, "b"), (40, "c"), (49, "d"), (51, "d")];
+        let due = reasons
+            .into_iter()
+            .filter(|(seconds, reason)| told.update(Duration::from_secs(*seconds), reason));
+        assert_eq!(due.collect::<Vec<_>>(), [(3, "a"), (6, "b"), (40, "c"), (51, "d")]);
     }
 }

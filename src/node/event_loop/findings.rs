@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::admin::findings::{Finding, Kind};
 use crate::admin::growth::GrowthStatus;
 use crate::codec::Opener;
+use crate::config::Cut;
 use crate::net::connections::reach::Trouble;
 use crate::net::connections::{Conns, Context, Item, Received};
 use crate::node::event_loop::Node;
@@ -15,6 +16,7 @@ use crate::node::event_loop::completeness::Facts;
 use crate::node::event_loop::state::State;
 use crate::node::health::list;
 use crate::paxos::Standing;
+use crate::print::layout::cluster;
 use crate::security::Condition;
 use crate::shard::Rollback;
 use crate::types::{NodeId, Time};
@@ -90,10 +92,23 @@ impl<D: SharedDisk> Node<D> {
         let listed_clusters = self.conns.context.roster().clusters();
         let growth = GrowthStatus { split: state.shard.bank().split_status(), listed_clusters };
         findings.extend(growth.finding());
+        self.log_cuts(growth.split.map.cuts());
         self.publisher.publish_growth(growth);
         findings.extend(self.volumes.inspect(now));
         self.publisher.publish_volumes(self.volumes.status());
         self.publisher.publish_inspection(findings, clocks);
+    }
+
+    /// Logs each cut of this server's shard once in the life of the process.
+    fn log_cuts(&mut self, cuts: &[Cut]) {
+        let (me, shard) = (self.me, self.conns.context.roster().shard_of(self.me));
+        let own = cuts.iter().filter(|cut| cut.parent == shard || cut.child == shard);
+        for cut in own.skip(self.logged_cuts) {
+            let [parent, child] = [cut.parent, cut.child].map(cluster);
+            let time = humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_nanos(cut.nanos));
+            log::info!("{me}: {parent} gave half of its named accounts to {child} in the cut of {time}");
+            self.logged_cuts += 1;
+        }
     }
 
     /// Dials the servers of other clusters with a trouble, so that its end shows.

@@ -158,6 +158,7 @@ struct Node<D: SharedDisk> {
     completeness: Completeness,
     volumes: Volumes,
     inspect_at: Time,
+    logged_cuts: usize,
     /// An operator has disconnected the server.
     failed: bool,
     leaving: Option<Leaving>,
@@ -258,6 +259,7 @@ impl<D: SharedDisk> Node<D> {
             completeness: Completeness::default(),
             volumes: Volumes::new(me, directories.data, cold),
             inspect_at: now,
+            logged_cuts: 0,
             failed: false,
             leaving: None,
             pending: PendingCommands::default(),

@@ -84,10 +84,13 @@ fn plan(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<Next, Com
 /// Says what cannot be undone, and asks a user at a terminal.
 fn confirm(args: &SplitArgs, missing: u64) -> Result<(), CommandError> {
     let [parent, child] = [args.parent, args.child].map(cluster);
+    let copy = match missing {
+        0 => format!("has nothing left to copy from {parent}, and will"),
+        _ => format!("will copy {} of journal from {parent}, and then", bytes(missing)),
+    };
     print::note(fold(&format!(
-        "{child} will copy {} of journal from {parent}, and then take half of its named accounts. The cut is \
-         final: clusters never merge, and once the copy is nearly complete, the bank needs {child} for good.",
-        bytes(missing)
+        "{child} {copy} take half of its named accounts. The cut is final: clusters never merge, and once \
+         the copy is nearly complete, the bank needs {child} for good."
     )));
     if args.is_confirmed
         || print::is_interactive() && print::confirm(format_args!("Type yes to split {parent}:"))
