@@ -291,7 +291,7 @@ impl Shard {
         self.follow_leadership(now, out);
         self.apply_decided(now, out);
         if turn_ends {
-            if self.comparison.has_reported_in_vain() {
+            if self.journal.0.awaits_first_piece() && self.comparison.has_reported_in_vain() {
                 self.compare_digests();
             }
             self.comparison.turn_end(now, out);
