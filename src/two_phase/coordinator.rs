@@ -213,7 +213,8 @@ impl Coordinator {
         }
         let links = self.links.iter().filter_map(|link| link.next_deadline(self.is_idle(link)));
         let wants_session = self.admission.wants_session();
-        let session = wants_session.then(|| self.session.next_deadline(self.timeouts.read())).flatten();
+        let session =
+            wants_session.then(|| self.session.next_deadline(&self.links, self.timeouts.read())).flatten();
         links.chain(session).chain(self.admission.next_deadline(&self.links, &self.timeouts)).min()
     }
 
@@ -272,7 +273,7 @@ impl Coordinator {
 
     /// Submits an operation, unless it has to wait for earlier ones of its pipeline (O1).
     fn enqueue(&mut self, now: Time, pipeline: PipelineId, tag: u64, op: Op, out: &mut Output) {
-        let may_start = self.pipelines.0.push(pipeline, tag, &op);
+        let may_start = self.pipelines.0.push(pipeline, tag, &op, self.links.next_request());
         let txn = match op {
             Op::Transfer(transfer) if may_start => return self.submit_transfer(now, tag, transfer, out),
             // B4: the time limit of a key counts from now, so such a transaction passes admission
@@ -294,7 +295,7 @@ impl Coordinator {
 
     /// Submits the operations whose predecessors are all answered.
     pub(super) fn start_free(&mut self, now: Time, out: &mut Output) {
-        while let Some((tag, held)) = self.pipelines.0.next_free(&self.links, out) {
+        while let Some((tag, held)) = self.pipelines.0.next_free(&self.placement, &self.links, out) {
             match held {
                 Held::Op(op) => self.submit(now, tag, op, out),
                 Held::Txn(txn) => self.check_accounts_exist(now, tag, Work::Txn(txn), out),

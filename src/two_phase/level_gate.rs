@@ -41,6 +41,11 @@ impl KnownLevel {
         self.highest >= level
     }
 
+    /// Whether a leader has reported a lower level to this probe or a later one.
+    pub(crate) fn is_below_since(&self, level: u32, probe: u64) -> bool {
+        !self.reaches(level) && self.last_probe >= probe
+    }
+
     pub(crate) fn raise(&mut self, level: u32) {
         self.highest = self.highest.max(level);
     }

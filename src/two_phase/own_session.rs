@@ -10,7 +10,7 @@ use crate::bank::command::Range;
 use crate::config::{Limits, Timeouts};
 use crate::two_phase::groups::Groups;
 use crate::two_phase::io::{Event, Output};
-use crate::two_phase::link::{ShardLink, TaskKind};
+use crate::two_phase::link::TaskKind;
 use crate::two_phase::links::Links;
 use crate::two_phase::servers::Reach;
 use crate::types::{Reason, Session, ShardId, Time};
@@ -86,20 +86,16 @@ impl OwnSession {
         }
     }
 
-    /// Asks a shard for a session, preferably one with a known leader.
+    /// Asks a shard for a session, preferably one with disk space and a known leader.
     pub(crate) fn open(&mut self, now: Time, links: &mut Links) {
         if self.state != State::Missing || self.ask_after > now {
             return;
         }
         let (behind, first) = links.founders().split_at(self.ask_first);
-        let in_turn = || first.iter().chain(behind);
-        let usable = |link: &&ShardLink| link.servers.reach != Reach::NoQuorum && link.full_until <= now;
-        let with_leader = in_turn().find(|link| link.leader().is_some() && link.full_until <= now);
+        let usable = first.iter().chain(behind).filter(|link| link.servers.reach != Reach::NoQuorum);
         // A full shard opens a session in its reserve.
-        let full = || in_turn().find(|link| link.leader().is_some());
-        let Some(shard) = with_leader.or(in_turn().find(usable)).or_else(full).map(|link| link.shard) else {
-            return;
-        };
+        let best = usable.min_by_key(|link| (link.full_until > now, link.leader().is_none()));
+        let Some(shard) = best.map(|link| link.shard) else { return };
         self.state = State::Requested(shard);
         links.ask(now, shard, TaskKind::Open);
     }
@@ -164,8 +160,8 @@ impl OwnSession {
     }
 
     /// While transfers wait: when to ask for a session, or to give up.
-    pub(crate) fn next_deadline(&self, timeout: Duration) -> Option<Time> {
-        let ask = (self.state == State::Missing).then_some(self.ask_after);
+    pub(crate) fn next_deadline(&self, links: &Links, timeout: Duration) -> Option<Time> {
+        let ask = (self.state == State::Missing && !self.lacks_issuer(links)).then_some(self.ask_after);
         ask.into_iter().chain(self.no_room_since.map(|since| since + timeout)).min()
     }
 

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::bank::Status;
 use crate::bank::numbered::keys::KeyAnswer;
+use crate::config::Placement;
 use crate::hash::DenseMap;
 use crate::two_phase::group::{Group, Told};
 use crate::two_phase::groups::Groups;
@@ -89,9 +90,11 @@ impl Pipelines {
     }
 
     /// Adds an operation. Returns `true` if it may start. Otherwise the caller has to pass it to
-    /// [`Pipelines::hold`] before it is sent, or to answer it.
-    pub(super) fn push(&mut self, id: PipelineId, tag: u64, op: &Op) -> bool {
+    /// [`Pipelines::hold`] before it is sent, or to answer it. `first_probe` is the number of the
+    /// coordinator's next request.
+    pub(super) fn push(&mut self, id: PipelineId, tag: u64, op: &Op, first_probe: u64) -> bool {
         let pipeline = self.all.entry(id.number).or_insert_with(|| Pipeline::new(id, self.salt));
+        pipeline.first_probe = first_probe;
         let place = pipeline.push(tag, op);
         self.places.insert(tag, place);
         pipeline[place.number].state == State::Started
@@ -150,12 +153,17 @@ impl Pipelines {
 
     /// Takes out an operation whose predecessors are all answered, and skips those of pipelines
     /// that have stopped.
-    pub(super) fn next_free(&mut self, links: &Links, out: &mut Output) -> Option<(u64, Held)> {
+    pub(super) fn next_free(
+        &mut self,
+        placement: &Placement,
+        links: &Links,
+        out: &mut Output,
+    ) -> Option<(u64, Held)> {
         loop {
             let place = self.agenda.free.pop_front()?;
             let Some(pipeline) = self.all.get_mut(&place.pipeline) else { continue };
             let Some((tag, held)) = pipeline.start(place.number) else { continue };
-            match pipeline.early_answer(place.number, &held, links) {
+            match pipeline.early_answer(place.number, &held, placement, links) {
                 Some(outcome) => out.answer(tag, outcome),
                 None => return Some((tag, held)),
             }

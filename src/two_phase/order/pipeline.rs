@@ -5,11 +5,12 @@ use std::ops::Index;
 
 use super::predecessors::{LastUses, Numbers};
 use super::{Agenda, Place};
-use crate::config::BucketMap;
-use crate::config::rules::LEDGER;
+use crate::config::rules::{EXTENDED, LEDGER};
+use crate::config::{BucketMap, Placement};
 use crate::two_phase::io::{Op, Outcome, PipelineId, PipelineMode};
 use crate::two_phase::links::Links;
 use crate::two_phase::transaction::Txn;
+use crate::types::ShardId;
 
 /// The largest [budget](Pipeline::budget), with which a pipeline begins.
 const MAX_BUDGET: u32 = 8192;
@@ -75,6 +76,8 @@ pub(super) struct Pipeline {
     is_stopped: bool,
     /// The operations below this number were waiting when the rules of the bank proved too old.
     unsupported: u64,
+    /// Probes from this number on were sent after the last operation arrived.
+    pub first_probe: u64,
 }
 
 impl Index<u64> for Pipeline {
@@ -98,6 +101,7 @@ impl Pipeline {
             budget: MAX_BUDGET,
             is_stopped: false,
             unsupported: 0,
+            first_probe: 0,
         }
     }
 
@@ -109,19 +113,42 @@ impl Pipeline {
         self.entries.is_empty()
     }
 
-    /// The answer to a free operation that need not start. Each one of named accounts would
-    /// otherwise wait for newer rules in its turn.
-    pub(super) fn early_answer(&self, number: u64, held: &Held, links: &Links) -> Option<Outcome> {
+    /// The answer to a free operation that need not start. Each one would otherwise wait for newer
+    /// rules in its turn.
+    pub(super) fn early_answer(
+        &self,
+        number: u64,
+        held: &Held,
+        placement: &Placement,
+        links: &Links,
+    ) -> Option<Outcome> {
         if self.is_stopped {
             return Some(Outcome::Skipped);
         }
-        let level = match held {
-            _ if number >= self.unsupported => return None,
-            Held::Txn(txn) if txn.request().is_some() => txn.level(),
-            Held::Op(Op::Account(_)) => LEDGER,
-            _ => return None,
-        };
-        links.founders().iter().any(|link| !link.level.reaches(level)).then_some(Outcome::Unsupported)
+        (number < self.unsupported && self.lacks_rules(held, placement, links))
+            .then_some(Outcome::Unsupported)
+    }
+
+    /// Whether a shard is known to lack the level that an operation needs. The operation that was
+    /// refused may have asked other shards than this one has.
+    fn lacks_rules(&self, held: &Held, placement: &Placement, links: &Links) -> bool {
+        let founder_lacks = |level| links.founders().iter().any(|link| !link.level.reaches(level));
+        let lacks =
+            |shard: ShardId, level| links[shard.index()].level.is_below_since(level, self.first_probe);
+        let home_lacks = |account| placement.home_of(account).is_some_and(|home| lacks(home, EXTENDED));
+        match held {
+            Held::Txn(txn) if txn.request().is_some() => founder_lacks(txn.level()),
+            Held::Txn(txn) => txn.participants().iter().any(|shard| lacks(*shard, txn.level())),
+            Held::Op(Op::Account(_)) => founder_lacks(LEDGER),
+            Held::Op(Op::Query(query)) => {
+                links.founders().iter().any(|link| lacks(link.shard, query.level()))
+            }
+            Held::Op(Op::Statement(account, _)) => home_lacks(*account),
+            Held::Op(Op::Transaction { transfers, .. }) if transfers.len() > 1 => {
+                transfers.iter().flat_map(|one| [one.from, one.to]).any(home_lacks)
+            }
+            Held::Op(_) => false,
+        }
     }
 
     pub(super) fn waiting(&self) -> usize {

@@ -174,6 +174,24 @@ fn a_pipeline_waits_only_once_for_newer_rules() {
     assert_eq!(answers.iter().filter(|answer| answer.outcome == Outcome::Unsupported).count(), 5);
 }
 
+/// The second shard may have been upgraded since it last reported its level.
+#[test]
+fn numbered_accounts_wait_once_for_the_rules_of_each_shard() {
+    let mut world = World::client();
+    let pipeline = PipelineId { number: 0, mode: PipelineMode::Overlapping };
+    let list =
+        |id, a, b| Op::Transaction { id, transfers: [transfer(a, b, 1), transfer(b, a, 2)][..].into() };
+    let first_shard =
+        [list(None, 1, 2), Op::Statement(AccountId(1), 5), list(Some(txn(1)), 1, 2), list(None, 1, 3)];
+    let all = first_shard.into_iter().chain([list(None, 3, 4), list(None, 3, 4)]);
+    world.turn((1..).zip(all).map(|(tag, op)| Input::Enqueue { pipeline, tag, op }));
+    for count in [4, 2] {
+        assert_eq!(world.later(Timeouts::default().heartbeat(), []).answers, []);
+        let out = world.later(Timeouts::default().read(), []);
+        assert_eq!(named::outcomes(&out), vec![Outcome::Unsupported; count]);
+    }
+}
+
 #[test]
 fn a_gateway_searches_only_once_for_a_dead_shard_of_a_pipeline() {
     let mut world = World::new(Coordinator::hosted(TOPOLOGY, Timeouts::default(), START));

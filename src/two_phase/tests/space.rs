@@ -1,7 +1,10 @@
 //! The answers to clients when servers have no disk space (T8).
 
 use super::answers::{answered, outcomes, refused};
+use super::named::{account_in, execute};
 use super::*;
+use crate::config::rules::RECOVERABLE;
+use crate::ledger::{self, Direction};
 
 const FULL: Outcome = Outcome::Aborted(Reason::StorageFull);
 
@@ -105,4 +108,19 @@ fn a_transfer_with_a_client_id_does_not_wait_for_space() {
     assert_eq!((outcomes(&out), out.send), (vec![(1, Outcome::Unknown)], vec![]));
     let out = world.later(Duration::from_millis(250), [Input::Submit { tag: 2, op: with_client_id }]);
     assert_eq!(kinds(&out.send, S1), ["touch"], "it may ask again");
+}
+
+/// A restriction may use the reserve, so it waits for a session even from a full shard.
+#[test]
+fn a_restriction_does_not_spin_while_full_shards_have_no_leader() {
+    let mut world = World::new(Coordinator::new(TOPOLOGY, Timeouts::default(), START));
+    for link in world.coordinator.links.iter_mut() {
+        link.level.reported(0, RECOVERABLE);
+        link.full_until = START + Duration::from_millis(250);
+    }
+    world.turn([S1, S2].map(Input::Disconnected));
+    let out = world.turn([execute(ledger::Request::freeze(&account_in(1), Direction::Out))]);
+    assert_eq!(outcomes(&out), []);
+    assert!(world.coordinator.next_deadline() > Some(world.now));
+    assert_eq!(kinds(&world.turn([Input::Connected(S1)]).send, S1), ["open"]);
 }
