@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::bank::Status;
 use crate::bank::numbered::keys::KeyAnswer;
-use crate::config::Placement;
+use crate::config::Topology;
 use crate::hash::DenseMap;
 use crate::two_phase::group::{Group, Told};
 use crate::two_phase::groups::Groups;
@@ -94,8 +94,7 @@ impl Pipelines {
     /// coordinator's next request.
     pub(super) fn push(&mut self, id: PipelineId, tag: u64, op: &Op, first_probe: u64) -> bool {
         let pipeline = self.all.entry(id.number).or_insert_with(|| Pipeline::new(id, self.salt));
-        pipeline.first_probe = first_probe;
-        let place = pipeline.push(tag, op);
+        let place = pipeline.push(tag, op, first_probe);
         self.places.insert(tag, place);
         pipeline[place.number].state == State::Started
     }
@@ -116,7 +115,7 @@ impl Pipelines {
     /// Adds an operation that the caller runs itself.
     pub(super) fn reserve(&mut self, id: PipelineId, op: &Op) -> Place {
         self.reserved += 1;
-        self.all.entry(id.number).or_insert_with(|| Pipeline::new(id, self.salt)).push(0, op)
+        self.all.entry(id.number).or_insert_with(|| Pipeline::new(id, self.salt)).push(0, op, 0)
     }
 
     pub(super) fn stop(&mut self, place: Place) {
@@ -155,7 +154,7 @@ impl Pipelines {
     /// that have stopped.
     pub(super) fn next_free(
         &mut self,
-        placement: &Placement,
+        topology: &Topology,
         links: &Links,
         out: &mut Output,
     ) -> Option<(u64, Held)> {
@@ -163,7 +162,7 @@ impl Pipelines {
             let place = self.agenda.free.pop_front()?;
             let Some(pipeline) = self.all.get_mut(&place.pipeline) else { continue };
             let Some((tag, held)) = pipeline.start(place.number) else { continue };
-            match pipeline.early_answer(place.number, &held, placement, links) {
+            match pipeline.early_answer(place.number, &held, topology, links) {
                 Some(outcome) => out.answer(tag, outcome),
                 None => return Some((tag, held)),
             }

@@ -6,7 +6,7 @@ use std::ops::Index;
 use super::predecessors::{LastUses, Numbers};
 use super::{Agenda, Place};
 use crate::config::rules::{EXTENDED, LEDGER};
-use crate::config::{BucketMap, Placement};
+use crate::config::{BucketMap, Topology};
 use crate::two_phase::io::{Op, Outcome, PipelineId, PipelineMode};
 use crate::two_phase::links::Links;
 use crate::two_phase::transaction::Txn;
@@ -21,6 +21,28 @@ pub(in crate::two_phase) enum Held {
     /// A transaction that the coordinator may retry, and therefore send ahead.
     Txn(Txn),
     Op(Op),
+}
+
+impl Held {
+    /// Whether a shard has reported too low a level for it to this probe or a later one.
+    fn lacks_rules(&self, probe: u64, topology: &Topology, links: &Links) -> bool {
+        let lacks = |shard: ShardId, level| links[shard.index()].level.is_below_since(level, probe);
+        let founder_lacks = |level| links.founders().iter().any(|link| lacks(link.shard, level));
+        let participant_lacks = |txn: &Txn| txn.participants().iter().any(|shard| lacks(*shard, txn.level()));
+        match self {
+            Held::Txn(txn) if txn.request().is_some() => founder_lacks(txn.level()),
+            Held::Txn(txn) => participant_lacks(txn),
+            Held::Op(Op::Account(_)) => founder_lacks(LEDGER),
+            Held::Op(Op::Query(query)) => founder_lacks(query.level()),
+            Held::Op(Op::Statement(account, _)) => {
+                topology.home_of(*account).is_some_and(|home| lacks(home, EXTENDED))
+            }
+            Held::Op(Op::Transaction { id, transfers }) => {
+                Txn::transfers(topology, *id, transfers.clone()).is_ok_and(|txn| participant_lacks(&txn))
+            }
+            Held::Op(_) => false,
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,6 +76,8 @@ pub(super) struct Entry {
     predecessors: Numbers,
     successors: Numbers,
     held: Option<Held>,
+    /// Probes from this number on were sent after it arrived.
+    first_probe: u64,
     is_guarded: bool,
     is_repeated: bool,
 }
@@ -76,8 +100,6 @@ pub(super) struct Pipeline {
     is_stopped: bool,
     /// The operations below this number were waiting when the rules of the bank proved too old.
     unsupported: u64,
-    /// Probes from this number on were sent after the last operation arrived.
-    pub first_probe: u64,
 }
 
 impl Index<u64> for Pipeline {
@@ -101,7 +123,6 @@ impl Pipeline {
             budget: MAX_BUDGET,
             is_stopped: false,
             unsupported: 0,
-            first_probe: 0,
         }
     }
 
@@ -119,36 +140,14 @@ impl Pipeline {
         &self,
         number: u64,
         held: &Held,
-        placement: &Placement,
+        topology: &Topology,
         links: &Links,
     ) -> Option<Outcome> {
         if self.is_stopped {
             return Some(Outcome::Skipped);
         }
-        (number < self.unsupported && self.lacks_rules(held, placement, links))
+        (number < self.unsupported && held.lacks_rules(self[number].first_probe, topology, links))
             .then_some(Outcome::Unsupported)
-    }
-
-    /// Whether a shard is known to lack the level that an operation needs. The operation that was
-    /// refused may have asked other shards than this one has.
-    fn lacks_rules(&self, held: &Held, placement: &Placement, links: &Links) -> bool {
-        let founder_lacks = |level| links.founders().iter().any(|link| !link.level.reaches(level));
-        let lacks =
-            |shard: ShardId, level| links[shard.index()].level.is_below_since(level, self.first_probe);
-        let home_lacks = |account| placement.home_of(account).is_some_and(|home| lacks(home, EXTENDED));
-        match held {
-            Held::Txn(txn) if txn.request().is_some() => founder_lacks(txn.level()),
-            Held::Txn(txn) => txn.participants().iter().any(|shard| lacks(*shard, txn.level())),
-            Held::Op(Op::Account(_)) => founder_lacks(LEDGER),
-            Held::Op(Op::Query(query)) => {
-                links.founders().iter().any(|link| lacks(link.shard, query.level()))
-            }
-            Held::Op(Op::Statement(account, _)) => home_lacks(*account),
-            Held::Op(Op::Transaction { transfers, .. }) if transfers.len() > 1 => {
-                transfers.iter().flat_map(|one| [one.from, one.to]).any(home_lacks)
-            }
-            Held::Op(_) => false,
-        }
     }
 
     pub(super) fn waiting(&self) -> usize {
@@ -176,7 +175,7 @@ impl Pipeline {
             .filter(|state| *state != State::Ended)
     }
 
-    pub(super) fn push(&mut self, tag: u64, op: &Op) -> Place {
+    pub(super) fn push(&mut self, tag: u64, op: &Op, first_probe: u64) -> Place {
         let open = self.numbers();
         let number = open.end;
         let mut predecessors = match self.id.mode {
@@ -192,6 +191,7 @@ impl Pipeline {
             predecessors,
             successors: Numbers::new(),
             held: None,
+            first_probe,
             is_guarded: false,
             is_repeated: false,
         });

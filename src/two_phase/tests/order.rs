@@ -170,8 +170,27 @@ fn a_pipeline_waits_only_once_for_newer_rules() {
     let mut world = World::client();
     let pipeline = PipelineId { number: 0, mode: PipelineMode::Overlapping };
     world.turn((1..=5).map(|tag| Input::Enqueue { pipeline, tag, op: payout(tag as u16) }));
-    let answers = world.later(Timeouts::default().read(), []).answers;
+    world.later(Timeouts::default().heartbeat(), []);
+    // No shard has reported its level since this one arrived.
+    let late = Input::Enqueue { pipeline, tag: 6, op: payout(6) };
+    let answers = world.later(Timeouts::default().read(), [late]).answers;
     assert_eq!(answers.iter().filter(|answer| answer.outcome == Outcome::Unsupported).count(), 5);
+}
+
+#[test]
+fn a_shard_that_is_down_does_not_make_a_pipeline_unsupported() {
+    let mut world = World::client();
+    world.coordinator.links[0].level.reported(0, LEDGER);
+    world.lose_s2();
+    let (pipeline, account) =
+        (PipelineId { number: 0, mode: PipelineMode::Overlapping }, named::account_in(1));
+    let pay = |key| ledger::Request::transfer(key, &account, &account.world(), Amount(1));
+    let all = [pay("a").reference("needs newer rules"), pay("b")].map(Op::ledger);
+    world.turn((1..).zip(all).map(|(tag, op)| Input::Enqueue { pipeline, tag, op }));
+    world.later(Timeouts::default().heartbeat(), []);
+    let out = world.later(Timeouts::default().read(), []);
+    assert_eq!(named::outcomes(&out), [Outcome::Unsupported]);
+    assert_eq!(kinds(&out.send, S1).last(), Some(&"ledger"));
 }
 
 /// The second shard may have been upgraded since it last reported its level.
