@@ -35,7 +35,7 @@ impl Held {
             Held::Op(Op::Account(_)) => founder_lacks(LEDGER),
             Held::Op(Op::Query(query)) => founder_lacks(query.level()),
             Held::Op(Op::Statement(account, _)) => {
-                topology.home_of(*account).is_some_and(|home| lacks(home, EXTENDED))
+                topology.placement().home_of(*account).is_some_and(|home| lacks(home, EXTENDED))
             }
             Held::Op(Op::Transaction { id, transfers }) => {
                 Txn::transfers(topology, *id, transfers.clone()).is_ok_and(|txn| participant_lacks(&txn))
