@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use crate::bank::CopyStatus;
 use crate::bank::command::{self, MAX_COPY_BYTES};
+use crate::config::Limits;
 use crate::shard::Output;
 use crate::shard::requests::ProposalQueue;
 use crate::shard::settings::Settings;
@@ -26,6 +27,11 @@ const WINDOW_BYTES: u64 = 4 * MAX_COPY_BYTES as u64;
 const MIN_COPY_BYTES: usize = 64;
 /// A child that has caught up asks so often in a heartbeat interval.
 const POLLS_PER_HEARTBEAT: u32 = 4;
+
+/// The most bytes of the journal in one block.
+pub(super) fn chunk_bytes(limits: &Limits) -> usize {
+    limits.batch_bytes.clamp(MIN_COPY_BYTES, MAX_COPY_BYTES)
+}
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct Copier {
@@ -110,7 +116,7 @@ impl Copier {
             self.proposed = copy.next;
         }
         if let Some((_, bytes)) = received.filter(|(position, _)| *position == self.proposed) {
-            for chunk in bytes.0.chunks(settings.limits.batch_bytes.clamp(MIN_COPY_BYTES, MAX_COPY_BYTES)) {
+            for chunk in bytes.0.chunks(chunk_bytes(&settings.limits)) {
                 let mut block = Vec::new();
                 command::put_copy(&mut block, self.proposed, chunk);
                 queue.push_for_journal(block);
@@ -145,12 +151,12 @@ impl Copier {
 mod tests {
     use super::*;
     use crate::bank::command::Parent;
-    use crate::config::{Limits, Timeouts, Topology};
+    use crate::config::{Timeouts, Topology};
+    use crate::paxos::disk_space::record_bytes;
     use crate::shard::peer_timeouts::Pace;
     use crate::types::ShardId;
 
-    #[test]
-    fn a_lost_proposal_is_fetched_again_and_a_silent_server_is_left() {
+    fn child() -> (Settings, CopyStatus) {
         let topology = Topology { clusters: 1, ..Topology::default() };
         let timeouts = Timeouts::default();
         let settings = Settings {
@@ -164,7 +170,26 @@ mod tests {
         };
         let parent =
             Parent { shard: ShardId(1), first_bucket: 0, token: 0, position: 0, checksum: 0, restoration: 0 };
-        let copy = CopyStatus { parent, copied: 0, next: 0, fault: None };
+        (settings, CopyStatus { parent, copied: 0, next: 0, fault: None })
+    }
+
+    #[test]
+    fn space_is_secured_for_the_bytes_that_arrive() {
+        let (mut settings, copy) = child();
+        settings.limits.batch_bytes = 1500;
+        let bytes = Value::from_slice(&[1; 18_020]);
+        let response = Response::Journal { request: REQUEST, position: 0, bytes, boundary: 0 };
+        let input = Input::Response { from: NodeId(1), response };
+        let demand = crate::shard::Input::Remote(input.clone()).demand(&settings.limits);
+        let (mut copier, mut queue) = (Copier::default(), ProposalQueue::default());
+        copier.receive(Time(0), input, &settings);
+        copier.end_turn(Time(0), Some(copy), true, &settings, &mut queue, &mut Output::default());
+        assert_eq!((queue.len(), queue.blocks().map(record_bytes).sum::<u64>()), (13, demand), "W1");
+    }
+
+    #[test]
+    fn a_lost_proposal_is_fetched_again_and_a_silent_server_is_left() {
+        let (settings, copy) = child();
         let mut copier = Copier::default();
         // The queue never gets empty, as under load.
         let mut queue = ProposalQueue::default();

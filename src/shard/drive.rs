@@ -58,7 +58,8 @@ pub fn turn(
 ) -> std::io::Result<()> {
     let mut out = Output::default();
     let inputs: Vec<Input> = inputs.into_iter().collect();
-    reserve_space(now, shard, wal, inputs.iter().map(Input::demand).sum(), &mut out)?;
+    let demand = inputs.iter().map(|input| input.demand(shard.limits())).sum();
+    reserve_space(now, shard, wal, demand, &mut out)?;
     report_snapshot(now, shard, wal, &mut out);
     shard.step_all(now, inputs, &mut out);
     loop {

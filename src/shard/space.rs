@@ -1,24 +1,36 @@
 //! Refuses requests that the cluster has no disk space for, before they are proposed.
 
 use crate::bank::command::{self, Command};
+use crate::config::Limits;
+use crate::config::limits::RECORD_BYTES;
 use crate::ledger::Kind;
 use crate::paxos::Replica;
 use crate::paxos::disk_space::record_bytes;
 use crate::shard::requests::{ProposalQueue, Requester};
-use crate::shard::{Input, Output};
+use crate::shard::{Input, Output, copying};
+use crate::two_phase;
 use crate::two_phase::message::{Refusal, Request, Response};
 use crate::types::{Time, Value};
 
 impl Input {
     /// The most bytes that this input can make a server write.
-    pub(crate) fn demand(&self) -> u64 {
+    pub(crate) fn demand(&self, limits: &Limits) -> u64 {
         let all = |values: &mut dyn Iterator<Item = &Value>| values.map(record_bytes).sum();
         match self {
             Input::Peer { message, .. } => all(&mut message.values()),
             Input::Request { request: Request::Submit { blocks, .. }, .. } => record_bytes(blocks),
+            Input::Remote(two_phase::Input::Response {
+                response: Response::Journal { bytes, .. }, ..
+            }) => own_blocks(bytes.len(), bytes.len().div_ceil(copying::chunk_bytes(limits))),
+            Input::Users(records) => own_blocks(size_of::<u64>() + records.bytes(), 1),
             _ => 0,
         }
     }
+}
+
+/// The most bytes of log for so many blocks of the leader's own, whose bodies have this total size.
+fn own_blocks(bytes: usize, blocks: usize) -> u64 {
+    (bytes + blocks * command::HEADER) as u64 + blocks as u64 * RECORD_BYTES
 }
 
 /// How urgently a request needs space. The reserve of a full log runs out for one after the other.

@@ -64,7 +64,7 @@ struct Header {
     first: U64,
 }
 
-const HEADER: usize = size_of::<Header>();
+pub(crate) const HEADER: usize = size_of::<Header>();
 
 /// The maximum number of transactions in a block of any kind: a slot full of transfers. A fence has
 /// no body that would limit it, and every transaction costs every server a register.
