@@ -16,7 +16,6 @@ use crate::node::event_loop::completeness::Facts;
 use crate::node::event_loop::state::State;
 use crate::node::health::list;
 use crate::paxos::Standing;
-use crate::print::layout::cluster;
 use crate::security::Condition;
 use crate::shard::Rollback;
 use crate::types::{NodeId, Time};
@@ -104,9 +103,9 @@ impl<D: SharedDisk> Node<D> {
         let (me, shard) = (self.me, self.conns.context.roster().shard_of(self.me));
         let own = cuts.iter().filter(|cut| cut.parent == shard || cut.child == shard);
         for cut in own.skip(self.logged_cuts) {
-            let [parent, child] = [cut.parent, cut.child].map(cluster);
+            let (parent, child) = (cut.parent.0, cut.child.0);
             let time = humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_nanos(cut.nanos));
-            log::info!("{me}: {parent} gave half of its named accounts to {child} in the cut of {time}");
+            log::info!("{me}: C{parent} gave half of its named accounts to C{child} in the cut of {time}");
             self.logged_cuts += 1;
         }
     }
