@@ -30,7 +30,9 @@ impl Window {
             self.fastest = took;
         }
         let growth = (3 * self.fastest).clamp(USUAL_TIME, MAX_TIME).div_duration_f64(took).min(MAX_GROWTH);
-        self.size = ((finished as f64 * growth) as usize).clamp(1, self.max_size);
+        let size = finished as f64 * growth;
+        // A small window would never change if this rounded towards its present size.
+        self.size = (if growth > 1.0 { size.ceil() } else { size } as usize).clamp(1, self.max_size);
     }
 }
 
@@ -49,6 +51,7 @@ mod tests {
             window.size()
         };
         assert_eq!(settled(|_| 520), 8000);
+        assert_eq!(settled(|_| 5000), 8000);
         assert!((9..=10).contains(&settled(|size| 40 * size)));
     }
 }
