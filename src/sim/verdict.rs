@@ -114,8 +114,8 @@ fn write(asked: &Asked) -> Option<Write> {
         None | Some(Outcome::Unknown) => None,
         Some(Outcome::Stamped(stamp) | Outcome::Repeated(stamp)) => Some(ledger::Reply::Stamped(*stamp)),
         Some(Outcome::Declined(decline)) => Some(ledger::Reply::Declined(*decline)),
-        Some(Outcome::Aborted(_)) => Some(ledger::Reply::Aborted),
-        Some(Outcome::Unsupported | Outcome::Skipped) => Some(ledger::Reply::Unsent),
+        Some(Outcome::Aborted(_) | Outcome::Unsupported) => Some(ledger::Reply::Aborted),
+        Some(Outcome::Skipped) => Some(ledger::Reply::Unsent),
         Some(other) => panic!("T3: {other:?} is no answer to {request}"),
     };
     Some(Write { request: (**request).clone(), invoked: asked.invoked, replied: asked.answered.zip(reply) })

@@ -17,6 +17,7 @@ use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::io::{Outcome, Output};
 use crate::two_phase::link::Question;
 use crate::two_phase::order::Held;
+use crate::two_phase::reads::Obstacle;
 use crate::two_phase::{keyed, level_gate, prepare, reads};
 use crate::types::{AccountId, Reason, ShardId, Time, TxnId};
 
@@ -117,6 +118,9 @@ impl Coordinator {
     /// Looks at every waiting operation, and lets it go on as far as it can.
     pub(super) fn admit(&mut self, now: Time, out: &mut Output) {
         self.admission.end_pauses(now);
+        while let Some((tag, txn)) = self.reads.pop_repetition() {
+            self.accept(now, tag, Work::Txn(txn), out);
+        }
         let mut staying = Vec::new();
         // Transactions of named accounts do not overtake one that waits for a mere probe.
         let mut keeps_order = false;
@@ -143,6 +147,7 @@ impl Coordinator {
                     Work::Txn(txn) => self.refuse(now, unsent.tag, txn, why, out),
                     work => out.answer(unsent.tag, work.unsent(why)),
                 },
+                Err(Stop::OlderRules) => self.refuse_for_older_rules(now, unsent, out),
                 Err(Stop::Answer(outcome)) => out.answer(unsent.tag, outcome),
             }
         }
@@ -164,8 +169,27 @@ impl Coordinator {
                 return Err(Stop::Refused(why));
             }
         }
-        level_gate::await_level(now, unsent, &mut self.links, &self.timeouts, out)?;
+        let awaited = level_gate::await_level(now, unsent, &mut self.links, &self.timeouts, out);
+        // The operations of a pipeline would otherwise wait for newer rules one after the other.
+        if let Err(Stop::NotYet) = awaited
+            && let Some(probe) = self.pipelines.0.first_probe_of_failed_wait(unsent.tag)
+            && level_gate::lacks_level_since(probe, unsent, &self.links)
+        {
+            return Err(Stop::OlderRules);
+        }
+        awaited?;
         keyed::await_clock(now, unsent, &mut self.links, &self.timeouts, &self.limits, out)
+    }
+
+    /// Refuses an operation that needs newer rules, unless its key may have been used (T8).
+    fn refuse_for_older_rules(&mut self, now: Time, unsent: Unsent, out: &mut Output) {
+        self.pipelines.0.note_failed_wait(unsent.tag);
+        match unsent.work {
+            Work::Txn(txn) if txn.may_be_new_request() && reads::can_read_key(&txn, &self.links) => {
+                self.reads.queue_key_check(now, unsent.tag, txn, Obstacle::OlderRules)
+            }
+            _ => out.answer(unsent.tag, Outcome::Unsupported),
+        }
     }
 
     /// Starts the next step of an operation that is ready for it.

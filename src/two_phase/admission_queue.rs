@@ -106,6 +106,8 @@ pub(super) enum Stop {
     Answer(Outcome),
     /// It is a transaction that a shard cannot execute at present.
     Refused(Reason),
+    /// It has waited in vain for a shard to get newer rules.
+    OlderRules,
 }
 
 /// All operations that were not sent yet.

@@ -295,7 +295,7 @@ impl Coordinator {
 
     /// Submits the operations whose predecessors are all answered.
     pub(super) fn start_free(&mut self, now: Time, out: &mut Output) {
-        while let Some((tag, held)) = self.pipelines.0.next_free(&self.topology, &self.links, out) {
+        while let Some((tag, held)) = self.pipelines.0.next_free(out) {
             match held {
                 Held::Op(op) => self.submit(now, tag, op, out),
                 Held::Txn(txn) => self.check_accounts_exist(now, tag, Work::Txn(txn), out),

@@ -6,7 +6,8 @@
 //! the operation waits.
 //!
 //! Named accounts wait until all founders have their level, so that none of them is refused for its
-//! name alone. A shard without a majority does not keep them from the others.
+//! name alone. A shard without a majority does not keep them from the others. A request may thus
+//! take effect, and its repetition find older rules. `reads/key_checks.rs` lets that one through.
 
 use std::slice;
 
@@ -19,6 +20,7 @@ use crate::two_phase::link::{Question, ShardLink};
 use crate::two_phase::links::Links;
 use crate::two_phase::message::Request;
 use crate::two_phase::servers::Reach;
+use crate::two_phase::transaction::Txn;
 use crate::types::{Reason, ShardId, Time};
 
 /// The level of one shard's rules, as far as its leaders have reported it.
@@ -39,11 +41,6 @@ pub(super) struct KnownLevel {
 impl KnownLevel {
     pub(crate) fn reaches(&self, level: u32) -> bool {
         self.highest >= level
-    }
-
-    /// Whether a leader has reported a lower level to this probe or a later one.
-    pub(crate) fn is_below_since(&self, level: u32, probe: u64) -> bool {
-        !self.reaches(level) && self.last_probe >= probe
     }
 
     pub(crate) fn raise(&mut self, level: u32) {
@@ -92,7 +89,7 @@ impl Requirement<'_> {
             // Where nothing can be reserved, an ordinary read tells the full balance.
             (None, Work::Read { shard, .. }) => (slice::from_ref(shard), EXTENDED, true),
         };
-        let is_everywhere = level >= LEDGER && unsent.work.txn().is_none_or(|txn| txn.request().is_some());
+        let is_everywhere = level >= LEDGER && unsent.work.txn().is_none_or(Txn::may_be_new_request);
         Requirement { shards, level, is_optional, is_everywhere }
     }
 }
@@ -161,7 +158,7 @@ pub(super) fn await_level(
         return Ok(());
     }
     if is_current && is_overdue {
-        return Err(Stop::Answer(Outcome::Unsupported));
+        return Err(Stop::OlderRules);
     }
     let lost = below().find(|link| link.servers.reach == Reach::NoQuorum);
     if let (Some(link), Work::Query { .. }) = (lost, &unsent.work) {
@@ -180,6 +177,14 @@ pub(super) fn await_level(
         ask_for_level(now, shard, level, links, timeouts, out);
     }
     Err(Stop::NotYet)
+}
+
+/// Whether an operation cannot do without a level, and all shards that lack it have reported so to
+/// this probe or a later one.
+pub(super) fn lacks_level_since(probe: u64, unsent: &Unsent, links: &Links) -> bool {
+    let needed = Requirement::of(unsent);
+    let oldest_report = links_below(needed, links).map(|link| link.level.last_probe).min();
+    !needed.is_optional && oldest_report.is_some_and(|oldest| oldest >= probe)
 }
 
 /// Asks the leader of a shard whose rules were below this level when it last reported them.

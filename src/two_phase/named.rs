@@ -38,6 +38,8 @@ pub(super) struct LedgerBody {
     pub prefers_newer_rules: bool,
     /// Whether it has a reference or is a reversal, and so cannot do without that level.
     pub has_labels: bool,
+    /// Whether a read has shown that its key is used.
+    pub has_used_key: bool,
     /// The buckets of the accounts that it concerns. A bank with one shard needs none.
     pub buckets: SmallVec<[u16; 8]>,
 }
@@ -101,6 +103,7 @@ impl LedgerBody {
             needs_dry_run,
             prefers_newer_rules,
             has_labels,
+            has_used_key: false,
             buckets,
         };
         (body, participants)

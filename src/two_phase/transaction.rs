@@ -245,6 +245,22 @@ impl Txn {
         self.ledger_body().is_some_and(|body| body.prefers_newer_rules)
     }
 
+    /// Whether it is a request of named accounts whose key is not known to be used.
+    pub(crate) fn may_be_new_request(&self) -> bool {
+        self.ledger_body().is_some_and(|body| !body.has_used_key)
+    }
+
+    /// Notes that the key of a named account is used, so that the request cannot take effect. A
+    /// repetition ignores its reference, and needs no newer rules without it.
+    pub(super) fn note_used_key(&mut self) {
+        if let Body::Ledger(body) = &mut self.body {
+            let labels = &mut Arc::make_mut(&mut body.request).labels;
+            labels.set_reference("");
+            body.has_labels = !labels.is_empty();
+            body.has_used_key = true;
+        }
+    }
+
     pub(crate) fn pass_dry_run(&mut self) {
         if let Body::Ledger(body) = &mut self.body {
             body.needs_dry_run = false;

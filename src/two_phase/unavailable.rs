@@ -15,6 +15,7 @@ use crate::two_phase::cuts;
 use crate::two_phase::group::{Told, Verdict};
 use crate::two_phase::io::{Event, Op, Outcome, Output};
 use crate::two_phase::link::{Question, SentRequest, TaskId, TaskKind};
+use crate::two_phase::reads::Obstacle;
 use crate::two_phase::servers::Reach;
 use crate::two_phase::transaction::Txn;
 use crate::two_phase::{level_gate, named, reads};
@@ -235,7 +236,7 @@ impl Coordinator {
         match why {
             Reason::StorageFull if txn.claim_reserve() => self.admission.push_ready(tag, txn),
             Reason::StorageFull if reads::can_read_key(&txn, &self.links) => {
-                self.reads.queue_key_check(now, tag, txn)
+                self.reads.queue_key_check(now, tag, txn, Obstacle::StorageFull)
             }
             _ => out.answer(tag, txn.unsent(why)),
         }

@@ -17,12 +17,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::bank::Status;
 use crate::bank::numbered::keys::KeyAnswer;
-use crate::config::Topology;
 use crate::hash::DenseMap;
 use crate::two_phase::group::{Group, Told};
 use crate::two_phase::groups::Groups;
-use crate::two_phase::io::{Answer, Event, Op, Output, PipelineId};
-use crate::two_phase::links::Links;
+use crate::two_phase::io::{Answer, Event, Op, Outcome, Output, PipelineId};
 use crate::types::Reason;
 use guards::Gates;
 use pipeline::{Pipeline, State};
@@ -152,21 +150,29 @@ impl Pipelines {
 
     /// Takes out an operation whose predecessors are all answered, and skips those of pipelines
     /// that have stopped.
-    pub(super) fn next_free(
-        &mut self,
-        topology: &Topology,
-        links: &Links,
-        out: &mut Output,
-    ) -> Option<(u64, Held)> {
+    pub(super) fn next_free(&mut self, out: &mut Output) -> Option<(u64, Held)> {
         loop {
             let place = self.agenda.free.pop_front()?;
             let Some(pipeline) = self.all.get_mut(&place.pipeline) else { continue };
             let Some((tag, held)) = pipeline.start(place.number) else { continue };
-            match pipeline.early_answer(place.number, &held, topology, links) {
-                Some(outcome) => out.answer(tag, outcome),
-                None => return Some((tag, held)),
+            if !pipeline.is_stopped() {
+                return Some((tag, held));
             }
+            out.answer(tag, Outcome::Skipped);
         }
+    }
+
+    /// See [`Pipeline::note_failed_wait`].
+    pub(super) fn note_failed_wait(&mut self, tag: u64) {
+        if let Some(&place) = self.places.get(&tag) {
+            pipeline_at(&mut self.all, place).note_failed_wait(place.number);
+        }
+    }
+
+    /// See [`Pipeline::first_probe_of_failed_wait`].
+    pub(super) fn first_probe_of_failed_wait(&self, tag: u64) -> Option<u64> {
+        let place = self.places.get(&tag)?;
+        self.all[&place.pipeline].first_probe_of_failed_wait(place.number)
     }
 
     /// Notes the ids that transactions have got in the groups after this one.

@@ -5,12 +5,9 @@ use std::ops::Index;
 
 use super::predecessors::{LastUses, Numbers};
 use super::{Agenda, Place};
-use crate::config::rules::{EXTENDED, LEDGER};
-use crate::config::{BucketMap, Topology};
+use crate::config::BucketMap;
 use crate::two_phase::io::{Op, Outcome, PipelineId, PipelineMode};
-use crate::two_phase::links::Links;
 use crate::two_phase::transaction::Txn;
-use crate::types::ShardId;
 
 /// The largest [budget](Pipeline::budget), with which a pipeline begins.
 const MAX_BUDGET: u32 = 8192;
@@ -21,28 +18,6 @@ pub(in crate::two_phase) enum Held {
     /// A transaction that the coordinator may retry, and therefore send ahead.
     Txn(Txn),
     Op(Op),
-}
-
-impl Held {
-    /// Whether a shard has reported too low a level for it to this probe or a later one.
-    fn lacks_rules(&self, probe: u64, topology: &Topology, links: &Links) -> bool {
-        let lacks = |shard: ShardId, level| links[shard.index()].level.is_below_since(level, probe);
-        let founder_lacks = |level| links.founders().iter().any(|link| lacks(link.shard, level));
-        let participant_lacks = |txn: &Txn| txn.participants().iter().any(|shard| lacks(*shard, txn.level()));
-        match self {
-            Held::Txn(txn) if txn.request().is_some() => founder_lacks(txn.level()),
-            Held::Txn(txn) => participant_lacks(txn),
-            Held::Op(Op::Account(_)) => founder_lacks(LEDGER),
-            Held::Op(Op::Query(query)) => founder_lacks(query.level()),
-            Held::Op(Op::Statement(account, _)) => {
-                topology.placement().home_of(*account).is_some_and(|home| lacks(home, EXTENDED))
-            }
-            Held::Op(Op::Transaction { id, transfers }) => {
-                Txn::transfers(topology, *id, transfers.clone()).is_ok_and(|txn| participant_lacks(&txn))
-            }
-            Held::Op(_) => false,
-        }
-    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -99,7 +74,7 @@ pub(super) struct Pipeline {
     budget: u32,
     is_stopped: bool,
     /// The operations below this number were waiting when the rules of the bank proved too old.
-    unsupported: u64,
+    failed_wait_end: u64,
 }
 
 impl Index<u64> for Pipeline {
@@ -122,7 +97,7 @@ impl Pipeline {
             put_off: Vec::new(),
             budget: MAX_BUDGET,
             is_stopped: false,
-            unsupported: 0,
+            failed_wait_end: 0,
         }
     }
 
@@ -134,20 +109,20 @@ impl Pipeline {
         self.entries.is_empty()
     }
 
-    /// The answer to a free operation that need not start. Each one would otherwise wait for newer
-    /// rules in its turn.
-    pub(super) fn early_answer(
-        &self,
-        number: u64,
-        held: &Held,
-        topology: &Topology,
-        links: &Links,
-    ) -> Option<Outcome> {
-        if self.is_stopped {
-            return Some(Outcome::Skipped);
+    pub(super) fn is_stopped(&self) -> bool {
+        self.is_stopped
+    }
+
+    /// Notes that an operation has waited in vain for newer rules, and with it all present ones.
+    pub(super) fn note_failed_wait(&mut self, number: u64) {
+        if number >= self.failed_wait_end {
+            self.failed_wait_end = self.numbers().end;
         }
-        (number < self.unsupported && held.lacks_rules(self[number].first_probe, topology, links))
-            .then_some(Outcome::Unsupported)
+    }
+
+    /// The first probe since an operation arrived, if it has had a part in such a wait.
+    pub(super) fn first_probe_of_failed_wait(&self, number: u64) -> Option<u64> {
+        (number < self.failed_wait_end).then(|| self[number].first_probe)
     }
 
     pub(super) fn waiting(&self) -> usize {
@@ -305,9 +280,6 @@ impl Pipeline {
 
     /// Marks the outcome of a repetition, and stops at a failure, if the mode asks for that (O4).
     pub(super) fn judge(&mut self, number: u64, outcome: &mut Outcome, agenda: &mut Agenda) {
-        if matches!(outcome, Outcome::Unsupported) && number >= self.unsupported {
-            self.unsupported = self.numbers().end;
-        }
         match (self.id.mode, &*outcome) {
             (PipelineMode::Overlapping | PipelineMode::LocalOverlap, _) => {}
             (_, Outcome::Stamped(stamp)) if self[number].is_repeated => *outcome = Outcome::Repeated(*stamp),

@@ -1,9 +1,10 @@
-//! Checks the idempotency keys of transactions that a shard has refused for lack of disk space.
+//! Checks the idempotency keys of transactions that are about to be refused, for lack of disk space
+//! or because of older rules.
 //!
-//! The refusal says nothing about an earlier attempt with the same key (B4). The coordinator
-//! therefore reads the key, which needs no space, and reports the abort only if the key is unused.
-//! `FREEZE` and `LIMIT` first get a second attempt in a request of their own, which may use the
-//! reserve of the log.
+//! The refusal says nothing about an earlier attempt with the same key (T8). The coordinator
+//! therefore reads the key, which needs no space, and reports the refusal only if the key is unused.
+//! On a full disk, `FREEZE` and `LIMIT` first get a second attempt in a request of their own, which
+//! may use the reserve of the log.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,45 +17,79 @@ use crate::types::{Reason, Time};
 /// The number of keys that are read at once.
 const MAX_READS: usize = 64;
 
+/// The reason why a transaction under a new key is refused.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(in crate::two_phase) enum Obstacle {
+    StorageFull,
+    OlderRules,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Refused {
+    pub txn: Txn,
+    pub obstacle: Obstacle,
+}
+
 /// The refused transactions whose keys are being read, and those that wait for that.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(super) struct KeyChecks {
-    reading: BTreeMap<u64, Txn>,
-    waiting: VecDeque<(u64, Txn, Time)>,
+    reading: BTreeMap<u64, Refused>,
+    waiting: VecDeque<(u64, Refused, Time)>,
+    /// The transactions whose keys are used, and whose shards can tell the earlier result.
+    repetitions: VecDeque<(u64, Txn)>,
 }
 
 impl KeyChecks {
     /// The question about the key of a numbered account.
     pub(super) fn request(&self, tag: u64, request: u64) -> Request {
-        self.reading[&tag].key_question(request).expect("B4: only such a key gets this question")
+        self.reading[&tag].txn.key_question(request).expect("B4: only such a key gets this question")
     }
 
-    /// Turns the result of a read into the answer to its transaction, if it has one.
-    pub(super) fn conclude(&mut self, tag: u64, read: Outcome) -> Outcome {
-        let Some(txn) = self.reading.remove(&tag) else { return read };
-        let ends_hold =
-            txn.request().is_some_and(|request| matches!(request.kind(), Kind::Post | Kind::Void));
-        let is_own_hold = |entry: &Entry| ends_hold && entry.kind == EntryKind::Hold;
-        let is_unused = match &read {
-            Outcome::Read(result) => match &**result {
-                Ok(Reading::Page(page)) => page.entries.iter().all(is_own_hold),
-                result => matches!(result, Err(Unread::UnknownAccount(_))),
-            },
-            other => *other == Outcome::Aborted(Reason::StorageFull),
-        };
-        if is_unused { Outcome::Aborted(Reason::StorageFull) } else { Outcome::Unknown }
+    /// Turns the result of a read into the answer to its transaction, if it has one. Returns `None`
+    /// if the transaction goes on as a repetition.
+    pub(super) fn conclude(&mut self, tag: u64, read: Outcome) -> Option<Outcome> {
+        let Some(Refused { mut txn, obstacle }) = self.reading.remove(&tag) else { return Some(read) };
+        match (is_key_used(&txn, &read), obstacle) {
+            (Some(false), Obstacle::StorageFull) => Some(Outcome::Aborted(Reason::StorageFull)),
+            (Some(false), Obstacle::OlderRules) => Some(Outcome::Unsupported),
+            (Some(true), Obstacle::OlderRules) => {
+                txn.note_used_key();
+                self.repetitions.push_back((tag, txn));
+                None
+            }
+            _ => Some(Outcome::Unknown),
+        }
     }
 
-    pub(super) fn queue(&mut self, now: Time, tag: u64, txn: Txn) {
-        self.waiting.push_back((tag, txn, now));
+    pub(super) fn pop_repetition(&mut self) -> Option<(u64, Txn)> {
+        self.repetitions.pop_front()
+    }
+
+    pub(super) fn queue(&mut self, now: Time, tag: u64, refused: Refused) {
+        self.waiting.push_back((tag, refused, now));
     }
 
     /// Takes out the oldest waiting transaction, unless too many keys are being read.
-    pub(super) fn pop_waiting(&mut self) -> Option<(u64, Txn, Time)> {
+    pub(super) fn pop_waiting(&mut self) -> Option<(u64, Refused, Time)> {
         if self.reading.len() < MAX_READS { self.waiting.pop_front() } else { None }
     }
 
-    pub(super) fn begin(&mut self, tag: u64, txn: Txn) {
-        self.reading.insert(tag, txn);
+    pub(super) fn begin(&mut self, tag: u64, refused: Refused) {
+        self.reading.insert(tag, refused);
+    }
+}
+
+/// Whether the key of a transaction is used, if the read tells that.
+fn is_key_used(txn: &Txn, read: &Outcome) -> Option<bool> {
+    let ends_hold = txn.request().is_some_and(|request| matches!(request.kind(), Kind::Post | Kind::Void));
+    let is_own_hold = |entry: &Entry| ends_hold && entry.kind == EntryKind::Hold;
+    match read {
+        Outcome::Read(result) => match &**result {
+            Ok(Reading::Page(page)) => Some(!page.entries.iter().all(is_own_hold)),
+            Err(Unread::UnknownAccount(_)) => Some(false),
+            _ => None,
+        },
+        Outcome::Aborted(Reason::StorageFull) => Some(false),
+        _ => None,
     }
 }

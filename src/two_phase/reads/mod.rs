@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::config::Timeouts;
-use crate::config::rules::{EXTENDED, RECOVERABLE};
+use crate::config::rules::{EXTENDED, LEDGER, RECOVERABLE};
 use crate::ledger::{Account, AccountInfo, Query, Stamp, Unread};
 use crate::two_phase::group::{Group, Told};
 use crate::two_phase::io::{Answer, Outcome, Output, Retries};
@@ -21,13 +21,14 @@ use crate::two_phase::link::{Question, ShardLink, TaskKind};
 use crate::two_phase::links::Links;
 use crate::two_phase::message;
 use crate::two_phase::message::{Request, Response};
-use crate::two_phase::reads::key_checks::KeyChecks;
+use crate::two_phase::reads::key_checks::{KeyChecks, Refused};
 use crate::two_phase::reads::lookup::{Lookups, Remembered};
 use crate::two_phase::reads::named_accounts::AccountReads;
 use crate::two_phase::reads::queries::Queries;
 use crate::two_phase::transaction::Txn;
 use crate::types::{Reason, ShardId, Time, TxnId};
 
+pub(super) use key_checks::Obstacle;
 pub(super) use named_accounts::shards_of_account;
 pub(super) use queries::shards_of_query;
 
@@ -83,8 +84,13 @@ impl Reads {
     }
 
     /// Queues a refused transaction whose answer depends on whether its key is used.
-    pub(super) fn queue_key_check(&mut self, now: Time, tag: u64, txn: Txn) {
-        self.key_checks.queue(now, tag, txn);
+    pub(super) fn queue_key_check(&mut self, now: Time, tag: u64, txn: Txn, obstacle: Obstacle) {
+        self.key_checks.queue(now, tag, Refused { txn, obstacle });
+    }
+
+    /// Takes out a transaction that goes on despite older rules, because its key is used.
+    pub(super) fn pop_repetition(&mut self) -> Option<(u64, Txn)> {
+        self.key_checks.pop_repetition()
     }
 
     /// Begins to read the keys whose turn has come.
@@ -95,7 +101,8 @@ impl Reads {
         timeouts: &Timeouts,
         out: &mut Output,
     ) {
-        while let Some((tag, txn, since)) = self.key_checks.pop_waiting() {
+        while let Some((tag, refused, since)) = self.key_checks.pop_waiting() {
+            let txn = &refused.txn;
             let Some(home) = txn.key_home().filter(|_| now.since(since) < timeouts.read()) else {
                 out.answer(tag, Outcome::Unknown);
                 continue;
@@ -104,7 +111,7 @@ impl Reads {
                 account: request.account().clone(),
                 key: request.key.as_deref().unwrap_or_default().into(),
             });
-            self.key_checks.begin(tag, txn);
+            self.key_checks.begin(tag, refused);
             match lookup {
                 Some(query) => self.begin_query(now, tag, Arc::new(query), links, out),
                 None if links.add_read(now, tag, home, Question::Key) => {}
@@ -284,8 +291,8 @@ impl Reads {
 
     /// Answers a read, and tells when it was first sent.
     fn answer(&mut self, tag: u64, outcome: Outcome, out: &mut Output) {
-        let outcome = self.key_checks.conclude(tag, outcome);
         let first_sent = self.first_sent.remove(&tag);
+        let Some(outcome) = self.key_checks.conclude(tag, outcome) else { return };
         out.answers.push(Answer { tag, outcome, first_sent, retries: Retries::default() });
     }
 }
@@ -306,6 +313,6 @@ pub(super) fn begin_numbered(
 
 /// Whether the transaction has an idempotency key, and its shard supports reading it.
 pub(super) fn can_read_key(txn: &Txn, links: &Links) -> bool {
-    let level = if txn.request().is_some() { txn.level() } else { RECOVERABLE };
+    let level = if txn.request().is_some() { LEDGER } else { RECOVERABLE };
     txn.key_home().is_some_and(|home| links[home.index()].level.reaches(level))
 }

@@ -10,6 +10,7 @@ mod flow_control;
 mod keys;
 mod moved_reads;
 mod named;
+mod older_rules;
 mod order;
 mod queries;
 mod recovery;

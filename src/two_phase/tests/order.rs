@@ -171,10 +171,13 @@ fn a_pipeline_waits_only_once_for_newer_rules() {
     let pipeline = PipelineId { number: 0, mode: PipelineMode::Overlapping };
     world.turn((1..=5).map(|tag| Input::Enqueue { pipeline, tag, op: payout(tag as u16) }));
     world.later(Timeouts::default().heartbeat(), []);
-    // No shard has reported its level since this one arrived.
+    // No shard reports its level after this one has arrived.
     let late = Input::Enqueue { pipeline, tag: 6, op: payout(6) };
+    let leading = std::mem::take(&mut world.leading);
     let answers = world.later(Timeouts::default().read(), [late]).answers;
     assert_eq!(answers.iter().filter(|answer| answer.outcome == Outcome::Unsupported).count(), 5);
+    world.leading = leading;
+    assert_eq!(named::outcomes(&world.later(Timeouts::default().heartbeat(), [])), [Outcome::Unsupported]);
 }
 
 #[test]
@@ -189,14 +192,17 @@ fn a_shard_that_is_down_does_not_make_a_pipeline_unsupported() {
     world.turn((1..).zip(all).map(|(tag, op)| Input::Enqueue { pipeline, tag, op }));
     world.later(Timeouts::default().heartbeat(), []);
     let out = world.later(Timeouts::default().read(), []);
+    let out = older_rules::look_up(&mut world, &out, &[]);
     assert_eq!(named::outcomes(&out), [Outcome::Unsupported]);
     assert_eq!(kinds(&out.send, S1).last(), Some(&"ledger"));
 }
 
 /// The second shard may have been upgraded since it last reported its level.
 #[test]
-fn numbered_accounts_wait_once_for_the_rules_of_each_shard() {
+fn a_pipeline_of_numbered_accounts_needs_a_new_report_from_each_shard() {
     let mut world = World::client();
+    let out = world.turn([Input::Claim(txn(1).session)]);
+    world.turn([named::vote(&out.send, S2, one(Status::Done))]);
     let pipeline = PipelineId { number: 0, mode: PipelineMode::Overlapping };
     let list =
         |id, a, b| Op::Transaction { id, transfers: [transfer(a, b, 1), transfer(b, a, 2)][..].into() };
@@ -204,11 +210,13 @@ fn numbered_accounts_wait_once_for_the_rules_of_each_shard() {
         [list(None, 1, 2), Op::Statement(AccountId(1), 5), list(Some(txn(1)), 1, 2), list(None, 1, 3)];
     let all = first_shard.into_iter().chain([list(None, 3, 4), list(None, 3, 4)]);
     world.turn((1..).zip(all).map(|(tag, op)| Input::Enqueue { pipeline, tag, op }));
-    for count in [4, 2] {
-        assert_eq!(world.later(Timeouts::default().heartbeat(), []).answers, []);
-        let out = world.later(Timeouts::default().read(), []);
-        assert_eq!(named::outcomes(&out), vec![Outcome::Unsupported; count]);
-    }
+    world.leading.retain(|server| *server != S2);
+    assert_eq!(world.later(Timeouts::default().heartbeat(), []).answers, []);
+    let out = world.later(Timeouts::default().read(), []);
+    assert_eq!(named::outcomes(&out), vec![Outcome::Unsupported; 3]);
+    world.leading.push(S2);
+    let out = world.later(Timeouts::default().heartbeat(), []);
+    assert_eq!(named::outcomes(&out), vec![Outcome::Unsupported; 3]);
 }
 
 #[test]

@@ -21,7 +21,7 @@ fn balances(shards: &[u16], at: Option<u64>) -> Input {
     })
 }
 
-fn time(time: u64) -> Told {
+pub(super) fn time(time: u64) -> Told {
     Told::Time { time, wall: 0 }
 }
 
@@ -34,7 +34,7 @@ fn asks(out: &Output) -> impl Iterator<Item = (NodeId, u64, &Ask)> {
 }
 
 /// Answers the first questions of a turn.
-fn tell<const N: usize>(world: &mut World, out: &Output, told: [Told; N]) -> Output {
+pub(super) fn tell<const N: usize>(world: &mut World, out: &Output, told: [Told; N]) -> Output {
     assert!(asks(out).count() >= N, "{out:?}");
     world.turn(asks(out).zip(told).map(|((from, request, _), told)| Input::Response {
         from,

@@ -100,7 +100,7 @@ pub enum Reply {
     Declined(Decline),
     /// Nothing was done, for a reason that lies in no account.
     Aborted,
-    /// Nothing was sent, so no shard has looked at the key.
+    /// Its pipeline has skipped it, so nobody has looked at the key.
     Unsent,
 }
 
