@@ -30,7 +30,12 @@
 #
 #   sudo bank restore COPY --to new && sudo chown -R 999 new
 #   docker compose down --volumes
-#   for i in 1 2 3 4 5 6 7 8 9; do docker compose run --rm --no-deps --entrypoint cp s$i -a /etc/bank/new/S$i/. /var/lib/bank; done
+#   for i in $(sudo ls new | sed -n 's/^S//p'); do
+#     docker compose run --rm --no-deps --entrypoint cp s$i -a /etc/bank/new/S$i/. /var/lib/bank || echo "S$i FAILED"
+#   done
+#
+# Go on only if no server has failed. Give each server with a cold directory an empty one, and then:
+#
 #   sudo cat new/cluster.toml > cluster.toml && sync && docker compose up
 #
 # --format has no effect on a volume that already holds a server. The bank starts to work when all servers

@@ -1,22 +1,27 @@
 # Restores the backup of kubernetes-backup.yaml into the volumes of kubernetes.yaml. The pod below makes the new
-# directories, for which its node needs room. The old ones stay on their volumes as `server.old`.
+# directories, for which its node needs room. The old ones stay on their volumes as `server.TIME`. kubernetes.yaml needs
+# one replica for each server of the backup.
 #
 #   kubectl patch cronjob bank-backup -p '{"spec":{"suspend":true}}'
 #   kubectl patch statefulset bank -p '{"spec":{"template":{"spec":{"containers":[{"name":"bank","args":["sleep 3600"]}]}}}}'
 #   kubectl delete pod -l app=bank
 #   kubectl apply -f kubernetes-restore.yaml && kubectl wait --for=condition=Ready pod/bank-restore
 #   kubectl exec bank-restore -- bank restore /backup/latest --to /scratch/new
-#   for i in 0 1 2 3 4 5 6 7 8; do
-#     kubectl exec bank-restore -- tar c -C /scratch/new/S$((i + 1)) . | kubectl exec -i bank-$i -- sh -ec \
-#       'cd /var/lib/bank; test ! -e server || mv -T server server.old; mkdir server; tar x -C server; sync' || break
+#   now=$(date +%s)
+#   for i in $(kubectl exec bank-restore -- ls /scratch/new | sed -n 's/^S//p'); do
+#     kubectl exec bank-restore -- tar c -C /scratch/new/S$i . | kubectl exec -i bank-$((i - 1)) -- sh -ec \
+#       "cd /var/lib/bank; test ! -e server || mv -T server server.$now; mkdir server; tar x -C server; sync" || echo "S$i FAILED"
 #   done
+#
+# Go on only if no server has failed. If the servers have cold directories, empty them, or name new ones in --cold-dir. Then:
+#
 #   kubectl exec bank-restore -- cat /scratch/new/cluster.toml > cluster.toml
 #   kubectl create configmap bank --from-file=cluster.toml --dry-run=client -o yaml | kubectl apply -f -
 #   kubectl apply -f kubernetes.yaml && kubectl delete pod -l app=bank
 #
 # The servers keep their certificates. The new bank does not overwrite a backup of the old one, so move that aside:
 #
-#   kubectl exec bank-restore -- mv -T /backup/latest /backup/restored && kubectl delete pod bank-restore
+#   kubectl exec bank-restore -- mv -T /backup/latest /backup/restored.$now && kubectl delete pod bank-restore
 #   kubectl patch cronjob bank-backup -p '{"spec":{"suspend":false}}'
 apiVersion: v1
 kind: Pod

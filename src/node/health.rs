@@ -210,7 +210,10 @@ pub(crate) fn growth_lines(clusters: &[Cluster]) -> impl Iterator<Item = String>
         }
         let own = cluster.split.as_ref().filter(|own| own.map.buckets(cluster.shard).is_empty())?;
         let Some(copy) = own.copy else {
-            return Some(format!("C{child} has no accounts yet; `bank split` gives it some"));
+            // A child that has lost its directories reports a fault, and no split would help it.
+            let mut others = clusters.iter().filter_map(|other| other.split.as_ref());
+            let has_cut = others.any(|other| other.map.cut_for(cluster.shard).is_some());
+            return (!has_cut).then(|| format!("C{child} has no accounts yet; `bank split` gives it some"));
         };
         let parent = clusters.iter().find(|other| other.shard == copy.parent.shard);
         let parent = parent.and_then(|parent| parent.split.as_ref());

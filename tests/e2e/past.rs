@@ -122,6 +122,23 @@ fn an_older_copy_of_a_disk_makes_no_majority() {
     eventually("S2 counts", || (balance(&all, 1) == ":39").then_some(()));
 }
 
+/// The operator has filled only the directories of the second cluster.
+#[test]
+fn a_restored_shard_does_not_begin_empty() {
+    let mut all = start();
+    let path = |name: &str| all.dir.path().join(name).display().to_string();
+    let (bank, backup, restored) = (path(""), path("backup"), path("restored"));
+    (1..=6).for_each(|server| all.kill(server));
+    run(&["backup", &bank, "--to", &backup]).with_code(0);
+    let id = "000102030405060708090a0b0c0d0e0f";
+    run(&["restore", &backup, "--to", &restored, "--cluster-id", id]).with_code(0);
+    (1..=3).for_each(|server| fs::remove_dir_all(all.place(server)).expect("a directory"));
+    (4..=6).for_each(|server| copy(&Path::new(&restored).join(format!("S{server}")), &all.place(server)));
+    restart(&mut all, &[4, 5, 6]);
+    restart(&mut all, &[1, 2, 3]);
+    assert_shut_out(&all);
+}
+
 #[cfg_attr(feature = "full", test)]
 fn a_restored_directory_takes_no_part_in_the_copied_bank() {
     let mut all = start();

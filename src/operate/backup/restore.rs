@@ -111,10 +111,13 @@ impl NewBank<'_> {
             let roster = topology.roster().with_clusters(listed);
             let idle = roster.shards().skip(banks.len()).flat_map(|shard| roster.servers_of(shard));
             format_founders(to, cluster_id, topology, idle)?;
+            let marks = marks(banks);
             for ((shard, bank), (journal, events)) in with_shards(banks).zip(journals.into_iter().zip(events))
             {
                 // G10: a child without its cut may have copied events that its parent has lost.
                 let mut journal = if bank.ledger().has_buckets() { journal } else { Verified::empty() };
+                // W4: the founding tells these directories from those of the copied bank.
+                let memory = marks.clone().with_founding(bank.digest());
                 let servers = || topology.roster().servers_of(shard);
                 for server in servers() {
                     // W3: if the server was readmitted with a new disk, only that disk's
@@ -123,7 +126,7 @@ impl NewBank<'_> {
                     let incarnation = known.map_or_else(rand::random, |known| known.incarnation.0);
                     let identity =
                         Identity { cluster_id, topology, server, incarnation, origin: Origin::Founder };
-                    write_server(&server_dir(to, server), identity, bank)?;
+                    write_server(&server_dir(to, server), identity, bank, &memory)?;
                 }
                 journal
                     .write_to(&servers().map(|server| server_dir(to, server)).collect::<Vec<_>>(), &events)?;
@@ -135,6 +138,15 @@ impl NewBank<'_> {
             Ok(format!("{}cluster id {cluster_id:032x}\n{directions}", describe_time(banks)))
         })
     }
+}
+
+/// What every new directory remembers of the shards (W4). A recovery may leave a cluster that no
+/// longer counts, and that one can be founded again (G2).
+fn marks(banks: &[Bank]) -> Memory {
+    let counted = banks.iter().map(|bank| bank.ledger().counted_clusters()).max().unwrap_or(0);
+    with_shards(banks).take(counted.into()).fold(Memory::default(), |memory, (shard, bank)| {
+        memory.with_restored(shard, bank.applied(), bank.digest())
+    })
 }
 
 /// A line with the time at which a new bank begins. Only the operator can tell whether it is right.
@@ -165,7 +177,7 @@ fn in_directory(dir: &Path, what: impl Display) -> CommandError {
     CommandError::failure(format!("{}/{what}", dir.display()))
 }
 
-fn write_server(dir: &Path, identity: Identity, bank: &Bank) -> Result<(), CommandError> {
+fn write_server(dir: &Path, identity: Identity, bank: &Bank, memory: &Memory) -> Result<(), CommandError> {
     let Identity { topology, server, .. } = identity;
     let disk = FileDisk::open(dir).map_err(CommandError::failure)?;
     let mut wal = Wal::format(disk, identity, limits::SEGMENT_BYTES).map_err(|e| in_directory(dir, e))?;
@@ -176,9 +188,9 @@ fn write_server(dir: &Path, identity: Identity, bank: &Bank) -> Result<(), Comma
     while wal.has_work() {
         wal.prepare_ahead().map_err(|e| in_directory(dir, e))?;
     }
-    // W4: the founding tells this directory from those of the copied bank.
-    let founding = Memory::founded(cut.digest).encode();
-    if wal.snapshot() != Some(cut) || !wal.store_memory(None, &founding).map_err(|e| in_directory(dir, e))? {
+    if wal.snapshot() != Some(cut)
+        || !wal.store_memory(None, &memory.encode()).map_err(|e| in_directory(dir, e))?
+    {
         return Err(in_directory(dir, "no space is left for the state; free some and begin again"));
     }
     Ok(())
@@ -192,4 +204,20 @@ fn restored_digest(dir: &Path, expected: Expected) -> Result<u64, CommandError> 
     let shard =
         drive::restore(config, Time::default(), 0, &mut wal, recovered).map_err(|e| in_directory(dir, e))?;
     Ok(shard.bank().digest())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bank::Effects;
+    use crate::types::Value;
+
+    #[test]
+    fn only_the_clusters_that_count_get_marks() {
+        let topology = Topology { clusters: 2, ..Topology::default() };
+        let mut banks = [1, 2, 3].map(|shard| Bank::new(topology, ShardId(shard)));
+        banks.iter_mut().for_each(|bank| bank.apply(Slot(1), &Value::noop(), &mut Effects::default()));
+        let marks = marks(&banks);
+        assert_eq!([1, 2, 3].map(|shard| marks.shard(ShardId(shard)).decided), [1, 1, 0].map(Slot), "G2");
+    }
 }

@@ -107,9 +107,19 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// The memory of a directory whose log begins with a state of this digest.
-    pub(crate) fn founded(digest: u64) -> Memory {
-        Memory { founding: Some(Founding(digest)), ..Memory::default() }
+    /// Notes that the log of this directory begins with a state of this digest.
+    pub(crate) fn with_founding(self, digest: u64) -> Memory {
+        Memory { founding: Some(Founding(digest)), ..self }
+    }
+
+    /// Adds the state with which a shard of a restored bank begins. Without this mark, that shard
+    /// could begin empty on directories that the operator forgot to fill.
+    pub(crate) fn with_restored(mut self, shard: ShardId, decided: Slot, digest: u64) -> Memory {
+        // A shard without a slot gets its founding from the first one.
+        if decided > Slot::ZERO {
+            self.shards.insert(shard, ShardMark { founding: Some(Founding(digest)), decided });
+        }
+        self
     }
 
     pub fn encode(&self) -> Vec<u8> {

@@ -10,6 +10,10 @@ fn disk(incarnation: u128, synced: u64) -> DiskMark {
     DiskMark { incarnation: Incarnation(incarnation), is_founder: true, synced }
 }
 
+fn founded(digest: u64) -> Memory {
+    Memory::default().with_founding(digest)
+}
+
 fn start(me: NodeId, process: u64, disk: DiskMark, memory: Memory) -> Witness {
     Witness::new(me, (PAIR, PAIR.roster()), &Timeouts::default(), Start { memory, disk, process, reach: 1 })
 }
@@ -100,13 +104,13 @@ fn a_new_incarnation_counts_once_it_is_stored() {
 #[test]
 fn a_log_of_another_founding_stays_out_and_spoils_no_mark() {
     let mut witness = start(S2, 20, disk(2, 0), Memory::default());
-    let mut first = start(S1, 10, disk(1, 0), Memory::founded(77));
+    let mut first = start(S1, 10, disk(1, 0), founded(77));
     meet(&mut first, &mut witness);
     witness.hear(Time(0), &say(&mut first, Some(5)));
     let mark = ShardMark { founding: Some(Founding(77)), decided: Slot(5) };
 
     for (founding, is_foreign) in [(Some(78), true), (Some(77), false), (None, false)] {
-        let memory = founding.map(Memory::founded).unwrap_or_default();
+        let memory = founding.map(founded).unwrap_or_default();
         let mut later = start(S1, 11, disk(1, 0), memory);
         meet(&mut later, &mut witness);
         assert_eq!((later.is_foreign(), later.stands_aside()), (is_foreign, is_foreign), "{founding:?}");
@@ -115,11 +119,23 @@ fn a_log_of_another_founding_stays_out_and_spoils_no_mark() {
     }
 }
 
+/// S1 starts on an empty disk, before it has ever run in the restored bank.
+#[test]
+fn a_restored_witness_knows_the_shards_that_have_decided_something() {
+    for decided in [0, 5] {
+        let memory = founded(78).with_restored(ShardId(1), Slot(decided), 77);
+        let mut empty = start(S1, 10, disk(1, 0), Memory::default());
+        meet(&mut empty, &mut start(S2, 20, disk(2, 0), memory));
+        let founding = (decided > 0).then_some(Founding(77));
+        assert_eq!(empty.mark(), ShardMark { founding, decided: Slot(decided) }, "W4");
+    }
+}
+
 /// The bank was restored under its old cluster id, and S2 starts once on its old volume.
 #[test]
 fn one_stale_witness_stops_no_correct_server() {
     let topology = Topology { clusters: 4, accounts: 4, ..PAIR };
-    let start = Start { memory: Memory::founded(78), disk: disk(1, 0), process: 10, reach: 2 };
+    let start = Start { memory: founded(78), disk: disk(1, 0), process: 10, reach: 2 };
     let mut sound = Witness::new(S1, (topology, topology.roster()), &Timeouts::default(), start);
     let says = |from, founding: Option<u64>, decided| {
         let your_shard = ShardMark { founding: founding.map(Founding), decided: Slot(decided) };
