@@ -69,11 +69,16 @@ impl ReloadedConfig {
         let (refusal, failed_reloads) = self.contents.refusal();
         let mut findings: Vec<Finding> = refusal.into_iter().map(Finding::file_refused).collect();
         let waiting = needs_restart(me, started, &present);
+        let listed_clusters = present.context.roster().clusters();
         if !waiting.is_empty() {
-            let text = format!("the configuration has changed in {}; restart the server", waiting.join(", "));
+            let mut text =
+                format!("the configuration has changed in {}; restart the server", waiting.join(", "));
+            if listed_clusters < started.context.roster().clusters() {
+                text += " unless a removed cluster counts";
+            }
             findings.push(Finding::new(Kind::RestartNeeded, text));
         }
-        ConfigNews { addresses, findings, failed_reloads }
+        ConfigNews { addresses, findings, listed_clusters, failed_reloads }
     }
 
     /// Starts a thread that looks at the file every second, so that the event loop of the server
@@ -87,7 +92,9 @@ impl ReloadedConfig {
         let (_alive, dropped) = bounded(0);
         let run = move || {
             let addresses = started.context.addresses.clone();
-            let mut told = Arc::new(ConfigNews { addresses, findings: Vec::new(), failed_reloads: 0 });
+            let listed_clusters = started.context.roster().clusters();
+            let mut told =
+                Arc::new(ConfigNews { addresses, findings: Vec::new(), listed_clusters, failed_reloads: 0 });
             while dropped.recv_timeout(TRUSTED) == Err(RecvTimeoutError::Timeout) {
                 let news = self.news(me, &started);
                 if news != *told {

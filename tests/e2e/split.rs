@@ -122,8 +122,24 @@ fn mistakes_on_the_way_to_a_split_are_named() {
     }
     let outdated = run(&["status", &bank.file("cluster.before-C2.toml")]).with_code(1).out;
     assert!(outdated.contains("C2 is missing from this configuration"), "{outdated}");
+    put_back_the_old_file(&bank);
     bank.kill(NodeId(2));
     bank.says("status", 1, "C2 has no majority");
+}
+
+/// No server could start with the file from before `bank add`, so nothing may lead to a restart.
+fn put_back_the_old_file(bank: &Growing) {
+    let [file, old, kept] =
+        ["cluster.toml", "cluster.before-C2.toml", "kept.toml"].map(|name| bank.file(name));
+    fs::copy(&file, &kept).and_then(|_| fs::rename(old, &file)).expect("the old file");
+    let status = eventually("S1 reads the file", || {
+        Some(bank.statuses()[0].to_string()).filter(|status| status.contains("could not start again"))
+    });
+    assert!(!status.contains("restart-needed"), "{status}");
+    let missing = "C2 is missing from this configuration";
+    bank.says("restart", 2, missing);
+    assert!(run(&["grow", "--config", &file, "--accounts", "4000"]).with_code(2).err.contains(missing));
+    fs::rename(kept, file).expect("the new file");
 }
 
 #[test]

@@ -138,7 +138,8 @@ impl<D: SharedDisk> Node<D> {
             Rollback::Shard { .. } => Finding::new(Kind::ShardFromThePast, rollback.to_string()),
         }));
         findings.extend(self.storage_findings(state));
-        findings.extend(self.config_news.iter().flat_map(|news| news.findings.iter().cloned()));
+        let counted = state.shard.bank().ledger().counted_clusters();
+        findings.extend(self.config_news.iter().flat_map(|news| news.findings(counted)));
         findings.extend(self.other_timeouts.finding(state.shard.timeouts()));
         findings.extend(self.users.iter().flat_map(|users| users.findings(now)));
         if let Some(security) = self.conns.context.security() {
