@@ -26,6 +26,12 @@ pub(super) fn log_file(data: &Path, server: NodeId) -> PathBuf {
     data.join(format!("{server}.log"))
 }
 
+/// The cold directory of a server, if the operator has made one, or a link to one. The link counts
+/// even while its volume is gone or hangs.
+fn cold_dir(data: &Path, server: NodeId) -> Option<PathBuf> {
+    Some(data.join(format!("{server}.cold"))).filter(|dir| dir.symlink_metadata().is_ok())
+}
+
 /// The socket on which servers report that they listen. Its name is abstract, so a full disk does
 /// not matter.
 pub(super) struct Ready {
@@ -86,6 +92,9 @@ impl Launcher {
         command.arg("node").arg("--config").arg(config).arg("--server").arg(server.to_string());
         command.arg("--data-dir").arg(server_dir(data, server));
         command.arg("--pid-file").arg(pid_file(data, server));
+        if let Some(dir) = cold_dir(data, server) {
+            command.arg("--cold-dir").arg(dir);
+        }
         command.env(NOTIFY_SOCKET, &ready.name).stdin(Stdio::null());
         command.stdout(log.try_clone().or_failure(&named)?).stderr(log);
         // Ctrl-C in this terminal must not reach the servers.

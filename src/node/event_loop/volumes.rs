@@ -136,7 +136,7 @@ fn cold_finding(volume: &Volume) -> Option<Finding> {
             Kind::ColdUnavailable,
             format!(
                 "cannot be used ({why}); requests under new keys go on, but old keys and old history need it; \
-             mount its volume, or see docs/runbooks.md#bankcolddirectory"
+             mount its volume or correct its path, or see docs/runbooks.md#bankcolddirectory"
             ),
         ),
         Trouble::Unwritable(why) => (

@@ -7,8 +7,10 @@ use rustix::fs::{CWD, Mode, mkfifoat};
 use shardpaxosbank::ledger::{Amount, Request};
 
 use super::journal::{FIRST_FILE, Paid, SERVERS};
+use crate::local::Stops;
+use crate::support::ports::base_port;
 use crate::support::processes::Guest;
-use crate::support::{eventually, run};
+use crate::support::{eventually, run, temp};
 
 const STUB_BYTES: u64 = 128;
 
@@ -138,4 +140,21 @@ fn old_history_moves_and_new_keys_go_on_without_its_volume() {
     tiered.has_moved(2);
     tiered.paid.bank.is_well();
     tiered.is_found_by_the_tools();
+}
+
+#[test]
+fn bank_up_finds_a_cold_directory_by_its_link() {
+    let dir = temp();
+    let place = dir.path().join("bank").display().to_string();
+    let _stops = Stops(place.clone());
+    let port = base_port(1).to_string();
+    run(&["init", &place, "--clusters", "1", "--servers", "1", "--base-port", &port]).with_code(0);
+    let volume = dir.path().join("volume");
+    std::os::unix::fs::symlink(&volume, format!("{place}/S1.cold")).expect("a link");
+    run(&["up", &place]).with_code(0);
+    eventually("a fault", || run(&["status", &place]).out.contains("S1.cold cannot be used").then_some(()));
+    fs::create_dir(&volume).expect("a directory");
+    eventually("the volume", || (run(&["status", &place]).code == Some(0)).then_some(()));
+    let names = fs::read_dir(&volume).expect("a directory").flatten().map(|entry| entry.file_name());
+    assert_eq!(names.filter(|name| name.as_encoded_bytes().starts_with(b"owner-")).count(), 1);
 }
