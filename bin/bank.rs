@@ -150,16 +150,16 @@ enum Command {
     #[command(after_help = "The server may be running. Nothing is changed.")]
     #[command(subcommand)]
     Wal(WalCommand),
-    /// List the committed transactions in a data directory.
+    /// List the committed transactions of numbered accounts in a data directory.
     #[command(after_help = "The list is in log order. The exit code is 1 if damage keeps some transactions \
-        out of it.")]
+        out of it. `bank export` lists the transactions of named accounts.")]
     Log {
         /// A server's data directory, or a directory that contains several.
         dir: PathBuf,
         /// Print one JSON object per line.
         #[arg(long)]
         json: bool,
-        /// List only the transactions of this account.
+        /// List only the transactions of the account with this number.
         #[arg(long, value_name = "A")]
         account: Option<u64>,
     },

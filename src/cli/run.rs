@@ -26,7 +26,7 @@ use crate::runner::tracing;
 use crate::runner::{Factory, Options, Runner};
 use crate::set_file::{self, Commas, Mistake, Note, ParseError, SetFile, parse_sets, shape};
 use crate::signals;
-use crate::wal::{FileDisk, read_identity};
+use crate::wal::{FileDisk, Identity, read_identity};
 
 /// How many transactions are in progress at the same time by default.
 pub const IN_FLIGHT: u32 = 8192;
@@ -131,8 +131,15 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<Prepared, Comm
     let (topology, reason) = choose_bank(args, &bytes, config.as_ref().map(|c| c.context.topology))?;
     let file = if is_tour { tour::parse(&topology) } else { parse_sets(&bytes, &topology, args.commas) };
     let file = file.map_err(|fault| {
-        let is_too_small = config.is_none() && matches!(fault, (_, Mistake::UnknownServer { .. }));
-        let advice = if is_too_small { "; --clusters and --servers choose another bank" } else { "" };
+        let advice = match (&fault, &config) {
+            ((_, Mistake::UnknownServer { .. }), None) => "; --clusters and --servers choose another bank",
+            ((_, Mistake::UnknownServer { .. }), Some(config))
+                if config.context.roster() != topology.roster() =>
+            {
+                "; set files cannot name the servers of added clusters"
+            }
+            _ => "",
+        };
         CommandError::usage(format!("{}{advice}", ParseError::new(&name, fault)))
     })?;
     file.warnings.iter().for_each(|warning| print::note(format_args!("warning: {name}:{warning}")));
@@ -158,10 +165,9 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<Prepared, Comm
         }
         tracing::create(dir).map_err(|e| e.about("--trace"))?;
     }
-    if args.fresh
-        && let Some(dir) = &args.data_dir
-    {
-        remove_server_dirs(dir).map_err(|e| e.about("--data-dir"))?;
+    if let Some(dir) = &args.data_dir {
+        let prepared = if args.fresh { remove_server_dirs(dir) } else { check_founders_only(dir) };
+        prepared.map_err(|e| e.about("--data-dir"))?;
     }
     args.keep.validate().map_err(|e| CommandError::usage(format!("--{}", e.replacen('_', "-", 1))))?;
     let mut runner = begin(factory(args, config, topology), args.options, interrupt)?;
@@ -235,10 +241,26 @@ fn announce_bank(name: &str, topology: &Topology, reason: &Reason) {
     print::note(format_args!("{name} runs on {bank} with {accounts} accounts, because {why} ({flags})"));
 }
 
+/// The identities of the servers in a data directory.
+fn kept_identities(data: &Path) -> impl Iterator<Item = Identity> {
+    let dirs = data_dirs::servers(data).into_iter().flatten();
+    dirs.filter_map(|dir| Some(read_identity(&FileDisk::look(&dir)).ok()?.0))
+}
+
 /// The topology of the bank in a data directory, if it holds one.
 fn kept_topology(data: &Path) -> Option<Topology> {
-    let topology = |dir: &PathBuf| Some(read_identity(&FileDisk::look(dir)).ok()?.0.topology);
-    data_dirs::servers(data).ok()?.iter().find_map(topology)
+    kept_identities(data).next().map(|identity| identity.topology)
+}
+
+/// A run starts only the founding clusters, which may depend on added ones (G2).
+fn check_founders_only(data: &Path) -> Result<(), CommandError> {
+    if kept_identities(data).all(|identity| identity.topology.roster().has_server(identity.server)) {
+        return Ok(());
+    }
+    let shown = data.display();
+    Err(CommandError::usage(format!(
+        "{shown} has added clusters; start them with `bank up {shown}`, and use --config {shown} instead"
+    )))
 }
 
 /// Names clusters that rows need in vain. The file was probably written for another bank.

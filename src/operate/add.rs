@@ -71,12 +71,14 @@ pub fn add(args: &AddArgs) -> Result<String, CommandError> {
         format_founders(data, context.cluster_id, context.topology, servers.iter().copied())?;
     }
     replace(path, &text).or_usage(cannot_be("written", path))?;
+    // A restored bank has no such file.
+    let first = file_before(ShardId(context.topology.clusters + 1));
+    let first = if first.exists() { format!(", {}", first.display()) } else { String::new() };
     Ok(format!(
-        "Added {} with {} to {}.\nPrograms of earlier releases need the file without added clusters, {}.\n{}",
+        "Added {} with {} to {}.\nPrograms of earlier releases need the file without added clusters{first}.\n{}",
         cluster(args.cluster),
         list(&servers),
         path.display(),
-        file_before(ShardId(context.topology.clusters + 1)).display(),
         next_steps(args, &context)
     ))
 }
@@ -233,5 +235,8 @@ mod tests {
             let said = add(&args).expect("a new cluster");
             assert!(said.contains("before-C2.toml") && said.contains(hint), "{said}");
         }
+        fs::remove_file(dir.path().join("cluster.before-C2.toml")).expect("a file");
+        args.cluster = ShardId(5);
+        assert!(add(&args).is_ok_and(|said| !said.contains("before-")));
     }
 }

@@ -15,3 +15,27 @@ pub(super) fn propose_users(records: &Records, bank: &Bank, queue: &mut Proposal
         queue.push_own(bytes);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bank::Effects;
+    use crate::config::{Limits, Locks, Rules, Topology};
+    use crate::paxos::disk_space::record_bytes;
+    use crate::shard::Input;
+    use crate::types::records::tests::records;
+    use crate::types::{ShardId, Value};
+
+    #[test]
+    fn space_is_secured_for_the_records_that_arrive() {
+        let mut bank = Bank::new(Topology::default(), ShardId(1));
+        let mut level = Vec::new();
+        command::put_level(&mut level, Rules { level: LEDGER, locks: Locks::Shared }, "");
+        bank.apply(bank.applied().next(), &Value::from_slice(&level), &mut Effects::default());
+        let records = records(&[("alice", 1, 9000), ("bob", 2, 0)]);
+        let mut queue = ProposalQueue::default();
+        propose_users(&records, &bank, &mut queue);
+        let written: u64 = queue.blocks().map(record_bytes).sum();
+        assert_eq!(Input::Users(records.into()).demand(&Limits::default()), written, "W1");
+    }
+}

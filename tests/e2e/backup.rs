@@ -253,7 +253,7 @@ fn what_is_no_whole_copy_is_refused_by_name() {
             ran.err
         );
     };
-    refused(backup(&kept, &copy), &["copy: already there"]);
+    refused(backup(&kept, &copy), &["copy: already there", "--config"]);
     refused(restore(&copy, &kept), &["bank: already there"]);
     refused(backup(&kept.join("S1"), &dir.path().join("a")), &["D1: 1 of 3 servers"]);
     let none = restore(&kept, &dir.path().join("a")).with_code(2);

@@ -179,6 +179,12 @@ fn the_tools_know_a_cluster_that_was_added() {
         ["30000", "(b/EUR, a/EUR, 1)", "C2 has no majority"].iter().all(|part| said.contains(part)),
         "{said}"
     );
+    let sets = put(grown.dir.path(), "sets.csv", "1,F(S2)\n");
+    assert!(
+        run(&["run", &sets, "--config", &grown.place]).with_code(2).err.contains("servers of added clusters")
+    );
+    let sets = put(grown.dir.path(), "sets.csv", "1,(1)\n");
+    assert!(run(&["run", &sets, "--data-dir", &grown.place]).with_code(2).err.contains("has added clusters"));
     assert!(answer_to_older_coordinator(&old_file).contains("know no splits; upgrade this program"));
     let context = config_file::load(old_file.as_ref()).expect("a configuration").context;
     let older_audit = connection::ask(&context, NodeId(1), &AdminCommand::Audit(AuditQuestion::Begin));

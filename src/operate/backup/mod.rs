@@ -106,6 +106,10 @@ pub(crate) fn sources(dirs: &[PathBuf]) -> Vec<Source<impl Fn() -> Overlay>> {
 }
 
 fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, CommandError> {
+    if find_manifest(to).is_ok() {
+        let remedy = "name a new or empty directory, or update this backup with `bank backup --config BANK`";
+        return Err(CommandError::failure(format!("already there; {remedy}")).about(to.display()));
+    }
     let made_at = SystemTime::now();
     // Temporary files go to the volume of the copy, because `/tmp` may be in memory.
     let scratch = to.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("."));
