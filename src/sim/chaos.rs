@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::config::Limits;
+use crate::config::rules::RECOVERABLE;
 use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::fault_scenarios::Plot;
 use crate::sim::hold_lists::HoldList;
@@ -523,8 +524,14 @@ impl Run {
     }
 
     pub(super) fn ask_and_wait(&mut self, client: u32, op: Op) -> Vec<Outcome> {
+        let mut end = Time(self.world.now.0 + 5_000_000);
+        // A request with labels first waits for newer rules, while some shard lacks them.
+        if matches!(&op, Op::Ledger { request, .. } if !request.labels.is_empty())
+            && self.world.checker.lowest_level() < RECOVERABLE
+        {
+            end = end + self.world.options.timeouts.read();
+        }
         let tag = self.world.submit(client, op);
-        let end = Time(self.world.now.0 + 5_000_000);
         while !self.world.clients[&client].asked[&tag].is_answered() && self.world.now < end {
             self.calm(1_000);
         }
