@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 
 use crate::admin::command::{AdminCommand, Report};
 use crate::admin::connection::{self, AskError};
-use crate::admin::growth::{counted_clusters, outdated_file};
+use crate::admin::growth::counted_clusters;
 use crate::admin::status::Status;
 use crate::config::rules::EXTENDED;
-use crate::exit::CommandError;
 use crate::health::Health;
 use crate::net::connections::Context;
 use crate::types::{NodeId, ShardId};
@@ -54,12 +53,6 @@ pub(crate) fn counted(context: &Context) -> Context {
         counted.addresses.retain(|server, _| roster.has_server(*server));
     }
     counted
-}
-
-/// Refuses a configuration that lacks a cluster which a running server counts (G2).
-pub(crate) fn check_clusters(context: &Context) -> Result<(), CommandError> {
-    let outdated = outdated_file(context.roster(), ask_all(context).values().flatten());
-    outdated.map_or(Ok(()), |why| Err(CommandError::usage(why)))
 }
 
 /// Adds the number of accounts, which servers tell only if they are asked for it.

@@ -2,8 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::admin::growth::outdated_file;
 use crate::client::config_file::{self, ClusterConfig};
 use crate::exit::CommandError;
+use crate::health::poll;
 use crate::net::connections::Context;
 use crate::print::layout::joined;
 
@@ -68,6 +70,12 @@ pub(crate) fn advise_start(context: &Context, config: &Path) -> String {
         false => format!("bank up {}", argument(config)),
     };
     format!("no server answers at {shown}{more}; start them with `{command}`")
+}
+
+/// Refuses a configuration that lacks a cluster which a running server counts (G2).
+pub(crate) fn check_clusters(context: &Context, path: &Path) -> Result<(), CommandError> {
+    let outdated = outdated_file(context.roster(), poll::ask_all(context).values().flatten());
+    outdated.map_or(Ok(()), |why| Err(CommandError::usage(why).about(path.display())))
 }
 
 #[cfg(test)]

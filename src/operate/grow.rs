@@ -38,7 +38,7 @@ const MAX_NEW_ACCOUNTS: u64 = 100_000_000;
 /// theirs, and the command can be repeated.
 pub fn grow(path: &Path, accounts: u64) -> Result<String, CommandError> {
     let config = configuration::load(path)?;
-    poll::check_clusters(&config.context).map_err(|e| e.about(path.display()))?;
+    configuration::check_clusters(&config.context, path)?;
     let context = &poll::counted(&config.context);
     let before = check_rules(context, path)?;
     if accounts < before {

@@ -72,8 +72,7 @@ pub fn restart(path: &Path, data: Option<PathBuf>, patience: Duration) -> Result
         done: Vec::new(),
     };
     let ended = all.left.iter().try_for_each(|server| check(path, &config, &all.data, *server));
-    let ended =
-        ended.and_then(|()| poll::check_clusters(&config.context).map_err(|e| e.about(path.display())));
+    let ended = ended.and_then(|()| configuration::check_clusters(&config.context, path));
     ended.and_then(|()| all.run()).map_err(|e| CommandError::new(e.exit, format!("{e}\n{}", all.state())))?;
     let count = match all.done.len() {
         1 => "1 server has".to_string(),

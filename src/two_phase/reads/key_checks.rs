@@ -2,9 +2,9 @@
 //! or because of older rules.
 //!
 //! The refusal says nothing about an earlier attempt with the same key (T8). The coordinator
-//! therefore reads the key, which needs no space, and reports the refusal only if the key is unused.
-//! On a full disk, `FREEZE` and `LIMIT` first get a second attempt in a request of their own, which
-//! may use the reserve of the log.
+//! therefore reads the key, which needs no space, and reports the refusal only if the key is
+//! unused. On a full disk, `FREEZE` and `LIMIT` first get a second attempt in a request of their
+//! own, which may use the reserve of the log.
 
 use std::collections::{BTreeMap, VecDeque};
 
