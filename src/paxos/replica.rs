@@ -282,6 +282,11 @@ impl Replica {
         }
     }
 
+    /// The decided slot, if no record states it yet.
+    pub(crate) fn unsaved_decided(&self) -> Option<Slot> {
+        (self.saved < self.decided).then_some(self.decided)
+    }
+
     /// Acts on deadlines that have passed. `random` seeds the jitter of the next ones.
     pub(crate) fn timer(&mut self, now: Time, random: u64, out: &mut Output) {
         self.election.set_random(random);

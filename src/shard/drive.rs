@@ -446,3 +446,19 @@ pub(crate) fn remember<D: Disk>(shard: &mut Shard, wal: &mut Wal<D>) -> std::io:
     let Some(witness) = shard.witness_mut() else { return Ok(()) };
     witness.remember(wal.synced_bytes(), |memory| wal.store_memory(memory.reincarnation(), &memory.encode()))
 }
+
+/// Records the decided slot of a server that stops in good order, unless its disk is full. A timer
+/// would do so a moment later, and tools that read the directory list only decided slots.
+///
+/// # Errors
+///
+/// The disk failed.
+pub(crate) fn save_decided(shard: &Shard, wal: &mut impl StableLog) -> std::io::Result<()> {
+    if let Some(slot) = shard.replica().unsaved_decided()
+        && wal.secure(limits::RECORD_BYTES, false)?.is_none()
+    {
+        wal.append(&Record::Decided(slot));
+        wal.commit()?;
+    }
+    Ok(())
+}

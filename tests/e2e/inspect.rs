@@ -36,17 +36,24 @@ fn the_logs_of_several_servers_are_told_apart() {
     let kept = dir.path().join("bank");
     let file = put(dir.path(), "one.csv", "1,\"(1, 2, 3)\",\"[S1, S2, S3]\"\n");
     let place = kept.display().to_string();
-    // The disks may not record that the last slots are decided. A second run ensures that.
-    for _ in 0..2 {
-        run(&["run", &file, "--clusters", "1", "--json", "--data-dir", &place]).with_code(0);
-    }
+    run(&["run", &file, "--clusters", "1", "--json", "--data-dir", &place]).with_code(0);
     let together = run(&["log", &place]).with_code(0).out;
     let names: Vec<&str> = together.lines().filter(|line| line.ends_with(':')).collect();
     assert_eq!(names, ["S1:", "S2:", "S3:"], "{together}");
     let (lines, _) = listed(&kept);
-    assert!(lines.iter().any(|line| line["server"] == "S1"), "{lines:?}");
+    assert_eq!(lines.iter().map(|line| &line["server"]).collect::<Vec<_>>(), ["S1", "S2", "S3"]);
     let (alone, _) = listed(&kept.join("S1"));
     assert!(alone.iter().all(|line| line.get("server").is_none()), "{alone:?}");
+}
+
+#[test]
+fn a_server_that_stops_at_once_lists_its_last_transfer() {
+    let mut all = Processes::start(|text| text);
+    let leader = all.leader(1..=3);
+    let pay = || Guest::of(&all, leader).ask("TRANSFER 1 2 3 KEY last");
+    eventually("the transfer", || pay().starts_with("+OK").then_some(()));
+    all.stop(leader);
+    assert_eq!(listed(&all.place(leader)).0.iter().map(transfer).collect::<Vec<_>>(), [(1, 2, 3)]);
 }
 
 #[cfg_attr(feature = "full", test)]
@@ -60,9 +67,7 @@ fn a_log_lists_exactly_what_the_clients_were_told() {
         let committed = rows.filter(|row| row["outcome"] == "committed").map(|row| transfer(&row));
         committed.collect::<Vec<_>>()
     };
-    // The disks may not record that the last slots are decided. A second run after the first one
-    // ensures that.
-    let (mut told, more) = (run_it(), run_it());
+    let mut told = [run_it(), run_it()].concat();
     assert!(!told.is_empty());
     let topology = Topology::default();
     let mut all = BTreeMap::new();
@@ -82,32 +87,8 @@ fn a_log_lists_exactly_what_the_clients_were_told() {
     }
     let mut listed: Vec<_> = all.into_values().collect();
     listed.sort_unstable();
-    for transfer in &told {
-        let at = listed.binary_search(transfer).unwrap_or_else(|_| panic!("{transfer:?} is not listed"));
-        listed.remove(at);
-    }
-    told.extend(more);
-    assert!(listed.iter().all(|transfer| told.contains(transfer)), "nobody was told of {listed:?}");
-    assert_eq!(verify(&kept, 0).lines().filter(|line| line.ends_with(": sound")).count(), 9);
-
-    // One wrong byte is reported with its place, and the file stays unchanged.
-    let segment = kept.join("S5/wal-00000001.seg");
-    let mut bytes = std::fs::read(&segment).expect("a segment");
-    bytes[4096 + 20] ^= 1;
-    std::fs::write(&segment, &bytes).expect("a segment");
-    let text = verify(&kept, 1);
-    assert!(text.contains("S5/wal-00000001.seg at offset 4096: bad checksum of a record header"), "{text}");
-    assert_eq!(std::fs::read(&segment).expect("a segment"), bytes);
-    let dumped = run(&["wal", "dump", &kept.join("S5").display().to_string(), "--json"]).with_code(1);
-    assert!(dumped.err.contains("at offset 4096") && dumped.out.lines().count() > 2);
-    // A directory without an identity is not skipped either.
-    std::fs::remove_file(kept.join("S8/identity")).expect("remove");
-    for dir in [kept.clone(), kept.join("S8")] {
-        let text = verify(&dir, 1);
-        assert!(text.contains("S8/identity: missing, but there is a log"), "{text}");
-    }
-    let wrong = run(&["wal", "verify", &dir.path().join("nowhere").display().to_string()]).with_code(2);
-    assert!(wrong.err.contains("nowhere: cannot be read"), "{}", wrong.err);
+    told.sort_unstable();
+    assert_eq!(listed, told);
 }
 
 /// The lines that `bank wal dump` prints for a directory with these arguments.

@@ -62,6 +62,7 @@ impl<D: SharedDisk> Node<D> {
                 Ok(Control::PauseRecovery(is_paused)) => state.shard.pause_recovery(is_paused),
                 Ok(Control::Configured(news)) => self.follow_config(state, now, news, inputs),
                 Ok(Control::Leave) => self.begin_to_leave(now, inputs),
+                Ok(Control::Finish) => self.finish(now),
                 Err(TryRecvError::Empty) => return true,
                 // A closed channel means that the owner of this server is gone.
                 Ok(Control::Stop) | Err(TryRecvError::Disconnected) => return false,

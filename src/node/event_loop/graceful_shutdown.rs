@@ -38,6 +38,11 @@ impl<D: SharedDisk> Node<D> {
         self.leaving = Some(Leaving { by: now + GRACE, transfer_by, closing: false });
     }
 
+    /// Stops after this turn, without waiting for anybody.
+    pub(super) fn finish(&mut self, now: Time) {
+        self.leaving = Some(Leaving { by: now, transfer_by: now, closing: false });
+    }
+
     /// Whether the server has finished everything that it waits for, or has run out of time.
     pub(super) fn may_stop(&mut self, state: &State<D>, now: Time, received: &mut Vec<Item>) -> bool {
         let Some(leaving) = &mut self.leaving else { return false };

@@ -102,8 +102,10 @@ pub enum Control {
     PauseRecovery(bool),
     /// The configuration file has changed.
     Configured(Arc<ConfigNews>),
-    /// Stop in good order; see [`leaving`].
+    /// Stop in good order; see [`graceful_shutdown`].
     Leave,
+    /// Stop in good order after this turn, because the whole bank stops.
+    Finish,
     /// Leave the loop at once, as if the process were killed: nothing is flushed or announced.
     Stop,
 }
@@ -334,7 +336,7 @@ impl<D: SharedDisk> Node<D> {
             }
             if self.may_stop(state, now, &mut received) {
                 log::info!("{} stops", self.me);
-                return Ok(());
+                return drive::save_decided(&state.shard, &mut state.wal);
             }
             timeout = self.timeout(state);
             state.is_in_turn = false;

@@ -250,8 +250,8 @@ impl Running {
         })
     }
 
-    fn stop(self) {
-        self.tell(Control::Stop);
+    fn stop(self, how: Control) {
+        self.tell(how);
         if self.thread.join().is_err() {
             log::error!("a server's thread has panicked; see its message above");
         }
@@ -368,7 +368,7 @@ impl Cluster {
     fn crash(&mut self, server: NodeId) {
         self.server_mut(server).state = ServerState::Crashed;
         if let Some(running) = self.server_mut(server).running.take() {
-            running.stop();
+            running.stop(Control::Stop);
             self.recorder.add_one(self.recorder.now(), Place::Server(server), What::Down);
             log::info!("{server} has crashed");
         }
@@ -514,7 +514,10 @@ impl Fleet for Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        self.servers.values_mut().filter_map(|server| server.running.take()).for_each(Running::stop);
+        self.servers
+            .values_mut()
+            .filter_map(|server| server.running.take())
+            .for_each(|running| running.stop(Control::Finish));
     }
 }
 
