@@ -11,10 +11,14 @@ use crate::servers::{RECOVERY_TIMEOUT, Servers};
 
 /// The events of a file begin behind its header.
 const HEADER_BYTES: u64 = 128;
+/// A server that has run for a while pauses for 32 s after it has checked a full file. A journal of
+/// one file may get three more until its turn comes.
+const SLOW_ROUND: Duration = Duration::from_secs(4 * 32);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Damage {
-    /// The server runs meanwhile, and finds these two in the background.
+    /// The server runs meanwhile, and finds these two in the background. That would take minutes
+    /// for several files, so then it restarts, and checks one file a second.
     BitFlipped,
     FileRemoved,
     /// The server is down meanwhile.
@@ -48,26 +52,42 @@ pub fn damage(
     let Some(path) = all.get(rng.below(all.len().max(1) as u64) as usize) else { return Ok(false) };
     let found = |servers: &Servers| servers.status(server).map(|status| status.metrics.damage_found);
     let before = found(servers).ok_or_else(|| format!("S{server} does not answer"))?;
-    let file = File::options().read(true).write(true).open(path).map_err(failed)?;
+    let file = File::options().write(true).open(path).map_err(failed)?;
     let events = file.metadata().map_err(failed)?.len().saturating_sub(HEADER_BYTES);
     if events == 0 {
         return Ok(false);
-    } else if damage == Damage::FileRemoved {
-        fs::remove_file(path).map_err(failed)?;
-    } else {
-        let (at, mut byte) = (HEADER_BYTES + rng.below(events), [0]);
-        file.read_exact_at(&mut byte, at).map_err(failed)?;
-        file.write_all_at(&[byte[0] ^ 1 << rng.below(8)], at).map_err(failed)?;
     }
-    // A server checks one file in a second.
-    let end = Instant::now() + RECOVERY_TIMEOUT + Duration::from_secs(all.len() as u64);
-    while found(servers).is_none_or(|count| count == before) {
+    let at = HEADER_BYTES + rng.below(events);
+    let flipped = byte_at(path, at).map_err(failed)? ^ 1 << rng.below(8);
+    match damage {
+        Damage::FileRemoved => fs::remove_file(path).map_err(failed)?,
+        _ => file.write_all_at(&[flipped], at).map_err(failed)?,
+    }
+    let restarts = all.len() > 1;
+    if restarts {
+        servers.kill(server)?;
+        servers.start(server)?;
+    }
+    // A start writes the newest events again without counting damage, and is not ready with a gap.
+    let is_noticed = |servers: &Servers| match (restarts, damage) {
+        (true, Damage::FileRemoved) => true,
+        (true, _) => byte_at(path, at).ok() != Some(flipped),
+        (false, _) => found(servers).is_some_and(|count| count != before),
+    };
+    let round = if restarts { Duration::from_secs(all.len() as u64) } else { SLOW_ROUND };
+    let end = Instant::now() + RECOVERY_TIMEOUT + round;
+    while !is_noticed(servers) {
         if Instant::now() > end {
             return Err(format!("S{server} does not notice {damage:?} in {}", path.display()));
         }
         crate::pause(Duration::from_millis(50));
     }
     servers.heal().map(|_| true)
+}
+
+fn byte_at(path: &Path, at: u64) -> std::io::Result<u8> {
+    let mut byte = [0];
+    File::open(path)?.read_exact_at(&mut byte, at).map(|()| byte[0])
 }
 
 /// The files with this prefix, without those that are being written under another name.
