@@ -140,8 +140,8 @@ impl NewBank<'_> {
     }
 }
 
-/// What every new directory remembers of the shards (W4). A recovery may leave a cluster that no
-/// longer counts, and that one can be founded again (G2).
+/// The marks of the shards for every new directory (W4). A recovery may leave a cluster that no
+/// longer counts. It gets no mark, because it can be founded again (G2).
 fn marks(banks: &[Bank]) -> Memory {
     let counted = banks.iter().map(|bank| bank.ledger().counted_clusters()).max().unwrap_or(0);
     with_shards(banks).take(counted.into()).fold(Memory::default(), |memory, (shard, bank)| {
