@@ -89,6 +89,26 @@ fn a_log_lists_exactly_what_the_clients_were_told() {
     listed.sort_unstable();
     told.sort_unstable();
     assert_eq!(listed, told);
+    assert_eq!(verify(&kept, 0).lines().filter(|line| line.ends_with(": sound")).count(), 9);
+
+    // One wrong byte is reported with its place, and the file stays unchanged.
+    let segment = kept.join("S5/wal-00000001.seg");
+    let mut bytes = std::fs::read(&segment).expect("a segment");
+    bytes[4096 + 20] ^= 1;
+    std::fs::write(&segment, &bytes).expect("a segment");
+    let text = verify(&kept, 1);
+    assert!(text.contains("S5/wal-00000001.seg at offset 4096: bad checksum of a record header"), "{text}");
+    assert_eq!(std::fs::read(&segment).expect("a segment"), bytes);
+    let dumped = run(&["wal", "dump", &kept.join("S5").display().to_string(), "--json"]).with_code(1);
+    assert!(dumped.err.contains("at offset 4096") && dumped.out.lines().count() > 2);
+    // A directory without an identity is not skipped either.
+    std::fs::remove_file(kept.join("S8/identity")).expect("remove");
+    for dir in [kept.clone(), kept.join("S8")] {
+        let text = verify(&dir, 1);
+        assert!(text.contains("S8/identity: missing, but there is a log"), "{text}");
+    }
+    let wrong = run(&["wal", "verify", &dir.path().join("nowhere").display().to_string()]).with_code(2);
+    assert!(wrong.err.contains("nowhere: cannot be read"), "{}", wrong.err);
 }
 
 /// The lines that `bank wal dump` prints for a directory with these arguments.
