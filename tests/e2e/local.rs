@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use crate::support::ports::base_port;
 use crate::support::processes::Processes;
-use crate::support::{LIMIT, Ran, Running, bank, data, eventually, put, run, temp};
+use crate::support::{LIMIT, Ran, Running, bank, data, eventually, put, run, signal, temp};
 
 /// Requests a page from a server, and returns it with its headers.
 pub fn get(port: u16, path: &str) -> String {
@@ -224,8 +224,7 @@ fn a_bank_of_processes_stops_and_continues_with_its_balances() {
 
     // A server without a majority is not ready, and becomes ready when the others return.
     for server in ["S2", "S3"] {
-        // SAFETY: this is a plain system call on a process of this test.
-        assert_eq!(unsafe { libc::kill(bank.process_id(server), libc::SIGKILL) }, 0);
+        signal(bank.process_id(server), libc::SIGKILL);
     }
     let answers = |status: &str| bank.page(1, "/readyz").starts_with(status).then_some(());
     eventually("it is not ready", || answers("HTTP/1.1 503"));

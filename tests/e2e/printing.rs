@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use crate::local::Stops;
 use crate::support::ports::base_port;
-use crate::support::{bank, data, eventually, put, run, temp};
+use crate::support::{bank, data, eventually, put, run, signal, temp};
 
 /// What a command is worth if its output is lost.
 #[derive(Clone, Copy, PartialEq)]
@@ -143,8 +143,7 @@ fn a_server_runs_while_nobody_can_take_what_it_says() {
             assert!(server.try_wait().expect("a child").is_none(), "it has ended");
             (asks().code == Some(0)).then_some(())
         });
-        // SAFETY: this is a plain system call. Nobody has waited for the child yet.
-        assert_eq!(unsafe { libc::kill(server.id() as i32, libc::SIGTERM) }, 0);
+        signal(server.id() as i32, libc::SIGTERM);
         assert_eq!(server.wait().expect("a child").code(), Some(0));
     }
 }

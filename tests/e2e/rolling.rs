@@ -4,7 +4,7 @@ use std::fs;
 use std::net::TcpListener;
 
 use crate::local::Local;
-use crate::support::{Running, bank, eventually, run};
+use crate::support::{Running, bank, eventually, run, signal};
 
 fn pids(bank: &Local) -> [i32; 3] {
     ["S1", "S2", "S3"].map(|server| bank.process_id(server))
@@ -16,11 +16,6 @@ fn edit(bank: &Local, change: impl FnOnce(&str) -> String) {
     let (changed, draft) = (change(&text), format!("{}.new", bank.config));
     assert_ne!(changed, text);
     fs::write(&draft, changed).and_then(|()| fs::rename(draft, &bank.config)).expect("a file");
-}
-
-fn signal(process: i32, signal: i32) {
-    // SAFETY: this is a plain system call on a process of this test.
-    assert_eq!(unsafe { libc::kill(process, signal) }, 0);
 }
 
 fn restart_all(bank: &Local) {

@@ -21,7 +21,7 @@ use tempfile::TempDir;
 
 use crate::local::{Stops, get};
 use crate::support::ports::base_port;
-use crate::support::{LIMIT, Ran, Running, bank, eventually, put, run, temp};
+use crate::support::{LIMIT, Ran, Running, bank, eventually, put, run, signal, temp};
 
 /// A running bank that was founded with one cluster.
 struct Growing {
@@ -77,8 +77,7 @@ impl Growing {
 
     fn kill(&self, server: NodeId) {
         let pid = fs::read_to_string(self.file(&format!("{server}.pid"))).expect("a process id");
-        // SAFETY: this is a plain system call on a process of this test.
-        assert_eq!(unsafe { libc::kill(pid.trim().parse().expect("a number"), libc::SIGKILL) }, 0);
+        signal(pid.trim().parse().expect("a number"), libc::SIGKILL);
     }
 }
 

@@ -17,7 +17,7 @@ use rustix::termios::{Winsize, tcsetwinsize};
 use crate::local::Local;
 use crate::support::browser::Browser;
 use crate::support::processes::{Guest, Processes};
-use crate::support::{LIMIT, bank, put, run, temp, typed};
+use crate::support::{LIMIT, bank, put, run, signal, temp, typed};
 
 /// Opens a terminal, and returns the user's end and the program's end. Unlike those of `openpty`,
 /// they do not leak into the servers that other tests start, which would keep the terminal open.
@@ -90,8 +90,7 @@ impl Screen {
 
     /// Sends the signal of Ctrl-C.
     fn interrupt(&self) {
-        // SAFETY: this is a plain system call. Nobody has waited for the child yet.
-        assert_eq!(unsafe { libc::kill(self.child.id() as i32, libc::SIGINT) }, 0);
+        signal(self.child.id() as i32, libc::SIGINT);
     }
 
     /// Types a line, and waits for the next prompt. Returns the answer without colours.
@@ -245,8 +244,7 @@ fn a_signal_ends_a_waiting_prompt() {
     let mut screen = Screen::start(bank(&["demo"]), dir.path());
     screen.wait_for("bank (next: set 1)> ");
     let id = i32::try_from(screen.child.id()).expect("a process");
-    // SAFETY: the process is a child that nobody has waited for.
-    assert_eq!(unsafe { libc::kill(id, libc::SIGTERM) }, 0);
+    signal(id, libc::SIGTERM);
     assert_eq!(screen.child.wait().expect("it ends").code(), Some(130));
 }
 

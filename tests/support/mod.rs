@@ -132,10 +132,8 @@ impl Running {
         self.signal(libc::SIGINT);
     }
 
-    pub fn signal(&self, signal: i32) {
-        // SAFETY: this is a plain system call. Nobody has waited for the child yet, so its process
-        // id is still valid.
-        assert_eq!(unsafe { libc::kill(self.child.id() as i32, signal) }, 0);
+    pub fn signal(&self, number: i32) {
+        signal(self.child.id() as i32, number);
     }
 
     /// Waits for the end of the process.
@@ -200,6 +198,21 @@ pub fn typed(arguments: &[&str], commands: &str) -> String {
     let said = String::from_utf8(ran.stdout).expect("text");
     assert_eq!(ran.status.code(), Some(0), "{said}");
     said
+}
+
+/// Sends a signal to a process of this test. After `SIGSTOP`, it waits until all threads have
+/// stopped: on a busy machine, they may go on for several milliseconds.
+pub fn signal(process: i32, number: i32) {
+    // SAFETY: this is a plain system call.
+    assert_eq!(unsafe { libc::kill(process, number) }, 0);
+    if number == libc::SIGSTOP {
+        let runs = |thread: std::fs::DirEntry| {
+            let status = std::fs::read_to_string(thread.path().join("status"));
+            status.is_ok_and(|status| !status.contains("(stopped)"))
+        };
+        let threads = || std::fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
+        eventually("a stopped process", || (!threads().any(runs)).then_some(()));
+    }
 }
 
 /// Polls until the answer is `Some`.

@@ -22,11 +22,7 @@ fn a_full_key_table_is_a_fault() {
 fn an_undecided_transfer_is_found_in_a_busy_shard() {
     let mut bank = Watched::start(2, "");
     let signal_c2 = |bank: &Watched, signal| {
-        for server in bank.all.running[3..].iter().flatten() {
-            // SAFETY: this is a plain system call. Nobody has waited for the child yet, so its
-            // process id is still valid.
-            assert_eq!(unsafe { libc::kill(server.id() as i32, signal) }, 0);
-        }
+        bank.all.running[3..].iter().flatten().for_each(|server| server.signal(signal));
     };
     // The gateway has to believe in a leader of C2, or it does not ask C1 for a vote.
     eventually("a transfer in doubt", || {
