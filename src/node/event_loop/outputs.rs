@@ -155,7 +155,8 @@ impl Ports for NodePorts<'_> {
                 log::info!("{me} has fetched bytes {start} to {end} of its journal from {from}")
             }
             Journal(Notice::Blocked(why)) => log::warn!(
-                "{me}: a file of its journal or index cannot be written for now ({why}); it keeps trying, so free some space"
+                "{me}: a file of its journal or index cannot be written for now ({why}); it keeps trying, so \
+                 free some space, or raise the limit of open files if that is the cause"
             ),
             DigestsDiffer { slot } => {
                 log::warn!("{me}: another server reports another state after slot {slot}")
