@@ -185,13 +185,6 @@ impl JournalState {
         self.tail.pieces.get(self.tail.handed).map_or(ledger.head(), |(_, piece)| piece.start).position
     }
 
-    /// Whether the keeper has yet to hear where the journal continues after a restart. That piece
-    /// waits for a confirmation like any other, and until then the journal is not whole.
-    pub(super) fn awaits_first_piece(&self) -> bool {
-        let is_ahead = |(_, piece): &(Slot, Piece)| piece.start.position > self.progress.written;
-        self.tail.handed == 0 && self.tail.pieces.front().is_some_and(is_ahead)
-    }
-
     /// Whether a child may copy more. Its keys stay in memory until the index has them (J3).
     pub(super) fn index_keeps_up(&self, ledger: &Ledger, limits: &Limits) -> bool {
         let most = UNINDEXED_FILES * limits.journal_file_bytes + Event::MAX_BYTES as u64;

@@ -291,9 +291,7 @@ impl Shard {
         self.follow_leadership(now, out);
         self.apply_decided(now, out);
         if turn_ends {
-            if self.journal.0.awaits_first_piece() && self.comparison.has_reported_in_vain() {
-                self.compare_digests();
-            }
+            self.confirm_for_journal(now);
             self.comparison.turn_end(now, out);
             self.rollback.testify(now, &self.replica, out);
             self.begin_snapshot(out);
@@ -495,8 +493,22 @@ impl Shard {
 
     /// Asks the peers to compare their digests with that of the present state (P4).
     fn compare_digests(&mut self) {
-        if self.witness().is_some() && !self.rollback.stands_aside() {
+        if self.may_report_digest() {
             self.comparison.report(self.bank.applied(), self.bank.digest());
         }
+    }
+
+    /// Asks for a confirmation while the journal is not whole (J2). The events that it needs may
+    /// wait for one, here or at a peer, and an idle bank never reaches the next agreed slot.
+    fn confirm_for_journal(&mut self, now: Time) {
+        let applied = self.bank.applied();
+        if self.confirmed_slot() < applied && !self.has_whole_journal() && self.may_report_digest() {
+            self.comparison.hurry(now, applied, self.bank.digest());
+        }
+    }
+
+    /// Whether this server has a disk that its witnesses accept (W4).
+    fn may_report_digest(&self) -> bool {
+        self.witness().is_some() && !self.rollback.stands_aside()
     }
 }

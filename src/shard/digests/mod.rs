@@ -249,12 +249,15 @@ impl Comparison {
     }
 
     /// Like [`Comparison::report`], for somebody who waits for a confirmation. One such report is
-    /// open at a time, because more would push each other out before the peers answer.
+    /// open at a time, because more would push each other out before the peers answer. The peers
+    /// may have passed its slot, so it stays open for one election time-out at most.
     pub(crate) fn hurry(&mut self, now: Time, slot: Slot, digest: u64) {
         let (open, until) = self.hurried;
         if until <= now || self.confirmed.is_some_and(|(confirmed, _)| open <= confirmed) {
             self.hurried = (slot, now + self.patience / VERDICT_WAIT_ELECTIONS);
             self.report(slot, digest);
+            // A peer may have restarted since it showed this view.
+            self.views.entry(slot).and_modify(|view| view.sent = false);
         }
     }
 
@@ -266,17 +269,6 @@ impl Comparison {
             .get(&slot)
             .filter(lacks)
             .is_some_and(|view| slot == applied || slot < applied && view.differs())
-    }
-
-    /// Whether this server has moved on from its last report, and a peer has answered that one
-    /// without a digest. The peer may have passed the slot, so only a later one can be confirmed.
-    pub(crate) fn has_reported_in_vain(&self) -> bool {
-        let latest = self.views.range(..=self.reached).rfind(|(_, view)| view.reports.contains_key(&self.me));
-        latest.is_some_and(|(slot, view)| {
-            *slot < self.reached
-                && view.shown.keys().any(|peer| !view.reports.contains_key(peer))
-                && matches!(view.judge(self.me, self.servers.len()), Finding::Open)
-        })
     }
 
     /// Handles a report from another server.

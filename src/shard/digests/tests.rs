@@ -458,24 +458,18 @@ fn what_a_majority_agrees_on_later_settles_what_differed_before() {
 }
 
 #[test]
-fn a_report_about_a_slot_that_the_peers_have_passed_calls_for_a_later_one() {
-    let mut world = World::new(3);
-    let is_in_vain = |world: &World| world.servers[&NodeId(1)].has_reported_in_vain();
-    (2..=3).for_each(|id| world.turn(id, |server, _| server.report(Slot(6), RIGHT)));
+fn a_hurried_report_is_repeated_for_a_peer_that_has_restarted() {
+    let mut world = World { broken: vec![(1, 3), (2, 3)], ..World::new(3) };
+    let hurry = |world: &mut World| {
+        let now = world.now;
+        world.turn(1, |server, _| server.hurry(now, Slot(7), RIGHT));
+        world.pass(patience());
+    };
+    // S2 lags, and shows the view of S1 before it forgets it.
+    hurry(&mut world);
+    world.servers.insert(NodeId(2), World::new(3).servers[&NodeId(2)].clone());
+    hurry(&mut world);
+    world.apply(2, Slot(7), RIGHT);
     world.pass(patience());
-    // S1 restarts, and the others believe that it knows their digests.
-    world.servers.insert(NodeId(1), World::new(3).servers[&NodeId(1)].clone());
-    world.turn(1, |server, _| server.report(Slot(5), RIGHT));
-    world.pass(patience());
-    assert!(!is_in_vain(&world), "it has nothing newer to report");
-    world.apply(1, Slot(6), RIGHT);
-    world.pass(patience());
-    assert!(is_in_vain(&world) && world.servers[&NodeId(1)].confirmed().is_none());
-
-    world.turn(1, |server, _| server.report(Slot(6), RIGHT));
-    world.apply(1, Slot(7), RIGHT);
-    assert!(!is_in_vain(&world), "it waits for the answers");
-    world.pass(patience());
-    assert_eq!(world.servers[&NodeId(1)].confirmed(), Some((Slot(6), RIGHT)));
-    assert!(!is_in_vain(&world));
+    assert_eq!(world.servers[&NodeId(1)].confirmed(), Some((Slot(7), RIGHT)));
 }

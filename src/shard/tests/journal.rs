@@ -1,7 +1,51 @@
-//! A leader whose journal is incomplete (J3).
+//! A server whose journal is incomplete (J2, J3).
 
+use super::rollback_detection::watched;
 use super::slow::echo;
+use super::wall_clock::{TODAY, clock, open};
 use super::*;
+use crate::paxos::message::Digests;
+
+/// Decides a slot that lets the state forget the keys before this position.
+fn forget(shard: &mut Shard, now: Time, position: u64) {
+    let mut block = Vec::new();
+    command::put_forget(&mut block, position);
+    let mut out = Output::default();
+    let slot = shard.replica.propose(Value(block.into()), &mut out.paxos);
+    let own = out.paxos.after.drain(..).map(|(from, message)| Input::Peer { from, message });
+    turn_of_many(shard, now, own.chain([accepted_by_s2(slot.0)]).collect());
+}
+
+/// Adds S2's digest of the last slot without prompting a report. Returns the confirmed slot.
+fn agree(shard: &mut Shard, now: Time) -> Slot {
+    let (slot, digest) = (shard.bank().applied(), shard.bank().digest());
+    let mut out = Output::default();
+    shard.comparison.hear(S2, &Digests { slot, reports: [(S2, digest)].into(), asks: false }, &mut out);
+    turn(shard, now, Input::TurnEnd);
+    shard.confirmed_slot()
+}
+
+#[test]
+fn a_server_asks_for_the_confirmation_of_events_whose_keys_it_has_forgotten() {
+    let (mut shard, now) = watched(leader_of_three());
+    turn_of_many(&mut shard, now, vec![clock(S1, TODAY), clock(S2, TODAY), open()]);
+    decide(&mut shard, now, 1);
+    assert_eq!(agree(&mut shard, now), Slot::ZERO, "nothing waits for this event");
+    let head = shard.bank().ledger().head();
+    forget(&mut shard, now, head.position);
+    assert!(!shard.has_whole_journal());
+    assert_eq!(agree(&mut shard, now), Slot(2), "J2");
+    assert_eq!(shard.journal_orders(Progress::default()).pieces.last().map(|piece| piece.end), Some(head));
+}
+
+#[test]
+fn a_server_that_lacks_events_tries_a_later_slot_if_its_peers_have_passed_the_first() {
+    let (mut shard, now) = watched(leader_of_three());
+    shard.journal_orders(Progress { lacking: 1, ..Progress::default() });
+    (0..2).for_each(|_| forget(&mut shard, now, 0));
+    assert_eq!(agree(&mut shard, now), Slot::ZERO, "it waits for the answers about slot 1");
+    assert_eq!(agree(&mut shard, now + Timeouts::default().election()), Slot(2), "J2");
+}
 
 #[test]
 fn it_hands_over_only_to_a_server_that_has_reported_a_whole_journal() {

@@ -29,7 +29,7 @@ fn mark(decided: u64) -> Input {
 }
 
 /// Makes a server a witness whom all others have answered.
-fn watched((shard, now): (Shard, Time)) -> (Shard, Time) {
+pub(super) fn watched((shard, now): (Shard, Time)) -> (Shard, Time) {
     let start = Start { memory: Memory::default(), disk: OWN, process: PROCESS, reach: 1 };
     let mut shard = shard.with_witness(start);
     let topology = shard.settings.topology;

@@ -7,7 +7,7 @@ use crate::two_phase::message::Ask;
 
 const S3: NodeId = NodeId(3);
 const SECOND: u64 = 1_000_000_000;
-const TODAY: u64 = 1_800_000_000 * SECOND;
+pub(super) const TODAY: u64 = 1_800_000_000 * SECOND;
 const YEAR: u64 = 365 * 24 * 3600 * SECOND;
 const BOTH: [ShardId; 2] = [ShardId(1), ShardId(2)];
 
@@ -32,11 +32,11 @@ fn execute(seq: u64, shards: &[ShardId], request: &ledger::Request) -> Input {
     submit(seq, |out| command::put_ledger(out, one(seq), shards, entry))
 }
 
-fn open() -> Input {
+pub(super) fn open() -> Input {
     execute(1, &BOTH[..1], &ledger::Request::open(&account_in(BOTH[0]), Limit::NONE))
 }
 
-fn clock(from: NodeId, wall: u64) -> Input {
+pub(super) fn clock(from: NodeId, wall: u64) -> Input {
     if from == S1 { Input::WallTime(wall) } else { Input::Peer { from, message: Message::WallTime(wall) } }
 }
 
