@@ -50,8 +50,8 @@ fn the_logs_of_several_servers_are_told_apart() {
 fn a_server_that_stops_at_once_lists_its_last_transfer() {
     let mut all = Processes::start(|text| text);
     let leader = all.leader(1..=3);
-    let pay = || Guest::of(&all, leader).ask("TRANSFER 1 2 3 KEY last");
-    eventually("the transfer", || pay().starts_with("+OK").then_some(()));
+    // With a key in use, a leaving leader logs the time, and that slot would tell what is decided.
+    assert_eq!(Guest::of(&all, leader).ask("TRANSFER 1 2 3"), "+OK");
     all.stop(leader);
     assert_eq!(listed(&all.place(leader)).0.iter().map(transfer).collect::<Vec<_>>(), [(1, 2, 3)]);
 }
