@@ -58,7 +58,8 @@ pub fn damage(
         return Ok(false);
     }
     let at = HEADER_BYTES + rng.below(events);
-    let flipped = byte_at(path, at).map_err(failed)? ^ 1 << rng.below(8);
+    let original = byte_at(path, at).map_err(failed)?;
+    let flipped = original ^ 1 << rng.below(8);
     match damage {
         Damage::FileRemoved => fs::remove_file(path).map_err(failed)?,
         _ => file.write_all_at(&[flipped], at).map_err(failed)?,
@@ -82,7 +83,12 @@ pub fn damage(
         }
         crate::pause(Duration::from_millis(50));
     }
-    servers.heal().map(|_| true)
+    servers.heal()?;
+    // A peer's files may have other boundaries, so the byte may lie in another file now.
+    if byte_at(path, at).is_ok_and(|byte| byte != original) {
+        return Err(format!("S{server} has a wrong byte after {damage:?} in {}", path.display()));
+    }
+    Ok(true)
 }
 
 fn byte_at(path: &Path, at: u64) -> std::io::Result<u8> {
