@@ -57,12 +57,13 @@ pub fn damage(
     if events == 0 {
         return Ok(false);
     }
-    let at = HEADER_BYTES + rng.below(events);
-    let original = byte_at(path, at).map_err(failed)?;
+    let offset = rng.below(events);
+    let position = start_of(path) + offset;
+    let original = byte_at(&dir, position).map_err(failed)?;
     let flipped = original ^ 1 << rng.below(8);
     match damage {
         Damage::FileRemoved => fs::remove_file(path).map_err(failed)?,
-        _ => file.write_all_at(&[flipped], at).map_err(failed)?,
+        _ => file.write_all_at(&[flipped], HEADER_BYTES + offset).map_err(failed)?,
     }
     let restarts = all.len() > 1;
     if restarts {
@@ -72,7 +73,7 @@ pub fn damage(
     // A start writes the newest events again without counting damage, and is not ready with a gap.
     let is_noticed = |servers: &Servers| match (restarts, damage) {
         (true, Damage::FileRemoved) => true,
-        (true, _) => byte_at(path, at).ok() != Some(flipped),
+        (true, _) => byte_at(&dir, position).ok() != Some(flipped),
         (false, _) => found(servers).is_some_and(|count| count != before),
     };
     let round = if restarts { Duration::from_secs(all.len() as u64) } else { SLOW_ROUND };
@@ -84,16 +85,26 @@ pub fn damage(
         crate::pause(Duration::from_millis(50));
     }
     servers.heal()?;
-    // A peer's files may have other boundaries, so the byte may lie in another file now.
-    if byte_at(path, at).is_ok_and(|byte| byte != original) {
+    // The newest events may still wait in memory.
+    if byte_at(&dir, position).is_ok_and(|byte| byte != original) {
         return Err(format!("S{server} has a wrong byte after {damage:?} in {}", path.display()));
     }
     Ok(true)
 }
 
-fn byte_at(path: &Path, at: u64) -> std::io::Result<u8> {
+/// The position of the first event in a file of the journal.
+fn start_of(path: &Path) -> u64 {
+    let digits = path.to_str().and_then(|path| path.rsplit('-').next());
+    digits.and_then(|digits| u64::from_str_radix(digits, 16).ok()).expect("the name ends with a position")
+}
+
+/// The byte at a position of the journal. A repair may move it to another file, because the files
+/// of a peer have other boundaries.
+fn byte_at(dir: &Path, position: u64) -> std::io::Result<u8> {
+    let all = files(dir, "journal-")?;
+    let path = all.iter().rfind(|path| start_of(path) <= position).ok_or(std::io::ErrorKind::NotFound)?;
     let mut byte = [0];
-    File::open(path)?.read_exact_at(&mut byte, at).map(|()| byte[0])
+    File::open(path)?.read_exact_at(&mut byte, HEADER_BYTES + position - start_of(path)).map(|()| byte[0])
 }
 
 /// The files with this prefix, without those that are being written under another name.
