@@ -10,10 +10,8 @@ use crate::paxos::message::Digests;
 fn forget(shard: &mut Shard, now: Time, position: u64) {
     let mut block = Vec::new();
     command::put_forget(&mut block, position);
-    let mut out = Output::default();
-    let slot = shard.replica.propose(Value(block.into()), &mut out.paxos);
-    let own = out.paxos.after.drain(..).map(|(from, message)| Input::Peer { from, message });
-    turn_of_many(shard, now, own.chain([accepted_by_s2(slot.0)]).collect());
+    let slot = propose(shard, now, block);
+    decide(shard, now, slot);
 }
 
 /// Adds S2's digest of the last slot without prompting a report. Returns the confirmed slot.

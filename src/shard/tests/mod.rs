@@ -90,10 +90,9 @@ fn a_server_whose_file_lacks_a_counted_cluster_stops() {
         let mut shard = shard.with_roster(THREES.roster().with_clusters(listed), now);
         let mut block = Vec::new();
         command::put_split(&mut block, command::SplitStep::Count(3));
+        let slot = propose(&mut shard, now, block);
+        decide(&mut shard, now, slot);
         let mut out = Output::default();
-        let slot = shard.replica.propose(Value(block.into()), &mut out.paxos);
-        let own = out.paxos.after.drain(..).map(|(from, message)| Input::Peer { from, message });
-        turn_of_many(&mut shard, now, own.chain([accepted_by_s2(slot.0)]).collect());
         shard.step(now, Input::TurnEnd, &mut out);
         assert_eq!(out.unlisted, (listed == 2).then_some(UnlistedCluster(3)));
     }
@@ -135,6 +134,15 @@ fn elected(bank: Bank, votes: Vec<(Ballot, Value)>) -> (Shard, Time) {
     turn(&mut shard, now, from_s2(Message::Promise(promise)));
     assert!(shard.replica().is_leader());
     (shard, now)
+}
+
+/// The leader proposes a block without a request, and accepts it. Returns its slot.
+fn propose(shard: &mut Shard, now: Time, block: Vec<u8>) -> u64 {
+    let mut out = Output::default();
+    let slot = shard.replica.propose(Value(block.into()), &mut out.paxos);
+    let own = out.paxos.after.drain(..).map(|(from, message)| Input::Peer { from, message });
+    turn_of_many(shard, now, own.collect());
+    slot.0
 }
 
 /// S2 accepts every slot up to this one.

@@ -150,11 +150,9 @@ fn an_unused_session_is_forgotten_behind_a_count() {
     let mut shard = shard.with_roster(THREES.roster().with_clusters(3), start);
     turn(&mut shard, start, request(1, command::with_client_id::put_open));
     let (sessions, _) = opened(&decide(&mut shard, start, 1));
-    let (mut count, mut out) = (Vec::new(), Output::default());
+    let mut count = Vec::new();
     command::put_split(&mut count, command::SplitStep::Count(3));
-    shard.replica.propose(Value(count.into()), &mut out.paxos);
-    let own = out.paxos.after.drain(..).map(|(from, message)| Input::Peer { from, message });
-    turn_of_many(&mut shard, start, own.collect());
+    propose(&mut shard, start, count);
     let now = start + after(1);
     pass(&mut shard, start, now);
     turn(&mut shard, now, Input::Supports { server: S1, level: 0 });
