@@ -21,6 +21,7 @@ use tempfile::TempDir;
 
 use crate::local::{Stops, get};
 use crate::support::ports::base_port;
+use crate::support::programs::traced;
 use crate::support::{LIMIT, Ran, Running, bank, eventually, put, run, signal, temp};
 
 /// A running bank that was founded with one cluster.
@@ -139,6 +140,29 @@ fn put_back_the_old_file(bank: &Growing) {
     bank.says("restart", 2, missing);
     assert!(run(&["grow", "--config", &file, "--accounts", "4000"]).with_code(2).err.contains(missing));
     fs::rename(kept, file).expect("the new file");
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_a_copy_without_room_begins_only_without_the_space_check() {
+    let grown = Growing::start(&["--servers", "1"]);
+    grown.says("client open a/EUR", 0, "");
+    grown.run("down", &[]).with_code(0);
+    grown.says("add C2", 0, "Added C2");
+    let node = |server| {
+        bank(&["node", "--config", &grown.place, "--server", server, "--data-dir", &grown.file(server)])
+    };
+    // strace zeroes the first five fields of the answer, which include the free blocks.
+    let no_room = format!("inject=statfs:poke_exit=@arg2={}", "00".repeat(5 * 8));
+    let child = traced(&node("S2"), grown.file("trace").as_ref(), &["-e", "trace=statfs", "-e", &no_room]);
+    let mut servers = [node("S1"), child].map(Running::start);
+    for server in &mut servers {
+        assert!(server.line().is_some_and(|line| line.contains("listens on")));
+    }
+    eventually("both clusters have a leader", || (grown.run("status", &[]).code == Some(0)).then_some(()));
+
+    grown.says("split C1 C2 --yes", 1, "the disk of S2 has 0 B free");
+    grown.says("status", 0, "C2 has no accounts yet");
+    grown.says("split C1 C2 --yes --no-space-check", 0, "The split is complete");
 }
 
 #[test]
