@@ -52,8 +52,8 @@ pub enum Error {
     /// A key has 1 to 128 bytes, and this one had another number. Nothing was sent.
     #[error("a key of {bytes} bytes; it has 1 to {MAX_KEY_BYTES}")]
     KeyLength { bytes: usize },
-    /// The shard of the account that pays cannot remember another key now; the text says why. This
-    /// call did nothing.
+    /// The bank cannot remember another key now, or its rules are too old; the text says why. This
+    /// call did nothing, but an earlier one may have used the key, so repeat it under the same key.
     #[error("{0}")]
     KeyRefused(String),
     /// No money is reserved under the key: it never was, it was given back, or its time is over.

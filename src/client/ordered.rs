@@ -64,6 +64,9 @@ impl Bank {
     /// time-out counts from the last result. If an answer is lost, the call repeats that request,
     /// which may then take effect after later ones. A refusal of such a repetition is
     /// [`Error::UnknownKey`].
+    ///
+    /// If the rules of the bank are too old for the next request, that one and all later ones end
+    /// with [`Error::KeyRefused`], including those that an earlier call has executed.
     pub fn execute_in_order(
         &self,
         requests: impl IntoIterator<Item = Request>,
@@ -158,7 +161,7 @@ impl<'a> OrderedCall<'a> {
                 let error = if open.is_unsure { open.unknown(Some(why)) } else { Error::Denied(why) };
                 self.finish(open.number, Err(error));
             }
-            // The rules of the bank are too old for all of the requests.
+            // The later requests would each wait for newer rules, too.
             Ok(Reply { outcome: Outcome::Sequence(steps), .. })
                 if steps
                     .iter()
