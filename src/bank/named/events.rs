@@ -165,7 +165,7 @@ impl<'a> Event<'a> {
     }
 
     /// Decodes the event with which these bytes begin, if it is intact.
-    #[inline]
+    #[inline(always)]
     pub fn decode(bytes: &'a [u8]) -> Option<Event<'a>> {
         let bytes = Event::frame(bytes)?;
         let rest = &mut &bytes[LENGTH..bytes.len() - Event::TRAILER_BYTES];
