@@ -590,7 +590,8 @@ impl Conns {
     }
 
     /// Closes all connections at once and discards their queued data. The connections of operators
-    /// stay open: an operator who disconnects the server still needs the answer.
+    /// stay open: an operator who disconnects the server still needs the answer. Troubles are kept,
+    /// so that a server which its peers refuse does not pass for ready when it dials them again.
     pub(crate) fn close_all(&mut self, received: &mut Vec<Item>) {
         self.draining.clear();
         let closed: Vec<_> = self.conns.extract_if(|_, conn| conn.role != Role::Admin).collect();
@@ -598,7 +599,11 @@ impl Conns {
             self.put_away(token, &conn);
             received.push(Item { token, role: conn.role, received: Received::Closed });
         }
-        self.dials.clear();
+        for (server, dial) in std::mem::take(&mut self.dials) {
+            if let Some(reach) = dial.reach.broken_off(self.now) {
+                self.dials.insert(server, dials::Dial { reach, ..dials::Dial::default() });
+            }
+        }
     }
 }
 

@@ -73,6 +73,15 @@ impl Attempts {
         self.failure = Some((now, why.to_string()));
     }
 
+    /// Ends the present attempt, because this end closes its connections. Returns `None` unless
+    /// there is a trouble, which then stands until a later attempt ends it.
+    pub(super) fn broken_off(mut self, now: Time) -> Option<Attempts> {
+        let (Trouble::Refused(why) | Trouble::Unreachable(why)) = self.trouble(now)?;
+        let why = why.to_string();
+        self.ended(now, true, &why);
+        Some(self)
+    }
+
     fn is_admitted(&self, now: Time) -> bool {
         self.usable_since.is_some_and(|since| now.since(since) >= ADMITTED_AFTER)
     }

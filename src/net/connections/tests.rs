@@ -1,13 +1,14 @@
 //! Connections on real sockets, polled until a condition holds. The tests set the time.
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream as StdStream};
+use std::net::{Shutdown, TcpListener, TcpStream as StdStream};
 use std::os::fd::AsRawFd;
 use std::time::Instant;
 
 use mio::{Events, Poll};
 
 use super::dials::REDIAL_PAUSE;
+use super::reach::Trouble;
 use super::*;
 use crate::codec::Opener;
 use crate::config::{Timeouts, Topology};
@@ -432,6 +433,31 @@ fn a_stuck_connection_to_a_server_that_has_started_is_given_up_once() {
         end.conns.has_started(now + Duration::from_millis(500), S2, 7, &mut Vec::new());
         assert_eq!(end.conns.dialled(S2).is_some(), is_kept);
     }
+}
+
+/// An operator disconnects the server and recovers it. Until its peers have refused it anew, it
+/// would otherwise pass for ready.
+#[test]
+fn closing_all_connections_neither_ends_nor_causes_a_trouble() {
+    let mut end = End::new(&[S2, S3, S4]);
+    end.conns.dial(START, S2, Opener::Client).expect("it listens");
+    let (mut refuser, _) = end.listener.accept().expect("a dial");
+    let mut frame = Vec::new();
+    crate::net::encode(kind::REJECT, &mut frame, |out| codec::encode(&"no", out));
+    refuser.write_all(&frame).and_then(|()| refuser.shutdown(Shutdown::Write)).expect("room");
+    end.until_closed();
+    cut(&end.listener);
+    let [closed, recovered] = [2, 60].map(|seconds| START + Duration::from_secs(seconds));
+    end.conns.dial(START, S3, Opener::Client).expect("nobody refuses it");
+    end.conns.dial(closed, S4, Opener::Client).expect("nobody refuses it");
+    end.conns.receive(closed, &mut Vec::new());
+
+    end.conns.close_all(&mut Vec::new());
+    for server in [S2, S3, S4] {
+        end.conns.dial(recovered, server, Opener::Client).expect("a new attempt");
+    }
+    let troubles: Vec<_> = end.conns.troubles(recovered).collect();
+    assert_eq!(troubles, [(S2, Trouble::Refused("no")), (S3, Trouble::Unreachable("no answer"))]);
 }
 
 /// A peer that dials again sends its hello and first message together. They count as a sign of

@@ -72,7 +72,9 @@ impl<D: SharedDisk> Node<D> {
         }
         if is_due {
             self.inspect_at = now + INSPECT_EVERY;
-            self.redial(now);
+            if !self.failed {
+                self.redial(now);
+            }
             self.inspect(state, now);
         }
     }
@@ -119,7 +121,8 @@ impl<D: SharedDisk> Node<D> {
     }
 
     fn findings(&self, state: &State<D>, now: Time) -> Vec<Finding> {
-        let mut findings = self.connection_findings(now);
+        // A disconnected server dials nobody, so it cannot tell whether its troubles have ended.
+        let mut findings = if self.failed { Vec::new() } else { self.connection_findings(now) };
         // G2: a cluster that does not count yet may be stopped or deleted.
         let counted =
             state.shard.topology().roster().with_clusters(state.shard.bank().ledger().counted_clusters());
