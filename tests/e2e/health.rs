@@ -120,8 +120,7 @@ impl Watched {
     /// Records a moment at which the scraped series whose text contains `part` add up to more than
     /// `least` at a server.
     fn record_when(&self, server: usize, part: &str, least: f64) -> Recording {
-        eventually(part, || (self.metric(server, part) > least).then_some(()));
-        Recording::of(self)
+        Recording::default().scrape_when(self, part, |now| now.metric(server, part) > least).goes_on()
     }
 
     fn command(&self, server: usize, command: &AdminCommand) {
@@ -177,8 +176,9 @@ fn a_healthy_bank_raises_nothing_whatever_strangers_and_clients_get_wrong() {
         let is_usual = words == ["+OK", "+OK", "-INSUFFICIENT", "-ERR"].map(|word| Some(word.into()));
         let ran = run(&["status", "--config", &bank.all.path]);
         assert!(!ran.out.contains("belongs to the bank"), "{ran:?}");
-        let is_ready = (1..=6).all(|server| bank.metric(server, "_ready{") == 1.0);
-        (is_usual && is_ready && ran.code == Some(0)).then(|| before.scrape(&bank).goes_on())
+        let recording = before.scrape(&bank);
+        let is_ready = (1..=6).all(|server| recording.metric(server, "_ready{") == 1.0);
+        (is_usual && is_ready && ran.code == Some(0)).then(|| recording.goes_on())
     });
     assert!(bank.metric(1, r#"word="INSUFFICIENT""#) >= 1.0);
     recording.spares(ABOUT_THE_BANK);
@@ -229,13 +229,14 @@ fn a_server_with_two_peers_swapped_is_not_ready_until_it_is_mended() {
 
     // It hears what is decided, but cannot ask for what it has missed.
     bank.command(3, &AdminCommand::Fail);
+    eventually("no findings about peers", || (bank.metric(3, r#"kind="refused""#) == 0.0).then_some(()));
     let mut guest = Guest::of(&bank.all, 1);
     let mut pay = || ["TRANSFER 1 2 1", "TRANSFER 2 1 1"].map(|request| guest.ask(request));
     (0..550).for_each(|_| _ = pay());
     bank.command(3, &AdminCommand::Recover);
     eventually("a lag", || (pay(), (bank.metric(3, "lag_slots") > 1000.0).then_some(())).1);
     let s3 = r#"server="S3""#;
-    let recording = bank.record_when(3, r#"kind="refused""#, 0.0);
+    let recording = bank.record_when(3, r#"kind="refused""#, 1.0);
     recording.fires("BankServerNotReady", s3).fires("BankFault", s3).fires("BankServerLags", s3);
 
     bank.restart_with(3, &[]);

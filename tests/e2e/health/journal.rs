@@ -132,7 +132,8 @@ fn no_server_is_ready_with_a_gap_that_none_can_fill() {
     paid.bank.status_says(1, "C1 works, but S1: journal-incomplete: ");
     paid.bank.status_says(1, "if none of those has them, copy the journal's files from a backup");
     paid.bank.answers(1, "TRANSFER 1 2 1", "+OK");
-    let recording = Recording::of(&paid.bank);
+    let is_led = |now: &Recording| SERVERS.into_iter().any(|s| now.metric(s, r#"role="leader""#) == 1.0);
+    let recording = Recording::default().scrape_when(&paid.bank, "a leader", is_led).goes_on();
     recording.fires("BankJournalIncomplete", r#"server="S3""#);
     recording.spares(r#"alertname=~"BankWithoutLeader|BankFault""#);
     recording.falling("lacking_bytes").spares(r#"alertname="BankJournalIncomplete""#);

@@ -13,7 +13,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde_json::{Value, json};
 
 use super::Watched;
-use crate::support::{data, put};
+use crate::support::{data, eventually, put};
 
 /// The value of each series in one minute.
 type Samples = BTreeMap<String, f64>;
@@ -46,6 +46,20 @@ impl Recording {
         }
         self.0.push(samples);
         self
+    }
+
+    /// Adds the first minute that fits. The condition judges the scrape itself, because a state that
+    /// was seen just before may have passed.
+    pub fn scrape_when(self, bank: &Watched, what: &str, fits: impl Fn(&Recording) -> bool) -> Recording {
+        eventually(what, || Some(self.clone().scrape(bank)).filter(&fits))
+    }
+
+    /// The sum of a server's series whose text contains `part`, in the last minute.
+    pub fn metric(&self, server: usize, part: &str) -> f64 {
+        let instance = format!("instance=\"host-{server}\"");
+        let samples = self.0[self.0.len() - 1].iter();
+        let chosen = samples.filter(|(series, _)| series.contains(&instance) && series.contains(part));
+        chosen.map(|(_, value)| value).sum()
     }
 
     /// Adds a quarter of an hour in which requests and syncs go on as in the last minute.

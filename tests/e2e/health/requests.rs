@@ -13,9 +13,9 @@ fn a_full_key_table_is_a_fault() {
     // A reservation counts as well.
     bank.answers(1, "HOLD 1 2 1 KEY reserved TTL 3600", "+OK");
     bank.status_says(1, "D1 remembers its limit of 20 keys");
-    let is_reported = || (1..=3).any(|server| bank.metric(server, r#"kind="keys-full""#) > 0.0);
-    eventually("the metric", || is_reported().then(|| Recording::of(&bank)))
-        .fires("BankFault", r#"kind="keys-full""#);
+    let kind = r#"kind="keys-full""#;
+    let is_reported = |now: &Recording| (1..=3).any(|server| now.metric(server, kind) > 0.0);
+    Recording::default().scrape_when(&bank, "the metric", is_reported).goes_on().fires("BankFault", kind);
 }
 
 #[cfg_attr(feature = "full", test)]
@@ -40,7 +40,8 @@ fn an_undecided_transfer_is_found_in_a_busy_shard() {
     eventually("a busy shard", || {
         committed().iter().zip(earlier).all(|(now, then)| *now > then).then_some(())
     });
-    before.scrape(&bank).goes_on().fires("BankTransferUndecided", r#"shard="D1""#);
+    let recording = before.scrape_when(&bank, "a ready server", |now| now.metric(1, "_ready{") == 1.0);
+    recording.goes_on().fires("BankTransferUndecided", r#"shard="D1""#);
 
     (4..=6).for_each(|server| bank.all.launch(server));
     eventually("the decision", || (bank.metric(1, "in_doubt_age_seconds") == 0.0).then_some(()));

@@ -45,7 +45,7 @@ fn interop_a_full_disk_is_a_fault_and_one_that_fills_up_a_warning() {
     eventually("a full disk", || (pay(&bank, 100), (bank.metric(3, "disk_full") == 1.0).then_some(())).1);
     bank.status_says(1, "Fault at S3: the disk is full");
     bank.readyz_says(3, 200, "ok");
-    Recording::of(&bank).fires("BankDiskFull", S3);
+    bank.record_when(3, "disk_full", 0.0).fires("BankDiskFull", S3);
 }
 
 #[cfg_attr(feature = "full", test)]
@@ -64,12 +64,13 @@ fn interop_a_disk_that_hangs_stalls_its_server() {
     let mut bank = Watched::start(1, "");
     // The first syncs belong to the start.
     tamper(&mut bank, 3, FIRST_SEGMENT, "fdatasync:delay_enter=8s:when=4+");
-    let is_stalled = || (5.0..6.5).contains(&bank.metric(3, "last_turn_age_seconds"));
     let recording = eventually("a stall", || {
-        if bank.metric(3, "last_turn_age_seconds") < 1.0 {
+        let recording = Recording::default().scrape(&bank);
+        let age = recording.metric(3, "last_turn_age_seconds");
+        if age < 1.0 {
             pay(&bank, 1);
         }
-        is_stalled().then(|| Recording::of(&bank)).filter(|_| is_stalled())
+        (age > 5.0).then(|| recording.goes_on())
     });
     recording.fires("BankServerStalled", S3).fires("BankServerNotReady", S3);
 }
@@ -84,7 +85,8 @@ fn damage_that_is_found_at_the_start_is_reported() {
     segment.write_all_at(b"harm", 4096 + 8).expect("room");
     bank.all.launch(3);
     bank.all.listens(3);
-    Recording::of(&bank).fires("BankDataDamaged", S3).spares(r#"alertname="BankDataDamaged",server!="S3""#);
+    let recording = bank.record_when(3, "damage_found", 0.0);
+    recording.fires("BankDataDamaged", S3).spares(r#"alertname="BankDataDamaged",server!="S3""#);
 }
 
 #[cfg_attr(feature = "full", test)]
