@@ -162,6 +162,8 @@ impl<D: SharedDisk> Node<D> {
                 if self.failed {
                     log::info!("{} recovers", self.me);
                     self.failed = false;
+                    // An inspection dials the servers with a trouble, which may have ended.
+                    self.inspect_at = now;
                     self.record_change(What::Up);
                     inputs.push(Input::Resume);
                 }

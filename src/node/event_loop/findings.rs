@@ -72,9 +72,7 @@ impl<D: SharedDisk> Node<D> {
         }
         if is_due {
             self.inspect_at = now + INSPECT_EVERY;
-            if !self.failed {
-                self.redial(now);
-            }
+            self.redial(now);
             self.inspect(state, now);
         }
     }
@@ -114,15 +112,14 @@ impl<D: SharedDisk> Node<D> {
 
     /// Dials the servers of other clusters with a trouble, so that its end shows.
     fn redial(&mut self, now: Time) {
-        let troubled = self.conns.troubles(now).map(|(server, _)| server);
-        for server in troubled.filter(|server| !self.peers.contains(server)).collect::<Vec<_>>() {
+        let is_remote = |server: &NodeId| *server != self.me && !self.peers.contains(server);
+        for server in self.troubles(now).into_keys().filter(is_remote).collect::<Vec<_>>() {
             self.conns.dial(now, server, Opener::Client);
         }
     }
 
     fn findings(&self, state: &State<D>, now: Time) -> Vec<Finding> {
-        // A disconnected server dials nobody, so it cannot tell whether its troubles have ended.
-        let mut findings = if self.failed { Vec::new() } else { self.connection_findings(now) };
+        let mut findings = self.connection_findings(now);
         // G2: a cluster that does not count yet may be stopped or deleted.
         let counted =
             state.shard.topology().roster().with_clusters(state.shard.bank().ledger().counted_clusters());
@@ -176,9 +173,12 @@ impl<D: SharedDisk> Node<D> {
         findings
     }
 
-    /// One finding for each server that this one dials in vain.
-    fn connection_findings(&self, now: Time) -> Vec<Finding> {
+    /// The servers that this one dials in vain. A disconnected server dials nobody.
+    fn troubles(&self, now: Time) -> BTreeMap<NodeId, (Trouble<'_>, Opener)> {
         let mut troubles = BTreeMap::new();
+        if self.failed {
+            return troubles;
+        }
         for (server, trouble) in self.probes.iter().flat_map(|probes| probes.conns.troubles(now)) {
             troubles.insert(server, (trouble, Opener::Client));
         }
@@ -186,6 +186,11 @@ impl<D: SharedDisk> Node<D> {
             let opener = if self.peers.contains(&server) { self.opener } else { Opener::Client };
             troubles.insert(server, (trouble, opener));
         }
+        troubles
+    }
+
+    /// One finding for each server that this one dials in vain.
+    fn connection_findings(&self, now: Time) -> Vec<Finding> {
         let finding = |(server, (trouble, opener))| {
             let (kind, why, remedy) = match trouble {
                 Trouble::Refused(why) => {
@@ -201,7 +206,7 @@ impl<D: SharedDisk> Node<D> {
             let text = format!("no connection to {server} at {address} ({why}); {remedy}");
             Some(Finding::new(kind, text).about(server))
         };
-        troubles.into_iter().filter_map(finding).collect()
+        self.troubles(now).into_iter().filter_map(finding).collect()
     }
 
     /// Whether these failing connections keep the server from its leader, or from a majority of its
