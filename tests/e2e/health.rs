@@ -177,8 +177,10 @@ fn a_healthy_bank_raises_nothing_whatever_strangers_and_clients_get_wrong() {
         let ran = run(&["status", "--config", &bank.all.path]);
         assert!(!ran.out.contains("belongs to the bank"), "{ran:?}");
         let recording = before.scrape(&bank);
-        let is_ready = (1..=6).all(|server| recording.metric(server, "_ready{") == 1.0);
-        (is_usual && is_ready && ran.code == Some(0)).then(|| recording.goes_on())
+        // A server that the machine pauses may also misjudge the clocks for a moment.
+        let is_calm =
+            |s| recording.metric(s, "_ready{") == 1.0 && recording.metric(s, "clock-differs") == 0.0;
+        (is_usual && (1..=6).all(is_calm) && ran.code == Some(0)).then(|| recording.goes_on())
     });
     assert!(bank.metric(1, r#"word="INSUFFICIENT""#) >= 1.0);
     recording.spares(ABOUT_THE_BANK);
@@ -217,12 +219,13 @@ fn a_server_with_two_peers_swapped_is_not_ready_until_it_is_mended() {
     bank.readyz_says(3, 503, "isolated: it cannot connect to S1 and S2");
     bank.status_says(1, "S2 turned it away: it looks for S1, this is S2");
     (1..=2).for_each(|server| bank.readyz_says(server, 200, "ok"));
-    let listed = run(&["status", "--json", "--config", &bank.all.path]).with_code(1).out;
-    let listed: Value = serde_json::from_str(&listed).expect("JSON");
-    let own: Value = serde_json::from_str(&bank.page(3, "/status").expect("a page").1).expect("JSON");
-    for s3 in [&listed[2], &own] {
-        assert_eq!((&s3["ready"], &s3["findings"][0]["kind"]), (&false.into(), &"refused".into()), "{s3}");
-    }
+    let json = |text: String| serde_json::from_str::<Value>(&text).expect("JSON");
+    let is_refused = |s3: &Value| s3["ready"] == false && s3["findings"][0]["kind"] == "refused";
+    eventually("the refusal in JSON", || {
+        let ran = run(&["status", "--json", "--config", &bank.all.path]);
+        let own = json(bank.page(3, "/status").expect("a page").1);
+        (ran.code == Some(1) && is_refused(&json(ran.out)[2]) && is_refused(&own)).then_some(())
+    });
     eventually("the console", || {
         bank.page(1, "/console.json").filter(|(_, shown)| shown.contains("Fault at S3: no connection to S1"))
     });
@@ -276,8 +279,11 @@ fn clusters_that_refuse_each_other_stay_ready_but_are_not_well() {
 
     let before = Recording::default().scrape(&bank);
     bank.answers(1, "TRANSFER 1 11 1", "-NOQUORUM");
-    let recording = before.scrape(&bank).goes_on();
-    recording.fires("BankFault", r#"kind="refused""#).fires("BankRequestsFail", r#"word="NOQUORUM""#);
+    let word = r#"word="NOQUORUM""#;
+    let earlier = before.metric(1, word);
+    let is_counted = |now: &Recording| now.metric(1, word) > earlier;
+    let recording = before.scrape_when(&bank, "a counted error", is_counted).goes_on();
+    recording.fires("BankFault", r#"kind="refused""#).fires("BankRequestsFail", word);
 
     // C2 moves back. The servers of C1 notice that without a restart.
     (4..=6).for_each(|server| bank.all.kill(server));
@@ -326,7 +332,9 @@ fn a_cluster_that_elects_often_is_reported() {
     let mut recording = Recording::default().scrape(&bank);
     for _ in 0..4 {
         let won = || (1..=3).map(|server| bank.metric(server, "elections_won")).sum::<f64>();
-        let (leader, before) = (bank.all.leader(1..=3), won());
+        // The count comes first, so that it rises even if the leader changes by itself.
+        let before = won();
+        let leader = bank.all.leader(1..=3);
         bank.command(leader, &AdminCommand::Fail);
         eventually("an election", || (won() > before).then_some(()));
         bank.command(leader, &AdminCommand::Recover);

@@ -76,6 +76,8 @@ impl Tiered {
 
     fn predicts_full_disks(&self) {
         let recording = self.paid.bank.record_when(3, "journal_cold_bytes", 0.0).with("_free_bytes", 1e9);
+        // This finding judges the machine on which the test runs.
+        let recording = recording.with(r#"kind="cold-slow""#, 0.0);
         recording.spares(r#"alertname=~"BankDiskFillsUp|BankColdDirectory""#);
         recording.clone().with("_fill_bytes", 5e3).spares(r#"alertname="BankDiskFillsUp""#);
         recording.clone().with("disk_fill_bytes", 6e3).fires("BankDiskFillsUp", r#"directory="data""#);

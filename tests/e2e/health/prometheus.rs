@@ -48,8 +48,8 @@ impl Recording {
         self
     }
 
-    /// Adds the first minute that fits. The condition judges the scrape itself, because a state that
-    /// was seen just before may have passed.
+    /// Adds the first minute that fits. The condition judges the scrape itself, because a state
+    /// that was seen just before may have passed.
     pub fn scrape_when(self, bank: &Watched, what: &str, fits: impl Fn(&Recording) -> bool) -> Recording {
         eventually(what, || Some(self.clone().scrape(bank)).filter(&fits))
     }

@@ -85,8 +85,7 @@ fn damage_that_is_found_at_the_start_is_reported() {
     segment.write_all_at(b"harm", 4096 + 8).expect("room");
     bank.all.launch(3);
     bank.all.listens(3);
-    let recording = bank.record_when(3, "damage_found", 0.0);
-    recording.fires("BankDataDamaged", S3).spares(r#"alertname="BankDataDamaged",server!="S3""#);
+    Recording::of(&bank).fires("BankDataDamaged", S3).spares(r#"alertname="BankDataDamaged",server!="S3""#);
 }
 
 #[cfg_attr(feature = "full", test)]
