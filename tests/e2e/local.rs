@@ -200,14 +200,18 @@ fn a_bank_of_processes_shows_its_state_and_metrics() {
     let mut said = [0; 10];
     stream.read_exact(&mut said).expect("two replies");
     assert_eq!(said, *b"+OK\r\n:10\r\n");
-    let metrics = bank.page(1, "/metrics");
     let number = |request: &str| {
+        let metrics = bank.page(1, "/metrics");
         let count = format!("request=\"{request}\"");
         let is_it =
             |line: &&str| line.contains("client_request_duration_seconds_count") && line.contains(&count);
         let line = metrics.lines().find(is_it).unwrap_or_else(|| panic!("no {request}: {metrics}"));
         line.rsplit(' ').next().and_then(|n| n.parse::<f64>().ok()).expect("a number")
     };
+    // A reply leaves before the sync of its turn, and the metrics are published after it.
+    for request in ["transfer-within-shard", "balance"] {
+        eventually(request, || (number(request) > 0.0).then_some(()));
+    }
     let counts = ["transfer-within-shard", "transfer-across-shards", "balance"].map(number);
     assert_eq!(counts, [1.0, 0.0, 1.0]);
 }
