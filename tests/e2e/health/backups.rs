@@ -20,6 +20,7 @@ fn a_bank_without_a_recent_backup_is_noticed() {
     bank.all.kill(2);
     bank.all.kill(1);
     bank.all.launch_all(&[1, 3]);
+    // A recording counts times from its scrape, so `record_when` would see no positive value.
     eventually("the time of the backup", || (bank.metric(1, SERIES) > 0.0).then_some(()));
     let recording = later(Recording::of(&bank));
     recording.spares(r#"alertname="BankBackupOld""#);

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use shardpaxosbank::ledger::{Amount, Request};
 
+use super::Recording;
 use super::journal::{FIRST_FILE, Paid, SERVERS};
 use crate::local::Stops;
 use crate::support::ports::base_port;
@@ -75,9 +76,13 @@ impl Tiered {
     }
 
     fn predicts_full_disks(&self) {
-        let recording = self.paid.bank.record_when(3, "journal_cold_bytes", 0.0).with("_free_bytes", 1e9);
-        // This finding judges the machine on which the test runs.
-        let recording = recording.with(r#"kind="cold-slow""#, 0.0);
+        // A pause of the machine may make the volume count as slow for a while.
+        let is_calm = |now: &Recording| {
+            now.metric(3, "journal_cold_bytes") > 0.0
+                && SERVERS.into_iter().all(|server| now.metric(server, "cold-slow") == 0.0)
+        };
+        let recording = Recording::default().scrape_when(&self.paid.bank, "a calm volume", is_calm);
+        let recording = recording.goes_on().with("_free_bytes", 1e9);
         recording.spares(r#"alertname=~"BankDiskFillsUp|BankColdDirectory""#);
         recording.clone().with("_fill_bytes", 5e3).spares(r#"alertname="BankDiskFillsUp""#);
         recording.clone().with("disk_fill_bytes", 6e3).fires("BankDiskFillsUp", r#"directory="data""#);

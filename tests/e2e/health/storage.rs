@@ -70,7 +70,7 @@ fn interop_a_disk_that_hangs_stalls_its_server() {
         if age < 1.0 {
             pay(&bank, 1);
         }
-        (age > 5.0).then(|| recording.goes_on())
+        (5.0 < age && age < 6.5).then(|| recording.goes_on())
     });
     recording.fires("BankServerStalled", S3).fires("BankServerNotReady", S3);
 }
