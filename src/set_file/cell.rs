@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use super::numbers::{is_digits, without_point};
 use super::text::plain;
 use super::{Command, Keyed, Mistake, coordinator, invalid, keyed, malformed, transaction};
 use crate::config::Roster;
@@ -134,6 +135,7 @@ pub(crate) fn command(parts: &[&str]) -> Result<Option<Command>, Mistake> {
 /// three.
 pub(crate) fn negated(text: &str) -> Result<AccountId, Mistake> {
     let digits = text.strip_prefix('-').unwrap_or(text);
+    let digits = without_point(digits, "account").unwrap_or(digits);
     let number = if is_digits(digits) && digits.len() <= 4 { digits.parse().ok() } else { None };
     number.map(AccountId).ok_or_else(|| {
         let what =
@@ -146,9 +148,10 @@ pub(crate) fn negated(text: &str) -> Result<AccountId, Mistake> {
 /// Parses an account: a number, or one of the letters A to J for accounts 1 to 10. Numbers outside
 /// of the bank and 0 are accepted here, because the servers abort transactions with them.
 pub(crate) fn account(text: &str) -> Result<AccountId, Mistake> {
+    let digits = without_point(text, "account")?;
     let number = match text.as_bytes() {
         [letter @ (b'A'..=b'J' | b'a'..=b'j')] => Some(u64::from(letter.to_ascii_uppercase() - b'A') + 1),
-        _ if is_digits(text) => text.parse().ok(),
+        _ if is_digits(digits) => digits.parse().ok(),
         _ => None,
     };
     let wrong = || malformed("account", text, format!("an integer from 0 to {}, or A to J", u64::MAX));
@@ -156,8 +159,8 @@ pub(crate) fn account(text: &str) -> Result<AccountId, Mistake> {
 }
 
 fn amount(text: &str) -> Result<i64, Mistake> {
-    text.parse()
-        .map_err(|_| malformed("amount", text, format!("an integer from {} to {}", i64::MIN, i64::MAX)))
+    let wrong = |_| malformed("amount", text, format!("an integer from {} to {}", i64::MIN, i64::MAX));
+    without_point(text, "amount")?.parse().map_err(wrong)
 }
 
 /// Parses a server of this roster, written as `S3`, `n3`, `n_3`, `N-3`, `S 3` or `3`.
@@ -249,10 +252,6 @@ pub(super) fn looks_like_number(text: &str) -> bool {
 pub(crate) fn is_formula_error(text: &str) -> bool {
     let name = text.strip_prefix('#').unwrap_or("");
     matches!(name, "N/A" | "NV") || name.len() > 1 && name.ends_with(['!', '?']) && !name.contains(' ')
-}
-
-fn is_digits(text: &str) -> bool {
-    !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit())
 }
 
 /// Quotes text of the file for a message, on one line and with a limited length.

@@ -4,6 +4,7 @@
 use std::fmt;
 
 use super::cell::{self, excerpt};
+use super::numbers::without_point;
 use super::text::{is_visible, plain};
 use super::{Command, Letters, Mistake, invalid, transaction};
 use crate::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
@@ -132,7 +133,7 @@ fn with_key(
         (None, None) => Action::Pay,
         (Some("post"), None) => Action::Post,
         (Some("void"), None) => Action::Void,
-        (Some("hold"), Some(ttl)) => match ttl.parse() {
+        (Some("hold"), Some(ttl)) => match without_point(ttl, "TTL")?.parse() {
             Ok(seconds @ 1..=MAX_RESERVATION_SECONDS) => Action::Hold { seconds },
             _ => {
                 let accepted = format!("1 to {MAX_RESERVATION_SECONDS} seconds");

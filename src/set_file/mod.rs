@@ -29,6 +29,7 @@ mod locks;
 mod mistake;
 pub mod model;
 mod notes;
+mod numbers;
 pub mod parse;
 mod rows;
 pub mod shape;

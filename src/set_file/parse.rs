@@ -14,7 +14,7 @@ use super::cell::{self, Said, excerpt};
 use super::layout::{DataRow, Layout};
 use super::notes::{VIEW, is_note};
 use super::{Command, Commas, Fault, Kind, Letters, Mistake, Note, Row, Set, SetFile, Warnings};
-use super::{cell_rows, coordinator, invalid, leaders, text};
+use super::{cell_rows, coordinator, invalid, leaders, numbers, text};
 use crate::config::Topology;
 use crate::types::{NodeId, Transfer};
 
@@ -207,7 +207,7 @@ impl Sets {
         }
         let (number, has_point) = cell::set_number(text)?;
         if has_point {
-            self.warnings.add(Kind::NumberWithPoint, row.line, || {
+            self.warnings.add(Kind::SetNumberWithPoint, row.line, || {
                 format!("the set number {} is read as {number}", excerpt(text))
             });
         }
@@ -228,6 +228,11 @@ impl Sets {
             let command = self.command(text, row)?;
             if command.accounts().next().is_some() {
                 self.file.letters.extend(Letters::in_text(text));
+            }
+            if let Some((written, whole)) = numbers::first_with_point(text) {
+                self.warnings.add(Kind::NumberWithPoint, row.line, || {
+                    format!("the number {} is read as {whole}", excerpt(written))
+                });
             }
             Ok(Row { line: self.last_line, command })
         };

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use super::cell::{self, excerpt};
+use super::numbers::{is_digits, split_at_point, without_point};
 use super::rows::Row;
 use super::text::plain;
 use super::{Fault, invalid};
@@ -108,7 +109,7 @@ pub(super) fn find(fields: &[Cow<'_, str>]) -> Option<([String; 3], usize)> {
         _ => false,
     };
     // With a fourth number, the first may be a set number, or the last a group of digits.
-    (is_triple && !fields.get(width).is_some_and(|next| is_number(next))).then_some((parts, width))
+    (is_triple && !fields.get(width).is_some_and(|next| is_whole_number(next))).then_some((parts, width))
 }
 
 /// The three parts of the first field, or else the first three fields, with the number of fields.
@@ -123,7 +124,7 @@ fn first_three(fields: &[Cow<'_, str>]) -> Option<([String; 3], usize)> {
         (Some(parts), others) if others.is_none() || parts.iter().any(|part| is_number(part)) => {
             Some((parts, 1))
         }
-        (_, parts) => Some((parts?, 3)),
+        (_, parts) => Some((parts?.map(|part| with_decimal_point(&part)), 3)),
     }
 }
 
@@ -139,5 +140,20 @@ fn is_separator(c: char) -> bool {
 }
 
 fn is_number(text: &str) -> bool {
-    text.parse::<i128>().is_ok()
+    text.parse::<i128>().is_ok() || split_at_point(text).is_some()
+}
+
+fn is_whole_number(text: &str) -> bool {
+    without_point(text, "number").is_ok_and(|whole| whole.parse::<i128>().is_ok())
+}
+
+/// Writes `7,0` or `7,50` with a point. A comma before three digits may separate thousands, and
+/// stays.
+fn with_decimal_point(field: &str) -> String {
+    match field.split_once(',') {
+        Some((whole, fraction)) if is_number(whole) && is_digits(fraction) && fraction.len() < 3 => {
+            format!("{whole}.{fraction}")
+        }
+        _ => field.into(),
+    }
 }

@@ -41,7 +41,7 @@ fn three_numbers_a_line_are_a_transfer() {
 #[test]
 fn no_malformed_triple_passes_for_a_header_or_a_transfer() {
     for (text, part) in [
-        ("1 2 4.5\n3 4 5\n", "malformed amount"),
+        ("1 2 4.5\n3 4 5\n", "is a fraction"),
         ("1 2\n3 4 5\n", "neither a header nor a transfer"),
         ("1 x 4\n3 4 5\n", "neither a header nor a transfer"),
         ("3,4,5\n1,2,1,000\n", "unexpected field"),

@@ -170,9 +170,9 @@ fn malformed_transactions_are_refused() {
         ("1,X(n1),LIVE\n", "1: malformed transaction \"X(n1)\"", "R(server)"),
         ("1,(),LIVE\n", "1: malformed account \"\"", "an integer from 0 to"),
         ("1,(-4),LIVE\n", "1: malformed account \"-4\"", "an integer from 0 to"),
-        ("1,(1.5),LIVE\n", "1: malformed account \"1.5\"", "an integer from 0 to"),
+        ("1,(1.5),LIVE\n", "1: the account \"1.5\" is a fraction", "a whole number"),
         ("1,(18446744073709551616),LIVE\n", "1: malformed account", "to 18446744073709551615"),
-        ("1,\"(1, 2, 3.0)\",LIVE\n", "1: malformed amount \"3.0\"", "an integer from -9223"),
+        ("1,\"(1, 2, 3.)\",LIVE\n", "1: malformed amount \"3.\"", "an integer from -9223"),
         ("1,\"(1, 2, ten)\",LIVE\n", "1: malformed amount \"ten\"", "an integer from -9223"),
         ("1,\"(1, 2, 9223372036854775808)\",LIVE\n", "1: malformed amount", "to 9223372036854775807"),
     ]);

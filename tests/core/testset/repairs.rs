@@ -234,3 +234,39 @@ fn a_leader_is_of_the_cluster_that_was_last_at_work() {
     let clusters = [(1, 2), (3, 2), (5, 3), (6, 3), (7, 1), (9, 1)];
     assert_eq!(file.leader_failures, clusters.map(|(line, shard)| (line, ShardId(shard))).into());
 }
+
+#[test]
+fn whole_numbers_may_have_a_point() {
+    let expected = [(1, vec![transfer(71, 1072, 6), read(1072)])];
+    for (text, number) in [
+        ("1,\"(71, 1072, 6.0)\",[S1]\n,(1072)", "\"6.0\" is read as 6"),
+        ("1,\"(71.00, 1072.000, 6.0000)\",[S1]\n,(1072.0)", "\"71.00\" is read as 71 (and one more row)"),
+        ("1,\"(71, 1072, 6) KEY 1.5\",[S1]\n,-1072.00", "\"1072.00\" is read as 1072"),
+    ] {
+        let file = parse_text(text).expect(text);
+        assert_eq!(sets(&file), expected, "{text}");
+        assert!(warnings(&file).iter().any(|said| said.ends_with(number)), "{:?}", file.warnings);
+    }
+    for text in ["71,1072,6.0", "71.0,1072.0,6.0", "71.0 1072.0 6.0", "71;1072;6,00"] {
+        let warned = ["1: the number ", "1: the rows have no set numbers"];
+        assert_read(text, &[(1, vec![transfer(71, 1072, 6)])], &warned);
+    }
+    let held = |ttl: &str| parse_text(&format!("1,\"HOLD (1, 2, 3) KEY a TTL {ttl}\"")).expect(ttl).keyed;
+    assert_eq!(held("60.0"), held("60"));
+}
+
+#[test]
+fn fractions_and_points_that_may_separate_thousands_are_refused() {
+    for (text, start, accepted) in [
+        ("1,(1, 2, 6.5)", "1: the amount \"6.5\" is a fraction", "a whole number"),
+        ("1;2;3\n1;2;6,50", "2: the amount \"6.50\" is a fraction", "a whole number"),
+        ("1,(1, 2, 1.000)", "1: the amount \"1.000\" may mean 1 or 1000", "without a point"),
+        ("2.000,2,3", "1: the account \"2.000\" may mean 2 or 2000", "without a point"),
+        ("1,(1.650)", "1: the account \"1.650\" is a fraction, or has a separator", "1650"),
+        ("1,-1.000", "1: \"-1.000\" is what a spreadsheet makes", "formatted as text"),
+        ("1;2;1,000", "1: malformed transaction", ""),
+        ("Nr,Von,An,Betrag\n1.0,31.0,32.0,4.0", "2: malformed transaction", ""),
+    ] {
+        assert_refused(text, start, accepted);
+    }
+}

@@ -1,0 +1,49 @@
+//! Whole numbers that are written with a point, such as `7.0`. Programs write them if they take a
+//! column for measurements.
+
+use super::cell::excerpt;
+use super::{Mistake, invalid};
+
+pub(super) fn is_digits(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit())
+}
+
+/// Splits a number such as `-7.50` at its point. Returns `None` for any other text.
+pub(super) fn split_at_point(text: &str) -> Option<(&str, &str)> {
+    let (whole, fraction) = text.split_once('.')?;
+    let digits = whole.strip_prefix(['+', '-']).unwrap_or(whole);
+    (is_digits(digits) && is_digits(fraction)).then_some((whole, fraction))
+}
+
+/// Returns `7` for `7.0` and `7.00`, and any text that is no number with a point as it is. `kind`
+/// says what the number is, for the error.
+///
+/// # Errors
+///
+/// The number has a fraction, or its point may separate thousands, as in `1.000`.
+pub(super) fn without_point<'a>(text: &'a str, kind: &str) -> Result<&'a str, Mistake> {
+    let Some((whole, fraction)) = split_at_point(text) else { return Ok(text) };
+    let digits = whole.trim_start_matches(['+', '-']);
+    let is_whole = fraction.bytes().all(|b| b == b'0');
+    let may_be_grouped = digits.len() <= 3 && !digits.starts_with('0') && fraction.len() == 3;
+    let shown = excerpt(text);
+    match (is_whole, may_be_grouped) {
+        (true, false) => Ok(whole),
+        (true, true) => Err(invalid(
+            format!("the {kind} {shown} may mean {whole} or {whole}{fraction}"),
+            "one of these, without a point",
+        )),
+        (false, true) => Err(invalid(
+            format!("the {kind} {shown} is a fraction, or has a separator of thousands"),
+            format!("a whole number without separators, such as {whole}{fraction}"),
+        )),
+        (false, false) => Err(invalid(format!("the {kind} {shown} is a fraction"), "a whole number")),
+    }
+}
+
+/// The first number with a point in a valid transaction, and its whole part. A key is no number.
+pub(super) fn first_with_point(transaction: &str) -> Option<(&str, &str)> {
+    let words = transaction.split(|c: char| !c.is_alphanumeric() && c != '.');
+    let mut before_key = words.take_while(|word| !word.eq_ignore_ascii_case("key"));
+    before_key.find_map(|word| Some((word, split_at_point(word)?.0)))
+}
