@@ -25,6 +25,7 @@ mod keys;
 mod layout;
 mod leaders;
 mod letters;
+mod live;
 mod locks;
 mod mistake;
 pub mod model;

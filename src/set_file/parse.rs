@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 
 use super::cell::{self, Said, excerpt};
 use super::layout::{DataRow, Layout};
+use super::live::LiveServers;
 use super::notes::{VIEW, is_note};
 use super::{Command, Commas, Fault, Kind, Letters, Mistake, Note, Row, Set, SetFile, Warnings};
 use super::{cell_rows, coordinator, invalid, leaders, numbers, text};
@@ -89,6 +90,8 @@ struct Sets {
     without_list: BTreeSet<usize>,
     /// Lines of the rows that fail a leader.
     leaders: BTreeSet<usize>,
+    /// The servers that are up after the last row.
+    live: LiveServers,
     warnings: Warnings,
     /// [`Row::line`] of the last row.
     last_line: usize,
@@ -129,7 +132,10 @@ impl Sets {
         self.check_contacts(contacts.as_deref().unwrap_or_default())?;
         let open = self.file.sets.last().is_some_and(|set| number.is_none_or(|number| number == set.number));
         match number {
-            _ if open => self.continue_set(row.line, number, live, contacts)?,
+            _ if open => {
+                self.follow_live(row.line, &rows, live.as_deref())?;
+                self.continue_set(row.line, number, live.is_some(), contacts)?;
+            }
             Some(number) => {
                 if live.is_none() {
                     self.without_list.insert(self.file.sets.len());
@@ -137,7 +143,10 @@ impl Sets {
                 if !row.comment.is_empty() {
                     self.file.comments.insert(row.line, row.comment.clone());
                 }
-                let (live, contacts) = (live.unwrap_or_default(), contacts.unwrap_or_default());
+                let live = live.unwrap_or_default();
+                let contacts = contacts.unwrap_or_default();
+                self.live = LiveServers::new(&live);
+                self.live.follow(&rows, &self.leaders);
                 self.file.sets.push(Set { number, line: row.line, live, contacts, rows: Vec::new() });
             }
             None => return Err(invalid("a row before the first set", "a set number in the first field")),
@@ -150,21 +159,42 @@ impl Sets {
         Ok(())
     }
 
-    /// Checks that the lists in a line fit the open set.
+    /// Applies a further line of the open set to the live servers. A list in that line must repeat
+    /// those at the start of the set, before the line, or after it.
+    fn follow_live(&mut self, line: usize, rows: &[Row], list: Option<&[NodeId]>) -> Result<(), Mistake> {
+        let fits_before = list.is_some_and(|list| self.live.may_be(list));
+        self.live.follow(rows, &self.leaders);
+        let Some(list) = list else { return Ok(()) };
+        let set = self.file.sets.last().expect("a set is open");
+        let began_with_list = !self.without_list.contains(&(self.file.sets.len() - 1));
+        let fits = list == set.live || fits_before || self.live.may_be(list);
+        if !began_with_list || !fits {
+            let what = format!(
+                "set {} began with other live servers in line {}, and its rows do not lead to these",
+                set.number, set.line
+            );
+            let accepted =
+                "the same list, the servers that F and R have left up, an empty field, or another set number";
+            return Err(invalid(what, accepted));
+        }
+        if list != set.live && self.live.has_more_than(list) {
+            self.warnings.add(Kind::ListAfterLeader, line, || {
+                "LF fails the server that leads, whichever this list leaves out; F names a server".into()
+            });
+        }
+        Ok(())
+    }
+
+    /// Checks the number and the contact servers in a further line of the open set.
     fn continue_set(
         &mut self,
         line: usize,
         number: Option<u64>,
-        live: Option<Vec<NodeId>>,
+        has_live_list: bool,
         contacts: Option<Vec<NodeId>>,
     ) -> Result<(), Mistake> {
-        let has_list = !self.without_list.contains(&(self.file.sets.len() - 1));
         let set = self.file.sets.last_mut().expect("a set is open");
-        if live.as_ref().is_some_and(|live| !has_list || *live != set.live) {
-            let what = format!("set {} began with other live servers in line {}", set.number, set.line);
-            return Err(invalid(what, "the same list, an empty field, or another set number"));
-        }
-        if live.is_some() && number.is_none() {
+        if has_live_list && number.is_none() {
             let what = "the row has a list of live servers but no set number, and belongs to set";
             self.warnings.add(Kind::ListWithoutNumber, line, || format!("{what} {}", set.number));
         }

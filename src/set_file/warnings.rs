@@ -23,6 +23,7 @@ pub(super) enum Kind {
     GroupedNumber,
     Note,
     ListWithoutNumber,
+    ListAfterLeader,
     NoLists,
     NoNumbers,
     Semicolons,

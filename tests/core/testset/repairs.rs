@@ -270,3 +270,27 @@ fn fractions_and_points_that_may_separate_thousands_are_refused() {
         assert_refused(text, start, accepted);
     }
 }
+
+#[test]
+fn lists_on_later_rows_may_repeat_the_state() {
+    let rows = vec![read(1), Command::Fail(NodeId(3)), read(2), Command::Recover(NodeId(3)), read(3)];
+    let all = "[S1, S2, S3]";
+    let two = "[S1, S2]";
+    for [on_failure, between, on_recovery] in [[all, two, two], [two, two, all], [all, all, all]] {
+        let text =
+            format!("1,(1),{all}\n1,F(S3),{on_failure}\n1,(2),{between}\n1,R(S3),{on_recovery}\n1,(3),{all}");
+        let file = assert_read(&text, &[(1, rows.clone())], &[]);
+        assert_eq!(file.sets[0].live, servers(&[1, 2, 3]));
+    }
+    let rows = vec![Command::Fail(NodeId(1)), read(1)];
+    let warned = ["2: LF fails the server that leads"];
+    assert_read(&format!("1,LF,{all}\n1,(1),[S2, S3]"), &[(1, rows)], &warned);
+    for text in [
+        format!("1,F(S3),{all}\n1,(1),[S1, S3]"),
+        format!("1,F(S3),{all}\n1,(1),[S1]"),
+        format!("1,LF,{all}\n1,(1),[S3]"),
+        format!("1,(1),{two}\n1,(1),{all}"),
+    ] {
+        assert_refused(&text, "2: set 1 began with other live servers", "that F and R have left up");
+    }
+}
