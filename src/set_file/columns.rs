@@ -57,6 +57,19 @@ impl Columns {
         Columns(columns)
     }
 
+    /// Finds the lists in a header that has only spaces between its names. A line that names no
+    /// live servers may be a title, and says nothing.
+    pub(super) fn from_words(header: &str) -> Columns {
+        let names_list = |word: &&str| {
+            let word = word.to_lowercase();
+            WORDS.iter().flat_map(|(starts, _)| *starts).any(|start| word.starts_with(start))
+        };
+        let lists = header.split(|c: char| !c.is_alphabetic()).filter(names_list);
+        let columns = Columns::new([""; LIVE].into_iter().chain(lists));
+        let has_live = columns.0.iter().any(|(_, meaning)| *meaning == Meaning::List(LIVE));
+        if has_live { columns } else { Columns(Vec::new()) }
+    }
+
     /// Puts the fields of a row into the usual order: set number, transaction, live servers,
     /// contact servers, and whatever else the parser has to judge.
     pub(crate) fn arrange<'a>(

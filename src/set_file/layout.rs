@@ -11,12 +11,12 @@ use super::cell_rows::{self, begins_row};
 use super::columns::Columns;
 use super::rows::{Row, Rows, is_comment};
 use super::triples::{self, Order};
-use super::{Commas, Fault, Kind, Warnings, invalid};
+use super::{Commas, Fault, Kind, Warnings, invalid, spaced};
 use crate::config::Topology;
 
 const SEPARATORS: [char; 3] = [',', ';', '\t'];
 /// What stands before the text of a comment.
-const MARKS: [char; 3] = ['#', '/', ' '];
+pub(super) const MARKS: [char; 3] = ['#', '/', ' '];
 /// Number of rows in which the separator must show. Otherwise the file has another problem anyway.
 const ROWS_TO_LOOK_AT: usize = 100;
 
@@ -47,6 +47,13 @@ impl Form {
         first: &Row<'_>,
         warnings: &mut Warnings,
     ) -> Result<Form, Fault> {
+        if all_rows.is_spaced() {
+            warnings.add(Kind::Spaces, first.line, || {
+                "spaces separate the columns: each line is one row, and without a number belongs to the set above".into()
+            });
+            let columns = Columns::from_words(header.map_or("", |header| header.text));
+            return Ok(Form { is_bare: false, order: Order::USUAL, columns });
+        }
         let is_triple = triples::find(&first.fields).is_some();
         let is_bare = is_triple || begins_row(&first.fields[0]);
         let order = match &mut header {
@@ -100,6 +107,11 @@ impl<'a> Layout<'a> {
         let separator = find_separator(text, topology);
         let rows = Rows::new(text, separator);
         Layout { all_rows: rows.clone(), rows, topology, header: None, form: None }
+    }
+
+    /// Whether only spaces stand between the columns.
+    pub(super) fn is_spaced(&self) -> bool {
+        self.rows.is_spaced()
     }
 
     pub(crate) fn next_row(&mut self, warnings: &mut Warnings) -> Result<Option<DataRow<'a>>, Fault> {
@@ -224,22 +236,32 @@ fn is_separator_hint(row: &Row<'_>) -> bool {
 }
 
 /// Returns the separator that first puts a transaction into the second column, or else a set number
-/// into the first one, or else a list behind a transaction.
+/// into the first one, or else a list behind a transaction. Spaces count only between a set number
+/// and a transaction.
 fn find_separator(text: &str, topology: &Topology) -> char {
-    let first = |fits: &dyn Fn(&Row<'_>) -> bool| {
-        let found = SEPARATORS.iter().filter_map(|separator| {
+    let first = |separators: &[char], fits: &dyn Fn(&Row<'_>) -> bool| {
+        let found = separators.iter().filter_map(|separator| {
             let rows = Rows::new(text, *separator).map_while(Result::ok).filter(|row| !row.comment);
             let row = rows.take(ROWS_TO_LOOK_AT).find(|row| row.fields.len() > 1 && fits(row))?;
             Some((row.line, *separator))
         });
         found.min()
     };
-    first(&|row| {
+    let has_transaction = |row: &Row<'_>| {
         !row.fields[0].contains('(')
             && !begins_row(&row.fields[0])
             && are_transactions(&row.fields[1], topology)
-    })
-    .or_else(|| first(&|row| looks_like_number(&row.fields[0])))
-    .or_else(|| first(&|row| are_transactions(&row.fields[0], topology) && row.fields[1].starts_with('[')))
-    .map_or(',', |(_, separator)| separator)
+    };
+    let has_number = |row: &Row<'_>| looks_like_number(&row.fields[0]);
+    let has_list =
+        |row: &Row<'_>| are_transactions(&row.fields[0], topology) && row.fields[1].starts_with('[');
+    // A malformed transaction counts too, so that the error names it, unless its line has tabs.
+    let is_spaced = |row: &Row<'_>| {
+        has_number(row) && begins_row(&row.fields[1]) && (has_transaction(row) || !row.text.contains('\t'))
+    };
+    first(&SEPARATORS, &has_transaction)
+        .or_else(|| first(&[spaced::SEPARATOR], &is_spaced))
+        .or_else(|| first(&SEPARATORS, &has_number))
+        .or_else(|| first(&SEPARATORS, &has_list))
+        .map_or(',', |(_, separator)| separator)
 }

@@ -5,10 +5,11 @@
 //!
 //! * [`parse`] turns bytes into a [`SetFile`], or into a one-line error with a position. It accepts
 //!   the variants that spreadsheets, editors and other banks produce: `text` handles encodings,
-//!   `rows` fields, `layout` headers and comments, `columns` what a header names, `cell_rows`
-//!   cells with several rows, `triples` transfers without parentheses, `cell` transactions and
-//!   servers, `leaders` rows that fail a leader, `coordinator` rows whose coordinator dies, and
-//!   `notes` requests for reports.
+//!   `rows` fields, `spaced` tables with spaces between their columns, `layout` headers and
+//!   comments, `columns` what a header names, `cell_rows` cells with several rows, `triples`
+//!   transfers without parentheses, `cell` transactions and servers, `numbers` numbers with a
+//!   point, `live` lists on later rows, `leaders` rows that fail a leader, `coordinator` rows whose
+//!   coordinator dies, and `notes` requests for reports.
 //! * [`shape`] guesses the bank for which a file was written.
 //! * [`model`] runs the file row by row on a map of balances. End-to-end tests compare the real
 //!   servers with it.
@@ -34,6 +35,7 @@ mod numbers;
 pub mod parse;
 mod rows;
 pub mod shape;
+mod spaced;
 pub(crate) mod text;
 pub(crate) mod transaction;
 mod triples;

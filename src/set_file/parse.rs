@@ -62,8 +62,8 @@ pub(crate) fn parse_sets(bytes: &[u8], topology: &Topology, commas: Commas) -> R
         );
         return Err((before.matches('\n').count() + 1, mistake));
     }
-    let mut sets = Sets { topology: *topology, commas, ..Sets::default() };
     let mut layout = Layout::new(&text, topology);
+    let mut sets = Sets { topology: *topology, commas, is_spaced: layout.is_spaced(), ..Sets::default() };
     while let Some(row) = layout.next_row(&mut sets.warnings)? {
         sets.check_comments(&row)?;
         sets.add_row(&row).map_err(|mistake| (row.line, mistake))?;
@@ -85,6 +85,8 @@ fn lone_carriage_return(text: &str) -> Option<&str> {
 struct Sets {
     topology: Topology,
     commas: Commas,
+    /// Whether only spaces stand between the columns.
+    is_spaced: bool,
     file: SetFile,
     /// Indexes of the sets without a list of live servers.
     without_list: BTreeSet<usize>,
@@ -133,6 +135,7 @@ impl Sets {
         let open = self.file.sets.last().is_some_and(|set| number.is_none_or(|number| number == set.number));
         match number {
             _ if open => {
+                let live = live.filter(|list| !self.take_late_list(list));
                 self.follow_live(row.line, &rows, live.as_deref())?;
                 self.continue_set(row.line, number, live.is_some(), contacts)?;
             }
@@ -157,6 +160,19 @@ impl Sets {
             self.file.notes.entry(set.line).or_default().insert(note);
         }
         Ok(())
+    }
+
+    /// Makes a list the first one of the open set, if that has none and the table is pasted. Text
+    /// from a PDF has the lists of a set behind any line of its transactions.
+    fn take_late_list(&mut self, list: &[NodeId]) -> bool {
+        if !self.is_spaced || !self.without_list.remove(&(self.file.sets.len() - 1)) {
+            return false;
+        }
+        let set = self.file.sets.last_mut().expect("a set is open");
+        set.live = list.to_vec();
+        self.live = LiveServers::new(list);
+        self.live.follow(&set.rows, &self.leaders);
+        true
     }
 
     /// Applies a further line of the open set to the live servers. A list in that line must repeat

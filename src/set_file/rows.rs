@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use super::cell::excerpt;
 use super::cell_rows::begins_row;
-use super::{Fault, Mistake, coordinator, invalid, keyed};
+use super::{Fault, Mistake, coordinator, invalid, keyed, spaced};
 
 /// Maximum size of a row or of an unfinished quote. A list of 9,000 servers takes a tenth of it.
 pub(super) const ROW_BYTES: usize = 1 << 20;
@@ -37,6 +37,11 @@ pub(super) struct Rows<'a> {
 impl<'a> Rows<'a> {
     pub(crate) fn new(text: &'a str, separator: char) -> Rows<'a> {
         Rows { rest: text, line: 1, separator }
+    }
+
+    /// Whether only spaces stand between the columns.
+    pub(super) fn is_spaced(&self) -> bool {
+        self.separator == spaced::SEPARATOR
     }
 
     fn split_next(&mut self) -> Result<Row<'a>, Mistake> {
@@ -121,6 +126,9 @@ type Field<'a> = (Cow<'a, str>, &'a str);
 
 /// Splits the first row of `text`. Returns its fields, and its length with the line end.
 fn split(text: &str, separator: char) -> Result<(Vec<Cow<'_, str>>, usize), Unclosed<'_>> {
+    if separator == spaced::SEPARATOR {
+        return Ok(spaced::split(text));
+    }
     let mut fields = Vec::new();
     let mut rest = text;
     loop {

@@ -17,6 +17,7 @@ pub struct Warning {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Title,
+    Spaces,
     SetNumberWithPoint,
     NumberWithPoint,
     NegatedRead,

@@ -5,6 +5,7 @@ mod keyed;
 mod lists;
 mod other_labs;
 mod outcomes;
+mod pasted;
 mod repairs;
 mod spellings;
 mod transactions;
