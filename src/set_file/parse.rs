@@ -55,13 +55,6 @@ pub fn parse_with(
 /// Like [`parse_with`], for callers that need to know the kind of a mistake.
 pub(crate) fn parse_sets(bytes: &[u8], topology: &Topology, commas: Commas) -> Result<SetFile, Fault> {
     let text = text::decode(bytes).map_err(|mistake| (1, mistake))?;
-    if let Some(before) = lone_carriage_return(&text) {
-        let mistake = invalid(
-            "a line ends in a lone carriage return, as on old Macs",
-            "LF or CRLF at the end of lines",
-        );
-        return Err((before.matches('\n').count() + 1, mistake));
-    }
     let mut layout = Layout::new(&text, topology);
     let mut sets = Sets { topology: *topology, commas, is_spaced: layout.is_spaced(), ..Sets::default() };
     while let Some(row) = layout.next_row(&mut sets.warnings)? {
@@ -69,14 +62,6 @@ pub(crate) fn parse_sets(bytes: &[u8], topology: &Topology, commas: Commas) -> R
         sets.add_row(&row).map_err(|mistake| (row.line, mistake))?;
     }
     sets.finish()
-}
-
-/// Returns the text before a carriage return that alone ends a line. Programs disagree whether a
-/// row ends there, so rows could disappear in a comment.
-fn lone_carriage_return(text: &str) -> Option<&str> {
-    let bytes = text.as_bytes();
-    let is_lone = |at: &usize| !matches!(bytes.get(at + 1), None | Some(b'\r' | b'\n'));
-    text.match_indices('\r').map(|(at, _)| at).find(is_lone).map(|at| &text[..at])
 }
 
 /// The sets so far. The last one is open: rows without a number, or with the same one, belong to

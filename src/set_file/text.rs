@@ -50,6 +50,7 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Decodes a file from UTF-8 or UTF-16, and otherwise from Windows-1252. A wrong guess is harmless:
 /// only ASCII has a meaning in a set file, and other characters are errors where they matter.
+/// The lines of the result end in LF.
 ///
 /// # Errors
 ///
@@ -62,7 +63,24 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Mistake> {
         (None, Err(_)) => Cow::Owned(bytes.iter().map(|byte| windows_1252(*byte)).collect()),
     };
     // Concatenated files have a byte-order mark in the middle.
-    Ok(if text.contains('\u{feff}') { Cow::Owned(text.replace('\u{feff}', "")) } else { text })
+    let text = if text.contains('\u{feff}') { Cow::Owned(text.replace('\u{feff}', "")) } else { text };
+    Ok(with_line_feeds(text))
+}
+
+/// Ends all lines in LF. Carriage returns before an LF are a part of that line end, and each other
+/// one ends a line by itself, as in the CSV files of Excel for the Mac.
+fn with_line_feeds(text: Cow<'_, str>) -> Cow<'_, str> {
+    if !text.contains('\r') {
+        return text;
+    }
+    let mut result = String::with_capacity(text.len());
+    for line in text.split('\n') {
+        result += &line.trim_end_matches('\r').replace('\r', "\n");
+        result.push('\n');
+    }
+    // The last line had no LF.
+    result.pop();
+    Cow::Owned(result)
 }
 
 /// The error for a file that begins like another format.

@@ -211,7 +211,6 @@ fn malformed_fields_are_refused() {
             "1: a quote in a header or comment is not closed",
             "one line",
         ),
-        ("1,(1),LIVE\r2,(1),LIVE\r\n", "1: a line ends in a lone carriage return", "LF or CRLF"),
     ]);
 }
 
@@ -363,7 +362,7 @@ fn check_error_is_one_line(bytes: &[u8]) {
         assert!(text.starts_with(&format!("f.csv:{}: ", e.line)), "{text}");
         assert!(text.contains("; accepted: "), "{text}");
         assert!(!text.chars().any(char::is_control), "{text:?}");
-        let lines = bytes.iter().filter(|b| **b == b'\n').count() + 1;
+        let lines = bytes.iter().filter(|b| matches!(b, b'\n' | b'\r')).count() + 1;
         assert!((1..=lines).contains(&e.line), "line {} of {lines}", e.line);
     }
 }

@@ -294,3 +294,14 @@ fn lists_on_later_rows_may_repeat_the_state() {
         assert_refused(&text, "2: set 1 began with other live servers", "that F and R have left up");
     }
 }
+
+#[test]
+fn a_lone_carriage_return_ends_a_line() {
+    let lines = ["Set,Transactions,Live", "# one", "1,(1),\"[S1,", "S2]\"", "", ",(2)", "2,(3),[S1]", ""];
+    let expected = parse_text(&lines.join("\n")).expect("a file");
+    for end in ["\r", "\r\n", "\r\r\n"] {
+        assert_eq!(parse_text(&lines.join(end)).as_ref(), Ok(&expected), "{end:?}");
+    }
+    assert_read("1,(1),[S1]\n# no row hides here\r,(2)\r\n", &[(1, vec![read(1), read(2)])], &[]);
+    assert_refused("1,(1),[S1]\r\r,(x)\r", "3: malformed account", "");
+}

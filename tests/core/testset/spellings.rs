@@ -67,7 +67,7 @@ fn style() -> impl Strategy<Value = Style> {
         select(encodings),
         select(vec![",", ";", "\t"]),
         select(vec![Quotes::All, Quotes::WhereNeeded, Quotes::Never, Quotes::Typographic]),
-        select(vec!["\n", "\r\n", "\r\r\n"]),
+        select(vec!["\n", "\r\n", "\r", "\r\r\n"]),
         select(heads),
         select(vec!["", " ", "  "]),
         select(vec![", ", ",", ";", "; ", " , "]),
