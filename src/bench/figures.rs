@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::bench::drive::{INTERVAL, Measured};
 use crate::bench::floor::Floor;
 use crate::metrics::{Latencies, per_second};
-use crate::print::layout::{joined, plain};
+use crate::print::layout::{Grid, joined, plain};
 
 /// The resources used by a server, or by all clients together, during the whole run including the
 /// warm-up.
@@ -43,7 +43,7 @@ const QUANTILES: [(&str, f64); 5] =
 
 fn percentiles(latencies: &Latencies) -> Value {
     let quantiles = QUANTILES.map(|(name, share)| (name, latencies.quantile(share)));
-    [("count", latencies.summary().count)].into_iter().chain(quantiles).collect()
+    [("count", latencies.summary().count), ("mean", latencies.mean())].into_iter().chain(quantiles).collect()
 }
 
 /// Rounds to three significant digits.
@@ -169,6 +169,19 @@ impl Figures {
         self.measured.batch.quantile(share) as f64 / floor.max(1) as f64
     }
 
+    /// The table has no borders, with which its columns would not fit a line.
+    fn latency_table(&self) -> String {
+        let header = ["µs", "count", "avg", "p50", "p90", "p99", "p99.9", "max"];
+        let mut table = Grid::new(header).right(1..header.len()).bare();
+        let floor = self.floor.as_ref().map(|floor| ("batch on the floor", &floor.latency));
+        for (name, latencies) in self.measured.kinds().chain(floor) {
+            let cells = [name.to_string(), grouped(latencies.summary().count), grouped(latencies.mean())];
+            let quantiles = QUANTILES.map(|(_, share)| grouped(latencies.quantile(share)));
+            table.add(cells.into_iter().chain(quantiles));
+        }
+        table.to_string()
+    }
+
     /// Everything but the headline.
     pub(crate) fn table(&self) -> String {
         let measured = &self.measured;
@@ -184,13 +197,7 @@ impl Figures {
         if measured.unknown + measured.unread > 0 {
             lines.push(format!("unknown: {}; reads refused: {}", measured.unknown, measured.unread));
         }
-        let row = |name: &str, latencies: &Latencies| {
-            let values = QUANTILES.map(|(_, share)| grouped(latencies.quantile(share)));
-            [vec![name.to_string(), grouped(latencies.summary().count)], values.to_vec()].concat()
-        };
-        let mut rows: Vec<_> = measured.kinds().map(|(name, latencies)| row(name, latencies)).collect();
-        rows.extend(self.floor.as_ref().map(|floor| row("batch on the floor", &floor.latency)));
-        lines.push(plain(&["µs", "count", "p50", "p90", "p99", "p99.9", "max"], rows, 1..7));
+        lines.push(self.latency_table());
 
         // Only processes have a memory of their own.
         let columns = 5 + usize::from(self.costs.values().any(|cost| cost.memory.is_some()));

@@ -168,10 +168,9 @@ fn percentiles_plot(base: &Figures) -> Plot {
 }
 
 fn load_plot(args: &BenchArgs, base: &Figures, measured: &[Measured]) -> Plot {
-    let quantile = |name: &str, share: f64| {
-        let point = |run: &Measured| {
-            (base.operations_rate() * run.value, run.figures.measured.batch.quantile(share) as f64)
-        };
+    let series = |name: &str, figure: fn(&Latencies) -> u64| {
+        let point =
+            |run: &Measured| (base.operations_rate() * run.value, figure(&run.figures.measured.batch) as f64);
         let points = runs_of("load", measured).map(point).collect();
         Series { name: name.into(), points }
     };
@@ -184,7 +183,12 @@ fn load_plot(args: &BenchArgs, base: &Figures, measured: &[Measured]) -> Plot {
         ),
         x: linear("offered operations/s"),
         y: latency("latency of a batch"),
-        series: vec![quantile("p50", 0.5), quantile("p99", 0.99), quantile("p99.9", 0.999)],
+        series: vec![
+            series("avg", Latencies::mean),
+            series("p50", |batch| batch.quantile(0.5)),
+            series("p99", |batch| batch.quantile(0.99)),
+            series("p99.9", |batch| batch.quantile(0.999)),
+        ],
     }
 }
 

@@ -1,7 +1,7 @@
 //! HDR histograms of latencies.
 //!
-//! Averages hide slow requests. Histograms can be merged over servers and sets without losing their
-//! tails.
+//! An average alone hides slow requests. Histograms can be merged over servers and sets without
+//! losing their tails.
 
 use std::fmt;
 use std::time::Duration;
@@ -50,6 +50,11 @@ impl Latencies {
         // A histogram returns the upper end of a bucket, which may exceed the longest recorded
         // latency.
         self.histogram.as_ref().map_or(0, |h| h.value_at_quantile(share).min(h.max()).min(Self::MAX_US))
+    }
+
+    /// Returns the average in microseconds, to three significant digits. Returns 0 without records.
+    pub fn mean(&self) -> u64 {
+        self.histogram.as_ref().map_or(0, |h| (h.mean().round() as u64).min(Self::MAX_US))
     }
 
     /// Returns the number of records of at most `us` microseconds.

@@ -157,5 +157,5 @@ fn reshard(plan: &Plan) -> Value {
 
 fn latencies(latencies: &Latencies) -> Value {
     let summary = latencies.summary();
-    json!({"p50": summary.p50, "p95": summary.p95, "p99": summary.p99, "max": summary.max})
+    json!({"mean": latencies.mean(), "p50": summary.p50, "p95": summary.p95, "p99": summary.p99, "max": summary.max})
 }

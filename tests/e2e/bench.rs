@@ -42,6 +42,7 @@ fn a_run_is_summed_up() {
     for of in ["transfer", "intra", "cross", "read", "batch"] {
         let at = |share: &str| number(&said, &format!("/latency_us/{of}/{share}"));
         assert!(at("p50") > 0.0 && at("p50") <= at("p99") && at("p99") <= at("max"), "{of} in {said}");
+        assert!(at("mean") > 0.0 && at("mean") <= at("max"), "{of} in {said}");
     }
     // Each transfer takes at least three bytes in the logs of three servers, and was sent to two of
     // them.

@@ -22,8 +22,8 @@ const LONGEST_BAR: u64 = 48;
 const LISTED_FAILOVERS: usize = 3;
 
 const LEGEND: &str = "\
-p50, p99: half and 99 % took at most this long. Paxos: from a leader's proposal
-to its decision. syncs: writes forced to disk.";
+avg: average. p50, p99: half and 99 % took at most this long. Paxos: proposal to
+decision. sync: a write forced to disk.";
 
 /// The figures of an overview.
 #[derive(Clone, Copy)]
@@ -132,7 +132,7 @@ impl Overview<'_> {
     }
 
     fn servers(&self) -> String {
-        let header = ["server", "role", "commits", "commits/s", "Paxos p50", "p99", "syncs", "sync p99"];
+        let header = ["server", "role", "commits", "commits/s", "Paxos avg", "p99", "sync avg", "sync p99"];
         let mut table = Grid::new(header.map(title)).right(2..8).bare();
         for row in self.servers {
             let role = match row.up {
@@ -157,9 +157,9 @@ impl Overview<'_> {
         let rate = period.map_or(NONE.into(), |period| {
             rate(period.work.get(&row.server).map_or(0, |work| work.commits), period.span)
         });
-        let [paxos_p50, paxos_p99] = percentiles(&metrics.led_latency);
-        let [_, sync_p99] = percentiles(&metrics.sync_latency);
-        [commits, rate, paxos_p50, paxos_p99, metrics.syncs.to_string(), sync_p99]
+        let [paxos_mean, _, paxos_p99] = times(&metrics.led_latency);
+        let [sync_mean, _, sync_p99] = times(&metrics.sync_latency);
+        [commits, rate, paxos_mean, paxos_p99, sync_mean, sync_p99]
     }
 }
 
@@ -169,22 +169,24 @@ fn title(text: &str) -> Entry {
 
 /// Outcomes and latencies inside a shard and across shards, and their rates if wanted.
 fn scopes(whose: &str, run: &Performance, has_rates: bool) -> String {
-    let shown = |cells: [String; 7]| {
-        let is_shown = [true, has_rates, true, true, true, true, run.unknown > 0];
+    // A line has no room for both the rates and the unknown outcomes.
+    let has_unknown = run.unknown > 0;
+    let shown = |cells: [String; 8]| {
+        let is_shown = [true, has_rates && !has_unknown, true, true, true, true, true, has_unknown];
         cells.into_iter().zip(is_shown).filter_map(|(cell, is_shown)| is_shown.then_some(cell))
     };
-    let header = [whose, "commits/s", "latency p50", "p99", "commits", "aborts", "unknown"];
+    let header = [whose, "commits/s", "latency avg", "p50", "p99", "commits", "aborts", "unknown"];
     let header: Vec<Entry> = shown(header.map(String::from)).map(|text| title(&text)).collect();
     let columns = header.len();
     let mut table = Grid::new(header).right(1..columns).bare();
     for (bar, name, tally) in
         [(BARS[0], "inside a shard", &run.intra), (BARS[1], "across shards", &run.cross)]
     {
-        let [p50, p99] = percentiles(&tally.latency);
+        let [mean, p50, p99] = times(&tally.latency);
         let [commits, aborts, unknown] =
             [tally.committed, tally.aborted, tally.unknown].map(|n| n.to_string());
         let rate = rate(tally.committed, run.span);
-        table.add(shown([format!("{bar} {name}"), rate, p50, p99, commits, aborts, unknown]));
+        table.add(shown([format!("{bar} {name}"), rate, mean, p50, p99, commits, aborts, unknown]));
     }
     table.to_string()
 }
@@ -274,9 +276,10 @@ fn servers(servers: &[ServerRow]) -> String {
     let title = if damage.is_empty() { "" } else { "\nDamage found on disks since each server started:" };
     format!(
         "Servers, with their logs since each one started:\n{}\nRequests proposed as a leader, aborted and repeated ones \
-         included, and syncs:\n{}\nNetwork:\n{}{title}{damage}",
+         included:\n{}\nWrites forced to disk:\n{}\nNetwork:\n{}{title}{damage}",
         logs(servers),
         proposals(servers),
+        syncs(servers),
         traffic(servers)
     )
 }
@@ -306,7 +309,7 @@ fn totals(columns: &[(&str, &Performance)]) -> String {
 }
 
 fn latencies(columns: &[(&str, &Performance)]) -> String {
-    let mut table = Grid::new(["latency", "of", "count", "p50", "p95", "p99", "max"]).right(2..7);
+    let mut table = Grid::new(["latency", "count", "avg", "p50", "p95", "p99", "max"]).right(1..7);
     type Of = fn(&Performance) -> &Latencies;
     let kinds: [(&str, Of); 5] = [
         ("all rows", |p| &p.latency),
@@ -316,14 +319,14 @@ fn latencies(columns: &[(&str, &Performance)]) -> String {
         ("pauses", |p| &p.pauses),
     ];
     let has_pauses = columns.iter().any(|(_, performance)| performance.retries > 0);
-    for (kind, of) in kinds.into_iter().take(4 + usize::from(has_pauses)) {
-        for (title, performance) in columns {
-            let summary = of(performance).summary();
-            let times = [summary.p50, summary.p95, summary.p99, summary.max]
+    for (period, performance) in columns {
+        table.add([*period, "", "", "", "", "", ""]);
+        for (kind, of) in kinds.into_iter().take(4 + usize::from(has_pauses)) {
+            let latencies = of(performance);
+            let summary = latencies.summary();
+            let times = [latencies.mean(), summary.p50, summary.p95, summary.p99, summary.max]
                 .map(|us| if summary.count > 0 { micros(us) } else { NONE.to_string() });
-            table.add(
-                [kind.to_string(), title.to_string(), summary.count.to_string()].into_iter().chain(times),
-            );
+            table.add([format!("  {kind}"), summary.count.to_string()].into_iter().chain(times));
         }
     }
     let pauses = if has_pauses {
@@ -366,12 +369,17 @@ fn logs(servers: &[ServerRow]) -> String {
 }
 
 fn proposals(servers: &[ServerRow]) -> String {
-    let header = ["proposed", "Paxos p50", "Paxos p99", "syncs", "sync p50", "sync p99"];
+    let header = ["proposed", "Paxos avg", "Paxos p50", "Paxos p99"];
     by_server(servers, header, 1, |ServerRow { metrics, .. }| {
-        let [led_p50, led_p99] = percentiles(&metrics.led_latency);
-        let [sync_p50, sync_p99] = percentiles(&metrics.sync_latency);
-        let [led, syncs] = [metrics.led_transactions, metrics.syncs].map(|n| n.to_string());
-        [led, led_p50, led_p99, syncs, sync_p50, sync_p99]
+        let [mean, p50, p99] = times(&metrics.led_latency);
+        [metrics.led_transactions.to_string(), mean, p50, p99]
+    })
+}
+
+fn syncs(servers: &[ServerRow]) -> String {
+    by_server(servers, ["syncs", "sync avg", "sync p50", "sync p99"], 1, |ServerRow { metrics, .. }| {
+        let [mean, p50, p99] = times(&metrics.sync_latency);
+        [metrics.syncs.to_string(), mean, p50, p99]
     })
 }
 
@@ -383,10 +391,11 @@ fn traffic(servers: &[ServerRow]) -> String {
     })
 }
 
-/// The median and the 99th percentile, if there are any values.
-fn percentiles(latencies: &Latencies) -> [String; 2] {
+/// The average, the median and the 99th percentile, if there are any values.
+fn times(latencies: &Latencies) -> [String; 3] {
     let summary = latencies.summary();
-    [summary.p50, summary.p99].map(|us| if summary.count > 0 { micros(us) } else { NONE.to_string() })
+    [latencies.mean(), summary.p50, summary.p99]
+        .map(|us| if summary.count > 0 { micros(us) } else { NONE.to_string() })
 }
 
 /// A number a second. A small one has a decimal, so that it does not read as none.

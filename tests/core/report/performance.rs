@@ -52,22 +52,22 @@ fn the_overview_has_rates_latencies_a_histogram_and_each_server() {
         &Overview { last_set: Some(&last), ..overview(&run) }.text(),
         "
 366 commits a second (7 in 19.1 ms of work); 842 in the last set
-your transfers    commits/s  latency p50      p99  commits  aborts  unknown
-█ inside a shard        209       450 µs   600 µs        4       0        0
-░ across shards         157       900 µs  4.00 ms        3       1        1
+your transfers    latency avg     p50      p99  commits  aborts  unknown
+█ inside a shard       486 µs  450 µs   600 µs        4       0        0
+░ across shards       1.77 ms  900 µs  4.00 ms        3       1        1
 latency ≤ 500 µs  ████████████████████████████████████████████████ 3
 latency ≤   1 ms  ████████████████░░░░░░░░░░░░░░░░░░░░░░░░░░░░░░░░ 3
 latency ≤   2 ms  ░░░░░░░░░░░░░░░░ 1
 latency ≤   5 ms  ░░░░░░░░░░░░░░░░ 1
 Failover to a new leader: S1 in 312 ms, S1 in 290 ms
 Servers since their last start (* restarted). Paxos times only if one has led:
-server    role      commits  commits/s  Paxos p50     p99  syncs  sync p99
-S1 in C1  leader          7        366     333 µs  333 µs      9         —
-S2 in C1  failed          3        105          —       —      0         —
-S3 in C1  crashed         —          —          —       —      —         —
-S4 in C2  follower       1*        157          —       —      0    150 µs
-p50, p99: half and 99 % took at most this long. Paxos: from a leader's proposal
-to its decision. syncs: writes forced to disk. `performance --all` has the rest.
+server    role      commits  commits/s  Paxos avg     p99  sync avg  sync p99
+S1 in C1  leader          7        366     333 µs  333 µs         —         —
+S2 in C1  failed          3        105          —       —         —         —
+S3 in C1  crashed         —          —          —       —         —         —
+S4 in C2  follower       1*        157          —       —    150 µs    150 µs
+avg: average. p50, p99: half and 99 % took at most this long. Paxos: proposal to
+decision. sync: a write forced to disk. `performance --all` has the rest.
 ",
     );
 }
@@ -121,17 +121,32 @@ fn the_details_have_reasons_percentiles_and_servers() {
         "│ cross-shard committed / aborted / unknown ┆ 0 / 1 / 1 ┆ 0 / 1 / 1 │",
         "│ throughput, commits a second ┆ 83 ┆ 83 │",
         "│ most rows in progress at once ┆ 5 ┆ 5 │",
-        "│ all rows ┆ whole run ┆ 4 ┆ 300 µs ┆ 1.50 ms ┆ 1.50 ms ┆ 1.50 ms │",
-        "│ waiting ┆ this set ┆ 1 ┆ 77 µs ┆ 77 µs ┆ 77 µs ┆ 77 µs │",
+        "│ all rows ┆ 4 ┆ 608 µs ┆ 300 µs ┆ 1.50 ms ┆ 1.50 ms ┆ 1.50 ms │",
+        "│ waiting ┆ 1 ┆ 77 µs ┆ 77 µs ┆ 77 µs ┆ 77 µs ┆ 77 µs │",
         "Failover in C1: the leader S2 failed, and S1 was elected 312 ms later.",
         "│ S2 ┆ failed ┆ — ┆ 3.S1 ┆ 17 ┆ 16 ┆ 0 B │",
-        "│ S1 ┆ 50 ┆ 333 µs ┆ 333 µs ┆ 9 ┆ — ┆ — │",
+        "│ S1 ┆ 50 ┆ 333 µs ┆ 333 µs ┆ 333 µs │",
+        "│ S1 ┆ 9 ┆ — ┆ — ┆ — │",
         "│ S1 ┆ 120 ┆ 0 ┆ 0 ┆ 0 B ┆ 12.3 kB │",
     ] {
         assert!(rows.iter().any(|found| found == row), "{row} is missing:\n{text}");
     }
     let alone = details(&Performance::default(), None);
     assert!(!alone.contains("whole run") && !alone.contains("server"), "{alone}");
+}
+
+#[test]
+fn each_scope_has_its_rate_and_its_average_latency() {
+    let text = plain(&overview(&committed(&[100, 1000, 100, 1000, 700, 1900])).text());
+    let table: Vec<&str> = text.lines().skip(1).take(3).collect();
+    assert_eq!(
+        table,
+        [
+            "your transfers    commits/s  latency avg      p50      p99  commits  aborts",
+            "█ inside a shard        625       300 µs   100 µs   700 µs        3       0",
+            "░ across shards         625      1.30 ms  1.00 ms  1.90 ms        3       0",
+        ]
+    );
 }
 
 #[test]
@@ -154,10 +169,13 @@ proptest! {
     fn the_overview_of_nine_servers_fits_a_screen(
         latencies in prop::collection::vec((1u64..1000, 0u32..6).prop_map(|(n, e)| n * 10u64.pow(e)), 1..60),
         failovers in 0usize..200,
+        unknown in 0u64..2,
         commits in 0u64..100_000_000,
     ) {
         let mut run = committed(&latencies);
-        (run.committed, run.intra.committed, run.unknown) = (commits, commits, 1);
+        run.committed = commits;
+        run.intra.committed = commits;
+        run.unknown = unknown;
         run.span = us(commits / 5 + 1);
         run.failovers = vec![failover(1234); failovers];
         let busy = |n| {

@@ -169,8 +169,8 @@ fn example_output() -> Value {
             "committed": 1,
             "aborted": {"insufficient-balance": 1, "invalid-amount": 1},
             "throughput_tps": 1234.5,
-            "latency_us": {"p50": 1, "p95": 2, "p99": 3, "max": 4},
-            "held_back_us": {"p50": 0, "p95": 0, "p99": 0, "max": 0},
+            "latency_us": {"mean": 2, "p50": 1, "p95": 2, "p99": 3, "max": 4},
+            "held_back_us": {"mean": 0, "p50": 0, "p95": 0, "p99": 0, "max": 0},
             "peak_in_flight": 3,
             "syncs": 40
         }
