@@ -3,7 +3,7 @@
 //!
 //! | command | module |
 //! |---|---|
-//! | `bank run`, `bank demo` | [`run`], with `tour` and `demo` |
+//! | `bank run`, `bank demo` | [`run`], with `run_warnings`, `tour` and `demo` |
 //! | `bank node` | [`node`] |
 //! | `bank up`, `bank restart`, `bank down` | [`local`] |
 //! | `bank client` | [`client`] |
@@ -27,5 +27,6 @@ pub mod prompt;
 pub(crate) mod queries;
 pub mod request;
 pub mod run;
+mod run_warnings;
 pub mod status;
 mod tour;

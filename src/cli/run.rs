@@ -9,6 +9,7 @@ use crossbeam::channel::Receiver;
 use crate::cli::demo;
 use crate::cli::output::tables;
 use crate::cli::prompt::{Ended, comment, interact};
+use crate::cli::run_warnings::{warn_of_absent_clusters, warn_of_unknown};
 use crate::cli::tour::{self, Figures, PageDir};
 use crate::client::config_file::ClusterConfig;
 use crate::config::{Keep, Locks, Settings, Topology};
@@ -261,39 +262,6 @@ fn check_founders_only(data: &Path) -> Result<(), CommandError> {
     Err(CommandError::usage(format!(
         "{shown} has added clusters; start them with `bank up {shown}`, and use --config {shown} instead"
     )))
-}
-
-/// Names clusters that rows need in vain. The file was probably written for another bank.
-fn warn_of_absent_clusters(name: &str, file: &SetFile, topology: &Topology) {
-    let clusters: Vec<String> = file.clusters_never_live(topology).into_iter().map(layout::cluster).collect();
-    let subject = match &clusters[..] {
-        [] => return,
-        [one] => format!("{one} is never live, although rows need it"),
-        [others @ .., last] => {
-            format!("{} and {last} are never live, although rows need them", others.join(", "))
-        }
-    };
-    print::note(format_args!(
-        "warning: {name}: {subject}; these rows abort with no-quorum. If the file is for another bank, \
-         --accounts and --clusters choose it"
-    ));
-}
-
-/// Names accounts that the bank does not have. It may have more than it began with.
-fn warn_of_unknown(name: &str, file: &SetFile, runner: &mut Runner) {
-    let mut unknown = file.unknown_accounts(runner.topology());
-    if unknown.is_empty() {
-        return;
-    }
-    let accounts = runner.servers.count_accounts();
-    unknown.retain(|account| runner.servers.shard_of(*account).is_none());
-    if let Some(first) = unknown.first() {
-        print::note(format_args!(
-            "warning: {name}: names {} accounts beyond 1 to {accounts}, such as {first}; their transactions \
-             abort with unknown-account (see --accounts)",
-            unknown.len(),
-        ));
-    }
 }
 
 /// Refuses a bank if none of its servers answers.

@@ -1,7 +1,8 @@
 //! Guesses the bank for which a set file was written, if nobody says.
 //!
 //! A wrong guess changes outcomes, so each takes clear evidence. A file that tests what happens to
-//! a few unknown accounts, or that has a typing error in a list, keeps the usual bank.
+//! a few unknown accounts, or that has a typing error in a list, keeps the usual bank. Files that
+//! write their servers as `n1` are usually for the larger bank, so one account is enough there.
 
 use std::collections::BTreeSet;
 
@@ -16,6 +17,8 @@ use crate::types::NodeId;
 const LETTER_SERVERS: u16 = 5;
 /// The accounts of the larger of the two usual banks.
 const MORE_ACCOUNTS: u64 = 9000;
+/// How many accounts directly behind the usual bank serve as tests of `unknown-account`.
+const JUST_BEYOND: u64 = 10;
 
 /// A bank that fits a file better than the usual one.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,6 +39,8 @@ impl Guess {
 #[derive(Default)]
 struct Named {
     servers: BTreeSet<NodeId>,
+    /// Whether a list writes its servers as `n1`, `n2`, ….
+    has_n_names: bool,
     /// The rows with accounts, those among them with letters, and those with an account that only
     /// the larger bank has.
     rows: usize,
@@ -67,6 +72,9 @@ pub fn guess(bytes: &[u8], usual: &Topology, commas: Commas) -> Option<Guess> {
         topology.accounts = MORE_ACCOUNTS;
         evidence
             .push(format!("most of its rows name accounts from {} to {MORE_ACCOUNTS}", usual.accounts + 1));
+    } else if named.has_n_names && named.highest > usual.accounts + JUST_BEYOND {
+        topology.accounts = MORE_ACCOUNTS;
+        evidence.push(format!("it names account {} and writes servers as n1", named.highest));
     }
     (topology != *usual).then(|| Guess { topology, evidence: evidence.join(", and ") })
 }
@@ -78,7 +86,9 @@ impl Named {
         let (mut named, mut layout) = (Named::default(), Layout::new(text, &any));
         while let Ok(Some(row)) = layout.next_row(&mut Warnings::default()) {
             for list in [row.field(2), row.field(3)] {
-                named.servers.extend(cell::servers(list, "servers", &any).ok().flatten().unwrap_or_default());
+                let Ok(Some(servers)) = cell::servers(list, "servers", &any) else { continue };
+                named.servers.extend(servers);
+                named.has_n_names |= plain(list).contains(['n', 'N']);
             }
             for text in cell_rows::split(row.field(1), commas) {
                 let commands = match cell::transaction(text, &any) {

@@ -4,6 +4,7 @@
 mod failures;
 mod output;
 mod tour;
+mod warnings;
 
 use serde_json::json;
 use shardpaxosbank::config::Topology;
