@@ -9,7 +9,7 @@ use crossbeam::channel::Receiver;
 use crate::cli::demo;
 use crate::cli::output::tables;
 use crate::cli::prompt::{Ended, comment, interact};
-use crate::cli::run_warnings::{warn_of_absent_clusters, warn_of_unknown};
+use crate::cli::run_warnings::{note_lock_flags, warn_of_absent_clusters, warn_of_unknown};
 use crate::cli::tour::{self, Figures, PageDir};
 use crate::client::config_file::ClusterConfig;
 use crate::config::{Keep, Locks, Settings, Topology};
@@ -174,6 +174,10 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<Prepared, Comm
     let mut runner = begin(factory(args, config, topology), args.options, interrupt)?;
     runner.letters = file.letters;
     warn_of_unknown(&name, &file, &mut runner);
+    // The tour shows a lock conflict of its own, and a configuration has chosen its locks.
+    if !is_tour && args.config.is_none() {
+        note_lock_flags(&name, &file, &topology, args.options, args.locks);
+    }
     let page_dir = needs_page_dir.then(PageDir::create).transpose()?;
     if let Some(dir) = args.trace.as_deref().or(page_dir.as_ref().map(PageDir::path)) {
         runner.trace(dir, &name, &file)?;

@@ -1,10 +1,10 @@
 //! What `bank run` says on standard error if a set file probably needs other flags.
 
-use crate::config::Topology;
+use crate::config::{Locks, Topology};
 use crate::print;
 use crate::print::layout;
-use crate::runner::Runner;
-use crate::set_file::SetFile;
+use crate::runner::{Options, Runner};
+use crate::set_file::{Conflict, SetFile};
 
 /// Names clusters that rows need in vain. The file was probably written for another bank.
 pub(super) fn warn_of_absent_clusters(name: &str, file: &SetFile, topology: &Topology) {
@@ -37,5 +37,41 @@ pub(super) fn warn_of_unknown(name: &str, file: &SetFile, runner: &mut Runner) {
     };
     print::note(format_args!(
         "warning: {name}: names {what} transactions abort with unknown-account (see --accounts)"
+    ));
+}
+
+/// Names the flags under which rows meet at a lock. Files with contact servers are often written to
+/// test that, but the runner keeps such rows in order, whatever the locks.
+pub(super) fn note_lock_flags(
+    name: &str,
+    file: &SetFile,
+    topology: &Topology,
+    options: Options,
+    locks: Locks,
+) {
+    let is_exclusive = locks == Locks::Exclusive;
+    let has_contacts = file.sets.iter().any(|set| !set.contacts.is_empty());
+    if is_exclusive && options.race || !is_exclusive && !has_contacts {
+        return;
+    }
+    let conflict = file.first_conflict(topology, options.reset_each_set, options.in_flight);
+    let Some(Conflict { set, rows: [first, second], account }) = conflict else {
+        if is_exclusive && file.coordinator_failures.is_empty() {
+            print::note(format_args!(
+                "note: {name}: --locks exclusive alone changes no outcome, because rows that share an account \
+                 keep their order; --race gives it up"
+            ));
+        }
+        return;
+    };
+    let now = match (is_exclusive, options.race) {
+        (true, _) => " and keep their order, so --locks exclusive alone changes nothing there",
+        (false, false) => " and keep their order",
+        (false, true) => ", whose lock is shared",
+    };
+    print::note(format_args!(
+        "note: {name}: rows {first} and {second} of set {set} share account {}{now}; with --race --locks exclusive \
+         they would meet at a lock",
+        file.letters.account(account)
     ));
 }

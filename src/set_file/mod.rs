@@ -12,7 +12,7 @@
 //!   coordinator dies, and `notes` requests for reports.
 //! * [`shape`] guesses the bank for which a file was written.
 //! * [`model`] runs the file row by row on a map of balances. End-to-end tests compare the real
-//!   servers with it.
+//!   servers with it, and `conflicts` uses it to find rows that would meet at a lock.
 //!
 //! Deliberately absent: judgement of transactions. A transfer with a negative amount or between
 //! unknown accounts is a valid row; the servers abort it.
@@ -20,6 +20,7 @@
 pub(crate) mod cell;
 mod cell_rows;
 mod columns;
+mod conflicts;
 mod coordinator;
 pub(crate) mod keyed;
 mod keys;
@@ -45,6 +46,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use cell_rows::Commas;
+pub use conflicts::Conflict;
 pub use keyed::{Action, Keyed};
 pub(crate) use leaders::cluster_of;
 pub use letters::Letters;

@@ -14,3 +14,44 @@ fn unknown_accounts_are_counted_in_proper_english() {
         assert!(err.contains(said), "{err}");
     }
 }
+
+/// The lines of a run that speak of locks, and the outcomes of its first set.
+fn lock_notes(arguments: &[&str]) -> (Vec<String>, Vec<String>) {
+    let ran = run(&[&["run", "--json"], arguments].concat()).with_code(0);
+    let notes = ran.err.lines().filter(|line| line.contains("--locks")).map(String::from).collect();
+    let mut outcomes = Vec::new();
+    for row in ran.sets()[0]["results"].as_array().expect("rows") {
+        outcomes.push(row.get("reason").unwrap_or(&row["outcome"]).as_str().expect("a word").to_string());
+    }
+    (notes, outcomes)
+}
+
+#[test]
+fn the_flags_that_one_line_names_make_rows_meet_at_a_lock() {
+    let dir = temp();
+    let file = put(dir.path(), "two.csv", "1,(7, 1007, 3),[S1, S2, S3],[S1]\n,(1007, 7, 1)\n");
+    let with = |flags: &[&str]| lock_notes(&[&[file.as_str(), "--servers", "1"], flags].concat());
+    for (flags, part) in [
+        (&[][..], "rows 1 and 2 of set 1 share account 1007 and keep their order; "),
+        (&["--locks", "exclusive"], "--locks exclusive alone changes nothing there; "),
+    ] {
+        let (notes, outcomes) = with(flags);
+        assert_eq!(outcomes, ["committed", "committed"]);
+        assert_eq!(notes.len(), 1, "{notes:?}");
+        assert!(notes[0].contains(&format!("{part}with --race --locks exclusive")), "{notes:?}");
+    }
+    let (notes, outcomes) = with(&["--race", "--locks", "exclusive"]);
+    assert!(notes.is_empty(), "{notes:?}");
+    assert!(outcomes.iter().any(|outcome| outcome == "lock-contention"), "{outcomes:?}");
+}
+
+#[test]
+fn the_tour_and_files_without_contact_servers_do_not_name_the_flags_of_locks() {
+    let dir = temp();
+    let file = put(dir.path(), "two.csv", "1,(7, 1007, 3)\n,(1007, 7, 1)\n");
+    let page = dir.path().join("page").display().to_string();
+    for arguments in [[file.as_str(), "--servers", "1"].as_slice(), &["--trace", &page]] {
+        let (notes, _) = lock_notes(arguments);
+        assert!(notes.is_empty(), "{notes:?}");
+    }
+}
