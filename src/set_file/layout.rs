@@ -159,7 +159,7 @@ impl<'a> Layout<'a> {
             none => none.insert(Form::new(self.all_rows.clone(), self.header.take(), &row, warnings)?),
         };
         if form.is_bare {
-            form.order.join(&mut row.fields);
+            form.order.join(&mut row.fields).map_err(|mistake| (row.line, mistake))?;
             row.fields.insert(0, Cow::Borrowed("1"));
         }
         Ok(form.columns.arrange(row.fields, row.line, warnings))

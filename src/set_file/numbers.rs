@@ -1,5 +1,6 @@
 //! Whole numbers that are written with a point, such as `7.0`. Programs write them if they take a
-//! column for measurements.
+//! column for measurements. Separators of thousands are refused, because some countries write a
+//! fraction in the same way.
 
 use super::cell::excerpt;
 use super::{Mistake, invalid};
@@ -9,7 +10,7 @@ pub(super) fn is_digits(text: &str) -> bool {
 }
 
 /// Splits a number such as `-7.50` at its point. Returns `None` for any other text.
-pub(super) fn split_at_point(text: &str) -> Option<(&str, &str)> {
+fn split_at_point(text: &str) -> Option<(&str, &str)> {
     let (whole, fraction) = text.split_once('.')?;
     let digits = whole.strip_prefix(['+', '-']).unwrap_or(whole);
     (is_digits(digits) && is_digits(fraction)).then_some((whole, fraction))
@@ -46,4 +47,24 @@ pub(super) fn first_with_point(transaction: &str) -> Option<(&str, &str)> {
     let words = transaction.split(|c: char| !c.is_alphanumeric() && c != '.');
     let mut before_key = words.take_while(|word| !word.eq_ignore_ascii_case("key"));
     before_key.find_map(|word| Some((word, split_at_point(word)?.0)))
+}
+
+/// What stands between groups of three digits, besides a point.
+const GROUP_SEPARATORS: [char; 3] = [',', ' ', '\''];
+
+/// Whether a text is a number such as `1,650` or `1 650`.
+pub(super) fn is_grouped(text: &str) -> bool {
+    let Some((first, rest)) = text.split_once(GROUP_SEPARATORS) else { return false };
+    let is_group = |group: &str| group.len() == 3 && is_digits(group);
+    first.len() <= 3 && is_digits(first) && rest.split(GROUP_SEPARATORS).all(is_group)
+}
+
+/// Refuses a number such as `1,650` in a column of its own.
+pub(super) fn check_ungrouped(text: &str) -> Result<(), Mistake> {
+    if !is_grouped(text) {
+        return Ok(());
+    }
+    let what = format!("the number {} has a separator", excerpt(text));
+    let digits = text.replace(GROUP_SEPARATORS, "");
+    Err(invalid(what, format!("a whole number without separators, such as {digits}")))
 }

@@ -4,10 +4,10 @@ use std::borrow::Cow;
 use std::fmt;
 
 use super::cell::{self, excerpt};
-use super::numbers::{is_digits, split_at_point, without_point};
+use super::numbers::{check_ungrouped, is_digits, is_grouped, without_point};
 use super::rows::Row;
 use super::text::plain;
-use super::{Fault, invalid};
+use super::{Fault, Mistake, invalid};
 
 /// The words by which a header names the payer, the payee and the amount.
 const NAMES: [&[&str]; 3] = [
@@ -67,11 +67,14 @@ impl Order {
     }
 
     /// Replaces a triple at the start of a row by one field, `(from, to, amount)`.
-    pub(super) fn join(self, fields: &mut Vec<Cow<'_, str>>) {
-        if let Some((parts, width)) = find(fields) {
-            let [from, to, amount] = self.0.map(|column| &parts[column]);
-            fields.splice(..width, [Cow::Owned(format!("({from}, {to}, {amount})"))]);
+    pub(super) fn join(self, fields: &mut Vec<Cow<'_, str>>) -> Result<(), Mistake> {
+        let Some((parts, width)) = find(fields) else { return Ok(()) };
+        for part in &parts {
+            check_ungrouped(part)?;
         }
+        let [from, to, amount] = self.0.map(|column| &parts[column]);
+        fields.splice(..width, [Cow::Owned(format!("({from}, {to}, {amount})"))]);
+        Ok(())
     }
 }
 
@@ -139,8 +142,9 @@ fn is_separator(c: char) -> bool {
     c.is_whitespace() || matches!(c, ',' | ';')
 }
 
+/// Whether a text is meant as a number, even in a form that the parser refuses, such as `1E+03`.
 fn is_number(text: &str) -> bool {
-    text.parse::<i128>().is_ok() || split_at_point(text).is_some()
+    text.ends_with(|c: char| c.is_ascii_digit()) && text.parse::<f64>().is_ok() || is_grouped(text)
 }
 
 fn is_whole_number(text: &str) -> bool {

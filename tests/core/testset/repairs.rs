@@ -264,7 +264,10 @@ fn fractions_and_points_that_may_separate_thousands_are_refused() {
         ("2.000,2,3", "1: the account \"2.000\" may mean 2 or 2000", "without a point"),
         ("1,(1.650)", "1: the account \"1.650\" is a fraction, or has a separator", "1650"),
         ("1,-1.000", "1: \"-1.000\" is what a spreadsheet makes", "formatted as text"),
-        ("1;2;1,000", "1: malformed transaction", ""),
+        ("1;2;1,000", "1: the number \"1,000\" has a separator", "1000"),
+        ("1,2,3\n1,\"1,650\",3", "2: the number \"1,650\" has a separator", "1650"),
+        ("1 650,2,3", "1: the number \"1 650\" has a separator", "1650"),
+        ("3.1E+01,3.2E+01,4E+00", "1: malformed account \"3.1E+01\"", "an integer"),
         ("Nr,Von,An,Betrag\n1.0,31.0,32.0,4.0", "2: malformed transaction", ""),
     ] {
         assert_refused(text, start, accepted);
