@@ -4,9 +4,6 @@ TESTSET ?= data/demo.csv
 ARGS    ?=
 CARGO   ?= cargo
 
-# A name with spaces or parentheses needs quotes, unless the user has given it some.
-SET_FILE = $(if $(filter '% "%,$(firstword $(TESTSET)))$(findstring \,$(TESTSET)),$(TESTSET),$(if $(TESTSET),"$(patsubst ~/%,$(HOME)/%,$(TESTSET))"))
-
 MUTANT      ?=
 MUTANT_ARGS ?=
 
@@ -35,11 +32,67 @@ export MALLOC_CONF ?= thp:always,metadata_thp:always
 FULL := --profile long --features full
 TARGET_DIR := $(abspath $(or $(CARGO_TARGET_DIR),target))
 
-.PHONY: help run test test-interop test-long long-loads long-searches check sim soak kills power model torture overload fuzz mutants mutation mutation-report bench bench-peers deploy pictures perf clean-perf
+TARGETS := help run test test-interop test-long long-loads long-searches check sim soak kills power model torture overload fuzz mutants mutation mutation-report bench bench-peers deploy pictures perf clean-perf
+.PHONY: $(TARGETS)
 .DEFAULT_GOAL := help
 
+# ---- the set file of `make run` and `make perf`: a word after the target, FILE=… or TESTSET=… ----
+
+# The variables that these two targets take. The patterns are those of cargo and of the bank itself.
+VARIABLES := FILE TESTSET ARGS FAST PID PERF_BANK PERF_ARGS PERF_NAMED PERF_SECONDS PERF_DIR BANK \
+	BANK_% CARGO% RUST% CC PATH TMPDIR NO_COLOR MALLOC_CONF
+
+quoted = '$(subst ','\'',$(1))'
+is_file = $(shell test -e $(call quoted,$(1)) && test ! -d $(call quoted,$(1)) && echo yes)
+on_command_line = $(findstring command line,$(origin $(1)))
+
+# A name with spaces or parentheses needs quotes, unless the user has given it some.
+SET_FILE = $(if $(filter '% "%,$(firstword $(TESTSET)))$(findstring \,$(TESTSET)),$(TESTSET),$(if $(TESTSET),"$(patsubst ~/%,$(HOME)/%,$(TESTSET))"))
+
+GOALS := $(value MAKECMDGOALS)
+GOAL  := $(firstword $(filter run perf,$(GOALS)))
+ifdef GOAL
+  # Make joins its goals with spaces. All that follows the target is tried first, because `my test sets.csv` has a target in its name.
+  REST       := $(subst ^$(GOAL) ,,^$(GOALS))
+  OTHERS     := $(filter-out $(TARGETS),$(GOALS))
+  GOAL_FILE  := $(if $(OTHERS),$(if $(call is_file,$(REST)),$(REST),$(OTHERS)))
+  # Many environments have a FILE that means something else.
+  NAMED_FILE := $(if $(call on_command_line,FILE),$(if $(filter ~/%,$(firstword $(value FILE))),$(subst ^~,$(HOME),^$(value FILE)),$(value FILE)))
+  GIVEN_FILE := $(or $(GOAL_FILE),$(NAMED_FILE))
+  SOURCES    := $(if $(GOAL_FILE),word) $(foreach name,FILE TESTSET,$(if $(call on_command_line,$(name)),$(name)))
+  UNKNOWN    := $(foreach name,$(filter-out $(VARIABLES),$(.VARIABLES)),$(if $(call on_command_line,$(name)),$(name)))
+
+  $(foreach name,$(UNKNOWN),$(if $(filter %.csv %.CSV %.tsv %.txt,$(value $(name))), \
+    $(error `make $(GOAL)` has no variable $(name); to name a set file, write FILE=$(call quoted,$(value $(name)))), \
+    $(if $(filter-out run perf,$(filter $(TARGETS),$(GOALS))),, \
+      $(warning `make $(GOAL)` has no variable $(name), so it only goes into the environment; `make help` lists the variables))))
+  ifneq ($(word 2,$(SOURCES)),)
+    $(error `make $(GOAL)` takes one set file; name it after the target, or with FILE=, or with TESTSET=)
+  endif
+  ifeq ($(strip $(SOURCES))$(GIVEN_FILE),FILE)
+    $(error FILE is empty; it names a set file)
+  endif
+  ifneq ($(and $(filter perf,$(GOAL)),$(strip $(SOURCES)),$(call on_command_line,PID)),)
+    $(error `make perf` takes a set file or PID, but not both)
+  endif
+
+  ifdef GIVEN_FILE
+    ifeq ($(call is_file,$(GIVEN_FILE)),)
+      $(error there is no file $(call quoted,$(GIVEN_FILE))$(if $(GOAL_FILE), and no such target); `make $(GOAL)` takes one set file, and `make help` lists the targets)
+    endif
+    SET_FILE := $(call quoted,$(if $(filter -%,$(firstword $(GIVEN_FILE))),./)$(GIVEN_FILE))
+  endif
+
+  # The file is a goal, too. Without a recipe, make would say that there is nothing to be done for it.
+  ifdef GOAL_FILE
+    .PHONY: always
+    Makefile: ;
+    %:: always ; @:
+  endif
+endif
+
 help:
-	@echo 'make run              run a set file on nine servers     TESTSET=$(TESTSET)  ARGS="--json"  FAST=1'
+	@echo 'make run              run a set file on nine servers, or without one the tour     FILE=sets.csv  ARGS="--json"  FAST=1'
 	@echo 'make test             test every part; needs only Rust, make and a C compiler'
 	@echo 'make test-interop     test with other programs: Redis clients, a browser, promtool, strace and perf; installs what it can'
 	@echo 'make test-long        test an optimised build: the simulator, the model checker, exhaustive damage, and servers under long loads'
@@ -59,7 +112,7 @@ help:
 	@echo 'make bench-peers      run the same transfers on PostgreSQL, etcd, TigerBeetle and the bank     TIGERBEETLE=FILE  PEERS_ARGS="--only SYSTEMS --pairs 5 --json FILE"'
 	@echo 'make deploy           check the files in data/deploy: systemd unit, Dockerfile, Compose and Kubernetes'
 	@echo 'make pictures         make the pictures of the README from a running bank, and the plots of the figures; needs chromium'
-	@echo 'make perf             list the hottest functions of each server: under load, with a set file, or in a running process     TESTSET=FILE  PID=N  PERF_SECONDS=$(PERF_SECONDS)'
+	@echo 'make perf             show where the time goes: under load, with a set file, or in a running process     FILE=sets.csv  PID=N  PERF_SECONDS=$(PERF_SECONDS)'
 	@echo 'make clean-perf       remove the profiles'
 
 # Servers of a configuration are processes, which cannot be traced.
@@ -151,7 +204,9 @@ mutation-report:
 
 perf: PROFILE = CARGO='$(CARGO)' benches/perf.sh $(PERF_DIR)
 perf:
-ifneq ($(origin PID),undefined)
+ifneq ($(strip $(SOURCES)),)
+	@$(PROFILE) run $(SET_FILE) $(ARGS)
+else ifneq ($(origin PID),undefined)
 	@$(PROFILE) attach '$(strip $(PID))' $(PERF_SECONDS)
 else ifneq ($(origin TESTSET),file)
 	@$(PROFILE) run $(SET_FILE) $(ARGS)

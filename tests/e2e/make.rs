@@ -1,0 +1,126 @@
+//! How `make run` and `make perf` find their set file. Scripts that print their arguments stand in
+//! for cargo and for the profiler.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use tempfile::TempDir;
+
+use crate::support::{Ran, Running, put, temp};
+
+const NAMES: [&str; 5] =
+    ["my.csv", "my test  sets (1).csv", "it's $5, #1 100%.csv", "sets(1)", "benches/below.txt"];
+const TOUR: &str = "[run][data/demo.csv]";
+
+/// A folder with the Makefile, and a file for each of [`NAMES`].
+struct Checkout(TempDir);
+
+impl Checkout {
+    fn new() -> Checkout {
+        let dir = temp();
+        let makefile = Path::new(env!("CARGO_MANIFEST_DIR")).join("Makefile");
+        fs::copy(makefile, dir.path().join("Makefile")).expect("a copy");
+        fs::create_dir(dir.path().join("benches")).expect("a folder");
+        for name in NAMES {
+            put(dir.path(), name, "");
+        }
+        // Another process writes the script. A file that this one had open for writing might be
+        // inherited by a child of another test, and could not be executed meanwhile.
+        let text = put(dir.path(), "script", "#!/bin/sh\nprintf '[%s]' \"$@\"\n");
+        fs::set_permissions(&text, fs::Permissions::from_mode(0o755)).expect("a script");
+        let copied = Command::new("cp").arg(text).arg(dir.path().join("benches/perf.sh")).status();
+        assert!(copied.expect("cp runs").success());
+        Checkout(dir)
+    }
+
+    fn make_with(&self, environment: &[(&str, &str)], arguments: &[&str]) -> Ran {
+        let mut make = Command::new("make");
+        make.current_dir(self.0.path()).args(arguments).stdin(Stdio::null());
+        // The make that runs the tests passes its own variables on.
+        make.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
+        make.env("HOME", self.0.path()).env("CARGO", "benches/perf.sh").envs(environment.iter().copied());
+        Running::start(make).finish()
+    }
+
+    fn make(&self, arguments: &[&str]) -> Ran {
+        self.make_with(&[], arguments)
+    }
+}
+
+fn assert_runs(ran: Ran, words: &str) {
+    let ran = ran.with_code(0);
+    assert!(ran.out.contains(words), "no {words} in {ran:?}");
+    assert!(!ran.out.contains("make: ") && ran.err.is_empty(), "{ran:?}");
+}
+
+fn assert_refused(ran: Ran, reason: &str) {
+    let ran = ran.with_code(2);
+    assert!(ran.err.contains(reason) && ran.out.is_empty(), "{ran:?}");
+}
+
+#[test]
+fn a_file_is_named_after_the_target_or_with_a_variable() {
+    let checkout = Checkout::new();
+    for target in ["run", "perf"] {
+        for name in NAMES {
+            let words = format!("[run][{name}]");
+            assert_runs(checkout.make(&[target, name]), &words);
+            assert_runs(checkout.make(&[target, &format!("FILE={name}")]), &words);
+        }
+        assert_runs(checkout.make(&["my.csv", target]), "[run][my.csv]");
+        assert_runs(checkout.make(&[target, "my.csv", "ARGS=--race"]), "[--race]");
+        let at_home = format!("[run][{}/my.csv]", checkout.0.path().display());
+        assert_runs(checkout.make(&[target, "FILE=~/my.csv"]), &at_home);
+    }
+}
+
+#[test]
+fn testset_names_a_file_too() {
+    let checkout = Checkout::new();
+    for target in ["run", "perf"] {
+        assert_runs(checkout.make(&[target, "TESTSET=sets (2).csv"]), "[run][sets (2).csv]");
+        assert_runs(checkout.make(&[target, "TESTSET='sets (2).csv'"]), "[run][sets (2).csv]");
+        assert_runs(checkout.make_with(&[("TESTSET", "other.csv")], &[target]), "[run][other.csv]");
+    }
+}
+
+#[test]
+fn the_environment_does_not_replace_what_was_typed() {
+    let checkout = Checkout::new();
+    assert_runs(checkout.make_with(&[("FILE", "my.csv")], &["run"]), TOUR);
+    assert_runs(checkout.make_with(&[("FILE", "my.csv")], &["perf"]), "[bench]");
+    let others = [("FILE", "other.csv"), ("TESTSET", "other.csv"), ("PID", "1")];
+    for target in ["run", "perf"] {
+        assert_runs(checkout.make_with(&others, &[target, "my.csv"]), "[run][my.csv]");
+    }
+}
+
+#[test]
+fn a_mistake_stops_make_before_it_builds() {
+    let checkout = Checkout::new();
+    for target in ["run", "perf"] {
+        assert_refused(checkout.make(&[target, "missing.csv"]), "no file 'missing.csv'");
+        assert_refused(checkout.make(&[target, "FILE=missing.csv"]), "no file 'missing.csv'");
+        assert_refused(checkout.make(&[target, "benches"]), "no file 'benches'");
+        assert_refused(checkout.make(&[target, "chekc"]), "no such target");
+        assert_refused(checkout.make(&[target, "FILE="]), "FILE is empty");
+        assert_refused(checkout.make(&[target, "my.csv", "sets(1)"]), "takes one set file");
+        assert_refused(checkout.make(&[target, "my.csv", "FILE=my.csv"]), "takes one set file");
+        assert_refused(checkout.make(&[target, "FILE=my.csv", "TESTSET=my.csv"]), "takes one set file");
+        assert_refused(checkout.make(&[target, "TESTSETS=my.csv"]), "write FILE='my.csv'");
+    }
+    assert_refused(checkout.make(&["perf", "my.csv", "PID=1"]), "not both");
+    assert_refused(checkout.make(&["rnu", "my.csv"]), "rnu");
+}
+
+#[test]
+fn other_targets_and_variables_are_no_files() {
+    let checkout = Checkout::new();
+    assert_runs(checkout.make(&["check", "run"]), TOUR);
+    assert_runs(checkout.make(&["run", "FAST=1", "RUST_LOG=debug"]), TOUR);
+    assert_runs(checkout.make(&["perf", "PID=7", "PERF_SECONDS=3"]), "[attach][7][3]");
+    let mistyped = checkout.make(&["run", "FATS=1"]).with_code(0);
+    assert!(mistyped.out.contains(TOUR) && mistyped.err.contains("no variable FATS"), "{mistyped:?}");
+}
