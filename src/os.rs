@@ -1,6 +1,6 @@
 //! Every call that only Linux has. A port to another system begins here.
 
-use std::ffi::OsStr;
+use std::ffi::{CString, OsStr};
 use std::fs::{self, File};
 use std::io;
 use std::mem::MaybeUninit;
@@ -126,6 +126,11 @@ pub(crate) fn ends_within(process: &OwnedFd, timeout: Duration) -> bool {
     // SAFETY: one structure, which lives until the call returns.
     let ended = unsafe { libc::poll(&raw mut poll, 1, timeout.as_millis() as i32) };
     ended == 1
+}
+
+/// Changes the name that `top -H`, `perf` and `gdb` show for this thread, to at most 15 bytes.
+pub(crate) fn rename_thread(name: &str) -> io::Result<()> {
+    Ok(rustix::thread::set_name(&CString::new(name)?)?)
 }
 
 /// Pins this thread to one core, and keeps it from interrupting others there.

@@ -15,6 +15,7 @@ use crate::admin::status::{ClockDifferences, JournalStatus, Role, Status, Volume
 use crate::bank::LockTable;
 use crate::clock::uptime;
 use crate::metrics::{Counts, Served, ServerMetrics};
+use crate::os;
 use crate::paxos::{self, Standing};
 use crate::resp::ErrorCounts;
 use crate::shard::drive;
@@ -158,6 +159,8 @@ pub(crate) struct StatusPublisher {
     samples: Samples,
     failures: Failures,
     doubts: Doubts,
+    /// The role that the name of the thread shows.
+    role_in_name: Option<Role>,
 }
 
 impl StatusPublisher {
@@ -233,11 +236,30 @@ impl StatusPublisher {
         }
     }
 
+    /// Names the thread `S1 leader`, `S1 follower`, or else `S1`, so that each sample of a profiler
+    /// carries the role that the server had at that moment.
+    fn show_role_in_thread_name(&mut self, server: NodeId, role: Role, failed: bool) {
+        let shown = (!failed && matches!(role, Role::Leader | Role::Follower)).then_some(role);
+        if shown == self.role_in_name {
+            return;
+        }
+        self.role_in_name = shown;
+        let name = match shown {
+            Some(role) => format!("{server} {role}"),
+            None => server.to_string(),
+        };
+        if let Err(e) = os::rename_thread(&name) {
+            log::debug!("the thread cannot be named {name}: {e}");
+        }
+    }
+
     /// Publishes the server as it is at the end of this turn.
     pub(crate) fn publish<D: Disk>(&mut self, now: Time, shard: &Shard, wal: &Wal<D>, state: LoopState) {
         self.report_damage(shard.id());
         let (replica, bank) = (shard.replica(), shard.bank());
         let standing = replica.standing(now);
+        let role = role(standing, replica.votes());
+        self.show_role_in_thread_name(shard.id(), role, state.failed);
         let leader = match standing {
             Standing::Leading => Some(shard.id()),
             Standing::Following(leader) => Some(leader),
@@ -253,7 +275,7 @@ impl StatusPublisher {
 
         let mut status = self.status.lock();
         status.uptime = state.uptime;
-        status.role = role(standing, replica.votes());
+        status.role = role;
         status.leader = leader;
         status.led_until = led_until;
         if status.awaited != awaited && !awaited.is_empty() {

@@ -138,6 +138,7 @@ fn the_manual_lists_the_threads_of_a_server() {
         running.extend(["S1", "S2", "S3"].into_iter().flat_map(threads_of));
         listed.iter().filter(|name| name.starts_with("S1")).all(|name| running.contains(*name)).then_some(())
     });
-    running.retain(|name| name != "bank" && !listed.contains(name.as_str()));
+    // An event loop has the bare name only until its server has a role.
+    running.retain(|name| name != "bank" && name != "S1" && !listed.contains(name.as_str()));
     assert!(running.is_empty(), "docs/internals/architecture.md does not list {running:?}");
 }
