@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Shows where each server spends its time: records a bank with perf, and lists the hottest functions of each thread. If inferno
-# is installed, it also draws a flamegraph of each.
+# Shows where the time goes: records a bank with perf, and prints a summary of each load (perf-summary.awk). The
+# lists for each thread go to FOLDER/LOAD/functions.txt. If inferno is installed, it also draws a flamegraph of each thread.
 #
 #   perf.sh FOLDER bench [FLAG OF bank bench...] [-- FLAG OF bank bench --named...]
 #   perf.sh FOLDER run FILE [FLAG OF bank run...]
@@ -15,6 +15,12 @@ dir=$(realpath -m "${1:?$usage}")
 mode=${2:?$usage}
 shift 2
 page=$dir/index.html
+here=$(dirname "$0")
+# The folders of the recorded loads, and their titles.
+loads=()
+titles=()
+# The length of the recording, if it is set here and not by the load.
+seconds=
 
 fail() {
     echo "make perf: $*" >&2
@@ -29,22 +35,51 @@ build() {
         bank=$(command -v "$BANK") || fail "BANK names $BANK, which is not an executable; without BANK, the bank is built"
         return
     fi
-    local checkout cargo
-    checkout=$(dirname "$0")/..
+    local checkout=$here/.. cargo
     read -ra cargo <<<"${CARGO:-cargo}"
-    "${cargo[@]}" build --manifest-path "$checkout/Cargo.toml" --release --bin bank
     bank=${CARGO_TARGET_DIR:-$checkout/target}/release/bank
+    [ -e "$bank" ] || echo 'make perf: first the optimised bank is built, which takes about seven minutes on two cores' >&2
+    "${cargo[@]}" build --manifest-path "$checkout/Cargo.toml" --release --bin bank
 }
 
-# Lists the hottest functions in the recording $1, with the option $2, among those that match $3. Tabs separate the columns,
-# because the names of threads and functions contain spaces.
-hottest() {
+# Prints the path $1, relative if it is below the working directory.
+shown() { realpath -m --relative-base=. "$1"; }
+
+# Prints the rate of the load that has written the output $1.
+rate() {
+    case $mode in
+        bench) grep -m 1 'transfers/s committed' "$1" || echo "its rate is in $(shown "$1")" ;;
+        attach) echo 'perf cannot see the rate; the console and the prompt show it' ;;
+        # Each line is a set. Its time follows from its count and its rate, so a set without commits has none.
+        run) grep -o '"performance":.*' "$1" | awk '
+            function field(name) {
+                return match($0, "\"" name "\":[0-9.e+-]+") ? substr($0, RSTART + length(name) + 3, RLENGTH - length(name) - 3) + 0 : 0
+            }
+            field("throughput_tps") > 0 { committed += field("committed"); seconds += field("committed") / field("throughput_tps") }
+            END {
+                if (committed) printf "%.0f transfers/s committed, %d in all\n", committed / seconds, committed
+                else print "no transfer was committed"
+            }' ;;
+    esac
+}
+
+# Says how to get more samples.
+remedy() {
+    case $mode in
+        bench) echo "Run longer:  make perf PERF_SECONDS=60" ;;
+        run) echo "Use a file with 100,000 transfers or more, or a steady load in its place:  make perf" ;;
+        attach) echo "Keep the bank busy with requests, and record for longer:  make perf PID=$targets PERF_SECONDS=$((${seconds%.*} + 50))" ;;
+    esac
+}
+
+# Lists the functions of each thread in the recording $1, with the option $2, among those that match $3. Tabs separate the
+# columns, because the names of threads and functions contain spaces.
+by_thread() {
     perf report -i "$1" --stdio "$2" --no-inline -g none --sort comm,symbol --percent-limit 0.02 \
         --field-separator $'\t' 2>/dev/null |
         sed -E '/^#/d; /^\s*$/d; s/ *\t */\t/g; s/ +$//; s/%\t[0-9.]+%/%/' | sort -t $'\t' -k2,2V -s |
         awk -F '\t' -v wanted="$3" '$3 !~ wanted { next }
-            $2 != last { last = $2; shown = 0; print "" } shown++ < 12 { printf "%7s  %-15s  %.105s\n", $1, $2, $3 }
-            END { if (!NR) print "no samples: the process was idle" }'
+            $2 != last { last = $2; print "" } { printf "%7s  %-15s  %s\n", $1, $2, $3 }'
 }
 
 # Draws the threads of the load $1, and prints their part of the page.
@@ -66,7 +101,7 @@ flamegraphs() {
 
 # profile LOAD TITLE [ARGUMENT OF perf record...]
 profile() {
-    local load=$1 title=$2 status=0 stacks=dwarf,8192
+    local load=$1 title=$2 status=0 stacks=dwarf,8192 rate rows=''
     shift 2
     # The build of `make run` has frame pointers.
     [[ $bank != */quick/bank* ]] || stacks=fp
@@ -75,13 +110,35 @@ profile() {
     # Without -N, perf would keep a copy of every build in the home directory.
     perf record -q -N -e cpu-clock --call-graph $stacks -o "$dir/$load/perf.data" "$@" >"$dir/$load/load.out" || status=$?
     # A set file may end with unknown outcomes (3), and an attached process before the time is up (143).
-    case $mode:$status in *:0 | run:3 | attach:143) ;; *) fail "the recording ended with status $status" ;; esac
-    cat "$dir/$load/load.out"
-    printf '\n%s\n' "$title: hottest functions by thread (S1, S2, ... are the servers)"
-    hottest "$dir/$load/perf.data" --no-children .
-    printf '\n%s\n' "$title: the bank's own functions, each with everything that it calls"
-    hottest "$dir/$load/perf.data" --children '^... <?shardpaxosbank::[^{]*$'
-    printf '\n%s\n\n' "Call graphs:  perf report -i $dir/$load/perf.data --no-inline --sort comm,symbol -g graph,0.05"
+    case $mode:$status in
+        *:0 | run:3 | attach:143) ;;
+        *) fail "the recording ended with status $status; the output so far is in $(shown "$dir/$load/load.out")" ;;
+    esac
+    rate=$(rate "$dir/$load/load.out" || true)
+    [ "$mode" != run ] || rows=$(grep -o '"outcome":' "$dir/$load/load.out" | wc -l || true)
+    printf '\n== %s: %s\n' "$title" "$rate"
+    # perf refuses to list a recording without samples.
+    { perf script -i "$dir/$load/perf.data" --no-inline --max-stack 24 -F comm,tid,period,ip,sym,dso 2>/dev/null || true; } |
+        awk -v remedy="$(remedy)" -v ranking="$dir/$load/functions.txt" -v seconds="$seconds" -v rows="$rows" \
+            -f "$here/perf-summary.awk"
+    case $bank in
+        */quick/bank* | */debug/bank*) echo 'This build is not optimised, so its proportions are not those of the release build.' ;;
+    esac
+    loads+=("$load")
+    titles+=("$title")
+}
+
+# Writes what needs the whole stacks of the load $1, whose title is $2.
+details() {
+    local load=$1 title=$2
+    {
+        printf '\n%s\n' 'Each thread, by the time in the function itself'
+        by_thread "$dir/$load/perf.data" --no-children .
+        printf '\n%s\n' "Each thread, by the time in the bank's own functions and everything that they call"
+        by_thread "$dir/$load/perf.data" --children '^... <?shardpaxosbank::[^{]*$'
+    } >>"$dir/$load/functions.txt"
+    printf '%-13s %s\n' 'Full lists:' "$(shown "$dir/$load/functions.txt")"
+    printf '%-13s %s\n' 'Call graphs:' "perf report -i $(shown "$dir/$load/perf.data") --no-inline --sort comm,symbol -g graph,0.05"
     if has_inferno; then
         echo "<h2>$title</h2>" >>"$page"
         flamegraphs "$load" >>"$page"
@@ -109,8 +166,10 @@ case $mode in
         [ $# = 0 ] || profile named 'Named accounts' -F 499 -- "$bank" bench --named "${@:2}"
         ;;
     run)
-        [ -r "${1:-}" ] || fail "${1:-}: cannot be read; TESTSET names a set file"
+        [ -r "${1:-}" ] || fail "${1:-}: cannot be read; FILE names a set file"
         build
+        # The rate comes from the JSON, and the bank refuses a flag that is given twice.
+        [[ " ${*:2} " == *' --json '* ]] || set -- "$@" --json
         # Most set files end within a second, so they need more samples.
         profile run 'The set file' -F 1999 -- "$bank" run --no-interactive "$@"
         ;;
@@ -121,14 +180,22 @@ case $mode in
             [[ $pid =~ ^[0-9]+$ && -d /proc/$pid ]] || fail "there is no process $pid; \`pgrep -x bank\` lists those of banks"
             bank=$(readlink "/proc/$pid/exe") || fail "process $pid belongs to another user; run this as that user or as root"
         done
-        echo "recording for $2 s" >&2
-        profile attached "Process ${pids[*]}" -F 999 -p "$(IFS=, && echo "${pids[*]}")" -- sleep "$2"
+        targets=$(IFS=, && echo "${pids[*]}")
+        seconds=${2:-}
+        [[ $seconds =~ ^(0|[1-9][0-9]*)(\.[0-9]+)?$ ]] || fail "PERF_SECONDS is '$seconds'; it must be a number of seconds"
+        echo "recording for $seconds s" >&2
+        profile attached "PID $targets" -F 999 -p "$targets" -- sleep "$seconds"
         ;;
     *) fail "$usage" ;;
 esac
 
+# The summaries come first, because whole stacks take long to unwind.
+echo
+for i in "${!loads[@]}"; do
+    details "${loads[i]}" "${titles[i]}"
+done
 if has_inferno; then
-    echo "Flamegraphs:  $page"
+    echo "Flamegraphs:  $(shown "$page")"
 else
     echo 'Flamegraphs need inferno:  cargo install --locked inferno'
 fi
