@@ -10,6 +10,7 @@ use crate::admin::backup::{BackupAnswer, BackupQuestion};
 use crate::admin::findings::Finding;
 use crate::admin::growth::{GrowthStatus, SplitReport};
 use crate::admin::status::{LedgerStatus, Status};
+use crate::bank::HeldLocks;
 use crate::bank::command::SplitStep;
 use crate::bank::numbered::money::Money;
 use crate::codec::{OLDEST_VERSION, VERSION};
@@ -17,10 +18,11 @@ use crate::journal::{AuditAnswer, AuditQuestion, RecentEvents};
 use crate::shard::Shard;
 use crate::shard::committed_log::{Listing, PhaseEntry, SlotState};
 use crate::types::{AccountId, NodeId, Slot, TxnId};
+use crate::wal::{Ballots, Disk, StoredRecord, newest_records};
 
 /// Each command is answered with one [`Report`]. Reports come in the order of the commands, except
-/// for [`AdminCommand::AwaitApplied`], [`AdminCommand::Log`], [`AdminCommand::Audit`] and
-/// [`AdminCommand::Backup`], which take time.
+/// for [`AdminCommand::AwaitApplied`], [`AdminCommand::Log`], [`AdminCommand::Audit`],
+/// [`AdminCommand::Backup`] and [`AdminCommand::HandOver`], which take time.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum AdminCommand {
     /// Disconnect the server: both directions drop, and timers stop. Memory and disk stay.
@@ -73,6 +75,13 @@ pub enum AdminCommand {
     Slot(Slot),
     /// The state of a split. A leader also proposes the step. This needs [`SLOTS_VERSION`].
     Split(Option<SplitStep>),
+    /// If the server leads, it transfers its leadership to this peer. It answers when it follows a
+    /// leader or has given up. This command and the next two need [`LOCKS_VERSION`].
+    HandOver(NodeId),
+    /// The locks of undecided transactions.
+    Locks,
+    /// The newest records of the write-ahead log.
+    Wal,
 }
 
 impl AdminCommand {
@@ -82,10 +91,10 @@ impl AdminCommand {
         matches!(self, Status | Balances(_) | Activity { .. } | Accounts { at_least: 0 })
     }
 
-    /// Whether the command only reads balances or the log, and so needs no event loop.
+    /// Whether the command only reads balances, locks or the log, and so needs no event loop.
     pub(crate) fn reads_state(&self) -> bool {
-        use AdminCommand::{Balances, FullLog, KeyedLog, Log, Money, Slot};
-        matches!(self, Balances(_) | Money { .. } | Slot(_) | Log | KeyedLog | FullLog { .. })
+        use AdminCommand::{Balances, FullLog, KeyedLog, Locks, Log, Money, Slot, Wal};
+        matches!(self, Balances(_) | Money { .. } | Slot(_) | Locks | Wal | Log | KeyedLog | FullLog { .. })
     }
 }
 
@@ -121,6 +130,10 @@ pub enum Report {
     FullLog(Box<FullLog>),
     Slot(SlotState),
     Split(SplitReport),
+    /// How a [`Report::FullLog`] travels to programs that speak [`LOCKS_VERSION`].
+    FullLogWithBallots(Box<FullLog>, Ballots),
+    Locks(HeldLocks),
+    Wal(Vec<StoredRecord>),
 }
 
 /// The answer to [`AdminCommand::FullLog`].
@@ -130,6 +143,8 @@ pub struct FullLog {
     pub keys: BTreeMap<TxnId, Vec<u8>>,
     pub phases: Vec<PhaseEntry>,
     pub events: RecentEvents,
+    #[serde(skip)]
+    pub ballots: Ballots,
 }
 
 /// The first version of the wire format in which a status comes with its findings.
@@ -140,6 +155,8 @@ pub(crate) const TALLIES_VERSION: u32 = 13;
 pub(crate) const LEDGER_VERSION: u32 = 13;
 /// The first version in which servers show single slots, phases and named payments.
 pub(crate) const SLOTS_VERSION: u32 = 14;
+/// The first version in which servers show locks, records and ballots, and hand over on request.
+pub(crate) const LOCKS_VERSION: u32 = 15;
 
 impl Report {
     /// The report as it is sent to a program whose newest wire version is `version`.
@@ -161,6 +178,10 @@ impl Report {
                 let tallies = activity.samples.iter().map(|sample| sample.tally).collect();
                 let named_in_doubt = std::mem::take(&mut activity.named_in_doubt);
                 Report::ActivityWithTallies(activity, tallies, named_in_doubt)
+            }
+            Report::FullLog(mut log) if version >= LOCKS_VERSION => {
+                let ballots = std::mem::take(&mut log.ballots);
+                Report::FullLogWithBallots(log, ballots)
             }
             report => report,
         }
@@ -185,8 +206,19 @@ impl Report {
                 activity.samples.iter_mut().zip(tallies).for_each(|(sample, tally)| sample.tally = tally);
                 Report::Activity(Activity { named_in_doubt, ..activity })
             }
+            Report::FullLogWithBallots(log, ballots) => {
+                Report::FullLog(Box::new(FullLog { ballots, ..*log }))
+            }
             report => report,
         }
+    }
+}
+
+/// The answer to [`AdminCommand::Wal`]. It needs only the server's directory.
+pub(crate) fn wal_report(server: NodeId, disk: &impl Disk) -> Report {
+    match newest_records(disk) {
+        Ok(records) => Report::Wal(records),
+        Err(e) => Report::Failed(format!("{server} cannot read its log: {}", e.what())),
     }
 }
 

@@ -41,7 +41,7 @@ mod users;
 mod varint;
 
 pub(crate) use apply::check_form;
-pub use apply::{Bank, Committed, Effects};
+pub use apply::{Bank, Committed, Effects, HeldLock, HeldLocks};
 pub(crate) use apply::{CannotBegin, NewerRules, StoppedShards, begin_anew, begin_mended, validate};
 pub(crate) use expired_sessions::Span;
 pub use fingerprint::Fingerprint;

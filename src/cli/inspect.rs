@@ -18,6 +18,7 @@ use crate::operate::backup::sources;
 use crate::operate::data_dirs::servers;
 use crate::print;
 use crate::print::layout::{count, joined, key_text};
+use crate::set_file::Letters;
 use crate::shard::committed_log::{self, Listing, Replay};
 use crate::shard::drive::{self, ServerConfig};
 use crate::types::{AccountId, Loss, Slot, Time, Transfer, TxnId};
@@ -175,7 +176,7 @@ fn dump(
 
 fn print(seen: &Seen<'_>, json: bool, out: &mut impl Write) -> io::Result<()> {
     let value = matches!(seen.kind, "accept" | "learn");
-    let blocks: Vec<String> = if value { blocks(seen.payload) } else { Vec::new() };
+    let blocks: Vec<String> = if value { blocks(seen.payload, Letters::default()) } else { Vec::new() };
     if json {
         let record = json!({
             "file": seen.segment,

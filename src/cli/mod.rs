@@ -18,6 +18,7 @@ pub(crate) mod build;
 mod burst;
 pub mod client;
 mod demo;
+mod hints;
 pub mod inspect;
 pub mod local;
 pub mod logs;

@@ -1,4 +1,4 @@
-//! The commands of the prompt that ask the servers for balances, logs, money and figures.
+//! The commands of the prompt that ask the servers for balances, logs, locks, money and figures.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -6,11 +6,13 @@ use std::time::{Duration, Instant};
 use crate::admin::command::{AdminCommand, Report};
 use crate::admin::status::Status;
 use crate::bank::numbered::money::Money;
+use crate::cli::output::locks::{self, ServerLocks};
 use crate::cli::output::logs::{self, ClusterLog, Replica};
 use crate::cli::output::performance::Overview;
 use crate::cli::output::slot::{self, SlotCopy};
 use crate::cli::output::tables::{self, Rows};
 use crate::cli::output::total::{Holding, ShardMoney, Total};
+use crate::cli::output::wal;
 use crate::exit::CommandError;
 use crate::print::layout::{Tone, fold, stack};
 use crate::runner::cluster::unexpected;
@@ -137,6 +139,37 @@ pub(crate) fn slot(runner: &mut Runner, slot: Slot) -> Result<String, CommandErr
     };
     let copies: Vec<SlotCopy> = roster.servers().map(copy).collect();
     Ok(slot::table(slot, &copies, runner.letters))
+}
+
+/// The locks on all servers.
+pub(crate) fn locks(runner: &mut Runner) -> Result<String, CommandError> {
+    runner.catch_up()?;
+    let servers = &mut runner.servers;
+    let roster = servers.roster();
+    let mut all = Vec::new();
+    for server in roster.servers() {
+        let locks = servers.locks(server);
+        all.push(ServerLocks { server, shard: roster.shard_of(server), state: servers.state(server), locks });
+    }
+    Ok(locks::table(&all, runner.letters))
+}
+
+/// The newest records in the write-ahead logs of some servers.
+pub(crate) fn wal(runner: &mut Runner, servers: &[NodeId]) -> Result<String, CommandError> {
+    runner.catch_up()?;
+    let mut parts = Vec::new();
+    let mut has_table = false;
+    for &server in servers {
+        match runner.servers.wal(server) {
+            Ok(records) => {
+                has_table |= !records.is_empty();
+                parts.push(wal::table(server, &records, runner.letters));
+            }
+            Err(why) => parts.push(fold(&format!("error: {why}"))),
+        }
+    }
+    parts.extend(has_table.then(|| fold(wal::LEGEND)));
+    Ok(stack(parts))
 }
 
 /// The length that each cluster's journal has by now.

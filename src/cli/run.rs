@@ -77,7 +77,7 @@ pub fn run(args: RunArgs) -> Result<Exit, CommandError> {
     let result = run_all(&mut runner, &file, figures, args.json);
     // After a failure, the page shows the sets before it.
     let written = runner.write_trace().map_err(Ended::Failed).and_then(|page| match page {
-        Some(page) if result.is_ok() && !args.json => Ok(print::line(tour::ending(page, false))?),
+        Some(page) if result.is_ok() && !args.json => Ok(print::line(tour::ending(page))?),
         page => {
             page.into_iter().for_each(|page| print::note(format_args!("trace: {}", page.display())));
             Ok(())

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 
 use crate::cli::output::tables;
 use crate::cli::queries::{logs, performance, total};
-use crate::cli::{build, burst};
+use crate::cli::{burst, hints};
 use crate::config::Topology;
 use crate::exit::CommandError;
 use crate::print;
-use crate::print::layout::{Tone, stack};
+use crate::print::layout::{Tone, fold, stack};
 use crate::runner::Runner;
 use crate::runner::report::SetReport;
 use crate::set_file::{self, Commas, Fault, Note, SetFile};
@@ -28,14 +28,6 @@ pub(super) enum Figures {
     /// Those of a [`burst`], because the tour's own leave the servers idle.
     UnderLoad,
 }
-
-/// The commands that bring money into the bank and pay with it, in this order.
-pub(super) const PAYMENT: [(&str, &str); 4] = [
-    ("open alice/EUR", "open an account with a name and a currency"),
-    ("open bob/EUR", "open a second one"),
-    ("deposit alice/EUR 5000", "bring 50.00 euros into the bank"),
-    ("transfer alice/EUR bob/EUR 1250", "pay 12.50; `log` then shows it"),
-];
 
 /// Parses the tour. Flags may choose a bank that has its accounts in one shard, where `CF` is an
 /// error. Users cannot change the tour, so it then runs without that word.
@@ -106,50 +98,26 @@ pub(super) fn last_figures(runner: &mut Runner, figures: Figures) -> Result<Stri
 
 fn under_load(runner: &Runner) -> Result<String, CommandError> {
     let overview = burst::measure(*runner.topology(), runner.interrupt().clone())?;
-    let title = format!("{FIGURES} of a new bank, with {} transfers under way for 1 s:", burst::IN_FLIGHT);
-    Ok(format!("\n{}\n{overview}", Tone::Title.paint(title)))
+    let title = Tone::Title.paint(format_args!("{FIGURES} of a second bank, under load:"));
+    let why = fold(&format!(
+        "The tour's few transfers leave its bank idle, so a new bank of the same shape has just run {} transfers at \
+         a time for 1 s. The servers below are those of that bank. At the prompt, `performance` shows the tour's own.",
+        burst::IN_FLIGHT
+    ));
+    Ok(format!("\n{title}\n{why}\n{overview}"))
 }
 
 fn titled(title: &str, note: Note, text: String) -> String {
     format!("\n{}\n{text}", Tone::Title.paint(format_args!("{title} (`{}` at the prompt):", note.word())))
 }
 
-/// A line for each command to type, with what it does.
-pub(super) fn examples(examples: &[(&str, &str)]) -> String {
-    let width = examples.iter().map(|(text, _)| text.len() + 2).fold(20, usize::max);
-    let typed = |text| Tone::Leader.paint(format!("{text:width$}"));
-    stack(examples.iter().map(|(text, what)| format!("  {}{what}", typed(text))))
+/// Says where the trace page is.
+pub(super) fn page_note(page: &Path) -> String {
+    let open = Tone::Title.paint("Open this page in a browser. It draws the messages of each transfer:");
+    format!("\n{open}\ntrace: {}", std::path::absolute(page).as_deref().unwrap_or(page).display())
 }
 
-/// Says where the trace page is, and what to try next.
-pub(super) fn ending(page: &Path, has_prompt: bool) -> String {
-    const AT_PROMPT: [(&str, &str); 4] = [
-        ("transfer 1 2 5", "move money; the trace page shows that, too"),
-        ("crash S1", "kill a server; `restart S1` starts it from its disk"),
-        ("total", "check on every server that no money was made or lost"),
-        ("quit", "leave; `bank` alone then lists the other commands"),
-    ];
-    const IN_SHELL: [(&str, &str); 4] = [
-        ("bank demo", "take the tour at a prompt, and fail servers yourself"),
-        ("bank bench", "measure the bank under load"),
-        ("bank init mybank", "create a bank of your own, and then"),
-        ("bank up mybank", "start its nine servers as processes"),
-    ];
-    let open = Tone::Title.paint("Open this page in a browser. It draws the messages of each transfer:");
-    let mut lines = vec![
-        format!("\n{open}\ntrace: {}", std::path::absolute(page).as_deref().unwrap_or(page).display()),
-        format!("\n{}", Tone::Title.paint("Try next:")),
-        examples(if has_prompt { &AT_PROMPT } else { &IN_SHELL }),
-        Tone::Title.paint(if has_prompt { "Make a payment:" } else { "At the prompt, make a payment:" }),
-        examples(&PAYMENT),
-    ];
-    // After `make run`, the program is not installed.
-    let program = std::env::args_os().next().map(|name| name.to_string_lossy().into_owned());
-    if let Some(program) = program.filter(|program| program != "bank") {
-        lines.push(format!("Here, `bank` is {}", print::escape_hidden(&program)));
-    }
-    if !build::IS_FAST_BUILD {
-        lines.push("This build is not the fast one. `make run FAST=1` gives better figures.".into());
-    }
-    lines.join("\n")
+/// The last words of a recorded run without a prompt.
+pub(super) fn ending(page: &Path) -> String {
+    stack([page_note(page), hints::in_shell()])
 }

@@ -1,5 +1,5 @@
-//! How a leader that is about to stop, or that is too slow, hands its leadership to another server,
-//! so that its cluster need not wait for an election time-out.
+//! How a leader hands its leadership to another server, so that its cluster need not wait for an
+//! election time-out. It does so before it stops, if it is too slow, or if an operator asks for it.
 //!
 //! Source: D. Ongaro, "Consensus: Bridging Theory and Practice" (2014), section 3.10. The most
 //! advanced follower starts phase 1 at once, without a pre-vote, whose purpose is to protect a
@@ -13,6 +13,8 @@ use crate::types::{NodeId, Time};
 
 /// Why a leader steps down before its server stops.
 pub(crate) const STEP_DOWN_FOR_SHUTDOWN: &str = "it transfers leadership to another server";
+/// Why a leader steps down for the server that an operator has chosen.
+pub(crate) const STEP_DOWN_ON_REQUEST: &str = "an operator has chosen another server";
 /// Why a slow leader steps down.
 pub(crate) const STEP_DOWN_FOR_SLOWNESS: &str = "it is too slow, and transfers leadership to another server";
 /// Why a leader steps down that cannot find old keys or statements.

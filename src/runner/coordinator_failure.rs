@@ -1,7 +1,7 @@
 //! Lets the coordinator die between the phases of a transfer, and leaves the rest to the shards
 //! (T4).
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::{Ask, BARRIER_TIMEOUT, Runner, SetRun, start_client};
 use crate::exit::CommandError;
@@ -9,34 +9,62 @@ use crate::runner::report::{CoordinatorFailure, Scope};
 use crate::two_phase::{Op, Outcome};
 use crate::types::{AccountId, Reason};
 
+/// A transaction whose coordinator has died.
+pub(super) struct Orphan {
+    accounts: Vec<AccountId>,
+    death: Instant,
+}
+
 impl Runner {
-    /// Runs the next row, whose coordinator dies, and the rows that meet its locks. Returns when
-    /// the shards have released these.
+    /// The accounts of a transaction whose coordinator has died, until the shards have finished it.
+    pub(crate) fn orphaned_accounts(&self) -> Option<&[AccountId]> {
+        self.orphan.as_ref().map(|orphan| &orphan.accounts[..])
+    }
+
+    /// Lets the shards finish the transaction of a dead coordinator, and waits for that. Returns
+    /// the time since its death.
+    pub(crate) fn await_recovery(&mut self) -> Result<Duration, CommandError> {
+        self.servers.fleet.pause_recovery(false);
+        let Some(orphan) = self.orphan.take() else { return Ok(Duration::ZERO) };
+        for account in orphan.accounts {
+            self.await_release(account)?;
+        }
+        let locked = orphan.death.elapsed();
+        self.barrier(false)?;
+        Ok(locked)
+    }
+
+    /// Runs the next row, whose coordinator dies, and the rows that meet its locks. Unless the set
+    /// keeps the locks, it returns when the shards have released them.
     pub(super) fn fail_coordinator(&mut self, run: &mut SetRun<'_>) -> Result<(), CommandError> {
-        let (mut accounts, n) = (run.file.accounts(&run.rest()[0]), run.results.len() + 1);
+        let mut accounts = run.file.accounts(&run.rest()[0]);
+        let n = run.results.len() + 1;
         // Earlier transfers must not lose their coordinator, too.
         self.barrier(false)?;
         self.servers.fleet.pause_recovery(true);
         let death = self.run_without_recovery(run);
-        self.servers.fleet.pause_recovery(false);
-        if let Some(death) = death? {
-            let begun = Instant::now();
-            accounts.iter().try_for_each(|account| self.await_release(*account))?;
-            // A later coordinator that dies causes a wait of its own.
-            let next_death =
-                run.rest().iter().position(|row| run.file.coordinator_failures.contains(&row.line));
-            let rows =
-                (run.results.len() + 1..).zip(run.rest()).take(next_death.map_or(usize::MAX, |at| at + 1));
-            let mut waiting = Vec::new();
-            for (n, row) in rows {
-                let needed = run.file.accounts(row);
-                if accounts.extract_if(.., |account| needed.contains(account)).count() > 0 {
-                    waiting.push(n);
-                }
-            }
-            let failure = CoordinatorFailure { n, locked: death.elapsed(), waiting, waited: begun.elapsed() };
-            run.performance.coordinator_failures.push(failure);
+        let Ok(Some(death)) = death else {
+            self.servers.fleet.pause_recovery(false);
+            return death.map(drop);
+        };
+        self.orphan = Some(Orphan { accounts: accounts.clone(), death });
+        if run.keeps_locks {
+            return Ok(());
         }
+        let begun = Instant::now();
+        let locked = self.await_recovery()?;
+        // A later coordinator that dies causes a wait of its own.
+        let next_death = run.rest().iter().position(|row| run.file.coordinator_failures.contains(&row.line));
+        let rows = (run.results.len() + 1..).zip(run.rest()).take(next_death.map_or(usize::MAX, |at| at + 1));
+        let mut waiting = Vec::new();
+        for (n, row) in rows {
+            let needed = run.file.accounts(row);
+            if accounts.extract_if(.., |account| needed.contains(account)).count() > 0 {
+                waiting.push(n);
+            }
+        }
+        let failure = CoordinatorFailure { n, locked, waiting, waited: begun.elapsed() };
+        run.performance.coordinator_failures.push(failure);
         Ok(())
     }
 

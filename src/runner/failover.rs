@@ -4,10 +4,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::Servers;
-use crate::admin::command::{AdminCommand, Report};
-use crate::admin::status::Status;
 use crate::exit::CommandError;
-use crate::runner::report::{Failover, Role, ServerState};
+use crate::runner::report::Failover;
 use crate::types::{NodeId, ShardId};
 
 /// The elections that a change of servers may cause.
@@ -24,7 +22,7 @@ impl Stopwatch {
         let shards: BTreeSet<ShardId> = changes.iter().map(|(s, _)| topology.roster().shard_of(*s)).collect();
         let mut vacancies = Vec::new();
         for shard in shards {
-            let leader = leader(shard, servers)?.map(|status| status.server);
+            let leader = servers.leader(shard)?.map(|status| status.server);
             let is_vacant = match leader {
                 Some(leader) => changes.contains(&(leader, false)),
                 None => topology.roster().servers_of(shard).any(|server| changes.contains(&(server, true))),
@@ -39,7 +37,7 @@ impl Stopwatch {
     pub(crate) fn stop(self, servers: &mut Servers) -> Result<Vec<Failover>, CommandError> {
         let mut failovers = Vec::new();
         for (shard, from) in self.vacancies {
-            if let Some(leader) = leader(shard, servers)?
+            if let Some(leader) = servers.leader(shard)?
                 && let Some(won) = leader.elections.last()
             {
                 let in_office = leader.uptime.saturating_sub(Duration::from_micros(won.at_us));
@@ -49,17 +47,4 @@ impl Stopwatch {
         }
         Ok(failovers)
     }
-}
-
-/// The status of a live server that leads the cluster.
-fn leader(shard: ShardId, servers: &mut Servers) -> Result<Option<Box<Status>>, CommandError> {
-    for server in servers.topology().roster().servers_of(shard) {
-        if servers.state(server) == ServerState::Live
-            && let Some(Report::Status(status)) = servers.ask(server, AdminCommand::Status)?
-            && status.role == Role::Leader
-        {
-            return Ok(Some(status));
-        }
-    }
-    Ok(None)
 }

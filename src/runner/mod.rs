@@ -6,6 +6,7 @@
 mod absence;
 pub(crate) mod capacity;
 pub mod cluster;
+mod contacts;
 mod coordinator_failure;
 pub mod coordinator_thread;
 pub(crate) mod cores;
@@ -45,6 +46,7 @@ use crate::trace::story::Subject;
 use crate::two_phase::{Op, Outcome, Reach, Retries};
 use crate::types::{AccountId, NodeId, ShardId, Time, Transfer};
 
+use coordinator_failure::Orphan;
 use failover::Stopwatch;
 use requests::Unsure;
 use rows::{add, for_coordinator, outcome_of};
@@ -83,6 +85,8 @@ struct Open {
 struct SetRun<'a> {
     file: &'a SetFile,
     set: &'a Set,
+    /// Whether the set may end while a dead coordinator's locks are held.
+    keeps_locks: bool,
     /// One for each row that has begun.
     results: Vec<RowReport>,
     performance: Performance,
@@ -114,6 +118,8 @@ pub struct Runner {
     client: CoordinatorThread,
     /// The number of the present coordinator, from 1.
     coordinator: u32,
+    /// The transaction of the last coordinator, while the shards keep its locks.
+    orphan: Option<Orphan>,
     /// The servers that the coordinator asks first in the present set.
     first_choices: Vec<NodeId>,
     options: Options,
@@ -145,6 +151,7 @@ impl Runner {
             factory,
             client,
             coordinator: 1,
+            orphan: None,
             first_choices: Vec::new(),
             options,
             interrupt: interrupt.unwrap_or_else(never),
@@ -192,36 +199,52 @@ impl Runner {
 
     /// Runs a set of a file, which may say more about some of its rows.
     pub fn run_set_of(&mut self, file: &SetFile, set: &Set) -> Result<SetReport, CommandError> {
-        if self.options.reset_each_set && self.sets_run > 0 {
+        self.run_traced(file, set, false)
+    }
+
+    /// Runs a row that was typed at the prompt. If its coordinator dies, the locks stay until
+    /// [`Runner::await_recovery`], so that the user can look at them.
+    pub(crate) fn run_typed(&mut self, file: &SetFile, set: &Set) -> Result<SetReport, CommandError> {
+        self.run_traced(file, set, true)
+    }
+
+    fn run_traced(&mut self, file: &SetFile, set: &Set, is_typed: bool) -> Result<SetReport, CommandError> {
+        if self.options.reset_each_set && self.sets_run > 0 && !is_typed {
             self.reset()?;
         }
         self.sets_run += 1;
         self.subjects.clear();
         let recorder = self.servers.fleet.recorder().cloned();
         let (Some(recorder), Some(tracing)) = (recorder, &self.tracing) else {
-            return self.run_to_end(file, set);
+            return self.run_to_end(file, set, is_typed);
         };
         let live = self.servers.with_state(ServerState::Live);
         let down = self.topology().roster().servers().filter(|server| !live.contains(server)).collect();
         tracing.begin(&recorder);
-        let report = self.run_to_end(file, set)?;
+        let report = self.run_to_end(file, set, is_typed)?;
         if let Some(tracing) = &mut self.tracing {
             tracing.end(&recorder, (set, &report), std::mem::take(&mut self.subjects), down);
         }
         Ok(report)
     }
 
-    fn run_to_end(&mut self, file: &SetFile, set: &Set) -> Result<SetReport, CommandError> {
+    fn run_to_end(
+        &mut self,
+        file: &SetFile,
+        set: &Set,
+        keeps_locks: bool,
+    ) -> Result<SetReport, CommandError> {
         let earlier_failovers = self.whole.failovers.len();
         let stopwatch = Stopwatch::start(&self.servers.changes(&set.live), &mut self.servers)?;
         self.fresh |= self.servers.bring_up(&set.live)?;
         self.choose_first(set);
         self.catch_up()?;
         self.whole.failovers.extend(stopwatch.stop(&mut self.servers)?);
+        let takeovers = self.install_contacts(&set.contacts)?;
         let before = self.servers.count_before_set();
         let bar = row_bar(if self.options.progress { set.rows.len() } else { 0 }, set.number);
         let results = Vec::with_capacity(set.rows.len());
-        let mut run = SetRun { file, set, results, performance: Performance::default(), bar };
+        let mut run = SetRun { file, set, keeps_locks, results, performance: Performance::default(), bar };
         while let Some(row) = run.rest().first() {
             match row.command {
                 Command::Fail(_) | Command::Recover(_) => self.change_servers(&mut run)?,
@@ -243,6 +266,7 @@ impl Runner {
             letters: self.letters,
             set: set.number,
             live: set.live.clone(),
+            takeovers,
             results,
             resolved: std::mem::take(&mut self.resolved),
             modified: self.servers.balances(file.all_transfer_accounts(set))?,

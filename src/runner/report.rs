@@ -14,6 +14,7 @@ use crate::set_file::{Command, Keyed, Letters};
 use crate::shard::committed_log::PhaseEntry;
 use crate::two_phase::Retries;
 use crate::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Transfer, TxnId};
+use crate::wal::Ballots;
 
 /// The balances of accounts on each server of their clusters. `None` if the server has crashed.
 pub(crate) type Balances = BTreeMap<AccountId, BTreeMap<NodeId, Option<u64>>>;
@@ -25,6 +26,8 @@ pub struct SetReport {
     pub set: u64,
     /// The servers that were up when the set started, in ascending order.
     pub live: Vec<NodeId>,
+    /// The contact servers that became leaders before the first row.
+    pub takeovers: Vec<Takeover>,
     /// One for each row, in file order.
     pub results: Vec<RowReport>,
     /// Transfers of earlier sets whose unknown outcome became known during this set.
@@ -35,6 +38,14 @@ pub struct SetReport {
     /// Which accounts to move to other shards, if the set file asks for it.
     pub reshard: Option<crate::runner::reshard::Plan>,
     pub letters: Letters,
+}
+
+/// A transfer of leadership to a contact server.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Takeover {
+    pub shard: ShardId,
+    pub from: NodeId,
+    pub to: NodeId,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -237,6 +248,8 @@ pub struct Log {
     pub keys: BTreeMap<TxnId, Vec<u8>>,
     /// The entries of two-phase commits, if they were asked for.
     pub phases: Vec<PhaseEntry>,
+    /// Empty if the server's release does not tell them.
+    pub ballots: Ballots,
     /// The payments between named accounts in the server's journal, from `journal_start` on.
     pub payments: Vec<Payment>,
     pub journal_start: u64,

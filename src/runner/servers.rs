@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::admin::activity::Sample;
-use crate::admin::command::{AdminCommand, FullLog, Report, SLOTS_VERSION};
+use crate::admin::command::{AdminCommand, FullLog, LOCKS_VERSION, Report, SLOTS_VERSION};
 use crate::admin::status::Status;
-use crate::bank::{Committed, Event};
+use crate::bank::{Committed, Event, HeldLocks};
 use crate::config::Topology;
 use crate::config::rules::EXTENDED;
 use crate::config::{BucketMap, Roster};
@@ -18,11 +18,12 @@ use crate::net::connections::Context;
 use crate::print::layout::{Tone, fold};
 use crate::runner::cluster::{Fleet, unexpected};
 use crate::runner::report::{
-    Balances, Change, Election, Log, LogLine, Payment, Performance, Scope, ServerRow, ServerState, Work,
+    Balances, Change, Election, Log, LogLine, Payment, Performance, Role, Scope, ServerRow, ServerState, Work,
 };
 use crate::set_file::Set;
 use crate::shard::committed_log::{Listing, SlotState};
 use crate::types::{AccountId, NodeId, ShardId, Slot};
+use crate::wal::StoredRecord;
 
 /// The servers of a run, and the elections that they have reported.
 pub struct Servers {
@@ -281,7 +282,7 @@ impl Servers {
             Report::Log(listing) => (listing, older),
             Report::KeyedLog(listing, keys) => (listing, Log { keys, ..older }),
             Report::FullLog(log) => {
-                let FullLog { listing, keys, phases, events } = *log;
+                let FullLog { listing, keys, phases, events, ballots } = *log;
                 let payments =
                     events.iter().filter_map(|(position, event)| payment(position, event, &map)).collect();
                 (
@@ -289,6 +290,7 @@ impl Servers {
                     Log {
                         keys,
                         phases,
+                        ballots,
                         payments,
                         journal_start: events.start,
                         has_journal_gap: events.follow_gap(),
@@ -307,14 +309,55 @@ impl Servers {
 
     /// One slot of a server's log.
     pub(crate) fn slot(&mut self, server: NodeId, slot: Slot) -> Result<SlotState, CommandError> {
-        if matches!(self.fleet.ask(server, AdminCommand::Status)?, Report::Status(status) if !status.speaks(SLOTS_VERSION))
-        {
-            return Err(CommandError::failure("an earlier release, which does not show slots"));
-        }
+        self.require(server, SLOTS_VERSION, "slots")?;
         match self.fleet.ask(server, AdminCommand::Slot(slot))? {
             Report::Slot(state) => Ok(state),
             other => Err(unexpected(server, other)),
         }
+    }
+
+    /// The locks that a server knows of.
+    pub(crate) fn locks(&mut self, server: NodeId) -> Result<HeldLocks, CommandError> {
+        self.require(server, LOCKS_VERSION, "locks")?;
+        match self.fleet.ask(server, AdminCommand::Locks)? {
+            Report::Locks(locks) => Ok(locks),
+            other => Err(unexpected(server, other)),
+        }
+    }
+
+    /// The newest records in a server's write-ahead log.
+    pub(crate) fn wal(&mut self, server: NodeId) -> Result<Vec<StoredRecord>, CommandError> {
+        self.require(server, LOCKS_VERSION, "records")?;
+        match self.fleet.ask(server, AdminCommand::Wal)? {
+            Report::Wal(records) => Ok(records),
+            other => Err(unexpected(server, other)),
+        }
+    }
+
+    /// Fails if a server lacks the wire version in which it would show `what`.
+    fn require(&mut self, server: NodeId, version: u32, what: &str) -> Result<(), CommandError> {
+        if self.are_threads() {
+            return Ok(());
+        }
+        match self.fleet.ask(server, AdminCommand::Status)? {
+            Report::Status(status) if !status.speaks(version) => Err(CommandError::failure(format!(
+                "{server} runs an earlier release, which does not show {what}"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// The status of a live server that leads the cluster.
+    pub(crate) fn leader(&mut self, shard: ShardId) -> Result<Option<Box<Status>>, CommandError> {
+        for server in self.topology.roster().servers_of(shard) {
+            if self.state(server) == ServerState::Live
+                && let Some(Report::Status(status)) = self.ask(server, AdminCommand::Status)?
+                && status.role == Role::Leader
+            {
+                return Ok(Some(status));
+            }
+        }
+        Ok(None)
     }
 
     pub(super) fn collect_elections(&mut self) {

@@ -17,12 +17,12 @@ pub(super) fn strip_word(text: &str) -> Option<&str> {
 }
 
 /// The error for a cell in which `CF` stands before anything but transfers.
-pub(super) fn misplaced(text: &str) -> Mistake {
+pub(crate) fn misplaced(text: &str) -> Mistake {
     invalid(format!("the coordinator cannot die between two phases in {}", excerpt(text)), ACCEPTED)
 }
 
 /// Refuses transfers within one shard. Accounts that the bank lacks are accepted, as in other rows.
-pub(super) fn check(transfers: &[Transfer], topology: &Topology) -> Result<(), Mistake> {
+pub(crate) fn check(transfers: &[Transfer], topology: &Topology) -> Result<(), Mistake> {
     let shards: Option<BTreeSet<ShardId>> =
         accounts_of(transfers).map(|a| topology.placement().first_home_of(a)).collect();
     let Some(&[shard]) = shards.map(Vec::from_iter).as_deref() else { return Ok(()) };

@@ -21,7 +21,7 @@ pub(crate) mod cell;
 mod cell_rows;
 mod columns;
 mod conflicts;
-mod coordinator;
+pub(crate) mod coordinator;
 pub(crate) mod keyed;
 mod keys;
 mod layout;

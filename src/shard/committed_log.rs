@@ -11,7 +11,7 @@ use crate::bank::{Committed, ImageError, Verifier, commit_list};
 use crate::ledger::NamedTransfer;
 use crate::shard::Shard;
 use crate::types::{Ballot, Slot, SnapshotInfo, Transfer, TxnId, Value};
-use crate::wal::{DecidedReader, Disk, Entry, Identity, StorageError, Wal, snapshot_pieces};
+use crate::wal::{Ballots, DecidedReader, Disk, Entry, Identity, StorageError, Wal, snapshot_pieces};
 
 /// A part of the list.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -198,6 +198,11 @@ impl Replay {
     /// Describes the first damage in the log so far. It may have caused a gap.
     pub(crate) fn damage(&self) -> Option<&str> {
         self.log_cursor.damage()
+    }
+
+    /// The ballots of the slots that were listed so far.
+    pub(crate) fn ballots(&self) -> &Ballots {
+        self.log_cursor.ballots()
     }
 
     /// Returns the next part of the list, and whether it is the last one.

@@ -58,6 +58,8 @@ pub enum Input {
     /// The server is about to stop: it accepts no new requests, and transfers its leadership if it
     /// has it.
     Leave,
+    /// An operator wants this peer to lead. Only a leader acts on it.
+    HandOver(NodeId),
     /// The server was disconnected, with its timers stopped, and is back.
     Resume,
     /// An operator reports that these peers are down, and that all others are up.

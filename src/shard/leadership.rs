@@ -4,7 +4,7 @@
 use crate::bank::command::Range;
 use crate::paxos::Standing;
 use crate::paxos::leadership_transfer::{
-    STEP_DOWN_FOR_INDEX, STEP_DOWN_FOR_SHUTDOWN, STEP_DOWN_FOR_SLOWNESS,
+    STEP_DOWN_FOR_INDEX, STEP_DOWN_FOR_SHUTDOWN, STEP_DOWN_FOR_SLOWNESS, STEP_DOWN_ON_REQUEST,
 };
 use crate::shard::key_clock::KeyClock;
 use crate::shard::learners::Readmissions;
@@ -12,7 +12,7 @@ use crate::shard::session_expiry::SessionExpiry;
 use crate::shard::{Event, Output, Shard};
 use crate::two_phase;
 use crate::two_phase::message::{Refusal, Response};
-use crate::types::Time;
+use crate::types::{NodeId, Time};
 
 /// How far a server leads at one moment, for the parts that propose blocks of their own.
 #[derive(Clone, Copy)]
@@ -24,7 +24,29 @@ pub(super) struct Role {
     pub is_stepping_down: bool,
 }
 
+/// A transfer of leadership that an operator has asked for.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Handover {
+    to: NodeId,
+    /// If the peer is not able to lead by this time, the leader stays and takes requests again.
+    pub until: Time,
+}
+
 impl Shard {
+    /// Starts to transfer leadership to a peer, if this server leads.
+    pub(super) fn begin_handover(&mut self, now: Time, to: NodeId) {
+        let is_peer = self.settings.roster.peers_of(self.settings.me).any(|peer| peer == to);
+        if self.leading.is_some() && is_peer {
+            self.key_clock.log_present_time(now, &self.bank, &self.settings.limits);
+            self.handover = Some(Handover { to, until: now + self.settings.timeouts.election() * 2 });
+        }
+    }
+
+    /// Whether a requested transfer has neither led to a new leader nor timed out yet.
+    pub(crate) fn is_handing_over(&self) -> bool {
+        self.handover.is_some()
+    }
+
     pub(super) fn role(&self, now: Time) -> Role {
         Role {
             leads: self.leading.is_some(),
@@ -62,6 +84,8 @@ impl Shard {
     pub(super) fn step_down_reason(&self, now: Time) -> Option<&'static str> {
         if self.leaving {
             Some(STEP_DOWN_FOR_SHUTDOWN)
+        } else if self.handover.is_some() {
+            Some(STEP_DOWN_ON_REQUEST)
         } else if self.journal.0.should_step_down(
             now,
             &self.replica,
@@ -77,11 +101,15 @@ impl Shard {
     /// Transfers leadership if this leader should, and no request waits for a slot any more. A slow
     /// leader remains if no other server can take over: a slow leader is better than none.
     pub(super) fn transfer_leadership(&mut self, now: Time, out: &mut Output) {
+        let is_following = matches!(self.replica.standing(now), Standing::Following(_));
+        self.handover = self.handover.filter(|handover| now < handover.until && !is_following);
         let Some(why) = self.step_down_reason(now).filter(|_| self.requests.is_empty()) else { return };
         let has_index =
             |peer| self.journal.0.has_reported_index(now, peer, self.bank.ledger(), &self.settings.timeouts);
-        let with_index = self.replica.successor(now, has_index);
-        let successor = with_index.or_else(|| self.replica.successor(now, |_| true));
+        let successor = match self.handover {
+            Some(handover) if !self.leaving => self.replica.successor(now, |peer| peer == handover.to),
+            _ => self.replica.successor(now, has_index).or_else(|| self.replica.successor(now, |_| true)),
+        };
         if self.leaving || successor.is_some() {
             self.replica.resign(now, successor, why, &mut out.paxos);
         }

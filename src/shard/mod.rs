@@ -62,6 +62,7 @@ use crate::shard::growth::{propose_growth, propose_split};
 use crate::shard::jitter::Jitter;
 use crate::shard::journal::{JournalState, Orders};
 use crate::shard::key_clock::KeyClock;
+use crate::shard::leadership::Handover;
 use crate::shard::learners::Readmissions;
 use crate::shard::peer_timeouts::Pace;
 use crate::shard::reads::Reads;
@@ -114,6 +115,7 @@ pub struct Shard {
     rollback: RollbackDetector,
     /// Whether this server is about to stop.
     leaving: bool,
+    handover: Option<Handover>,
 
     /// The ballot in which this server leads. The parts below do the work of that leader, which
     /// ends with the ballot.
@@ -175,6 +177,7 @@ impl Shard {
             wall_clocks: WallClocks::default(),
             rollback: RollbackDetector::default(),
             leaving: false,
+            handover: None,
             leading: None,
             requests: ProposalQueue::default(),
             reads: Reads::default(),
@@ -262,6 +265,7 @@ impl Shard {
             self.key_clock.next_deadline(&self.bank, &self.settings),
             self.wall_clocks.next_report(&self.bank, &self.settings),
             self.slow_leader.next_deadline(),
+            self.handover.map(|handover| handover.until),
             self.copier.0.next_deadline(),
             self.rollback.next_deadline(),
         ];
@@ -355,6 +359,7 @@ impl Shard {
                 self.witness_mut().into_iter().for_each(|witness| witness.hurry(now));
                 self.key_clock.log_present_time(now, &self.bank, &self.settings.limits);
             }
+            Input::HandOver(to) => self.begin_handover(now, to),
             Input::Grow { .. } | Input::Split(_) if !self.is_established_leader() => {}
             Input::Grow { total } => propose_growth(total, &self.bank, &mut self.requests),
             Input::Split(step) => propose_split(step, &self.bank, self.settings.roster, &mut self.requests),

@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use super::ballots::Ballots;
 use super::disk::{Disk, DiskFile};
 use super::format::{Kind, LAST, Position, first_nonzero, record_at, segment_name, segment_number};
 use super::recover::{damaged_file, gapless, read_identity};
 use super::scan::{Unreadable, read_sectors};
 use super::writer::{Wal, io_error};
 use super::{Identity, StorageError};
-use crate::types::{Slot, Value};
+use crate::types::{Ballot, Slot, Value};
 
 /// Content of the log for a run of slots.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -30,7 +31,9 @@ pub struct DecidedReader {
     segment_bytes: u64,
     at: Position,
     /// The latest value of each slot whose history is still to come.
-    values: BTreeMap<Slot, Value>,
+    values: BTreeMap<Slot, (Ballot, Value)>,
+    /// The ballots of the values that were returned.
+    ballots: Ballots,
     /// The last slot that was returned. All lower slots were returned, too.
     covered: Slot,
     /// Parts of a history that continues in the next record.
@@ -46,10 +49,9 @@ pub struct DecidedReader {
 struct Pending {
     kind: Kind,
     slot: Slot,
-    /// First slot of a history.
-    first: u64,
-    /// Number of records with which the history continues.
-    more: u16,
+    /// A history has its first slot in place of the round, and the number of records with which it
+    /// continues in place of the server.
+    ballot: Ballot,
     payload: Value,
 }
 
@@ -59,6 +61,7 @@ impl DecidedReader {
             segment_bytes,
             at: Position::start_of(oldest),
             values: BTreeMap::new(),
+            ballots: Ballots::default(),
             covered: Slot::ZERO,
             parts: Vec::new(),
             open: Vec::new(),
@@ -84,6 +87,10 @@ impl DecidedReader {
     /// Returns the last slot of those that were returned.
     pub fn covered(&self) -> Slot {
         self.covered
+    }
+
+    pub(crate) fn ballots(&self) -> &Ballots {
+        &self.ballots
     }
 
     /// Describes the first damage that the reading has passed over (W2).
@@ -142,7 +149,7 @@ impl DecidedReader {
             let ballot = header.ballot();
             let slot = Slot(header.slot.get());
             let payload = Value::from_slice(payload);
-            self.open.push(Pending { kind, slot, first: ballot.round, more: ballot.server, payload });
+            self.open.push(Pending { kind, slot, ballot, payload });
             self.at.offset += header.record_bytes();
             if header.flags & LAST != 0 {
                 for record in std::mem::take(&mut self.open) {
@@ -191,10 +198,11 @@ impl DecidedReader {
     }
 
     fn note(&mut self, record: Pending, name: &str, entries: &mut Vec<Entry>) -> Result<(), StorageError> {
-        let Pending { kind, slot, first, more, payload } = record;
+        let Pending { kind, slot, ballot, payload } = record;
         if kind.has_value() && slot > self.covered {
-            self.values.insert(slot, payload);
+            self.values.insert(slot, (ballot, payload));
         } else if kind == Kind::History {
+            let Ballot { round: first, server: more } = ballot;
             self.parts.extend_from_slice(&payload.0);
             if more > 0 {
                 return Ok(());
@@ -224,8 +232,12 @@ impl DecidedReader {
         let later = self.values.split_off(&to.next());
         let mut values = std::mem::replace(&mut self.values, later);
         self.covered = to;
-        let values: Vec<Value> = values.split_off(&from).into_values().collect();
-        (values.len() as u64 == to.0 + 1 - from.0).then_some(values)
+        let mut taken = Vec::new();
+        for (slot, (ballot, value)) in values.split_off(&from) {
+            self.ballots.push(slot, ballot);
+            taken.push(value);
+        }
+        (taken.len() as u64 == to.0 + 1 - from.0).then_some(taken)
     }
 }
 

@@ -1,7 +1,9 @@
 //! `bank run --json` on set files: every outcome and every balance is the same as if the rows ran
 //! one by one.
 
+mod contacts;
 mod failures;
+mod locks;
 mod output;
 mod tour;
 mod warnings;

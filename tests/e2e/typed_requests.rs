@@ -197,18 +197,6 @@ fn help_completions_and_man_pages_know_the_requests() {
     assert_in_order(&says(&["client", "transfer", "-h"]), &["--id", "transfer alice/EUR bob/EUR"]);
 }
 
-#[cfg_attr(feature = "full", test)]
-fn the_payment_in_the_text_of_the_demo_works_at_its_prompt() {
-    let text = script(&["demo", "--no-interactive"], "").with_code(0).out;
-    let (_, payment) = text.split_once("make a payment:\n").expect(&text);
-    let lines = payment.lines().map_while(|line| Some(line.strip_prefix("  ")?.split_once("  ")?.0));
-    let lines: Vec<&str> = lines.collect();
-    assert!(lines.iter().any(|line| line.starts_with("deposit ")), "{text}");
-    let ran = script(&["demo", "--interactive"], &(lines.join("\n") + "\naccount bob/EUR\n")).with_code(0);
-    assert_eq!(ran.out.matches("committed with the stamp ").count(), lines.len(), "{ran:?}");
-    assert_in_order(&ran.out, &["made up the key", "balance 1250 reserved 0"]);
-}
-
 #[test]
 fn the_prompt_takes_both_kinds_of_accounts_while_it_is_traced() {
     let dir = temp();

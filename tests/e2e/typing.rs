@@ -2,6 +2,7 @@
 //! the bank answers.
 
 mod answers;
+mod hints;
 
 use std::fs::{File, metadata, read_to_string};
 use std::io::{Read, Write};
@@ -165,18 +166,7 @@ fn the_demo_leads_to_a_failure_and_its_reason() {
     let dir = temp();
     let mut screen = Screen::start(bank(&["demo"]), dir.path());
     let greeting = screen.wait_for("(next: set 1)> ");
-    for part in [
-        "transfer 1 2 5000",
-        "balance 1",
-        "log",
-        "performance",
-        "fail S1",
-        "status",
-        "deposit alice/EUR 5000",
-        "account 100 has only 2 units left",
-    ] {
-        assert!(greeting.contains(part), "no {part:?} in\n{greeting}");
-    }
+    assert!(greeting.contains("account 100 has only 2 units left"), "{greeting}");
     let said = screen.ask("next");
     assert!(said.starts_with("set 1: 3 committed, 1 aborted (insufficient-balance 1)"), "{said}");
     assert!(said.contains("Two-phase commit."), "the next comment:\n{said}");
@@ -305,7 +295,7 @@ fn leaving_the_prompt_warns_of_disconnected_servers() {
     let mut screen =
         Screen::start(crate::support::bank(&["client", "--config", &bank.config]), bank.dir.path());
     let greeting = screen.wait_for("bank> ");
-    assert!(greeting.contains("transfer 1 2 5000") && !greeting.contains("next"), "{greeting}");
+    assert!(greeting.contains("transfer 1 ") && !greeting.contains("next"), "{greeting}");
     let said = screen.ask("performance");
     assert!(said.contains("S3") && said.contains("sync p99"), "without a set:\n{said}");
     assert!(screen.ask("crash S1").contains("these servers are processes; kill or start them"));

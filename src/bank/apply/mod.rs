@@ -17,6 +17,7 @@
 mod commit;
 mod effects;
 mod guards;
+mod held_locks;
 mod named;
 mod numbered;
 mod parts;
@@ -51,6 +52,7 @@ use crate::types::{NodeId, Reason, Rejoined, ShardId, Slot, Transfer, TxnId, Val
 pub(crate) use effects::NewerRules;
 pub use effects::{Committed, Effects};
 use guards::check_guards;
+pub use held_locks::{HeldLock, HeldLocks};
 use numbered::batches::Batch;
 use numbered::prefetch::KeyHashes;
 pub(crate) use restored::{CannotBegin, begin_anew, begin_mended};

@@ -45,6 +45,10 @@ pub struct Leg {
 }
 
 impl Leg {
+    pub(in crate::bank) fn change(&self) -> i128 {
+        self.change
+    }
+
     /// A leg that moves no money.
     pub(super) fn on(position: u32) -> Leg {
         Leg { change: 0, reserved: 0, position, mention: Mention::OWNER }

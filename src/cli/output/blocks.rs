@@ -1,12 +1,27 @@
-//! Describes the blocks in a slot of the log, for `bank wal dump` and the prompt's `slot`.
+//! Describes the blocks in a slot of the log, for `bank wal dump`, `wal` and `slot`.
 
 use crate::bank::command::{self, Command, LedgerEntry};
 use crate::bank::numbered::reservations::Intent;
 use crate::ledger::Stamp;
+use crate::print::escape_hidden;
 use crate::print::layout::{count, joined};
+use crate::set_file::Letters;
 
-/// One text for each block of a value.
-pub(crate) fn blocks(value: &[u8]) -> Vec<String> {
+/// A slot may hold thousands of transfers, so its summary ends after this many characters.
+const MAX_SUMMARY_CHARS: usize = 200;
+
+/// The blocks of a value in one line, for a table.
+pub(super) fn summary(value: &[u8], letters: Letters) -> String {
+    let text = escape_hidden(&blocks(value, letters).join("; "));
+    match text.char_indices().nth(MAX_SUMMARY_CHARS) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None if text.is_empty() => "no-op".into(),
+        None => text,
+    }
+}
+
+/// One text for each block of a value, with its transfers or outcomes.
+pub(crate) fn blocks(value: &[u8], letters: Letters) -> Vec<String> {
     let range = |r: command::Range| match r.count {
         1 => format!("{}:{}", r.session, r.first),
         _ => format!("{}:{} to {}", r.session, r.first, r.first + u64::from(r.count) - 1),
@@ -19,9 +34,12 @@ pub(crate) fn blocks(value: &[u8]) -> Vec<String> {
             format!("guard the order from {} on", block.range.id(block.range.first))
         }
         Ok(Command::Mark { session, mark }) => format!("mark {session}:{mark}"),
-        Ok(Command::Transfers { range: r, .. }) => format!("transfers {}", range(r)),
-        Ok(Command::Prepare { range: r, participants: [a, b], .. }) => {
-            format!("prepare {} for {a} {b}", range(r))
+        Ok(Command::Transfers { range: r, records, .. }) => {
+            format!("transfers {}: {}", range(r), joined(records.iter().map(|one| letters.transfer(&one))))
+        }
+        Ok(Command::Prepare { range: r, participants: [a, b], records, .. }) => {
+            let transfers = joined(records.iter().map(|one| letters.transfer(&one)));
+            format!("prepare {} for {a} {b}: {transfers}", range(r))
         }
         Ok(Command::Transaction { id, transaction, .. }) => {
             let shards: Vec<String> = transaction.participants().map(|shard| shard.to_string()).collect();
@@ -33,7 +51,9 @@ pub(crate) fn blocks(value: &[u8]) -> Vec<String> {
                 Some(Intent::Cancel) => "cancel".to_string(),
                 Some(Intent::Pay) | None => transfers,
             };
-            format!("{what} of {id} for {}", shards.join(" "))
+            let listed = joined(transaction.transfers().map(|one| letters.transfer(&one)));
+            let colon = if listed.is_empty() { "" } else { ": " };
+            format!("{what} of {id} for {}{colon}{listed}", shards.join(" "))
         }
         Ok(Command::Ledger(block)) => {
             let shards: Vec<String> = block.participants().map(|shard| shard.to_string()).collect();
@@ -47,7 +67,10 @@ pub(crate) fn blocks(value: &[u8]) -> Vec<String> {
         }
         Ok(Command::Users(block)) => format!("changes of users: {:?}", block.records()),
         Ok(Command::WallTime(wall)) => format!("wall time {} ms", wall / 1_000_000),
-        Ok(Command::Outcome { range: r, stamps: [], .. }) => format!("outcome {}", range(r)),
+        Ok(Command::Outcome { range: r, commits, stamps: [], .. }) => {
+            let end = |index| if command::bit(commits, index) { "commit" } else { "abort" };
+            format!("outcome {}: {}", range(r), joined((0..r.count as usize).map(end)))
+        }
         Ok(Command::Outcome { range: r, stamps, .. }) => {
             let end =
                 |stamp| if stamp == Stamp::ZERO { "abort".into() } else { format!("commit at {stamp}") };

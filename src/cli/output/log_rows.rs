@@ -7,7 +7,7 @@ use crate::print::escape_hidden;
 use crate::runner::report::{Log, Scope};
 use crate::set_file::Letters;
 use crate::shard::committed_log::{Phase, PhaseEntry};
-use crate::types::{Slot, TxnId};
+use crate::types::{Ballot, Slot, TxnId};
 
 /// Where a server keeps a transaction. The journal does not record slots.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -24,6 +24,8 @@ pub(super) struct LogRow {
     pub id: Option<TxnId>,
     pub scope: Scope,
     pub transfer: String,
+    /// The ballot in which the server has stored the slot, if it has told.
+    pub ballot: Option<Ballot>,
     /// The phase of two-phase commit, or an empty text.
     pub phase: &'static str,
     /// Whether the row stands for a committed transaction. The others only show phases.
@@ -49,14 +51,22 @@ pub(super) fn rows_of(log: &Log, letters: Letters) -> Vec<LogRow> {
         id: Some(line.id),
         scope: line.scope,
         transfer: letters.transfer(&line.transfer),
+        ballot: log.ballots.of(line.slot),
         phase: if prepared.contains(&line.id) { COMMIT } else { "" },
         counts: true,
     }));
     rows.sort_by_key(|row| (row.place, row.phase == PREPARE));
     for payment in &log.payments {
         let place = Place::Journal(payment.position);
-        let row =
-            |transfer| LogRow { place, id: None, scope: payment.scope, transfer, phase: "", counts: true };
+        let row = |transfer| LogRow {
+            place,
+            id: None,
+            scope: payment.scope,
+            transfer,
+            ballot: None,
+            phase: "",
+            counts: true,
+        };
         rows.extend(payment.transfers.iter().map(named).map(row));
     }
     rows
@@ -87,6 +97,7 @@ fn phases(log: &Log, letters: Letters) -> Vec<LogRow> {
             id: Some(*id),
             scope: Scope::CrossShard,
             transfer,
+            ballot: log.ballots.of(*slot),
             phase,
             counts: false,
         }));

@@ -68,14 +68,22 @@ impl ClusterLog {
     fn listing(&self, rows: Rows) -> Vec<String> {
         let [slots, journal] = sections(&self.lines);
         let width = slots.last().map_or(0, |line| slot_of(line).len()).max("slot".len());
-        let mut listing = vec![cluster_title(self.shard), format!("{:>width$} transfer", "slot")];
+        // Only the whole log has a column for ballots.
+        let ballots = slots.iter().filter(|_| rows == Rows::All).filter_map(|line| line.ballot);
+        let ballot_width = ballots.map(|ballot| ballot.to_string().len().max("ballot".len())).max();
+        let column = |text: &str| ballot_width.map_or(String::new(), |width| format!("{text:width$} "));
+        let heading = format!("{:>width$} {}transfer", "slot", column("ballot"));
+        let mut listing = vec![cluster_title(self.shard), heading];
         let mut before = None;
         let mut text = |part| match part {
             Shown::<LogRow>::Item(line) => {
                 let continues = before.replace(line).is_some_and(|before| line.continues(before));
                 let slot = if continues { "and".to_string() } else { slot_of(line) };
                 let mark = if line.scope == Scope::CrossShard { ACROSS } else { "" };
-                format!("{slot:>width$} {} {mark} {}", line.transfer, line.phase).trim_end().to_string()
+                let ballot = column(&if continues { String::new() } else { ballot_of(line) });
+                format!("{slot:>width$} {ballot}{} {mark} {}", line.transfer, line.phase)
+                    .trim_end()
+                    .to_string()
             }
             Shown::LeftOut(more) => format!("{:>width$} {more} more", "…"),
         };
@@ -96,6 +104,10 @@ fn slot_of(row: &LogRow) -> String {
         Place::Slot(slot) => slot.to_string(),
         Place::Journal(_) => String::new(),
     }
+}
+
+fn ballot_of(row: &LogRow) -> String {
+    row.ballot.map_or(String::new(), |ballot| ballot.to_string())
 }
 
 /// Explains the marks in the logs of these servers, and why some of them lack lines.
@@ -158,22 +170,33 @@ fn difference(log: &Log, rows: &[LogRow], all: &BTreeMap<Place, &[LogRow]>) -> O
     all.keys().copied().filter(is_covered).find(differs)
 }
 
-/// Describes which of `all` transactions a log has, such as `the first 5`.
+/// Describes which of `all` entries a log has, such as `the first 5`.
 fn part(own: &[LogRow], all: &[LogRow]) -> String {
-    let length = commits(own).count();
-    let is_prefix = |(own, all)| commits(all).take(commits(own).count()).eq(commits(own));
-    match transactions(own) {
+    // A server that lacks the prepare of a commit does not know it as a phase.
+    let is_same = |(one, other): (&LogRow, &LogRow)| {
+        one.place == other.place
+            && one.id == other.id
+            && one.counts == other.counts
+            && one.transfer == other.transfer
+    };
+    let is_prefix =
+        |(own, all): (&[LogRow], &[LogRow])| own.len() <= all.len() && own.iter().zip(all).all(is_same);
+    match entries(own).count() {
         0 => "none".into(),
-        n if length == commits(all).count() => format!("all {n}"),
+        n if own.len() == all.len() => format!("all {n}"),
         n if sections(own).into_iter().zip(sections(all)).all(is_prefix) => format!("the first {n}"),
-        n if commits(all).rev().take(length).eq(commits(own).rev()) => format!("the last {n}"),
-        n => format!("{n} of {}", transactions(all)),
+        n if own.iter().rev().zip(all.iter().rev()).all(is_same) => format!("the last {n}"),
+        n => format!("{n} of {}", entries(all).count()),
     }
 }
 
-/// A committed transaction of several transfers has several rows, and counts once.
+/// The commits and phases among some rows. Those of several transfers have several rows.
+fn entries(rows: &[LogRow]) -> impl Iterator<Item = &[LogRow]> {
+    rows.chunk_by(|one, next| next.continues(one))
+}
+
 fn transactions(rows: &[LogRow]) -> u64 {
-    rows.chunk_by(|one, next| next.continues(one)).filter(|rows| rows[0].counts).count() as u64
+    entries(rows).filter(|rows| rows[0].counts).count() as u64
 }
 
 /// The logs of clusters side by side, each above a line for each of its servers.
@@ -194,14 +217,24 @@ pub fn many(clusters: &[ClusterLog], rows: Rows) -> String {
         }
     }
     if clusters.iter().flat_map(|cluster| &cluster.lines).any(|line| line.phase == ABORT) {
-        notes.push("Each attempt has its own phases. One that meets a lock or a used key aborts. The counts are of commits.".into());
+        notes.push("Each attempt has its own phases. One that meets a lock or a used key aborts.".into());
+    }
+    let has_ballots = clusters.iter().flat_map(|cluster| &cluster.lines).any(|line| line.ballot.is_some());
+    if has_ballots && rows == Rows::All {
+        notes.push(
+            "A ballot is a round of Paxos and its leader. `slot N` compares those of the servers.".into(),
+        );
     }
     let mut shown =
         clusters.iter().flat_map(|cluster| sections(&cluster.lines)).flat_map(|lines| abridge(lines, rows));
     if shown.any(|part| matches!(part, Shown::LeftOut(_))) {
         notes.push("`log --all` lists every transfer.".into());
     }
-    stack([side_by_side(&columns, RULE), fold(&notes.join("\n"))])
+    // A cluster that stands alone below the others needs no padding.
+    let table = side_by_side(&columns, RULE);
+    let mut lines: Vec<&str> = table.lines().collect();
+    lines.dedup_by(|line, above| line.is_empty() && above.is_empty());
+    stack([lines.join("\n"), fold(&notes.join("\n"))])
 }
 
 /// A server's committed transactions in log order.
@@ -212,18 +245,20 @@ pub fn one(server: NodeId, log: &Log, letters: Letters) -> String {
     parts.extend(
         log.gaps.iter().map(|(from, to)| format!("slots {from} to {to} are not in its log any more")),
     );
-    let is_shown =
-        [true, true, true, true, rows.iter().any(|row| !row.phase.is_empty()), !log.keys.is_empty()];
-    let shown = |cells: [String; 6]| {
+    let has_ballots = rows.iter().any(|row| row.ballot.is_some());
+    let has_phases = rows.iter().any(|row| !row.phase.is_empty());
+    let is_shown = [true, has_ballots, true, true, true, has_phases, !log.keys.is_empty()];
+    let shown = |cells: [String; 7]| {
         cells.into_iter().zip(is_shown).filter_map(|(cell, is_shown)| is_shown.then_some(cell))
     };
-    let header = ["slot", "id", "transaction", "scope", "phase", "key"].map(String::from);
+    let header = ["slot", "ballot", "id", "transaction", "scope", "phase", "key"].map(String::from);
     let mut table = Grid::new(shown(header)).right([0]).wrapping();
     for row in &rows {
         let Some(id) = row.id else { break };
         let key = log.keys.get(&id).map_or_else(String::new, |key| key_text(key));
         table.add(shown([
             slot_of(row),
+            ballot_of(row),
             id.to_string(),
             row.transfer.clone(),
             row.scope.to_string(),

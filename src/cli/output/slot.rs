@@ -1,17 +1,12 @@
 //! One slot of the log on each server: how far Paxos has got with it, and what it holds.
 
-use super::blocks::blocks;
-use crate::bank::command::{self, Command};
+use super::blocks::summary;
 use crate::exit::CommandError;
-use crate::print::escape_hidden;
-use crate::print::layout::{Grid, NONE, cluster, fold, joined, stack};
+use crate::print::layout::{Grid, NONE, cluster, fold, stack};
 use crate::runner::report::ServerState;
 use crate::set_file::Letters;
 use crate::shard::committed_log::SlotState;
-use crate::types::{NodeId, ShardId, Slot, Value};
-
-/// A slot may hold thousands of transfers, so its description ends after so many characters.
-const MAX_CONTENT_CHARS: usize = 200;
+use crate::types::{NodeId, ShardId, Slot};
 
 const LEGEND: &str = "A server accepts a proposal, learns that a majority has decided it, and then applies it to \
     its balances. Each cluster has a log of its own. `open` begins a client's session, and `mark` says that its earlier \
@@ -41,7 +36,7 @@ pub(crate) fn table(slot: Slot, copies: &[SlotCopy], letters: Letters) -> String
                     }
                     _ => {
                         above = Some((copy.shard, value, copy.server));
-                        content(value, letters)
+                        summary(&value.0, letters)
                     }
                 };
                 (stage(state), ballot.leader().map_or(NONE.into(), |_| ballot.to_string()), content)
@@ -71,31 +66,5 @@ fn stage(state: &SlotState) -> &'static str {
         SlotState { is_decided: true, .. } => "decided",
         SlotState { entry: Some(_), .. } => "accepted",
         _ => "empty",
-    }
-}
-
-/// The blocks of a value, with their transfers and outcomes.
-fn content(value: &Value, letters: Letters) -> String {
-    let details = command::blocks(&value.0).map(|block| match block {
-        Ok(Command::Transfers { records, .. } | Command::Prepare { records, .. }) => {
-            joined(records.iter().map(|one| letters.transfer(&one)))
-        }
-        Ok(Command::Transaction { transaction, .. }) => {
-            joined(transaction.transfers().map(|one| letters.transfer(&one)))
-        }
-        Ok(Command::Outcome { range, commits, stamps: [], .. }) => joined(
-            (0..range.count as usize).map(|i| if command::bit(commits, i) { "commit" } else { "abort" }),
-        ),
-        _ => String::new(),
-    });
-    let whole = |(block, details): (String, String)| {
-        if details.is_empty() { block } else { format!("{block}: {details}") }
-    };
-    let text =
-        escape_hidden(&blocks(&value.0).into_iter().zip(details).map(whole).collect::<Vec<_>>().join("; "));
-    match text.char_indices().nth(MAX_CONTENT_CHARS) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None if text.is_empty() => "no-op".into(),
-        None => text,
     }
 }

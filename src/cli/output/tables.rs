@@ -12,7 +12,7 @@ use crate::print::layout::{
 };
 use crate::runner::report::{
     Balances, CoordinatorFailure, Election, Failover, Performance, Role, RowOutcome, RowReport, Scope,
-    ServerRow, ServerState, SetReport,
+    ServerRow, ServerState, SetReport, Takeover,
 };
 use crate::set_file::{Command, Letters};
 
@@ -82,7 +82,7 @@ pub fn summary(report: &SetReport) -> String {
     format!("set {}: {}", report.set, parts.join(", "))
 }
 
-/// One line for each row of the set, and one for each failure of a leader or a coordinator.
+/// One line for each row of the set, and one for each new leader and each dead coordinator.
 pub fn results(report: &SetReport, rows: Rows) -> String {
     let Performance { failovers, coordinator_failures, .. } = &report.performance;
     let mut table = Grid::new(["n", "transaction", "scope", "outcome", "latency"]).right([0, 4]).wrapping();
@@ -107,8 +107,15 @@ pub fn results(report: &SetReport, rows: Rows) -> String {
             Shown::LeftOut(more) => table.add(["…".to_string(), format!("{more} more")]),
         }
     }
-    let events = failovers.iter().map(failover).chain(coordinator_failures.iter().map(coordinator_failure));
-    stack([table.to_string()].into_iter().chain(events))
+    let mut parts = vec![table.to_string()];
+    parts.extend(report.takeovers.iter().map(takeover));
+    parts.extend(failovers.iter().map(failover));
+    parts.extend(coordinator_failures.iter().map(coordinator_failure));
+    stack(parts)
+}
+
+fn takeover(Takeover { shard, from, to }: &Takeover) -> String {
+    format!("The contact server {to} took over {} from {from} before the set began.", cluster(*shard))
 }
 
 /// The times that a row has taken besides its latency, each with its reason.

@@ -1,6 +1,7 @@
 //! The prompt of `bank run` and `bank client`: carries out one command after the other.
 
 mod changes;
+mod dead_coordinator;
 pub(crate) mod editor;
 pub mod language;
 mod pager;
@@ -9,6 +10,7 @@ mod requests;
 use std::io::{self, ErrorKind, IsTerminal};
 use std::path::Path;
 
+use crate::cli::hints;
 use crate::cli::queries::total;
 use pager::Pager;
 
@@ -28,6 +30,8 @@ use crate::types::{AccountId, NodeId, Reason, ShardId, Transfer};
 
 /// The directory of `trace` alone.
 const DEFAULT_TRACE: &str = "bank-trace";
+/// The line of a typed row, which stands in no file.
+const TYPED_LINE: usize = 0;
 const NO_SET_LEFT: &str = "no set is left; `quit` ends, `transfer A B X` runs one more transaction";
 
 /// Why a run ended early.
@@ -72,14 +76,20 @@ pub(super) fn interact(runner: &mut Runner, file: &SetFile, figures: Figures) ->
         };
         session.runner.letters.extend(prompt.letters);
         let has_next = has_user && (session.next_set().is_some() || !session.pager.is_empty());
-        match command.or(has_next.then_some(PromptCommand::Next)) {
+        let on_enter = match session.is_in_doubt() {
+            true => has_user.then_some(PromptCommand::Wait),
+            false => has_next.then_some(PromptCommand::Next),
+        };
+        match command.or(on_enter) {
             None => {}
             Some(PromptCommand::Quit) => break,
-            Some(command) => match session.obey(command) {
+            Some(command) => match session.answer(command) {
                 Ok(answer) if answer.is_empty() => {}
                 Ok(answer) => print::line(answer)?,
-                Err(e) if e.exit == Exit::Interrupted => return Err(e.into()),
-                Err(e) => print::line(fold(&format!("error: {e}")))?,
+                Err(Ended::Failed(e)) if e.exit != Exit::Interrupted => {
+                    print::line(fold(&format!("error: {e}")))?
+                }
+                Err(ended) => return Err(ended),
             },
         }
         let late = requests::late_outcomes(session.runner);
@@ -87,8 +97,11 @@ pub(super) fn interact(runner: &mut Runner, file: &SetFile, figures: Figures) ->
             print::line(late)?;
         }
     }
+    if let Some(recovered) = dead_coordinator::await_recovery(session.runner)? {
+        print::line(recovered)?;
+    }
     // The path of the trace page may be among the parts that were never shown.
-    let unseen = if session.pager.is_empty() { String::new() } else { session.traced(false) };
+    let unseen = if session.pager.is_empty() { String::new() } else { session.traced() };
     if !unseen.is_empty() {
         print::line(unseen)?;
     }
@@ -113,6 +126,11 @@ impl Session<'_> {
         self.file.sets.get(self.next)
     }
 
+    /// Whether the shards keep the locks of a dead coordinator until the user goes on.
+    fn is_in_doubt(&self) -> bool {
+        self.runner.orphaned_accounts().is_some() && self.runner.servers.are_threads()
+    }
+
     /// Examples of first commands. A script gets one line.
     fn greeting(&mut self) -> String {
         let sets = self.file.sets.len();
@@ -125,28 +143,28 @@ impl Session<'_> {
         }
         let (bank, accounts) =
             (shape(&self.runner.servers.context().grown_topology()), self.runner.servers.count_accounts());
-        let first = format!("run the first of {all}");
-        let examples = [
-            ("next, or Enter", first.as_str()),
-            ("transfer 1 2 5000", "move money, or learn why not"),
-            ("balance 1 2", "show balances, on each server"),
-            ("log", "show the committed transactions of every server"),
-            ("performance", "show throughput and latency"),
-            ("fail S1", "disconnect a server; `status` then says what is wrong"),
-            ("help", "list all commands"),
-        ];
-        let offered = &examples[usize::from(sets == 0)..];
-        let (offered, payment) = (tour::examples(offered), tour::examples(&tour::PAYMENT));
-        format!("{bank}, with accounts 1 to {accounts}. For example:\n{offered}\n{payment}")
+        let offered = hints::at_start(self.runner, sets);
+        format!("{bank}, with accounts 1 to {accounts}. For example:\n{offered}")
     }
 
     fn waiting(&self) -> String {
         match self.next_set() {
+            _ if self.is_in_doubt() => "bank (next: wait)> ".into(),
             _ if !self.pager.is_empty() => "bank (next: more)> ".into(),
             Some(set) => format!("bank (next: set {})> ", set.number),
             None if self.file.sets.is_empty() => "bank> ".into(),
             None => "bank (no sets left)> ".into(),
         }
+    }
+
+    /// Carries out a command, after the recovery of a dead coordinator's transfer if it needs that.
+    fn answer(&mut self, command: PromptCommand) -> Result<String, Ended> {
+        if dead_coordinator::waits_for_recovery(&command)
+            && let Some(recovered) = dead_coordinator::await_recovery(self.runner)?
+        {
+            print::line(recovered)?;
+        }
+        Ok(self.obey(command)?)
     }
 
     fn obey(&mut self, command: PromptCommand) -> Result<String, CommandError> {
@@ -159,7 +177,17 @@ impl Session<'_> {
             PromptCommand::Transaction(transfers) => self.transact(transfers, None)?,
             PromptCommand::Keyed(transfers, keyed) => self.transact(transfers, Some(keyed))?,
             PromptCommand::Request(typed) => requests::execute(runner, &typed)?,
-            PromptCommand::Balance(accounts) => super::queries::balances(runner, &accounts)?,
+            PromptCommand::FailCoordinator(transfers) => self.fail_coordinator(transfers)?,
+            PromptCommand::Wait => dead_coordinator::await_recovery(runner)?.unwrap_or_else(|| {
+                "no transfer waits for its recovery; `help CF` shows how to leave one".into()
+            }),
+            PromptCommand::Balance(accounts) => {
+                let table = super::queries::balances(runner, &accounts)?;
+                let note = "The transfer of the dead coordinator changes no balance until `wait`.";
+                if self.is_in_doubt() { stack([table, note.into()]) } else { table }
+            }
+            PromptCommand::Locks => super::queries::locks(runner)?,
+            PromptCommand::Wal(servers) => super::queries::wal(runner, &servers)?,
             PromptCommand::History(accounts) => super::queries::histories(runner, &accounts)?,
             PromptCommand::Log(servers, rows) => super::queries::logs_of(runner, &servers, rows)?,
             PromptCommand::Slot(slot) => super::queries::slot(runner, slot)?,
@@ -220,7 +248,7 @@ impl Session<'_> {
         let asked: Result<Vec<String>, _> = asked.collect();
         self.last = Some(report);
         let asked = asked?;
-        let ending = self.traced(self.next_set().is_none());
+        let ending = if self.next_set().is_none() { self.ending() } else { self.traced() };
         let is_guided = !asked.is_empty() || self.next_set().is_none() && !ending.is_empty();
         let parts = [stack(shown)].into_iter().chain(asked).chain([ending, self.introduction()]);
         if !(self.has_user && is_guided) {
@@ -236,15 +264,25 @@ impl Session<'_> {
         set.map_or(String::new(), |set| format!("\nNext, set {}:\n{}", set.number, comment(self.file, set)))
     }
 
-    /// Writes the page of a traced run, and says where it is. After the last set, it also says what
-    /// to try next.
-    fn traced(&self, is_last: bool) -> String {
+    /// Writes the page of a traced run, and says where it is.
+    fn traced(&self) -> String {
         match self.runner.write_trace() {
             Ok(None) => String::new(),
-            Ok(Some(page)) if is_last => tour::ending(page, true),
             Ok(Some(page)) => format!("trace: {}", page.display()),
             Err(e) => format!("error: {e}"),
         }
+    }
+
+    /// The words after the last set: where the trace page is, and what to try next. A script that
+    /// records nothing gets none.
+    fn ending(&mut self) -> String {
+        let page = match self.runner.write_trace() {
+            Ok(None) if !self.has_user => return String::new(),
+            Ok(page) => page.map_or(String::new(), tour::page_note),
+            Err(e) => format!("error: {e}"),
+        };
+        let Some(last) = &self.last else { return page };
+        stack([page, hints::after_sets(self.runner, last)])
     }
 
     /// Begins a recording. Without a directory of the user's choice, one that is under way goes on.
@@ -265,23 +303,38 @@ impl Session<'_> {
         self.next += 1;
         self.pager = Pager::default();
         let has_ended = self.next_set().is_none() && self.last.is_some();
-        stack([said, if has_ended { self.traced(true) } else { self.introduction() }])
+        stack([said, if has_ended { self.ending() } else { self.introduction() }])
     }
 
-    /// Runs a transaction as a set of its own. If a plain transfer aborts, the first line says why.
+    /// Runs a transaction as a set of its own.
     fn transact(&mut self, transfers: Vec<Transfer>, keyed: Option<Keyed>) -> Result<String, CommandError> {
-        let (first, is_plain) = (transfers[0], transfers.len() == 1 && keyed.is_none());
-        let (set, mut file) = (single(self.runner, first), SetFile::default());
-        file.keyed.extend(keyed.map(|keyed| (set.line, keyed)));
-        file.transactions.extend((transfers.len() > 1).then(|| (set.line, transfers.into())));
-        let report = self.runner.run_set_of(&file, &set)?;
+        let mut file = SetFile::default();
+        file.keyed.extend(keyed.map(|keyed| (TYPED_LINE, keyed)));
+        Ok(stack([self.run_typed(transfers, file)?, self.traced()]))
+    }
+
+    fn fail_coordinator(&mut self, transfers: Vec<Transfer>) -> Result<String, CommandError> {
+        let mut file = SetFile::default();
+        file.coordinator_failures.insert(TYPED_LINE);
+        let outcome = self.run_typed(transfers, file)?;
+        Ok(stack([outcome, self.traced(), dead_coordinator::announce(self.runner)?]))
+    }
+
+    /// Runs transfers as one row, about which `file` may say more. If a plain transfer aborts, the
+    /// first line says why.
+    fn run_typed(&mut self, transfers: Vec<Transfer>, mut file: SetFile) -> Result<String, CommandError> {
+        let first = transfers[0];
+        let is_plain = transfers.len() == 1 && file.keyed.is_empty();
+        let set = single(self.runner, first);
+        file.transactions.extend((transfers.len() > 1).then(|| (TYPED_LINE, transfers.into())));
+        let report = self.runner.run_typed(&file, &set)?;
         let why = match report.results[0].outcome {
             RowOutcome::Aborted(reason) if is_plain => self.explain(&first, reason, &report),
             _ => None,
         };
         let table = tables::results(&report, tables::Rows::All);
         self.last = Some(report);
-        Ok(stack([why.unwrap_or_default(), table, self.traced(false)]))
+        Ok(stack([why.unwrap_or_default(), table]))
     }
 
     fn explain(&mut self, transfer: &Transfer, reason: Reason, report: &SetReport) -> Option<String> {
@@ -289,6 +342,7 @@ impl Session<'_> {
         match reason {
             Reason::InsufficientBalance => held(report, transfer.from).map(|held| lacks(transfer, held)),
             Reason::NoQuorum => Some(servers.health().outages().join("\n")),
+            Reason::LockContention => Some("an undecided transfer holds a lock; `locks` shows which".into()),
             Reason::InvalidAmount => Some("the least amount is 1".into()),
             Reason::UnknownAccount => Some(format!("the accounts are 1 to {}", servers.count_accounts())),
             _ => None,
@@ -329,6 +383,6 @@ fn last_cluster(runner: &Runner, last: Option<&SetReport>) -> ShardId {
 /// A set of one transfer, for the servers that are live.
 fn single(runner: &Runner, transfer: Transfer) -> Set {
     let live = runner.servers.with_state(ServerState::Live);
-    let rows = vec![Row { line: 0, command: Command::Transfer(transfer) }];
-    Set { number: 0, line: 0, live, contacts: Vec::new(), rows }
+    let rows = vec![Row { line: TYPED_LINE, command: Command::Transfer(transfer) }];
+    Set { number: 0, line: TYPED_LINE, live, contacts: Vec::new(), rows }
 }

@@ -35,6 +35,7 @@ pub(super) enum ReplyTo {
 #[derive(Default)]
 pub(super) struct PendingCommands {
     awaited_slots: Vec<(Slot, ReplyTo)>,
+    handovers: Vec<ReplyTo>,
     /// Carried out one after the other.
     listings: Vec<(Box<ListingJob>, ReplyTo)>,
     /// The newest wire version of each operator's connection.
@@ -123,6 +124,7 @@ impl<D: SharedDisk> Node<D> {
             command,
             AdminCommand::Fail
                 | AdminCommand::Recover
+                | AdminCommand::HandOver(_)
                 | AdminCommand::Accounts { at_least: 1.. }
                 | AdminCommand::Audit(AuditQuestion::Begin)
                 | AdminCommand::Backup(
@@ -173,6 +175,8 @@ impl<D: SharedDisk> Node<D> {
             AdminCommand::Balances(_)
             | AdminCommand::Money { .. }
             | AdminCommand::Slot(_)
+            | AdminCommand::Locks
+            | AdminCommand::Wal
             | AdminCommand::Log
             | AdminCommand::KeyedLog
             | AdminCommand::FullLog { .. } => match state.read(command) {
@@ -187,6 +191,10 @@ impl<D: SharedDisk> Node<D> {
                 return self.audits.ask_for_backup(reply, question, state.wal.disk());
             }
             AdminCommand::AwaitApplied(slot) => return self.pending.awaited_slots.push((slot, reply)),
+            AdminCommand::HandOver(to) => {
+                inputs.push(Input::HandOver(to));
+                return self.pending.handovers.push(reply);
+            }
             AdminCommand::Status => {
                 self.inspect(state, now);
                 self.publish(state, now);
@@ -257,6 +265,11 @@ impl<D: SharedDisk> Node<D> {
         let over: Vec<_> = self.pending.awaited_slots.extract_if(.., |(slot, _)| is_over(*slot)).collect();
         for (slot, reply) in over {
             self.report(reply, if slot <= applied { Report::Done } else { Report::Behind { applied } });
+        }
+        if self.failed || !state.shard.is_handing_over() {
+            for reply in std::mem::take(&mut self.pending.handovers) {
+                self.report(reply, Report::Done);
+            }
         }
         while let Some((reply, report)) = self.audits.next_report() {
             if let Report::Backup(BackupAnswer::Noted(seconds)) = report {

@@ -61,7 +61,8 @@ impl ListingJob {
         match self.command {
             AdminCommand::FullLog { journal_end, .. } => {
                 let events = RecentEvents::read(&state.shard, state.wal.disk(), journal_end);
-                Report::FullLog(Box::new(FullLog { listing, keys, phases, events }))
+                let ballots = self.replay.ballots().clone();
+                Report::FullLog(Box::new(FullLog { listing, keys, phases, events, ballots }))
             }
             AdminCommand::KeyedLog => Report::KeyedLog(listing, keys),
             _ => Report::Log(listing),

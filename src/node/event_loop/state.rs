@@ -13,7 +13,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::listing::ListingJob;
-use crate::admin::command::{AdminCommand, Report, withheld};
+use crate::admin::command::{AdminCommand, Report, wal_report, withheld};
 use crate::bank::numbered::money::Money;
 use crate::shard::Shard;
 use crate::shard::committed_log::SlotState;
@@ -57,6 +57,8 @@ impl<D: SharedDisk> State<D> {
                 Ok(state) => Report::Slot(state),
                 Err(e) => Report::Failed(format!("{} cannot read slot {slot}: {e}", shard.id())),
             },
+            AdminCommand::Locks => Report::Locks(shard.bank().held_locks()),
+            AdminCommand::Wal => wal_report(shard.id(), self.wal.disk()),
             log => return Reading::Listing(Box::new(ListingJob::new(log, self))),
         })
     }

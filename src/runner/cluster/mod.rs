@@ -20,7 +20,7 @@ use mio::net::TcpListener;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
-use crate::admin::command::{AdminCommand, Report};
+use crate::admin::command::{AdminCommand, Report, wal_report};
 use crate::admin::status::Status;
 use crate::clock::Clock;
 use crate::config::rules::HIGHEST_LEVEL;
@@ -463,6 +463,10 @@ impl Fleet for Cluster {
 
     fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<Report, CommandError> {
         let running = self.servers[&server].running.as_ref();
+        if running.is_none() && command == AdminCommand::Wal {
+            // The log is all that is left of a server that has crashed.
+            return Ok(wal_report(server, &FileDisk::look(&server_dir(self.data.path(), server))));
+        }
         let running = running.ok_or_else(|| CommandError::failure(format!("{server} has crashed")))?;
         running.ask(command).map_err(|why| match why {
             Unreadable::TimedOut => CommandError::failure(format!("{server} does not answer")),

@@ -1,6 +1,7 @@
 //! Schedules that once broke a server, and input that no coordinator of this project sends.
 
 mod drain;
+mod handover;
 mod journal;
 mod keys;
 mod pace;

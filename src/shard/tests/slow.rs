@@ -3,7 +3,7 @@
 use super::*;
 use crate::paxos::message::ForgottenVotes;
 
-fn transfer(request: u64) -> Input {
+pub(super) fn transfer(request: u64) -> Input {
     let range = Range { session: Session::new(ShardId(1), 1), first: request, count: 1 };
     let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
     let mut blocks = Vec::new();
@@ -26,7 +26,7 @@ pub(super) fn echo(space: Option<u64>) -> Input {
     from_s2(Message::HeartbeatReply(reply))
 }
 
-fn accepted() -> Input {
+pub(super) fn accepted() -> Input {
     from_s2(Message::Accepted(Accepted { ballot: Ballot::new(1, S1), position: Slot(1), incarnation: DISK }))
 }
 
@@ -46,7 +46,7 @@ fn slow_leader() -> (Shard, Time) {
     (shard, now)
 }
 
-fn is_sent_away(out: &Output) -> bool {
+pub(super) fn is_sent_away(out: &Output) -> bool {
     matches!(&out.replies[..], [(_, Response::Refused { why: Refusal::NotLeader(None), .. })])
 }
 

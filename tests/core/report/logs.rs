@@ -8,7 +8,7 @@ use shardpaxosbank::internal::runner::report::{Log, LogLine, Payment, Scope, Ser
 use shardpaxosbank::internal::shard::committed_log::{Phase, PhaseEntry};
 use shardpaxosbank::ledger::{Amount, NamedTransfer};
 use shardpaxosbank::testset::Letters;
-use shardpaxosbank::types::{NodeId, Session, ShardId, Slot, TxnId};
+use shardpaxosbank::types::{Ballot, NodeId, Session, ShardId, Slot, TxnId};
 
 use super::{assert_fits, assert_text, plain, transfer};
 
@@ -116,7 +116,7 @@ fn long_logs_show_both_ends_and_many_clusters_continue_below() {
 }
 
 #[test]
-fn each_phase_is_listed_once_and_counts_as_no_transaction() {
+fn each_phase_is_listed_and_counted_once_with_its_ballot() {
     let [paid, refused] = [line(5, 1, 1001), line(7, 2, 1002)];
     let entry = |slot, of: LogLine, phase| PhaseEntry { slot: Slot(slot), id: of.id, phase };
     let prepare = |slot, of: LogLine| entry(slot, of, Phase::Prepare(vec![of.transfer]));
@@ -129,16 +129,18 @@ fn each_phase_is_listed_once_and_counts_as_no_transaction() {
         entry(8, refused, Phase::Abort),
     ];
     let short = Log { phases: phases[2..].to_vec(), ..log(&[paid], &[(1, 4)]) };
-    let whole = Log { phases, ..log(&[paid], &[]) };
+    let mut whole = Log { phases, ..log(&[paid], &[]) };
+    whole.ballots.push(Slot(1), Ballot::new(1, NodeId(1)));
+    whole.ballots.push(Slot(7), Ballot::new(12, NodeId(3)));
     let text = plain(&logs::many(&[cluster_log(ShardId(1), &[live(1, whole), live(2, short)])], Rows::All));
-    let expected = "slot transfer
-   3 (1, 1001, 8) ↔ prepare
-   5 (1, 1001, 8) ↔ commit
-   5 (2, 1002, 8) ↔ prepare
-   7 (2, 1002, 8) ↔ abort
+    let expected = "slot ballot transfer
+   3 1.S1   (1, 1001, 8) ↔ prepare
+   5 1.S1   (1, 1001, 8) ↔ commit
+   5 1.S1   (2, 1002, 8) ↔ prepare
+   7 12.S3  (2, 1002, 8) ↔ abort
 
-S1 has all 1
-S2 has all 1";
+S1 has all 4
+S2 has the last 3";
     assert!(text.contains(expected), "{text}");
 }
 

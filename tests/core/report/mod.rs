@@ -132,6 +132,7 @@ fn report() -> SetReport {
         set: 3,
         live: [1, 2, 3, 4].map(NodeId).to_vec(),
         results,
+        takeovers: Vec::new(),
         resolved: vec![
             resolved(9, transfer(5, 6, 1), Some(Scope::IntraShard), Ok(())),
             resolved(10, transfer(5, 1500, 1), None, Err(Reason::NoQuorum)),
@@ -152,6 +153,7 @@ fn empty_report() -> SetReport {
         set: 0,
         live: vec![],
         results: vec![],
+        takeovers: Vec::new(),
         resolved: vec![],
         modified: BTreeMap::new(),
         performance: Performance::default(),

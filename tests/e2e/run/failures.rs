@@ -10,7 +10,7 @@ use shardpaxosbank::types::{AccountId, NodeId, Reason, ShardId};
 use crate::support::{assert_as_model, model_of, put, run, temp};
 
 /// Runs all sets of a text on the usual bank.
-fn run_with(timeouts: Timeouts, text: &str) -> (Runner, Vec<SetReport>) {
+pub(super) fn run_with(timeouts: Timeouts, text: &str) -> (Runner, Vec<SetReport>) {
     let settings = Settings { timeouts, ..Settings::default() };
     let factory: Factory = Box::new(move || {
         Ok(Box::new(Cluster::start(Topology::default(), settings, DataDir::temporary()?)?) as Box<dyn Fleet>)

@@ -33,7 +33,7 @@ fn logs_and_slots_show_phases_letters_and_named_payments() {
     let commands = format!("next\nbalance B\nPrintDatastore\nfail S3\n{payment}log\n{slots}");
     let said = typed(&["run", &file, "--clusters", "2", "--accounts", "10", "--split-commas"], &commands);
     let phases = ["(A, J, 3) ↔ prepare", "(A, J, 3) ↔ commit", "(A, J, 99) ↔ prepare", "(A, J, 99) ↔ abort"];
-    assert_in_order(&said, &[&["┆ (A, J, 3)", " B  10"][..], &phases, &["S3 has all 1"]].concat());
+    assert_in_order(&said, &[&["┆ (A, J, 3)", " B  10"][..], &phases, &["S3 has all 4"]].concat());
     assert_in_order(
         &said,
         &[" (alice/EUR, bob/EUR, 12)", "applied", "prepare", "as on S1", "slot 999", "empty"],

@@ -2,13 +2,13 @@
 
 use super::Language;
 use super::vocabulary::{COLUMNS, Group, NAMED, PAST, REQUESTS, Spec, Takes};
+use crate::cli::hints;
 use crate::cli::request::{self, MANUAL, Page};
 use crate::print::layout::{Tone, fold, side_by_side, stack};
 
 const NOTES: &str = "\
-A, B: accounts. S: a server (S3), a cluster (C1) or all. …: one or several.
-(1, 2, 5) is a transfer of 5 units from account 1 to 2, and (1) a balance.
-Cluster C1 keeps shard D1. PrintBalance, PrintDatastore and PrintDB work, too.";
+A, B: accounts. S: a server (S3), a cluster (C1) or all. (1, 2, 5): a transfer.
+PrintBalance, PrintDatastore and PrintDB work, too. See also `help ledger`.";
 
 /// The width of the right column.
 const RIGHT: usize = 38;
@@ -29,20 +29,31 @@ impl Language {
         };
         let [left, right] = COLUMNS.each_ref().map(column);
         let right = stack(right.into_iter().chain([request_names()]));
-        format!("{}\n{NOTES}", side_by_side(&[left.join("\n\n"), right], "   "))
+        format!("{}\n{NOTES}", side_by_side(&[stack(left), right], "   "))
     }
 }
 
 /// Only the names of the further requests, because the screen has no row for each.
 fn request_names() -> String {
-    let mut lines: Vec<String> = Vec::new();
+    const TITLE: &str = "Named accounts:";
+    let mut lines = vec![TITLE.to_string()];
     for spec in REQUESTS.iter() {
         match lines.last_mut() {
             Some(line) if line.len() + 1 + spec.name.len() <= RIGHT => *line += &format!(" {}", spec.name),
             _ => lines.push(spec.name.into()),
         }
     }
-    stack([Tone::Title.paint(format_args!("Named accounts: see `help {NAMED}`"))].into_iter().chain(lines))
+    stack(lines).replacen(TITLE, &Tone::Title.paint(TITLE), 1)
+}
+
+/// The way into the ledger.
+pub(crate) fn ledger() -> String {
+    let what = "Applications use the bank as a ledger. They open named accounts such as alice/EUR, which have \
+        currencies and keep their history. Amounts are whole cents. Type these commands for a first payment:";
+    let more = format!(
+        "`help {NAMED}` lists the requests for named accounts, and `help {PAST}` those about their past."
+    );
+    stack([fold(what), hints::payment(), fold(&more)])
 }
 
 /// The forms of the requests that change named accounts, or read their present state.

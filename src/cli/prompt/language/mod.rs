@@ -14,7 +14,7 @@ mod vocabulary;
 use std::path::PathBuf;
 
 use arguments::{MAX_ACCOUNTS, is_separator, quoted, read_account, unexpected, words};
-use vocabulary::{ALL, DATASTORE, NAMED, PAST, REJOIN, Spec, Takes, Where, find};
+use vocabulary::{ALL, DATASTORE, LEDGER, NAMED, PAST, REJOIN, Spec, Takes, Where, find};
 
 use crate::cli::output::tables::Rows;
 use crate::cli::request::{self, Page, Typed};
@@ -22,7 +22,7 @@ use crate::config::{Roster, Topology};
 use crate::ledger::Invalid;
 use crate::print::layout::cluster;
 use crate::runner::report::Change;
-use crate::set_file::{Keyed, Letters, Mistake, keyed, transaction};
+use crate::set_file::{Keyed, Letters, Mistake, coordinator, keyed, transaction};
 use crate::types::{AccountId, NodeId, Slot, Transfer};
 
 /// A command. Each list has at least one item, and none twice.
@@ -38,6 +38,10 @@ pub enum PromptCommand {
     Log(Vec<NodeId>, Rows),
     /// Show one slot of the log on each server.
     Slot(Slot),
+    /// Show who holds which lock.
+    Locks,
+    /// Show the newest records in the write-ahead logs of servers.
+    Wal(Vec<NodeId>),
     /// Show all money.
     Total,
     Db,
@@ -54,6 +58,10 @@ pub enum PromptCommand {
     Change(Change, Vec<NodeId>),
     /// Fail the leader of the cluster of the last transaction.
     FailLeader,
+    /// Make transfers across shards together, and kill their coordinator between the phases.
+    FailCoordinator(Vec<Transfer>),
+    /// Wait until the shards have finished the transfers of a dead coordinator.
+    Wait,
     /// The transfer is not validated; see [`Transfer`].
     Transfer(Transfer),
     /// Transfers that take effect together or not at all.
@@ -74,9 +82,11 @@ pub enum PromptCommand {
 impl PromptCommand {
     /// The accounts that the line of this command writes as letters.
     pub(crate) fn letters(&self, line: &str) -> Letters {
-        use PromptCommand::{Balance, History, Keyed, Transaction, Transfer};
+        use PromptCommand::{Balance, FailCoordinator, History, Keyed, Transaction, Transfer};
         match self {
-            Balance(_) | History(_) | Keyed(..) | Transaction(_) | Transfer(_) => Letters::in_text(line),
+            Balance(_) | FailCoordinator(_) | History(_) | Keyed(..) | Transaction(_) | Transfer(_) => {
+                Letters::in_text(line)
+            }
             _ => Letters::default(),
         }
     }
@@ -186,6 +196,7 @@ impl Language {
                     arguments::servers(spec, if is_empty(&servers) { "all" } else { &servers }, self.roster)?;
                 Ok(PromptCommand::Log(servers, if is_whole { Rows::All } else { Rows::Abridged }))
             }
+            Takes::Wal => arguments::servers(spec, argument, self.roster).map(PromptCommand::Wal),
             Takes::Slot => match argument.trim_matches(is_separator).parse() {
                 Ok(slot @ 1..) => Ok(PromptCommand::Slot(Slot(slot))),
                 _ => Err(unexpected("N is the number of a slot, from 1, as `log` lists them", argument)),
@@ -202,6 +213,15 @@ impl Language {
                 (None, Some(transfers)) => Ok(PromptCommand::Transaction(transfers?)),
                 (None, None) => arguments::transfer(argument).map(PromptCommand::Transfer),
             },
+            Takes::CoordinatorFailure => {
+                let transfers = match transaction::parse(argument) {
+                    _ if keyed::parse(argument).is_some() => return Err(coordinator::misplaced(line).into()),
+                    Some(transfers) => transfers?,
+                    None => vec![arguments::transfer(argument)?],
+                };
+                coordinator::check(&transfers, topology)?;
+                Ok(PromptCommand::FailCoordinator(transfers))
+            }
             Takes::Pending(_) => match keyed::parse(line) {
                 Some(parsed) => Ok(with_key(parsed?)),
                 None => Err(unexpected("its parts are missing", argument)),
@@ -211,6 +231,7 @@ impl Language {
                 arguments::file(if argument.is_empty() { usual } else { argument }).map(make)
             }
             Takes::Topic => match argument.split(is_separator).find(|word| !word.is_empty()) {
+                Some(name) if name.eq_ignore_ascii_case(LEDGER) => Ok(PromptCommand::Help(help::ledger())),
                 Some(name) if name.eq_ignore_ascii_case(NAMED) => Ok(PromptCommand::Help(help::named())),
                 Some(name) if name.eq_ignore_ascii_case(PAST) => Ok(PromptCommand::Help(help::past())),
                 Some(name) => Ok(PromptCommand::Help(help::explain(self.offered(name)?))),
@@ -281,10 +302,11 @@ impl Language {
         let mut offered: Vec<String> = match takes {
             Some(Takes::Servers(change)) => servers((*change == Change::Restart).then_some(REJOIN)),
             Some(Takes::Log) => servers(Some(ALL)),
+            Some(Takes::Wal) => servers(None),
             Some(Takes::Performance) => vec![ALL.into()],
             _ if before.trim().is_empty() || matches!(takes, Some(Takes::Topic)) => {
                 let names = self.commands().flat_map(|spec| spec.names().take(more.saturating_add(1)));
-                let names = names.chain(takes.into_iter().flat_map(|_| [NAMED, PAST]));
+                let names = names.chain(takes.into_iter().flat_map(|_| [LEDGER, NAMED, PAST]));
                 names.filter(|name| name.len() > word.len()).map(String::from).collect()
             }
             Some(takes) if matches!(takes, Takes::Request(_)) || before.contains('/') => {

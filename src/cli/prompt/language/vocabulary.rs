@@ -14,7 +14,9 @@ pub(crate) const ALL: &str = "--all";
 /// Another name of `log --all`.
 pub(crate) const DATASTORE: &str = "PrintDatastore";
 
-/// The topics of `help` that list the requests of named accounts, and those about their past.
+/// The topics of `help` that introduce named accounts, list their requests, and list those about
+/// their past.
+pub(crate) const LEDGER: &str = "ledger";
 pub(crate) const NAMED: &str = "named";
 pub(crate) const PAST: &str = "past";
 
@@ -26,10 +28,14 @@ pub(crate) enum Takes {
     Servers(Change),
     /// Any servers, and [`ALL`].
     Log,
+    /// The servers whose write-ahead logs to show.
+    Wal,
     Slot,
     /// Nothing, or [`ALL`].
     Performance,
     Transfer,
+    /// Transfers whose coordinator dies.
+    CoordinatorFailure,
     /// A reservation, as in a set file.
     Pending(&'static [&'static str]),
     File(fn(PathBuf) -> PromptCommand),
@@ -96,11 +102,11 @@ impl Spec {
             Takes::Nothing(_) => &[],
             Takes::Accounts(_) => &["A…"],
             Takes::Servers(Change::Restart) => &["S…", "[--rejoin]"],
-            Takes::Servers(_) => &["S…"],
+            Takes::Servers(_) | Takes::Wal => &["S…"],
             Takes::Log => &["[S…]", "[--all]"],
             Takes::Slot => &["N"],
             Takes::Performance => &["[--all]"],
-            Takes::Transfer => &["A", "B", "X"],
+            Takes::Transfer | Takes::CoordinatorFailure => &["A", "B", "X"],
             Takes::Pending(arguments) => arguments,
             Takes::File(_) => &["FILE"],
             Takes::Directory(..) => &["[DIR]"],
@@ -200,16 +206,32 @@ static FAULTS: &[Spec] = &[
         Takes::Servers(Change::Fail),
         "disconnect servers",
         "Disconnects servers, all at once. Their memory and disks stay. A cluster works as long as a \
-         majority of its servers is connected.",
+         majority of its servers is connected, so `fail C2` stops the accounts of C2 until `recover C2`.",
     )
     .also(&["F"])
-    .like(&["fail S1", "fail S5, S6", "fail C2"]),
+    .like(&["fail S1", "fail S1, S4"]),
     spec(
         "LF",
         Takes::Nothing(PromptCommand::FailLeader),
         "disconnect a leader",
         "Disconnects the leader of the cluster in which the last transaction began. The other servers elect a \
          new one.",
+    ),
+    spec(
+        "CF",
+        Takes::CoordinatorFailure,
+        "kill a coordinator",
+        "Makes a transfer across shards, and kills its coordinator between the two phases. The shards keep their \
+         locks while you look at them with `locks`, `wal` or `balance`, and while you try single transfers. `wait` \
+         lets the shards finish the transfer by themselves, and so does any other command that changes something.",
+    )
+    .like(&["CF (700, 2700, 8)"]),
+    spec(
+        "wait",
+        Takes::Nothing(PromptCommand::Wait),
+        "let shards finish a CF",
+        "Waits until the shards have finished the transfer whose coordinator `CF` has killed. After a time-out, \
+         they read each other's votes, write the outcome to their logs, and release the locks.",
     ),
     spec(
         "recover",
@@ -224,9 +246,10 @@ static FAULTS: &[Spec] = &[
         "crash",
         Takes::Servers(Change::Crash),
         "kill servers",
-        "Ends the threads of servers, and drops their memory. Only their disks stay.",
+        "Ends the threads of servers, and drops their memory. Only their disks stay. `crash all` stops the whole bank \
+         until `restart all`.",
     )
-    .like(&["crash S1", "crash all"])
+    .like(&["crash S1", "crash S1, S4"])
     .only(KILL_THEM),
     spec(
         "restart",
@@ -255,7 +278,7 @@ static LOOK: &[Spec] = &[
         "committed transactions",
         "Shows the committed transactions of every server in log order, with the clusters side by side. A slot \
          is a place in the log, whose content a cluster decides by Paxos. Long logs show both ends, unless --all \
-         follows, which also adds the prepare and the outcome of each transfer across shards. PrintDatastore \
+         follows, which also adds ballots, and both phases of each transfer across shards. PrintDatastore \
          includes --all. The log of one server comes with ids and keys.",
     )
     .also(&["PrintLog", DATASTORE])
@@ -301,6 +324,21 @@ static LOOK: &[Spec] = &[
          number of decided slots that its slowest server has not applied. A transaction is in doubt between the \
          two phases of its commit.",
     ),
+    spec(
+        "locks",
+        Takes::Nothing(PromptCommand::Locks),
+        "who holds which lock",
+        "Lists the locked accounts, each with the transaction that holds it and the servers that have the lock. \
+         Locks last from a YES vote until the outcome, which is too short to see unless `CF` kills the coordinator.",
+    ),
+    spec(
+        "wal",
+        Takes::Wal,
+        "the write-ahead log",
+        "Shows the newest records in the write-ahead log of servers, with their slots, ballots, accounts and \
+         amounts. `bank wal dump DIR` prints all records of a directory.",
+    )
+    .like(&["wal S1", "wal C2"]),
     spec(
         "slot",
         Takes::Slot,
@@ -352,7 +390,7 @@ static LOOK: &[Spec] = &[
 static PROMPT: &[Spec] = &[
     spec("help", Takes::Topic, "explain a command", "Lists all commands, or explains one.")
         .also(&["?"])
-        .like(&["help log", "help named", "help past"]),
+        .like(&["help log", "help ledger", "help named", "help past"]),
     spec("clear", Takes::Nothing(PromptCommand::Clear), "clear the screen", "Clears the terminal."),
     spec(
         "quit",

@@ -1,0 +1,61 @@
+//! Lists who holds which lock, for operators.
+
+use serde::{Deserialize, Serialize};
+
+use super::Bank;
+use crate::bank::Lock;
+use crate::ledger::{Account, NamedTransfer};
+use crate::types::{AccountId, Transfer, TxnId};
+
+/// The list ends once it has this many transfers, so that it fits into a frame.
+const MAX_TRANSFERS: usize = 2000;
+
+/// The locks of a shard on one server.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct HeldLocks {
+    pub listed: Vec<(TxnId, HeldLock)>,
+    /// The number of further transactions that hold locks.
+    pub unlisted: u64,
+}
+
+/// The transfers of an undecided transaction that concern a shard, and the accounts that it locks
+/// there. Each account comes with the change of its balance if the transaction commits.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum HeldLock {
+    Numbered { transfers: Vec<Transfer>, accounts: Vec<(AccountId, i128)> },
+    Named { transfers: Vec<NamedTransfer>, accounts: Vec<(Account, i128)> },
+}
+
+impl Bank {
+    pub(crate) fn held_locks(&self) -> HeldLocks {
+        let mut listed = Vec::new();
+        let mut size = 0;
+        for (id, lock) in self.locks().iter() {
+            if size >= MAX_TRANSFERS {
+                break;
+            }
+            let held = self.held_lock(lock);
+            size += match &held {
+                HeldLock::Numbered { transfers, .. } => transfers.len().max(1),
+                HeldLock::Named { transfers, .. } => transfers.len().max(1),
+            };
+            listed.push((id, held));
+        }
+        HeldLocks { unlisted: (self.locks().len() - listed.len()) as u64, listed }
+    }
+
+    fn held_lock(&self, lock: &Lock) -> HeldLock {
+        if let Some(named) = lock.ledger() {
+            let rows = self.ledger().rows();
+            let accounts = named.legs.iter().map(|leg| (rows.get(leg.position).name.clone(), leg.change()));
+            let transfers = named.entry().to_request().transfers().to_vec();
+            return HeldLock::Named { transfers, accounts: accounts.collect() };
+        }
+        let mut accounts = Vec::new();
+        for leg in lock.legs() {
+            let account = lock.accounts().find(|account| self.balances.index(*account) == Some(leg.index));
+            accounts.extend(account.map(|account| (account, i128::from(leg.change))));
+        }
+        HeldLock::Numbered { transfers: lock.transfers().to_vec(), accounts }
+    }
+}

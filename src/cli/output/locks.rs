@@ -1,0 +1,107 @@
+//! The locks of undecided transactions, and the servers that hold them.
+
+use std::collections::BTreeMap;
+
+use super::log_rows::named;
+use super::tables::{Rows, Shown, abridge};
+use crate::bank::{HeldLock, HeldLocks};
+use crate::exit::CommandError;
+use crate::ledger::Account;
+use crate::print::escape_hidden;
+use crate::print::layout::{Grid, cluster, count, fold, joined, stack};
+use crate::runner::report::ServerState;
+use crate::set_file::Letters;
+use crate::types::{NodeId, ShardId, TxnId};
+
+const NO_LOCKS: &str = "No account is locked. A transfer across shards holds its locks from the YES votes until its \
+    outcome, usually for a few milliseconds. `help CF` shows how to stop one in between.";
+const LEGEND: &str = "Each of these shards has voted YES. It keeps the account locked until the outcome is in its log, \
+    and applies the change if that is a commit.";
+
+/// The locks on one server, or the reason why they cannot be read.
+pub(crate) struct ServerLocks {
+    pub server: NodeId,
+    pub shard: ShardId,
+    pub state: ServerState,
+    pub locks: Result<HeldLocks, CommandError>,
+}
+
+/// One locked account of a transaction.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Row {
+    id: TxnId,
+    shard: ShardId,
+    account: String,
+    change: i128,
+    transfers: String,
+}
+
+/// A row for each locked account of each transaction, with the servers that have the lock.
+pub(crate) fn table(servers: &[ServerLocks], letters: Letters) -> String {
+    let mut holders: BTreeMap<Row, Vec<String>> = BTreeMap::new();
+    let mut notes = Vec::new();
+    for ServerLocks { server, shard, state, locks } in servers {
+        let locks = match locks {
+            Ok(locks) => locks,
+            Err(why) => {
+                notes.push(why.to_string());
+                continue;
+            }
+        };
+        let mark = if *state == ServerState::Failed { "*" } else { "" };
+        for (id, lock) in &locks.listed {
+            for row in rows_of(*id, *shard, lock, letters) {
+                holders.entry(row).or_default().push(format!("{server}{mark}"));
+            }
+        }
+        if locks.unlisted > 0 {
+            notes.push(format!(
+                "{server} has the locks of {}, too.",
+                count(locks.unlisted, "further transaction")
+            ));
+        }
+    }
+    if holders.values().flatten().any(|server| server.ends_with('*')) {
+        notes.push("* failed: what the server last had".into());
+    }
+    if holders.is_empty() {
+        let has_answer = servers.iter().any(|server| server.locks.is_ok());
+        notes.extend(has_answer.then(|| NO_LOCKS.into()));
+        return fold(&stack(notes));
+    }
+    let rows: Vec<(Row, Vec<String>)> = holders.into_iter().collect();
+    let header = ["account", "change", "held by", "transaction", "locked on"];
+    let mut table = Grid::new(header).right([0, 1]).wrapping();
+    for part in abridge(&rows, Rows::Abridged) {
+        match part {
+            Shown::Item((row, servers)) => table.add([
+                row.account.clone(),
+                format!("{:+}", row.change),
+                row.id.to_string(),
+                row.transfers.clone(),
+                format!("{}: {}", cluster(row.shard), joined(servers)),
+            ]),
+            Shown::LeftOut(more) => table.add(["…".to_string(), format!("{more} more")]),
+        }
+    }
+    stack([table.to_string(), fold(LEGEND), fold(&stack(notes))])
+}
+
+fn rows_of(id: TxnId, shard: ShardId, lock: &HeldLock, letters: Letters) -> Vec<Row> {
+    let row =
+        |account, change, transfers: &str| Row { id, shard, account, change, transfers: transfers.into() };
+    match lock {
+        HeldLock::Numbered { transfers, accounts } => {
+            let transfers = letters.written(transfers);
+            accounts
+                .iter()
+                .map(|(account, change)| row(letters.account(*account), *change, &transfers))
+                .collect()
+        }
+        HeldLock::Named { transfers, accounts } => {
+            let transfers = joined(transfers.iter().map(named));
+            let name = |account: &Account| escape_hidden(&account.to_string());
+            accounts.iter().map(|(account, change)| row(name(account), *change, &transfers)).collect()
+        }
+    }
+}

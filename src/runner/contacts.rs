@@ -1,0 +1,48 @@
+//! Makes the contact servers of a set the leaders of their clusters.
+
+use super::Runner;
+use crate::admin::command::{AdminCommand, LOCKS_VERSION};
+use crate::exit::CommandError;
+use crate::runner::report::{ServerState, Takeover};
+use crate::types::NodeId;
+
+/// A leader gives up a transfer after two election time-outs, which a busy machine may need.
+const ATTEMPTS: u32 = 3;
+
+impl Runner {
+    /// Lets each live contact server take over its cluster, if that has another leader.
+    pub(super) fn install_contacts(&mut self, contacts: &[NodeId]) -> Result<Vec<Takeover>, CommandError> {
+        let mut takeovers = Vec::new();
+        for &contact in contacts {
+            if self.servers.state(contact) == ServerState::Live {
+                takeovers.extend(self.install(contact)?);
+            }
+        }
+        Ok(takeovers)
+    }
+
+    fn install(&mut self, contact: NodeId) -> Result<Option<Takeover>, CommandError> {
+        let shard = self.topology().roster().shard_of(contact);
+        let mut takeover = None;
+        let mut attempts = 0;
+        while let Some(leader) = self.servers.leader(shard)? {
+            if leader.server == contact {
+                return Ok(takeover);
+            }
+            let obstacle = if !leader.speaks(LOCKS_VERSION) {
+                "the leader runs an earlier release"
+            } else if attempts == ATTEMPTS {
+                "the leader has tried in vain to hand over"
+            } else {
+                attempts += 1;
+                takeover.get_or_insert(Takeover { shard, from: leader.server, to: contact });
+                self.servers.ask(leader.server, AdminCommand::HandOver(contact))?;
+                self.barrier(true)?;
+                continue;
+            };
+            log::warn!("{} leads instead of the contact server {contact}: {obstacle}", leader.server);
+            break;
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,42 @@
+//! A leader whom an operator asks to hand over to a certain peer.
+
+use super::slow::{accepted, echo, is_sent_away, transfer};
+use super::*;
+
+#[test]
+fn a_leader_finishes_its_slots_and_then_resigns_for_the_chosen_peer() {
+    let (mut shard, now) = leader_of_three();
+    turn(&mut shard, now, echo(None));
+    turn(&mut shard, now, transfer(1));
+    turn(&mut shard, now, Input::HandOver(S2));
+    assert!(shard.replica().is_leader(), "a slot is open");
+    assert!(is_sent_away(&turn(&mut shard, now, transfer(2))));
+    let mut out = Output::default();
+    shard.step(now, accepted(), &mut out);
+    shard.step(now, Input::TurnEnd, &mut out);
+    assert!(out.paxos.now.contains(&(S2, Message::Resign { ballot: Ballot::new(1, S1) })));
+    assert!(!shard.replica().is_leader() && shard.is_handing_over(), "nobody leads yet");
+}
+
+/// S2 could take over, but S3 is wanted, and has never answered.
+#[test]
+fn a_leader_stays_if_the_chosen_peer_cannot_lead() {
+    let (mut shard, now) = leader_of_three();
+    turn(&mut shard, now, echo(None));
+    turn(&mut shard, now, Input::HandOver(NodeId(3)));
+    assert!(shard.replica().is_leader() && shard.is_handing_over());
+    let later = now + Timeouts::default().election() * 2;
+    assert!(shard.next_deadline() <= later);
+    turn(&mut shard, later, echo(None));
+    assert!(shard.replica().is_leader() && !shard.is_handing_over());
+    assert!(turn(&mut shard, later, transfer(1)).replies.is_empty(), "it takes requests again");
+}
+
+#[test]
+fn only_a_peer_can_be_chosen() {
+    let (mut shard, now) = leader_of_three();
+    for stranger in [S1, NodeId(4), NodeId(0)] {
+        turn(&mut shard, now, Input::HandOver(stranger));
+        assert!(!shard.is_handing_over(), "{stranger}");
+    }
+}

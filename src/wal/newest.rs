@@ -1,0 +1,81 @@
+//! Reads the newest records of a log, for an operator to look at.
+
+use serde::{Deserialize, Serialize};
+
+use super::StorageError;
+use super::disk::{Disk, DiskFile};
+use super::format::{BLOCK, Kind, RecordHeader, first_nonzero, record_at, segment_name, segment_number};
+use super::recover::damaged_file;
+use super::writer::io_error;
+use crate::config::limits::VALUE_BYTES;
+use crate::types::{Ballot, Slot, Value};
+
+/// The most records in one answer.
+const NEWEST_RECORDS: usize = 20;
+/// The most bytes of their payloads, so that the answer fits into a frame.
+const MAX_BYTES: usize = 4 * VALUE_BYTES;
+
+/// A record of the log. The fields are those of [`Seen`](super::Seen).
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StoredRecord {
+    pub group: u64,
+    pub kind: String,
+    pub slot: Slot,
+    pub ballot: Ballot,
+    pub payload: Value,
+}
+
+/// Returns the last records of a directory's log, oldest first.
+///
+/// # Errors
+///
+/// A segment cannot be read, or ends with something else than a whole record.
+pub(crate) fn newest_records(disk: &impl Disk) -> Result<Vec<StoredRecord>, StorageError> {
+    let names = disk.list().map_err(io_error(".", "list the directory"))?;
+    let mut segments: Vec<u32> = names.iter().filter_map(|name| segment_number(name)).collect();
+    segments.sort_unstable();
+    let mut newest = Vec::new();
+    let mut bytes = 0;
+    'segments: for segment in segments.into_iter().rev() {
+        for record in records_of(disk, segment)?.into_iter().rev() {
+            bytes += record.payload.len();
+            if bytes > MAX_BYTES {
+                break 'segments;
+            }
+            newest.push(record);
+            if newest.len() == NEWEST_RECORDS {
+                break 'segments;
+            }
+        }
+    }
+    newest.reverse();
+    Ok(newest)
+}
+
+/// The records of one segment, without the one that only marks its end.
+fn records_of(disk: &impl Disk, segment: u32) -> Result<Vec<StoredRecord>, StorageError> {
+    let name = segment_name(segment);
+    let file = disk.open(&name).map_err(io_error(&name, "open"))?;
+    let mut image = vec![0; file.len().map_err(io_error(&name, "read"))? as usize];
+    file.read_at(&mut image, 0).map_err(io_error(&name, "read"))?;
+    let mut records = Vec::new();
+    let mut offset = BLOCK;
+    while let Some(rest) = image.get(offset as usize..) {
+        let (header, kind) = match record_at(&image, offset) {
+            Ok((_, Kind::End)) => break,
+            Ok(record) => record,
+            Err(_) if first_nonzero(rest).is_none() => break,
+            Err(bad) => return Err(damaged_file(&name, offset, bad.text())),
+        };
+        let payload = &rest[size_of::<RecordHeader>()..][..header.payload_len.get() as usize];
+        records.push(StoredRecord {
+            group: header.group.get(),
+            kind: kind.name().into(),
+            slot: Slot(header.slot.get()),
+            ballot: header.ballot(),
+            payload: Value::from_slice(payload),
+        });
+        offset += header.record_bytes();
+    }
+    Ok(records)
+}

@@ -1,0 +1,103 @@
+//! Locks and the write-ahead log, as the prompt shows them.
+
+use super::tour::assert_in_order;
+use crate::local::Local;
+use crate::support::{put, run, temp, typed};
+
+fn at_prompt(flags: &[&str], commands: &str) -> String {
+    let dir = temp();
+    let file = put(dir.path(), "sets.csv", "1,\"(700, 701, 2)\"\n");
+    typed(&[&["run", &file], flags].concat(), commands)
+}
+
+/// The rows of the first table after `heading`, with single spaces between their cells.
+fn rows_after(text: &str, heading: &str) -> Vec<String> {
+    let (_, table) = text.split_once(heading).unwrap_or_else(|| panic!("no {heading:?} in\n{text}"));
+    let rows = table.lines().take_while(|line| !line.starts_with('└')).filter(|line| line.starts_with('│'));
+    rows.map(|row| row.replace(['│', '┆'], " ").split_whitespace().collect::<Vec<_>>().join(" ")).collect()
+}
+
+#[test]
+fn a_lock_is_watched_from_its_vote_to_its_recovery() {
+    let commands = "locks\nCF (700, 2700, 8)\nlocks\nwal S2\ntransfer 700 701 5\nbalance 700\ntotal\nlocks\n\
+                    wait\nlocks\nwal S8\nwait\nPrintDatastore\n";
+    let said = at_prompt(&[], commands);
+    assert_in_order(
+        &said,
+        &[
+            "No account is locked",
+            " committed ",
+            "The coordinator died between the phases",
+            "held by",
+            "S2: the last",
+            "(700, 2700, 8)",
+            "aborted: lock-contention",
+            "700  10  10  10",
+            "Total: 30000",
+            "held by",
+            "have finished the transfer",
+            "700   2   2   2",
+            "No account is locked",
+            "S8: the last",
+            "prepare",
+            ": commit",
+            "no transfer waits",
+            "slot ballot transfer",
+            "1.S1   (700, 2700, 8) ↔ prepare",
+            "1.S1   (700, 2700, 8) ↔ commit",
+            "S1 has all 2",
+        ],
+    );
+    let locks = rows_after(&said, "locked on");
+    let [debit, credit] = &locks[..] else { panic!("{locks:?}") };
+    assert!(debit.starts_with("700 -8 D") && debit.ends_with("(700, 2700, 8) C1: S1, S2, S3"), "{debit}");
+    assert!(credit.starts_with("2700 +8 D") && credit.ends_with("(700, 2700, 8) C3: S7, S8, S9"), "{credit}");
+}
+
+#[cfg_attr(feature = "full", test)]
+fn other_changes_wait_for_the_recovery_as_in_a_file() {
+    let said =
+        at_prompt(&[], "cf 700 2700 8\nnext\nCF (1, 2, 3)\nCF (1, 2700, 0)\nCF (1, 2700, 1) (2, 1700, 1)\n");
+    let parts = [
+        "The coordinator died",
+        "have finished the transfer",
+        "set 1: 1 committed",
+        "all accounts behind CF are in shard D1",
+        "is alive",
+        "The coordinator died",
+        "have finished the transfer",
+        "1700  11  11  11",
+    ];
+    assert_in_order(&said, &parts);
+}
+
+#[test]
+fn the_log_of_a_crashed_server_shows_accounts_and_amounts_like_its_dump() {
+    let dir = temp();
+    let kept = dir.path().join("kept").display().to_string();
+    let said = at_prompt(&["--data-dir", &kept, "--clusters", "1"], "next\ncrash S3\nwal S3\n");
+    assert_in_order(&said, &["S3 has crashed", "S3: the last", "accept", "(700, 701, 2)"]);
+    let dump = run(&["wal", "dump", &format!("{kept}/S3")]).with_code(0).out;
+    assert!(dump.lines().any(|line| line.contains(" accept ") && line.contains(": (700, 701, 2)")), "{dump}");
+}
+
+#[cfg_attr(feature = "full", test)]
+fn a_typed_transfer_does_not_reset_the_bank() {
+    let said = at_prompt(&["--reset-each-set"], "next\ntransfer 701 702 12\n");
+    assert!(!said.contains("insufficient-balance"), "{said}");
+}
+
+#[cfg_attr(feature = "full", test)]
+fn processes_show_their_records_ballots_and_contact_servers() {
+    let servers = Local::started();
+    let file = put(
+        servers.dir.path(),
+        "sets.csv",
+        "1,\"(5, 6, 7)\",\"[S1, S2, S3]\",[S1]\n2,(5),\"[S1, S2, S3]\",[S3]\n",
+    );
+    let said =
+        typed(&["run", &file, "--config", &servers.config], "next\nnext\nlocks\nwal S2\nlog C1 --all\n");
+    let parts =
+        ["S3 took over C1 from S1", "No account is locked", "S2: the last", "(5, 6, 7)", ".S1   (5, 6, 7)"];
+    assert_in_order(&said, &parts);
+}
