@@ -14,10 +14,11 @@ use crate::types::named_enum;
 /// * **4**: [`EXTENDED`].
 /// * **5**: [`LEDGER`].
 /// * **6**: [`RECOVERABLE`].
+/// * **7**: [`ADDED_ISSUERS`].
 ///
 /// No release ended at one of the levels 1 to 3. Logs may contain them all the same, so the
 /// bank applies them, and everything else treats them like level 0.
-pub const HIGHEST_LEVEL: u32 = 6;
+pub const HIGHEST_LEVEL: u32 = 7;
 
 /// The level of release 0.2.0. It adds the choice of [`Locks`], more sessions, transactions of
 /// several transfers, keys, reservations, and more accounts.
@@ -31,6 +32,9 @@ pub(crate) const LEDGER: u32 = 5;
 /// (R2). It also adds dry runs (L7), a quota for locks (Q3), guards (O2), references, reversals
 /// (L8), searches, splits, and what a recovery leaves in a state.
 pub(crate) const RECOVERABLE: u32 = 6;
+
+/// The level at which an added shard issues sessions, and every shard accepts them (G11).
+pub(crate) const ADDED_ISSUERS: u32 = 7;
 
 named_enum! {
     /// How an undecided transaction affects other transactions on its account (T5).

@@ -7,7 +7,7 @@ use std::fmt::Display;
 use crate::bank::command::{self, Command, LedgerBlock, Transaction, TransferRecords};
 use crate::bank::{Bank, validate};
 use crate::config::limits::VALUE_BYTES;
-use crate::config::rules::{EXTENDED, LEDGER, RECOVERABLE};
+use crate::config::rules::{ADDED_ISSUERS, EXTENDED, LEDGER, RECOVERABLE};
 use crate::config::{Roster, Topology};
 use crate::shard::requests::ProposalQueue;
 use crate::shard::session_expiry::kept_for_coordinators;
@@ -65,8 +65,10 @@ impl<'a> Admission<'a> {
         if size.blocks == 0 {
             return malformed("no blocks");
         }
+        let issuers =
+            if self.level < ADDED_ISSUERS { self.topology.clusters } else { self.roster.clusters() };
         for block in command::blocks(&blocks.0).flatten() {
-            if let Some(session) = block.session().filter(|s| s.shard().0 > self.topology.clusters) {
+            if let Some(session) = block.session().filter(|s| s.shard().0 > issuers) {
                 return malformed(format!("session {session} belongs to no shard of this bank"));
             }
             let (records, is_prepare) = match block {
