@@ -30,18 +30,17 @@ impl Runner {
                 return Ok(takeover);
             }
             let obstacle = if !leader.speaks(LOCKS_VERSION) {
-                "the leader runs an earlier release"
+                "it runs an earlier release, which cannot hand over on request"
             } else if attempts == ATTEMPTS {
-                "the leader has tried in vain to hand over"
+                "the contact server was not able to take over in time"
             } else {
                 attempts += 1;
-                takeover.get_or_insert(Takeover { shard, from: leader.server, to: contact });
+                takeover.get_or_insert(Takeover { shard, from: leader.server, to: contact, obstacle: None });
                 self.servers.ask(leader.server, AdminCommand::HandOver(contact))?;
                 self.barrier(true)?;
                 continue;
             };
-            log::warn!("{} leads instead of the contact server {contact}: {obstacle}", leader.server);
-            break;
+            return Ok(Some(Takeover { shard, from: leader.server, to: contact, obstacle: Some(obstacle) }));
         }
         Ok(None)
     }

@@ -21,9 +21,16 @@ impl Runner {
         self.orphan.as_ref().map(|orphan| &orphan.accounts[..])
     }
 
+    /// Ends a typed row whose coordinator has died.
+    pub(crate) fn await_recovery(&mut self) -> Result<(), CommandError> {
+        let result = self.recover_orphan();
+        self.end_recording();
+        result.map(drop)
+    }
+
     /// Lets the shards finish the transaction of a dead coordinator, and waits for that. Returns
     /// the time since its death.
-    pub(crate) fn await_recovery(&mut self) -> Result<Duration, CommandError> {
+    fn recover_orphan(&mut self) -> Result<Duration, CommandError> {
         self.servers.fleet.pause_recovery(false);
         let Some(orphan) = self.orphan.take() else { return Ok(Duration::ZERO) };
         for account in orphan.accounts {
@@ -52,7 +59,7 @@ impl Runner {
             return Ok(());
         }
         let begun = Instant::now();
-        let locked = self.await_recovery()?;
+        let locked = self.recover_orphan()?;
         // A later coordinator that dies causes a wait of its own.
         let next_death = run.rest().iter().position(|row| run.file.coordinator_failures.contains(&row.line));
         let rows = (run.results.len() + 1..).zip(run.rest()).take(next_death.map_or(usize::MAX, |at| at + 1));

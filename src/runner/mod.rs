@@ -214,18 +214,26 @@ impl Runner {
         }
         self.sets_run += 1;
         self.subjects.clear();
-        let recorder = self.servers.fleet.recorder().cloned();
-        let (Some(recorder), Some(tracing)) = (recorder, &self.tracing) else {
-            return self.run_to_end(file, set, is_typed);
-        };
-        let live = self.servers.with_state(ServerState::Live);
-        let down = self.topology().roster().servers().filter(|server| !live.contains(server)).collect();
-        tracing.begin(&recorder);
-        let report = self.run_to_end(file, set, is_typed)?;
-        if let Some(tracing) = &mut self.tracing {
-            tracing.end(&recorder, (set, &report), std::mem::take(&mut self.subjects), down);
+        if let (Some(recorder), Some(tracing)) = (self.servers.fleet.recorder(), &mut self.tracing) {
+            let servers = self.servers.topology().roster().servers();
+            let down = servers.filter(|server| self.servers.state(*server) != ServerState::Live);
+            tracing.begin(recorder, set, down.collect());
         }
-        Ok(report)
+        let report = self.run_to_end(file, set, is_typed);
+        if let (Ok(report), Some(tracing)) = (&report, &mut self.tracing) {
+            tracing.add_rows(report, std::mem::take(&mut self.subjects));
+        }
+        // The story of a dead coordinator's transfer goes on until its recovery.
+        if self.orphan.is_none() {
+            self.end_recording();
+        }
+        report
+    }
+
+    fn end_recording(&mut self) {
+        if let (Some(recorder), Some(tracing)) = (self.servers.fleet.recorder(), &mut self.tracing) {
+            tracing.end(recorder);
+        }
     }
 
     fn run_to_end(

@@ -26,7 +26,7 @@ pub struct SetReport {
     pub set: u64,
     /// The servers that were up when the set started, in ascending order.
     pub live: Vec<NodeId>,
-    /// The contact servers that became leaders before the first row.
+    /// The contact servers that did not lead when the set was about to begin.
     pub takeovers: Vec<Takeover>,
     /// One for each row, in file order.
     pub results: Vec<RowReport>,
@@ -46,6 +46,8 @@ pub struct Takeover {
     pub shard: ShardId,
     pub from: NodeId,
     pub to: NodeId,
+    /// Why the transfer has failed, if it has.
+    pub obstacle: Option<&'static str>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -21,6 +21,8 @@ pub(crate) struct Tracing {
     /// The comments above the sets of the file, by their lines.
     comments: BTreeMap<usize, String>,
     sets: Vec<String>,
+    /// The set whose recording is under way.
+    current: Option<page::Set>,
     /// How many more events are recorded.
     left: usize,
 }
@@ -44,28 +46,41 @@ impl Tracing {
         let (topology, timeouts) = (fleet.context().topology, fleet.context().timeouts);
         let about = About { title: title.into(), topology, timeouts, is_simulated: false };
         let comments = file.sets.iter().map(|set| (set.line, file.comment(set).to_string())).collect();
-        Ok(Tracing { file: dir.join("index.html"), about, comments, sets: Vec::new(), left: LIMIT })
+        Ok(Tracing {
+            file: dir.join("index.html"),
+            about,
+            comments,
+            sets: Vec::new(),
+            current: None,
+            left: LIMIT,
+        })
     }
 
-    pub(crate) fn begin(&self, recorder: &Recorder) {
-        recorder.begin(self.left);
+    /// Begins to record a set, unless it continues the last one. `down` has the servers that are
+    /// down.
+    pub(crate) fn begin(&mut self, recorder: &Recorder, set: &Set, down: Vec<NodeId>) {
+        if self.current.is_none() {
+            let comment = self.comments.get(&set.line).cloned().unwrap_or_default();
+            self.current = Some(page::Set { name: set.number.to_string(), comment, down, rows: Vec::new() });
+            recorder.begin(self.left);
+        }
     }
 
-    /// Ends the recording of a set. `subjects` has one entry for each row, and `down` the servers
-    /// that were down when it began.
-    pub(crate) fn end(
-        &mut self,
-        recorder: &Recorder,
-        (set, report): (&Set, &SetReport),
-        subjects: Vec<Subject>,
-        down: Vec<NodeId>,
-    ) {
+    /// Adds rows to the recording. `subjects` has one entry for each.
+    pub(crate) fn add_rows(&mut self, report: &SetReport, subjects: Vec<Subject>) {
+        if let Some(set) = &mut self.current {
+            set.rows.extend(report.results.iter().map(json::row).zip(subjects));
+        }
+    }
+
+    /// Ends the recording, and adds its set to the page.
+    pub(crate) fn end(&mut self, recorder: &Recorder) {
+        let Some(set) = self.current.take() else { return };
         let record = recorder.end();
         self.left = if record.is_cut { 0 } else { self.left.saturating_sub(record.events.len()) };
-        let rows = report.results.iter().map(json::row).zip(subjects).collect();
-        let comment = self.comments.get(&set.line).cloned().unwrap_or_default();
-        let set = page::Set { name: report.set.to_string(), comment, down, rows };
-        self.sets.push(page::data(&self.about, &record, set));
+        if !set.rows.is_empty() {
+            self.sets.push(page::data(&self.about, &record, set));
+        }
     }
 
     /// Writes the page and returns its path.

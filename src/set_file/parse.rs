@@ -14,6 +14,7 @@ use super::cell::{self, Said, excerpt};
 use super::layout::{DataRow, Layout};
 use super::live::LiveServers;
 use super::notes::{VIEW, is_note};
+use super::spaced;
 use super::{Command, Commas, Fault, Kind, Letters, Mistake, Note, Row, Set, SetFile, Warnings};
 use super::{cell_rows, coordinator, invalid, leaders, numbers, text};
 use crate::config::Topology;
@@ -59,7 +60,9 @@ pub(crate) fn parse_sets(bytes: &[u8], topology: &Topology, commas: Commas) -> R
     let mut sets = Sets { topology: *topology, commas, is_spaced: layout.is_spaced(), ..Sets::default() };
     while let Some(row) = layout.next_row(&mut sets.warnings)? {
         sets.check_comments(&row)?;
-        sets.add_row(&row).map_err(|mistake| (row.line, mistake))?;
+        let is_spaced = sets.is_spaced;
+        sets.add_row(&row)
+            .map_err(|mistake| (row.line, if is_spaced { spaced::explain(mistake) } else { mistake }))?;
     }
     sets.finish()
 }

@@ -11,6 +11,7 @@
 
 use std::borrow::Cow;
 
+use super::Mistake;
 use super::cell_rows::begins_row;
 use super::layout::MARKS;
 use super::rows::is_comment;
@@ -42,6 +43,16 @@ pub(super) fn split(text: &str) -> (Vec<Cow<'_, str>>, usize) {
     let notes = first_line(rest);
     fields.extend(notes.split(is_padding).filter(|note| !note.is_empty()).map(Cow::Borrowed));
     (fields, text.len() - rest.len() + notes.len())
+}
+
+/// Adds the usual remedy to a mistake, because tall cells scatter a row over several lines.
+pub(super) fn explain(mut mistake: Mistake) -> Mistake {
+    if let Mistake::Malformed { accepted, .. } | Mistake::Invalid { accepted, .. } = &mut mistake {
+        accepted.push_str(
+            ". In a table pasted from a PDF, put a set's number and lists on the line of its first row",
+        );
+    }
+    mistake
 }
 
 /// The first line of a text, with its end.

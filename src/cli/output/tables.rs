@@ -114,8 +114,13 @@ pub fn results(report: &SetReport, rows: Rows) -> String {
     stack(parts)
 }
 
-fn takeover(Takeover { shard, from, to }: &Takeover) -> String {
-    format!("The contact server {to} took over {} from {from} before the set began.", cluster(*shard))
+fn takeover(Takeover { shard, from, to, obstacle }: &Takeover) -> String {
+    let name = cluster(*shard);
+    match obstacle {
+        None => format!("The contact server {to} took over {name} from {from} before the set began."),
+        Some(why) => Tone::Unsure
+            .paint(fold(&format!("{from} leads {name} instead of the contact server {to}: {why}."))),
+    }
 }
 
 /// The times that a row has taken besides its latency, each with its reason.

@@ -7,9 +7,10 @@ use crate::types::NodeId;
 use crate::wal::StoredRecord;
 
 /// Explains the tables, which list the oldest record first.
-pub(crate) const LEGEND: &str = "Each sync makes one group of records durable. A server writes `promise` in phase 1 of Paxos, \
-    and `accept` before it votes for a slot. `prepare` is phase 1 of two-phase commit, and `outcome` phase 2. `open` \
-    begins a client's session, and `mark` says that its earlier transactions are finished.";
+pub(crate) const LEGEND: &str = "Each sync makes one group of records durable. A server writes `promise` in phase 1 \
+    of Paxos, `accept` before it votes for a slot, and `learn` when it catches up. `prepare` and `outcome` are the \
+    phases of two-phase commit, and a `fence` reads a vote during a recovery. The other contents set the shard's rules, \
+    and keep the sessions of coordinators and the order of their rows.";
 
 /// A heading, and a row for each record.
 pub(crate) fn table(server: NodeId, records: &[StoredRecord], letters: Letters) -> String {

@@ -4,22 +4,24 @@ use super::language::PromptCommand;
 use crate::cli::hints::{self, Hint};
 use crate::cli::queries;
 use crate::exit::CommandError;
-use crate::print::layout::{duration, fold, stack};
+use crate::print::layout::{fold, stack};
 use crate::runner::Runner;
 
 /// Whether a command waits until the locks have ended. As in a set file, only single transfers
 /// meet them. Commands that merely look at the servers do not wait either.
 pub(super) fn waits_for_recovery(command: &PromptCommand) -> bool {
-    use PromptCommand::{Change, FailCoordinator, FailLeader, History, Keyed, Next, Request, Transaction};
     matches!(
         command,
-        Next | Transaction(_)
-            | Keyed(..)
-            | Request(_)
-            | History(_)
-            | Change(..)
-            | FailLeader
-            | FailCoordinator(_)
+        PromptCommand::Next
+            | PromptCommand::Skip
+            | PromptCommand::Transaction(_)
+            | PromptCommand::Keyed(..)
+            | PromptCommand::Request(_)
+            | PromptCommand::History(_)
+            | PromptCommand::Change(..)
+            | PromptCommand::FailLeader
+            | PromptCommand::FailCoordinator(_)
+            | PromptCommand::Trace(_)
     )
 }
 
@@ -28,17 +30,13 @@ pub(super) fn announce(runner: &mut Runner) -> Result<String, CommandError> {
     let Some(&[account, ..]) = runner.orphaned_accounts() else {
         return Ok("The coordinator has refused the transfer before any vote, and is alive.".into());
     };
-    let lasting = match runner.servers.are_threads() {
-        true => "The shards that voted YES keep their locks until you go on.".to_string(),
-        false => {
-            let timeout = duration(runner.servers.context().timeouts.in_doubt());
-            format!(
-                "The shards that voted YES keep their locks for about {timeout}, because processes do not wait."
-            )
-        }
-    };
-    let said =
-        format!("The coordinator died between the phases, so no shard has heard the outcome. {lasting}");
+    let died = "The coordinator died between the phases, so no shard has heard the outcome.";
+    if !runner.servers.are_threads() {
+        // Nobody types fast enough to see the locks of processes.
+        let locks = queries::locks(runner)?;
+        let recovered = await_recovery(runner)?.unwrap_or_default();
+        return Ok(stack([fold(died), locks, recovered]));
+    }
     let mut offered = vec![Hint::new("locks", "see who holds which lock")];
     if let Some(shard) = runner.servers.shard_of(account)
         && let Some(leader) = runner.servers.leader(shard)?
@@ -46,9 +44,8 @@ pub(super) fn announce(runner: &mut Runner) -> Result<String, CommandError> {
         offered.push(Hint::new(format!("wal {}", leader.server), "see the prepare in a write-ahead log"));
     }
     offered.push(Hint::new("wait", "let the shards finish the transfer by themselves"));
-    // Nobody types fast enough for processes.
-    let locks = if runner.servers.are_threads() { String::new() } else { queries::locks(runner)? };
-    Ok(stack([fold(&said), locks, hints::list(&offered)]))
+    let said = format!("{died} The shards that voted YES keep their locks until you go on.");
+    Ok(stack([fold(&said), hints::list(&offered)]))
 }
 
 /// Waits for the shards to finish the transfer of a dead coordinator, and shows its accounts.
@@ -57,5 +54,6 @@ pub(super) fn await_recovery(runner: &mut Runner) -> Result<Option<String>, Comm
     let Some(accounts) = runner.orphaned_accounts().map(<[_]>::to_vec) else { return Ok(None) };
     runner.await_recovery()?;
     let said = "The shards have finished the transfer of the dead coordinator by themselves, and released its locks.";
-    Ok(Some(stack([fold(said), queries::balances(runner, &accounts)?])))
+    let balances = queries::balances(runner, &accounts)?;
+    Ok(Some(stack([fold(said), balances, super::traced(runner)])))
 }

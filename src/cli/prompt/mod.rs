@@ -101,7 +101,7 @@ pub(super) fn interact(runner: &mut Runner, file: &SetFile, figures: Figures) ->
         print::line(recovered)?;
     }
     // The path of the trace page may be among the parts that were never shown.
-    let unseen = if session.pager.is_empty() { String::new() } else { session.traced() };
+    let unseen = if session.pager.is_empty() { String::new() } else { traced(session.runner) };
     if !unseen.is_empty() {
         print::line(unseen)?;
     }
@@ -128,7 +128,7 @@ impl Session<'_> {
 
     /// Whether the shards keep the locks of a dead coordinator until the user goes on.
     fn is_in_doubt(&self) -> bool {
-        self.runner.orphaned_accounts().is_some() && self.runner.servers.are_threads()
+        self.runner.orphaned_accounts().is_some()
     }
 
     /// Examples of first commands. A script gets one line.
@@ -248,7 +248,7 @@ impl Session<'_> {
         let asked: Result<Vec<String>, _> = asked.collect();
         self.last = Some(report);
         let asked = asked?;
-        let ending = if self.next_set().is_none() { self.ending() } else { self.traced() };
+        let ending = if self.next_set().is_none() { self.ending() } else { traced(self.runner) };
         let is_guided = !asked.is_empty() || self.next_set().is_none() && !ending.is_empty();
         let parts = [stack(shown)].into_iter().chain(asked).chain([ending, self.introduction()]);
         if !(self.has_user && is_guided) {
@@ -262,15 +262,6 @@ impl Session<'_> {
     fn introduction(&self) -> String {
         let set = self.next_set().filter(|set| !self.file.comment(set).is_empty());
         set.map_or(String::new(), |set| format!("\nNext, set {}:\n{}", set.number, comment(self.file, set)))
-    }
-
-    /// Writes the page of a traced run, and says where it is.
-    fn traced(&self) -> String {
-        match self.runner.write_trace() {
-            Ok(None) => String::new(),
-            Ok(Some(page)) => format!("trace: {}", page.display()),
-            Err(e) => format!("error: {e}"),
-        }
     }
 
     /// The words after the last set: where the trace page is, and what to try next. A script that
@@ -310,14 +301,14 @@ impl Session<'_> {
     fn transact(&mut self, transfers: Vec<Transfer>, keyed: Option<Keyed>) -> Result<String, CommandError> {
         let mut file = SetFile::default();
         file.keyed.extend(keyed.map(|keyed| (TYPED_LINE, keyed)));
-        Ok(stack([self.run_typed(transfers, file)?, self.traced()]))
+        Ok(stack([self.run_typed(transfers, file)?, traced(self.runner)]))
     }
 
     fn fail_coordinator(&mut self, transfers: Vec<Transfer>) -> Result<String, CommandError> {
         let mut file = SetFile::default();
         file.coordinator_failures.insert(TYPED_LINE);
         let outcome = self.run_typed(transfers, file)?;
-        Ok(stack([outcome, self.traced(), dead_coordinator::announce(self.runner)?]))
+        Ok(stack([outcome, dead_coordinator::announce(self.runner)?]))
     }
 
     /// Runs transfers as one row, about which `file` may say more. If a plain transfer aborts, the
@@ -350,6 +341,19 @@ impl Session<'_> {
     }
 }
 
+/// Writes the page of a traced run, and says where it is. The page gets the transfer of a dead
+/// coordinator, and those that have met its locks, only after its recovery.
+fn traced(runner: &Runner) -> String {
+    if runner.orphaned_accounts().is_some() {
+        return String::new();
+    }
+    match runner.write_trace() {
+        Ok(None) => String::new(),
+        Ok(Some(page)) => format!("trace: {}", page.display()),
+        Err(e) => format!("error: {e}"),
+    }
+}
+
 /// Says which servers a set reconnects and disconnects before it begins.
 fn describe(changes: &[(NodeId, bool)]) -> String {
     let list = |what: &str, wanted: bool| {
@@ -363,7 +367,8 @@ fn describe(changes: &[(NodeId, bool)]) -> String {
 
 /// Why an account cannot pay, such as `account 1 has 5, 5000 are needed`.
 pub(super) fn lacks(transfer: &Transfer, held: u64) -> String {
-    format!("account {} has {held}, {} are needed", transfer.from, transfer.amount)
+    let verb = if transfer.amount == 1 { "is" } else { "are" };
+    format!("account {} has {held}, {} {verb} needed", transfer.from, transfer.amount)
 }
 
 /// The balance of an account at the end of a set.

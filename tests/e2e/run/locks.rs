@@ -55,6 +55,22 @@ fn a_lock_is_watched_from_its_vote_to_its_recovery() {
 }
 
 #[cfg_attr(feature = "full", test)]
+fn the_trace_of_a_typed_failure_has_its_recovery() {
+    let dir = temp();
+    at_prompt(
+        &["--trace", &dir.path().display().to_string()],
+        "CF (700, 2700, 8)\ntransfer 700 701 5\nwait\n",
+    );
+    let page = std::fs::read_to_string(dir.path().join("index.html")).expect("a page");
+    let empty = temp();
+    at_prompt(&["--trace", &empty.path().display().to_string()], "transfer 700 2700 8\n");
+    let usual = std::fs::read_to_string(empty.path().join("index.html")).expect("a page");
+    for word in ["\"fence\"", "lock-contention"] {
+        assert!(page.matches(word).count() > usual.matches(word).count(), "no {word} in the data");
+    }
+}
+
+#[cfg_attr(feature = "full", test)]
 fn other_changes_wait_for_the_recovery_as_in_a_file() {
     let said =
         at_prompt(&[], "cf 700 2700 8\nnext\nCF (1, 2, 3)\nCF (1, 2700, 0)\nCF (1, 2700, 1) (2, 1700, 1)\n");

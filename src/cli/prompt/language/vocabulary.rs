@@ -223,7 +223,8 @@ static FAULTS: &[Spec] = &[
         "kill a coordinator",
         "Makes a transfer across shards, and kills its coordinator between the two phases. The shards keep their \
          locks while you look at them with `locks`, `wal` or `balance`, and while you try single transfers. `wait` \
-         lets the shards finish the transfer by themselves, and so does any other command that changes something.",
+         lets the shards finish the transfer by themselves, and so does any other command that changes something. \
+         Servers that run as processes do not wait, so CF shows their locks at once.",
     )
     .like(&["CF (700, 2700, 8)"]),
     spec(
