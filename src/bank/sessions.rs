@@ -42,13 +42,25 @@ use crate::config::Limits;
 use crate::config::limits::{MORE_SESSIONS, SESSION_PLACE_BYTES, SESSION_WINDOW, SESSIONS};
 use crate::types::{Session, ShardId, TxnId};
 
+/// More sessions than any shard opens in a second.
+const IN_A_SECOND: u64 = 1 << 14;
+
+/// The highest number that a clock can cause. The upper half of all numbers remains for copies of
+/// copies.
+const BY_THE_CLOCK: u64 = 1 << 47;
+
+/// A number above those of all sessions that were opened before this second since 1970.
+pub(super) fn first_number_of(seconds: u64) -> u64 {
+    seconds.saturating_mul(IN_A_SECOND).min(BY_THE_CLOCK)
+}
+
 /// Everything that one shard remembers of sessions, except their locks. Methods with a `level` get
 /// that of the shard's rules.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Sessions {
     shard: ShardId,
-    /// The number of shards in the bank.
-    shards: u16,
+    /// The number of founding shards.
+    founders: u16,
     known: SessionTable,
     /// By issuing shard: an unknown session with a number below this one has expired (T7). This
     /// shard has a floor for itself only in a restored bank, whose own session numbers begin there.
@@ -114,7 +126,13 @@ impl Sessions {
 
     /// Whether this shard does not know a session and never will.
     pub(crate) fn is_expired(&self, session: Session) -> bool {
-        let (issuer, floor) = (session.shard(), self.floor(session.shard()));
+        let issuer = session.shard();
+        let floor = match self.floors.get(&issuer) {
+            Some(floor) => *floor,
+            // G11: the copied bank may have added this issuer after the copy.
+            None if issuer.0 > self.founders => self.floor(self.shard),
+            None => 0,
+        };
         let is_past = || issuer == self.shard || session.number() < floor || self.expired.contains(session);
         !self.known.contains(session) && is_past()
     }
@@ -203,10 +221,10 @@ impl Sessions {
 
 /// The commands of the log.
 impl Sessions {
-    pub(super) fn new(shard: ShardId, shards: u16) -> Sessions {
+    pub(super) fn new(shard: ShardId, founders: u16) -> Sessions {
         Sessions {
             shard,
-            shards,
+            founders,
             known: SessionTable::default(),
             floors: BTreeMap::new(),
             expired: Expired::default(),
@@ -246,6 +264,11 @@ impl Sessions {
         }
         self.known.insert(session, Arc::new(state));
         Some(session)
+    }
+
+    /// Skips the numbers that belong to earlier seconds than this one, if there are any left.
+    pub(super) fn skip_to_second(&mut self, seconds: u64) {
+        self.next_number = self.next_number.max(first_number_of(seconds));
     }
 
     /// Makes a session known if it may be. A session of another shard becomes known by its first
@@ -307,6 +330,7 @@ impl Sessions {
         live: impl Iterator<Item = u64>,
         locks: &LockTable,
         level: u32,
+        issuers: u16,
     ) -> Status {
         if self.is_expired(session) {
             return Status::Done;
@@ -326,7 +350,9 @@ impl Sessions {
             Some(span) => {
                 let [first, last] = [span.first, span.last].map(|number| Session::new(issuer, number));
                 // A span that joins others is always accepted, because it makes room.
-                if self.expired.len() >= self.max_spans() && self.expired.touched(first, last).is_none() {
+                if self.expired.len() >= self.max_spans(issuers)
+                    && self.expired.touched(first, last).is_none()
+                {
                     return Status::Busy;
                 }
                 self.expired.insert(first, last);
@@ -339,8 +365,8 @@ impl Sessions {
     /// Only clients that invent expiries reach this limit. There are fewer spans than sessions,
     /// because two of them remain apart only while a session between them is alive, or soon after
     /// it was forgotten.
-    fn max_spans(&self) -> usize {
-        usize::from(self.shards) * (2 * self.more_places + 64)
+    fn max_spans(&self, issuers: u16) -> usize {
+        usize::from(issuers) * (2 * self.more_places + 64)
     }
 }
 

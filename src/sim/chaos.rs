@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::config::Limits;
-use crate::config::rules::RECOVERABLE;
+use crate::config::rules::{ADDED_ISSUERS, RECOVERABLE};
 use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::fault_scenarios::Plot;
 use crate::sim::hold_lists::HoldList;
@@ -141,6 +141,7 @@ fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
     run.world.reads_back = false;
     run.follow_up();
     run.check_service();
+    run.write_without_founders();
     run.finish_journals();
     run.forget();
     run.finish_ledger();
@@ -489,14 +490,7 @@ impl Run {
             topology.placement().first_home_of(AccountId(*a)) != topology.placement().first_home_of(from)
         };
         let Some(to) = (1..=topology.accounts).find(other).map(AccountId) else { return };
-        // Slow packets of the past are still on their way. New connections wait behind them,
-        // however often a client retries, and the client may still believe that a cluster has no
-        // majority.
-        let arrived = self.world.network.last_arrival();
-        while self.world.now < arrived {
-            self.calm(500_000);
-        }
-        (0..8).for_each(|_| self.calm(500_000));
+        self.await_calm_network();
         self.ask_and_wait(client, Op::Confirm { anew: true });
         for transfer in [Transfer { from, to, amount: 1 }, Transfer { from: to, to: from, amount: 1 }] {
             // A client never submits the same transfer twice, so this check has to be skipped.
@@ -520,6 +514,18 @@ impl Run {
                 return;
             }
             assert_eq!(outcomes, [Outcome::Committed], "T3: {transfer} in a calm world");
+        }
+    }
+
+    /// Slow packets of the past are still on their way. New connections wait behind them, however
+    /// often a client retries, and the client may still believe that a cluster has no majority.
+    pub(super) fn await_calm_network(&mut self) {
+        let arrived = self.world.network.last_arrival();
+        while self.world.now < arrived {
+            self.calm(500_000);
+        }
+        for _ in 0..8 {
+            self.calm(500_000);
         }
     }
 
@@ -559,6 +565,11 @@ impl Run {
     /// Checks that shards forget all sessions some time after their last use (T7).
     fn forget(&mut self) {
         if self.world.options.timeouts.session_idle_timeout_ms > FORGETFUL_MS {
+            return;
+        }
+        // G11: the sessions of a child last until all shards accept them.
+        let checker = &self.world.checker;
+        if checker.lowest_level() < ADDED_ISSUERS && checker.coverage.count(Seen::IssuedByChild) > 0 {
             return;
         }
         let end = Time(self.world.now.0 + REST_LIMIT_US);

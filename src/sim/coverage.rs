@@ -281,6 +281,8 @@ situations! {
     RepeatedAcrossCut "a request was repeated after a cut had parted its accounts (G8)",
     ReadBeforeCut "a client read balances, books or accounts of a moment before a cut (G9)",
     HoldsListedAcrossCut "a shard cut while a client paged through the reservations (J8)",
+    IssuedByChild "a child issued a session (G11)",
+    WrittenWithoutFounders "a new client that reached no founder wrote to a child (G11)",
     // Full buffers, and recoveries from lost disks.
     BufferFull "a request did not fit into the buffer of its connection (Q1)",
     GaveUp "a gateway gave up the operations of its coordinator (Q2)",

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::bank::command::{self, Command};
 use crate::bank::numbered::reservations::Intent;
-use crate::config::rules::{EXTENDED, HIGHEST_LEVEL, LEDGER, RECOVERABLE};
+use crate::config::rules::{ADDED_ISSUERS, EXTENDED, HIGHEST_LEVEL, LEDGER, RECOVERABLE};
 use crate::config::{Limits, Locks, Timeouts};
 use crate::paxos::Message;
 use crate::sim::coverage::Seen;
@@ -143,6 +143,14 @@ impl World {
     /// Checks that a server of an older release gets nothing that it cannot decode.
     pub(super) fn check_understood(&mut self, id: NodeId, packet: &Packet) {
         let level = self.servers[&id].highest_level;
+        if let Packet::Request(_, Request::Submit { blocks, .. }) = packet
+            && level < ADDED_ISSUERS
+        {
+            for session in command::blocks(&blocks.0).flatten().filter_map(|block| block.session()) {
+                let is_of_founder = session.shard().0 <= self.options.topology.clusters;
+                assert!(is_of_founder, "G11: {id} knows only level {level}, and hears of {session}");
+            }
+        }
         if level >= RECOVERABLE {
             return;
         }

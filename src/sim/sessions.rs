@@ -9,6 +9,7 @@ use crate::types::{Session, ShardId, TxnId};
 /// The sessions that each shard has closed and forgotten.
 #[derive(Default)]
 pub(crate) struct Sessions {
+    opened: BTreeSet<Session>,
     naming: BTreeSet<Session>,
     closed: BTreeSet<(ShardId, Session)>,
     /// Sessions that their issuers forgot before any other shard knew them.
@@ -61,8 +62,10 @@ impl Sessions {
     pub(crate) fn span(&self, session: Session, span: Option<Span>) {
         let Some(Span { first, last }) = span else { return };
         let issuer = session.shard();
-        for number in (first..=last).filter(|number| *number != session.number()) {
-            let other = Session::new(issuer, number);
+        let [first, last] = [first, last].map(|number| Session::new(issuer, number));
+        let mut later = self.opened.range(last..=Session::new(issuer, Session::MAX_NUMBER));
+        assert!(later.next().is_some(), "T7: {issuer} takes {last} for expired, which it may still open");
+        for &other in self.opened.range(first..=last).filter(|other| **other != session) {
             assert!(self.is_expired(issuer, other), "T7: {issuer} takes {other} for expired, which it knows");
         }
     }
@@ -75,9 +78,12 @@ impl Sessions {
         );
     }
 
-    /// Records a session that was opened for transfers with ids from clients.
-    pub(crate) fn opened_for_names(&mut self, session: Session) {
-        self.naming.insert(session);
+    /// Records a new session. `is_naming` says that it is for transfers with ids from clients.
+    pub(crate) fn opened(&mut self, session: Session, is_naming: bool) {
+        assert!(self.opened.insert(session), "T7: {session} was issued twice");
+        if is_naming {
+            self.naming.insert(session);
+        }
     }
 
     /// Checks a shard's answer to the question whether a session is one of those.

@@ -6,15 +6,19 @@ use std::collections::BTreeMap;
 use crate::bank::SplitStatus;
 use crate::bank::command::SplitStep;
 use crate::bank::split_plan::{self, Next};
-use crate::config::rules::RECOVERABLE;
+use crate::config::rules::{ADDED_ISSUERS, RECOVERABLE};
 use crate::config::{BucketMap, Cut};
+use crate::ledger::{Account, Limit, Request};
 use crate::shard::Input;
 use crate::sim::chaos::{REST_LIMIT_US, Run};
+use crate::sim::coverage::Seen;
+use crate::sim::network::Place;
 use crate::sim::plan::Plan;
 use crate::sim::wall_clocks::WallFaults;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
-use crate::types::{ShardId, Time};
+use crate::two_phase::{Op, Outcome};
+use crate::types::{NodeId, Reason, ShardId, Time};
 
 /// With this value, no seed splits that was in `data/seeds.txt` or in a test before shards could.
 const SALT: u64 = 0x2_f688_4900_0000;
@@ -73,6 +77,9 @@ impl Plan {
         // A split needs each cluster at some time.
         if !rng.one_in(4) {
             self.swarm.mend = self.swarm.mend.max(50);
+        }
+        if !rng.one_in(4) {
+            self.options.releases = self.options.releases.clone().with_old_level(RECOVERABLE);
         }
     }
 
@@ -217,6 +224,55 @@ impl Run {
             steps += 1;
         }
         true
+    }
+
+    /// Checks that a new client writes to a child while it reaches no founder, and to the founders
+    /// once they are back (G11).
+    pub(super) fn write_without_founders(&mut self) {
+        let map = self.world.checker.map().clone();
+        let Some(child) = map.cuts().first().map(|cut| cut.child) else { return };
+        if self.operator.finished == 0 {
+            return;
+        }
+        self.await_calm_network();
+        let client = self.world.add_client();
+        let founders: Vec<NodeId> = self.world.options.topology.roster().servers().collect();
+        for server in &founders {
+            self.world.network.cut(Place::Client(client), Place::Server(*server));
+        }
+        let was_upgraded = self.world.checker.lowest_level() >= ADDED_ISSUERS;
+        let is_written = self.open_calmly(client, &map, child, was_upgraded);
+        self.world.coverage.see_if(is_written, Seen::WrittenWithoutFounders);
+        for server in &founders {
+            self.world.network.uncut(Place::Client(client), Place::Server(*server));
+        }
+        self.await_calm_network();
+        self.ask_and_wait(client, Op::Confirm { anew: true });
+        self.open_calmly(client, &map, ShardId(1), true);
+    }
+
+    /// Opens a new account in a shard, and returns whether that has succeeded. With `is_expected`,
+    /// only a fault or a limit of the run may prevent it.
+    fn open_calmly(&mut self, client: u32, map: &BucketMap, shard: ShardId, is_expected: bool) -> bool {
+        let mut names = (0..).map(|n| format!("late{n}/EUR").parse::<Account>().expect("a valid name"));
+        let account = names.find(|name| name.home_in(map) == Some(shard)).expect("the shard has buckets");
+        let crashes = self.world.coverage.count(Seen::Crashed);
+        let op = self.labelled(Request::open(&account, Limit::ZERO));
+        let tag = self.world.submit(client, op);
+        let end = Time(self.world.now.0 + REST_LIMIT_US);
+        while self.world.clients[&client].asked[&tag].outcomes.is_empty() && self.world.now < end {
+            self.calm(10_000);
+        }
+        let outcome = self.world.clients[&client].asked[&tag].outcomes.first();
+        let is_excused = matches!(outcome, Some(Outcome::Aborted(Reason::NoSession | Reason::StorageFull)))
+            || self.world.coverage.count(Seen::Crashed) > crashes
+            || !self.world.has_every_part(shard);
+        let is_open = matches!(outcome, Some(Outcome::Stamped(_)));
+        assert!(
+            is_open || is_excused || !is_expected,
+            "G11: {shard} is healthy, and a write gets {outcome:?}"
+        );
+        is_open
     }
 
     fn work_calmly(&mut self) {

@@ -40,6 +40,13 @@ pub(crate) struct KnownClock {
     pub from: NodeId,
 }
 
+impl KnownClock {
+    /// The time of the shard at a later moment of the coordinator.
+    pub(crate) fn shows(&self, now: Time) -> ShardTime {
+        self.now + now.since(self.at).as_millis() as ShardTime
+    }
+}
+
 /// The last answer about the time of one shard, and the open questions.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(super) struct ShardClock {

@@ -118,6 +118,8 @@ impl Coordinator {
 /// passes them (T7). The caller finishes the group if no confirmation is missing.
 pub(super) fn send_outcome(group_id: u64, group: &mut Group, commits: Vec<bool>, links: &mut Links) {
     let may_harm = !group.has_client_id() && commits.contains(&false);
+    let committed = (0..commits.len()).filter(|i| commits[*i] && !group.notes.is_empty());
+    let latest = committed.filter_map(|i| group.stamp(i)).max();
     group.commits = Some(commits);
     let mut receivers = Vec::new();
     for (part, votes) in group.votes.iter().enumerate() {
@@ -135,6 +137,7 @@ pub(super) fn send_outcome(group_id: u64, group: &mut Group, commits: Vec<bool>,
         return;
     }
     for shard in receivers {
+        links[shard.index()].raise_stamp(latest);
         links.add_task(shard, TaskKind::Outcome { group: group_id });
     }
 }

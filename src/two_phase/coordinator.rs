@@ -6,7 +6,7 @@ use smol_str::SmolStr;
 
 use crate::bank::command::Range;
 use crate::bank::{check_form, client_id_window};
-use crate::config::rules::{LEDGER, RECOVERABLE};
+use crate::config::rules::{ADDED_ISSUERS, LEDGER, RECOVERABLE};
 use crate::config::{BucketMap, Cut, Limits, Placement, Roster, Timeouts, Topology};
 use crate::ledger::Request;
 use crate::two_phase::account_discovery::KnownAccounts;
@@ -14,6 +14,7 @@ use crate::two_phase::admission_queue::{AdmissionQueue, Work};
 use crate::two_phase::client_sessions::ClientSessions;
 use crate::two_phase::groups::Groups;
 use crate::two_phase::io::{Found, Input, Op, Outcome, Output, PipelineId};
+use crate::two_phase::level_gate;
 use crate::two_phase::link::{Question, ShardLink, TaskKind};
 use crate::two_phase::links::Links;
 use crate::two_phase::order::{Held, Pipelines, Place};
@@ -255,10 +256,24 @@ impl Coordinator {
                 let txn = InDoubt { id, name, participants, home };
                 self.recoveries.begin(now, txn, self.limits.recoveries, &mut self.groups, &mut self.links);
             }
-            // The leader asks again later.
-            Input::Retire { .. } if self.retirements.len() >= self.limits.recoveries => {}
             Input::Retire { session, live, expired, clusters } => {
-                self.retirements.begin(now, session, (live, expired), clusters, &mut self.links, out);
+                // Otherwise, the leader asks again later.
+                if self.retirements.len() < self.limits.recoveries {
+                    self.retirements.begin(now, session, (live, expired), clusters, &mut self.links, out);
+                }
+                // G11: the expiry may be waiting for a shard that has been upgraded since.
+                if self.links.is_added(session.shard()) {
+                    for shard in self.links.shards() {
+                        level_gate::ask_for_level(
+                            now,
+                            shard,
+                            ADDED_ISSUERS,
+                            &mut self.links,
+                            &self.timeouts,
+                            out,
+                        );
+                    }
+                }
             }
             Input::Abandon => {
                 self.recoveries.abandon_all(&mut self.groups, &mut self.links, out);
@@ -298,7 +313,10 @@ impl Coordinator {
         while let Some((tag, held)) = self.pipelines.0.next_free(out) {
             match held {
                 Held::Op(op) => self.submit(now, tag, op, out),
-                Held::Txn(txn) => self.check_accounts_exist(now, tag, Work::Txn(txn), out),
+                Held::Txn(mut txn) => {
+                    txn.restart_ttl(now, None);
+                    self.check_accounts_exist(now, tag, Work::Txn(txn), out);
+                }
             }
         }
     }

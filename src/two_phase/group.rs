@@ -2,7 +2,7 @@
 //! them in one request, and each transaction has its own verdict. They share retries and fences: if
 //! one of them is unknown, the others usually are, too.
 
-use crate::bank::command::{self, Range};
+use crate::bank::command::{self, GuardBlock, Range};
 use crate::bank::numbered::keys::KeyAnswer;
 use crate::bank::{Fingerprint, Note, Status};
 use crate::config::Topology;
@@ -10,7 +10,7 @@ use crate::ledger::{Decline, Stamp};
 use crate::two_phase::io::{Answer, Outcome, Output, Retries};
 use crate::two_phase::link::{BlockCount, ShardLink};
 use crate::two_phase::links::Links;
-use crate::two_phase::order::Guards;
+use crate::two_phase::order::{self, Guards};
 use crate::two_phase::transaction::{Contents, Txn};
 use crate::types::{Reason, ShardId, Time};
 
@@ -69,6 +69,8 @@ pub(super) struct Group {
     pub home: Option<ShardId>,
     /// Set if the transactions were sent ahead of the answers to their predecessors (O2).
     pub guards: Option<Box<Guards>>,
+    /// Whether one of the transactions belongs to a pipeline.
+    pub is_ordered: bool,
 }
 
 impl Group {
@@ -93,6 +95,7 @@ impl Group {
             full: false,
             home: None,
             guards: None,
+            is_ordered: false,
         }
     }
 
@@ -326,15 +329,20 @@ impl Group {
     /// Appends the blocks that ask a participant to execute the transactions, or to vote on them.
     /// Returns their number.
     pub(crate) fn put_execute(&self, topology: &Topology, link: &ShardLink, out: &mut Vec<u8>) -> BlockCount {
-        if let Some(guards) = &self.guards {
-            guards.put(self.range, self.index(link.shard), out);
+        // O3: the outcome of a predecessor would raise the time, but a request can get lost.
+        let raises_time =
+            self.guards.is_none() && self.is_ordered && self.is_recoverable && link.has_outcomes();
+        match &self.guards {
+            Some(guards) => guards.put(self.range, self.index(link.shard), link.latest_stamp.0, out),
+            None if raises_time => order::put_time(self.range, link.latest_stamp.0, out),
+            None => {}
         }
         let start = out.len();
         let own = self.contents.put(topology, self.range, &self.participants, link, self.is_recoverable, out);
         if let Some(code) = self.range_codes.get(self.index(link.shard)) {
             command::set_range_code(&mut out[start..], *code);
         }
-        BlockCount { guards: self.guards.is_some().into(), own }
+        BlockCount { guards: (self.guards.is_some() || raises_time).into(), own }
     }
 
     pub(crate) fn put_fence(&self, out: &mut Vec<u8>) {
@@ -365,7 +373,9 @@ impl Group {
     pub(crate) fn block_bytes(&self) -> usize {
         let count = self.range.count as usize;
         let outcome = command::transfers_bytes(count) + count.div_ceil(8);
-        outcome.max(self.contents_bytes) + self.guards.as_ref().map_or(0, |guards| guards.bytes())
+        let only_time = if self.is_ordered && self.is_recoverable { GuardBlock::bytes(0) } else { 0 };
+        let guards = self.guards.as_ref().map_or(only_time, |guards| guards.bytes());
+        outcome.max(self.contents_bytes) + guards
     }
 
     /// Why the group cannot be executed at present. A group that is fenced for lack of space stays

@@ -38,6 +38,11 @@ impl Groups {
         self.by_id.get_mut(group_id).map(Box::as_mut)
     }
 
+    /// The groups that were added after this one.
+    pub(super) fn after_mut(&mut self, group_id: u64) -> impl Iterator<Item = (&u64, &mut Box<Group>)> {
+        self.by_id.range_mut(group_id + 1..)
+    }
+
     pub(super) fn remove(&mut self, group_id: u64) -> Box<Group> {
         self.by_id.remove(&group_id).expect("a group finishes once")
     }

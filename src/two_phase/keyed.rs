@@ -27,10 +27,11 @@ use crate::two_phase::io::{Outcome, Output};
 use crate::two_phase::link::ShardLink;
 use crate::two_phase::links::Links;
 use crate::two_phase::message::Request;
-use crate::two_phase::transaction::Body;
+use crate::two_phase::transaction::{Body, Txn};
 use crate::types::{AccountId, KeyText, Reason, ShardId, Time, Transfer};
 
-/// The parts of a request that depend on the time of its key's shard. All attempts have the same.
+/// The parts of a request that depend on the time of its key's shard. All attempts have the same
+/// limit. The deadline of a reservation changes only while the request waits in a pipeline.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Terms {
     /// The shard's time after which an attempt is refused.
@@ -51,6 +52,8 @@ pub(super) struct Key {
     losses: u64,
     /// The shard called the last attempt late, and the reason is not known yet.
     was_late: bool,
+    /// The request is a reservation that has waited since it got its deadline.
+    has_stale_deadline: bool,
 }
 
 impl Key {
@@ -64,7 +67,16 @@ impl Key {
         let (account, contents) =
             (owner.unwrap_or_else(|| transaction::payer(transfers)), hash_contents(transfers));
         let home = topology.placement().home_of(account).expect("the transfers are valid");
-        Key { account, home, text, contents, terms: None, losses: 0, was_late: false }
+        Key {
+            account,
+            home,
+            text,
+            contents,
+            terms: None,
+            losses: 0,
+            was_late: false,
+            has_stale_deadline: false,
+        }
     }
 
     /// The shard that remembers the key.
@@ -94,13 +106,25 @@ impl Key {
     }
 
     fn needs_clock(&self) -> bool {
-        self.terms.is_none() || self.was_late
+        self.terms.is_none() || self.was_late || self.has_stale_deadline
+    }
+
+    /// Lets the TTL of a reservation begin now. The limit of its attempts stays (B4).
+    fn set_deadline(&mut self, now: Time, body: &Body, clock: KnownClock) {
+        if let Some(terms) = &mut self.terms {
+            terms.intent = body.intent(clock.shows(now));
+        }
+        self.has_stale_deadline = false;
     }
 
     /// Makes the next attempt ready with this time of the shard, unless it shows that none helps.
     fn learn(&mut self, now: Time, body: &Body, clock: KnownClock, attempt_ms: u64) -> Result<(), Stop> {
+        if self.has_stale_deadline {
+            self.set_deadline(now, body, clock);
+            return Ok(());
+        }
         let Some(Terms { until, intent }) = self.terms else {
-            let intent = body.intent(clock.now + now.since(clock.at).as_millis() as ShardTime);
+            let intent = body.intent(clock.shows(now));
             let has_room = !clock.is_full || !intent.takes_key();
             self.terms =
                 Some(Terms { until: if has_room { clock.now + attempt_ms } else { ONLY_KNOWN }, intent });
@@ -117,6 +141,34 @@ impl Key {
             Ok(())
         }
     }
+}
+
+impl Txn {
+    /// Whether this is the reservation of a numbered account, whose deadline the coordinator sets.
+    pub(super) fn has_deadline(&self) -> bool {
+        self.key().and_then(|key| key.terms).is_some_and(|terms| matches!(terms.intent, Intent::Hold(_)))
+    }
+
+    /// Notes that the transaction leaves its pipeline, so that the TTL of a reservation begins anew.
+    /// Without `clock`, admission asks for the time of the shard.
+    pub(super) fn restart_ttl(&mut self, now: Time, clock: Option<KnownClock>) {
+        if !self.has_deadline() {
+            return;
+        }
+        let Some((key, body)) = self.key_mut() else { return };
+        match clock {
+            Some(clock) => key.set_deadline(now, body, clock),
+            None => key.has_stale_deadline = true,
+        }
+    }
+}
+
+/// The time of a shard, if it is recent enough for the deadline of a reservation.
+pub(super) fn exact_clock(now: Time, link: &ShardLink, limits: &Limits) -> Option<KnownClock> {
+    let is_exact = |clock: &KnownClock| {
+        link.leader() == Some(clock.from) && now.since(clock.at) < ClockAges::new(limits).exact
+    };
+    link.clock.known().filter(is_exact)
 }
 
 /// The client asked so long ago that a new limit would prove nothing. This attempt is not sent, but

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bank::{BlockResult, Status};
 use crate::config::Timeouts;
+use crate::ledger::Stamp;
 use crate::two_phase::clock::ShardClock;
 use crate::two_phase::group::Group;
 use crate::two_phase::level_gate::KnownLevel;
 use crate::two_phase::servers::Servers;
-use crate::types::{AccountId, NodeId, Session, ShardId, Time, TxnId};
+use crate::types::{AccountId, Incidental, NodeId, Session, ShardId, Time, TxnId};
 
 pub(crate) type TaskId = u64;
 
@@ -179,6 +180,9 @@ pub(super) struct ShardLink {
     pub servers: Servers,
     pub level: KnownLevel,
     pub clock: ShardClock,
+    /// The nanoseconds of the latest stamp that the shard has voted with, or that its next votes
+    /// have to pass (O3). Only pipelines read it.
+    pub latest_stamp: Incidental<u64>,
     /// Whether the shard is known to have buckets.
     pub is_owner: bool,
     /// The earliest time at which its leader may be asked for cuts again.
@@ -225,6 +229,7 @@ impl ShardLink {
             servers: Servers::new(servers, now),
             level: KnownLevel::default(),
             clock: ShardClock::default(),
+            latest_stamp: Incidental(0),
             is_owner: true,
             next_cut_question: Time::default(),
             losses: 0,
@@ -282,6 +287,21 @@ impl ShardLink {
         while let Some(id) = self.task_of(group, |_| true) {
             self.remove(id);
         }
+    }
+
+    pub(super) fn raise_stamp(&mut self, stamp: Option<Stamp>) {
+        self.latest_stamp.0 = self.latest_stamp.0.max(stamp.map_or(0, |stamp| stamp.nanos()));
+    }
+
+    /// Whether the shard may have voted on an earlier group than this one, and has not told yet.
+    pub(super) fn owes_votes_before(&self, group: u64) -> bool {
+        let mut earlier = self.by_group.range(..(group, 0)).map(|(_, id)| &self.tasks[id]);
+        earlier.any(|task| matches!(task.kind, TaskKind::Execute { .. }) && task.copies > 0)
+    }
+
+    /// Whether the shard has yet to confirm an outcome.
+    pub(super) fn has_outcomes(&self) -> bool {
+        self.by_group.iter().any(|(_, id)| matches!(self.tasks[id].kind, TaskKind::Outcome { .. }))
     }
 
     /// The number of tasks that belong to groups.

@@ -2,7 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use crate::config::rules::RECOVERABLE;
+use crate::config::rules::{ADDED_ISSUERS, RECOVERABLE};
 use crate::config::{BucketMap, Cut, Roster};
 use crate::two_phase::link::{Question, SentRequest, ShardLink, TaskId, TaskKind};
 use crate::two_phase::servers::Reach;
@@ -69,10 +69,19 @@ impl Links {
         self.roster.has_server(server)
     }
 
-    /// The links to the founding shards. Only these issue sessions, and can be below level 6 while
-    /// they own buckets.
+    /// The links to the founding shards. Only these issue sessions to clients, and can be below
+    /// level 6 while they own buckets.
     pub(super) fn founders(&self) -> &[ShardLink] {
         &self.all[..self.map.founders().into()]
+    }
+
+    pub(super) fn is_added(&self, shard: ShardId) -> bool {
+        shard.0 > self.map.founders()
+    }
+
+    /// Whether a shard is known to accept the sessions of an issuer (G11).
+    pub(super) fn accepts(&self, shard: ShardId, issuer: ShardId) -> bool {
+        !self.is_added(issuer) || self.all[shard.index()].level.reaches(ADDED_ISSUERS)
     }
 
     pub(super) fn into_lazy(self) -> Links {

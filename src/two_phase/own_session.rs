@@ -1,16 +1,18 @@
 //! The coordinator's own session, which gives its transactions their sequence numbers.
 //!
-//! The coordinator opens the session through the log of a founder. It replaces the session when a
-//! shard has closed it, when an unfinished transaction keeps its window from moving, and after a
-//! split.
+//! The coordinator opens the session through the log of a founder, or of an added shard if no
+//! founder has a majority (G11). It replaces the session when a shard has closed it, when an
+//! unfinished transaction keeps its window from moving, after a split, and when it needs a shard
+//! whose rules do not accept it.
 
 use std::time::Duration;
 
 use crate::bank::command::Range;
+use crate::config::rules::ADDED_ISSUERS;
 use crate::config::{Limits, Timeouts};
 use crate::two_phase::groups::Groups;
 use crate::two_phase::io::{Event, Output};
-use crate::two_phase::link::TaskKind;
+use crate::two_phase::link::{ShardLink, TaskKind};
 use crate::two_phase::links::Links;
 use crate::two_phase::servers::Reach;
 use crate::types::{Reason, Session, ShardId, Time};
@@ -91,10 +93,11 @@ impl OwnSession {
         if self.state != State::Missing || self.ask_after > now {
             return;
         }
-        let (behind, first) = links.founders().split_at(self.ask_first);
-        let usable = first.iter().chain(behind).filter(|link| link.servers.reach != Reach::NoQuorum);
+        let (behind, first) = links.split_at(self.ask_first);
+        let usable = first.iter().chain(behind).filter(|link| is_issuer(link, links));
         // A full shard opens a session in its reserve.
-        let best = usable.min_by_key(|link| (link.full_until > now, link.leader().is_none()));
+        let best = usable
+            .min_by_key(|link| (links.is_added(link.shard), link.full_until > now, link.leader().is_none()));
         let Some(shard) = best.map(|link| link.shard) else { return };
         self.state = State::Requested(shard);
         links.ask(now, shard, TaskKind::Open);
@@ -138,9 +141,43 @@ impl OwnSession {
         }
     }
 
-    /// Whether a session is missing, and no shard that issues them has a majority.
-    pub(super) fn lacks_issuer(&self, links: &Links) -> bool {
-        self.state == State::Missing && links.founders().iter().all(|link| links.lacks_quorum(link.shard))
+    /// Whether the own session, if there is one, can be used in all of these shards.
+    pub(super) fn is_accepted(&self, shards: &[ShardId], links: &Links) -> bool {
+        self.current().is_none_or(|session| shards.iter().all(|shard| links.accepts(*shard, session.shard())))
+    }
+
+    /// Whether no session can be had for a transaction of these shards, because no shard has a
+    /// majority that could issue one.
+    pub(super) fn lacks_issuer(&self, shards: &[ShardId], links: &Links) -> bool {
+        if !links.founders().iter().all(|link| links.lacks_quorum(link.shard)) {
+            return false;
+        }
+        // A leader tells the level of its shard when it is found.
+        let has_older_rules =
+            |link: &ShardLink| link.leader().is_some() && !link.level.reaches(ADDED_ISSUERS);
+        match self.state {
+            State::Missing => links
+                .iter()
+                .all(|link| !link.is_owner || links.lacks_quorum(link.shard) || has_older_rules(link)),
+            State::Open(session) if links.is_added(session.shard()) => {
+                shards.iter().any(|shard| has_older_rules(&links[shard.index()]))
+            }
+            _ => false,
+        }
+    }
+
+    /// Gives up the session of an added shard, which some shard does not accept, once a founder can
+    /// issue another.
+    pub(super) fn return_to_founder(&mut self, links: &Links) {
+        if links.founders().iter().any(|link| link.leader().is_some()) {
+            self.reset();
+        }
+    }
+
+    /// Whether the coordinator depends on sessions of added shards, or soon may.
+    pub(super) fn needs_added_issuer(&self, links: &Links) -> bool {
+        self.current().is_none_or(|session| links.is_added(session.shard()))
+            || links.founders().iter().all(|link| links.lacks_quorum(link.shard))
     }
 
     /// Gives up the own session. The next one begins with sequence number 1.
@@ -161,7 +198,8 @@ impl OwnSession {
 
     /// While transfers wait: when to ask for a session, or to give up.
     pub(crate) fn next_deadline(&self, links: &Links, timeout: Duration) -> Option<Time> {
-        let ask = (self.state == State::Missing && !self.lacks_issuer(links)).then_some(self.ask_after);
+        let can_ask = self.state == State::Missing && links.iter().any(|link| is_issuer(link, links));
+        let ask = can_ask.then_some(self.ask_after);
         ask.into_iter().chain(self.no_room_since.map(|since| since + timeout)).min()
     }
 
@@ -206,4 +244,9 @@ impl OwnSession {
                 })
         })
     }
+}
+
+/// Whether a shard is worth asking for a session.
+fn is_issuer(link: &ShardLink, links: &Links) -> bool {
+    link.is_owner && link.servers.reach != Reach::NoQuorum && links.accepts(link.shard, link.shard)
 }

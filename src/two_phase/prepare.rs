@@ -5,9 +5,9 @@
 //! participant executes the transactions at once. `commit.rs` acts on the votes.
 
 use crate::bank::command::Range;
-use crate::bank::{BlockResult, Status};
+use crate::bank::{BlockResult, Note, Status};
 use crate::config::Limits;
-use crate::config::rules::RECOVERABLE;
+use crate::config::rules::{ADDED_ISSUERS, RECOVERABLE};
 use crate::two_phase::batch::Batch;
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::group::Group;
@@ -17,23 +17,31 @@ use crate::two_phase::link::{Task, TaskKind};
 use crate::two_phase::links::Links;
 use crate::two_phase::own_session::OwnSession;
 use crate::two_phase::responses::BUSY_PAUSE;
-use crate::two_phase::retry;
 use crate::two_phase::transaction::{Contents, Txn};
+use crate::two_phase::{level_gate, retry};
 use crate::types::{Reason, ShardId, Time, TxnId};
 
 impl Coordinator {
     /// Turns the batches into groups, with one task for each participant.
     pub(super) fn form_groups(&mut self, now: Time, out: &mut Output) {
         let Coordinator { admission, session, groups, links, timeouts, limits, .. } = self;
+        if !links.map().cuts().is_empty() && admission.wants_session() && session.needs_added_issuer(links) {
+            // The shards may have been upgraded since they told their levels.
+            for shard in links.shards() {
+                level_gate::ask_for_level(now, shard, ADDED_ISSUERS, links, timeouts, out);
+            }
+        }
         let mut refused = Vec::new();
         let form = |participants: &[ShardId], uses_reserve: bool, batch: &mut dyn Batch| {
             let obstacle =
                 links.obstacle(now, participants).filter(|why| !uses_reserve || *why != Reason::StorageFull);
-            let obstacle = obstacle.or(session.lacks_issuer(links).then_some(Reason::NoQuorum));
+            let obstacle = obstacle.or(session.lacks_issuer(participants, links).then_some(Reason::NoQuorum));
             if let Some(why) = obstacle.or(session.obstacle(now, timeouts.read())) {
                 refused.extend(batch.take_all(participants).into_iter().map(|(tag, txn)| (tag, txn, why)));
-            } else {
+            } else if session.is_accepted(participants, links) {
                 begin_batch(participants, batch, session, groups, links, limits);
+            } else {
+                session.return_to_founder(links);
             }
         };
         admission.offer_batches(form);
@@ -77,7 +85,10 @@ impl Coordinator {
                     self.withdraw_unsent(now);
                 }
                 if let Some(group) = self.groups.get_mut(&group_id) {
-                    group.set_votes(part, votes, result.notes().collect());
+                    let notes: Vec<Option<Note>> = result.notes().collect();
+                    self.links[index]
+                        .raise_stamp(notes.iter().flatten().filter_map(|note| note.stamp()).max());
+                    group.set_votes(part, votes, notes);
                 }
                 self.evaluate(now, group_id, out);
             }

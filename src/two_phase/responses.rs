@@ -103,9 +103,7 @@ impl Coordinator {
                 self.session.opened(*session);
                 out.events.push(Event::SessionOpened(*session));
             }
-            (TaskKind::Open, _) => {
-                self.session.no_room(now, self.links.founders().len(), self.timeouts.election())
-            }
+            (TaskKind::Open, _) => self.session.no_room(now, self.links.len(), self.timeouts.election()),
             (TaskKind::OpenFor { tag }, BlockResult::Opened(session)) => {
                 self.client_sessions.on_opened(now, tag, *session, &mut self.admission, &mut self.links, out);
             }

@@ -67,7 +67,8 @@ impl Coordinator {
     fn put_marks(&mut self, now: Time, index: usize, frame: &mut Frame) {
         let full = self.links[index].full_until > now;
         let mut sessions = self.links[index].unfinished_sessions();
-        sessions.extend(self.session.current());
+        let shard = self.links[index].shard;
+        sessions.extend(self.session.current().filter(|session| self.links.accepts(shard, session.shard())));
         self.links[index].sent_marks.retain(|session, _| sessions.contains(session));
         for session in sessions {
             let mark = self.session.mark(index, session, &self.links);
@@ -156,12 +157,15 @@ impl Coordinator {
         let group = match kind {
             TaskKind::Execute { group } if held.contains(&group) => return false,
             TaskKind::Execute { group } => &self.groups[&group],
-            // A session cannot expire while one shard is unreachable, and closing it would only
-            // fill the logs. Nobody looks for the leader of a shard that has answered already.
+            // A session cannot expire while one shard is unreachable or does not accept it, and
+            // closing it would only fill the logs. Nobody looks for the leader of a shard that has
+            // answered already.
             TaskKind::Close { session } => {
                 let retirement = self.retirements.get(session);
-                return retirement.is_begun()
-                    || retirement.shards().all(|shard| self.links[shard.index()].leader().is_some());
+                let is_ready = |shard: ShardId| {
+                    self.links[shard.index()].leader().is_some() && self.links.accepts(shard, session.shard())
+                };
+                return retirement.is_begun() || retirement.shards().all(is_ready);
             }
             _ => return true,
         };

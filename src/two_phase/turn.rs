@@ -70,7 +70,7 @@ impl Coordinator {
             self.admit(now, out);
             self.form_groups(now, out);
             self.reads.begin_key_checks(now, &mut self.links, &self.timeouts, out);
-            self.pipelines.0.note_groups(&self.groups, last_group);
+            self.pipelines.0.note_groups(&mut self.groups, last_group);
             self.pipelines.0.answered(&mut out.answers[seen..]);
             seen = out.answers.len();
             if !self.pipelines.0.has_free() {
@@ -84,7 +84,7 @@ impl Coordinator {
             Sender { session, groups, links, accounts, topology, timeouts, limits },
             out,
         );
-        pipelines.0.open_gates(groups);
+        pipelines.0.open_gates(groups, links);
     }
 
     fn probe(&mut self, now: Time, index: usize, out: &mut Output) {

@@ -2,6 +2,7 @@
 
 mod backups;
 mod lost_disks;
+mod outage;
 mod under_load;
 
 use std::fs::{self, File};

@@ -43,7 +43,7 @@ use crate::bank::session::Register;
 use crate::bank::session_table::ActiveSession;
 use crate::bank::sessions::Sessions;
 use crate::bank::{BlockResult, Fingerprint, Ledger, Status, UserRecords};
-use crate::config::rules::{LEDGER, RECOVERABLE};
+use crate::config::rules::{ADDED_ISSUERS, LEDGER, RECOVERABLE};
 use crate::config::{Rules, Topology};
 use crate::hash::crc32c;
 use crate::ledger::Stamp;
@@ -273,8 +273,14 @@ impl Bank {
     /// Carries out a block without transactions.
     fn apply_other(&mut self, command: &Command<'_>, effects: &mut Effects) -> BlockResult {
         let level = self.rules.level;
+        let is_added_issuer = level >= ADDED_ISSUERS && self.shard.0 > self.topology.clusters;
         let status = match *command {
+            // G11: until its cut, an added shard may be deleted, and founded again.
+            Command::Open { .. } if is_added_issuer && !self.ledger.has_buckets() => Status::Busy,
             Command::Open { has_client_ids } => {
+                if is_added_issuer {
+                    self.sessions.skip_to_second(self.ledger.time() / 1_000_000_000);
+                }
                 if let Some(session) = self.sessions.open(has_client_ids) {
                     effects.used.push(session);
                     return BlockResult::Opened(session);
@@ -292,7 +298,15 @@ impl Bank {
             Command::Close { session, .. } => self.sessions.close(session, &self.locks, level),
             Command::Expire { session, live, expired } => {
                 let live = live.iter().map(|number| number.get());
-                self.sessions.expire(session, expired, live, &self.locks, level)
+                let added = if level >= ADDED_ISSUERS { self.ledger.added_clusters() } else { 0 };
+                self.sessions.expire(
+                    session,
+                    expired,
+                    live,
+                    &self.locks,
+                    level,
+                    self.topology.clusters + added,
+                )
             }
             Command::Rejoin { server, incarnation, ballot } => {
                 self.members.insert(server, Rejoined { incarnation, ballot });

@@ -16,23 +16,15 @@
 //! A child without its cut loses its copy, which may have events that its parent lacks (G10).
 
 use super::{Bank, Effects, StoppedShards};
+use crate::bank::sessions::first_number_of;
 use crate::bank::{Events, Sessions, Status};
 use crate::config::rules::LEDGER;
 use crate::ledger::Stamp;
 use crate::types::{Session, ShardId, Slot, Value};
 
-/// More sessions than any shard opens in a second. Session numbers follow the clock. They are
-/// therefore above those of the copied bank and of other banks that were restored from the same
-/// copy, unless the clock was set back between the two restorations.
-const IN_A_SECOND: u64 = 1 << 14;
-
 /// More sessions than any shard opens between a copy and its restoration. It replaces the clock if
 /// the clock is behind. There are 2^48 numbers.
 const SINCE_THE_COPY: u64 = 1 << 32;
-
-/// The highest number that a clock can cause. The upper half of all numbers remains for copies of
-/// copies.
-const BY_THE_CLOCK: u64 = 1 << 47;
 
 /// Why some shards cannot begin a bank.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
@@ -70,7 +62,9 @@ pub(crate) fn begin_mended<T>(
 ) -> Result<(Vec<Vec<u8>>, T), CannotBegin> {
     align_clusters(banks)?;
     for bank in banks.iter_mut() {
-        let by_the_clock = seconds.saturating_mul(IN_A_SECOND).min(BY_THE_CLOCK);
+        // These numbers are also above those of other banks that were restored from the same copy,
+        // unless the clock was set back between the two restorations.
+        let by_the_clock = first_number_of(seconds);
         let copied = bank.sessions.next_number();
         let next = if by_the_clock > copied { by_the_clock } else { copied + SINCE_THE_COPY };
         if next + SINCE_THE_COPY > Session::MAX_NUMBER {

@@ -350,8 +350,9 @@ impl Checker {
         self.coverage.see_if(effects.crowded, Seen::NoRoom);
         for (block, result) in command::blocks(&value.0).zip(&effects.results) {
             let Ok(block) = block else { panic!("P4: slot {slot} of {shard} holds malformed bytes") };
-            if let (Command::Open { has_client_ids: true }, BlockResult::Opened(session)) = (block, result) {
-                self.sessions.opened_for_names(*session);
+            if let (Command::Open { has_client_ids }, BlockResult::Opened(session)) = (block, result) {
+                self.sessions.opened(*session, has_client_ids);
+                self.coverage.see_if(shard.0 > self.topology.clusters, Seen::IssuedByChild);
             }
             self.mentions(shard, block, &result.unpack().unwrap_or_default());
         }

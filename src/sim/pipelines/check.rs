@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::model::{Expected, Sequential};
+use crate::config::rules::RECOVERABLE;
 use crate::ledger::Account;
 use crate::sim::clients::Asked;
 use crate::sim::coverage::Seen;
@@ -30,10 +31,12 @@ impl World {
         for event in self.checker.events.iter().filter(|event| !event.is_expiry) {
             events.entry(&event.request.memo).or_default().push(event);
         }
+        // Below level 6, a coordinator cannot raise the time of a shard.
+        let has_guards = self.options.releases.founding_level() >= RECOVERABLE;
         let mut compared = 0;
         let mut balances = Balances::new();
         for ((_, number), pipeline) in &pipelines {
-            check_votes(pipeline, &events);
+            check_order(pipeline, &events, has_guards);
             if pipeline[0].pipeline.is_some_and(|id| id.mode == PipelineMode::UntilRefused) {
                 check_stop(pipeline, &events);
             }
@@ -61,8 +64,9 @@ fn definite(asked: &Asked) -> Option<&Outcome> {
     asked.outcomes.first().filter(|outcome| **outcome != Outcome::Unknown)
 }
 
-/// On each account, no transaction gets its YES before an earlier one that was never unknown.
-fn check_votes(pipeline: &[&Asked], events: &Events<'_>) {
+/// On each account, no transaction gets its YES before an earlier one that was never unknown. With
+/// guards, it gets the higher stamp, too.
+fn check_order(pipeline: &[&Asked], events: &Events<'_>, has_guards: bool) {
     let mut last: BTreeMap<&Account, &Event> = BTreeMap::new();
     for asked in pipeline {
         for event in events_of(asked, events) {
@@ -72,6 +76,11 @@ fn check_votes(pipeline: &[&Asked], events: &Events<'_>) {
                     assert!(
                         earlier.vote.stamp < vote.stamp,
                         "O1: {request} has overtaken {}",
+                        earlier.request
+                    );
+                    assert!(
+                        earlier.stamp < event.stamp || !has_guards,
+                        "O3: {request} has a lower stamp than {}",
                         earlier.request
                     );
                 }

@@ -6,9 +6,11 @@
 
 use smallvec::SmallVec;
 
+use crate::bank::Status;
 use crate::bank::command::{Guard, GuardBlock, Range};
 use crate::two_phase::group::Group;
 use crate::two_phase::groups::Groups;
+use crate::two_phase::links::Links;
 use crate::types::ShardId;
 
 /// The most participants of a guarded transaction.
@@ -39,8 +41,6 @@ pub(in crate::two_phase) struct Guards {
     edges: Vec<Edge>,
     gate: Option<ShardId>,
     awaited: SmallVec<[Awaited; 2]>,
-    /// The latest foreign vote, in nanoseconds.
-    not_before: u64,
     /// For each participant, the first register that it has to keep.
     first_needed: SmallVec<[u64; 2]>,
 }
@@ -48,14 +48,7 @@ pub(in crate::two_phase) struct Guards {
 impl Guards {
     pub(super) fn new(group: &Group, gate: Option<ShardId>, needs_success: bool) -> Guards {
         let first_needed = SmallVec::from_elem(group.range.first, group.participants.len());
-        Guards {
-            needs_success,
-            edges: Vec::new(),
-            gate,
-            awaited: SmallVec::new(),
-            not_before: 0,
-            first_needed,
-        }
+        Guards { needs_success, edges: Vec::new(), gate, awaited: SmallVec::new(), first_needed }
     }
 
     /// Lets the transaction `seq` of `group` follow an earlier one, given by its group and its
@@ -98,22 +91,23 @@ impl Guards {
         GuardBlock::bytes(self.edges.len())
     }
 
-    /// Appends the block for one participant.
-    pub(in crate::two_phase) fn put(&self, range: Range, part: usize, out: &mut Vec<u8>) {
+    /// Appends the block for one participant, whose votes have to pass the time `not_before`.
+    pub(in crate::two_phase) fn put(&self, range: Range, part: usize, not_before: u64, out: &mut Vec<u8>) {
         let own = self.edges.iter().filter(|edge| edge.parts & (1 << part) != 0);
         let guards: SmallVec<[Guard; 8]> = own.map(|edge| Guard::new(edge.index, edge.distance)).collect();
         GuardBlock {
             range,
             needs_success: self.needs_success,
             needs_outcome: false,
-            not_before: self.not_before,
+            not_before,
             guards: &guards,
         }
         .put(out);
     }
 
-    /// Whether the foreign votes on a predecessor are firm. `None` while the gate has to wait.
-    fn check(&mut self, awaited: Awaited, own: &[ShardId], groups: &Groups) -> Option<bool> {
+    /// Whether the foreign votes on a predecessor are firm. `None` while the gate has to wait. It
+    /// also raises the time of the gate beyond the stamps of all earlier transactions.
+    fn check(&self, awaited: Awaited, own: &[ShardId], groups: &Groups, links: &mut Links) -> Option<bool> {
         let Some(earlier) = groups.get(&awaited.group).filter(|earlier| !earlier.fencing) else {
             return Some(!awaited.has_foreign_votes);
         };
@@ -123,12 +117,28 @@ impl Guards {
         let foreign =
             earlier.participants.iter().zip(&earlier.votes).filter(|(shard, _)| !own.contains(shard));
         let mut are_firm = true;
-        for (_, votes) in foreign {
-            are_firm &= votes.as_ref()?[awaited.index].is_firm(self.needs_success);
+        let mut latest = earlier.stamp(awaited.index).map_or(0, |stamp| stamp.nanos());
+        for (shard, votes) in foreign {
+            let vote = votes.as_ref()?[awaited.index];
+            are_firm &= vote.is_firm(self.needs_success);
+            // A refusal or a repetition has no new stamp, and hides those of its own predecessors.
+            if earlier.contents.request(0).is_some() && !matches!(vote, Status::Yes | Status::YesCommitted) {
+                let link = &links[shard.index()];
+                if are_firm && link.owes_votes_before(awaited.group) {
+                    return None;
+                }
+                latest = latest.max(link.latest_stamp.0);
+            }
         }
-        self.not_before = self.not_before.max(earlier.stamp(awaited.index).map_or(0, |stamp| stamp.nanos()));
+        let gate = &mut links[self.gate.expect("O3: only a gate waits").index()];
+        gate.latest_stamp.0 = gate.latest_stamp.0.max(latest);
         Some(are_firm)
     }
+}
+
+/// Appends a block without guards, which only raises the time of a shard.
+pub(in crate::two_phase) fn put_time(range: Range, not_before: u64, out: &mut Vec<u8>) {
+    GuardBlock { range, needs_success: false, needs_outcome: false, not_before, guards: &[] }.put(out);
 }
 
 /// The groups whose gates are shut, in ascending order, each with the groups that it waits for.
@@ -143,13 +153,13 @@ impl Gates {
     }
 
     /// Opens the gates whose foreign votes have arrived.
-    pub(super) fn open(&mut self, groups: &mut Groups) {
+    pub(super) fn open(&mut self, groups: &mut Groups, links: &mut Links) {
         let room = Vec::with_capacity(self.0.len());
         for (id, earlier) in std::mem::replace(&mut self.0, room) {
             // Most groups of a long chain only wait for other gates.
             if earlier.iter().all(|earlier| self.0.binary_search_by_key(earlier, |(id, _)| *id).is_ok()) {
                 self.0.push((id, earlier));
-            } else if let Some(guards) = check_votes(id, groups) {
+            } else if let Some(guards) = check_votes(id, groups, links) {
                 self.add(id, guards);
             }
         }
@@ -158,11 +168,11 @@ impl Gates {
 
 /// Checks the foreign votes that have arrived for a group, unless it is fenced. The gate has to
 /// vote in any case, so it gets a guard that always fails if one of them is not firm.
-fn check_votes(id: u64, groups: &mut Groups) -> Option<&Guards> {
+fn check_votes<'a>(id: u64, groups: &'a mut Groups, links: &mut Links) -> Option<&'a Guards> {
     let mut guards = groups.get_mut(&id).filter(|group| !group.fencing)?.guards.take()?;
     let own = &groups[&id].participants;
     for awaited in std::mem::take(&mut guards.awaited) {
-        match guards.check(awaited, own, groups) {
+        match guards.check(awaited, own, groups, links) {
             None => guards.awaited.push(awaited),
             Some(false) => {
                 let edge = &mut guards.edges[awaited.edge];

@@ -21,11 +21,12 @@ use crate::hash::DenseMap;
 use crate::two_phase::group::{Group, Told};
 use crate::two_phase::groups::Groups;
 use crate::two_phase::io::{Answer, Event, Op, Outcome, Output, PipelineId};
+use crate::two_phase::links::Links;
 use crate::types::Reason;
 use guards::Gates;
 use pipeline::{Pipeline, State};
 
-pub(super) use guards::Guards;
+pub(super) use guards::{Guards, put_time};
 pub(super) use pipeline::Held;
 pub(super) use send_ahead::Sender;
 
@@ -176,13 +177,14 @@ impl Pipelines {
     }
 
     /// Notes the ids that transactions have got in the groups after this one.
-    pub(super) fn note_groups(&mut self, groups: &Groups, after: u64) {
+    pub(super) fn note_groups(&mut self, groups: &mut Groups, after: u64) {
         if self.places.is_empty() {
             return;
         }
-        for (id, group) in groups.range(after + 1..).filter(|(_, group)| !group.has_client_id()) {
+        for (id, group) in groups.after_mut(after).filter(|(_, group)| !group.has_client_id()) {
             for (seq, tag) in group.range.seqs().zip(&group.tags) {
                 let Some(place) = self.places.get(tag) else { continue };
+                group.is_ordered = true;
                 let pipeline = pipeline_at(&mut self.all, *place);
                 pipeline.set_id(place.number, *id, seq);
                 pipeline.wake_successors(place.number, &mut self.agenda);
@@ -230,8 +232,8 @@ impl Pipelines {
     }
 
     /// Opens the gates whose votes have arrived (O3).
-    pub(super) fn open_gates(&mut self, groups: &mut Groups) {
-        self.gates.open(groups);
+    pub(super) fn open_gates(&mut self, groups: &mut Groups, links: &mut Links) {
+        self.gates.open(groups, links);
     }
 }
 

@@ -17,7 +17,7 @@ use crate::two_phase::io::{Output, PipelineMode};
 use crate::two_phase::links::Links;
 use crate::two_phase::own_session::OwnSession;
 use crate::two_phase::transaction::{Contents, Participants, Txn};
-use crate::two_phase::{level_gate, prepare};
+use crate::two_phase::{keyed, level_gate, prepare};
 use crate::types::{Session, ShardId, Time};
 
 /// The most unanswered predecessors of a guarded transaction.
@@ -131,6 +131,12 @@ impl Planner<'_> {
             return None;
         }
         let (first_batch, gate) = self.follow(txn, pipeline.awaited(place.number), is_local_only)?;
+        // The TTL of a reservation begins when it is sent, and nobody knows when a gate opens.
+        let home = &self.sender.links[txn.participants()[0].index()];
+        let clock = keyed::exact_clock(now, home, self.sender.limits);
+        if txn.has_deadline() && (clock.is_none() || gate.is_some()) {
+            return None;
+        }
         let shape = Shape {
             participants: txn.participants().clone(),
             is_plain,
@@ -140,7 +146,8 @@ impl Planner<'_> {
         };
         let index =
             self.find_batch(first_batch, &shape, bytes).or_else(|| self.add_batch(now, shape, out))?;
-        let (tag, txn) = pipeline.plan(place.number, index);
+        let (tag, mut txn) = pipeline.plan(place.number, index);
+        txn.restart_ttl(now, clock);
         let batch = &mut self.batches[index];
         batch.places.push(place);
         batch.tags.push(tag);
@@ -218,6 +225,7 @@ impl Planner<'_> {
         let window = session.window_left(self.session, shards, links, limits);
         if shards.len() > MAX_PARTICIPANTS
             || !shards.iter().all(is_ready)
+            || !session.is_accepted(shards, links)
             || links.obstacle(now, shards).is_some()
             || window <= self.count
         {

@@ -5,7 +5,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::shards::{SHIPPED, Shards};
 use super::*;
-use crate::bank::numbered::reservations::Intent;
+use crate::bank::numbered::reservations::{Deadline, Intent, Ttl};
 use crate::config::rules::LEDGER;
 use crate::config::{Locks, Rules};
 use crate::ledger::{self, Account, Amount, Limit, Stamp};
@@ -240,4 +240,109 @@ fn reads_that_a_gateway_runs_itself_share_that_search() {
     world.turn([Input::Submit { tag: 1, op: op.clone() }]);
     assert_eq!(world.later(Timeouts::default().election() * 2, []).answers.len(), 1);
     assert_eq!(world.turn([Input::Submit { tag: 2, op }]).answers.len(), 1, "Q2");
+}
+
+fn stamp_of(outcome: &Outcome) -> Stamp {
+    let Outcome::Stamped(stamp) = outcome else { panic!("{outcome:?}") };
+    *stamp
+}
+
+/// D2 pays D1. Its clock is far ahead.
+fn from_fast_clock(key: &str, payer: &Account, amount: u64) -> Op {
+    Op::ledger(ledger::Request::transfer(key, payer, &named(1), Amount(amount)))
+}
+
+fn withdrawal() -> Op {
+    Op::ledger(ledger::Request::withdraw("last", &named(1), Amount(1)))
+}
+
+#[test]
+fn a_refusal_or_a_repetition_hides_no_stamp_of_an_earlier_transaction() {
+    let is_in_d2 = |account: &Account| account.home(&THREE.placement()) == Some(ShardId(2));
+    let mut names = (0..).map(|n| format!("x{n}/EUR").parse::<Account>().expect("a name"));
+    let nobody = names.find(is_in_d2).expect("some name");
+    for seed in 0..40 {
+        let mut shards = Shards::new(SHIPPED);
+        let between = match seed % 2 {
+            0 => from_fast_clock("refused", &nobody, 1),
+            _ => from_fast_clock("repeated", &named(2), 1),
+        };
+        shards.run([between.clone()]);
+        shards.disorder = (seed >= 2).then(|| SmallRng::seed_from_u64(seed));
+        let outcomes = shards.run([from_fast_clock("first", &named(2), 5), between, withdrawal()]);
+        assert!(stamp_of(&outcomes[0]) < stamp_of(&outcomes[2]), "O3: seed {seed}: {outcomes:?}");
+    }
+}
+
+/// D2 votes on both of the first two transactions, but the answer about the first is late.
+#[test]
+fn a_gate_waits_for_the_votes_behind_a_refusal() {
+    let mut shards = Shards::new(SHIPPED);
+    let repeated = from_fast_clock("repeated", &named(2), 1);
+    shards.run([repeated.clone()]);
+    shards.silent = Some(S2);
+    let mut tags = vec![shards.enqueue(PipelineMode::Overlapping, from_fast_clock("first", &named(2), 5))];
+    shards.round();
+    let (_, first) = shards.under_way.pop().expect("the request to D2");
+    let late = shards.respond(S2, &first).expect("a vote");
+    tags.extend([repeated, withdrawal()].map(|op| shards.enqueue(PipelineMode::Overlapping, op)));
+    shards.silent = None;
+    for _ in 0..5 {
+        shards.round();
+    }
+    shards.step(Input::Response { from: S2, response: late });
+    let outcomes = shards.await_all(&tags);
+    assert!(stamp_of(&outcomes[0]) < stamp_of(&outcomes[2]), "O3: {outcomes:?}");
+}
+
+#[test]
+fn a_request_that_overtakes_an_outcome_gets_the_higher_stamp() {
+    let mut shards = Shards::new(SHIPPED);
+    let first = shards.run([from_fast_clock("first", &named(2), 5)]);
+    shards.silent = Some(S1);
+    while shards.under_way.is_empty() {
+        shards.round();
+    }
+    shards.under_way.clear();
+    shards.silent = None;
+    let last = shards.run([withdrawal()]);
+    assert!(stamp_of(&first[0]) < stamp_of(&last[0]), "O3: {first:?} {last:?}");
+}
+
+/// The predecessor waits for D2. The reservation either waits for it, or would wait at a gate.
+#[test]
+fn the_ttl_of_a_reservation_begins_when_it_leaves_its_pipeline() {
+    const TTL_MS: u64 = 1000;
+    for mode in [PipelineMode::Overlapping, PipelineMode::LocalOverlap] {
+        let mut shards = Shards::new(SHIPPED);
+        let transfers = [transfer(1, 2, 1)].into();
+        let hold = Op::Keyed { key: b"table"[..].into(), transfers, intent: Intent::Hold(Ttl(TTL_MS)) };
+        shards.silent = Some(S2);
+        shards.enqueue(mode, pay(4, 1, 1));
+        shards.enqueue(mode, hold);
+        for _ in 0..1200 {
+            shards.round();
+            shards.shard_time += 1;
+        }
+        shards.silent = None;
+        let deadline = loop {
+            shards.step(Input::TurnEnd);
+            if let Some(deadline) = shards.out.send.iter().find_map(|(_, request)| deadline_in(request)) {
+                break deadline;
+            }
+            shards.round();
+        };
+        assert!(deadline >= shards.shard_time + TTL_MS, "{mode:?}: {deadline} at {}", shards.shard_time);
+    }
+}
+
+fn deadline_in(request: &Request) -> Option<u64> {
+    let Request::Submit { blocks, .. } = request else { return None };
+    command::blocks(&blocks.0).flatten().find_map(|block| match block {
+        Command::Transaction { transaction, .. } => match transaction.key?.intent {
+            Intent::Hold(Deadline(end)) => Some(end),
+            _ => None,
+        },
+        _ => None,
+    })
 }

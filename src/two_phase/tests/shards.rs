@@ -26,6 +26,8 @@ pub(super) struct Shards {
     /// Delays some requests by a round, so that others overtake them.
     pub disorder: Option<SmallRng>,
     pub silent: Option<NodeId>,
+    /// The time that leaders tell for keys and reservations.
+    pub shard_time: u64,
 }
 
 impl Shards {
@@ -45,6 +47,7 @@ impl Shards {
             put_off: 0,
             disorder: None,
             silent: None,
+            shard_time: 1,
         };
         for server in roster.servers() {
             shards.apply(server, |blocks| command::put_level(blocks, rules, ""));
@@ -97,7 +100,7 @@ impl Shards {
     }
 
     /// `None` for a read that waits for a lock.
-    fn respond(&mut self, server: NodeId, asked: &Request) -> Option<Response> {
+    pub(super) fn respond(&mut self, server: NodeId, asked: &Request) -> Option<Response> {
         let bank = &self.banks[server.index()];
         let request = asked.number();
         Some(match asked {
@@ -108,7 +111,7 @@ impl Shards {
                 bank.rules().level,
                 bank.ledger().map().cuts(),
             ),
-            Request::Clock { .. } => Response::Clock { request, now: 1, is_full: false },
+            Request::Clock { .. } => Response::Clock { request, now: self.shard_time, is_full: false },
             Request::Read { account, .. } if bank.is_locked(*account) => return None,
             Request::Read { account, .. } => {
                 Response::Balance { request, balance: Ok(bank.balance(*account)?) }

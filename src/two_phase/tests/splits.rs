@@ -7,7 +7,8 @@ use rand::{RngExt, SeedableRng};
 use super::shards::{SHIPPED, Shards};
 use super::*;
 use crate::bank::command::{Parent, SplitStep};
-use crate::config::Placement;
+use crate::config::rules::RECOVERABLE;
+use crate::config::{Placement, Rules};
 use crate::ledger::{self, Account, Amount, Limit, bucket_of};
 
 const S3: NodeId = NodeId(3);
@@ -23,7 +24,11 @@ fn accounts(founders: u16) -> [Account; 3] {
 
 /// A bank with a child that follows D1, and one more cluster that stays idle. Each account has 100.
 fn bank(founders: u16) -> (Shards, [Account; 3]) {
-    let mut shards = Shards::found(Topology { clusters: founders, ..TOPOLOGY }, founders + 2, SHIPPED);
+    bank_with(founders, SHIPPED)
+}
+
+fn bank_with(founders: u16, rules: Rules) -> (Shards, [Account; 3]) {
+    let mut shards = Shards::found(Topology { clusters: founders, ..TOPOLOGY }, founders + 2, rules);
     let accounts = accounts(founders);
     for account in &accounts {
         shards.run([open(account), pay("first", &account.world(), account, 100)]);
@@ -340,12 +345,12 @@ fn a_parent_without_disk_space_tells_its_cuts() {
 }
 
 #[test]
-fn only_founders_issue_sessions() {
+fn only_founders_issue_sessions_to_clients() {
     let (mut shards, [_, y, _]) = bank(1);
     shards.cut_and_copy();
     shards.restart(Coordinator::hosted, 3);
     shards.stop(S1);
-    assert_eq!(shards.run([open(&y)]), [Outcome::Aborted(Reason::NoQuorum)]);
+    assert_committed(&shards.run([open(&y)]));
     assert_eq!(shards.run([Op::Open]), [Outcome::Aborted(Reason::NoSession)]);
 }
 
@@ -399,4 +404,94 @@ fn a_session_lasts_until_a_recoverer_has_finished_its_transfer_in_the_child() {
     assert_eq!(shards.balance(&y), 110);
     shards.retire(session);
     assert!(shards.banks[..2].iter().all(|bank| bank.sessions().is_expired(session)));
+}
+
+/// A bank after its split, with a new coordinator that knows the cut, and without its founder.
+fn without_founder(rules: Rules) -> (Shards, [Account; 3]) {
+    let (mut shards, accounts) = bank_with(1, rules);
+    shards.cut_and_copy();
+    shards.restart(Coordinator::hosted, 3);
+    shards.stop(S1);
+    (shards, accounts)
+}
+
+impl Shards {
+    fn upgrade(&mut self, server: NodeId) {
+        self.apply(server, |blocks| command::put_level(blocks, SHIPPED, ""));
+    }
+
+    fn resume(&mut self, server: NodeId) {
+        self.silent = None;
+        self.under_way.clear();
+        self.step(Input::Connected(server));
+        self.run([Op::Confirm { anew: true }]);
+    }
+
+    fn knows_session_of(&self, server: NodeId, issuer: ShardId) -> bool {
+        self.banks[server.index()].sessions().known().any(|session| session.shard() == issuer)
+    }
+}
+
+#[test]
+fn a_child_takes_writes_while_no_founder_has_a_majority() {
+    let (mut shards, [x, y, z]) = without_founder(SHIPPED);
+    assert_committed(&shards.run([pay("k", &y, &z, 10), pay("d", &y.world(), &y, 1)]));
+    let session = shards.coordinator.session().expect("a session");
+    assert_eq!(session.shard(), ShardId(2));
+    shards.resume(S1);
+    assert_committed(&shards.run([pay("back", &y, &x, 10)]));
+    assert_eq!(shards.coordinator.session(), Some(session), "the founder accepts it");
+    shards.wait(10);
+    shards.retire(session);
+    assert!([S1, S2].iter().all(|server| shards.banks[server.index()].sessions().is_expired(session)));
+}
+
+#[test]
+fn a_shard_with_older_rules_never_hears_of_the_session_of_a_child() {
+    let (mut shards, [x, y, z]) = without_founder(Rules { level: RECOVERABLE, ..SHIPPED });
+    assert!(!has_committed(&shards.run([pay("k", &y, &z, 10)])[0]));
+    assert!(!shards.knows_session_of(S2, ShardId(2)));
+    shards.upgrade(S2);
+    shards.wait(100);
+    // This attempt may still rely on the old report, but it asks for a new one.
+    shards.run([pay("k", &y, &z, 10)]);
+    assert_committed(&shards.run([pay("k", &y, &z, 10)]));
+    let session = shards.coordinator.session().expect("a session");
+    shards.resume(S1);
+    assert_committed(&shards.run([pay("one", &x.world(), &x, 1), pay("two", &y, &x, 10)]));
+    shards.retire(session);
+    assert!(!shards.knows_session_of(S1, ShardId(2)) && shards.knows_session_of(S2, ShardId(2)));
+    assert!(!shards.banks[0].sessions().is_expired(session));
+    shards.upgrade(S1);
+    shards.wait(100);
+    shards.retire(session);
+    assert!(!shards.knows_session_of(S2, ShardId(2)));
+}
+
+#[test]
+fn a_child_issues_no_session_before_its_cut() {
+    let (mut shards, _) = bank(1);
+    assert!(shards.apply(S2, command::put_open)[0].has(Status::Busy));
+}
+
+/// The backup is older than the child. Later, the restored bank gets a child of the same name.
+#[test]
+fn a_restored_bank_keeps_the_sessions_of_a_lost_child_apart() {
+    let open_in_child = |shards: &mut Shards| {
+        shards.cut_and_copy();
+        let BlockResult::Opened(session) = shards.apply(S2, command::put_open)[0] else {
+            panic!("no session")
+        };
+        session
+    };
+    let (mut copied, _) = bank(1);
+    let mut backup = [copied.banks[0].clone()];
+    let old = open_in_child(&mut copied);
+    let events = crate::bank::begin_anew(&mut backup, 1000).expect("numbers are left");
+    let (mut restored, _) = bank(1);
+    restored.banks[0] = backup[0].clone();
+    restored.journals[0].extend(&events[0]);
+    let new = open_in_child(&mut restored);
+    let founder = restored.banks[0].sessions();
+    assert!(founder.is_expired(old) && !founder.is_expired(new), "G11: {old} {new}");
 }
