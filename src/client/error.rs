@@ -72,7 +72,8 @@ pub enum Error {
     /// A question about the past of named accounts has no answer.
     #[error(transparent)]
     Unread(Unread),
-    /// The user has no right to do that; the text says why. This call did nothing.
+    /// The user has no right to do that; the text says why. This call did nothing, but an earlier
+    /// one may have used the key or id.
     #[error("not allowed: {0}")]
     Denied(String),
     /// No server could answer the read or look-up, or open the session, until the time-out. No

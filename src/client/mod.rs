@@ -110,6 +110,7 @@ pub(crate) mod relay;
 mod schedule;
 mod search;
 mod session;
+pub(crate) mod turns;
 pub(crate) mod window;
 
 use std::path::Path;

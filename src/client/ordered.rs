@@ -1,4 +1,4 @@
-//! Executes transactions of named accounts in their order (O1, O4).
+//! Executes transactions of named accounts in their order (O1, O4, O5).
 //!
 //! A call has one *sequence* under way at a time, which a gateway runs as a pipeline. That pipeline
 //! stops when a transaction has no definite result, and the next sequence begins with it.
@@ -10,6 +10,7 @@ use crate::client::call::PAUSE;
 use crate::client::keyed::UNSUPPORTED;
 use crate::client::ledger::{lasts, with_made_up_key};
 use crate::client::relay::{MAX_IN_FLIGHT, Reply};
+use crate::client::turns::{Effect, overtaken};
 use crate::client::window::Window;
 use crate::client::{Bank, Error};
 use crate::ledger::{Request, Stamp};
@@ -20,6 +21,11 @@ use crate::types::Reason;
 /// The length of the first sequence. Its transactions may take a round each, and have one answer.
 const FIRST_WINDOW: usize = 256;
 
+const MISSED_TURN: &str = "its answer was lost, and it has probably been refused; it was not sent again, \
+                           because a later request of its account has taken effect";
+const BEHIND_UNSUPPORTED: &str = "this call did not try the request, because one before it needs the rules of a \
+                                  newer release; an earlier call may have executed it, so keep its key";
+
 /// A transaction of an ordered call that has taken effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -28,9 +34,18 @@ pub struct Executed {
     /// Whether the bank had it already: from an earlier call, or from an attempt of this call whose
     /// answer was lost.
     pub is_repeated: bool,
+    /// Whether the answer to an attempt was lost, and a later request of the call with a common
+    /// account has taken effect first. In its turn, the bank may have refused this one.
+    pub is_late: bool,
 }
 
-/// A request without a result.
+impl Executed {
+    pub(crate) fn new(stamp: Stamp, is_repeated: bool) -> Executed {
+        Executed { stamp, is_repeated, is_late: false }
+    }
+}
+
+/// A request of the call, and what its attempts have shown.
 struct Open {
     number: usize,
     request: Request,
@@ -50,7 +65,12 @@ enum Until {
 struct OrderedCall<'a> {
     bank: &'a Bank,
     until: Until,
+    /// The requests without a result, in their order.
     open: VecDeque<Open>,
+    /// The requests that have taken effect.
+    done: Vec<(Open, Stamp)>,
+    /// Whether an answer was lost since the last look at the keys.
+    has_new_doubts: bool,
     results: Vec<Option<Result<Executed, Error>>>,
     /// The last cause that a server gave for rejecting this client.
     refusal: Option<String>,
@@ -61,12 +81,15 @@ impl Bank {
     /// order, so the results are those of one [`Bank::execute`] after the other.
     ///
     /// The whole call waits while undecided transactions are in the way or a shard is down, and its
-    /// time-out counts from the last result. If an answer is lost, the call repeats that request,
-    /// which may then take effect after later ones. A refusal of such a repetition is
-    /// [`Error::UnknownKey`].
+    /// time-out counts from the last result.
+    ///
+    /// If an answer is lost, the call looks up the keys. A request that has no effect, although a
+    /// later one of its accounts has, is not sent again, and ends with [`Error::UnknownKey`]. The
+    /// others are repeated, and a refusal is then that error, too. Should one still take effect
+    /// after a later one, as when the user may not look up keys, it has [`Executed::is_late`].
     ///
     /// If the rules of the bank are too old for the next request, that one and all later ones end
-    /// with [`Error::KeyRefused`], including those that an earlier call has executed.
+    /// with [`Error::KeyRefused`]. An earlier call may have executed any of them.
     pub fn execute_in_order(
         &self,
         requests: impl IntoIterator<Item = Request>,
@@ -76,7 +99,8 @@ impl Bank {
 
     /// Like [`Bank::execute_in_order`], but each transaction takes effect only if all earlier ones
     /// have. The results end with the first error. After [`Error::UnknownKey`], the outcomes of the
-    /// later requests are unknown, too.
+    /// later requests are unknown, too. After any other error, this call has executed none of them,
+    /// but an earlier call may have.
     ///
     /// Consecutive transactions with a common shard share their rounds. Others take one each.
     pub fn execute_until_refused(
@@ -86,7 +110,8 @@ impl Bank {
         OrderedCall::new(self, requests, Until::Refusal).run()
     }
 
-    /// Like [`Bank::execute_in_order`], but the results end with the first [`Error::Denied`].
+    /// Like [`Bank::execute_in_order`], but nothing is sent after an [`Error::Denied`]. The results
+    /// end there, or with the last request that has one by then.
     pub(crate) fn execute_until_denied(
         &self,
         requests: impl IntoIterator<Item = Request>,
@@ -112,7 +137,7 @@ impl<'a> OrderedCall<'a> {
                 break;
             }
         }
-        OrderedCall { bank, until, open, results, refusal: None }
+        OrderedCall { bank, until, open, done: Vec::new(), has_new_doubts: false, results, refusal: None }
     }
 
     fn run(mut self) -> Vec<Result<Executed, Error>> {
@@ -122,9 +147,12 @@ impl<'a> OrderedCall<'a> {
             let before = self.open.len();
             let sent = Instant::now();
             self.attempt(window.size(), deadline);
-            let finished = before - self.open.len();
-            window.adapt(finished, sent.elapsed());
-            if finished > 0 {
+            window.adapt(before - self.open.len(), sent.elapsed());
+            // In a call that ends at a refusal, no request can overtake a refused one (O4).
+            if std::mem::take(&mut self.has_new_doubts) && self.until != Until::Refusal {
+                self.give_up_overtaken(deadline);
+            }
+            if self.open.len() < before {
                 deadline = self.bank.deadline();
             } else {
                 std::thread::park_timeout(PAUSE.min(deadline.saturating_duration_since(Instant::now())));
@@ -137,18 +165,78 @@ impl<'a> OrderedCall<'a> {
                 Ok(()) if open.is_contended => Error::Aborted { id: None, reason: Reason::LockContention },
                 Ok(()) => open.unknown(self.refusal.clone()),
             };
-            self.finish(open.number, Err(error));
+            self.fail(&open, error);
         }
+        self.mark_late();
         self.results.into_iter().flatten().collect()
     }
 
-    fn finish(&mut self, number: usize, result: Result<Executed, Error>) {
-        if matches!((self.until, &result), (Until::Refusal, Err(_)) | (Until::Denial, Err(Error::Denied(_))))
-        {
-            self.open.clear();
-            self.results.truncate(number + 1);
+    fn finish(&mut self, open: Open, result: Result<Executed, Error>) {
+        match result {
+            Ok(executed) => {
+                self.results[open.number] = Some(Ok(executed));
+                self.done.push((open, executed.stamp));
+            }
+            Err(error) => self.fail(&open, error),
         }
-        self.results[number] = Some(result);
+    }
+
+    fn fail(&mut self, failed: &Open, error: Error) {
+        self.results[failed.number] = Some(Err(error.clone()));
+        match (self.until, &error) {
+            (Until::Refusal, _) => {
+                self.open.clear();
+                self.results.truncate(failed.number + 1);
+            }
+            // Requests of other accounts may have taken effect already, and keep their results.
+            (Until::Denial, Error::Denied(why)) => {
+                let last_result = self.results.iter().rposition(Option::is_some);
+                let last_doubt = self.open.iter().rfind(|open| open.is_unsure).map(|open| open.number);
+                let last = last_result.max(last_doubt).unwrap_or(failed.number);
+                for open in self.open.drain(..).filter(|open| open.number <= last) {
+                    let error = if open.is_unsure { open.unknown(Some(why.clone())) } else { error.clone() };
+                    self.results[open.number] = Some(Err(error));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Ends the requests whose answer was lost, and which could now only take effect out of their
+    /// turn (O5). Half of the time is left for those about which the bank cannot tell.
+    fn give_up_overtaken(&mut self, deadline: Instant) {
+        let unsure: Vec<&Open> = self.open.iter().filter(|open| open.is_unsure).collect();
+        let Some(first) = unsure.first() else { return };
+        let mut known: Vec<(&Open, Effect)> = Vec::new();
+        for (open, stamp) in self.done.iter().filter(|(open, _)| open.number > first.number) {
+            known.push((open, Effect::At(*stamp)));
+        }
+        if unsure.len() == 1 && known.is_empty() {
+            return;
+        }
+        let now = Instant::now();
+        let requests: Vec<&Request> = unsure.iter().map(|open| &open.request).collect();
+        let effects = self.bank.effects_of(&requests, now + deadline.saturating_duration_since(now) / 2);
+        known.extend(unsure.into_iter().zip(effects));
+        for (open, effect) in find_overtaken(known) {
+            if effect == Effect::Absent {
+                self.results[open.number] = Some(Err(open.unknown(Some(MISSED_TURN.into()))));
+            }
+        }
+        self.open.retain(|open| self.results[open.number].is_none());
+    }
+
+    /// Marks the requests that have taken effect out of their turn all the same (O5).
+    fn mark_late(&mut self) {
+        if !self.done.iter().any(|(open, _)| open.is_unsure) {
+            return;
+        }
+        let known = self.done.iter().map(|(open, stamp)| (open, Effect::At(*stamp))).collect();
+        for (open, _) in find_overtaken(known) {
+            if let Some(Some(Ok(executed))) = self.results.get_mut(open.number) {
+                executed.is_late = open.is_unsure;
+            }
+        }
     }
 
     /// Sends the first requests, at most `window`, and waits for the answer.
@@ -159,17 +247,20 @@ impl<'a> OrderedCall<'a> {
             Ok(Reply { denied: Some(why), .. }) => {
                 let Some(open) = self.open.pop_front() else { return };
                 let error = if open.is_unsure { open.unknown(Some(why)) } else { Error::Denied(why) };
-                self.finish(open.number, Err(error));
+                self.fail(&open, error);
             }
-            // The later requests would each wait for newer rules, too.
-            Ok(Reply { outcome: Outcome::Sequence(steps), .. })
-                if steps
-                    .iter()
-                    .all(|step| matches!(step, StepOutcome::Unsupported | StepOutcome::Skipped)) =>
-            {
-                self.take(vec![StepOutcome::Unsupported; self.open.len()]);
+            Ok(Reply { outcome: Outcome::Sequence(steps), .. }) => {
+                let needs_newer_rules = steps.first() == Some(&StepOutcome::Unsupported)
+                    && steps
+                        .iter()
+                        .all(|step| matches!(step, StepOutcome::Unsupported | StepOutcome::Skipped));
+                let is_first_sure = self.open.front().is_some_and(|first| !first.is_unsure);
+                self.take(steps);
+                // The later requests would each wait for newer rules, too.
+                if needs_newer_rules && is_first_sure {
+                    self.give_up_behind_unsupported();
+                }
             }
-            Ok(Reply { outcome: Outcome::Sequence(steps), .. }) => self.take(steps),
             Ok(Reply { outcome: Outcome::Unsupported, .. }) => self.execute_first(),
             lost => {
                 self.refusal = lost.ok().and_then(|reply| reply.refusal).or(self.refusal.take());
@@ -178,20 +269,35 @@ impl<'a> OrderedCall<'a> {
         }
     }
 
+    /// Ends all open requests. The bank has not looked at them, so it may have any of them.
+    fn give_up_behind_unsupported(&mut self) {
+        while let Some(open) = self.open.pop_front() {
+            let error = if open.is_unsure {
+                open.unknown(Some(UNSUPPORTED.into()))
+            } else {
+                Error::KeyRefused(BEHIND_UNSUPPORTED.into())
+            };
+            self.fail(&open, error);
+        }
+    }
+
     /// Takes the outcomes of the first requests. Those without a result stay in their order.
     fn take(&mut self, steps: Vec<StepOutcome>) {
+        self.has_new_doubts |= steps.contains(&StepOutcome::Unknown);
         let mut again = Vec::new();
         for step in steps {
             let Some(mut open) = self.open.pop_front() else { break };
             match open.judge(step) {
                 // A refusal counts only if the earlier requests have succeeded.
                 Some(result) if result.is_ok() || again.is_empty() || self.until != Until::Refusal => {
-                    self.finish(open.number, result)
+                    self.finish(open, result)
                 }
                 _ => again.push(open),
             }
         }
-        again.into_iter().rev().for_each(|open| self.open.push_front(open));
+        for open in again.into_iter().rev() {
+            self.open.push_front(open);
+        }
     }
 
     /// Executes one request at a gateway of a release without sequences.
@@ -208,25 +314,35 @@ impl<'a> OrderedCall<'a> {
         let result = self
             .bank
             .execute(open.request.clone())
-            .map(|stamp| Executed { stamp, is_repeated: earlier.contains(&stamp) });
+            .map(|stamp| Executed::new(stamp, earlier.contains(&stamp)));
         match result {
             Err(Error::Aborted { .. }) => {
                 open.is_contended = true;
                 self.open.push_front(open);
             }
             Err(Error::Declined { .. } | Error::Denied(_)) if open.is_unsure => {
-                self.finish(open.number, Err(open.unknown(None)))
+                self.fail(&open, open.unknown(None))
             }
-            Ok(_) | Err(Error::Declined { .. } | Error::Denied(_)) => self.finish(open.number, result),
+            Ok(_) | Err(Error::Declined { .. } | Error::Denied(_)) => self.finish(open, result),
             // The others would each wait for the same error.
             Err(error) => {
-                self.finish(open.number, Err(error));
+                // Such an error says nothing about an earlier attempt of this call.
+                let is_sure = !open.is_unsure || matches!(error, Error::UnknownKey { .. });
+                self.fail(&open, if is_sure { error } else { open.unknown(Some(error.to_string())) });
                 while let Some(open) = self.open.pop_front() {
-                    self.finish(open.number, Err(open.unknown(None)));
+                    self.fail(&open, open.unknown(None));
                 }
             }
         }
     }
+}
+
+/// Those of these requests that a later one of their accounts has overtaken.
+fn find_overtaken(mut known: Vec<(&Open, Effect)>) -> Vec<(&Open, Effect)> {
+    known.sort_unstable_by_key(|(open, _)| open.number);
+    let requests: Vec<_> = known.iter().map(|(open, effect)| (&open.request, *effect)).collect();
+    let verdicts = known.into_iter().zip(overtaken(&requests));
+    verdicts.filter_map(|(request, is_overtaken)| is_overtaken.then_some(request)).collect()
 }
 
 impl Open {
@@ -235,7 +351,7 @@ impl Open {
         self.is_unsure |= step == StepOutcome::Unknown;
         self.is_contended = step == StepOutcome::Aborted(Reason::LockContention);
         Some(match step {
-            StepOutcome::Stamped { stamp, is_repeated } => Ok(Executed { stamp, is_repeated }),
+            StepOutcome::Stamped { stamp, is_repeated } => Ok(Executed::new(stamp, is_repeated)),
             StepOutcome::Declined(decline) if !self.is_unsure || lasts(&self.request, decline) => {
                 Err(Error::Declined {
                     cause: decline.cause,

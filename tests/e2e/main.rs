@@ -40,6 +40,7 @@ mod left_out;
 mod library;
 mod local;
 mod logs;
+mod lost_answers;
 mod make;
 mod order;
 mod past;

@@ -25,7 +25,7 @@ pub(super) fn prepare(bank: &Bank, needed: &[Needed], args: &ImportArgs) -> Resu
         mistakes.add(Mistake::at(*line, format!("{account} was never opened")));
     }
     let more = if missing.len() == MAX_LISTED { "more accounts may be missing; " } else { "" };
-    let effect = if args.keeps_going { "such rows will be refused" } else { "nothing was sent" };
+    let effect = if args.keeps_going { "such rows will be refused" } else { "this run has sent nothing" };
     let advice =
         format!("{more}{effect}: check the spelling, or add --open-missing with a limit such as 0 or none");
     match mistakes.with_advice(Some(advice)).into_result() {
@@ -74,7 +74,7 @@ fn open(bank: &Bank, needed: &[Needed], limit: Limit, args: &ImportArgs) -> Resu
                 Err(error) => {
                     let (exit, cause, remedy) = explain(&error);
                     let what = format!(
-                        "line {line}: opening {account}: {cause}\nno money has moved; {remedy}, run the same command again"
+                        "line {line}: opening {account}: {cause}\nthis run has moved no money; {remedy}, run the same command again"
                     );
                     return Err(CommandError::new(exit, what));
                 }

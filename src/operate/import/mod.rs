@@ -13,7 +13,8 @@
 //! Then `dry_run` prints the plan, or the bank gets it: `accounts` looks for missing accounts,
 //! `late_posts` for reservations that have ended,
 //! `send` executes the requests, `reversals` gives them the new stamps that they refer to, and
-//! `repetitions` compares those that the bank had already.
+//! `repetitions` compares those that the bank had already. `out_of_order` names the rows that were
+//! booked after later ones.
 
 mod accounts;
 mod amount;
@@ -24,6 +25,7 @@ mod keys;
 mod late_posts;
 mod layout;
 mod mistake;
+mod out_of_order;
 mod overtaken;
 mod plan;
 mod proposal;
@@ -53,6 +55,7 @@ use crate::signals::interrupt_or_exit;
 pub use date::DateOrder;
 pub use layout::{Decimals, Layout, Renamed, parse_currency};
 use mistake::Mistakes;
+use out_of_order::OutOfOrder;
 use plan::{Contents, Plan, Step};
 use repetitions::Comparison;
 use reversals::Originals;
@@ -122,6 +125,7 @@ fn execute(bank: &Bank, plan: &mut Plan, args: &ImportArgs) -> Result<Tally, Com
     late_posts::find(bank, plan, args).or_usage(UNREADABLE)?;
     accounts::prepare(bank, &plan.needed_accounts(), args)?;
     let mut comparison = Comparison::new(bank.with_timeout(CHECK_TIMEOUT));
+    let mut out_of_order = OutOfOrder::default();
     let mut originals = Originals::of(plan);
     let tally = send::send(plan, args.keeps_going, &interrupt_or_exit()?, |steps: &[Step]| {
         let results = originals.execute(
@@ -134,8 +138,12 @@ fn execute(bank: &Bank, plan: &mut Plan, args: &ImportArgs) -> Result<Tally, Com
             },
         );
         comparison.add(steps, &results);
+        out_of_order.add(steps, &results);
         results
     });
     comparison.report(args);
+    if let Some(warning) = out_of_order.warning() {
+        args.warn(&warning);
+    }
     tally
 }

@@ -25,6 +25,10 @@ const SLOW_AFTER: Duration = Duration::from_secs(2);
 /// Up to so many requests, the import ends before a bar could be read.
 const FEW_REQUESTS: u64 = 100;
 const RUN_AGAIN: &str = "run the same command again, which does nothing twice";
+const TRIES_AGAIN: &str = "it tries every row that the bank lacks against the balances of that time, so first \
+                           delete those that must stay refused";
+const LATE: &str = "its answer was lost, and it was then booked after a later row of its account; the order of \
+                    the file might have refused it, so check it";
 
 /// The number of requests with each result.
 #[derive(Clone, Copy, Default, Debug)]
@@ -32,12 +36,31 @@ pub(super) struct Tally {
     pub new: u64,
     pub repeated: u64,
     pub refused: u64,
+    /// Those of the new and repeated ones that were booked out of their turn.
+    pub late: u64,
+}
+
+impl Tally {
+    fn add(&mut self, executed: Executed) {
+        if executed.is_repeated {
+            self.repeated += 1;
+        } else {
+            self.new += 1;
+        }
+        self.late += u64::from(executed.is_late);
+    }
 }
 
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} new, {} already there", self.new, self.repeated)?;
-        if self.refused > 0 { write!(f, ", {} refused", self.refused) } else { Ok(()) }
+        if self.refused > 0 {
+            write!(f, ", {} refused", self.refused)?;
+        }
+        if self.late > 0 {
+            write!(f, ", {} of the booked out of order", self.late)?;
+        }
+        Ok(())
     }
 }
 
@@ -54,7 +77,11 @@ pub(super) fn send(
     let bar = bar(plan.total() > FEW_REQUESTS, plan.total(), template);
     let stop = |line: usize, tally: Tally, behind: &str, (exit, cause, remedy): (Exit, String, &str)| {
         let state = format!("done before line {line}: {} of {total} ({tally})", tally.new + tally.repeated);
-        CommandError::new(exit, format!("line {line}: {cause}\n{state}; {behind}\n{remedy}, {RUN_AGAIN}"))
+        let caveat = if keeps_going { format!("; {TRIES_AGAIN}") } else { String::new() };
+        CommandError::new(
+            exit,
+            format!("line {line}: {cause}\n{state}; {behind}\n{remedy}, {RUN_AGAIN}{caveat}"),
+        )
     };
     let began = Instant::now();
     let mut steps = plan.steps().map_err(CommandError::failure)?;
@@ -64,19 +91,28 @@ pub(super) fn send(
     while let chunk @ [first, ..] = steps.next_chunk(window.size()).map_err(CommandError::failure)? {
         if !interrupt.is_empty() {
             let interrupted = (Exit::Interrupted, "interrupted".into(), "to continue");
-            return Err(stop(first.line, tally, "nothing behind it was sent", interrupted));
+            return Err(stop(first.line, tally, "this run has sent nothing from that line on", interrupted));
         }
         let sent = Instant::now();
-        let mut refusals = Vec::new();
+        let mut remarks = Vec::new();
         let mut failure = None;
         let mut unknown = 0;
+        let mut last_answered = first.line;
         for (step, result) in chunk.iter().zip(execute(chunk)) {
+            last_answered = step.line;
             match result {
-                Ok(executed) if executed.is_repeated => tally.repeated += 1,
-                Ok(_) => tally.new += 1,
+                Ok(executed) => {
+                    tally.add(executed);
+                    if executed.is_late {
+                        remarks.push(format!(
+                            "out of order: line {}, stamp {}: {LATE}",
+                            step.line, executed.stamp
+                        ));
+                    }
+                }
                 Err(error) if keeps_going && may_pass(plan, &error) => {
                     tally.refused += 1;
-                    refusals.push(format!("refused: line {}: {}", step.line, explain(&error).1));
+                    remarks.push(format!("refused: line {}: {}", step.line, explain(&error).1));
                 }
                 Err(error) => {
                     unknown += usize::from(matches!(error, Error::UnknownKey { .. }));
@@ -84,17 +120,19 @@ pub(super) fn send(
                 }
             }
         }
-        if !refusals.is_empty() {
-            bar.suspend(|| print::note(refusals.join("\n")));
+        if !remarks.is_empty() {
+            bar.suspend(|| print::note(remarks.join("\n")));
         }
         if let Some((line, before, error)) = failure {
             let last = chunk[chunk.len() - 1].line;
             let behind = match error {
-                _ if keeps_going && !matches!(error, Error::Denied(_)) => {
-                    format!("up to line {last}: {tally}, {unknown} unknown")
+                _ if keeps_going && last_answered > line => {
+                    format!("up to line {last_answered}: {tally}, {unknown} unknown")
                 }
-                Error::UnknownKey { .. } => format!("the rows up to line {last} may take effect"),
-                _ => "nothing behind it has taken effect".into(),
+                Error::UnknownKey { .. } if !keeps_going => {
+                    format!("the rows up to line {last} may take effect")
+                }
+                _ => "this run has booked no later row, but an earlier run may have".into(),
             };
             return Err(stop(line, before, &behind, explain(&error)));
         }
@@ -110,7 +148,12 @@ pub(super) fn send(
     }
     if tally.refused > 0 {
         return Err(CommandError::failure(format!(
-            "{total}: {tally}\nonce the causes are removed, {RUN_AGAIN}"
+            "{total}: {tally}\nonce the causes are removed, {RUN_AGAIN}; {TRIES_AGAIN}"
+        )));
+    }
+    if tally.late > 0 {
+        return Err(CommandError::failure(format!(
+            "{total}: {tally}\n`bank client reverse STAMP` takes back a payment that should have been refused"
         )));
     }
     Ok(tally)

@@ -254,11 +254,7 @@ fn send_sample(keeps_going: bool, third: &Error) -> (CommandError, Vec<usize>) {
     let mut lines = Vec::new();
     let mut answer = |step: &Step| {
         lines.push(step.line);
-        if step.line == 4 {
-            Err(third.clone())
-        } else {
-            Ok(Executed { stamp: Stamp::ZERO, is_repeated: step.line == 2 })
-        }
+        if step.line == 4 { Err(third.clone()) } else { Ok(Executed::new(Stamp::ZERO, step.line == 2)) }
     };
     let plan = valid(SAMPLE, &Layout::default());
     let sent = send::send(&plan, keeps_going, &crossbeam::channel::never(), |steps| {
@@ -285,11 +281,21 @@ fn only_refusals_are_passed_and_only_on_request() {
 }
 
 #[test]
+fn a_row_that_was_booked_out_of_its_turn_fails_the_import() {
+    let answer = |step: &Step| Ok(Executed { is_late: step.line == 3, ..Executed::new(Stamp::ZERO, false) });
+    let plan = valid(SAMPLE, &Layout::default());
+    let sent =
+        send::send(&plan, true, &crossbeam::channel::never(), |steps| steps.iter().map(answer).collect());
+    let stop = sent.expect_err("it fails");
+    assert!(stop.exit == Exit::Failure && stop.message.contains("1 of the booked out of order"), "{stop}");
+}
+
+#[test]
 fn an_interrupted_import_says_how_far_it_has_got() {
     let (signal, interrupt) = crossbeam::channel::unbounded();
     let execute = |steps: &[Step]| {
         signal.send(()).expect("the import listens");
-        vec![Ok(Executed { stamp: Stamp::ZERO, is_repeated: false }); steps.len()]
+        vec![Ok(Executed::new(Stamp::ZERO, false)); steps.len()]
     };
     let stop =
         send::send(&valid(SAMPLE, &Layout::default()), false, &interrupt, execute).expect_err("it stops");

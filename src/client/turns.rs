@@ -1,0 +1,125 @@
+//! Finds the requests of an ordered call that have missed their turn (O5).
+//!
+//! A refusal leaves no trace in the bank. If its answer is lost, another attempt could succeed with
+//! money that only a later request of the call has brought.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::client::relay::Reply;
+use crate::client::{Bank, Error};
+use crate::ledger::{Account, Query, Reading, Request, Stamp};
+use crate::two_phase::{Op, Outcome};
+
+/// What is known about the effect of a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Effect {
+    At(Stamp),
+    /// It has none so far.
+    Absent,
+    /// The bank could not tell.
+    Unknown,
+}
+
+/// The accounts that a request changes, except `world`, which orders nothing (O1).
+pub(crate) fn changed_accounts(request: &Request) -> impl Iterator<Item = &Account> {
+    let paid = if request.kind().pays() { request.transfers() } else { &[] };
+    let owner = paid.is_empty().then(|| request.account());
+    let sides = paid.iter().flat_map(|transfer| [&transfer.from, &transfer.to]);
+    sides.chain(owner).filter(|account| !account.is_world())
+}
+
+/// Tells for each of these requests, which are in their order, whether a later one with a common
+/// account has taken effect first.
+pub(super) fn overtaken(requests: &[(&Request, Effect)]) -> Vec<bool> {
+    let mut earliest_successors: HashMap<&Account, Stamp> = HashMap::new();
+    let mut overtaken = vec![false; requests.len()];
+    for (place, (request, effect)) in requests.iter().enumerate().rev() {
+        let successor =
+            changed_accounts(request).filter_map(|account| earliest_successors.get(account)).min();
+        overtaken[place] = match (*effect, successor) {
+            (Effect::At(own), Some(successor)) => *successor < own,
+            (Effect::Absent, Some(_)) => true,
+            (Effect::Unknown, _) | (_, None) => false,
+        };
+        if let Effect::At(stamp) = *effect {
+            for account in changed_accounts(request) {
+                let earliest = earliest_successors.entry(account).or_insert(stamp);
+                *earliest = stamp.min(*earliest);
+            }
+        }
+    }
+    overtaken
+}
+
+impl Bank {
+    /// Looks up the keys of these requests, all at once.
+    pub(super) fn effects_of(&self, requests: &[&Request], deadline: Instant) -> Vec<Effect> {
+        let lookups: Vec<Op> = requests.iter().filter_map(|request| lookup_for(request)).collect();
+        let judge = |_: &Op, reply: &Reply, _| match &reply.outcome {
+            Outcome::Read(result) => match &**result {
+                Ok(Reading::Page(page)) if !page.is_cut => Some(Ok(Some(page.entries.clone()))),
+                Err(why) if why.is_temporary() => None,
+                _ => Some(Ok(None)),
+            },
+            Outcome::Unsupported => Some(Ok(None)),
+            _ => None,
+        };
+        let unanswered = |_: &Op, _| Error::Unavailable { reason: None };
+        let mut answers = self.carry_out_all(&lookups, deadline, judge, unanswered).into_iter();
+        let mut effects = Vec::new();
+        for request in requests {
+            let answer = if request.key.is_some() { answers.next() } else { None };
+            let Some(Ok(Some(entries))) = answer else {
+                effects.push(Effect::Unknown);
+                continue;
+            };
+            let own = entries.iter().find(|entry| entry.kind.name() == request.kind().name());
+            effects.push(own.map_or(Effect::Absent, |entry| Effect::At(entry.stamp)));
+        }
+        effects
+    }
+}
+
+fn lookup_for(request: &Request) -> Option<Op> {
+    let key = request.key.as_deref()?;
+    Some(Op::Query(Arc::new(Query::Lookup { account: request.account().clone(), key: key.into() })))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::Effect::{Absent, Unknown};
+    use super::*;
+    use crate::ledger::Amount;
+
+    fn at(millis: u64) -> Effect {
+        Effect::At(format!("{}-100000000001", 1_700_000_000_000 + millis).parse().expect("a stamp"))
+    }
+
+    #[test]
+    fn a_request_is_overtaken_by_a_later_one_of_its_accounts() {
+        let [ann, ben, cy] = ["ann/E", "ben/E", "cy/E"].map(|name| name.parse::<Account>().expect("a name"));
+        let rent = Request::transfer("rent", &ann, &ben, Amount(5));
+        let salary = Request::deposit("salary", &ann, Amount(9));
+        for (own, successor, expected) in [
+            (Absent, at(1), true),
+            (at(2), at(1), true),
+            (at(1), at(2), false),
+            (Absent, Absent, false),
+            (Absent, Unknown, false),
+            (Unknown, at(1), false),
+        ] {
+            let found = overtaken(&[(&rent, own), (&salary, successor)]);
+            assert_eq!(found, [expected, false], "O5: {own:?}, {successor:?}");
+        }
+
+        let withdrawal = Request::withdraw("cash", &ann, Amount(5));
+        let through_world = Request::deposit("gift", &cy, Amount(1));
+        let reserved_for_ann = Request::hold("card", &cy, &ann, Amount(1), Duration::from_secs(1));
+        let strangers = [(&withdrawal, Absent), (&through_world, at(1)), (&reserved_for_ann, at(2))];
+        assert_eq!(overtaken(&strangers), [false; 3]);
+    }
+}
