@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use shardpaxosbank::internal::operate::import::{
-    DateOrder, Decimals, ImportArgs, Layout, Renamed, parse_currency,
+    DateOrder, Decimals, ImportArgs, Layout, Renamed, SkippedRows, parse_currency,
 };
 use shardpaxosbank::ledger::Limit;
 
@@ -13,7 +13,8 @@ use crate::Config;
 const FILE_HELP: &str = "\
 The header names the columns key, from, to and amount, and may name account,
 currency, date and memo. Amounts are whole minor units, unless --decimals is
-given. For a file with other columns, the error proposes the flags.
+given. For a file with other columns, the error proposes the flags. The running
+balances of a statement are checked, unless --column balance= is given.
 
   key,from,to,amount,date,memo
   pay-11,world/EUR,alice/EUR,250000,2026-11-02,Salary
@@ -72,6 +73,9 @@ pub struct Import {
     /// Pass over rows with the amount 0, or with the same account on both sides.
     #[arg(long, conflicts_with = "accounts", help_heading = LAYOUT)]
     skip_no_ops: bool,
+    /// Leave out the rows with this value in a column of the file, as in Status=Pending.
+    #[arg(long, value_name = "NAME=VALUE", help_heading = LAYOUT)]
+    skip_rows: Vec<SkippedRows>,
     /// Read 03/04/2026 as 3 April.
     #[arg(long, conflicts_with_all = ["month_first", "accounts"], help_heading = LAYOUT)]
     day_first: bool,
@@ -94,6 +98,7 @@ impl Import {
             key_columns: self.derive_keys,
             allows_equal_rows: self.allow_equal_rows,
             skips_no_ops: self.skip_no_ops,
+            skipped_rows: self.skip_rows,
             date_order: day_first.or(self.month_first.then_some(DateOrder::MonthFirst)),
         };
         ImportArgs {

@@ -28,7 +28,7 @@ fn bank_with_accounts(all: &Processes) -> Bank {
     bank
 }
 
-fn balance(bank: &Bank) -> i64 {
+fn balance(bank: &Bank) -> i128 {
     bank.account(&ann()).expect("an account").balance
 }
 

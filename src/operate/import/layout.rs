@@ -26,6 +26,8 @@ named_enum! {
         Debit => "debit",
         Credit => "credit",
         Direction => "direction",
+        Fee => "fee",
+        Balance => "balance",
         Limit => "limit",
         State => "state",
     }
@@ -53,6 +55,26 @@ impl FromStr for Renamed {
         renamed.ok_or_else(|| {
             format!("write it as in from=Payer, and begin with one of {}", joined(Column::ALL))
         })
+    }
+}
+
+/// A value of `--skip-rows`: the rows with this text in the column of this name are left out.
+#[derive(Clone, PartialEq, Eq)]
+pub struct SkippedRows {
+    pub(super) name: String,
+    pub(super) value: String,
+}
+
+impl FromStr for SkippedRows {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<SkippedRows, String> {
+        match text.split_once('=') {
+            Some((name, value)) if !name.trim().is_empty() => {
+                Ok(SkippedRows { name: name.trim().into(), value: value.trim().into() })
+            }
+            _ => Err("write a column of the file and a value, as in Status=Pending".into()),
+        }
     }
 }
 
@@ -111,6 +133,7 @@ pub struct Layout {
     pub allows_equal_rows: bool,
     /// Whether rows that move no money are passed over instead of being mistakes.
     pub skips_no_ops: bool,
+    pub skipped_rows: Vec<SkippedRows>,
     /// The order in dates such as `03/04/2026`. Without one, the column has to show it.
     pub date_order: Option<DateOrder>,
 }
@@ -139,7 +162,9 @@ impl Layout {
             Column::From | Column::To => is_two_sided,
             Column::Account => !is_two_sided || self.key_columns.is_none(),
             Column::Leg => is_two_sided && self.key_columns.is_none(),
-            Column::Debit | Column::Credit | Column::Direction => self.is_one_sided(),
+            Column::Debit | Column::Credit | Column::Direction | Column::Fee | Column::Balance => {
+                self.is_one_sided()
+            }
             Column::Limit | Column::State => self.lists_accounts,
         })
     }

@@ -5,8 +5,9 @@
 //!
 //! * For CSV, `table` finds the columns that the `layout` asks for, and `survey` learns how they
 //!   spell an `amount` or a `date`. `reading` parses a row, `suspects` doubts it, `requests` joins
-//!   rows into transactions, and `keys` derives and compares their keys. After a mistake,
-//!   `proposal` guesses the flags that the file needs.
+//!   rows into transactions, and `keys` derives and compares their keys. `balances` checks the rows
+//!   against running balances, and `unread` warns of other columns that may matter. After a
+//!   mistake, `proposal` guesses the flags that the file needs.
 //! * For JSON lines, `journal` turns each entry into a request, and `overtaken` finds those that
 //!   need `FORCE` in the order of stamps.
 //!
@@ -18,6 +19,7 @@
 
 mod accounts;
 mod amount;
+mod balances;
 mod date;
 mod dry_run;
 mod journal;
@@ -40,6 +42,7 @@ mod suspects;
 mod table;
 #[cfg(test)]
 mod tests;
+mod unread;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -53,7 +56,7 @@ use crate::print;
 use crate::print::layout::Tone;
 use crate::signals::interrupt_or_exit;
 pub use date::DateOrder;
-pub use layout::{Decimals, Layout, Renamed, parse_currency};
+pub use layout::{Decimals, Layout, Renamed, SkippedRows, parse_currency};
 use mistake::Mistakes;
 use out_of_order::OutOfOrder;
 use plan::{Contents, Plan, Step};

@@ -9,7 +9,8 @@ use super::date::{DateError, DateOrder, Dates, is_date};
 use super::layout::{Column, Layout};
 use super::source::Source;
 use super::survey::sign_of_direction;
-use super::table::{Header, normalized, top_rows};
+use super::table::{Header, normalized, shell_word, top_rows};
+use super::unread::{Unread, is_fee_name, is_net_name};
 use crate::operate::csv::{Row, SEPARATORS, is_digits};
 
 /// Other names of a column, best first, in small letters and without blanks or punctuation. A `*`
@@ -40,9 +41,12 @@ fn synonyms(column: Column) -> &'static str {
         Column::Credit => "creditam* credits deposit* paidin moneyin inflow haben crédit",
         Column::Direction => "*",
         Column::Limit => "creditlimit overdraft*",
-        Column::Ref | Column::Leg | Column::State => "",
+        Column::Ref | Column::Leg | Column::State | Column::Fee | Column::Balance => "",
     }
 }
+
+/// In many statements, a column whose name begins like this has the account of the other party.
+const EITHER_PARTY: [&str; 2] = ["accountn", "konto"];
 
 /// The columns that tell equal payments apart in a file without dates.
 const TIMES: [&str; 4] = ["step", "time", "timestamp", "date"];
@@ -51,7 +55,7 @@ const TIMES: [&str; 4] = ["step", "time", "timestamp", "date"];
 const OTHER_DECIMALS: [(&str, u8); 2] =
     [("CLP ISK JPY KRW PYG UGX VND XAF XOF", 0), ("BHD IQD JOD KWD LYD OMR TND", 3)];
 
-/// The last line of the error for a file, if further flags may help.
+/// The end of the error for a file, if further flags may help. They are its last line.
 pub(super) fn advice(source: &Source, layout: &Layout) -> Option<String> {
     let tables = SEPARATORS.map(|separator| (separator, top_rows(source, separator).unwrap_or_default()));
     let samples = tables.iter().flat_map(|(separator, rows)| {
@@ -60,10 +64,29 @@ pub(super) fn advice(source: &Source, layout: &Layout) -> Option<String> {
     let sample = samples.filter(Sample::may_be_header).min_by_key(|sample| {
         (Reverse(Column::ALL.into_iter().filter_map(|column| sample.find(column)).count()), sample.row.line)
     })?;
-    let flags = sample.flags().join(" ");
-    (!flags.is_empty()).then(|| {
-        format!("these further flags may fit; fill in any <value>, and check the result with --dry-run:\n  {flags}")
-    })
+    let shape = sample.shape();
+    let mut flags = sample.flags(&shape);
+    let (further_flags, mut lines) = sample.unread_columns(&shape);
+    flags.extend(further_flags);
+    if flags.is_empty() {
+        return None;
+    }
+    lines.push(
+        "these further flags may fit; fill in any <value>, and check the result with --dry-run:".into(),
+    );
+    lines.push(format!("  {}", flags.join(" ")));
+    Some(lines.join("\n"))
+}
+
+/// The columns that probably say whose money moves, and how much.
+struct Shape {
+    /// Whether the file lacks columns that the present flags need.
+    is_foreign: bool,
+    is_one_sided: bool,
+    accounts: &'static [Column],
+    amounts: &'static [Column],
+    /// Whether the amounts are those of a card, which marks only the credits.
+    has_charges: bool,
 }
 
 /// A row that may be the header, and the rows below it.
@@ -106,8 +129,15 @@ impl<'a> Sample<'a> {
 
     /// The place that a column has, or probably has.
     fn find(&self, column: Column) -> Option<usize> {
-        if self.header.has(column) || self.layout.name_of(column).is_some() {
+        if self.layout.name_of(column).is_some() {
             return self.header.place(column);
+        }
+        match column {
+            Column::Amount if self.place_of_net().is_some() => return self.place_of_net(),
+            _ if self.header.has(column) => return self.header.place(column),
+            Column::Fee => return self.place_of_fees(),
+            Column::Balance => return self.header.place_of_balances(),
+            _ => {}
         }
         match (column, &self.places_of("account")[..]) {
             (Column::From, [place, _]) | (Column::To, [_, place]) => return Some(*place),
@@ -117,11 +147,21 @@ impl<'a> Sample<'a> {
             let matches = |name: &str| {
                 pattern.strip_suffix('*').map_or(name == pattern, |start| name.starts_with(start))
             };
-            self.header
-                .others()
-                .map(|(place, _)| place)
-                .find(|place| matches(&self.names[*place]) && self.fits(column, *place))
+            self.header.unread().find(|place| matches(&self.names[*place]) && self.fits(column, *place))
         })
+    }
+
+    fn place_of_fees(&self) -> Option<usize> {
+        let has_fees =
+            |place: &usize| is_fee_name(self.header.name(*place)) && self.fits(Column::Amount, *place);
+        self.header.unread().find(has_fees)
+    }
+
+    /// The amounts after fees, which are what has moved.
+    fn place_of_net(&self) -> Option<usize> {
+        let is_net =
+            |place: &usize| is_net_name(self.header.name(*place)) && self.fits(Column::Amount, *place);
+        self.place_of_fees().and(self.header.unread().find(is_net))
     }
 
     fn fits(&self, column: Column, place: usize) -> bool {
@@ -138,12 +178,17 @@ impl<'a> Sample<'a> {
             (Column::Direction, _) => {
                 !self.names[place].contains("card") && cells.all(|text| sign_of_direction(text).is_some())
             }
+            (Column::Account, Some(first))
+                if EITHER_PARTY.iter().any(|start| self.names[place].starts_with(start)) =>
+            {
+                cells.all(|text| text == first) && self.cells(place).count() * 2 > self.cells(0).count()
+            }
             (Column::Account | Column::From | Column::To, _) => cells.count() * 2 > self.cells(0).count(),
             _ => true,
         }
     }
 
-    fn flags(&self) -> Vec<String> {
+    fn shape(&self) -> Shape {
         let layout = self.layout;
         let has = |column| self.find(column).is_some();
         let is_foreign = !self.header.missing(layout).is_empty();
@@ -152,7 +197,7 @@ impl<'a> Sample<'a> {
             || is_foreign
                 && !layout.lists_accounts
                 && (!has(Column::Amount) || !has(Column::From) && !has(Column::To) || self.is_signed());
-        let (accounts, amounts): (&[Column], &[Column]) = match is_one_sided {
+        let (accounts, amounts): (&'static [Column], &'static [Column]) = match is_one_sided {
             _ if layout.lists_accounts => (&[Column::Account], &[Column::Limit]),
             true if has_both_columns || !has(Column::Amount) => {
                 (&[Column::Account], &[Column::Debit, Column::Credit])
@@ -160,9 +205,22 @@ impl<'a> Sample<'a> {
             true => (&[Column::Account], &[Column::Amount]),
             false => (&[Column::From, Column::To], &[Column::Amount]),
         };
+        let marks = self.cells_of(&[Column::Direction]);
+        let has_charges = is_one_sided
+            && amounts == [Column::Amount]
+            && !self.is_signed()
+            && (1..self.cells_of(amounts).len()).contains(&marks.len())
+            && marks.iter().all(|mark| sign_of_direction(mark) == Some(1));
+        Shape { is_foreign, is_one_sided, accounts, amounts, has_charges }
+    }
+
+    fn flags(&self, shape: &Shape) -> Vec<String> {
+        let layout = self.layout;
+        let Shape { is_foreign, accounts, amounts, .. } = *shape;
+        let has = |column| self.find(column).is_some();
         let mut flags = Vec::new();
         if is_foreign {
-            flags.extend(self.column_flags([accounts, amounts].concat(), is_one_sided));
+            flags.extend(self.column_flags(shape));
         }
         let names = layout.statement_of.as_deref().map_or_else(|| self.cells_of(accounts), |name| vec![name]);
         let numbers = self.cells_of(amounts);
@@ -189,6 +247,50 @@ impl<'a> Sample<'a> {
         flags
     }
 
+    /// The flags for the fees and states that the other flags leave unread, and a warning for each
+    /// column that may matter and is still not read.
+    fn unread_columns(&self, shape: &Shape) -> (Vec<String>, Vec<String>) {
+        let mut flags = Vec::new();
+        if self.layout.lists_accounts || self.header.is_export() {
+            return (flags, Vec::new());
+        }
+        let mut columns =
+            [shape.accounts, shape.amounts, &[Column::Key, Column::Date, Column::Memo]].concat();
+        if shape.is_one_sided {
+            columns.push(Column::Balance);
+        }
+        if self.needs_direction(shape) {
+            columns.push(Column::Direction);
+        }
+        let mut read: Vec<usize> = columns.iter().filter_map(|column| self.find(*column)).collect();
+        let amount = self.find(Column::Amount);
+        let may_lack_fees = shape.is_one_sided
+            && self.layout.name_of(Column::Fee).is_none()
+            && !amount.is_some_and(|place| is_net_name(self.header.name(place)));
+        let has_charged = |place: &usize| self.cells(*place).any(|text| sign_of(text) != 0);
+        if let Some(place) = self.place_of_fees().filter(|place| may_lack_fees && has_charged(place)) {
+            let name = shell_word(&self.header.label(place));
+            // Running balances would show that the amounts include the fees.
+            flags.push(match self.find(Column::Balance) {
+                Some(_) => format!("--column fee={name}"),
+                None => format!("--column fee=<{name}, or nothing if the amounts include the fees>"),
+            });
+            read.push(place);
+        }
+        let unread = |skipped: &[usize]| {
+            let mut unread = Unread::new(self.header.unread().filter(|place| !skipped.contains(place)));
+            for row in self.below.iter().filter(|row| !self.header.is_skipped(row)) {
+                unread.observe(row);
+            }
+            unread
+        };
+        for (place, flag) in unread(&read).skip_flags(&self.header) {
+            flags.push(flag);
+            read.push(place);
+        }
+        (flags, unread(&read).warnings(&self.header, self.layout, amount))
+    }
+
     fn decimals_flag(&self, accounts: &[&str]) -> String {
         let mut used = self.cells_of(&[Column::Currency]);
         used.extend(accounts.iter().filter_map(|name| Some(name.rsplit_once('/')?.1)));
@@ -211,17 +313,33 @@ impl<'a> Sample<'a> {
         self.cells_of(&[Column::Amount]).into_iter().any(|text| sign_of(text) < 0)
     }
 
+    /// Whether neither signs nor two columns tell debits from credits.
+    fn needs_direction(&self, shape: &Shape) -> bool {
+        let columns = shape.amounts.iter().filter(|column| self.find(**column).is_some());
+        shape.is_one_sided && columns.count() == 1 && !self.is_signed()
+    }
+
     /// The flags for the columns of accounts and amounts, and for those that go with them.
-    fn column_flags(&self, mut columns: Vec<Column>, is_one_sided: bool) -> Vec<String> {
+    fn column_flags(&self, shape: &Shape) -> Vec<String> {
         let layout = self.layout;
-        if is_one_sided && columns.contains(&Column::Amount) && !self.is_signed() {
+        let is_one_sided = shape.is_one_sided;
+        let mut columns = [shape.accounts, shape.amounts].concat();
+        if self.needs_direction(shape) {
             columns.push(Column::Direction);
         }
         let needs_keys = !layout.lists_accounts && layout.key_columns.is_none();
         columns.extend(needs_keys.then_some(Column::Key));
         columns.extend([Column::Date, Column::Memo].into_iter().filter(|_| !layout.lists_accounts));
         columns.retain(|column| *column != Column::Account || layout.statement_of.is_none());
-        let mut flags: Vec<String> = columns.iter().filter_map(|column| self.rename(*column)).collect();
+        let mut flags = Vec::new();
+        for column in &columns {
+            match self.find(*column) {
+                Some(place) if *column == Column::Amount && shape.has_charges => {
+                    flags.push(format!("--column debit={}", shell_word(&self.header.label(place))));
+                }
+                _ => flags.extend(self.rename(*column)),
+            }
+        }
         if is_one_sided && !layout.is_one_sided() {
             flags.push("--counter-account world".into());
         }
@@ -241,10 +359,13 @@ impl<'a> Sample<'a> {
     fn rename(&self, column: Column) -> Option<String> {
         let place = self.find(column)?;
         let name = &self.row.cells.get(place)?.text;
+        if name.trim().is_empty() {
+            return Some(format!("--column {column}={}", shell_word(&self.header.label(place))));
+        }
         let twins = self.places_of(&self.names[place]);
         let number = twins.iter().position(|twin| *twin == place).filter(|_| twins.len() > 1);
         let number = number.map_or(String::new(), |index| format!("#{}", index + 1));
-        let is_needed = !self.header.has(column) && normalized(name) != column.name();
+        let is_needed = self.header.place(column) != Some(place) && normalized(name) != column.name();
         is_needed.then(|| format!("--column {column}={}{number}", shell_word(name)))
     }
 
@@ -273,10 +394,4 @@ impl<'a> Sample<'a> {
             _ => None,
         }
     }
-}
-
-/// Quotes a name from the file, so that it is safe to paste into a shell.
-fn shell_word(name: &str) -> String {
-    let is_plain = name.chars().all(|c| c.is_alphanumeric() || c == '_');
-    if is_plain { name.into() } else { format!("'{}'", name.replace('\'', r"'\''")) }
 }

@@ -4,7 +4,8 @@ use std::fmt::Display;
 
 use smol_str::{SmolStr, StrExt};
 
-use super::amount::Unit;
+use super::amount::{AmountError, Unit};
+use super::balances::SKIP_CHECK;
 use super::layout::{Column, Layout};
 use super::mistake::Mistake;
 use super::source::{SAVE_AS_UTF8, Source};
@@ -53,6 +54,37 @@ impl<'s> Reading<'s> {
             notes.push("no amount is negative, so every row pays into its account; --column debit=NAME reads a column of charges".into());
         }
         notes
+    }
+
+    /// A warning for each unread column that may change what the rows mean.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        self.survey.unread.warnings(&self.header, self.layout, self.header.place(Column::Amount))
+    }
+
+    /// The places of the unread columns that have amounts.
+    pub(super) fn unread_amounts(&self) -> &[usize] {
+        &self.survey.unread_amounts
+    }
+
+    /// The minor units in a cell that need not have any.
+    pub(super) fn figure(&self, text: &str, unit: Unit) -> Option<i64> {
+        self.survey.amounts.parse_signed(text, unit).ok()
+    }
+
+    /// The running balance, if the row has one. It may end with a mark, as in `20.00 DR`.
+    pub(super) fn balance(&self, row: &Row, unit: Unit) -> Result<Option<i64>, Mistake> {
+        let text = self.text(row, Column::Balance).trim();
+        if matches!(text, "" | "-") {
+            return Ok(None);
+        }
+        let unmarked = text.trim_end_matches(char::is_alphabetic);
+        let (number, sign) =
+            sign_of_direction(&text[unmarked.len()..]).map_or((text, 1), |sign| (unmarked, sign));
+        match self.survey.amounts.parse_signed(number.trim_end(), unit) {
+            Ok(balance) if sign < 0 => Ok(Some(-balance.abs())),
+            Ok(balance) => Ok(Some(balance)),
+            Err(what) => Err(self.wrong(row, Column::Balance, format!("{what}; {SKIP_CHECK}"))),
+        }
     }
 
     pub(super) fn text<'a>(&self, row: &'a Row, column: Column) -> &'a str {
@@ -127,7 +159,7 @@ impl<'s> Reading<'s> {
         Ok(text)
     }
 
-    fn unit<'a>(&self, row: &Row, account: &'a Account) -> Result<Unit<'a>, Mistake> {
+    pub(super) fn unit<'a>(&self, row: &Row, account: &'a Account) -> Result<Unit<'a>, Mistake> {
         let currency = account.currency();
         let decimals = self.layout.decimals_of(currency);
         if decimals.is_none() && !self.layout.decimals.is_empty() {
@@ -171,38 +203,63 @@ impl<'s> Reading<'s> {
         Ok(NamedTransfer { amount: self.amount(row, Column::Amount, &from)?, from, to })
     }
 
-    fn one_sided_transfer(&self, row: &Row, counter_account: &str) -> Result<NamedTransfer, Mistake> {
-        let in_flag = |flag: &str, what: String| Mistake::at(row.line, format!("in {flag}, {what}"));
-        let account = match &self.layout.statement_of {
+    /// The account of a one-sided row.
+    pub(super) fn own_account(&self, row: &Row) -> Result<Account, Mistake> {
+        match &self.layout.statement_of {
             Some(name) => account_in(name, self.currency(row)?.as_deref())
-                .map_err(|what| in_flag("--statement-of", what))?,
-            None => self.account(row, Column::Account)?,
-        };
+                .map_err(|what| Mistake::at(row.line, format!("in --statement-of, {what}"))),
+            None => self.account(row, Column::Account),
+        }
+    }
+
+    fn one_sided_transfer(&self, row: &Row, counter_account: &str) -> Result<NamedTransfer, Mistake> {
+        let account = self.own_account(row)?;
         let other = account_in(counter_account, Some(account.currency()))
-            .map_err(|what| in_flag("--counter-account", what))?;
+            .map_err(|what| Mistake::at(row.line, format!("in --counter-account, {what}")))?;
         let change = self.change(row, self.unit(row, &account)?)?;
         let (from, to) = if change < 0 { (account, other) } else { (other, account) };
         Ok(NamedTransfer { from, to, amount: Amount(change.unsigned_abs()) })
     }
 
     /// The effect of a one-sided row on its account: positive for a credit, negative for a debit.
-    fn change(&self, row: &Row, unit: Unit) -> Result<i64, Mistake> {
-        let signed = |column| {
-            let amount = self.survey.amounts.parse_signed(self.number(row, column)?, unit);
-            amount.map_err(|what| self.wrong(row, column, what))
+    pub(super) fn change(&self, row: &Row, unit: Unit) -> Result<i64, Mistake> {
+        let gross = self.change_before_fee(row, unit)?;
+        let fee = self.signed_or_zero(row, Column::Fee, unit)?;
+        if fee < 0 && self.survey.has_positive_fee {
+            let what = "may or may not be a refund, since other fees have no minus sign; read a column of net amounts instead";
+            return Err(self.wrong(row, Column::Fee, what));
+        }
+        let net = gross.checked_sub(fee.abs());
+        net.ok_or_else(|| self.wrong(row, Column::Fee, AmountError::TooLarge))
+    }
+
+    fn signed(&self, row: &Row, column: Column, unit: Unit) -> Result<i64, Mistake> {
+        let amount = self.survey.amounts.parse_signed(self.number(row, column)?, unit);
+        amount.map_err(|what| self.wrong(row, column, what))
+    }
+
+    fn signed_or_zero(&self, row: &Row, column: Column, unit: Unit) -> Result<i64, Mistake> {
+        if matches!(self.text(row, column).trim(), "" | "-") { Ok(0) } else { self.signed(row, column, unit) }
+    }
+
+    fn change_before_fee(&self, row: &Row, unit: Unit) -> Result<i64, Mistake> {
+        let signed = |column| self.signed(row, column, unit);
+        let optional = |column| self.signed_or_zero(row, column, unit);
+        let marked = |column| match sign_of_direction(self.required(row, Column::Direction)?) {
+            Some(..0) => Ok((signed(column)?, 0)),
+            Some(_) => Ok((0, signed(column)?)),
+            None => Err(self.wrong(row, Column::Direction, "is unknown; write debit or credit")),
         };
-        let optional =
-            |column| if matches!(self.text(row, column).trim(), "" | "-") { Ok(0) } else { signed(column) };
+        // A single column of debits or of credits gives its direction to the rows without a mark.
+        let has_mark = !self.text(row, Column::Direction).trim().is_empty();
         let (debit, credit) = match (self.header.has(Column::Debit), self.header.has(Column::Credit)) {
             (true, true) => (optional(Column::Debit)?, optional(Column::Credit)?),
+            (true, false) if has_mark => marked(Column::Debit)?,
             (true, false) => return Ok(-signed(Column::Debit)?),
+            (false, true) if has_mark => marked(Column::Credit)?,
             (false, true) => return signed(Column::Credit),
-            _ if !self.header.has(Column::Direction) => return signed(Column::Amount),
-            _ => match sign_of_direction(self.required(row, Column::Direction)?) {
-                Some(..0) => (signed(Column::Amount)?, 0),
-                Some(_) => (0, signed(Column::Amount)?),
-                None => return Err(self.wrong(row, Column::Direction, "is unknown; write debit or credit")),
-            },
+            _ if self.header.has(Column::Direction) => marked(Column::Amount)?,
+            _ => return signed(Column::Amount),
         };
         let what = if debit != 0 && credit != 0 {
             "the row has both a debit and a credit; give each its own row, or delete the row if it is a total"

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use super::balances::Balances;
 use super::keys::{DerivedKeys, KeyUses, Reuse};
-use super::layout::{Column, Layout};
+use super::layout::{Column, Layout, SkippedRows};
 use super::mistake::{MAX_LISTED, Mistake, Mistakes, Occurrences, repeats};
 use super::plan::{Contents, Plan, Step};
 use super::reading::Reading;
@@ -23,6 +24,7 @@ pub(super) fn plan(source: &Source, layout: &Layout) -> Result<Plan, Mistakes> {
         plan: Plan::new(if layout.lists_accounts { Contents::Accounts } else { Contents::Transfers })?,
         mistakes: Mistakes::default(),
         remarks: Remarks::default(),
+        balances: Balances::new(&reading),
         derived_keys: DerivedKeys::default(),
         key_uses: KeyUses::default(),
         skipped_legs: SkippedLegs::default(),
@@ -33,6 +35,10 @@ pub(super) fn plan(source: &Source, layout: &Layout) -> Result<Plan, Mistakes> {
     let bar = counter("checking line");
     loop {
         let added = match body.read(&mut row) {
+            Ok(true) if reading.header.is_skipped(&row) => {
+                pass.skip(&row);
+                Ok(())
+            }
             Ok(true) if layout.lists_accounts => pass.add_account(&row),
             Ok(true) => pass.add_transfer(&row, body.header_line),
             Ok(false) => return pass.finish(),
@@ -41,6 +47,7 @@ pub(super) fn plan(source: &Source, layout: &Layout) -> Result<Plan, Mistakes> {
         if let Err(mistake) = added {
             let can_go_on = matches!(mistake, Mistake::Line(..));
             pass.mistakes.add(mistake);
+            pass.balances.interrupt();
             pass.transaction.last_mistake = Some(row.line);
             if !can_go_on {
                 return Err(pass.mistakes);
@@ -107,6 +114,9 @@ struct Remarks {
     copies: Occurrences,
     equal_rows: Occurrences,
     no_ops: Occurrences,
+    skipped: Occurrences,
+    /// The numbers of the values of `--skip-rows` that some row has.
+    found_values: BTreeSet<usize>,
     suspects: Suspects,
     /// The accounts that are listed as frozen or closed.
     lost_states: Vec<String>,
@@ -117,6 +127,7 @@ struct Pass<'a> {
     plan: Plan,
     mistakes: Mistakes,
     remarks: Remarks,
+    balances: Balances,
     derived_keys: DerivedKeys,
     key_uses: KeyUses,
     skipped_legs: SkippedLegs,
@@ -129,6 +140,17 @@ impl Pass<'_> {
             self.key_uses.add(step);
         }
         Ok(self.plan.push(step)?)
+    }
+
+    /// Leaves out a row that `--skip-rows` names.
+    fn skip(&mut self, row: &Row) {
+        self.remarks.skipped.add(|| format!("line {} is left out by --skip-rows", row.line));
+        self.remarks.found_values.extend(self.reading.header.skips(row));
+        self.skipped_legs.add(self.reading, row);
+        // A row with a balance of its own may have changed it.
+        if !self.reading.text(row, Column::Balance).trim().is_empty() {
+            self.balances.interrupt();
+        }
     }
 
     fn add_account(&mut self, row: &Row) -> Result<(), Mistake> {
@@ -173,6 +195,7 @@ impl Pass<'_> {
         self.remarks.suspects.check_quotes(&reading.header, row)?;
         let transfer = reading.transfer(row)?;
         self.remarks.suspects.check_total(reading, row, &transfer)?;
+        self.balances.add(reading, row, header_line)?;
         let NamedTransfer { from, to, amount } = &transfer;
         if layout.skips_no_ops && (*amount == Amount(0) || from == to) {
             self.remarks.no_ops.add(|| format!("line {line} moves no money, and is passed over"));
@@ -331,7 +354,8 @@ impl Pass<'_> {
 
     fn finish(mut self) -> Result<Plan, Mistakes> {
         self.end_transaction()?;
-        let Pass { reading, mut plan, mut mistakes, mut remarks, key_uses, .. } = self;
+        let Pass { reading, mut plan, mut mistakes, mut remarks, balances, key_uses, .. } = self;
+        plan.warnings.extend(mistakes.record(balances.finish()).flatten());
         let conflict = match reading.layout {
             Layout { lists_accounts: true, .. } => {
                 "opens this account with another limit; delete one of them"
@@ -364,8 +388,16 @@ impl Remarks {
         plan.notes = reading.notes();
         plan.notes.extend(self.example);
         plan.warnings.extend(self.suspects.warnings());
-        plan.notes
-            .extend([self.copies, self.equal_rows, self.no_ops].into_iter().filter_map(Occurrences::note));
+        plan.warnings.extend(reading.warnings());
+        let occurrences = [self.copies, self.equal_rows, self.no_ops, self.skipped];
+        plan.notes.extend(occurrences.into_iter().filter_map(Occurrences::note));
+        for (number, SkippedRows { name, value }) in reading.layout.skipped_rows.iter().enumerate() {
+            if !self.found_values.contains(&number) {
+                plan.warnings.push(format!(
+                    "no row has {value:?} in the column {name:?}, so --skip-rows leaves none out for it"
+                ));
+            }
+        }
         if reading.layout.key_columns.is_some()
             && reading.header.key_places.is_empty()
             && !reading.header.has(Column::Date)

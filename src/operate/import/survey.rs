@@ -5,27 +5,36 @@ use super::date::Dates;
 use super::layout::{Column, Layout};
 use super::mistake::Mistake;
 use super::source::Source;
-use super::table::Header;
+use super::table::{Header, shell_word};
+use super::unread::Unread;
 use crate::operate::csv::{EXACT_DIGITS, Row, is_digits};
 use crate::print::progress::counter;
 
 /// The words with which statements give an amount its direction.
 const DEBITS: [&str; 9] = ["debit", "dbit", "dr", "d", "withdrawal", "out", "soll", "s", "af"];
 const CREDITS: [&str; 9] = ["credit", "crdt", "cr", "c", "deposit", "in", "haben", "h", "bij"];
+/// These go on with the way of payment, as in `withdrawal in cash`. Other phrases may turn the
+/// direction round, as `credit card` and `deposit to savings` do.
+const PREPOSITIONS: [&str; 4] = ["in", "at", "by", "via"];
 
 #[derive(Default)]
 pub(super) struct Survey {
     pub amounts: Amounts,
     pub dates: Dates,
-    /// Whether some row has more or fewer cells than the header.
+    /// Whether some row has more or fewer cells than the header, or than the first row.
     pub is_ragged: bool,
+    first_width: Option<usize>,
     /// Whether some key has more digits than a spreadsheet would have kept.
     pub has_exact_long_key: bool,
     /// The line and text of the first number such as `25.0` that is read as minor units.
     pub round_number: Option<(usize, String)>,
     /// Some banks write all debits with a minus sign, and others only their reversals.
     pub has_positive_debit: bool,
+    pub has_positive_fee: bool,
     pub has_negative_amount: bool,
+    pub unread: Unread,
+    /// The places of the unread columns that have amounts.
+    pub unread_amounts: Vec<usize>,
 }
 
 impl Survey {
@@ -36,40 +45,26 @@ impl Survey {
             dates: Dates::new(layout.date_order),
             ..Survey::default()
         };
-        let goes_by_sign = layout.is_one_sided()
-            && header.has(Column::Amount)
-            && !header.has(Column::Direction)
-            && layout.name_of(Column::Direction).is_none();
-        let mut unread_debit = None;
+        // The bank's own files have no further columns that matter.
+        if !layout.lists_accounts && !header.is_export() {
+            survey.unread = Unread::new(header.unread());
+        }
+        let mut contradiction = None;
         let mut body = header.body(source)?;
         let mut row = Row::default();
         let bar = counter("reading line");
         loop {
             match body.read(&mut row) {
+                Ok(true) if header.is_skipped(&row) => continue,
                 Ok(true) => survey.observe(&row, header, layout),
                 Err(Mistake::Line(..)) => continue,
                 Ok(false) | Err(_) => break,
             }
-            if goes_by_sign && unread_debit.is_none() && sign_of(&header.cell(&row, Column::Amount).text) > 0
-            {
-                let is_debit = |place: usize| {
-                    row.cells.get(place).and_then(|cell| sign_of_direction(&cell.text)) == Some(-1)
-                };
-                unread_debit =
-                    header.others().find(|(place, _)| is_debit(*place)).map(|(_, name)| (row.line, name));
-            }
+            contradiction = contradiction.or_else(|| contradicting_mark(&row, header, layout));
             bar.set_position(row.line as u64);
         }
-        match unread_debit {
-            Some((line, name)) => Err(Mistake::at(
-                line,
-                format!(
-                    "the column {name:?} marks a debit, but the amount is positive; add --column 'direction={name}', \
-                 or --column direction= if only signs count"
-                ),
-            )),
-            None => Ok(survey),
-        }
+        survey.unread_amounts = survey.unread.amounts(header);
+        contradiction.map_or(Ok(survey), Err)
     }
 
     fn observe(&mut self, row: &Row, header: &Header, layout: &Layout) {
@@ -83,20 +78,58 @@ impl Survey {
         if !text(Column::Date).is_empty() {
             self.dates.observe(text(Column::Date), row.line);
         }
-        self.is_ragged |= row.cells.len() != header.width();
+        let width = row.cells.len();
+        self.is_ragged |= width != *self.first_width.get_or_insert(width)
+            || !(header.named_width()..=header.width()).contains(&width);
+        self.unread.observe(row);
         self.has_exact_long_key |= inexact_digits(text(Column::Key)).contains(|c| c != '0');
         if layout.is_one_sided() {
             let sign = sign_of(text(Column::Amount));
             self.has_negative_amount |= sign < 0;
+            self.has_positive_fee |= sign_of(text(Column::Fee)) > 0;
+            for number in [Column::Fee, Column::Balance].map(text) {
+                self.amounts.observe(number);
+            }
             self.has_positive_debit |= sign_of(text(Column::Debit)) > 0
                 || sign > 0 && sign_of_direction(text(Column::Direction)) == Some(-1);
         }
     }
 }
 
-/// Returns -1 for a word that means a debit, and 1 for one that means a credit.
+/// The mistake of a row whose only amount is positive, while an unread cell marks it with the other
+/// direction than the one in which it would be booked.
+fn contradicting_mark(row: &Row, header: &Header, layout: &Layout) -> Option<Mistake> {
+    if !layout.is_one_sided() || header.has(Column::Direction) || layout.name_of(Column::Direction).is_some()
+    {
+        return None;
+    }
+    let (column, sign, [marked, booked]) = match (header.has(Column::Debit), header.has(Column::Credit)) {
+        (true, true) => return None,
+        (true, false) => (Column::Debit, -1, ["credit", "debit"]),
+        (false, true) => (Column::Credit, 1, ["debit", "credit"]),
+        (false, false) => (Column::Amount, 1, ["debit", "credit"]),
+    };
+    let contradicts =
+        |place: &usize| row.cells.get(*place).and_then(|cell| sign_of_direction(&cell.text)) == Some(-sign);
+    let place = header.unread().find(contradicts).filter(|_| sign_of(&header.cell(row, column).text) > 0)?;
+    let name = header.label(place);
+    let what = format!(
+        "the column {name:?} marks a {marked}, but the row would be booked as a {booked}; add --column direction={}, \
+         or --column direction= if only signs count",
+        shell_word(&name)
+    );
+    Some(Mistake::at(row.line, what))
+}
+
+/// Returns -1 for a word or phrase that means a debit, and 1 for one that means a credit.
 pub(super) fn sign_of_direction(text: &str) -> Option<i64> {
-    let text = text.trim();
+    let is_preposition = |word: &str| PREPOSITIONS.iter().any(|known| known.eq_ignore_ascii_case(word));
+    let mut words = text.split_whitespace();
+    let text = match [words.next(), words.next(), words.next(), words.next()] {
+        [Some(word), None, ..] => word,
+        [Some(word), Some(second), Some(_), None] if word.len() > 2 && is_preposition(second) => word,
+        _ => return None,
+    };
     let is_among = |words: &[&str]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
     if is_among(&DEBITS) { Some(-1) } else { is_among(&CREDITS).then_some(1) }
 }

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::BufReader;
 
+use super::balances::is_balance_name;
 use super::date::is_date;
 use super::layout::{Column, Layout};
 use super::mistake::Mistake;
@@ -25,15 +26,30 @@ pub(super) struct Header {
     line: usize,
     /// The names of all columns, in small letters.
     names: Vec<String>,
+    /// The same names as the file spells them.
+    spellings: Vec<String>,
     /// The place of each [`Column`] that counts.
     places: [Option<usize>; Column::ALL.len()],
     /// The places of the further columns from which keys are derived.
     pub key_places: Vec<usize>,
+    /// For each value of `--skip-rows`: the places of its column, and its text in small letters.
+    skipped_values: Vec<(Vec<usize>, String)>,
 }
 
 /// The form in which the names of columns are compared.
 pub(super) fn normalized(name: &str) -> String {
     plain(name).trim().to_lowercase()
+}
+
+/// Quotes a text from the file, so that it is safe to paste into a shell.
+pub(super) fn shell_word(text: &str) -> String {
+    let is_plain = text.chars().all(|c| c.is_alphanumeric() || c == '_');
+    if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+/// Whether a cell has this text, which is [`normalized`].
+fn has_text(cell: &str, text: &str) -> bool {
+    if cell.is_ascii() { cell.trim().eq_ignore_ascii_case(text) } else { normalized(cell) == text }
 }
 
 /// The rows among which the header is, if the file has this separator.
@@ -64,8 +80,15 @@ impl Header {
 
     pub(super) fn of(row: &Row, separator: u8, layout: &Layout) -> Header {
         let names = row.cells.iter().map(|cell| normalized(&cell.text)).collect();
-        let mut header =
-            Header { separator, line: row.line, names, places: Default::default(), key_places: Vec::new() };
+        let mut header = Header {
+            separator,
+            line: row.line,
+            names,
+            spellings: row.cells.iter().map(|cell| cell.text.trim().into()).collect(),
+            places: Default::default(),
+            key_places: Vec::new(),
+            skipped_values: Vec::new(),
+        };
         let renamed: Vec<usize> =
             layout.renamed.iter().flat_map(|renamed| header.named(&renamed.name)).collect();
         for column in layout.columns() {
@@ -75,21 +98,44 @@ impl Header {
                 None if column == Column::Ref && header.names == OLD_EXPORT => Some(OLD_EXPORT.len() + 1),
                 // In the files of other programs, a column with this name often has the keys.
                 None if column == Column::Ref && header.named(Column::Key.name()).is_empty() => None,
+                // Fees change amounts, and with them the keys that earlier imports have derived.
+                None if column == Column::Fee => None,
+                None if column == Column::Balance => {
+                    header.place_of_balances().filter(|place| !renamed.contains(place))
+                }
                 None => header.named(column.name()).pop().filter(|place| !renamed.contains(place)),
             };
         }
         header.key_places = layout.key_columns.iter().flatten().flat_map(|name| header.named(name)).collect();
+        for skipped in &layout.skipped_rows {
+            let places = header.named(&skipped.name);
+            header.skipped_values.push((places, normalized(&skipped.value)));
+        }
         header
     }
 
-    /// The places of the columns with a name. `name#2` is the second of them.
+    /// The column of running balances, if the names leave no doubt.
+    pub(super) fn place_of_balances(&self) -> Option<usize> {
+        let mut places = self.named(Column::Balance.name());
+        if places.is_empty() {
+            places.extend((0..self.width()).filter(|place| is_balance_name(&self.names[*place])));
+        }
+        if let [only] = places[..] { Some(only) } else { None }
+    }
+
+    /// The places of the columns with a name. `name#2` is the second of them, and `#2` is the
+    /// second of all columns.
     fn named(&self, name: &str) -> Vec<usize> {
         let name = normalized(name);
         let places: Vec<usize> =
             (0..self.width()).filter(|place| !name.is_empty() && self.names[*place] == name).collect();
         let numbered = || {
             let (name, number) = name.rsplit_once('#')?;
-            self.named(name).get(number.parse::<usize>().ok()?.checked_sub(1)?).copied()
+            let index = number.parse::<usize>().ok()?.checked_sub(1)?;
+            if name.is_empty() {
+                return Some(index).filter(|index| *index < self.width());
+            }
+            self.named(name).get(index).copied()
         };
         if places.is_empty() { numbered().into_iter().collect() } else { places }
     }
@@ -102,6 +148,7 @@ impl Header {
             layout.required().into_iter().filter(|column| !is_present(*column) && !is_renamed(*column));
         let given =
             layout.renamed.iter().map(|renamed| &renamed.name).chain(layout.key_columns.iter().flatten());
+        let given = given.chain(layout.skipped_rows.iter().map(|skipped| &skipped.name));
         let given = given.map(String::as_str).filter(|name| !name.is_empty() && self.named(name).is_empty());
         required.map(|column| -> &str { column.name() }).chain(given).collect()
     }
@@ -140,8 +187,6 @@ impl Header {
         } else if self.has(Column::Amount) && self.has_debit_or_credit() {
             "the file has amounts as well as debits or credits; pass one kind over, as in --column amount="
                 .into()
-        } else if self.has(Column::Direction) && self.has(Column::Debit) != self.has(Column::Credit) {
-            "directions go with a column amount; name it as in --column amount=Debit, or add --column direction=".into()
         } else {
             return Ok(());
         };
@@ -195,6 +240,44 @@ impl Header {
         self.names.len()
     }
 
+    /// The width without the nameless columns at the end, which a stray separator makes.
+    pub(super) fn named_width(&self) -> usize {
+        self.names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1)
+    }
+
+    /// The name of a column, in small letters.
+    pub(super) fn name(&self, place: usize) -> &str {
+        self.names.get(place).map_or("", String::as_str)
+    }
+
+    /// The name by which flags find a column.
+    pub(super) fn label(&self, place: usize) -> String {
+        let twins = self.named(self.name(place));
+        match twins.iter().position(|twin| *twin == place) {
+            None => format!("#{}", place + 1),
+            Some(_) if twins.len() == 1 => self.spellings[place].clone(),
+            Some(index) => format!("{}#{}", self.spellings[place], index + 1),
+        }
+    }
+
+    /// The numbers of the values of `--skip-rows` that leave this row out.
+    pub(super) fn skips<'a>(&'a self, row: &'a Row) -> impl Iterator<Item = usize> {
+        let text = |place: &usize| row.cells.get(*place).map_or("", |cell| cell.text.as_str());
+        (0..self.skipped_values.len()).filter(move |number| {
+            let (places, value) = &self.skipped_values[*number];
+            places.iter().any(|place| has_text(text(place), value))
+        })
+    }
+
+    pub(super) fn is_skipped(&self, row: &Row) -> bool {
+        self.skips(row).next().is_some()
+    }
+
+    /// The places of the columns that have no part in a transfer, with or without a name.
+    pub(super) fn unread(&self) -> impl Iterator<Item = usize> {
+        (0..self.width()).filter(|place| !self.places.contains(&Some(*place)))
+    }
+
     /// The cell of a row in a column. It is empty if the file or the row has no such column.
     pub(super) fn cell<'a>(&self, row: &'a Row, column: Column) -> &'a Cell {
         static EMPTY: Cell = Cell { text: String::new(), is_marked: false };
@@ -203,7 +286,11 @@ impl Header {
 
     /// The places and names of the columns that do not count.
     pub(super) fn others(&self) -> impl Iterator<Item = (usize, &str)> {
-        let is_used = |place| self.places.contains(&Some(place)) || self.key_places.contains(&place);
+        let is_used = |place| {
+            self.places.contains(&Some(place))
+                || self.key_places.contains(&place)
+                || self.skipped_values.iter().any(|(places, _)| places.contains(&place))
+        };
         self.names
             .iter()
             .map(String::as_str)
@@ -215,7 +302,7 @@ impl Header {
     pub(super) fn body<'a>(&'a self, source: &'a Source) -> Result<Body<'a>, Mistake> {
         let mut rows = Rows::new(source.bytes()?, self.separator);
         while next_title(&mut rows)?.is_some_and(|row| row.line < self.line) {}
-        Ok(Body { header: self, rows, header_line: self.line })
+        Ok(Body { header: self, rows, header_line: self.line, full_width: self.named_width() })
     }
 }
 
@@ -237,6 +324,8 @@ pub(super) struct Body<'a> {
     rows: Rows<BufReader<&'a File>>,
     /// The line of the latest header. Files that were joined have several.
     pub header_line: usize,
+    /// The cells of a whole row. Nameless columns at the end count once a row has had them.
+    full_width: usize,
 }
 
 impl Body<'_> {
@@ -255,9 +344,10 @@ impl Body<'_> {
             }
             let what = if row.cells.iter().skip(max_width).any(|cell| !cell.text.is_empty()) {
                 "put each cell that contains the separator in quotes"
-            } else if row.cells.len() < width && !row.is_ended {
+            } else if row.cells.len() < self.full_width && !row.is_ended {
                 "the file may be cut off here, so copy it again, or complete the row"
             } else {
+                self.full_width = self.full_width.max(row.cells.len().min(width));
                 return Ok(true);
             };
             let cells = row.cells.len();
@@ -270,10 +360,7 @@ impl Body<'_> {
     }
 
     fn is_header(&self, row: &Row) -> bool {
-        let is_name = |(cell, name): (&Cell, &String)| match cell.text.is_ascii() {
-            true => cell.text.trim().eq_ignore_ascii_case(name),
-            false => normalized(&cell.text) == *name,
-        };
+        let is_name = |(cell, name): (&Cell, &String)| has_text(&cell.text, name);
         row.cells.iter().zip(&self.header.names).all(is_name)
             && (row.cells.len() == self.header.width() || self.header.is_export())
     }

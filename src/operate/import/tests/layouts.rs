@@ -2,11 +2,11 @@
 
 use super::*;
 
-fn parsed<T: std::str::FromStr<Err = String>>(values: &[&str]) -> Vec<T> {
+pub(super) fn parsed<T: std::str::FromStr<Err = String>>(values: &[&str]) -> Vec<T> {
     values.iter().map(|value| value.parse().expect("a value of a flag")).collect()
 }
 
-fn statement() -> Layout {
+pub(super) fn statement() -> Layout {
     Layout {
         decimals: parsed(&["2"]),
         counter_account: Some("world".into()),
@@ -74,6 +74,7 @@ fn one_sided_rows_have_one_direction_or_are_refused() {
         "debit,credit\n-,12\n-3.50,\n",
         "debit\n-12\n3.50\n",
         "amount,direction\n12,CR\n3.50,Debit\n",
+        "debit,direction\n12,CR\n3.50,DR\n",
     ] {
         assert_eq!(
             transfers(file, &statement()),
@@ -99,7 +100,6 @@ fn one_sided_rows_have_one_direction_or_are_refused() {
             "line 3: this row looks like a total",
         ),
         ("amount,memo,other\n2, \" \n3, \" \n", "line 2: a quote that stands alone"),
-        ("debit,direction\n5,DR\n7,CR\n", "line 1: directions go with a column amount"),
         ("amount,memo\n1,500.00,\n", "line 2: the amount \"1\" may be the start of 1,500.00"),
         ("amount,memo\n1,Rent\n2,\"\n3,\"\n", "line 3: a quote that stands alone"),
         ("memo,amount\nRent,1\n\",2\n\",3\n", "line 3: a quote that stands alone"),

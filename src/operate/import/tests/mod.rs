@@ -2,6 +2,7 @@
 
 mod journals;
 mod layouts;
+mod statements;
 
 use proptest::prelude::*;
 

@@ -1,0 +1,240 @@
+//! Checks the rows of a statement against its running balances, before anything is booked.
+//!
+//! The file may begin with its oldest or its newest row, so each way of reading it is tried, and
+//! one has to explain all balances. A row without a balance counts towards the next balance.
+
+use std::collections::HashMap;
+
+use super::amount::Unit;
+use super::layout::Column;
+use super::mistake::{Mistake, Occurrences};
+use super::reading::Reading;
+use super::table::shell_word;
+use crate::ledger::Account;
+use crate::operate::csv::Row;
+use crate::print::layout::count;
+
+pub(super) const SKIP_CHECK: &str = "--column balance= skips this check";
+
+/// The name of a column of running balances has one of these words, and perhaps qualifiers.
+const BALANCES: [&str; 6] = ["balance", "bal", "runningbalance", "saldo", "solde", "kontostand"];
+const QUALIFIERS: [&str; 11] =
+    ["running", "account", "closing", "ending", "ledger", "new", "after", "nach", "buchung", "na", "mutatie"];
+
+/// Whether this name, in small letters, is that of running balances. It may end with a currency.
+pub(super) fn is_balance_name(name: &str) -> bool {
+    let words: Vec<&str> =
+        name.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()).collect();
+    let fits = |(place, word): (usize, &&str)| {
+        let may_be_currency = place + 1 == words.len() && word.len() == 3 && *word != "old";
+        BALANCES.contains(word) || QUALIFIERS.contains(word) || may_be_currency
+    };
+    words.iter().any(|word| BALANCES.contains(word)) && words.iter().enumerate().all(fits)
+}
+
+/// A row with a balance. All figures are minor units.
+struct Checkpoint {
+    line: usize,
+    balance: i128,
+    change: i128,
+    /// The figures in the [unread columns of amounts](super::survey::Survey::unread_amounts).
+    unread: Vec<i128>,
+}
+
+/// The rows of one account so far.
+#[derive(Default)]
+struct Chain {
+    last: Option<Checkpoint>,
+    /// The first line and the sum of the rows without a balance since then.
+    between: Option<(usize, i128)>,
+}
+
+/// One way in which the balances may follow from the rows, and how well it fits.
+struct Theory {
+    is_newest_first: bool,
+    /// Whether the balance is what the holder owes, so that a debit raises it.
+    is_debt: bool,
+    differences: u64,
+    /// The differences for which no cause was found.
+    unexplained: u64,
+    /// The line and the description of the first difference.
+    first: Option<(usize, String)>,
+}
+
+pub(super) struct Balances {
+    chains: HashMap<Account, Chain>,
+    theories: Vec<Theory>,
+    header_line: usize,
+    /// The first row of each run without balances that has no balance above it.
+    unchecked_at_top: Occurrences,
+}
+
+impl Balances {
+    pub(super) fn new(reading: &Reading) -> Balances {
+        // Only charges are known to belong to a card. Elsewhere, this would hide swapped columns.
+        let may_be_debt = reading.header.has(Column::Debit) && !reading.header.has(Column::Credit);
+        let mut theories = Vec::new();
+        for is_debt in [false, true].into_iter().filter(|is_debt| may_be_debt || !is_debt) {
+            for is_newest_first in [false, true] {
+                theories.push(Theory {
+                    is_newest_first,
+                    is_debt,
+                    differences: 0,
+                    unexplained: 0,
+                    first: None,
+                });
+            }
+        }
+        Balances {
+            chains: HashMap::new(),
+            theories,
+            header_line: 0,
+            unchecked_at_top: Occurrences::default(),
+        }
+    }
+
+    /// Begins anew after a row whose effect on the balance is not known.
+    pub(super) fn interrupt(&mut self) {
+        self.chains.clear();
+    }
+
+    pub(super) fn add(&mut self, reading: &Reading, row: &Row, header_line: usize) -> Result<(), Mistake> {
+        if !reading.header.has(Column::Balance) {
+            return Ok(());
+        }
+        // Files that were joined may overlap.
+        if std::mem::replace(&mut self.header_line, header_line) != header_line {
+            self.interrupt();
+        }
+        let account = reading.own_account(row)?;
+        let unit = reading.unit(row, &account)?;
+        let change = i128::from(reading.change(row, unit)?);
+        let chain = self.chains.entry(account.clone()).or_default();
+        let Some(balance) = reading.balance(row, unit)? else {
+            chain.between.get_or_insert((row.line, 0)).1 += change;
+            return Ok(());
+        };
+        let unread = unread_figures(reading, row, unit);
+        let below = Checkpoint { line: row.line, balance: balance.into(), change, unread };
+        match (&chain.last, chain.between.take()) {
+            (Some(above), between) => {
+                for theory in &mut self.theories {
+                    theory.compare(reading, unit, [above, &below], between);
+                }
+            }
+            (None, Some((line, _))) => self.unchecked_at_top.add(|| unchecked(line)),
+            (None, None) => {}
+        }
+        chain.last = Some(below);
+        Ok(())
+    }
+
+    /// Returns a warning if the newest rows have no balance.
+    ///
+    /// # Errors
+    ///
+    /// The first difference, in the reading of the file that fits best.
+    pub(super) fn finish(self) -> Result<Option<String>, Mistake> {
+        let best = self.theories.into_iter().min_by_key(|theory| (theory.unexplained, theory.differences));
+        let best = best.expect("there are two directions of time");
+        match best.first {
+            Some((line, what)) => {
+                let all = count(best.differences, "difference");
+                Err(Mistake::at(line, format!("{what}\nthe balances show {all}; {SKIP_CHECK}")))
+            }
+            None if best.is_newest_first => Ok(self.unchecked_at_top.note()),
+            None => {
+                let checked = self.chains.values().filter(|chain| chain.last.is_some());
+                Ok(checked.filter_map(|chain| chain.between).min().map(|(line, _)| unchecked(line)))
+            }
+        }
+    }
+}
+
+impl Theory {
+    /// Compares two successive balances of an account, given in the order of the file.
+    fn compare(
+        &mut self,
+        reading: &Reading,
+        unit: Unit,
+        [above, below]: [&Checkpoint; 2],
+        between: Option<(usize, i128)>,
+    ) {
+        let (earlier, later) = if self.is_newest_first { (below, above) } else { (above, below) };
+        let moved = (later.balance - earlier.balance) * if self.is_debt { -1 } else { 1 };
+        let booked = later.change + between.map_or(0, |(_, sum)| sum);
+        if moved == booked {
+            return;
+        }
+        let cause = likely_cause(reading, later, moved, booked, between);
+        self.differences += 1;
+        self.unexplained += u64::from(cause.is_none());
+        self.first.get_or_insert_with(|| {
+            let cause = cause.unwrap_or_else(|| "a row may be missing, doubled or out of order".into());
+            let what = format!(
+                "the balance differs by {} from that of line {}, but {} would be booked; {cause}",
+                shown(moved, unit),
+                earlier.line,
+                shown(booked, unit)
+            );
+            (later.line, what)
+        });
+    }
+}
+
+/// Why the balance has `moved` by another sum than would be `booked`, and the remedy.
+fn likely_cause(
+    reading: &Reading,
+    row: &Checkpoint,
+    moved: i128,
+    booked: i128,
+    between: Option<(usize, i128)>,
+) -> Option<String> {
+    if let Some((line, _)) = between.filter(|_| moved == row.change) {
+        return Some(format!(
+            "line {line} has no balance and seems to move no money, so leave such rows out with --skip-rows"
+        ));
+    }
+    let column_with = |figure: i128| {
+        let index = row.unread.iter().position(|unread| figure != 0 && unread.abs() == figure.abs())?;
+        Some(reading.header.label(reading.unread_amounts()[index]))
+    };
+    let gap = moved - booked;
+    if gap == -2 * row.change {
+        return Some(
+            "the row is read in the wrong direction, so check the columns of debits and credits".into(),
+        );
+    }
+    if let Some(name) = column_with(moved).filter(|_| row.change != 0) {
+        return Some(format!(
+            "the column {name:?} has that amount, so try --column amount={}",
+            shell_word(&name)
+        ));
+    }
+    let name = column_with(gap)?;
+    if reading.header.has(Column::Fee) {
+        return Some(format!("the column {name:?} has the difference"));
+    }
+    Some(format!("the column {name:?} has the difference, so try --column fee={}", shell_word(&name)))
+}
+
+fn unread_figures(reading: &Reading, row: &Row, unit: Unit) -> Vec<i128> {
+    let figure = |place: &usize| reading.figure(&row.cells.get(*place)?.text, unit);
+    reading.unread_amounts().iter().map(|place| figure(place).map_or(0, i128::from)).collect()
+}
+
+fn unchecked(line: usize) -> String {
+    format!(
+        "line {line} is booked, but no balance of the file includes it; if it is pending, leave it out with --skip-rows"
+    )
+}
+
+/// Minor units with their sign, in the unit of the file.
+fn shown(minor: i128, unit: Unit) -> String {
+    let places = unit.decimals.unwrap_or(0);
+    let digits = format!("{:0width$}", minor.unsigned_abs(), width = places + 1);
+    let (whole, fraction) = digits.split_at(digits.len() - places);
+    let sign = if minor < 0 { "-" } else { "" };
+    let mark = if places > 0 { "." } else { "" };
+    format!("{sign}{whole}{mark}{fraction}")
+}

@@ -1,0 +1,152 @@
+//! Statements whose other columns decide what a row means.
+
+use super::layouts::{parsed, statement};
+use super::*;
+
+const FEES: &str = "date,amount,Fee,Balance\n2026-03-01,80.00,0.00,80.00\n2026-03-02,-20.00,0.50,59.50\n\
+                    2026-03-03,0.00,4.00,55.50\n";
+const STATES: &str = "date,amount,Status,Balance\n2026-03-01,80.00,Done,80.00\n2026-03-02,-9.00,Declined,\n\
+                      2026-03-03,-5.00,Done,75.00\n2026-03-04,-7.00,Pending,\n";
+const CARD: &str = "date,Amount,\n2026-03-01,30.00,\n2026-03-09,10.00,CR\n";
+
+fn with_columns(columns: &[&str]) -> Layout {
+    Layout { renamed: parsed(columns), skips_no_ops: true, ..statement() }
+}
+
+/// The sum that a file books on `me/EUR`, and its warnings.
+fn booked(file: &str, layout: &Layout) -> (i64, String) {
+    let mut plan = valid(file, layout);
+    plan.warnings.retain(|warning| !warning.starts_with("the rows have no date"));
+    let mut sum = 0;
+    for transfer in requests_of(&plan).iter().flat_map(Request::transfers) {
+        sum += transfer.amount.0 as i64 * if transfer.to.is_world() { -1 } else { 1 };
+    }
+    (sum, plan.warnings.join("\n"))
+}
+
+fn newest_first(file: &str) -> String {
+    let mut lines: Vec<&str> = file.split_inclusive('\n').collect();
+    lines[1..].reverse();
+    lines.concat()
+}
+
+fn proposal(file: &str) -> String {
+    error(file, &Layout::default())
+}
+
+#[track_caller]
+fn assert_has(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "{part:?} is not in: {text}");
+    }
+}
+
+#[test]
+fn balances_that_fit_pass_in_either_direction_of_time() {
+    for (file, sum) in [
+        ("amount,Running Bal.\n10,110\n-3,107\n-4,103\n", 300),
+        ("amount,Saldo (EUR)\n10,10\n-3,\n-9,2 S\n", -200),
+        ("debit,balance\n10,10\n5,15\n-12,3\n", -300),
+        ("debit,credit,balance\n,5,5 CR\n7,,2 DR\n1,,3DR\n", -300),
+    ] {
+        for file in [file.into(), newest_first(file)] {
+            assert_eq!(booked(&file, &statement()), (sum, String::new()), "{file}");
+        }
+    }
+    let two_accounts = "account,amount,balance\nme/EUR,5,5\nyou/EUR,1,91\nme/EUR,2,7\nyou/EUR,1,92\n";
+    assert_eq!(booked(two_accounts, &Layout { statement_of: None, ..statement() }).0, 900);
+}
+
+#[test]
+fn a_difference_names_its_line_and_its_likely_cause() {
+    let layout = with_columns(&[]);
+    let message = error(FEES, &layout);
+    assert_starts(&message, "line 3: the balance differs by -20.50 from that of line 2, but -20.00 would be");
+    assert_has(&message, &["try --column fee=Fee", "--column balance= skips", "2 differences"]);
+    assert_starts(&error(newest_first(FEES), &layout), "line 2: the balance differs by -4.00");
+    for (file, cause) in [
+        (STATES, "line 3 has no balance"),
+        ("amount,Paid,balance\n9.00,8.70,8.70\n5.00,4.80,13.50\n", "try --column amount=Paid"),
+        ("debit,credit,balance\n9,,9\n5,,14\n,1,13\n", "the wrong direction"),
+        ("amount,balance\n9,9\n5,14\n1,18\n2,20\n", "line 4: the balance differs by 4.00"),
+        ("amount,balance\n9,many\n", "line 2: the balance \"many\" is no number"),
+    ] {
+        assert_has(&error(file, &layout), &[cause]);
+    }
+    assert_eq!(booked(FEES, &with_columns(&["balance="])).0, 6000);
+}
+
+#[test]
+fn fees_are_charged_only_on_request() {
+    for file in [FEES.into(), FEES.replace(",0.50", ",-0.50").replace(",4.00", ",-4.00")] {
+        assert_eq!(booked(&file, &with_columns(&["fee=Fee"])), (5550, String::new()));
+    }
+    let both_signs = FEES.replace(",0.50", ",-0.50");
+    assert_starts(
+        &error(both_signs, &with_columns(&["fee=Fee"])),
+        "line 3: the fee \"-0.50\" may or may not",
+    );
+}
+
+#[test]
+fn rows_are_left_out_by_a_value() {
+    let without = |values: &[&str]| Layout { skipped_rows: parsed(values), ..statement() };
+    assert_eq!(booked(STATES, &without(&["status=declined", "Status=PENDING"])), (7500, String::new()));
+    assert_eq!(booked(STATES, &without(&["Balance="])).0, 7500);
+    let (sum, warnings) = booked(STATES, &without(&["Status=Declined", "Status=Pendign"]));
+    assert_eq!(sum, 6800);
+    assert_has(&warnings, &["no row has \"Pendign\"", "add --skip-rows Status=Pending", "line 5 is booked"]);
+    assert_starts(&error(STATES, &without(&["State=Pending"])), "line 1: the header lacks State");
+}
+
+#[test]
+fn unread_amounts_marks_and_states_get_a_warning_each() {
+    let file = "amount,Fee,Side,Status,Phase,Row,Day\n5.00,0.10,CR,new,ok,1,30.11.26\n-2.00,0,DR,old,failed,2,1.12.26\n";
+    let warnings = valid(file, &Layout { key_columns: Some(vec!["Row".into()]), ..statement() }).warnings;
+    let kinds = ["has amounts", "has marks", "has several states", "has states"];
+    assert_eq!(warnings.len(), kinds.len(), "{warnings:?}");
+    for (warning, kind) in warnings.iter().zip(kinds) {
+        assert_has(warning, &[kind]);
+    }
+}
+
+#[test]
+fn a_mark_decides_over_a_column_of_charges() {
+    assert_starts(&error(CARD, &with_columns(&["debit=Amount"])), "line 3: the column \"#3\" marks a credit");
+    assert_eq!(booked(CARD, &with_columns(&["debit=Amount", "direction=#3"])), (-2000, String::new()));
+    assert_has(&proposal(CARD), &["--column debit=Amount --column direction='#3'"]);
+}
+
+#[test]
+fn no_proposal_passes_over_a_column_that_matters() {
+    assert_has(&proposal(FEES), &["--column fee=Fee"]);
+    assert_has(&proposal(STATES), &["--skip-rows Status=Declined --skip-rows Status=Pending"]);
+    assert_has(&proposal("Gross,Fee,Net\n-5.00,-0.20,-5.20\n"), &["--column amount=Net"]);
+    assert_has(&proposal("Amount,Fee,Net\n5.00,0.20,4.80\n"), &["--column amount=Net"]);
+    assert_has(&proposal("Amount,Fee\n-5.00,0.20\n"), &["--column fee=<Fee, or nothing if"]);
+    assert_has(&proposal("Amount,Tax\n-5.00,0.20\n"), &["the column \"Tax\" is not read"]);
+}
+
+#[test]
+fn the_other_party_is_not_proposed_as_the_account() {
+    let message = proposal("Account Number,Amount\n71,9.00\n72,-4.00\n");
+    let flags = message.lines().last().expect("flags");
+    assert!(flags.contains("--statement-of <account>") && !flags.contains("account="), "{message}");
+}
+
+#[test]
+fn a_separator_at_the_end_of_the_header_cuts_no_row_off() {
+    assert_eq!(booked("debit,credit,balance,\n,500,500\n20,,480", &statement()).0, 48_000);
+    for file in ["debit,credit,balance,\n,5,5\n2,", "amount,\n-5,DR\n-2"] {
+        assert_has(&error(file, &statement()), &["line 3", "may be cut off"]);
+    }
+}
+
+#[test]
+fn a_direction_may_say_how_the_money_has_moved() {
+    let file = |direction| format!("amount,direction\n9,Credit\n2,{direction}\n");
+    assert_eq!(booked(&file("Withdrawal by cheque"), &statement()).0, 700);
+    for direction in ["credit card", "deposit to savings", "debit in error reversed"] {
+        assert_has(&error(file(direction), &statement()), &["is unknown"]);
+    }
+}

@@ -1,0 +1,224 @@
+//! Finds the columns that are not read, but may change what a row means: those with amounts, with
+//! marks of debits and credits, or with the states of payments.
+
+use super::amount::{currency_of_symbol, sign_of};
+use super::balances::is_balance_name;
+use super::date::is_date;
+use super::layout::{Column, Layout};
+use super::survey::sign_of_direction;
+use super::table::{Header, shell_word};
+use crate::operate::csv::Row;
+use crate::set_file::cell::excerpt;
+use crate::set_file::text::plain;
+
+/// The states of a payment that has moved no money, or not yet.
+const UNSETTLED: [&str; 20] = [
+    "pending",
+    "processing",
+    "scheduled",
+    "authorized",
+    "authorised",
+    "reverted",
+    "failed",
+    "declined",
+    "denied",
+    "rejected",
+    "cancelled",
+    "canceled",
+    "void",
+    "voided",
+    "expired",
+    "vorgemerkt",
+    "umsatz vorgemerkt",
+    "ausstehend",
+    "abgelehnt",
+    "storniert",
+];
+const NETS: [&str; 3] = ["net", "netto", "netamount"];
+const FEES: [&str; 6] = ["fee", "fees", "commission", "gebühr", "gebühren", "frais"];
+const GROSSES: [&str; 5] = ["gross", "brutto", "grossamount", "amount", "betrag"];
+const OTHER_MONEY: [&str; 5] = ["tax", "vat", "debit", "credit", "interest"];
+
+fn has_word(name: &str, words: &[&str]) -> bool {
+    name.split(|c: char| !c.is_alphanumeric()).any(|word| words.contains(&word))
+}
+
+/// Whether this name, in small letters, is that of amounts after fees.
+pub(super) fn is_net_name(name: &str) -> bool {
+    has_word(name, &NETS)
+}
+
+pub(super) fn is_fee_name(name: &str) -> bool {
+    has_word(name, &FEES)
+}
+
+/// A cell, and its line.
+type Example = (usize, String);
+
+/// What the cells of one column have shown. Empty ones show nothing.
+#[derive(Default)]
+struct Seen {
+    place: usize,
+    first: Option<Example>,
+    /// The first cell that differs from that one.
+    second: Option<Example>,
+    has_non_number: bool,
+    has_non_mark: bool,
+    has_decimals: bool,
+    non_zero: Option<Example>,
+    /// The first cell with each of the [`UNSETTLED`] states.
+    unsettled: Vec<Example>,
+}
+
+impl Seen {
+    fn observe(&mut self, line: usize, text: &str) {
+        let example = || (line, text.to_string());
+        match &self.first {
+            None => {
+                self.first = Some(example());
+                self.has_non_number = is_date(text) && has_decimals(text);
+            }
+            Some((_, first)) if self.second.is_none() && first != text => self.second = Some(example()),
+            Some(_) => {}
+        }
+        self.has_non_mark = self.has_non_mark || sign_of_direction(text).is_none();
+        self.has_non_number = self.has_non_number || !is_number(text);
+        if !self.has_non_number {
+            self.has_decimals = self.has_decimals || has_decimals(text);
+            if self.non_zero.is_none() && sign_of(text) != 0 {
+                self.non_zero = Some(example());
+            }
+        } else if UNSETTLED.iter().any(|state| state.eq_ignore_ascii_case(text))
+            && !self.unsettled.iter().any(|(_, state)| state.eq_ignore_ascii_case(text))
+        {
+            self.unsettled.push(example());
+        }
+    }
+
+    /// An amount of the column, if it has amounts. Whole numbers are ids unless the name says more.
+    fn amount(&self, name: &str) -> Option<&Example> {
+        let is_money = [&NETS[..], &FEES, &GROSSES, &OTHER_MONEY].iter().any(|words| has_word(name, words))
+            || is_balance_name(name);
+        self.non_zero.as_ref().filter(|_| !self.has_non_number && (self.has_decimals || is_money))
+    }
+}
+
+/// Whether a cell is a number, perhaps with a sign and a currency, or the dash for none.
+fn is_number(text: &str) -> bool {
+    let text = plain(text);
+    let bare = text.trim_matches(|c: char| c.is_ascii_uppercase());
+    let has_code_or_none = matches!(text.len() - bare.len(), 0 | 3);
+    let is_part = |c: char| {
+        c.is_ascii_digit()
+            || ".,' +-()".contains(c)
+            || currency_of_symbol(c.encode_utf8(&mut [0; 4])).is_some()
+    };
+    has_code_or_none && !bare.is_empty() && bare.chars().all(is_part)
+}
+
+fn has_decimals(text: &str) -> bool {
+    let number = text.trim_end_matches(|c: char| !c.is_ascii_digit());
+    number.rsplit_once(['.', ',']).is_some_and(|(_, decimals)| matches!(decimals.len(), 1 | 2))
+}
+
+/// The unread columns of a file.
+#[derive(Default)]
+pub(super) struct Unread {
+    columns: Vec<Seen>,
+}
+
+impl Unread {
+    pub(super) fn new(places: impl Iterator<Item = usize>) -> Unread {
+        Unread { columns: places.map(|place| Seen { place, ..Seen::default() }).collect() }
+    }
+
+    pub(super) fn observe(&mut self, row: &Row) {
+        for seen in &mut self.columns {
+            let text = row.cells.get(seen.place).map_or("", |cell| cell.text.trim());
+            if !text.is_empty() {
+                seen.observe(row.line, text);
+            }
+        }
+    }
+
+    /// The places of the columns with amounts.
+    pub(super) fn amounts(&self, header: &Header) -> Vec<usize> {
+        let has_amounts = |seen: &&Seen| seen.amount(header.name(seen.place)).is_some();
+        self.columns.iter().filter(has_amounts).map(|seen| seen.place).collect()
+    }
+
+    /// The flags that leave out the rows whose state says that they have moved no money, each with
+    /// the place of its column.
+    pub(super) fn skip_flags(&self, header: &Header) -> Vec<(usize, String)> {
+        let mut flags = Vec::new();
+        for seen in &self.columns {
+            flags.extend(skip_flags(seen, header).into_iter().map(|flag| (seen.place, flag)));
+        }
+        flags
+    }
+
+    /// A warning for each column that may matter. `amount` is the place of the read amounts.
+    pub(super) fn warnings(&self, header: &Header, layout: &Layout, amount: Option<usize>) -> Vec<String> {
+        let reads_net = amount.is_some_and(|place| is_net_name(header.name(place)));
+        let is_dismissed = |column| layout.name_of(column) == Some("");
+        let mut warnings = Vec::new();
+        for seen in &self.columns {
+            let name = header.name(seen.place);
+            let label = header.label(seen.place);
+            let mut warn = |what: &str, (line, text): &Example, remedy: &str| {
+                let column = excerpt(&label);
+                let text = excerpt(text);
+                warnings.push(format!(
+                    "the column {column} is not read, but has {what} such as {text} in line {line}; {remedy}"
+                ));
+            };
+            if let Some(example) = seen.unsettled.first() {
+                let flags = skip_flags(seen, header).join(" ");
+                warn("states", example, &format!("such rows are booked, unless you add {flags}"));
+            } else if let Some(example) = seen.amount(name) {
+                let is_explained = reads_net && (is_fee_name(name) || has_word(name, &GROSSES))
+                    || is_fee_name(name) && is_dismissed(Column::Fee)
+                    || is_balance_name(name) && is_dismissed(Column::Balance);
+                if !is_explained {
+                    warn("amounts", example, &remedy_for_amounts(name, &label, layout));
+                }
+            } else if let Some(example) = seen.first.as_ref().filter(|_| !seen.has_non_mark) {
+                if !is_dismissed(Column::Direction) {
+                    warn(
+                        "marks of debits or credits",
+                        example,
+                        "check the direction of such rows with --dry-run",
+                    );
+                }
+            } else if let Some(example) =
+                seen.second.as_ref().filter(|_| has_word(name, &["status", "state"]))
+            {
+                let flag = format!("--skip-rows {}=VALUE", shell_word(&label));
+                warn("several states,", example, &format!("all rows are booked, and {flag} leaves some out"));
+            }
+        }
+        warnings
+    }
+}
+
+fn skip_flags(seen: &Seen, header: &Header) -> Vec<String> {
+    let flag = |(_, state): &Example| {
+        format!("--skip-rows {}={}", shell_word(&header.label(seen.place)), shell_word(state))
+    };
+    seen.unsettled.iter().map(flag).collect()
+}
+
+fn remedy_for_amounts(name: &str, label: &str, layout: &Layout) -> String {
+    let label = shell_word(label);
+    if is_net_name(name) {
+        format!("if these are what has moved, add --column amount={label}")
+    } else if layout.is_one_sided() && is_fee_name(name) {
+        format!("add --column fee={label} to charge them, or --column fee= if the amounts include them")
+    } else if layout.is_one_sided() {
+        format!(
+            "none of them is booked; if they are running balances, --column balance={label} checks the rows"
+        )
+    } else {
+        "none of them is booked".into()
+    }
+}
