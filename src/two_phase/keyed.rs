@@ -149,7 +149,7 @@ impl Txn {
         self.key().and_then(|key| key.terms).is_some_and(|terms| matches!(terms.intent, Intent::Hold(_)))
     }
 
-    /// Notes that the transaction leaves its pipeline, so that the TTL of a reservation begins anew.
+    /// Notes that the transaction leaves its pipeline, where a reservation's TTL does not run.
     /// Without `clock`, admission asks for the time of the shard.
     pub(super) fn restart_ttl(&mut self, now: Time, clock: Option<KnownClock>) {
         if !self.has_deadline() {

@@ -458,6 +458,7 @@ fn a_shard_with_older_rules_never_hears_of_the_session_of_a_child() {
     assert_committed(&shards.run([pay("k", &y, &z, 10)]));
     let session = shards.coordinator.session().expect("a session");
     shards.resume(S1);
+    assert_eq!(shards.run([Op::Read(AccountId(1))]), [Outcome::Balance(10)]);
     assert_committed(&shards.run([pay("one", &x.world(), &x, 1), pay("two", &y, &x, 10)]));
     shards.retire(session);
     assert!(!shards.knows_session_of(S1, ShardId(2)) && shards.knows_session_of(S2, ShardId(2)));
