@@ -14,6 +14,7 @@ begins with '('. For example:
   bank export --from 2026-11-01 --to 2026-11-30 > november.csv
   bank export --date-from 2019-01-01 --date-to 2019-12-31 > 2019.csv
   bank export --accounts --at 2026-11-30 > balances.csv
+  bank export --accounts --date-to 2026-11-30 > by-value-date.csv
   bank export --json --follow --from '(1798236286123-145600000002'";
 
 #[derive(Args)]
@@ -28,8 +29,8 @@ pub struct Export {
     /// Leave out entries whose value date is before this day.
     #[arg(long, value_name = "DAY", conflicts_with_all = ["accounts", "at"])]
     date_from: Option<Date>,
-    /// Leave out entries whose value date is after this day.
-    #[arg(long, value_name = "DAY", conflicts_with_all = ["accounts", "at"])]
+    /// Leave out entries whose value date is after this day, also from the balances of --accounts.
+    #[arg(long, value_name = "DAY")]
     date_to: Option<Date>,
     /// Wait for new entries, and write them as they come.
     #[arg(long)]
@@ -51,7 +52,10 @@ impl Export {
     pub fn args(self) -> ExportArgs {
         let (from, to) = (self.from.unwrap_or(Start::FIRST), self.to.map_or(Stamp::MAX, Moment::end));
         let subject = match self.accounts {
-            true => Subject::Accounts { at: self.at.map(Moment::end).filter(|at| *at != Stamp::MAX) },
+            true => Subject::Accounts {
+                at: self.at.map(Moment::end).filter(|at| *at != Stamp::MAX),
+                date_to: self.date_to,
+            },
             false => Subject::Journal(Range {
                 from,
                 to,

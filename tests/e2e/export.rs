@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use shardpaxosbank::client::Bank;
-use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Selection, Stamp};
+use shardpaxosbank::ledger::{Account, Amount, Limit, NamedTransfer, Request, Selection, Stamp};
 
 use crate::requests::three_running_shards;
 use crate::support::processes::{Processes, name_in};
@@ -94,6 +94,47 @@ fn names_keys_and_memos_survive_an_export_and_an_import() {
         let closed = ended(flags, unread.into());
         assert!(closed.status.success() && closed.stderr.is_empty(), "{closed:?}");
     }
+}
+
+#[test]
+fn balances_go_by_value_date() {
+    let all = three_running_shards();
+    let bank = connect(&all);
+    let execute = |request| bank.execute(request).expect("it takes effect");
+    let [a, b] = [1, 2].map(|shard| name_in(&all, shard).parse::<Account>().expect("a name"));
+    let day = |text: &str| text.parse().expect("a day");
+    for account in [&a, &b] {
+        execute(Request::open(account, Limit::NONE));
+    }
+    execute(Request::transfer("next month", &a, &b, Amount(1)).date(day("2019-12-01")));
+    let before_correction = execute(Request::deposit("last day", &a, Amount(20)).date(day("2019-11-30")));
+    execute(Request::hold("card", &a, &b, Amount(900), Duration::from_secs(3600)).date(day("2019-12-01")));
+    execute(
+        Request::post("card", &a, &b, Amount(300))
+            .and_transfer(&b, &b.world(), Amount(5))
+            .date(day("2019-11-02")),
+    );
+    execute(Request::deposit("today", &b, Amount(4000)));
+    // These fill several pages.
+    for key in ["one", "two", "three", "four", "five", "six"] {
+        let transfers = vec![NamedTransfer::new(&b, &a, Amount(100)); 1000];
+        execute(Request::transact(key, &b, transfers).date(day("2199-01-01")));
+    }
+
+    let balances = |flags: &[&str]| {
+        let listed = entries(&all, &[&["--accounts", "--date-to"], flags].concat());
+        listed
+            .iter()
+            .map(|account| account["balance"].as_str().expect("a text"))
+            .collect::<Vec<_>>()
+            .join(" ")
+    };
+    assert_eq!(balances(&["2019-11-01"]), "0 0");
+    assert_eq!(balances(&["2019-11-30"]), "-280 295");
+    assert_eq!(balances(&["2019-12-01"]), "-281 296");
+    assert_eq!(balances(&["2198-12-31"]), "-281 4296");
+    assert_eq!(balances(&["2019-11-30", "--at", &before_correction.to_string()]), "20 0");
+    assert_eq!(export(&all, &["--accounts", "--date-to", "2199-01-01"]), export(&all, &["--accounts"]));
 }
 
 /// Runs the example until it has caught up, and returns the words of its tables.

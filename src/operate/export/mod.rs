@@ -2,7 +2,8 @@
 //!
 //! A thread `read`s one page after the other from the bank, and `format`s it. The command's own
 //! thread `write`s these pieces, and so notices Ctrl-C while the bank keeps the reader waiting. At
-//! most three pages are in memory.
+//! most three pages are in memory, and for balances by value date a sum for each account that has
+//! later entries.
 
 mod format;
 mod read;
@@ -32,7 +33,11 @@ pub struct ExportArgs {
 #[derive(Clone, Copy)]
 pub enum Subject {
     Journal(Range),
-    Accounts { at: Option<Stamp> },
+    /// The accounts at one moment. Their balances leave out what has a value date after `date_to`.
+    Accounts {
+        at: Option<Stamp>,
+        date_to: Option<Date>,
+    },
 }
 
 /// A part of the journal, with both of its ends.
@@ -48,13 +53,16 @@ pub struct Range {
 }
 
 impl Range {
-    /// An entry without a value date counts on the day of its stamp, so that the exports of all
-    /// years together have every entry once.
     fn includes_date_of(&self, entry: &Entry) -> bool {
-        let date = || entry.date.or_else(|| entry.stamp.to_rfc3339().split_once('T')?.0.parse().ok());
-        self.date_from.is_none_or(|first| date() >= Some(first))
-            && self.date_to.is_none_or(|last| date() <= Some(last))
+        self.date_from.is_none_or(|first| value_date(entry) >= Some(first))
+            && self.date_to.is_none_or(|last| value_date(entry) <= Some(last))
     }
+}
+
+/// An entry without a value date counts on the day of its stamp, so that the exports of all years
+/// together have every entry once.
+fn value_date(entry: &Entry) -> Option<Date> {
+    entry.date.or_else(|| entry.stamp.to_rfc3339().split_once('T')?.0.parse().ok())
 }
 
 /// The time at which an export begins.

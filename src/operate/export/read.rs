@@ -1,12 +1,13 @@
 //! Reads the pages of an export from the bank.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use crossbeam::channel::Sender;
 
-use super::{Format, Range, Start, Subject};
+use super::{Format, Range, Start, Subject, value_date};
 use crate::client::{Bank, Error};
-use crate::ledger::{Entry, Page, Query, Reading, Selection, Stamp};
+use crate::ledger::{Account, Date, Entry, Page, Query, Reading, Selection, Stamp};
 
 /// How long one question waits for a new entry.
 const WAIT_MS: u64 = 1000;
@@ -28,6 +29,8 @@ pub(super) enum Event {
     /// The bank has answered, so the output can begin.
     Begun,
     Piece(Piece),
+    /// So many entries have been read for balances by value date, which is this share of all.
+    Scanned(usize, f64),
     /// A follower has reached the present of its start.
     CaughtUp,
     Note(String),
@@ -64,7 +67,7 @@ impl Reader {
     pub(super) fn run(self, subject: Subject) {
         let end = match subject {
             Subject::Journal(range) => self.journal(range),
-            Subject::Accounts { at } => self.accounts(at),
+            Subject::Accounts { at, date_to } => self.accounts(at, date_to),
         };
         // The command may have ended already.
         let _ = self.send(Event::End(end));
@@ -74,16 +77,50 @@ impl Reader {
         self.events.send(event).map_err(|_| Stop::Unwanted)
     }
 
-    fn accounts(&self, at: Option<Stamp>) -> Result<(), Stop> {
+    fn accounts(&self, mut at: Option<Stamp>, date_to: Option<Date>) -> Result<(), Stop> {
+        if date_to.is_some() && at.is_none() {
+            at = Some(self.bank.present()?);
+        }
         let mut accounts = self.bank.named_accounts(at).peekable();
         accounts.next_if(Result::is_err).transpose()?;
+        let later = match date_to.zip(at) {
+            Some((day, at)) => self.changes_after(day, at)?,
+            None => HashMap::new(),
+        };
         self.send(Event::Begun)?;
         while accounts.peek().is_some() {
-            let page = accounts.by_ref().take(Query::MAX_ACCOUNTS).collect::<Result<Vec<_>, _>>()?;
+            let mut page = accounts.by_ref().take(Query::MAX_ACCOUNTS).collect::<Result<Vec<_>, _>>()?;
+            for listed in &mut page {
+                listed.balance -= later.get(&listed.account).unwrap_or(&0);
+            }
             let text = page.iter().map(|listed| self.format.account(listed)).collect();
             self.send(Event::Piece(Piece { text, count: page.len(), last: None, share: None }))?;
         }
         Ok(())
+    }
+
+    /// The net change of each account by the entries up to `at` whose value date is after `day`.
+    /// Any entry may have any date, so this reads them all.
+    fn changes_after(&self, day: Date, at: Stamp) -> Result<HashMap<Account, i128>, Stop> {
+        let mut changes = HashMap::new();
+        let mut count = 0;
+        let mut first = None;
+        let mut next = Some(Query::Stream { selection: Selection::ALL.to(at), wait_ms: 0 });
+        while let Some(query) = next {
+            let page = page(&self.bank, &query)?;
+            next = query.rest(&page);
+            count += page.entries.len();
+            if let Some(last) = page.entries.last() {
+                let first = *first.get_or_insert(page.entries[0].stamp);
+                self.send(Event::Scanned(count, share_of(first, last.stamp, at)))?;
+            }
+            let is_later = |entry: &Entry| entry.kind.moves_money() && value_date(entry) > Some(day);
+            for transfer in page.entries.into_iter().filter(is_later).flat_map(|entry| entry.transfers) {
+                *changes.entry(transfer.from).or_default() -= i128::from(transfer.amount.0);
+                *changes.entry(transfer.to).or_default() += i128::from(transfer.amount.0);
+            }
+        }
+        Ok(changes)
     }
 
     fn journal(&self, range: Range) -> Result<(), Stop> {
@@ -109,10 +146,9 @@ impl Reader {
             let stop = self.stop_at_restore(&mut entries, range.from, present)?;
             if let Some(last) = entries.last().map(|entry| entry.stamp) {
                 let first: Stamp = *first.get_or_insert(entries[0].stamp);
-                let since = |stamp: Stamp| stamp.nanos().saturating_sub(first.nanos()).max(1) as f64;
                 let selected = entries.iter().filter(|entry| range.includes_date_of(entry));
                 let text = selected.map(|entry| self.format.entry(entry)).collect();
-                let share = Some(since(last) / since(known));
+                let share = Some(share_of(first, last, known));
                 self.send(Event::Piece(Piece { text, count: entries.len(), last: Some(last), share }))?;
             }
             stop.map_or(Ok(()), Err)?;
@@ -165,6 +201,12 @@ impl Reader {
         }
         Ok(answer?)
     }
+}
+
+/// How far `reached` is on the way from `first` to `last`.
+fn share_of(first: Stamp, reached: Stamp, last: Stamp) -> f64 {
+    let since = |stamp: Stamp| stamp.nanos().saturating_sub(first.nanos()).max(1) as f64;
+    since(reached) / since(last)
 }
 
 /// One page. [`Bank::follow`] would join all pages, whose size has no limit.

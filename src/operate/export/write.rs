@@ -36,6 +36,10 @@ pub(super) fn write(events: &Receiver<Event>, header: &str) -> Result<Exit, Comm
         let written = match event {
             Event::Begun => output.begin(header),
             Event::Piece(piece) => output.add(&piece),
+            Event::Scanned(count, share) => {
+                output.show_progress(Some(share), format!("{} entries read", HumanCount(count as u64)));
+                continue;
+            }
             Event::CaughtUp => {
                 output.bar.finish_and_clear();
                 continue;
@@ -90,19 +94,24 @@ impl Output {
     fn add(&mut self, piece: &Piece) -> io::Result<()> {
         self.put(&piece.text)?;
         (self.count, self.last) = (self.count + piece.count, piece.last);
+        let count = HumanCount(self.count as u64);
+        let message = match self.last {
+            Some(last) => format!("{count} entries, up to {}", last.to_rfc3339()),
+            None => format!("{count} accounts"),
+        };
+        self.show_progress(piece.share, message);
+        Ok(())
+    }
+
+    fn show_progress(&mut self, share: Option<f64>, message: String) {
         if self.bar.is_hidden() && !self.bar.is_finished() && self.opened.elapsed() > MOMENT {
-            let template = piece.share.map_or("exporting: {msg}", |_| "exporting {wide_bar} {msg}");
+            let template = share.map_or("exporting: {msg}", |_| "exporting {wide_bar} {msg}");
             self.bar = bar(!self.is_terminal, BAR_STEPS, template);
         }
         if !self.bar.is_finished() {
-            let count = HumanCount(self.count as u64);
-            self.bar.set_position((piece.share.unwrap_or_default() * BAR_STEPS as f64) as u64);
-            self.bar.set_message(match self.last {
-                Some(last) => format!("{count} entries, up to {}", last.to_rfc3339()),
-                None => format!("{count} accounts"),
-            });
+            self.bar.set_position((share.unwrap_or(1.0) * BAR_STEPS as f64) as u64);
+            self.bar.set_message(message);
         }
-        Ok(())
     }
 
     /// Writes a text. A file gets all of it or nothing, so it never ends within a transaction.
