@@ -51,14 +51,15 @@ fn run(bank: &Bank) -> Result<(), Error> {
     let capture = Request::post("order-17", &alice, &shop, Amount(3500));
     println!("capture {}", send(bank, &capture.and_transfer(&shop, &fees, Amount(70)))?);
 
-    let refund = Request::transfer("refund-17", &shop, &alice, Amount(1000));
+    // `transact` names the account of the key, so the order of the transfers cannot change it.
+    let refund = Request::transact("refund-17", &shop, []).and_transfer(&shop, &alice, Amount(1000));
     println!("refund {}", send(bank, &refund.and_transfer(&fees, &shop, Amount(20)))?);
 
     println!("payout {}", send(bank, &Request::withdraw("payout-1", &shop, Amount(2450)))?);
     let chargeback = Request::transfer("dispute-17", &shop, &alice, Amount(2500)).force();
     println!("chargeback {}", send(bank, &chargeback)?);
 
-    let sell = Request::transfer("quote-5", &alice, &fx, Amount(5000));
+    let sell = Request::transact("quote-5", &alice, []).and_transfer(&alice, &fx, Amount(5000));
     println!("exchange {}", send(bank, &sell.and_transfer(&fx_usd, &alice_usd, Amount(5400)))?);
 
     let overdraft = Request::limit(&alice, Limit::of(Amount(20000))).key("credit-1");

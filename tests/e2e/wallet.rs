@@ -14,7 +14,7 @@ use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Stamp};
 use crate::docs::blocks;
 use crate::examples::example;
 use crate::requests::{three_running_shards, three_shards};
-use crate::support::processes::Processes;
+use crate::support::processes::{Guest, Processes};
 use crate::support::{LIMIT, Running, bank, put, run};
 
 const PASSWORD: &str = "open-sesame";
@@ -82,23 +82,6 @@ impl Setting {
         Running::start(command).finish().with_code(0).out
     }
 
-    /// Types the lines of the page that have their reply in a comment, and returns the stamps.
-    fn type_page(&self) -> Vec<Stamp> {
-        let code: String = blocks("docs/guides/wallet.md").into_iter().map(|(code, _)| code + "\n").collect();
-        let mut stamps = Vec::new();
-        for line in code.replace("\\\n", "").lines() {
-            let Some((typed, expected)) = line.split_once(" # ") else { continue };
-            let said = self.redis_cli(typed);
-            let fits = match expected {
-                "a stamp" => said.parse().map(|stamp| stamps.push(stamp)).is_ok(),
-                "the same stamp" => said.parse().ok().as_ref() == stamps.last(),
-                _ => expected.strip_suffix(" …").map_or(said == expected, |start| said.starts_with(start)),
-            };
-            assert!(fits, "{line}\nbut the reply is {said}");
-        }
-        stamps
-    }
-
     /// Runs a line of the page, and returns the words of the reply.
     fn redis_cli(&self, line: &str) -> String {
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -119,9 +102,49 @@ fn connect(all: &Processes) -> Bank {
     Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT)
 }
 
+/// The commands of the page: those that the programs repeat, and the recipe for partial refunds.
+fn story_and_recipe() -> (String, String) {
+    let codes = blocks("docs/guides/wallet.md").into_iter().map(|(code, _)| code + "\n");
+    codes.partition(|code| !code.contains("/REFUND"))
+}
+
+/// Types the lines that have their reply in a comment, and returns the stamps.
+fn type_lines(code: &str, mut reply_to: impl FnMut(&str) -> String) -> Vec<Stamp> {
+    let mut stamps = Vec::new();
+    for line in code.replace("\\\n", "").lines() {
+        let Some((typed, expected)) = line.split_once(" # ") else { continue };
+        let said = reply_to(typed);
+        let fits = match expected {
+            "a stamp" => said.parse().map(|stamp| stamps.push(stamp)).is_ok(),
+            "the same stamp" => said.parse().ok().as_ref() == stamps.last(),
+            _ => expected.strip_suffix(" …").map_or(said == expected, |start| said.starts_with(start)),
+        };
+        assert!(fits, "{line}\nbut the reply is {said}");
+    }
+    stamps
+}
+
+#[test]
+fn partial_refunds_cannot_exceed_their_order() {
+    let all = three_running_shards();
+    let mut guest = Guest::of(&all, 1);
+    let stamps = type_lines(&story_and_recipe().1, |line| {
+        let request = line.strip_prefix("redis-cli -p 7101 ").expect("a request");
+        guest.ask(request.trim()).trim_start_matches(['-', ':']).into()
+    });
+    let [.., paid, first_refund, second_refund] = stamps[..] else { panic!("{stamps:?}") };
+    let mut reverse = |stamp| guest.ask(&format!("REVERSE {stamp}"));
+    for refund in [second_refund, first_refund] {
+        assert!(reverse(paid).starts_with("-INSUFFICIENT order:21/REFUND"));
+        reverse(refund).parse::<Stamp>().expect("the refund is undone");
+    }
+    reverse(paid).parse::<Stamp>().expect("the whole order is refundable again");
+    assert_eq!(guest.ask("BALANCE order:21/REFUND").trim_start_matches(':'), "0");
+}
+
 /// The page does the work, and every program finds it done.
 fn the_programs_repeat_the_page(setting: &Setting) {
-    let mut typed = setting.type_page();
+    let mut typed = type_lines(&story_and_recipe().0, |line| setting.redis_cli(line));
     // The programs do not print the stamp of `CANCEL`.
     typed.pop();
     for program in PROGRAMS {
