@@ -9,7 +9,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use smol_str::SmolStr;
 
 use crate::hash::sha256;
-use crate::ledger::{Date, Entry, EntryKind, Kind, Labels, NamedTransfer, Reading, Request, Stamp};
+use crate::ledger::{Account, Date, Entry, EntryKind, Kind, Labels, NamedTransfer, Reading, Request, Stamp};
 
 /// Banks store these keys, and other ones would refund again, so their form never changes.
 const KEY_PREFIX: &str = "~reversal:";
@@ -93,6 +93,12 @@ fn undo(entry: &Entry) -> Option<Request> {
     let request = Request::transact("", first.owner(), entry.transfers.iter().map(back));
     let key = complete_key(&key_stem(entry)?, &request);
     Some(request.key(&key))
+}
+
+/// The account and the key under which a whole entry is reversed, if it has moved money.
+pub(crate) fn key_of(entry: &Entry) -> Option<(Account, String)> {
+    let request = undo(entry)?;
+    Some((request.account, request.key?.into()))
 }
 
 fn short_hash(text: &str) -> String {

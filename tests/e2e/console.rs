@@ -3,17 +3,17 @@
 use std::io::Write;
 use std::path::Path;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use shardpaxosbank::client::{AccountId, Bank, admin, config_file};
 use shardpaxosbank::internal::admin::command::AdminCommand;
-use shardpaxosbank::ledger::{Amount, Request};
+use shardpaxosbank::ledger::{Amount, Limit, Request};
 use shardpaxosbank::types::{NodeId, Transfer};
 
 use crate::local::{Local, Stops};
 use crate::support::browser::Browser;
 use crate::support::ports::base_port;
 use crate::support::processes::Guest;
-use crate::support::{Running, bank, run, temp};
+use crate::support::{Running, bank, eventually, run, temp};
 
 /// Types into the search field, and waits until the answer begins like this.
 fn search(browser: &mut Browser, text: &str, beginning: &str) -> String {
@@ -175,6 +175,37 @@ fn the_books_are_shown(browser: &mut Browser, bank: &Bank, name: &str) {
     click(browser, "#found td a");
     shows(browser, "#found", &format!("Transaction {}", stamps[8]));
     shows(browser, "#found tbody", &format!("{name} → world/EUR 2"));
+    let reversal = bank.reverse(stamps[8]).expect("it is covered");
+    shows(browser, "#found tbody", &format!("reversed by {reversal}"));
+    shows(browser, "#latest tbody", &format!("reversed by {reversal}"));
+}
+
+#[cfg_attr(feature = "full", test)]
+fn a_payment_shows_its_reversal_by_stamp_and_by_key() {
+    let local = Local::started();
+    let bank = Bank::connect(&local.config).expect("a bank");
+    let [buyer, shop, fees] = ["buyer/EUR", "shop/EUR", "fees/EUR"].map(|name| name.parse().expect("a name"));
+    for account in [&buyer, &shop, &fees] {
+        bank.execute(Request::open(account, Limit::NONE)).expect("a new name");
+    }
+    let sale = |key| Request::transfer(key, &buyer, &shop, Amount(50)).and_transfer(&shop, &fees, Amount(1));
+    let [kept, returned] = ["kept", "returned"].map(|key| bank.execute(sale(key)).expect("no limit"));
+    let reversal = bank.reverse(returned).expect("no limit");
+    for (key, stamp, expected) in
+        [("kept", kept, Value::Null), ("returned", returned, reversal.to_string().into())]
+    {
+        for (field, search) in
+            [("stamp", format!("stamp={stamp}")), ("key", format!("owner={buyer}&key={key}"))]
+        {
+            let entry = eventually("an answer", || {
+                let response = local.page(1, &format!("/console.json?{search}"));
+                let page: Value = serde_json::from_str(&response[response.find('{')?..]).expect("JSON");
+                page[field]["entries"].get(0).cloned()
+            });
+            assert_eq!(entry["reversed_by"], expected, "{entry}");
+            assert_eq!(entry.to_string().contains("fees"), field == "stamp", "{entry}");
+        }
+    }
 }
 
 #[cfg_attr(feature = "full", test)]

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::ask::Found;
 use crate::admin::connection::AskError;
-use crate::ledger::{Account, Query, Selection, Stamp};
+use crate::ledger::{Account, Entry, EntryKind, NamedTransfer, Query, Selection, Stamp, reversal};
 use crate::two_phase::Op;
 
 /// The rows on a page of a statement or a list.
@@ -76,7 +76,6 @@ impl Question {
 
     /// Gets the answer through `request`, which sends words to a gateway and returns its reply.
     pub(super) fn ask(&self, mut request: impl FnMut(&[&str]) -> Found) -> Found {
-        let whole = |reply: Value| json!({"entries": entries(&reply, usize::MAX)});
         match self {
             Question::Statement(account, to) => {
                 // One more line tells whether another page follows.
@@ -88,10 +87,20 @@ impl Question {
                 Ok(json!({"entries": lines, "older": older}))
             }
             Question::Curve(account) => curve(account.as_str(), request),
-            Question::Key(account, key) => request(&["LOOKUP", account.as_str(), "KEY", key]).map(whole),
+            Question::Key(account, key) => {
+                let mut lines = entries(&request(&["LOOKUP", account.as_str(), "KEY", key])?, usize::MAX);
+                for line in lines.iter_mut().filter(|line| moves_money(line)) {
+                    // A line lacks the transfers of other accounts.
+                    let whole = entry_at(line["stamp"].as_str().unwrap_or_default(), &mut request);
+                    note_reversal(line, whole.and_then(|whole| find_reversal(&whole, &mut request)));
+                }
+                Ok(json!({"entries": lines}))
+            }
             Question::Stamp(stamp) => {
-                let stamp = stamp.to_string();
-                request(&["XRANGE", "journal", &stamp, &stamp]).map(whole)
+                let mut entry = entry_at(&stamp.to_string(), &mut request)?;
+                let reversal = find_reversal(&entry, &mut request);
+                note_reversal(&mut entry, reversal);
+                Ok(json!({"entries": Vec::from_iter(entry.as_object())}))
             }
             Question::Reference(text) => {
                 let mut found = entries(
@@ -120,6 +129,54 @@ impl Question {
                 Ok(json!({"entries": entries(&reply, LISTED_TRANSFERS)}))
             }
         }
+    }
+}
+
+/// The whole entry with this stamp, or null.
+fn entry_at(stamp: &str, mut request: impl FnMut(&[&str]) -> Found) -> Found {
+    Ok(entries(&request(&["XRANGE", "journal", stamp, stamp])?, usize::MAX).pop().into())
+}
+
+fn kind_of(entry: &Value) -> Option<EntryKind> {
+    EntryKind::from_name(entry["type"].as_str()?)
+}
+
+fn moves_money(entry: &Value) -> bool {
+    kind_of(entry).is_some_and(EntryKind::moves_money)
+}
+
+/// The stamp of the transaction that has undone a whole entry, or null.
+fn find_reversal(entry: &Value, mut request: impl FnMut(&[&str]) -> Found) -> Found {
+    let Some((account, key)) = parse_payment(entry).as_ref().and_then(reversal::key_of) else {
+        return Ok(Value::Null);
+    };
+    let lines = entries(&request(&["LOOKUP", account.as_str(), "KEY", &key])?, 0);
+    let reversal = lines.iter().find(|line| kind_of(line) == Some(EntryKind::Transfer));
+    Ok(reversal.map(|line| line["stamp"].clone()).into())
+}
+
+/// The fields of an entry from which the key of its reversal follows.
+fn parse_payment(object: &Value) -> Option<Entry> {
+    let mut entry = Entry::new(object["stamp"].as_str()?.parse().ok()?, kind_of(object)?);
+    entry.account = object["account"].as_str()?.parse().ok();
+    entry.key = object["key"].as_str()?.into();
+    for transfer in items(&object["transfers"]) {
+        entry.transfers.push(NamedTransfer {
+            from: transfer["from"].as_str()?.parse().ok()?,
+            to: transfer["to"].as_str()?.parse().ok()?,
+            amount: transfer["amount"].as_str()?.parse().ok()?,
+        });
+    }
+    Some(entry)
+}
+
+/// Adds the result of [`find_reversal`] to an entry. That is shown even while another shard is
+/// down. An error may name accounts that the visitor does not see, so its text is left out.
+fn note_reversal(entry: &mut Value, reversal: Found) {
+    match reversal {
+        Ok(Value::Null) => {}
+        Ok(stamp) => entry["reversed_by"] = stamp,
+        Err(_) => entry["is_reversal_unknown"] = true.into(),
     }
 }
 
