@@ -5,16 +5,17 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use crate::api::DESCRIPTION;
 use crate::api::decoder::Message;
 use crate::api::events::EventStream;
 use crate::api::list::EntryPage;
 use crate::api::problem::Problem;
 use crate::api::response::{Encoder, Status};
 use crate::api::routes::{self, Plan};
+use crate::api::{DESCRIPTION, posting};
 use crate::ledger::read::Read;
 use crate::ledger::{
-    Account, AccountInfo, Amount, Cause, Entry, EntryKind, NamedTransfer, Page, Reading, Request, Stamp, json,
+    Account, AccountInfo, Amount, Cause, Entry, EntryKind, Page, Query, Reading, Request, Stamp, Subject,
+    json, reversal,
 };
 
 /// The next thing that the gateway has to do for a request.
@@ -23,6 +24,8 @@ pub(crate) enum Step {
     Write(Arc<Request>),
     Account(Account),
     Read(Box<Read>),
+    /// Read with the rights of the server. The user gets no more of the answer than it may know.
+    ReadAsServer(Box<Read>),
     /// Send this piece of an event stream, and read on when the socket has taken it.
     Stream(Vec<u8>, Box<Read>),
     /// Send the response, or the rest of it.
@@ -38,11 +41,20 @@ pub(super) enum View {
     Plain,
     Account(Account),
     Entry(Stamp),
+    /// The user may see this much of a payment. The whole entry is being read, because the key of
+    /// its reversal covers all transfers (L8).
+    Payment(Box<Entry>),
+    /// The lines under that key are being read.
+    ReversalOf(Box<Entry>),
     Page(EntryPage),
     Events(EventStream),
     /// The lines under a key name the reservation that this request spends. Until they are read,
     /// its first transfer is a placeholder.
     Posting(Box<Request>, Option<Amount>),
+    /// This post has an idempotency key, and is under way.
+    KeyedPost(Arc<Request>),
+    /// The shard has taken this post for a repetition, and the line of the first one is being read.
+    RepeatedPost(Arc<Request>),
 }
 
 #[derive(Default)]
@@ -70,7 +82,7 @@ impl Exchange {
         self.is_about_path = route.names_account();
         match plan {
             Plan::Describe => self.respond(DESCRIPTION.trim_end()),
-            Plan::Write(request) => Step::Write(request),
+            Plan::Write(request) => self.write(request),
             Plan::Account(account) => {
                 self.view = View::Account(account.clone());
                 Step::Account(account)
@@ -80,6 +92,21 @@ impl Exchange {
                 Step::Read(read)
             }
         }
+    }
+
+    fn write(&mut self, request: Arc<Request>) -> Step {
+        let is_keyed_post = request.labels.post_key().is_some();
+        self.view = if is_keyed_post { View::KeyedPost(request.clone()) } else { View::Plain };
+        Step::Write(request)
+    }
+
+    /// The write to send in place of one that needs newer rules than its shards have, if there is
+    /// one. Below level 6, a post goes without its idempotency key.
+    pub(crate) fn write_for_older_rules(&mut self) -> Option<Step> {
+        let View::KeyedPost(request) = &self.view else { return None };
+        let mut request = Request::clone(request);
+        request.labels.set_post_key(None);
+        Some(self.write(request.into()))
     }
 
     /// A request with the rights of the write that will follow the present read, if one will.
@@ -106,7 +133,16 @@ impl Exchange {
         if let View::Page(page) = &self.view { page.bytes() } else { 0 }
     }
 
-    pub(crate) fn take_stamp(&self, stamp: Stamp, is_repeated: bool) -> Step {
+    pub(crate) fn take_stamp(&mut self, stamp: Stamp, is_repeated: bool) -> Step {
+        if is_repeated && let View::KeyedPost(request) = &self.view {
+            let read = posting::read_first(request, stamp);
+            self.view = View::RepeatedPost(request.clone());
+            return Step::ReadAsServer(read.into());
+        }
+        self.respond_with_stamp(stamp, is_repeated)
+    }
+
+    fn respond_with_stamp(&self, stamp: Stamp, is_repeated: bool) -> Step {
         let status = if self.creates { Status::Created } else { Status::Ok };
         let body = [r#"{"stamp":""#, &stamp.to_text(), r#""}"#].concat();
         Step::Respond(self.encoder.json(
@@ -153,17 +189,50 @@ impl Exchange {
                 Step::Stream(piece.into(), stream.next_read().into())
             }
             View::Entry(stamp) => match page.entries.first() {
+                Some(entry) if entry.kind.moves_money() => {
+                    self.view = View::Payment(entry.clone().into());
+                    read_as_server(Subject::Entry(entry.stamp).into())
+                }
                 Some(entry) => self.respond(&entry.to_json().to_string()),
                 None => Step::Refuse(Problem::coded(
                     "NOENTRY",
                     format!("no entry that you may read has the stamp {stamp}"),
                 )),
             },
+            View::Payment(visible) => match page.entries.first().and_then(reversal::key_of) {
+                Some((account, key)) => {
+                    self.view = View::ReversalOf(visible.clone());
+                    read_as_server(Query::Lookup { account, key })
+                }
+                None => {
+                    let object = visible.to_json();
+                    self.respond(&object.to_string())
+                }
+            },
+            View::ReversalOf(visible) => {
+                let mut object = visible.to_json();
+                // Whoever sees a payment sees its reversal, which has the same accounts.
+                if let Some(line) = page.entries.iter().find(|line| line.kind == EntryKind::Transfer) {
+                    object["reversed_by"] = line.stamp.to_text().into();
+                }
+                self.respond(&object.to_string())
+            }
             View::Posting(request, amount) => {
                 self.is_about_path = false;
-                post((**request).clone(), *amount, &page.entries).map_or_else(Step::Refuse, Step::Write)
+                match posting::complete((**request).clone(), *amount, &page.entries) {
+                    Ok(request) => self.write(request),
+                    Err(problem) => Step::Refuse(problem),
+                }
             }
-            View::Plain | View::Account(_) => unreachable!("no entries were asked for"),
+            View::RepeatedPost(request) => {
+                let Some(first) = page.entries.first() else {
+                    return Some(Step::Refuse(posting::unknown_key()));
+                };
+                let checked = posting::check_repeats(request, first);
+                self.view = View::Plain;
+                checked.map_or_else(Step::Refuse, |()| self.respond_with_stamp(first.stamp, true))
+            }
+            View::Plain | View::Account(_) | View::KeyedPost(_) => unreachable!("no entries were asked for"),
         })
     }
 
@@ -171,6 +240,8 @@ impl Exchange {
     pub(crate) fn refuse(&self, problem: Problem) -> Vec<u8> {
         if self.is_streaming() {
             (self.encoder.chunk(&format!(": {}\n\n", problem.to_json())) + &self.encoder.chunk("")).into()
+        } else if matches!(self.view, View::RepeatedPost(_)) {
+            self.encoder.problem(&posting::unknown_key())
         } else if self.is_about_path && problem.code() == Cause::UnknownAccount.word() {
             self.encoder.problem(&problem.with_status(Status::NotFound))
         } else {
@@ -189,13 +260,6 @@ impl Exchange {
     }
 }
 
-/// Gives a request the transfer of its reservation. That entry never changes, so each repetition
-/// becomes the same request. The shard decides whether the money is still reserved.
-fn post(mut request: Request, amount: Option<Amount>, lines: &[Entry]) -> Result<Arc<Request>, Problem> {
-    let held = lines.iter().find(|line| line.kind == EntryKind::Hold).and_then(|line| line.transfers.first());
-    let missing = || Problem::coded(Cause::NotReserved.word(), Cause::NotReserved.explain(request.account()));
-    let held = held.ok_or_else(missing)?;
-    request.transfers[0] = NamedTransfer::new(&held.from, &held.to, amount.unwrap_or(held.amount));
-    request.check()?;
-    Ok(request.into())
+fn read_as_server(query: Query) -> Step {
+    Step::ReadAsServer(Read::unlimited(query, None).into())
 }

@@ -5,7 +5,7 @@
 //! * [`routes`] turns a message into the command that a Redis client would have sent. It reads the
 //!   [`fields`] of the query string or of the [`json`] in the body.
 //! * [`exchange`] turns the results of the command into a [`response`], a page of a [`list`],
-//!   [`events`], or a [`problem`].
+//!   [`events`], or a [`problem`]. [`posting`] a reservation may take several commands.
 //!
 //! `openapi.json` describes the routes. Tests compare it with their table, and with the responses
 //! of a server.
@@ -22,6 +22,7 @@ pub(crate) mod guards;
 pub(crate) mod head;
 mod json;
 mod list;
+mod posting;
 pub(crate) mod problem;
 pub(crate) mod response;
 mod routes;

@@ -1,4 +1,5 @@
-//! The *labels* of a transaction: its reference, and the stamp of the entry that it reverses.
+//! The *labels* of a transaction: its reference, and either the stamp of the entry that it reverses
+//! or its [`PostKey`].
 //!
 //! Release 0.3.0 exchanges requests and entries in layouts that have no field for labels. They
 //! therefore travel at the end of another field, and values without labels keep their bytes.
@@ -7,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use smol_str::{SmolStr, format_smolstr};
 
-use crate::ledger::{Date, Invalid, Kind, NamedTransfer, Request, Stamp};
+use crate::ledger::{Date, Invalid, Kind, NamedTransfer, PostKey, Request, Stamp};
 
 /// Most transactions have no labels, and then these take one word.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
@@ -31,11 +32,25 @@ impl Labels {
 
     #[inline]
     pub(crate) fn reverses(&self) -> Option<Stamp> {
+        self.stored_stamp().filter(|stored| PostKey::from_stored(*stored).is_none())
+    }
+
+    pub(crate) fn post_key(&self) -> Option<PostKey> {
+        self.stored_stamp().and_then(PostKey::from_stored)
+    }
+
+    pub(crate) fn set_post_key(&mut self, key: Option<PostKey>) {
+        self.set_reverses(key.map(PostKey::to_stored));
+    }
+
+    /// The reversed stamp or the key of a post, which share one field of an entry.
+    #[inline]
+    pub(crate) fn stored_stamp(&self) -> Option<Stamp> {
         self.0.as_deref().and_then(|(_, reverses)| *reverses)
     }
 
     pub(crate) fn set_reference(&mut self, reference: &str) {
-        *self = Labels::new(reference, self.reverses());
+        *self = Labels::new(reference, self.stored_stamp());
     }
 
     pub(crate) fn set_reverses(&mut self, reverses: Option<Stamp>) {
@@ -43,12 +58,14 @@ impl Labels {
     }
 
     fn encode(&self) -> String {
-        format!("{} {}", self.reverses().map(Stamp::to_text).unwrap_or_default(), self.reference())
+        // Release 0.4.0 ignores a first word that is no stamp.
+        let sign = if self.post_key().is_some() { "#" } else { "" };
+        format!("{sign}{} {}", self.stored_stamp().map(Stamp::to_text).unwrap_or_default(), self.reference())
     }
 
     fn decode(text: &str) -> Labels {
         let (reverses, reference) = text.split_once(' ').unwrap_or_default();
-        Labels::new(reference, reverses.parse().ok())
+        Labels::new(reference, reverses.trim_start_matches('#').parse().ok())
     }
 }
 

@@ -31,6 +31,7 @@ mod invalid;
 pub(crate) mod json;
 pub(crate) mod labels;
 mod moment;
+mod post_key;
 mod query;
 pub(crate) mod read;
 mod request;
@@ -50,6 +51,7 @@ pub use entry::{Entry, EntryKind};
 pub use invalid::Invalid;
 pub(crate) use labels::Labels;
 pub use moment::Moment;
+pub(crate) use post_key::PostKey;
 pub use query::{Balances, Books, ListedAccount, Selection, Totals, Unread};
 #[doc(hidden)]
 pub use query::{ListCursor, Page, Query, Reading};

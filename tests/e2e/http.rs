@@ -3,6 +3,7 @@
 mod client;
 mod connections;
 mod pitfalls;
+mod posts;
 mod stream;
 mod users;
 
@@ -95,6 +96,24 @@ fn every_write_happens_once_and_every_read_shows_it() {
     let exported = run(&["export", "--config", &all.path, "--json"]).with_code(0).out;
     assert_eq!(http.get("/journal")["data"].to_string(), format!("[{}]", exported.trim().replace('\n', ",")));
     assert_eq!(http.get("/openapi.json"), *DESCRIPTION);
+}
+
+#[test]
+fn a_payment_shows_its_reversal() {
+    let (_all, mut http, [a, b]) = funded();
+    http.keyed("card", &hold(&a, &b, 10)).stamp();
+    let fee = json!({ "transfers": [{ "from": b, "to": "world/EUR", "amount": "1" }] });
+    let posted = http.ask(&format!("POST /accounts/{a}/holds/card/post {fee}")).stamp();
+    let paid = http.keyed("pay", &payment(&a, &b, 30)).stamp();
+    for stamp in [paid, posted] {
+        let path = format!("/transactions/{stamp}");
+        let mut entry = http.get(&path);
+        assert_eq!(entry.get("reversed_by"), None);
+        let reversal = http.ask(&format!(r#"POST {path}/reverse {{"ref":"other"}}"#)).stamp();
+        entry["reversed_by"] = reversal.as_str().into();
+        assert_eq!(http.get(&path), entry);
+        assert_eq!(http.get(&format!("/transactions/{reversal}")).get("reversed_by"), None);
+    }
 }
 
 /// Schemathesis derives valid and invalid requests from the description, and judges the responses.

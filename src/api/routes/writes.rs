@@ -6,7 +6,7 @@ use crate::api::fields::Fields;
 use crate::api::problem::Problem;
 use crate::ledger::read::Read;
 use crate::ledger::reversal::Reversal;
-use crate::ledger::{Amount, Direction, Invalid, Kind, Limit, NamedTransfer, Query, Request};
+use crate::ledger::{Amount, Direction, Invalid, Kind, Limit, NamedTransfer, PostKey, Query, Request};
 use crate::types::MAX_RESERVATION_SECONDS;
 
 pub(super) fn transact(input: &Input<'_>) -> Planned {
@@ -31,6 +31,7 @@ pub(super) fn hold(input: &Input<'_>) -> Planned {
 pub(super) fn post(input: &Input<'_>) -> Planned {
     let account = input.owner()?;
     let key = input.key()?;
+    let post_key = input.head.key.as_deref().filter(|key| !key.is_empty()).map(PostKey::of);
     if input.fields.has("from") || input.fields.has("to") {
         let mut request = Request::single(Kind::Post, transfer(&input.fields)?).key(&key);
         if request.account != account {
@@ -40,11 +41,13 @@ pub(super) fn post(input: &Input<'_>) -> Planned {
             ));
         }
         request.transfers.extend(transfers(&input.fields)?);
+        request.labels.set_post_key(post_key);
         return write(input, request);
     }
     let amount = input.fields.number("amount")?;
     let mut request = Request::post(&key, &account, &account.world(), amount.unwrap_or(Amount(1)));
     request.transfers.extend(transfers(&input.fields)?);
+    request.labels.set_post_key(post_key);
     let view = View::Posting(complete(input, request)?.into(), amount);
     Ok(Plan::query(Query::Lookup { account, key }, view))
 }

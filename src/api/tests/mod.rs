@@ -3,6 +3,7 @@
 mod decoder;
 mod description;
 mod exchange;
+mod posting;
 mod routes;
 
 use crate::api::decoder::{Decoded, Decoder, Message};

@@ -32,10 +32,6 @@ fn a_request_means_the_same_as_in_resp() {
         ),
         ("POST /accounts/a/EUR/close {}", "CLOSE a/EUR KEY k"),
         ("POST /accounts/a/EUR/holds/h%2F1/void", "VOID a/EUR KEY h/1"),
-        (
-            r#"POST /accounts/a/EUR/holds/h/post {"from":"world/EUR","to":"a/EUR","amount":5}"#,
-            "POST world/EUR a/EUR 5 KEY h",
-        ),
         ("POST /accounts/a/EUR/keys/c/cancel", "CANCEL a/EUR KEY c"),
         (
             r#"POST /holds {"from":"a/EUR","to":"b/EUR","amount":9223372036854775807,"ttl":60}"#,
@@ -69,6 +65,11 @@ fn a_request_means_the_same_as_in_resp() {
     ] {
         assert_means(request, WRITE, words);
     }
+    assert_means(
+        r#"POST /accounts/a/EUR/holds/h/post {"from":"world/EUR","to":"a/EUR","amount":5}"#,
+        "Content-Type: application/json\r\n",
+        "POST world/EUR a/EUR 5 KEY h",
+    );
     let headers = "content-TYPE: Application/JSON; charset=UTF-8\r\nidempotency-key:  \"k\" \r\n";
     assert_means(
         &format!("POST /transactions \u{feff}{PAYMENT}\r\n"),

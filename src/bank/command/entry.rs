@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! entry      head, [extras], [hash], then the owner's name, the key, the user and the memo, then
-//!            [length u8 and reference], [reversed stamp], and the transfers
+//!            [length u8 and reference], [reversed stamp or key of a post], and the transfers
 //! transfer   [place u16], the lengths of both names u8, the amount in seven bits to a byte, then
 //!            the names of sender and receiver
 //! ```
@@ -433,7 +433,7 @@ pub fn put_entry(out: &mut Vec<u8>, request: &Request, user: &str, is_own: impl 
     let account = if is_implied { "" } else { request.account.as_str() };
     let texts = [account, request.key.as_deref().unwrap_or_default(), user, &request.memo];
     let [account_bytes, key_bytes, user_bytes, memo_bytes] = texts.map(str::len);
-    let (reference, reverses) = (request.labels.reference(), request.labels.reverses());
+    let (reference, reverses) = (request.labels.reference(), request.labels.stored_stamp());
     let label_flags =
         (u16::from(!reference.is_empty()) * HAS_REFERENCE) | (u16::from(reverses.is_some()) * IS_REVERSAL);
     let extras = Extras {

@@ -29,11 +29,12 @@ pub(super) struct HttpState {
 
 impl HttpState {
     /// The step for an outcome, unless its error reply says all that there is to say.
-    pub(super) fn conclude(&self, outcome: &Outcome) -> Option<Step> {
+    pub(super) fn conclude(&mut self, outcome: &Outcome) -> Option<Step> {
         Some(match outcome {
             Outcome::Stamped(stamp) => self.exchange.take_stamp(*stamp, false),
             Outcome::Repeated(stamp) => self.exchange.take_stamp(*stamp, true),
             Outcome::Account(info) => self.exchange.take_account(info),
+            Outcome::Unsupported if let Some(step) = self.exchange.write_for_older_rules() => step,
             // Its code is that of a mistake, but it passes with the upgrade.
             Outcome::Unsupported => {
                 Step::Refuse(problem_of(&outcome::unsupported()).with_status(Status::Unavailable))
@@ -145,6 +146,7 @@ impl Gateway {
             Step::Write(request) => self.submit(now, from, Op::ledger(request), Form::One),
             Step::Account(account) => self.submit(now, from, Op::Account(account), Form::Each),
             Step::Read(read) => self.queue_read(from, *read),
+            Step::ReadAsServer(read) => self.queue_read_as(from, *read, Login::Open),
             Step::Stream(piece, read) => {
                 self.clients.entry(from.token).or_default().add_part(piece, false);
                 self.ready.push(from.token);

@@ -582,7 +582,7 @@ impl Gateway {
                 let RequestId { token, number } = from;
                 if let Some(client) = self.clients.get_mut(&token) {
                     client.under_way -= 1;
-                    if let Some(step) = client.http.as_ref().and_then(|http| http.conclude(&outcome)) {
+                    if let Some(step) = client.http.as_mut().and_then(|http| http.conclude(&outcome)) {
                         return self.take_step(now, from, step);
                     }
                 }

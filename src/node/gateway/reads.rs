@@ -143,15 +143,15 @@ impl Gateway {
         if let Some(refusal) = self.forbid(from.token, &op) {
             return Some(refusal);
         }
+        let login = self.clients.entry(from.token).or_default().login.clone();
+        self.queue_read_as(from, read, login)
+    }
+
+    /// Like [`Gateway::queue_read`], for a login that may ask this.
+    pub(super) fn queue_read_as(&mut self, from: RequestId, read: Read, login: Login) -> Option<Reply> {
+        let op = Op::Query(Arc::new(read.query().clone()));
         let client = self.clients.entry(from.token).or_default();
-        let job = Job {
-            number: from.number,
-            read,
-            login: client.login.clone(),
-            began: None,
-            is_asking: false,
-            place: None,
-        };
+        let job = Job { number: from.number, read, login, began: None, is_asking: false, place: None };
         if !client.reads.push(job) {
             self.served.refused += 1;
             return Some(outcome::overloaded(None));
@@ -206,7 +206,7 @@ impl Gateway {
         let Some(client) = self.clients.get_mut(&token) else { return };
         let Some(job) = client.reads.jobs.front_mut().filter(|job| job.number == number) else { return };
         job.is_asking = false;
-        if let Some(step) = client.http.as_ref().and_then(|http| http.conclude(&outcome)) {
+        if let Some(step) = client.http.as_mut().and_then(|http| http.conclude(&outcome)) {
             self.pop_read(token);
             return self.take_step(now, from, step);
         }

@@ -169,3 +169,22 @@ fn interop_curl_needs_encryption_and_a_login() {
     assert!(curl("http", &["-u", "app:kä:se"]).starts_with("HTTP/1.1 403"));
     assert!(curl("https", &["-u", "app:kä:se", "-H", "Host: balancer.example"]).starts_with("HTTP/1.1 200"));
 }
+
+#[test]
+fn a_user_learns_of_a_reversal_and_of_no_other_transfer() {
+    let all = start(&["buyer --role read --names buyer/*", "stranger --role read --names other/*"]);
+    let mut operator = connect(&all, "operator");
+    for name in ["buyer", "shop", "fees"] {
+        operator.ask(&format!(r#"PUT /accounts/{name}/EUR {{"limit":100}}"#)).stamp();
+    }
+    let fee = r#"{"from":"shop/EUR","to":"fees/EUR","amount":1}"#;
+    let price = r#"{"from":"buyer/EUR","to":"shop/EUR","amount":50}"#;
+    let sale = format!(r#"POST /transactions {{"account":"buyer/EUR","transfers":[{fee},{price}]}}"#);
+    let path = format!("/transactions/{}", operator.keyed("sale", &sale).stamp());
+    let reversal = operator.ask(&format!("POST {path}/reverse")).stamp();
+
+    let seen = connect(&all, "buyer").get(&path);
+    assert_eq!(seen["reversed_by"], reversal);
+    assert!(!seen.to_string().contains("fees"), "U3: {seen}");
+    connect(&all, "stranger").ask(&format!("GET {path}")).assert_refused(404, "NOENTRY");
+}
