@@ -142,6 +142,7 @@ fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
     run.follow_up();
     run.check_service();
     run.write_without_founders();
+    run.pay_slow_payee();
     run.finish_journals();
     run.forget();
     run.finish_ledger();

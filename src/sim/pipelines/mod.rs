@@ -7,6 +7,7 @@
 
 mod check;
 mod model;
+mod slow_payee;
 
 use crate::ledger::{Account, Amount, Direction, Limit, Request};
 use crate::sim::chaos::{OPEN_MAX, Run};
@@ -14,8 +15,6 @@ use crate::sim::workload::SplitMix64;
 use crate::two_phase::{Op, PipelineId, PipelineMode};
 
 const ACCOUNTS: u64 = 4;
-/// More than any private account can pay.
-const TOO_MUCH: Amount = Amount(1000);
 const MAX_PIPELINES: u64 = 4;
 
 pub(super) struct PipelineLoad {
@@ -61,17 +60,8 @@ impl PipelineLoad {
         let key = count.to_string();
         let amount = Amount(1 + self.rng.below(10));
         let [from, to] = [self.any_account(), self.any_account()];
-        let last =
-            self.requests.last().and_then(|last| last.transfers.first()).filter(|last| !last.to.is_world());
         let request = match self.rng.below(24) {
             _ if count < ACCOUNTS => Request::open(&self.account(count), Limit::of(Amount(2 * amount.0))),
-            // A payment, one that the payer's shard refuses, and a withdrawal by the payee (O3).
-            _ if let Some(last) = last.filter(|last| last.amount == TOO_MUCH) => {
-                Request::withdraw(&key, &last.to, Amount(1))
-            }
-            16.. if let Some(last) = last.filter(|last| !last.from.is_world()) => {
-                Request::transfer(&key, &last.from, &last.to, TOO_MUCH)
-            }
             0 => Request::freeze(&from, Direction::Out).key(&key),
             1..3 => Request::unfreeze(&from).key(&key),
             3 => Request::limit(&from, Limit::of(amount)).key(&key),

@@ -1,0 +1,62 @@
+//! A pipeline whose stamps depend on its gate, which random requests hardly ever form (O3).
+
+use super::MAX_PIPELINES;
+use crate::config::rules::RECOVERABLE;
+use crate::ledger::{Account, Amount, Limit, Request};
+use crate::sim::chaos::{REST_LIMIT_US, Run};
+use crate::two_phase::{PipelineId, PipelineMode};
+use crate::types::{ShardId, Time};
+
+const PIPELINE: PipelineId = PipelineId { number: MAX_PIPELINES + 1, mode: PipelineMode::Overlapping };
+/// Longer than a round in the healed world.
+const STALL_US: u64 = 25_000;
+
+impl Run {
+    /// Pays from the shard with the fastest clock into the one with the slowest, sends a payment
+    /// that the payer's shard refuses, and withdraws the money. The payee's shard answers late.
+    pub(in crate::sim) fn pay_slow_payee(&mut self) {
+        let has_guards = self.world.checker.lowest_level() >= RECOVERABLE;
+        let is_due = self.pipelines.is_on && self.plan.swarm.ledger > 0 && has_guards;
+        let Some(client) = self.world.clients.keys().next().copied().filter(|_| is_due) else { return };
+        let roster = self.world.options.roster();
+        let mut shards: Vec<ShardId> = self.world.checker.map().owners().collect();
+        shards.sort_by_key(|shard| roster.servers_of(*shard).filter_map(|id| self.world.wall_time(id)).min());
+        let [slowest, .., fastest] = shards[..] else { return };
+        let payer = self.account_in(fastest);
+        let payee = self.account_in(slowest);
+        self.run_calmly(
+            client,
+            [Request::open(&payer, Limit::of(Amount(10))), Request::open(&payee, Limit::ZERO)],
+        );
+        for id in roster.servers_of(slowest) {
+            self.world.stall(id, STALL_US);
+        }
+        let requests = [
+            Request::transfer("paid", &payer, &payee, Amount(10)),
+            Request::transfer("refused", &payer, &payee, Amount(1)),
+            Request::withdraw("withdrawn", &payee, Amount(10)),
+        ];
+        self.run_calmly(client, requests);
+    }
+
+    fn account_in(&self, shard: ShardId) -> Account {
+        let mut names = (0..).map(|n| format!("slow{n}/PIP").parse::<Account>().expect("a valid name"));
+        names
+            .find(|name| name.home_in(self.world.checker.map()) == Some(shard))
+            .expect("the shard has buckets")
+    }
+
+    /// Sends requests without a pause, and waits for their answers.
+    fn run_calmly(&mut self, client: u32, requests: impl IntoIterator<Item = Request>) {
+        let mut tags = Vec::new();
+        for request in requests {
+            let op = self.labelled(request);
+            tags.push(self.world.submit_in(client, Some(PIPELINE), op));
+        }
+        let end = Time(self.world.now.0 + REST_LIMIT_US);
+        while tags.iter().any(|tag| self.world.clients[&client].asked[tag].outcomes.is_empty()) {
+            assert!(self.world.now < end, "O1: a pipeline hangs in a healthy world");
+            self.calm(1_000);
+        }
+    }
+}
