@@ -14,7 +14,7 @@ use crate::types::named_enum;
 /// * **4**: [`EXTENDED`].
 /// * **5**: [`LEDGER`].
 /// * **6**: [`RECOVERABLE`].
-/// * **7**: [`ADDED_ISSUERS`].
+/// * **7**: [`ADDED_ISSUERS`] and [`REPLAYS`].
 ///
 /// No release ended at one of the levels 1 to 3. Logs may contain them all the same, so the
 /// bank applies them, and everything else treats them like level 0.
@@ -35,6 +35,10 @@ pub(crate) const RECOVERABLE: u32 = 6;
 
 /// The level at which an added shard issues sessions, and every shard accepts them (G11).
 pub(crate) const ADDED_ISSUERS: u32 = 7;
+
+/// The level at which an import may mark a request as replayed (L9), a recovery prolongs
+/// reservations (R5), and a shard tells others the texts of its reservations.
+pub(crate) const REPLAYS: u32 = 7;
 
 named_enum! {
     /// How an undecided transaction affects other transactions on its account (T5).

@@ -227,11 +227,37 @@ impl<'a, D: Disk> Ordered<'a, D> {
         })
     }
 
-    /// The hash of the request with this stamp, if the shard has only some of its transfers.
+    /// The hash of the request with this stamp, if the shard has only some of its transfers. A copy
+    /// of a partial transaction has lost that hash, and gets 0 instead (L9).
     pub(super) fn hash_if_partial(&mut self, stamp: Stamp) -> Result<Option<u128>, Doubt> {
+        let replayed = self.inspect(stamp, |event| {
+            event
+                .entry
+                .map(|request| request.is_replayed.then(|| (request.account.to_vec(), request.key.to_vec())))
+        })?;
+        if let Some((account, key)) = replayed
+            && (key.starts_with(reversal::PARTIAL_KEY_PREFIX.as_bytes())
+                || self.is_blocked(&account, &key)?)
+        {
+            return Ok(Some(0));
+        }
         self.inspect(stamp, |event| {
             event.entry.map(|request| (!request.is_whole()).then(|| request.contents()))
         })
+    }
+
+    /// Whether this shard has blocked a key (R4).
+    fn is_blocked(&mut self, account: &[u8], key: &[u8]) -> Result<bool, Doubt> {
+        let topic = Topic::Key(index_hash(account, key));
+        let mut end = self.head;
+        while let Some(position) = self.previous(topic, end)? {
+            let event = self.source.event(position)?;
+            if let Some(used) = event.entry.filter(|used| (used.account, used.key) == (account, key)) {
+                return Ok(used.blocks_key());
+            }
+            end = position;
+        }
+        Ok(false)
     }
 
     /// Looks at the event of the request with this stamp. `look` returns `None` if it is malformed.
@@ -335,10 +361,8 @@ impl Best<'_> {
         let visible =
             if let Track::Reference { scope, .. } = self.track { scope.view(entry) } else { Some(entry) };
         let Some(entry) = visible else { return Some(()) };
-        // A payee's line inherits nothing, because the `HOLD` may be in another shard.
-        if (event.details.has_held_memo || event.details.held_reference.is_some())
-            && only.is_none_or(|name| event.entry.is_some_and(|request| request.account == name))
-        {
+        // If the `HOLD` is in another shard, the coordinator adds its texts.
+        if event.details.has_held_memo || event.details.held_reference.is_some() {
             self.heirs.insert(event.stamp);
         }
         self.bytes += entry.bytes();

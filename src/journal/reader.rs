@@ -341,6 +341,7 @@ fn search<D: Disk>(
                 task.at,
             )?)
         }
+        Subject::HeldTexts(keys) => Reading::Page(held_texts(journal, keys, task.at)?),
         // The coordinator applies the scope, once it has the transfers of all shards.
         Subject::Entry(stamp) | Subject::Original(stamp) => {
             let page = journal.page(Track::All, Selection::ALL.from(*stamp).to(*stamp), task.at)?;
@@ -366,6 +367,24 @@ fn missed_restore<D: Disk>(
     let is_missed =
         restore.stamp.nanos() < cursor && journal.page(Track::All, same_time, at)?.entries.is_empty();
     Ok(is_missed.then_some(restore))
+}
+
+/// The `HOLD`s under these keys that have a reference, each with only its key and its texts.
+fn held_texts<D: Disk>(
+    journal: &mut Ordered<'_, D>,
+    keys: &[(Account, String)],
+    at: Stamp,
+) -> Result<Page, Doubt> {
+    let mut entries = Vec::new();
+    for (account, key) in keys {
+        let hold = journal.hold(account.as_bytes(), key.as_bytes())?;
+        if let Some(hold) = hold.filter(|hold| !hold.reference().is_empty()) {
+            let mut texts = Entry::new(hold.stamp, hold.kind);
+            texts.inherit(&hold);
+            entries.push(Entry { account: hold.account, key: hold.key, ..texts });
+        }
+    }
+    Ok(Page { entries, settled: at, is_cut: false })
 }
 
 /// The lines under one key of an account.

@@ -130,7 +130,9 @@ pub(super) fn holds<D: Disk>(
             break;
         }
         // Only the event has the stamp.
-        let entry = journal.hold(hold.account, hold.key)?.ok_or(Doubt::Event(task.head))?;
+        let mut entry = journal.hold(hold.account, hold.key)?.ok_or(Doubt::Event(task.head))?;
+        // R5: a recovery may have prolonged it.
+        entry.until = task.holds.end_of(key);
         bytes += entry.bytes();
         list.holds.push(entry);
     }

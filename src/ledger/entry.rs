@@ -124,9 +124,11 @@ impl Entry {
             ("date", text(self.date)),
             ("user", self.user.clone()),
             ("forced", text(self.is_forced.then_some(true))),
+            ("replayed", text(self.annex.is_replayed.then_some(true))),
             ("until", text(self.until.map(|nanos| Stamp::last_of(nanos).to_rfc3339()))),
             ("limit", text(self.limit)),
             ("state", text(self.state)),
+            ("direction", text(self.annex.direction)),
             ("backup", text(self.backup)),
             ("change", text(self.change)),
             ("balance", text(self.balance)),
@@ -139,7 +141,7 @@ impl Entry {
         let times = [("stamp", self.stamp.to_string()), ("time", self.stamp.to_rfc3339())];
         let field = |(name, text): (&'static str, String)| match name {
             "transfers" => (name, self.transfers_as_json()),
-            "forced" => (name, self.is_forced.into()),
+            "forced" | "replayed" => (name, true.into()),
             _ => (name, text.into()),
         };
         times.into_iter().chain(self.fields()).map(field).collect()
@@ -168,7 +170,7 @@ impl Entry {
             _ if self.annex.labels.is_empty() => self.memo.len(),
             _ => self.memo.len() + Annex::label_bytes(self.reference().len()),
         };
-        FIELDS + account + self.key.len() + self.user.len() + texts + transfers
+        FIELDS + account + self.key.len() + self.user.len() + texts + transfers + self.annex.mark_bytes()
     }
 
     /// Takes the memo and the reference of another entry, each if this one has none.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use smol_str::{SmolStr, format_smolstr};
 
-use crate::ledger::{Date, Invalid, Kind, NamedTransfer, PostKey, Request, Stamp};
+use crate::ledger::{Date, Direction, Invalid, Kind, NamedTransfer, PostKey, Request, Stamp};
 
 /// Most transactions have no labels, and then these take one word.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
@@ -74,7 +74,8 @@ impl Labels {
 #[serde(rename = "Request")]
 pub(super) struct RequestLayout {
     kind: Kind,
-    /// Labels follow a line break. No name has one, so release 0.3.0 refuses such a request.
+    /// Labels follow a line break, and a tab begins a replay. No name has either, so releases that
+    /// do not know them refuse such a request.
     account: SmolStr,
     #[serde(deserialize_with = "crate::types::decode_small")]
     transfers: SmallVec<[NamedTransfer; 1]>,
@@ -86,11 +87,14 @@ pub(super) struct RequestLayout {
 
 impl From<Request> for RequestLayout {
     fn from(request: Request) -> RequestLayout {
-        let Request { kind, account, transfers, key, memo, date, is_forced, labels } = request;
-        let account = match labels.is_empty() {
+        let Request { kind, account, transfers, key, memo, date, is_forced, is_replayed, labels } = request;
+        let mut account = match labels.is_empty() {
             true => account.as_str().into(),
             false => format_smolstr!("{account}\n{}", labels.encode()),
         };
+        if is_replayed {
+            account = format_smolstr!("\t{account}");
+        }
         RequestLayout { kind, account, transfers, key, memo, date, is_forced }
     }
 }
@@ -100,11 +104,23 @@ impl TryFrom<RequestLayout> for Request {
 
     fn try_from(layout: RequestLayout) -> Result<Request, Invalid> {
         let RequestLayout { kind, account, transfers, key, memo, date, is_forced } = layout;
+        let is_replayed = account.starts_with('\t');
+        let account = &account[usize::from(is_replayed)..];
         let (name, labels) = match account.split_once('\n') {
             Some((name, labels)) => (name, Labels::decode(labels)),
-            None => (account.as_str(), Labels::default()),
+            None => (account, Labels::default()),
         };
-        Ok(Request { kind, account: name.parse()?, transfers, key, memo, date, is_forced, labels })
+        Ok(Request {
+            kind,
+            account: name.parse()?,
+            transfers,
+            key,
+            memo,
+            date,
+            is_forced,
+            is_replayed,
+            labels,
+        })
     }
 }
 
@@ -116,11 +132,34 @@ pub(crate) struct Annex {
     /// The place of each transfer in the request, by which the parts of several shards are joined.
     pub places: Vec<u16>,
     pub labels: Labels,
+    /// Whether an import has [replayed](Request::replayed) the request.
+    pub is_replayed: bool,
+    /// The direction of a `FREEZE`, if the other one was frozen before, so that the state does not
+    /// show it.
+    pub direction: Option<Direction>,
 }
 
 impl Annex {
     /// Labels follow this number, which is no place.
     const SEPARATOR: u16 = u16::MAX;
+    /// These numbers follow the places, where older releases ignore them.
+    const REPLAYED: u16 = 0x8000;
+    const FREEZES_IN: u16 = 0x8001;
+    const FREEZES_OUT: u16 = 0x8002;
+
+    fn marks(&self) -> impl Iterator<Item = u16> + use<> {
+        let direction = match self.direction {
+            Some(Direction::In) => Some(Annex::FREEZES_IN),
+            Some(Direction::Out) => Some(Annex::FREEZES_OUT),
+            _ => None,
+        };
+        self.is_replayed.then_some(Annex::REPLAYED).into_iter().chain(direction)
+    }
+
+    /// The serialized size of the marks.
+    pub(super) fn mark_bytes(&self) -> usize {
+        size_of::<u16>() * self.marks().count()
+    }
 
     /// An upper bound for the serialized size of labels with a reference of this size.
     pub(super) fn label_bytes(reference_bytes: usize) -> usize {
@@ -130,7 +169,10 @@ impl Annex {
 }
 
 impl From<Annex> for Vec<u16> {
-    fn from(Annex { mut places, labels }: Annex) -> Vec<u16> {
+    fn from(annex: Annex) -> Vec<u16> {
+        let marks = annex.marks();
+        let Annex { mut places, labels, .. } = annex;
+        places.extend(marks);
         if !labels.is_empty() {
             places.push(Annex::SEPARATOR);
             places.extend(labels.encode().encode_utf16());
@@ -144,6 +186,15 @@ impl From<Vec<u16>> for Annex {
         let separator = places.iter().position(|place| *place == Annex::SEPARATOR);
         let labels =
             separator.map(|at| Labels::decode(&String::from_utf16_lossy(&places.split_off(at)[1..])));
-        Annex { places, labels: labels.unwrap_or_default() }
+        let mut annex = Annex { labels: labels.unwrap_or_default(), ..Annex::default() };
+        while let Some(mark) = places.pop_if(|last| *last >= Annex::REPLAYED) {
+            match mark {
+                Annex::REPLAYED => annex.is_replayed = true,
+                Annex::FREEZES_IN => annex.direction = Some(Direction::In),
+                Annex::FREEZES_OUT => annex.direction = Some(Direction::Out),
+                _ => {}
+            }
+        }
+        Annex { places, ..annex }
     }
 }

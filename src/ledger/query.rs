@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::rules::{LEDGER, RECOVERABLE};
+use crate::config::rules::{LEDGER, RECOVERABLE, REPLAYS};
 use crate::ledger::{Account, Entry, Limit, List, Scope, Stamp, State, Subject};
 use crate::types::{MAX_KEY_BYTES, ShardId};
 
@@ -209,7 +209,11 @@ impl Query {
 
     /// The level of the rules from which shards answer the question.
     pub(crate) fn level(&self) -> u32 {
-        if matches!(self, Query::Search(..)) { RECOVERABLE } else { LEDGER }
+        match self {
+            Query::Search(Subject::HeldTexts(_), _) => REPLAYS,
+            Query::Search(..) => RECOVERABLE,
+            _ => LEDGER,
+        }
     }
 
     pub(crate) fn is_sum(&self) -> bool {

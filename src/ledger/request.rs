@@ -123,6 +123,8 @@ pub struct Request {
     pub(crate) memo: SmolStr,
     pub(crate) date: Option<Date>,
     pub(crate) is_forced: bool,
+    /// See [`Request::replayed`].
+    pub(crate) is_replayed: bool,
     pub(crate) labels: Labels,
 }
 
@@ -145,6 +147,7 @@ impl Request {
             memo,
             date: None,
             is_forced: false,
+            is_replayed: false,
             labels: Labels::default(),
         }
     }
@@ -160,6 +163,7 @@ impl Request {
             memo,
             date: None,
             is_forced: false,
+            is_replayed: false,
             labels: Labels::default(),
         }
     }
@@ -270,6 +274,17 @@ impl Request {
         Request { is_forced: true, ..self }
     }
 
+    /// Says that the request has taken effect in another bank (L9). It then passes limits and
+    /// freezing, and a `POST` needs no open reservation. A repetition need not have this mark.
+    pub(crate) fn replayed(self) -> Request {
+        Request { is_replayed: true, ..self }
+    }
+
+    /// Whether it copies the entry with which a recovery has blocked a key (R4).
+    pub(crate) fn blocks_key(&self) -> bool {
+        self.kind == Kind::Cancel && self.is_forced && self.is_replayed
+    }
+
     pub fn kind(&self) -> Kind {
         self.kind
     }
@@ -334,7 +349,9 @@ impl Request {
             }
             (kind, None) if kind.needs_key() => Err(Invalid::NoKey),
             (_, Some(bytes)) if !(1..=MAX_KEY_BYTES).contains(&bytes) => Err(Invalid::KeyLength { bytes }),
-            (kind, _) if self.is_forced && !kind.pays() => syntax("only transfers can be forced"),
+            (kind, _) if self.is_forced && !kind.pays() && !self.blocks_key() => {
+                syntax("only transfers can be forced")
+            }
             _ => Request::check_texts(&self.memo, self.labels.reference()),
         }
     }

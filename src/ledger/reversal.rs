@@ -18,6 +18,10 @@ const HASH_CHARS: usize = HASH_BYTES / 3 * 4;
 /// The size of the *stem* of a key, which is its prefix and its first hash.
 const STEM_BYTES: usize = KEY_PREFIX.len() + HASH_CHARS;
 
+/// An import gives the rest of a partial transaction this text and its old stamp as its key, if
+/// the owner of its own key no longer pays in it (L9). Such an entry has no reversal.
+pub(crate) const PARTIAL_KEY_PREFIX: &str = "~partial:";
+
 /// The explanation for a reversal whose key stands for another request.
 pub(crate) const REVERSED_OTHERWISE: &str = "this entry is reversed already; nothing was done: a repetition gets the stamp only if it agrees on FORCE";
 

@@ -66,6 +66,9 @@ pub enum Subject {
     Entry(Stamp),
     /// Like `Entry`, for a reversal. It is never answered in part (L8).
     Original(Stamp),
+    /// The texts that the `HOLD`s under these keys pass on. Only coordinators ask this, from
+    /// level 7 on.
+    HeldTexts(Vec<(Account, String)>),
 }
 
 impl Subject {
@@ -73,6 +76,9 @@ impl Subject {
         match self {
             Subject::Reference { text, .. } if !(1..=Request::MAX_REFERENCE_BYTES).contains(&text.len()) => {
                 Err(Invalid::reference_length(text.len()))
+            }
+            Subject::HeldTexts(keys) if keys.len() > Query::MAX_ACCOUNTS => {
+                Err(Invalid::Syntax("a page has fewer posts than that".into()))
             }
             _ => self.filter().map_or(Ok(()), Filter::check),
         }

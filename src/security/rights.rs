@@ -78,6 +78,7 @@ fn check_query(user: &User, query: &Query) -> Result<(), Lack> {
     match (query, query.accounts()) {
         (_, Some(accounts)) => accounts.iter().try_for_each(|account| check_read(user, account)),
         (Query::Search(Subject::Original(_), _), _) if user.role < UserRole::Transfer => Err(Lack::Role),
+        (Query::Search(Subject::HeldTexts(_), _), _) => Err(Lack::Role),
         // These searches are narrowed instead.
         (Query::Search(subject, _), _) if !matches!(subject, Subject::Books(_)) => {
             require(user.has_names(), || Lack::Bound)
@@ -106,6 +107,7 @@ fn check_named(user: &User, request: &Request) -> Result<(), Lack> {
     match request.kind() {
         Kind::Open(_) => own("open", request.account()),
         Kind::Limit(_) | Kind::Freeze(_) | Kind::Unfreeze | Kind::Close => own("change", request.account()),
+        _ if request.blocks_key() => own("change", request.account()),
         _ if user.has_treasury() && user.has_names() => Ok(()),
         // Otherwise anybody could use up the keys of others, or release their reservations.
         Kind::Transfer | Kind::Hold { .. } | Kind::Post | Kind::Void | Kind::Cancel => {
@@ -115,12 +117,13 @@ fn check_named(user: &User, request: &Request) -> Result<(), Lack> {
 }
 
 /// The part of a request that needs the right `treasury`, if there is one. A debit of `world`, an
-/// overdraft and a forced transfer each bring money into circulation.
+/// overdraft and a forced or replayed transfer each bring money into circulation.
 fn act_of_treasury(request: &Request) -> Option<&'static str> {
     match request.kind() {
         Kind::Open(limit) | Kind::Limit(limit) if limit != Limit::ZERO => Some("set a limit above 0"),
         Kind::Freeze(_) | Kind::Unfreeze => Some("freeze or unfreeze accounts"),
         Kind::Close => Some("close accounts"),
+        _ if request.is_replayed => Some("replay the entries of another bank"),
         _ if request.is_forced => Some("force transfers"),
         _ if request.transfers().iter().any(|one| one.from.is_world()) => Some("take money from world"),
         _ => None,
@@ -180,6 +183,8 @@ mod tests {
             Request::post("k", world, alice, CENT),
             Request::post("k", alice, bob, CENT).and_transfer(world, alice, CENT),
             Request::transfer("k", alice, bob, CENT).force(),
+            Request::transfer("k", alice, bob, CENT).replayed(),
+            Request::cancel("k", alice).force().replayed(),
             Request::open(alice, Limit::of(CENT)),
             Request::open(alice, Limit::NONE),
             Request::limit(alice, Limit::of(CENT)),

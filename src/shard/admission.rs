@@ -7,7 +7,7 @@ use std::fmt::Display;
 use crate::bank::command::{self, Command, LedgerBlock, Transaction, TransferRecords};
 use crate::bank::{Bank, validate};
 use crate::config::limits::VALUE_BYTES;
-use crate::config::rules::{ADDED_ISSUERS, EXTENDED, LEDGER, RECOVERABLE};
+use crate::config::rules::{ADDED_ISSUERS, EXTENDED, LEDGER, RECOVERABLE, REPLAYS};
 use crate::config::{Roster, Topology};
 use crate::shard::requests::ProposalQueue;
 use crate::shard::session_expiry::kept_for_coordinators;
@@ -99,6 +99,11 @@ impl<'a> Admission<'a> {
                     if self.level < RECOVERABLE && block.entries().any(|entry| entry.has_labels()) =>
                 {
                     return malformed(format!("{} has rules without references and reversals", self.shard));
+                }
+                Command::Ledger(block)
+                    if self.level < REPLAYS && block.entries().any(|entry| entry.is_replayed) =>
+                {
+                    return malformed(format!("{} has rules without replays", self.shard));
                 }
                 Command::Ledger(LedgerBlock { range_code: 1.., .. }) | Command::Close { added: 1.., .. }
                     if self.level < RECOVERABLE =>

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::config::rules::RECOVERABLE;
+use crate::config::rules::{RECOVERABLE, REPLAYS};
 use crate::ledger::reversal::Reversal;
 use crate::ledger::{
     Account, Amount, Direction, Entry, EntryKind, Kind, Limit, NamedTransfer, Page, Reading, Request, State,
@@ -77,10 +77,32 @@ impl Run {
         if (self.ledger.submissions + 1).is_multiple_of(interval) {
             request = request.reference(self.ledger.reference());
         }
+        if self.is_replay_due(&request) {
+            request = request.replayed();
+        }
         if request.check().is_ok() {
             let op = self.labelled(request);
             self.world.submit(client, op);
         }
+    }
+
+    /// Whether the next submission comes as if from an import (L9). Those of a `POST` follow its
+    /// `HOLD`, as they do in a journal.
+    fn is_replay_due(&self, request: &Request) -> bool {
+        let is_its_hold = |other: &Request| {
+            matches!(other.kind, Kind::Hold { .. })
+                && (&other.account, &other.key) == (&request.account, &request.key)
+        };
+        let checker = &self.world.checker;
+        checker.lowest_level() >= REPLAYS
+            && match request.kind {
+                Kind::Transfer | Kind::Hold { .. } => self.ledger.submissions.is_multiple_of(13),
+                Kind::Post => {
+                    self.ledger.submissions.is_multiple_of(2)
+                        && checker.events.iter().any(|event| is_its_hold(&event.request))
+                }
+                _ => false,
+            }
     }
 
     /// The next submission of a request.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::bank::command::{self, Command};
 use crate::bank::numbered::reservations::Intent;
-use crate::config::rules::{ADDED_ISSUERS, EXTENDED, HIGHEST_LEVEL, LEDGER, RECOVERABLE};
+use crate::config::rules::{ADDED_ISSUERS, EXTENDED, HIGHEST_LEVEL, LEDGER, RECOVERABLE, REPLAYS};
 use crate::config::{Limits, Locks, Timeouts};
 use crate::paxos::Message;
 use crate::sim::coverage::Seen;
@@ -151,6 +151,10 @@ impl World {
                 assert!(is_of_founder, "G11: {id} knows only level {level}, and hears of {session}");
             }
         }
+        assert!(
+            level >= REPLAYS || !needs_replays(packet),
+            "P4: {id} knows only level {level}, and gets {packet:?}"
+        );
         if level >= RECOVERABLE {
             return;
         }
@@ -178,6 +182,22 @@ impl World {
         };
         assert!(!is_too_new, "P4: {id} knows only level {level}, and gets {packet:?}");
         self.coverage.see_if(level == EXTENDED, Seen::ExtendedRelease);
+    }
+}
+
+fn needs_replays(packet: &Packet) -> bool {
+    let is_replay =
+        |block| matches!(block, Command::Ledger(block) if block.entries().any(|entry| entry.is_replayed));
+    match packet {
+        Packet::Request(
+            _,
+            Request::Books { ask: Ask::Read { query, .. }, .. }
+            | Request::BooksIn { ask: Ask::Read { query, .. }, .. },
+        ) => query.level() >= REPLAYS,
+        Packet::Request(_, Request::Submit { blocks, .. }) => {
+            command::blocks(&blocks.0).flatten().any(is_replay)
+        }
+        _ => false,
     }
 }
 

@@ -357,6 +357,7 @@ impl Coordinator {
         self.dormant = false;
         let txn = Txn::ledger(self.links.map(), request, user);
         let level = if txn.prefers_newer_rules() { RECOVERABLE } else { LEDGER };
+        let level = level.max(txn.level());
         if self.admission.has_queue() || !self.links.founders().iter().all(|link| link.level.reaches(level)) {
             return self.accept(now, tag, Work::Txn(txn), out);
         }

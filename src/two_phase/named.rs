@@ -38,6 +38,8 @@ pub(super) struct LedgerBody {
     pub prefers_newer_rules: bool,
     /// Whether it has a reference or is a reversal, and so cannot do without that level.
     pub has_labels: bool,
+    /// Whether it has the mark of a replay, which needs level 7.
+    pub is_replayed: bool,
     /// Whether a read has shown that its key is used.
     pub has_used_key: bool,
     /// The buckets of the accounts that it concerns. A bank with one shard needs none.
@@ -94,6 +96,7 @@ impl LedgerBody {
         let has_labels = !request.labels.is_empty();
         let prefers_newer_rules = has_labels || needs_dry_run || across.len() > 1;
         let body = LedgerBody {
+            is_replayed: request.is_replayed,
             request,
             user,
             known_cuts: map.cuts().len() as u16,

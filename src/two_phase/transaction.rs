@@ -14,7 +14,7 @@ use crate::bank::numbered::keys::ShardTime;
 use crate::bank::numbered::reservations::{Deadline, Intent, Ttl};
 use crate::bank::numbered::transaction;
 use crate::bank::{Fingerprint, validate};
-use crate::config::rules::{EXTENDED, LEDGER, RECOVERABLE};
+use crate::config::rules::{EXTENDED, LEDGER, RECOVERABLE, REPLAYS};
 use crate::config::{BucketMap, Topology};
 use crate::ledger::Request;
 use crate::two_phase::io::Outcome;
@@ -332,6 +332,7 @@ impl Txn {
     /// The level of rules that all participants need.
     pub(crate) fn level(&self) -> u32 {
         match (&self.body, &self.identity) {
+            (Body::Ledger(body), _) if body.is_replayed => REPLAYS,
             _ if self.ledger_body().is_some_and(|body| body.has_labels) => RECOVERABLE,
             (Body::Ledger(_), _) => LEDGER,
             (body, Identity::Key(_)) => body.intent(0).level(body.transfers().len()),

@@ -87,7 +87,7 @@ fn a_surviving_host_needs_no_certificate_of_an_operator() {
 }
 
 /// Stops all servers that still run, and recovers from these sources. Returns the report.
-fn recover_from(all: &mut Processes, sources: &[&str]) -> (String, Stops) {
+pub(crate) fn recover_from(all: &mut Processes, sources: &[&str]) -> (String, Stops) {
     all.running.iter_mut().for_each(|server| *server = None);
     let [to, config] = ["again", "again/cluster.toml"].map(|name| text(&all.dir.path().join(name)));
     let mut command = bank(&["recover", "--config", &all.path, "--to", &to, "--yes"]);
@@ -131,7 +131,8 @@ fn balances(all: &Processes, accounts: &[String; 2]) -> [String; 2] {
 #[test]
 fn a_transaction_comes_back_whole_and_all_requests_can_be_repeated() {
     let (mut all, accounts, done) = lose_exchange(HIGHEST_LEVEL);
-    let (_, stops) = recover_from(&mut all, &["S1", "S2", "S3", "S6"]);
+    let (report, stops) = recover_from(&mut all, &["S1", "S2", "S3", "S6"]);
+    assert!(report.contains(&format!("no reference: {} post ", done[2].0)), "{report}");
     let repeated: Vec<String> = done.iter().map(|(_, request)| outcome(&all, request)).collect();
     assert!(repeated.iter().all(|reply| reply.starts_with('1')) && repeated[3] == done[3].0, "{repeated:?}");
     assert_eq!(balances(&all, &accounts), [":117", ":-107"], "R2");

@@ -338,7 +338,9 @@ impl Bank {
             }
             Command::Split { .. } | Command::Copy { .. } if level < RECOVERABLE => Status::Invalid,
             Command::Split { wall, step } => self.ledger.split(wall, step, &mut effects.events),
-            Command::Copy { position, bytes } => self.ledger.copy(position, bytes, &mut effects.events),
+            Command::Copy { position, bytes } => {
+                self.ledger.copy(position, bytes, level, &mut effects.events)
+            }
             Command::Users(block) => {
                 self.users.merge(&block.records());
                 Status::Done

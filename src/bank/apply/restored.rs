@@ -13,18 +13,23 @@
 //! * All shards get one time beyond the clock and beyond their own times, so that no stamp of the
 //!   copied bank is issued again (L3). Their journals say so, and how far the copy reached (J5).
 //!
+//! A recovery also prolongs the open reservations, so that lost `POST`s can be repeated (R5).
+//!
 //! A child without its cut loses its copy, which may have events that its parent lacks (G10).
 
 use super::{Bank, Effects, StoppedShards};
 use crate::bank::sessions::first_number_of;
 use crate::bank::{Events, Sessions, Status};
-use crate::config::rules::LEDGER;
+use crate::config::rules::{LEDGER, REPLAYS};
 use crate::ledger::Stamp;
 use crate::types::{Session, ShardId, Slot, Value};
 
 /// More sessions than any shard opens between a copy and its restoration. It replaces the clock if
 /// the clock is behind. There are 2^48 numbers.
 const SINCE_THE_COPY: u64 = 1 << 32;
+
+/// The nanoseconds that a recovery allows for starting the new bank and repeating lost requests.
+const RESTART_NANOS: u64 = 3600 * 1_000_000_000;
 
 /// Why some shards cannot begin a bank.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
@@ -46,11 +51,11 @@ pub(crate) enum CannotBegin {
 ///
 /// A shard has too few session numbers left, is missing, or lacks its side of a cut.
 pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<Vec<Vec<u8>>, CannotBegin> {
-    begin_mended(banks, seconds, |shards| shards.finish_doubts()).map(|(events, ())| events)
+    begin(banks, seconds, false, |shards| shards.finish_doubts()).map(|(events, ())| events)
 }
 
 /// Like [`begin_anew`], for shards that may not fit together. `mend` makes them fit, and finishes
-/// all transactions in doubt.
+/// all transactions in doubt. Shards of level 7 prolong their reservations.
 ///
 /// # Errors
 ///
@@ -58,6 +63,15 @@ pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<Vec<Vec<u8>
 pub(crate) fn begin_mended<T>(
     banks: &mut [Bank],
     seconds: u64,
+    mend: impl FnOnce(&mut StoppedShards<'_>) -> T,
+) -> Result<(Vec<Vec<u8>>, T), CannotBegin> {
+    begin(banks, seconds, true, mend)
+}
+
+fn begin<T>(
+    banks: &mut [Bank],
+    seconds: u64,
+    is_recovery: bool,
     mend: impl FnOnce(&mut StoppedShards<'_>) -> T,
 ) -> Result<(Vec<Vec<u8>>, T), CannotBegin> {
     align_clusters(banks)?;
@@ -79,8 +93,10 @@ pub(crate) fn begin_mended<T>(
     let mut events = vec![Vec::new(); banks.len()];
     let owners = banks.iter().filter(|bank| bank.ledger.has_buckets());
     let settled = owners.map(|bank| bank.ledger.all_settled()).min().unwrap_or_default();
+    let outages: Vec<Option<u64>> =
+        banks.iter().map(|bank| is_recovery.then(|| bank.ledger.all_settled())).collect();
     let mended = mend(&mut StoppedShards { banks, events: &mut events });
-    raise_times(banks, seconds, settled, &mut events);
+    raise_times(banks, seconds, settled, &outages, &mut events);
     let issuers: Vec<Sessions> = banks.iter().map(|bank| bank.sessions.clone()).collect();
     for Bank { sessions, locks, rules, notes, .. } in banks {
         issuers.iter().for_each(|issuer| sessions.follow(issuer, rules.level));
@@ -120,15 +136,33 @@ fn align_clusters(banks: &mut [Bank]) -> Result<(), CannotBegin> {
 
 /// Sets the time of all shards, and says in their journals that those of the copy were `settled` up
 /// to that time. A copy without any stamp needs that, too: its bank may have issued some later.
-fn raise_times(banks: &mut [Bank], seconds: u64, settled: u64, events: &mut [Vec<u8>]) {
+/// In a recovery, `outages` has the time from which each shard may have lost requests.
+fn raise_times(
+    banks: &mut [Bank],
+    seconds: u64,
+    settled: u64,
+    outages: &[Option<u64>],
+    events: &mut [Vec<u8>],
+) {
     let latest = banks.iter().map(|bank| bank.ledger.time()).max().unwrap_or_default();
     // The present second has begun, so the next one is beyond the clock.
     let clock = seconds.saturating_add(1).saturating_mul(1_000_000_000).min(Stamp::MAX_WALL_NANOS);
-    for (bank, events) in banks.iter_mut().zip(events).filter(|(bank, _)| bank.rules.level >= LEDGER) {
+    for ((bank, outage), events) in banks.iter_mut().zip(outages).zip(events) {
+        if bank.rules.level < LEDGER {
+            continue;
+        }
+        let prolonged = outage.and_then(|outage| prolongation(bank, outage, clock));
         let mut restore = Events::default();
-        bank.ledger.begin_anew(clock.max(latest + 1), settled, &mut restore);
+        bank.ledger.begin_anew(clock.max(latest + 1), settled, prolonged, &mut restore);
         events.extend_from_slice(restore.bytes());
     }
+}
+
+/// The nanoseconds that a shard adds to its reservations after an outage that began at this time.
+fn prolongation(bank: &Bank, outage: u64, clock: u64) -> Option<u64> {
+    let first_end = bank.ledger.next_deadline().filter(|_| bank.rules.level >= REPLAYS)?;
+    // A wrong clock may have put the shard's time ahead of its deadlines (L4).
+    Some(clock.saturating_sub(outage.min(first_end)) + RESTART_NANOS)
 }
 
 #[cfg(test)]

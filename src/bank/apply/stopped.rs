@@ -135,13 +135,13 @@ impl StoppedShards<'_> {
         self.banks[shard.index()].keys.table.remove(key);
     }
 
-    /// Applies a lost side.
+    /// Applies a lost side. Returns whether it is a `POST` whose `HOLD` is lost.
     pub(crate) fn adopt(
         &mut self,
         shard: ShardId,
         stamp: Stamp,
         side: &LedgerEntry<'_>,
-    ) -> Result<(), Unadoptable> {
+    ) -> Result<bool, Unadoptable> {
         self.change_ledger(shard, |ledger, events| ledger.adopt(stamp, side, events))
     }
 

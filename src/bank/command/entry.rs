@@ -60,6 +60,9 @@ struct Extras {
 const HAS_REFERENCE: u16 = 0x8000;
 const IS_REVERSAL: u16 = 0x4000;
 const LABEL_FLAGS: u16 = HAS_REFERENCE | IS_REVERSAL;
+/// From level 7 on.
+const IS_REPLAYED: u16 = 0x2000;
+const MEMO_FLAGS: u16 = LABEL_FLAGS | IS_REPLAYED;
 const MAX_LABEL_BYTES: usize = 1 + Request::MAX_REFERENCE_BYTES + size_of::<StampRecord>();
 
 /// The most bytes of an entry before its texts, and of a transfer before its names.
@@ -115,6 +118,8 @@ fn decode_kind(code: u8, argument: u64) -> Option<Kind> {
 pub struct LedgerEntry<'a> {
     pub kind: Kind,
     pub is_forced: bool,
+    /// Whether the request has taken effect in another bank (L9).
+    pub(crate) is_replayed: bool,
     /// The account to which the request and its key belong. It may be in another shard.
     pub account: &'a [u8],
     /// This and the next three texts are empty if the request has none.
@@ -152,7 +157,7 @@ impl<'a> LedgerEntry<'a> {
         let list = if head.code & IS_LIST == 0 { None } else { Some(take(rest)?) };
         let mut text = |length: u16| rest.split_off(..usize::from(length));
         let (mut account, key) = (text(head.account_bytes.into())?, text(head.key_bytes.into())?);
-        let (user, memo) = (text(head.user_bytes.into())?, text(extras.memo_bytes.get() & !LABEL_FLAGS)?);
+        let (user, memo) = (text(head.user_bytes.into())?, text(extras.memo_bytes.get() & !MEMO_FLAGS)?);
         let (reference, reverses) = match extras.memo_bytes.get() & LABEL_FLAGS {
             0 => Default::default(),
             flags => take_labels(rest, flags)?,
@@ -170,6 +175,7 @@ impl<'a> LedgerEntry<'a> {
         Some(LedgerEntry {
             kind,
             is_forced,
+            is_replayed: extras.memo_bytes.get() & IS_REPLAYED != 0,
             account,
             key,
             user,
@@ -251,8 +257,20 @@ impl<'a> LedgerEntry<'a> {
         self.bytes[offset_of!(Head, code)] & IS_DRY_RUN != 0
     }
 
-    /// Whether a recovery wrote this entry to block the key of a partial transaction (R4). No
-    /// client can force a `CANCEL`.
+    /// Whether no limit and no freeze stops the request.
+    #[inline]
+    pub(crate) fn passes_restrictions(&self) -> bool {
+        self.is_forced || self.is_replayed
+    }
+
+    /// Whether it is a `POST` that needs no open reservation (L9).
+    #[inline]
+    pub(crate) fn is_replayed_post(&self) -> bool {
+        self.is_replayed && self.kind == Kind::Post
+    }
+
+    /// Whether this entry blocks the key of a partial transaction (R4). Only a recovery and its
+    /// replay can force a `CANCEL`.
     pub(crate) fn blocks_key(&self) -> bool {
         self.kind == Kind::Cancel && self.is_forced
     }
@@ -315,6 +333,7 @@ impl<'a> LedgerEntry<'a> {
             memo: text(self.memo)?,
             date: self.date,
             is_forced: self.is_forced,
+            is_replayed: self.is_replayed,
             labels: self.labels()?,
         })
     }
@@ -383,8 +402,8 @@ impl<'a> EntryTransfer<'a> {
 }
 
 /// The hash of everything in which a repetition must agree with the first request. It leaves out
-/// the memo, the date, the labels and the TTL, because a refusal would advise a new key (L5).
-/// `transfers` are encoded without places.
+/// the memo, the date, the labels, the TTL and the mark of a replay, because a refusal would advise
+/// a new key (L5, L9). `transfers` are encoded without places.
 fn hash_request(kind: Kind, is_forced: bool, transfers: &[u8]) -> u128 {
     sha256::truncate(sha256::of(&[&hashed_head(kind, is_forced), transfers]))
 }
@@ -436,8 +455,9 @@ pub fn put_entry(out: &mut Vec<u8>, request: &Request, user: &str, is_own: impl 
     let (reference, reverses) = (request.labels.reference(), request.labels.stored_stamp());
     let label_flags =
         (u16::from(!reference.is_empty()) * HAS_REFERENCE) | (u16::from(reverses.is_some()) * IS_REVERSAL);
+    let replay_flag = u16::from(request.is_replayed) * IS_REPLAYED;
     let extras = Extras {
-        memo_bytes: U16::new(memo_bytes as u16 | label_flags),
+        memo_bytes: U16::new(memo_bytes as u16 | label_flags | replay_flag),
         date: U32::new(request.date.map_or(0, Date::code)),
         argument: U64::new(argument),
     };

@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 
 use super::accounts::Row;
 use super::events::{Details, Events, Facts, Line, reference_hash};
-use super::keys::{KeyUse, Purpose, end_of, ends_reservation, short_hash};
+use super::keys::{KeyUse, LOST_HOLD, Purpose, contents_of, end_of, ends_reservation, short_hash};
 use super::plan::{OwnKey, Plan};
 use super::{Known, Ledger, Leg, NamedReservation};
 use crate::bank::command::{LedgerBlock, LedgerEntry};
@@ -60,7 +60,13 @@ impl Ledger {
         Plan { key, mut legs }: Plan,
         events: &mut Events,
     ) -> Stamp {
-        let (stamp, mut until) = (self.next_stamp(wall), None);
+        if entry.blocks_key()
+            && let Some(key) = key.filter(|key| self.is_reserved(key.hash))
+        {
+            self.expire(wall, key.hash, events);
+        }
+        let stamp = self.next_stamp(wall);
+        let mut until = None;
         match (entry.kind, key, legs.first().map(|leg| leg.position)) {
             (Kind::Open(limit), _, Some(own)) => {
                 return self.repeat_lost_opening(stamp, entry, (own, limit), events);
@@ -110,17 +116,25 @@ impl Ledger {
         for leg in legs.iter().filter(|leg| leg.change != 0) {
             self.accounts.add_to_balance(leg.position, leg.change);
         }
-        if let Some(OwnKey { mut hash, contents, .. }) = key {
+        if let Some(OwnKey { mut hash, mut contents, .. }) = key {
+            if contents == LOST_HOLD {
+                details.is_mended = true;
+                self.keys.push(KeyUse::new(hash, LOST_HOLD, Purpose::Reserved, stamp, self.head.position));
+                contents = contents_of(entry, None, None);
+            }
             if ends_reservation(entry.kind) {
-                let reservation = self.release(hash);
-                let hold = reservation.entry();
-                details.held_reference =
-                    reference_hash(hold.reference).filter(|_| entry.reference.is_empty());
-                details.has_held_memo =
-                    !hold.reference.is_empty() && entry.memo.is_empty() && !hold.memo.is_empty();
+                let is_unreserved = details.is_mended || entry.is_replayed_post() && !self.is_reserved(hash);
+                if !is_unreserved {
+                    let reservation = self.release(hash);
+                    let hold = reservation.entry();
+                    details.held_reference =
+                        reference_hash(hold.reference).filter(|_| entry.reference.is_empty());
+                    details.has_held_memo =
+                        !hold.reference.is_empty() && entry.memo.is_empty() && !hold.memo.is_empty();
+                }
                 hash = end_of(hash);
             }
-            let purpose = Purpose::of(entry.kind);
+            let purpose = Purpose::of(entry);
             self.keys.push(KeyUse::new(hash, contents, purpose, stamp, self.head.position));
         }
         let details = Details { key: key.map(|key| short_hash(key.hash)), ..details };
@@ -144,7 +158,7 @@ impl Ledger {
         self.claims.lock(lock.vote.nanos(), &lock.legs);
         let Some(OwnKey { hash, .. }) = lock.key else { return };
         match lock.entry().kind {
-            Kind::Post => self.reservations.set_posting(hash, true),
+            Kind::Post if self.is_reserved(hash) => self.reservations.set_posting(hash, true),
             _ => _ = self.claims.keys.insert(hash),
         }
     }
@@ -155,7 +169,10 @@ impl Ledger {
             return false;
         };
         let take_key = |key: OwnKey| match entry.kind {
-            Kind::Post => self.reservations.get(key.hash).is_some_and(|reservation| reservation.is_posting),
+            Kind::Post => match self.reservations.get(key.hash) {
+                Some(reservation) => reservation.is_posting,
+                None => entry.is_replayed && self.claims.keys.insert(key.hash),
+            },
             _ => self.keys.get(key.hash).is_none() && self.claims.keys.insert(key.hash),
         };
         let is_possible = (1..=self.time).contains(&lock.vote.nanos())
@@ -180,9 +197,15 @@ impl Ledger {
                 self.raise_time(stamp.nanos());
                 self.take_effect((stamp, Details::default()), &entry, key, &lock.legs, events);
             }
-            (None, Some(key)) if entry.kind == Kind::Post => self.reservations.set_posting(key.hash, false),
+            (None, Some(key)) if entry.kind == Kind::Post && self.is_reserved(key.hash) => {
+                self.reservations.set_posting(key.hash, false)
+            }
             (None, _) => {}
         }
+    }
+
+    pub(super) fn is_reserved(&self, key: u128) -> bool {
+        self.reservations.get(key).is_some()
     }
 
     pub(super) fn reserve(&mut self, reservation: NamedReservation) {
@@ -231,13 +254,22 @@ impl Ledger {
     }
 
     /// Begins a restored bank at a time that all its shards share. The shards of the copy were
-    /// settled up to `backup` (J5).
-    pub(in crate::bank) fn begin_anew(&mut self, time: u64, backup: u64, events: &mut Events) {
+    /// settled up to `backup` (J5). A recovery prolongs the reservations by some nanoseconds (R5).
+    pub(in crate::bank) fn begin_anew(
+        &mut self,
+        time: u64,
+        backup: u64,
+        prolonged: Option<u64>,
+        events: &mut Events,
+    ) {
         if !self.has_buckets() {
             return;
         }
         self.raise_time(time);
-        let details = Details { backup: Some(backup), ..Details::default() };
+        if let Some(nanos) = prolonged {
+            self.reservations.prolong(nanos);
+        }
+        let details = Details { backup: Some(backup), prolonged, ..Details::default() };
         self.emit(Stamp::new(time, ShardId(0)), details, &[], &[], events);
     }
 

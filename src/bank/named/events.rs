@@ -23,7 +23,9 @@ use crate::bank::command::{EntryTransfer, LedgerEntry};
 use crate::bank::varint::{self, Writer, take, take_signed};
 use crate::config::{Buckets, Cut};
 use crate::hash::{crc32c, sha256};
-use crate::ledger::{Account, Amount, Entry, EntryKind, Kind, Limit, Mention, NamedTransfer, Stamp, State};
+use crate::ledger::{
+    Account, Amount, Direction, Entry, EntryKind, Kind, Limit, Mention, NamedTransfer, Stamp, State,
+};
 use crate::types::ShardId;
 
 /// A place between two events of a journal, with the hash of everything before it.
@@ -76,7 +78,8 @@ pub struct Details {
     /// Whether a reservation has ended because its time was over.
     pub is_expiry: bool,
     /// Whether the event stands in for something that a recovery found lost (R2): a `POST` also for
-    /// its `HOLD`, an `OPEN` for the first one, and a `LIMIT` for a repetition of that.
+    /// its `HOLD`, an `OPEN` for the first one, and a `LIMIT` for a repetition of that. A replayed
+    /// `POST` may stand in for its `HOLD`, too (L9).
     pub is_mended: bool,
     /// The upper half of the key's hash, if this shard remembers the key.
     pub key: Option<u64>,
@@ -86,6 +89,9 @@ pub struct Details {
     pub terms: Option<(Limit, State)>,
     /// For a restore: the time up to which all shards of the copy were settled.
     pub backup: Option<u64>,
+    /// For a recovery: the nanoseconds that it has added to all open reservations (R5). They are
+    /// stored in the place of `until`.
+    pub prolonged: Option<u64>,
     /// For a `POST` or `VOID` without a reference: the [hash](reference_hash) of that of its
     /// `HOLD`.
     pub held_reference: Option<u64>,
@@ -201,6 +207,9 @@ impl<'a> Event<'a> {
                 *field = Some(u64::from_le_bytes(take_bytes(rest)?));
             }
         }
+        if details.backup.is_some() {
+            details.prolonged = details.until.take();
+        }
         if flags & TERMS != 0 {
             let limit = Limit::from_code(take(rest)?)?;
             details.terms = Some((limit, *State::ALL.get(take::<usize>(rest)?)?));
@@ -305,6 +314,12 @@ impl<'a> Event<'a> {
         if kind != EntryKind::Expire {
             entry.user = text(request.user)?;
             (entry.date, entry.is_forced) = (request.date, request.is_forced);
+            entry.annex.is_replayed = request.is_replayed;
+        }
+        if let Kind::Freeze(direction @ (Direction::In | Direction::Out)) = request.kind
+            && entry.state == Some(State::Frozen)
+        {
+            entry.annex.direction = Some(direction);
         }
         for one in
             request.transfers().filter(|one| only.is_none_or(|name| one.from == name || one.to == name))
@@ -347,8 +362,18 @@ impl Events {
         lines: impl ExactSizeIterator<Item = Line>,
     ) -> &[u8] {
         let Facts { stamp, shard_time, shard_settled, details } = facts;
-        let Details { is_expiry, is_mended, key, until, terms, backup, held_reference, has_held_memo } =
-            details;
+        let Details {
+            is_expiry,
+            is_mended,
+            key,
+            until,
+            terms,
+            backup,
+            prolonged,
+            held_reference,
+            has_held_memo,
+        } = details;
+        let until = until.or(prolonged);
         let (start, out) = (self.0.len(), &mut self.0);
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
         let fields = [(key, KEY), (until, UNTIL), (backup, BACKUP), (held_reference, HELD_REFERENCE)];

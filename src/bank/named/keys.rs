@@ -64,6 +64,9 @@ pub(crate) fn index_hashes<'a>(
 /// receiver may be opened later.
 #[inline]
 pub(super) fn contents_of(entry: &LedgerEntry<'_>, other: Option<u32>, hash: Option<u128>) -> u128 {
+    if entry.blocks_key() {
+        return 0;
+    }
     let other = other.filter(|_| entry.kind == Kind::Transfer && !entry.is_list());
     let Some((other, only)) = other.zip(entry.transfers().next()) else {
         return hash.unwrap_or_else(|| entry.contents()) | 1;
@@ -72,8 +75,8 @@ pub(super) fn contents_of(entry: &LedgerEntry<'_>, other: Option<u32>, hash: Opt
     u128::from(only.amount) << 64 | u128::from(other) << 32 | u128::from(flags)
 }
 
-/// The contents of a `HOLD` of which a recovery has found only the `POST` (R2). No request has
-/// them, and every `HOLD` repeats them.
+/// The contents of a `HOLD` of which a recovery or an import has found only the `POST` (R2, L9).
+/// No request has them, and every `HOLD` repeats them.
 pub(super) const LOST_HOLD: u128 = 2;
 
 /// Whether such a request ends the reservation under its key.
@@ -100,11 +103,11 @@ pub(super) enum Purpose {
 impl Purpose {
     const ALL: [Purpose; 4] = [Purpose::Reserved, Purpose::Released, Purpose::Cancelled, Purpose::Other];
 
-    pub(super) fn of(kind: Kind) -> Purpose {
-        match kind {
+    pub(super) fn of(entry: &LedgerEntry<'_>) -> Purpose {
+        match entry.kind {
             Kind::Hold { .. } => Purpose::Reserved,
             Kind::Void => Purpose::Released,
-            Kind::Cancel => Purpose::Cancelled,
+            Kind::Cancel if !entry.blocks_key() => Purpose::Cancelled,
             _ => Purpose::Other,
         }
     }
@@ -146,7 +149,8 @@ impl Finding {
     pub fn of(request: &LedgerEntry<'_>, event: &Event<'_>) -> Option<Finding> {
         let used = event.entry.filter(|used| (used.account, used.key) == (request.account, request.key))?;
         if used.blocks_key() {
-            return Some(Finding { code: Purpose::Other as u8, stamp: event.stamp.into() });
+            let code = Purpose::Other as u8 | (u8::from(request.blocks_key()) * Finding::IS_SAME);
+            return Some(Finding { code, stamp: event.stamp.into() });
         }
         if event.details.is_mended && !ends_reservation(request.kind) {
             let is_same = matches!(request.kind, Kind::Hold { .. });
@@ -155,7 +159,7 @@ impl Finding {
         }
         let is_expiry = event.details.is_expiry;
         let is_end = is_expiry || ends_reservation(used.kind);
-        let purpose = if is_expiry { Purpose::Released } else { Purpose::of(used.kind) };
+        let purpose = if is_expiry { Purpose::Released } else { Purpose::of(&used) };
         let is_same = !is_expiry && used.contents() == request.contents();
         let code =
             purpose as u8 | (u8::from(is_same) * Finding::IS_SAME) | (u8::from(is_end) * Finding::IS_END);
@@ -195,6 +199,11 @@ pub struct KeyUse {
 impl KeyUse {
     pub(super) fn new(key: u128, contents: u128, purpose: Purpose, stamp: Stamp, event: u64) -> KeyUse {
         KeyUse { key, contents, event, nanos: stamp.nanos(), shard: stamp.shard(), purpose }
+    }
+
+    /// Whether a reservation has ended without a payment.
+    pub(super) fn is_release(&self) -> bool {
+        self.purpose == Purpose::Released
     }
 
     /// This use, for a request with these contents.

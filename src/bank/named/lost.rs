@@ -9,10 +9,10 @@ use super::events::{Details, Event, Events};
 use super::keys::{KeyUse, LOST_HOLD, Purpose, contents_of, end_of, hash_key, short_hash};
 use super::plan::OwnKey;
 use super::replay::{CopyFault, Copying};
-use super::{Ledger, Leg, NamedReservation};
+use super::{Ledger, Leg};
 use crate::bank::command::{self, LedgerEntry, Parent};
+use crate::config::rules::HIGHEST_LEVEL;
 use crate::ledger::{Account, Kind, Limit, Mention, Request, Stamp, State, is_world};
-use crate::types::Value;
 
 /// Why a shard cannot take a lost side.
 pub(crate) enum Unadoptable {
@@ -58,7 +58,7 @@ impl Ledger {
         }
         // The votes between these events are lost, so later sides may have earlier stamps.
         self.claims.lost_vote = Some(self.complete_until().max(last.shard_settled) + 1);
-        self.replay(events, &mut Events::default())
+        self.replay(events, HIGHEST_LEVEL, &mut Events::default())
     }
 
     fn is_home(&self, name: &[u8]) -> bool {
@@ -154,20 +154,24 @@ impl Ledger {
         legs
     }
 
-    /// Applies a lost side whose accounts are open, or changes nothing.
+    /// Applies a lost side whose accounts are open, or changes nothing. Returns whether it is a
+    /// `POST` whose `HOLD` is lost.
     pub(in crate::bank) fn adopt(
         &mut self,
         stamp: Stamp,
         entry: &LedgerEntry<'_>,
         events: &mut Events,
-    ) -> Result<(), Unadoptable> {
+    ) -> Result<bool, Unadoptable> {
         let owner = self.accounts.find(entry.account).filter(|_| self.owns(entry.account));
         let (hash, contents) =
             (hash_key(entry.account, entry.key), contents_of(entry, self.other_row(entry), None));
+        let is_late = entry.is_replayed_post() && self.keys.get(end_of(hash)).is_some_and(KeyUse::is_release);
+        let lacks_hold = owner.is_some() && entry.kind == Kind::Post && !self.is_reserved(hash) && !is_late;
+        let contents = if lacks_hold { LOST_HOLD } else { contents };
         let key = owner.map(|owner| OwnKey { hash, contents, owner });
         let used = key.map(|key| if entry.kind == Kind::Post { end_of(key.hash) } else { key.hash });
         let is_taken = |hash| self.keys.get(hash).is_some() || self.claims.keys.contains(&hash);
-        if stamp.nanos() <= self.all_settled() || used.is_some_and(is_taken) {
+        if stamp.nanos() <= self.all_settled() || used.is_some_and(is_taken) && !is_late {
             return Err(Unadoptable::Contradicted);
         }
         let legs = self.lost_legs(entry);
@@ -180,24 +184,8 @@ impl Ledger {
                 return Err(Unadoptable::Overflow(row.name.clone()));
             }
         }
-        let mut details = Details::default();
-        if let Some(OwnKey { hash, owner, .. }) =
-            key.filter(|key| entry.kind == Kind::Post && self.reservations.get(key.hash).is_none())
-        {
-            details.is_mended = true;
-            let entry = Value::from_slice(entry.bytes);
-            self.reserve(NamedReservation {
-                key: hash,
-                owner,
-                payer: owner,
-                until: 0,
-                is_posting: false,
-                entry,
-            });
-            self.keys.push(KeyUse::new(hash, LOST_HOLD, Purpose::Reserved, stamp, self.head.position));
-        }
         self.raise_time(stamp.nanos());
-        self.take_effect((stamp, details), entry, key, &legs, events);
-        Ok(())
+        self.take_effect((stamp, Details::default()), entry, key, &legs, events);
+        Ok(lacks_hold)
     }
 }

@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use super::Ledger;
 use super::accounts::Opening;
-use super::keys::{Earlier, Finding, Purpose, contents_of, end_of, ends_reservation, hash_key};
+use super::keys::{Earlier, Finding, LOST_HOLD, Purpose, contents_of, end_of, ends_reservation, hash_key};
 use super::look_ahead::Known;
 use crate::bank::command::{EntryTransfer, LedgerBlock, LedgerEntry};
 use crate::ledger::{Cause, Decline, Direction, Kind, Limit, Mention, Stamp, State, bucket_of, is_world};
@@ -64,7 +64,8 @@ impl Leg {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) struct OwnKey {
     pub hash: u128,
-    /// The [contents](contents_of) of the request.
+    /// The [contents](contents_of) of the request, or [`LOST_HOLD`] for a `POST` that stands in for
+    /// its `HOLD`, too.
     pub contents: u128,
     /// The position of its account.
     pub owner: u32,
@@ -76,6 +77,16 @@ pub(crate) struct Plan {
     /// A new account has none. A reservation has that of its payer, then that of
     /// its owner.
     pub(super) legs: SmallVec<[Leg; 2]>,
+}
+
+/// The way in which a request may use its key.
+enum KeyUsage {
+    /// It ends no open reservation.
+    Takes,
+    /// It ends the reservation with this leg.
+    Ends(Leg),
+    /// It is a replayed `POST`, and the shard has never seen its `HOLD`.
+    LacksHold,
 }
 
 /// An entry that is being planned.
@@ -103,8 +114,15 @@ impl Ledger {
             return planning.open(limit).map(|leg| Plan { key: None, legs: leg.into_iter().collect() });
         }
         let owner = planning.position(entry.account, entry.account, Mention::OWNER)?;
-        let key = owner.filter(|_| !entry.key.is_empty()).map(|owner| planning.key(owner));
-        let spent = key.map(|key| planning.check_key(key)).transpose()?.flatten();
+        let mut key = owner.filter(|_| !entry.key.is_empty()).map(|owner| planning.key(owner));
+        let mut spent = None;
+        if let Some(key) = &mut key {
+            match planning.check_key(*key)? {
+                KeyUsage::Takes => {}
+                KeyUsage::Ends(leg) => spent = Some(leg),
+                KeyUsage::LacksHold => key.contents = LOST_HOLD,
+            }
+        }
         let legs = match (entry.kind, owner) {
             (Kind::Transfer | Kind::Post, _) => planning.pay(spent)?,
             (_, None) => return Err(Cause::UnknownAccount.into()),
@@ -170,9 +188,8 @@ impl Planning<'_> {
         }
     }
 
-    /// Checks that the request may use its key (L5). Returns the leg of the reservation that the
-    /// request ends, if it is one that does.
-    fn check_key(&self, OwnKey { hash: key, contents, .. }: OwnKey) -> Result<Option<Leg>, Refusal> {
+    /// Checks that the request may use its key (L5).
+    fn check_key(&self, OwnKey { hash: key, contents, .. }: OwnKey) -> Result<KeyUsage, Refusal> {
         let Planning { ledger, block, entry, finding, .. } = self;
         // The client of an undecided transaction may know its outcome already (T3).
         if ledger.claims.keys.contains(&key) {
@@ -192,13 +209,24 @@ impl Planning<'_> {
             if matches!(entry.kind, Kind::Hold { .. }) && ledger.reservations.get(key).is_some() {
                 return Err(Refusal::Pending);
             }
-            return if ends_reservation { Err(Cause::NotReserved.into()) } else { Ok(None) };
+            if entry.is_replayed_post() {
+                return Ok(KeyUsage::LacksHold);
+            }
+            return if ends_reservation { Err(Cause::NotReserved.into()) } else { Ok(KeyUsage::Takes) };
         };
+        // L9: a block follows whatever the recovery has kept under the key.
+        if entry.blocks_key() && !first.is_same {
+            let is_posting = ledger.reservations.get(key).is_some_and(|held| held.is_posting);
+            return if is_posting { Err(Refusal::Pending) } else { Ok(KeyUsage::Takes) };
+        }
         if !ends_reservation || first.purpose != Purpose::Reserved {
             return Err(self.compare(first));
         }
         let Some(reservation) = ledger.reservations.get(key) else {
-            return Err(earlier(end_of(key), end)?.map_or(Refusal::Pending, |end| self.compare(end)));
+            let end = earlier(end_of(key), end)?.ok_or(Refusal::Pending)?;
+            // L9: the other bank has paid before its reservation ended.
+            let is_late = entry.is_replayed_post() && end.purpose == Purpose::Released;
+            return if is_late { Ok(KeyUsage::Takes) } else { Err(self.compare(end)) };
         };
         if reservation.is_posting {
             return Err(Refusal::Pending);
@@ -207,10 +235,16 @@ impl Planning<'_> {
         let is_covered = |posted: EntryTransfer<'_>| {
             (posted.place, posted.from, posted.to) == (0, held.from, held.to) && posted.amount <= held.amount
         };
-        if !self.entry.transfers().take(1).all(is_covered) {
+        // L9: a recovery may have lost the first transfer of a `POST`.
+        let is_its_rest = |posted: EntryTransfer<'_>| entry.is_replayed && posted.from == held.from;
+        if !entry.transfers().take(1).all(|posted| is_covered(posted) || is_its_rest(posted)) {
             return Err(Cause::KeyReused.into());
         }
-        Ok(Some(Leg { reserved: held.amount, mention: Mention::sender(0), ..Leg::on(reservation.payer) }))
+        Ok(KeyUsage::Ends(Leg {
+            reserved: held.amount,
+            mention: Mention::sender(0),
+            ..Leg::on(reservation.payer)
+        }))
     }
 
     /// The answer to a request that finds an earlier use of its key.
@@ -258,7 +292,7 @@ impl Planning<'_> {
         let Some(position) = self.position(name, other.0, blamed)? else { return Ok(None) };
         match self.ledger.accounts.get(position).state {
             State::Closed => Err(Decline { cause: Cause::Closed, mention }),
-            state if state.stops(direction) && !self.entry.is_forced => {
+            state if state.stops(direction) && !self.entry.passes_restrictions() => {
                 Err(Decline { cause: Cause::Frozen, mention })
             }
             _ => Ok(Some(Leg { change, reserved: 0, position, mention })),
@@ -294,7 +328,7 @@ impl Planning<'_> {
             if row.name.is_world() {
                 continue;
             }
-            let limit = if self.entry.is_forced { Limit::NONE } else { row.limit };
+            let limit = if self.entry.passes_restrictions() { Limit::NONE } else { row.limit };
             let available = row.balance - claim.reserved;
             let at_worst = obstacle(leg, limit, available - claim.debits, row.balance + claim.credits);
             is_contended |= at_worst.is_some() || self.excludes && claim.locks > 0;

@@ -13,6 +13,7 @@ use crate::bank::Status;
 use crate::bank::command::{LedgerEntry, Parent};
 use crate::bank::prefetch::prefetch_all;
 use crate::config::Cut;
+use crate::config::rules::REPLAYS;
 use crate::ledger::{Account, Kind};
 use crate::types::Value;
 
@@ -51,13 +52,19 @@ impl Copying {
 
 impl Ledger {
     /// Takes bytes of the parent's journal, if they continue the copy.
-    pub(in crate::bank) fn copy(&mut self, position: u64, bytes: &[u8], events: &mut Events) -> Status {
+    pub(in crate::bank) fn copy(
+        &mut self,
+        position: u64,
+        bytes: &[u8],
+        level: u32,
+        events: &mut Events,
+    ) -> Status {
         let continues =
             |copying: &&Copying| copying.fault.is_none() && copying.status(self.head).next == position;
         let Some(copying) = self.growth.copying.as_ref().filter(continues) else { return Status::Invalid };
         let bytes = [&copying.unfinished.0, bytes].concat();
         let start = self.head.position;
-        let fault = self.replay(&bytes, events).err();
+        let fault = self.replay(&bytes, level, events).err();
         let Some(copying) = &mut self.growth.copying else { return Status::Done };
         let rest = &bytes[(self.head.position - start) as usize..];
         // A damaged event is dropped, so the leader fetches it again.
@@ -71,11 +78,21 @@ impl Ledger {
     /// Applies the intact events with which these bytes begin, up to a cut of which this shard is
     /// the parent or the child. The ledger has no locks.
     ///
+    /// Below level 7, other servers of the shard may run release 0.4.0. That takes a replayed
+    /// request for damage and overlooks a prolongation, so this server does the same (P4).
+    ///
     /// # Errors
     ///
     /// The events do not continue this ledger, which is then of no further use.
-    pub(in crate::bank) fn replay(&mut self, bytes: &[u8], events: &mut Events) -> Result<(), CopyFault> {
-        let mut all = Event::all(bytes).peekable();
+    pub(in crate::bank) fn replay(
+        &mut self,
+        bytes: &[u8],
+        level: u32,
+        events: &mut Events,
+    ) -> Result<(), CopyFault> {
+        let is_known =
+            |event: &Event<'_>| level >= REPLAYS || event.entry.is_none_or(|entry| !entry.is_replayed);
+        let mut all = Event::all(bytes).take_while(is_known).fuse().peekable();
         while all.peek().is_some() {
             let next: SmallVec<[Event<'_>; Ledger::LOOK_AHEAD]> =
                 all.by_ref().take(Ledger::LOOK_AHEAD).collect();
@@ -87,6 +104,8 @@ impl Ledger {
                     self.replay_entry(event, entry, key).ok_or(CopyFault::Differs)?;
                 } else if let Some(cut) = event.cut() {
                     self.replay_cut(event, cut)?;
+                } else if let Some(nanos) = event.details.prolonged.filter(|_| level >= REPLAYS) {
+                    self.reservations.prolong(nanos);
                 }
                 self.time = self.time.max(event.shard_time);
                 self.head = self.head.after(event.bytes);
@@ -180,8 +199,11 @@ impl Ledger {
         if event.details.is_mended {
             self.keys.push(KeyUse::new(key, LOST_HOLD, Purpose::Reserved, event.stamp, position));
         } else if ends {
-            self.reservations.get(key)?;
-            self.release(key);
+            if self.is_reserved(key) {
+                self.release(key);
+            } else if !entry.is_replayed_post() {
+                return None;
+            }
         } else if let Some(until) = event.details.until {
             let owner = self.accounts.find(entry.account).filter(|_| self.reservations.get(key).is_none())?;
             let payer = self.accounts.find(entry.transfers().next()?.from)?;
@@ -190,10 +212,8 @@ impl Ledger {
         }
         let (contents, purpose) = if event.details.is_expiry {
             (0, Purpose::Released)
-        } else if entry.blocks_key() {
-            (0, Purpose::Other)
         } else {
-            (contents_of(entry, other.or_else(|| self.other_row(entry)), None), Purpose::of(entry.kind))
+            (contents_of(entry, other.or_else(|| self.other_row(entry)), None), Purpose::of(entry))
         };
         self.keys.push(KeyUse::new(
             if ends { end_of(key) } else { key },

@@ -110,6 +110,16 @@ impl Reservations {
         reservation
     }
 
+    /// Lets every reservation end so many nanoseconds later.
+    pub(super) fn prolong(&mut self, nanos: u64) {
+        let keys: Vec<u128> = self.table.iter().map(|reservation| reservation.key).collect();
+        for key in keys {
+            let mut reservation = self.remove(key);
+            reservation.until = reservation.until.saturating_add(nanos);
+            self.insert(reservation);
+        }
+    }
+
     pub(super) fn set_posting(&mut self, key: u128, is_posting: bool) {
         let reservation = self.get(key).expect("L5: a lock keeps its reservation").clone();
         self.ends.remove(&(reservation.until, key));
@@ -130,6 +140,11 @@ impl OpenHolds {
     /// The place of a hash in the order of [`OpenHolds::iter_from`], which all shards share.
     pub(crate) fn rank(hash: u128) -> impl Ord {
         (bucket_of::<NamedReservation>(hash), hash)
+    }
+
+    /// The wall time at which the reservation under this hash ends.
+    pub(crate) fn end_of(&self, key: u128) -> Option<u64> {
+        self.0.get(key).map(|reservation| reservation.until)
     }
 
     /// The hash of the key and the `HOLD` of each reservation, from a hash on, in an order that

@@ -24,6 +24,8 @@ pub(crate) enum Item {
     Aborted(ShardId, String),
     /// Only these transfers of a transaction are left.
     Partial(Stamp, Box<Request>),
+    /// A `POST` without a reference of its own has lost its `HOLD`.
+    WithoutReference(String),
     Opened(String),
     Overdrawn(String, i128),
     Owes(AccountId, i128),
@@ -78,6 +80,10 @@ impl fmt::Display for Item {
                     settling_advice(*stamp)
                 )
             }
+            Item::WithoutReference(what) => write!(
+                f,
+                "no reference: {what}; its HOLD is lost, with any reference and memo, so FIND misses this payment"
+            ),
             Item::Opened(account) => {
                 write!(f, "opened again: {account}, with the limit 0 until its OPEN is repeated")
             }

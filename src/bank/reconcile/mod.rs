@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::bank::commit_list::WithName;
 use crate::bank::{self, Bank, CannotBegin, Event, Status, StoppedShards};
 use crate::config::Topology;
-use crate::config::rules::RECOVERABLE;
+use crate::config::rules::{RECOVERABLE, REPLAYS};
 use crate::ledger::{Account, Stamp};
 use crate::types::{AccountId, ShardId, Value};
 
@@ -134,7 +134,14 @@ impl Reconciliation {
             are_whole[shard.index()] = false;
         }
         let mend = |shards: &mut StoppedShards<'_>| -> Result<i128, Irreconcilable> {
-            shards.align(if repairs.add_events() { RECOVERABLE } else { 0 });
+            let level = if shards.banks().iter().any(|bank| bank.ledger().open_reservations() > 0) {
+                REPLAYS
+            } else if repairs.add_events() {
+                RECOVERABLE
+            } else {
+                0
+            };
+            shards.align(level);
             repairs.commit_locks(shards, &mut items);
             changes.end_locks(shards);
             items.extend(doubts(&are_whole, shards.banks()));

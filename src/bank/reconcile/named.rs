@@ -140,6 +140,7 @@ impl Evidence {
         // Repetitions may differ in these fields, and the sides of a transaction do not.
         let is_same = |other: LedgerEntry<'_>| {
             (other.memo, other.date, other.user) == (first.memo, first.date, first.user)
+                && other.is_replayed == first.is_replayed
         };
         let mut locks = self.locks.get(&first.identity()).cloned().unwrap_or_default();
         locks.retain(|(shard, vote, id)| {
@@ -210,7 +211,7 @@ impl Repairs {
             let entry = decode(entry);
             let request = entry.to_request();
             for &shard in lacking {
-                shards.adopt(shard, *stamp, &entry).map_err(|why| match why {
+                let lacks_hold = shards.adopt(shard, *stamp, &entry).map_err(|why| match why {
                     Unadoptable::Contradicted => {
                         Irreconcilable::Contradicted(shard, format!("{stamp} {request}"))
                     }
@@ -219,6 +220,9 @@ impl Repairs {
                 items.extend(
                     blocked_in.is_none().then(|| Item::Completed(shard, format!("{stamp} {request}"))),
                 );
+                if lacks_hold && entry.reference.is_empty() {
+                    items.push(Item::WithoutReference(format!("{stamp} {request}")));
+                }
                 payers.extend(request.transfers().iter().map(|one| (shard, one.from.clone())));
             }
         }

@@ -131,7 +131,7 @@ fn details(entry: &Entry) -> Vec<String> {
         match name {
             "type" | "change" | "balance" => {}
             "account" => lines[0] += &format!(" {text}"),
-            "forced" => lines.push(name.into()),
+            "forced" | "replayed" => lines.push(name.into()),
             "transfers" => {
                 lines.extend(
                     entry

@@ -136,12 +136,23 @@ pub(crate) fn may_repeat(op: &Op, outcome: &Outcome) -> bool {
 /// The first wire version whose gateways can decode the operation.
 fn first_version(op: &Op) -> u32 {
     match op {
+        Op::Sequence { calls, .. } if named::has_replay(&calls.0) => 15,
+        Op::Ledger { request, .. } if request.is_replayed => 15,
         Op::Sequence { .. } => 14,
         Op::Ledger { request, .. } if !request.labels.is_empty() => 14,
         Op::Query(query) if matches!(**query, Query::Search(..)) => 14,
         Op::KeyedBy { .. } | Op::Ledger { .. } | Op::Account(_) | Op::Query(_) => 13,
         Op::Keyed { intent: Intent::Cancel, .. } => 13,
         _ => OLDEST_VERSION,
+    }
+}
+
+/// The wire version of a gateway, by its answer to a ping.
+fn version_in(answer: &CallResult) -> u32 {
+    match answer {
+        CallResult::Version(version, _) => *version,
+        CallResult::Done(..) => OLDEST_VERSION,
+        _ => VERSION,
     }
 }
 
@@ -316,11 +327,7 @@ impl RelayLoop {
         (self.gateway.silent_since, self.gateway.is_pinged) = (now, false);
         if tag == PING {
             (self.gateway.is_ready, self.failures) = (true, 0);
-            self.gateway.version = match result {
-                CallResult::Version(version, _) => version,
-                CallResult::Done(..) => OLDEST_VERSION,
-                _ => VERSION,
-            };
+            self.gateway.version = version_in(&result);
             self.refusals.remove(&self.servers[0]);
             let timeouts = match result {
                 CallResult::Version(_, timeouts) => timeouts,
@@ -403,8 +410,12 @@ impl RelayLoop {
         match received {
             Received::Established(_) => _ = self.conns.send(token, kind::CALL, &Call::PING),
             // A suspended server would carry the copy out when it resumes, however late that is.
-            Received::CallAnswer(CallAnswer { tag: PING, .. }) => {
-                self.conns.send(token, kind::CALL, &Call { tag: PROBE, op: op.clone() });
+            Received::CallAnswer(CallAnswer { tag: PING, result }) => {
+                if first_version(op) <= version_in(&result) {
+                    self.conns.send(token, kind::CALL, &Call { tag: PROBE, op: op.clone() });
+                } else {
+                    *until = now;
+                }
             }
             Received::CallAnswer(CallAnswer { result: CallResult::Done(outcome, _), .. })
                 if !is_unreached(&outcome) =>

@@ -66,6 +66,19 @@ pub(crate) fn decode_calls(mut payload: &[u8]) -> Option<Vec<NamedCall>> {
     Some(calls)
 }
 
+/// Whether one of these calls has the mark of a replay.
+pub(crate) fn has_replay(mut payload: &[u8]) -> bool {
+    while let Some(rest) = payload.get(size_of::<u64>()..)
+        && let Some(entry) = LedgerEntry::decode(rest)
+    {
+        if entry.is_replayed {
+            return true;
+        }
+        payload = &rest[entry.bytes.len()..];
+    }
+    false
+}
+
 /// The answer to a call that has taken effect.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
@@ -106,6 +119,7 @@ mod tests {
             Request::transact("k", &b, []).and_transfer(&a, &b, Amount(1)).and_transfer(&b, &a, Amount(2)),
             Request::hold("k", &a, &b, Amount(5), Duration::from_secs(60)),
             Request::post("k", &a, &b, Amount(5)),
+            Request::post("k", &a, &b, Amount(5)).replayed(),
             Request::freeze(&a, Direction::In),
             Request::void("k", &a),
         ]

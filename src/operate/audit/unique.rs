@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
+use crate::bank::command::LedgerEntry;
 use crate::bank::{Event, index_hash};
 use crate::ledger::{EntryKind, Stamp};
 use crate::types::ShardId;
@@ -40,6 +41,15 @@ impl Stamps {
     }
 }
 
+/// A key has each of these uses at most once.
+#[derive(Clone, Copy, Hash)]
+enum Use {
+    First,
+    /// The end of its reservation, and the payment if that is the end.
+    End,
+    Post,
+}
+
 /// The uses of keys. If they are too many, this keeps a random sample of the keys, so each audit
 /// compares other ones.
 pub(super) struct Keys {
@@ -66,14 +76,25 @@ impl Keys {
         1 << self.zeros
     }
 
+    /// Returns whether the key of an entry is in the sample, and had this use before.
+    fn note(&mut self, entry: &LedgerEntry<'_>, used: Use) -> bool {
+        let [high, low] = self.hashers.each_ref().map(|one| one.hash_one((entry.account, entry.key, used)));
+        let hash = u128::from(high) << u64::BITS | u128::from(low);
+        hash.trailing_zeros() >= self.zeros && !self.seen.insert(hash)
+    }
+
     pub(super) fn check(&mut self, event: &Event<'_>) -> Option<String> {
         let (entry, indexed) = event.entry.zip(event.details.key)?;
-        // The end of a reservation uses its key a second time.
-        let is_end = matches!(event.kind(), EntryKind::Post | EntryKind::Void | EntryKind::Expire);
-        let [high, low] = self.hashers.each_ref().map(|one| one.hash_one((entry.account, entry.key, is_end)));
-        let hash = u128::from(high) << u64::BITS | u128::from(low);
-        let is_repeated =
-            hash.trailing_zeros() >= self.zeros && !self.seen.insert(hash) && !entry.blocks_key();
+        let is_repeated = match event.kind() {
+            EntryKind::Post => {
+                let has_paid = self.note(&entry, Use::Post);
+                let has_ended = self.note(&entry, Use::End);
+                // L9: a replayed `POST` may follow the end of its reservation.
+                has_paid || has_ended && !entry.is_replayed
+            }
+            EntryKind::Void | EntryKind::Expire => self.note(&entry, Use::End),
+            _ => self.note(&entry, Use::First) && !entry.blocks_key(),
+        };
         while self.seen.len() > self.capacity {
             self.zeros += 1;
             self.seen.retain(|hash| hash.trailing_zeros() >= self.zeros);

@@ -192,6 +192,7 @@ fn plan<D: Disk, F: Fn() -> D>(
     let summary = summary
         .chain(remains.iter().flat_map(report::warnings))
         .chain(report::splits(&extensions, &banks))
+        .chain(report::prolongations(&banks, &events))
         .collect();
     Ok(Recovered { banks, journals, events, summary, items })
 }

@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use crate::bank::Bank;
 use crate::bank::reconcile::Extension;
+use crate::bank::{Bank, Event};
 use crate::ledger::Stamp;
 use crate::node::event_loop::last_backup;
 use crate::operate::backup::GivenBackup;
 use crate::operate::backup::copy::remains::Remains;
 use crate::operate::backup::copy::slots;
+use crate::print::layout::count;
 use crate::types::Slot;
 use crate::wal::FileDisk;
 
@@ -79,6 +80,22 @@ pub(super) fn splits(extensions: &[Extension], banks: &[Bank]) -> Vec<String> {
     let idle = (1..).zip(banks).filter(|(_, bank)| !bank.ledger().has_buckets());
     let idle = idle.map(|(number, _)| format!("not split: D{number} begins without accounts, because no source has a split into it; repeat `bank split`"));
     extended.chain(idle).collect()
+}
+
+/// Says by how much each shard has prolonged its reservations, given the events that it has added.
+pub(super) fn prolongations(banks: &[Bank], events: &[Vec<u8>]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for ((number, bank), events) in (1..).zip(banks).zip(events) {
+        let Some(nanos) = Event::all(events).find_map(|event| event.details.prolonged) else { continue };
+        let Some(first_end) = bank.ledger().next_deadline() else { continue };
+        let reservations = count(bank.ledger().open_reservations() as u64, "reservation");
+        let time = humantime::format_duration(Duration::from_secs(Duration::from_nanos(nanos).as_secs()));
+        let first_end = Stamp::last_of(first_end).to_rfc3339();
+        lines.push(format!(
+            "prolonged: D{number} adds {time} to {reservations}; repeat lost POSTs before {first_end}"
+        ));
+    }
+    lines
 }
 
 /// Names the last backup that these servers have heard of, if it is newer than all that were given.

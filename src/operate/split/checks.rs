@@ -101,6 +101,13 @@ fn unready_cluster(args: &SplitArgs, context: &Context, statuses: &[Status]) -> 
         if let Some(what) = health.unreadiness().filter(|_| !health.works() || !health.is_counted) {
             return Some(format!("{what}; a split needs a leader in every cluster, and all servers of the new one"));
         }
+        // The child could not read the events of a parent with newer rules.
+        if shard == args.child && health.level >= RECOVERABLE && statuses.iter().any(|other| other.level > health.level) {
+            return Some(format!(
+                "{} follows older rules than other clusters; all of its servers must be up with this release first",
+                cluster(shard)
+            ));
+        }
         (health.level < RECOVERABLE).then(|| {
             format!(
                 "{} still follows the rules of an older release, which has no splits; all of its servers must be up \

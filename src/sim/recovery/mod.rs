@@ -1,4 +1,4 @@
-//! Recoveries from lost disks (R1 to R4).
+//! Recoveries from lost disks (R1 to R5).
 //!
 //! During a run, this module notes now and then how far each shard has got, and what one of its
 //! servers holds. At the end, it stops the bank at some of these moments, leaves some shards only
@@ -157,6 +157,9 @@ fn check_recovery(world: &mut World, logs: &[Held], old_submissions: u64) {
     assert!(!is_lossless || recovered.items.is_empty(), "R1: nothing is lost, but {:?}", recovered.items);
     if !is_overruled {
         numbered::check(world, &shards, &recovered);
+    }
+    for end in recovered.banks.iter().filter_map(|bank| bank.ledger().next_deadline()) {
+        assert!(end > SECONDS * 1_000_000_000, "R5: a reservation ends before its POST can be repeated");
     }
     splits::check(world, &shards, &recovered.banks);
     named::check(world, &shards, recovered, (old_submissions, is_overruled));

@@ -126,6 +126,7 @@ impl Planner<'_> {
             && bytes <= VALUE_BYTES / 2
             && self.count < self.window
             && txn.ledger_body().is_none_or(|body| !body.needs_dry_run)
+            && self.has_level_of(txn)
             && self.sender.accounts.has_all(self.sender.topology, txn);
         if !is_fit {
             return None;
@@ -158,6 +159,13 @@ impl Planner<'_> {
         }
         self.count += 1;
         Some(())
+    }
+
+    /// Whether the participants have the level of a transaction that needs more than guards do.
+    fn has_level_of(&self, txn: &Txn) -> bool {
+        let level = txn.level();
+        level <= RECOVERABLE
+            || txn.participants().iter().all(|shard| self.sender.links[shard.index()].level.reaches(level))
     }
 
     /// Returns the first batch that a transaction may join, and its gate if it needs one. `None` if

@@ -3,6 +3,7 @@
 //! Each kind that needs several answers keeps its state in a module of its own. [`Reads`] builds
 //! their requests, routes the responses, and answers the clients.
 
+mod held_texts;
 mod key_checks;
 mod lists;
 mod lookup;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 
 use crate::config::Timeouts;
 use crate::config::rules::{EXTENDED, LEDGER, RECOVERABLE};
-use crate::ledger::{Account, AccountInfo, Query, Stamp, Unread};
+use crate::ledger::{Account, AccountInfo, Query, Reading, Stamp, Unread};
 use crate::two_phase::group::{Group, Told};
 use crate::two_phase::io::{Answer, Outcome, Output, Retries};
 use crate::two_phase::link::{Question, ShardLink, TaskKind};
@@ -38,6 +39,7 @@ pub(super) struct Reads {
     lookups: Lookups,
     account_reads: AccountReads,
     queries: Queries,
+    held_texts: held_texts::HeldTexts,
     key_checks: KeyChecks,
     /// When each unanswered read was first sent, by tag.
     first_sent: BTreeMap<u64, Time>,
@@ -155,6 +157,9 @@ impl Reads {
             Question::Unlocked(account, _) => Request::Read { request, account, local: false },
             Question::Key => self.key_checks.request(tag, request),
             Question::Account => self.account_reads.request(tag, request, link.shard),
+            Question::Books { .. } if self.held_texts.awaits(tag) => {
+                self.held_texts.request(tag, request, link)
+            }
             Question::Books { .. } => self.queries.request(tag, request, link.shard),
             // Leaders with older rules do not know this request.
             Question::Status(id) if level.reaches(EXTENDED) => Request::Inquire { request, id },
@@ -205,14 +210,14 @@ impl Reads {
             }
             Response::Statement { statement, .. } => self.answer(tag, Outcome::Statement(statement), out),
             Response::Account { info, .. } => self.on_account(now, tag, info.map(|info| *info), links, out),
-            Response::Books { told, .. } => self.on_query(now, tag, *told, links, out),
+            Response::Books { told, .. } => self.on_query(now, tag, shard, *told, links, out),
             // G7: the read begins again with the new map. It fails only at a child that lacks its
             // cut.
             Response::Moved { cuts, .. } => {
                 links.learn(&cuts);
                 match question {
                     Question::Account => self.on_account(now, tag, Err(Reason::NoQuorum), links, out),
-                    _ => self.on_query(now, tag, Err(Unread::Incomplete(shard)), links, out),
+                    _ => self.on_query(now, tag, shard, Err(Unread::Incomplete(shard)), links, out),
                 }
             }
             _ => return false,
@@ -236,7 +241,9 @@ impl Reads {
                 }
             }
             Question::Account => self.on_account(now, tag, Err(Reason::NoQuorum), links, out),
-            Question::Books { .. } => self.on_query(now, tag, Err(Unread::NoMajority(shard)), links, out),
+            Question::Books { .. } => {
+                self.on_query(now, tag, shard, Err(Unread::NoMajority(shard)), links, out)
+            }
             _ => self.answer(tag, Outcome::Aborted(Reason::NoQuorum), out),
         }
     }
@@ -258,12 +265,22 @@ impl Reads {
         &mut self,
         now: Time,
         tag: u64,
+        shard: ShardId,
         told: Result<message::Told, Unread>,
         links: &mut Links,
         out: &mut Output,
     ) {
-        if let Some(result) = self.queries.on_answer(now, tag, told, links) {
-            self.answer(tag, Outcome::Read(Box::new(result)), out);
+        let page = if self.held_texts.awaits(tag) {
+            self.held_texts.on_answer(now, tag, shard, told, links, out)
+        } else {
+            match self.queries.on_answer(now, tag, told, links) {
+                Some(Ok(Reading::Page(page))) => self.held_texts.begin(now, tag, page, shard, links, out),
+                Some(result) => return self.answer(tag, Outcome::Read(Box::new(result)), out),
+                None => None,
+            }
+        };
+        if let Some(page) = page {
+            self.answer(tag, Outcome::Read(Box::new(Ok(Reading::Page(page)))), out);
         }
     }
 

@@ -3,13 +3,14 @@
 
 mod keys;
 mod limits;
+mod replays;
 mod split;
 mod stamps;
 
 use crate::bank::command::{self, Range};
 use crate::bank::numbered::keys::KeyAnswer;
 use crate::bank::{Bank, BlockResult, Effects, Incoming, Note, Status};
-use crate::config::rules::LEDGER;
+use crate::config::rules::{HIGHEST_LEVEL, LEDGER};
 use crate::config::{Locks, Rules, Topology};
 use crate::ledger::grammar::{self, Command};
 use crate::ledger::{Account, Amount, Cause, NamedTransfer, Request, Stamp};
@@ -112,7 +113,7 @@ impl Shard {
             && ledger.has_buckets()
         {
             let mut copy = super::Ledger::new(TOPOLOGY.placement(), ledger.shard);
-            assert_eq!(copy.replay(&self.journal, &mut Default::default()), Ok(()));
+            assert_eq!(copy.replay(&self.journal, HIGHEST_LEVEL, &mut Default::default()), Ok(()));
             copy.forget_keys(ledger.forgotten);
             assert!(copy.checksum() == ledger.checksum() && copy.keys == ledger.keys);
         }

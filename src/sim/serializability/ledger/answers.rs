@@ -36,6 +36,7 @@ impl Transaction<'_> {
         let unlabelled = |request: &Request| Request {
             memo: "".into(),
             date: None,
+            is_replayed: false,
             labels: Default::default(),
             ..request.clone()
         };
@@ -61,13 +62,20 @@ impl Judge<'_> {
             );
             return Ok(());
         }
+        // L9: a replayed `POST` may have replaced the end of the reservation.
+        let is_overruled = request.kind == Kind::Void
+            && self
+                .transactions
+                .values()
+                .any(|other| other.request.kind == Kind::Post && other.shares_key(request));
         for transaction @ Transaction { stamp, .. } in self.transactions.values() {
             ensure!(
                 transaction.request.memo != request.memo,
                 "T8",
                 "{request} was told {reply:?}, but has {stamp}"
             );
-            let is_repetition = transaction.shares_key(request) && transaction.answers(request);
+            let is_repetition =
+                transaction.shares_key(request) && transaction.answers(request) && !is_overruled;
             let is_denied = is_repetition && self.known[stamp] <= invoked && reply != Reply::Unsent;
             ensure!(!is_denied, "L5", "{request} was told {reply:?}, although it repeats {stamp}");
         }
@@ -123,7 +131,7 @@ impl Judge<'_> {
             let left = info.available() + received - paid;
             match (decline.cause, info.state) {
                 (Cause::Exists, _) | (Cause::Closed, State::Closed) => true,
-                (Cause::Frozen | Cause::Insufficient, _) if request.is_forced => false,
+                (Cause::Frozen | Cause::Insufficient, _) if request.is_forced || request.is_replayed => false,
                 (Cause::Frozen, State::Frozen) => true,
                 (Cause::Frozen, State::FrozenIn) => received > 0,
                 (Cause::Frozen, State::FrozenOut) => paid > 0,

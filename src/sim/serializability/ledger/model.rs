@@ -3,7 +3,7 @@
 //! It has no locks, so it knows of undecided transactions only that a YES stands: a transaction is
 //! judged by the limit and the freezing that its vote found.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Broken, Part, Transaction, Vote};
 use crate::config::BucketMap;
@@ -85,11 +85,13 @@ pub(super) struct Books {
     holders: BTreeMap<Account, Holder>,
     /// The keys that are used, by their accounts. Those of open reservations have one.
     keys: BTreeMap<(Account, String), Option<Reservation>>,
+    /// The keys whose reservations have ended without a payment.
+    released: BTreeSet<(Account, String)>,
 }
 
 impl Books {
     pub(super) fn new(map: BucketMap) -> Books {
-        Books { map, holders: BTreeMap::new(), keys: BTreeMap::new() }
+        Books { map, holders: BTreeMap::new(), keys: BTreeMap::new(), released: BTreeSet::new() }
     }
 
     /// Carries out the transaction with the next stamp, and returns its effect on each account.
@@ -184,6 +186,11 @@ impl Books {
             );
             return Ok(None);
         }
+        if request.kind != Kind::Post {
+            self.released.insert(key.clone());
+        } else if request.is_replayed && self.released.remove(&key) {
+            return Ok(None);
+        }
         let Some(Reservation { transfer: held, until }) = self.keys.get_mut(&key).and_then(Option::take)
         else {
             return Err(Broken { rule: "L5", text: format!("{request} at {stamp} ends no reservation") });
@@ -192,7 +199,11 @@ impl Books {
         ensure!(is_expiry == (until <= wall), "L4", "{request} {what} at {wall}, with the deadline {until}");
         let is_covered =
             |t: &NamedTransfer| (&t.from, &t.to) == (&held.from, &held.to) && t.amount <= held.amount;
-        ensure!(request.transfers.first().is_none_or(is_covered), "L5", "{request} spends {held:?}");
+        ensure!(
+            request.is_replayed || request.transfers.first().is_none_or(is_covered),
+            "L5",
+            "{request} spends {held:?}"
+        );
         Ok(Some(held))
     }
 
@@ -218,7 +229,7 @@ impl Books {
                 |terms: Terms| if side == Direction::In { terms.stops_credits } else { terms.stops_debits };
             let is_frozen = holder.terms_since(vote).take(1).any(stops);
             ensure!(
-                request.is_forced || !is_frozen,
+                request.is_forced || request.is_replayed || !is_frozen,
                 "L6",
                 "{account} is frozen when {request} gets its YES at {vote}"
             );
@@ -268,7 +279,7 @@ impl Books {
         let (balance, available) = (holder.balance, holder.balance - holder.reserved);
         ensure!(i64::try_from(balance).is_ok(), "L1", "{request} at {stamp} leaves {account} with {balance}");
         if change.balance < change.reserved {
-            if request.is_forced {
+            if request.is_forced || request.is_replayed {
                 holder.forced = stamp;
             }
             let floor = holder.floor(transaction.event(&self.map, *shard).vote.stamp);

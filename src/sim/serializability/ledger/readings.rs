@@ -11,8 +11,8 @@ use super::{Broken, Question, Transaction, Transactions, home_at, owner_at};
 use crate::config::BucketMap;
 use crate::ledger::Request;
 use crate::ledger::{
-    Account, Entry, EntryKind, Kind, ListCursor, ListedAccount, Query, Reading, Selection, Stamp, Subject,
-    Totals, Unread,
+    Account, Direction, Entry, EntryKind, Kind, ListCursor, ListedAccount, Query, Reading, Selection, Stamp,
+    State, Subject, Totals, Unread,
 };
 
 /// The past of a bank, in the order of stamps.
@@ -106,7 +106,11 @@ impl Past<'_> {
                 let expected = self.entries(query, at);
                 let pairs = (0..=expected.len()).map(|n| (page.entries.get(n), expected.get(n)));
                 for (found, expected) in pairs {
-                    ensure!(found == expected, "J4", "{query:?} up to {at} has {found:?}, not {expected:?}");
+                    let fits = found == expected
+                        || expected
+                            .and_then(|line| self.without_held_texts(query, line))
+                            .is_some_and(|line| found == Some(&line));
+                    ensure!(fits, "J4", "{query:?} up to {at} has {found:?}, not {expected:?}");
                 }
                 ensure!(!page.is_cut, "J4", "{query:?} is cut, although its entries fit");
             }
@@ -187,6 +191,15 @@ impl Past<'_> {
         select(lines.filter(has_key), selection, at).into_iter().map(line).collect()
     }
 
+    /// The line of a payee if the shard of the payer has not told the texts of its `HOLD`.
+    fn without_held_texts(&self, query: &Query, line: &Entry) -> Option<Entry> {
+        let Query::Statement { account, .. } = query else { return None };
+        let request = self.transactions[&line.stamp].request;
+        let mut line = line.clone();
+        line.annex.labels = request.labels.clone();
+        (request.account.home_in(self.map) != account.home_in(self.map)).then_some(line)
+    }
+
     /// A transaction with all its transfers, or with those of one account.
     fn entry(&self, stamp: Stamp, only: Option<&Account>) -> Entry {
         let transaction @ Transaction { request, is_expiry, events, .. } = &self.transactions[&stamp];
@@ -199,17 +212,22 @@ impl Past<'_> {
         entry.annex.labels = request.labels.clone();
         if !is_expiry {
             (entry.date, entry.is_forced) = (request.date, request.is_forced);
+            entry.annex.is_replayed = request.is_replayed;
         }
         let is_hold = |other: &&Request| {
             matches!(other.kind, Kind::Hold { .. })
                 && (&other.account, &other.key) == (&request.account, &request.key)
+        };
+        let is_release = |other: &Transaction<'_>| {
+            (other.is_expiry || other.request.kind == Kind::Void)
+                && (&other.request.account, &other.request.key) == (&request.account, &request.key)
         };
         let hold = matches!(request.kind, Kind::Post | Kind::Void)
             .then(|| self.transactions.values().map(|other| other.request).find(is_hold))
             .flatten();
         if let Some(hold) = hold
             && request.labels.is_empty()
-            && only.is_none_or(|own| *own == request.account)
+            && !(request.kind == Kind::Post && self.transactions.values().any(is_release))
         {
             entry.annex.labels = hold.labels.clone();
         }
@@ -222,6 +240,10 @@ impl Past<'_> {
         match request.kind {
             Kind::Open(limit) | Kind::Limit(limit) => entry.limit = Some(limit),
             _ => entry.state = terms.map(|terms| terms.state()),
+        }
+        if let Kind::Freeze(direction) = request.kind {
+            let is_hidden = direction != Direction::Both && entry.state == Some(State::Frozen);
+            entry.annex.direction = is_hidden.then_some(direction);
         }
         entry
     }

@@ -1,0 +1,125 @@
+//! Gives a payee's statement the reference and the memo that a `POST` inherits from its `HOLD`.
+//!
+//! Only the payer's shard has the `HOLD`, so the coordinator asks it once the statement is read. A
+//! statement does not fail because of another shard. If that cannot answer, the texts are missing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::config::BucketMap;
+use crate::config::rules::REPLAYS;
+use crate::ledger::{Account, Entry, EntryKind, Page, Query, Reading, Selection, Stamp, Subject, Unread};
+use crate::two_phase::io::Output;
+use crate::two_phase::link::{Question, ShardLink};
+use crate::two_phase::links::Links;
+use crate::two_phase::message::{Ask, Request, Told};
+use crate::types::{ShardId, Time};
+
+/// A page of a statement that waits for texts.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct Waiting {
+    page: Page,
+    /// The shard of the statement's account.
+    home: ShardId,
+    map: BucketMap,
+    /// The accounts and keys of the posts, for each shard that has not answered.
+    keys: BTreeMap<ShardId, Vec<(Account, String)>>,
+}
+
+/// The waiting pages, by tag. Each step returns the page once it is as complete as it can be.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(super) struct HeldTexts(BTreeMap<u64, Waiting>);
+
+/// Whether an entry is a line of a statement that may inherit a text. A replay has brought its
+/// texts along.
+fn may_inherit(entry: &Entry) -> bool {
+    entry.kind == EntryKind::Post
+        && entry.change.is_some()
+        && !entry.annex.is_replayed
+        && (entry.reference().is_empty() || entry.memo.is_empty())
+}
+
+impl HeldTexts {
+    pub(super) fn awaits(&self, tag: u64) -> bool {
+        self.0.contains_key(&tag)
+    }
+
+    /// Takes any page that the shard `home` has completed.
+    pub(super) fn begin(
+        &mut self,
+        now: Time,
+        tag: u64,
+        page: Page,
+        home: ShardId,
+        links: &mut Links,
+        out: &mut Output,
+    ) -> Option<Page> {
+        let mut keys: BTreeMap<ShardId, Vec<_>> = BTreeMap::new();
+        for post in page.entries.iter().filter(|entry| may_inherit(entry)) {
+            if let Some(payer) = &post.account
+                && let Some(shard) = payer.home_in(links.map()).filter(|shard| *shard != home)
+            {
+                keys.entry(shard).or_default().push((payer.clone(), post.key.clone()));
+            }
+        }
+        let mut asked = BTreeMap::new();
+        for (shard, keys) in keys {
+            let link = &links[shard.index()];
+            if let Some(leader) = link.leader().filter(|_| !link.level.reaches(REPLAYS)) {
+                // The level may have risen since the leader reported it.
+                out.send.push((leader, Request::Probe { request: links.request_number(), campaign: false }));
+            } else if links.add_read(now, tag, shard, Question::Books { is_large: true }) {
+                asked.insert(shard, keys);
+            }
+        }
+        if asked.is_empty() {
+            return Some(page);
+        }
+        self.0.insert(tag, Waiting { page, home, map: links.map().clone(), keys: asked });
+        None
+    }
+
+    pub(super) fn request(&self, tag: u64, request: u64, link: &ShardLink) -> Request {
+        let Waiting { map, keys, .. } = &self.0[&tag];
+        let query = match link.level.reaches(REPLAYS) {
+            true => Subject::HeldTexts(keys[&link.shard].clone()).into(),
+            // An older release cannot decode that question, so it gets one with an empty answer.
+            false => Query::Stream { selection: Selection::ALL.count(0), wait_ms: 0 },
+        };
+        // A `HOLD` precedes the vote on its `POST`, so the shard has nothing to wait for.
+        let ask = Ask::Read { query: Arc::new(query), at: Some(Stamp::ZERO) };
+        match map.range_code(link.shard) {
+            0 => Request::Books { request, ask },
+            range_code => Request::BooksIn { request, ask, range_code },
+        }
+    }
+
+    /// Handles the answer of one shard, or the reason why there is none.
+    pub(super) fn on_answer(
+        &mut self,
+        now: Time,
+        tag: u64,
+        shard: ShardId,
+        told: Result<Told, Unread>,
+        links: &mut Links,
+        out: &mut Output,
+    ) -> Option<Page> {
+        let waiting = self.0.get_mut(&tag)?;
+        waiting.keys.remove(&shard);
+        if let Ok(Told::Reading(Reading::Page(holds))) = told {
+            let holds: BTreeMap<_, _> =
+                holds.entries.iter().map(|hold| ((hold.account.clone(), hold.key.clone()), hold)).collect();
+            for post in waiting.page.entries.iter_mut().filter(|entry| may_inherit(entry)) {
+                if let Some(hold) = holds.get(&(post.account.clone(), post.key.clone())) {
+                    post.inherit(hold);
+                }
+            }
+        }
+        if !waiting.keys.is_empty() {
+            return None;
+        }
+        let Waiting { page, home, map, .. } = self.0.remove(&tag)?;
+        // G7: some payers may have left the shard that was asked.
+        if map == *links.map() { Some(page) } else { self.begin(now, tag, page, home, links, out) }
+    }
+}
