@@ -48,15 +48,15 @@ fn an_import_stops_at_a_refusal_and_goes_on_when_it_is_repeated() {
     }
 }
 
-fn import_text(all: &Processes, text: &str, flags: &[&str]) -> Ran {
+pub(crate) fn import_text(all: &Processes, text: &str, flags: &[&str]) -> Ran {
     run(&[&["import", "--config", &all.path, &put(all.dir.path(), "file", text)], flags].concat())
 }
 
-fn export(all: &Processes, flags: &[&str]) -> String {
+pub(crate) fn export(all: &Processes, flags: &[&str]) -> String {
     run(&[&["export", "--config", &all.path], flags].concat()).with_code(0).out
 }
 
-fn sorted_accounts(all: &Processes) -> Vec<String> {
+pub(crate) fn sorted_accounts(all: &Processes) -> Vec<String> {
     let mut rows: Vec<String> = export(all, &["--accounts"]).lines().skip(1).map(String::from).collect();
     rows.sort();
     rows
@@ -206,11 +206,11 @@ fn a_reservation_that_spans_two_exports_pays_once() {
     import_text(&all, &lines[..4].concat(), &[]).with_code(0);
     eventually("two expiries", || (export(&all, &["--json"]).matches("expire").count() == 2).then_some(()));
     for part in [&lines[..], &lines[4..], &lines[..]] {
-        let ran = import_text(&all, &part.concat(), &[]).with_code(0);
-        assert!(ran.err.contains("is a forced transfer here"), "{ran:?}");
+        import_text(&all, &part.concat(), &[]).with_code(0);
         assert_eq!(sorted_accounts(&all), ["c:p/E,-6,0,open"]);
     }
-    // Another bank has booked this bank's last entry in the same way, and its export comes back.
+    // Release 0.4.0 has booked this bank's last entry as a forced transfer in another bank, and
+    // its export comes back.
     let exported = export(&all, &[]);
     let stamp = exported.lines().last().and_then(|row| row.split(',').next()).expect("the payment");
     let returned =

@@ -17,6 +17,7 @@ mod bench;
 mod catch_up;
 mod console;
 mod continued;
+mod copy;
 mod crowd;
 mod demo;
 mod docs;

@@ -60,7 +60,7 @@ fn levels(all: &Processes, cluster: RangeInclusive<usize>) -> Vec<u32> {
 }
 
 /// Replaces the executable of a server: stops it in good order, and starts the new one.
-fn upgrade(all: &mut Processes, server: usize) {
+pub(crate) fn upgrade(all: &mut Processes, server: usize) {
     all.stop(server);
     all.launch(server);
     all.listens(server);

@@ -2,25 +2,27 @@
 //!
 //! A request depends only on the lines up to its own, except for the time of a reservation, which
 //! may differ in a repetition. A longer export of the same bank therefore repeats a shorter one.
+//!
+//! Each request keeps its key, its kind and its contents, so that its client can repeat it in the
+//! copy. Those that a limit, a freeze or the end of a reservation could stop are replayed (L9).
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, BufRead};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use smol_str::SmolStr;
+use smol_str::{SmolStr, format_smolstr};
 
-use super::late_posts::Post;
 use super::layout::Layout;
 use super::mistake::{Mistake, Mistakes, Occurrences, repeats};
-use super::overtaken::Model;
 use super::plan::{Contents, Plan, Step, key_of};
+use super::replays::Post;
 use super::source::Source;
+use crate::ledger::reversal::PARTIAL_KEY_PREFIX;
 use crate::ledger::{
-    Account, Amount, Direction, EntryKind, Invalid, Kind, Labels, Moment, NamedTransfer, Request, Stamp,
-    State,
+    Account, Direction, EntryKind, Invalid, Kind, Labels, Moment, NamedTransfer, Request, Stamp, State,
 };
 use crate::operate::csv::is_blank;
 use crate::print::progress::counter;
@@ -48,6 +50,7 @@ struct Fields {
     until: String,
     limit: SmolStr,
     state: SmolStr,
+    direction: Option<SmolStr>,
     /// Only statements and lists of accounts have it.
     balance: Option<IgnoredAny>,
 }
@@ -72,7 +75,6 @@ struct Exported {
 /// A reservation that no line has ended yet.
 struct Reservation {
     line: usize,
-    amount: Amount,
     until: SystemTime,
 }
 
@@ -136,7 +138,10 @@ fn parse(text: &str) -> Result<Option<Exported>, Invalid> {
         EntryKind::Freeze => Kind::Freeze(match State::from_name(&fields.state) {
             Some(State::FrozenIn) => Direction::In,
             Some(State::FrozenOut) => Direction::Out,
-            Some(State::Frozen) => Direction::Both,
+            Some(State::Frozen) => match &fields.direction {
+                Some(name) => Direction::from_name(name).ok_or_else(|| unknown("direction", name))?,
+                None => Direction::Both,
+            },
             _ => return Err(unknown("state", &fields.state)),
         }),
         EntryKind::Unfreeze => Kind::Unfreeze,
@@ -147,6 +152,7 @@ fn parse(text: &str) -> Result<Option<Exported>, Invalid> {
         memo: fields.memo,
         date: fields.date.map(|date| date.parse()).transpose()?,
         is_forced: fields.forced,
+        is_replayed: kind.max_transfers() > 0 || kind == Kind::Cancel && fields.forced,
         labels: Labels::new(&fields.reference, fields.reverses.map(|stamp| stamp.parse()).transpose()?),
         ..Request::new(kind, &fields.account.parse()?)
     };
@@ -157,22 +163,38 @@ fn parse(text: &str) -> Result<Option<Exported>, Invalid> {
             amount: amount.parse()?,
         });
     }
+    let stamp = fields.stamp.parse()?;
+    if kind.pays() && matches!(request.check(), Err(Invalid::NoPayer(_) | Invalid::ForeignReservation { .. }))
+    {
+        request = without_owner(request, stamp);
+    }
     request.check()?;
     let until = matches!(kind, Kind::Hold { .. }).then(|| fields.until.parse::<Moment>()).transpose()?;
     let until = until.map(|moment| UNIX_EPOCH + moment.start().unix_time());
-    Ok(Some(Exported { stamp: fields.stamp.parse()?, request, until }))
+    Ok(Some(Exported { stamp, request, until }))
+}
+
+/// The request for the rest of a partial transaction in which the owner of its key no longer pays.
+/// A later line blocks that key (R4).
+fn without_owner(rest: Request, stamp: Stamp) -> Request {
+    let account = rest.transfers[0].owner().clone();
+    Request {
+        kind: Kind::Transfer,
+        account,
+        key: Some(format_smolstr!("{PARTIAL_KEY_PREFIX}{stamp}")),
+        ..rest
+    }
 }
 
 /// The state of the exported bank after the lines so far.
 #[derive(Default)]
 struct Replay {
-    model: Model,
+    opened: HashSet<Account>,
     reservations: HashMap<(Account, Option<SmolStr>), Reservation>,
     /// A hash of the entry for each of [`Plan::stamps`].
     hashes: Vec<u64>,
     hasher: RandomState,
     copies: Occurrences,
-    forced: Occurrences,
 }
 
 impl Replay {
@@ -198,37 +220,32 @@ impl Replay {
 
         let key = || (request.account.clone(), request.key.clone());
         if let Some(until) = until {
-            // The money of a deposit is reserved in `world`.
-            let held = &request.transfers[0];
-            let amount = if held.from.is_world() { Amount(0) } else { held.amount };
-            self.reservations.insert(key(), Reservation { line, amount, until });
+            self.reservations.insert(key(), Reservation { line, until });
+        } else if matches!(request.kind, Kind::Post | Kind::Void) {
+            self.reservations.remove(&key());
         }
-        let ended = matches!(request.kind, Kind::Post | Kind::Void)
-            .then(|| self.reservations.remove(&key()))
-            .flatten();
-        // A recovery may have lost a hold, or let an account be opened again.
-        match request.kind {
-            Kind::Post if ended.is_none() && self.model.has_opened(&request.account) => {
-                request.kind = Kind::Transfer
-            }
-            Kind::Post => plan.posts.push(Post::new(line, &request)),
-            Kind::Open(limit) if self.model.has_opened(&request.account) => request.kind = Kind::Limit(limit),
-            _ => {}
+        if request.kind == Kind::Post {
+            plan.posts.push(Post { line, stamp, account: request.account.clone() });
+        }
+        if request.is_replayed && plan.first_replayed.is_none() {
+            plan.first_replayed = Some(request.account.clone());
+        }
+        // A recovery may have let an account be opened again.
+        if let Kind::Open(limit) = request.kind
+            && !self.opened.insert(request.account.clone())
+        {
+            request.kind = Kind::Limit(limit);
         }
         // Without a key, a repeated import would undo later changes of the account.
         if request.lacks_key() {
             request.key = Some(key_of(stamp));
-        }
-        if self.model.apply(stamp, &request, ended.map_or(Amount(0), |ended| ended.amount)) {
-            request.is_forced = true;
-            self.forced.add(|| format!("line {line} gets FORCE, because a freeze, a limit or a forced debit overtook it in the exported bank"));
         }
         Ok(plan.push(&Step { line, request })?)
     }
 
     fn finish(self, mut plan: Plan) -> io::Result<Plan> {
         plan.expiries = self.reservations.into_values().map(|open| (open.line, open.until)).collect();
-        plan.notes.extend([self.copies, self.forced].into_iter().filter_map(Occurrences::note));
+        plan.notes.extend(self.copies.note());
         plan.finish(Vec::new())
     }
 }

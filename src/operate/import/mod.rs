@@ -8,11 +8,10 @@
 //!   rows into transactions, and `keys` derives and compares their keys. `balances` checks the rows
 //!   against running balances, and `unread` warns of other columns that may matter. After a
 //!   mistake, `proposal` guesses the flags that the file needs.
-//! * For JSON lines, `journal` turns each entry into a request, and `overtaken` finds those that
-//!   need `FORCE` in the order of stamps.
+//! * For JSON lines, `journal` turns each entry into the request that made it.
 //!
 //! Then `dry_run` prints the plan, or the bank gets it: `accounts` looks for missing accounts,
-//! `late_posts` for reservations that have ended,
+//! `replays` for what an earlier import has booked in another form,
 //! `send` executes the requests, `reversals` gives them the new stamps that they refer to, and
 //! `repetitions` compares those that the bank had already. `out_of_order` names the rows that were
 //! booked after later ones.
@@ -24,15 +23,14 @@ mod date;
 mod dry_run;
 mod journal;
 mod keys;
-mod late_posts;
 mod layout;
 mod mistake;
 mod out_of_order;
-mod overtaken;
 mod plan;
 mod proposal;
 mod reading;
 mod repetitions;
+mod replays;
 mod requests;
 mod reversals;
 mod send;
@@ -61,6 +59,7 @@ use mistake::Mistakes;
 use out_of_order::OutOfOrder;
 use plan::{Contents, Plan, Step};
 use repetitions::Comparison;
+use replays::Replays;
 use reversals::Originals;
 use send::Tally;
 use source::Source;
@@ -125,7 +124,7 @@ fn plan_of(source: &Source, layout: &Layout) -> Result<Plan, Mistakes> {
 
 fn execute(bank: &Bank, plan: &mut Plan, args: &ImportArgs) -> Result<Tally, CommandError> {
     plan.skip_known(repetitions::own_lines(bank, plan)?);
-    late_posts::find(bank, plan, args).or_usage(UNREADABLE)?;
+    let mut replays = Replays::prepare(bank, plan, args).or_usage(UNREADABLE)?;
     accounts::prepare(bank, &plan.needed_accounts(), args)?;
     let mut comparison = Comparison::new(bank.with_timeout(CHECK_TIMEOUT));
     let mut out_of_order = OutOfOrder::default();
@@ -134,16 +133,22 @@ fn execute(bank: &Bank, plan: &mut Plan, args: &ImportArgs) -> Result<Tally, Com
         let results = originals.execute(
             steps,
             |error| args.keeps_going && send::may_pass(plan, error),
-            |requests| match args.keeps_going {
-                true if plan.contents == Contents::Journal => bank.execute_until_denied(requests),
-                true => bank.execute_in_order(requests),
-                false => bank.execute_until_refused(requests),
+            |requests| {
+                replays.execute(requests, |requests| match args.keeps_going {
+                    true if plan.contents == Contents::Journal => bank.execute_until_denied(requests),
+                    true => bank.execute_in_order(requests),
+                    false => bank.execute_until_refused(requests),
+                })
             },
         );
         comparison.add(steps, &results);
-        out_of_order.add(steps, &results);
+        // A reservation of a journal may have ended here before the lines above its end.
+        if plan.contents != Contents::Journal {
+            out_of_order.add(steps, &results);
+        }
         results
     });
+    replays.report(args);
     comparison.report(args);
     if let Some(warning) = out_of_order.warning() {
         args.warn(&warning);

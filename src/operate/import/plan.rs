@@ -1,7 +1,7 @@
 //! The valid requests of a file. They wait in a temporary file, so that a large import neither
 //! holds them in memory nor parses its rows again.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
 use std::time::SystemTime;
@@ -9,9 +9,10 @@ use std::time::SystemTime;
 use serde::{Deserialize, Serialize};
 use smol_str::{SmolStr, format_smolstr};
 
-use super::late_posts::Post;
+use super::replays::Post;
 use super::source::BUFFER_BYTES;
 use crate::codec;
+use crate::ledger::reversal::PARTIAL_KEY_PREFIX;
 use crate::ledger::{Account, Kind, Request, Stamp};
 use crate::print::layout::count;
 use crate::types::MAX_RESERVATION_SECONDS;
@@ -38,14 +39,14 @@ pub(super) struct Step {
     pub request: Request,
 }
 
-/// The key for an exported entry that has none, or cannot use its own.
+/// The key for an exported entry that has none.
 pub(super) fn key_of(stamp: Stamp) -> SmolStr {
     format_smolstr!("import:{stamp}")
 }
 
-/// The inverse of [`key_of`].
+/// The stamp from which an import has made a key.
 pub(super) fn stamp_in(key: &str) -> Option<Stamp> {
-    key.strip_prefix("import:")?.parse().ok()
+    key.strip_prefix("import:").or_else(|| key.strip_prefix(PARTIAL_KEY_PREFIX))?.parse().ok()
 }
 
 pub(super) struct Plan {
@@ -56,9 +57,9 @@ pub(super) struct Plan {
     pub stamps: Vec<(Stamp, usize)>,
     /// For a journal: the end of each reservation that it leaves open, by its line.
     pub expiries: HashMap<usize, SystemTime>,
-    /// For a journal: its posts, and the lines of those that have to become transfers.
+    /// For a journal: its posts, and the account of its first replayed request.
     pub posts: Vec<Post>,
-    pub late_posts: HashSet<usize>,
+    pub first_replayed: Option<Account>,
     /// For a journal: the stamps of the entries that its steps reverse.
     pub reversed: Vec<Stamp>,
     pub has_references: bool,
@@ -82,7 +83,7 @@ impl Plan {
             stamps: Vec::new(),
             expiries: HashMap::new(),
             posts: Vec::new(),
-            late_posts: HashSet::new(),
+            first_replayed: None,
             reversed: Vec::new(),
             has_references: false,
             file: BufWriter::with_capacity(BUFFER_BYTES, tempfile::tempfile()?),
@@ -193,11 +194,6 @@ impl Steps<'_> {
             {
                 let left = expiry.duration_since(SystemTime::now()).unwrap_or_default();
                 *seconds = (left.as_secs() + 1).min(MAX_RESERVATION_SECONDS);
-            }
-            if self.plan.late_posts.contains(&step.line) {
-                step.request.kind = Kind::Transfer;
-                step.request.is_forced = true;
-                step.request.key = Some(key_of(self.plan.stamp_of(&step)));
             }
             if self.plan.sends(step.line) {
                 return Ok(Some(step));

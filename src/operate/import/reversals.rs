@@ -45,7 +45,7 @@ impl Originals {
         &mut self,
         mut steps: &[Step],
         may_pass: impl Fn(&Error) -> bool,
-        call: impl Fn(Vec<Request>) -> Results,
+        mut call: impl FnMut(Vec<Request>) -> Results,
     ) -> Results {
         let mut all = Results::new();
         while let [first, later @ ..] = steps {

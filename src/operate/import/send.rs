@@ -190,8 +190,8 @@ pub(super) fn explain(error: &Error) -> (Exit, String, &'static str) {
             )
         }
         Error::Declined { cause: Cause::NotReserved, account } => format!(
-            "{account} has no reservation under this key; nothing was done: import an export that includes its hold, \
-             unless that has only just expired here"
+            "{account} has no reservation under this key; nothing was done: import an export that includes its hold; \
+             if that has ended here, the import needs the right treasury and servers of this release"
         ),
         other => other.to_string(),
     };

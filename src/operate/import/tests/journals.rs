@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::ledger::Kind;
+use crate::ledger::{Direction, Kind};
 
 /// Entries of the account `a/E`, one millisecond apart.
 fn journal(entries: &[Value]) -> String {
@@ -26,37 +26,37 @@ fn debit(kind: &str, key: &str, amount: u64) -> Value {
 }
 
 #[test]
-fn only_an_overtaken_transaction_is_forced() {
-    let limit = |limit| json!({"type": "limit", "limit": limit});
-    let freeze = |state| json!({"type": "freeze", "state": state});
-    let mut chargeback = debit("transfer", "back", 5);
-    chargeback["forced"] = true.into();
-    for (between, kind, is_forced) in [
-        (vec![freeze("frozen-out")], "transfer", true),
-        (vec![limit("7")], "transfer", true),
-        (vec![chargeback], "transfer", true),
-        (vec![debit("hold", "h", 2), limit("9")], "transfer", true),
-        (vec![debit("hold", "h", 2), debit("expire", "h", 2), limit("8")], "transfer", false),
-        (vec![debit("hold", "k", 8), limit("0")], "post", false),
-        (vec![freeze("frozen-in")], "transfer", false),
-        (vec![freeze("frozen"), json!({"type": "unfreeze"})], "transfer", false),
-        (vec![debit("transfer", "its deposit was filtered out", 5)], "transfer", false),
-        (vec![debit("transfer", "its deposit was filtered out", 5), limit("9")], "transfer", false),
-    ] {
-        let file = journal(&[vec![open()], between, vec![debit(kind, "k", 8)]].concat());
-        assert_eq!(
-            requests(&file, Contents::Journal).pop().expect("a request").is_forced,
-            is_forced,
-            "{file}"
-        );
-    }
+fn an_overtaken_transaction_is_replayed_as_it_was() {
+    let freeze = json!({"type": "freeze", "state": "frozen-out"});
+    let file = journal(&[open(), freeze, debit("transfer", "k", 8)]);
+    let [a, b] = ["a/E", "b/E"].map(|name| name.parse().expect("a name"));
+    assert_eq!(requests(file, Contents::Journal)[2], Request::transfer("k", &a, &b, Amount(8)).replayed());
+}
+
+#[test]
+fn a_freeze_keeps_its_direction() {
+    let second = json!({"type": "freeze", "state": "frozen", "direction": "in"});
+    let file = journal(&[second, json!({"type": "freeze", "state": "frozen"})]);
+    let kinds: Vec<Kind> = requests(file, Contents::Journal).iter().map(Request::kind).collect();
+    assert_eq!(kinds, [Direction::In, Direction::Both].map(Kind::Freeze));
+}
+
+#[test]
+fn the_rest_of_a_partial_transaction_keeps_its_key_while_its_owner_pays() {
+    let transfers = json!([{"from": "world/E", "to": "b/E", "amount": "1"}]);
+    let rest = json!({"type": "post", "key": "lost", "transfers": transfers});
+    let block = json!({"type": "cancel", "key": "lost", "forced": true});
+    let all = requests(journal(&[debit("transfer", "kept", 1), rest, block]), Contents::Journal);
+    let keys: Vec<&str> = all.iter().filter_map(|request| request.key.as_deref()).collect();
+    assert_eq!(keys, ["kept", "~partial:1700000000001-100000000001", "lost"]);
+    assert!(all[2].blocks_key());
 }
 
 #[test]
 fn restores_expired_reservations_and_lost_holds_are_no_obstacle() {
     let file = journal(&[open(), debit("hold", "h", 1), json!({"type": "restore"}), debit("post", "k", 2)]);
     let kinds: Vec<Kind> = requests(file, Contents::Journal).iter().map(Request::kind).collect();
-    assert_eq!(kinds, [Kind::Open(Limit::of(Amount(10))), Kind::Hold { seconds: 1 }, Kind::Transfer]);
+    assert_eq!(kinds, [Kind::Open(Limit::of(Amount(10))), Kind::Hold { seconds: 1 }, Kind::Post]);
 }
 
 #[test]

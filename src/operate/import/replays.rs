@@ -1,0 +1,180 @@
+//! Sends the requests of a journal with the mark of a replay, if the bank takes that (L9).
+//!
+//! Without the mark they are still the same requests, so a later import can finish the work.
+//! Release 0.4.0 had no mark. It forced some payments instead, and gave a `POST` whose reservation
+//! had ended a key from its stamp. This module recognises both, so that nothing is paid twice.
+
+use std::collections::HashSet;
+
+use super::ImportArgs;
+use super::mistake::Occurrences;
+use super::plan::{Contents, Plan, key_of};
+use crate::client::{Bank, Error, Executed};
+use crate::ledger::reversal::PARTIAL_KEY_PREFIX;
+use crate::ledger::{Account, Cause, Entry, EntryKind, Kind, Request, Stamp, State};
+use crate::print::progress::counter;
+
+type Results = Vec<Result<Executed, Error>>;
+
+const ALTERED: &str = "an earlier import has booked these payments with FORCE or as another type, so they are not \
+                       booked again; the bank refuses their repetition although they are paid, and REVERSE may not \
+                       know an earlier refund; import into a new bank to mend that";
+
+/// A `POST` of the file.
+pub(super) struct Post {
+    pub line: usize,
+    pub stamp: Stamp,
+    pub account: Account,
+}
+
+pub(super) struct Replays<'a> {
+    bank: &'a Bank,
+    is_journal: bool,
+    /// Why the requests go without their mark, if they do.
+    obstacle: Option<String>,
+    /// The payments that the bank has in another form.
+    altered: Occurrences,
+}
+
+impl<'a> Replays<'a> {
+    /// Asks whether the bank takes replays, and takes the posts that it has as transfers out of the
+    /// plan.
+    pub(super) fn prepare(bank: &'a Bank, plan: &mut Plan, args: &ImportArgs) -> Result<Replays<'a>, Error> {
+        let is_journal = plan.contents == Contents::Journal;
+        let mut replays = Replays { bank, is_journal, obstacle: None, altered: Occurrences::default() };
+        if let Some(account) = &plan.first_replayed {
+            replays.obstacle = find_obstacle(bank, account)?;
+            replays.skip_altered_posts(plan)?;
+        }
+        if let Some(obstacle) = &replays.obstacle {
+            args.note(&format!(
+                "limits, freezes and ended reservations of this bank may stop a line, because {obstacle}"
+            ));
+        }
+        Ok(replays)
+    }
+
+    fn skip_altered_posts(&mut self, plan: &mut Plan) -> Result<(), Error> {
+        let mut lines = Vec::new();
+        let mut unreadable = HashSet::new();
+        let bar = counter("checking reservation");
+        for Post { line, stamp, account } in &plan.posts {
+            if !plan.sends(*line) || unreadable.contains(account) {
+                continue;
+            }
+            let key = key_of(*stamp);
+            match self.bank.lookup_key(account, &key) {
+                Ok(entries) if entries.iter().any(|entry| entry.kind == EntryKind::Transfer) => {
+                    self.altered
+                        .add(|| format!("{account} has the post of line {line} under the key {key:?}"));
+                    lines.push(*line);
+                }
+                Ok(_) => {}
+                Err(Error::Declined { .. }) => _ = unreadable.insert(account),
+                // A replay might pay a second time.
+                Err(Error::Denied(_)) => {
+                    self.obstacle.get_or_insert_with(|| format!("this user may not read {account}"));
+                    unreadable.insert(account);
+                }
+                Err(error) => return Err(error),
+            }
+            bar.inc(1);
+        }
+        bar.finish_and_clear();
+        plan.skip_known(lines);
+        Ok(())
+    }
+
+    /// Passes the requests to `call`, which may stop at a refusal. A request whose key is taken by
+    /// its own earlier copy counts as repeated.
+    pub(super) fn execute(
+        &mut self,
+        mut requests: Vec<Request>,
+        call: impl Fn(Vec<Request>) -> Results,
+    ) -> Results {
+        if !self.is_journal {
+            return call(requests);
+        }
+        if self.obstacle.is_some() {
+            for request in &mut requests {
+                request.is_replayed = needs_mark(request);
+            }
+        }
+        let mut all = Results::new();
+        let mut goes_on = true;
+        while goes_on && all.len() < requests.len() {
+            let rest = &requests[all.len()..];
+            goes_on = false;
+            for (request, mut result) in rest.iter().zip(call(rest.to_vec())) {
+                goes_on = false;
+                if let Err(Error::Declined { cause: Cause::KeyReused, .. }) = result
+                    && let Some(stamp) = self.find_copy(request)
+                {
+                    result = Ok(Executed::new(stamp, true));
+                    goes_on = true;
+                }
+                all.push(result);
+            }
+        }
+        all
+    }
+
+    /// The stamp of the entry under a request's key that has the effect of this request.
+    fn find_copy(&mut self, request: &Request) -> Option<Stamp> {
+        let key = request.key.as_deref()?;
+        let lines = self.bank.lookup_key(&request.account, key).ok()?;
+        let copy = lines.iter().find(|line| self.has_effect_of(line, request))?;
+        let is_blocked = lines.iter().any(|line| line.kind == EntryKind::Cancel);
+        if request.kind.pays() && !is_blocked {
+            self.altered
+                .add(|| format!("{} has the payment with the key {key:?} in another form", request.account));
+        }
+        Some(copy.stamp)
+    }
+
+    fn has_effect_of(&self, line: &Entry, request: &Request) -> bool {
+        match request.kind {
+            // A line has only the transfers of its account.
+            Kind::Transfer | Kind::Post => {
+                line.kind.moves_money()
+                    && self
+                        .bank
+                        .entry(line.stamp)
+                        .ok()
+                        .flatten()
+                        .is_some_and(|whole| whole.transfers == *request.transfers)
+            }
+            // A block or a late `POST` has followed these.
+            Kind::Hold { .. } => line.kind == EntryKind::Hold && line.transfers == *request.transfers,
+            Kind::Void => matches!(line.kind, EntryKind::Void | EntryKind::Expire),
+            // An export of release 0.4.0 has only the state after a freeze.
+            Kind::Freeze(_) => line.kind == EntryKind::Freeze && line.state == Some(State::Frozen),
+            _ => false,
+        }
+    }
+
+    pub(super) fn report(self, args: &ImportArgs) {
+        if let Some(first) = self.altered.note() {
+            args.warn(&format!("{first}\n{ALTERED}"));
+        }
+    }
+}
+
+/// Says why the bank takes no replays. The question is a replay that has no effect.
+fn find_obstacle(bank: &Bank, account: &Account) -> Result<Option<String>, Error> {
+    let unused_key = format!("{:032x}", rand::random::<u128>());
+    match bank.execute(Request::void(&unused_key, account).replayed()) {
+        Ok(_) | Err(Error::Declined { .. }) => Ok(None),
+        Err(Error::Denied(_)) => {
+            Ok(Some("this user lacks the right that `bank user add --treasury` gives".into()))
+        }
+        Err(Error::KeyRefused(_)) => Ok(Some("not all of its servers have this release yet".into())),
+        Err(error) => Err(error),
+    }
+}
+
+/// Whether a request copies a part of a partial transaction, which only a replay can do.
+fn needs_mark(request: &Request) -> bool {
+    request.blocks_key()
+        || request.is_replayed && request.key.as_ref().is_some_and(|key| key.starts_with(PARTIAL_KEY_PREFIX))
+}
