@@ -23,6 +23,15 @@ impl PostKey {
         PostKey(Stamp::new(hash as u64 | HIGH_BITS, ShardId((hash >> u64::BITS) as u16)))
     }
 
+    /// The text of the hash in an export.
+    pub(crate) fn to_text(self) -> String {
+        self.0.to_text()
+    }
+
+    pub(crate) fn from_text(text: &str) -> Option<PostKey> {
+        PostKey::from_stored(text.parse().ok()?)
+    }
+
     /// Returns `None` for a real stamp.
     pub(super) fn from_stored(stored: Stamp) -> Option<PostKey> {
         (stored > Stamp::MAX).then_some(PostKey(stored))

@@ -31,7 +31,14 @@ impl Format {
         match self {
             Format::Csv if entry.kind.moves_money() => transfer_rows(entry),
             Format::Csv => String::new(),
-            Format::Json => json_line(&entry.to_json()),
+            Format::Json => {
+                let mut object = entry.to_json();
+                // A5: a copy needs it to tell a second post from a repetition.
+                if let Some(key) = entry.annex.labels.post_key() {
+                    object["post_key"] = key.to_text().into();
+                }
+                json_line(&object)
+            }
         }
     }
 

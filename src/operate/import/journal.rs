@@ -22,7 +22,8 @@ use super::replays::Post;
 use super::source::Source;
 use crate::ledger::reversal::PARTIAL_KEY_PREFIX;
 use crate::ledger::{
-    Account, Direction, EntryKind, Invalid, Kind, Labels, Moment, NamedTransfer, Request, Stamp, State,
+    Account, Direction, EntryKind, Invalid, Kind, Labels, Moment, NamedTransfer, PostKey, Request, Stamp,
+    State,
 };
 use crate::operate::csv::is_blank;
 use crate::print::progress::counter;
@@ -45,6 +46,7 @@ struct Fields {
     #[serde(rename = "ref")]
     reference: SmolStr,
     reverses: Option<SmolStr>,
+    post_key: Option<SmolStr>,
     date: Option<SmolStr>,
     forced: bool,
     until: String,
@@ -162,6 +164,9 @@ fn parse(text: &str) -> Result<Option<Exported>, Invalid> {
             to: to.parse()?,
             amount: amount.parse()?,
         });
+    }
+    if let Some(text) = &fields.post_key {
+        request.labels.set_post_key(Some(PostKey::from_text(text).ok_or_else(|| unknown("post_key", text))?));
     }
     let stamp = fields.stamp.parse()?;
     if kind.pays() && matches!(request.check(), Err(Invalid::NoPayer(_) | Invalid::ForeignReservation { .. }))

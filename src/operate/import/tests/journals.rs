@@ -34,6 +34,14 @@ fn an_overtaken_transaction_is_replayed_as_it_was() {
 }
 
 #[test]
+fn a_post_keeps_the_hash_of_its_idempotency_key() {
+    let key = crate::ledger::PostKey::of("parcel-1");
+    let mut post = debit("post", "k", 1);
+    post["post_key"] = key.to_text().into();
+    assert_eq!(requests(journal(&[post]), Contents::Journal)[0].labels.post_key(), Some(key));
+}
+
+#[test]
 fn a_freeze_keeps_its_direction() {
     let second = json!({"type": "freeze", "state": "frozen", "direction": "in"});
     let file = journal(&[second, json!({"type": "freeze", "state": "frozen"})]);
