@@ -116,12 +116,18 @@ impl Run {
         self.earlier(|load| &load.requests)
     }
 
-    /// One of the requests that have taken effect, if it has a key.
+    /// One of the requests that have taken effect, if it has a key. A `VOID` no longer counts once
+    /// a replayed `POST` has replaced it (L9).
     pub(super) fn applied_request(&mut self) -> Option<Request> {
         let place = self.below(self.world.checker.events.len() as u64) as usize;
-        self.world
-            .submitted(&self.world.checker.events[place].request.memo)
-            .filter(|request| request.key.is_some())
+        let events = &self.world.checker.events;
+        let request = self.world.submitted(&events[place].request.memo)?;
+        let is_its_post = |other: &Request| {
+            (other.kind, &other.account, &other.key) == (Kind::Post, &request.account, &request.key)
+        };
+        let is_replaced =
+            request.kind == Kind::Void && events.iter().any(|event| is_its_post(&event.request));
+        (request.key.is_some() && !is_replaced).then_some(request)
     }
 
     /// An account of one of the holders, who are spread evenly over the shards.
