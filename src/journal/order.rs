@@ -236,8 +236,7 @@ impl<'a, D: Disk> Ordered<'a, D> {
                 .map(|request| request.is_replayed.then(|| (request.account.to_vec(), request.key.to_vec())))
         })?;
         if let Some((account, key)) = replayed
-            && (key.starts_with(reversal::PARTIAL_KEY_PREFIX.as_bytes())
-                || self.is_blocked(&account, &key)?)
+            && (reversal::is_partial_key(&key) || self.is_blocked(&account, &key)?)
         {
             return Ok(Some(0));
         }

@@ -22,6 +22,12 @@ const STEM_BYTES: usize = KEY_PREFIX.len() + HASH_CHARS;
 /// the owner of its own key no longer pays in it (L9). Such an entry has no reversal.
 pub(crate) const PARTIAL_KEY_PREFIX: &str = "~partial:";
 
+/// Whether an import has made this key. A client's own key may merely begin alike.
+pub(crate) fn is_partial_key(key: &[u8]) -> bool {
+    let stamp = str::from_utf8(key).ok().and_then(|key| key.strip_prefix(PARTIAL_KEY_PREFIX));
+    stamp.is_some_and(|stamp| stamp.parse::<Stamp>().is_ok())
+}
+
 /// The explanation for a reversal whose key stands for another request.
 pub(crate) const REVERSED_OTHERWISE: &str = "this entry is reversed already; nothing was done: a repetition gets the stamp only if it agrees on FORCE";
 

@@ -118,8 +118,9 @@ impl Coordinator {
 /// passes them (T7). The caller finishes the group if no confirmation is missing.
 pub(super) fn send_outcome(group_id: u64, group: &mut Group, commits: Vec<bool>, links: &mut Links) {
     let may_harm = !group.has_client_id() && commits.contains(&false);
-    let committed = (0..commits.len()).filter(|i| commits[*i] && !group.notes.is_empty());
-    let latest = committed.filter_map(|i| group.stamp(i)).max();
+    // O3: the transaction that a repetition stands for may still be in doubt in a participant.
+    let stamp_of = |i: usize| if commits[i] { group.stamp(i) } else { group.first_stamp(i) };
+    let latest = if group.notes.is_empty() { None } else { (0..commits.len()).filter_map(stamp_of).max() };
     group.commits = Some(commits);
     let mut receivers = Vec::new();
     for (part, votes) in group.votes.iter().enumerate() {

@@ -330,8 +330,7 @@ impl Group {
     /// Returns their number.
     pub(crate) fn put_execute(&self, topology: &Topology, link: &ShardLink, out: &mut Vec<u8>) -> BlockCount {
         // O3: the outcome of a predecessor would raise the time, but a request can get lost.
-        let raises_time =
-            self.guards.is_none() && self.is_ordered && self.is_recoverable && link.has_outcomes();
+        let raises_time = self.guards.is_none() && self.is_ordered && self.is_recoverable && link.may_lag();
         match &self.guards {
             Some(guards) => guards.put(self.range, self.index(link.shard), link.latest_stamp.0, out),
             None if raises_time => order::put_time(self.range, link.latest_stamp.0, out),

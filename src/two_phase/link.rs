@@ -183,6 +183,7 @@ pub(super) struct ShardLink {
     /// The nanoseconds of the latest stamp that the shard has voted with, or that its next votes
     /// have to pass (O3). Only pipelines read it.
     pub latest_stamp: Incidental<u64>,
+    voted_stamp: Incidental<u64>,
     /// Whether the shard is known to have buckets.
     pub is_owner: bool,
     /// The earliest time at which its leader may be asked for cuts again.
@@ -230,6 +231,7 @@ impl ShardLink {
             level: KnownLevel::default(),
             clock: ShardClock::default(),
             latest_stamp: Incidental(0),
+            voted_stamp: Incidental(0),
             is_owner: true,
             next_cut_question: Time::default(),
             losses: 0,
@@ -299,9 +301,15 @@ impl ShardLink {
         earlier.any(|task| matches!(task.kind, TaskKind::Execute { .. }) && task.copies > 0)
     }
 
-    /// Whether the shard has yet to confirm an outcome.
-    pub(super) fn has_outcomes(&self) -> bool {
-        self.by_group.iter().any(|(_, id)| matches!(self.tasks[id].kind, TaskKind::Outcome { .. }))
+    /// Notes the latest stamp among some votes of the shard.
+    pub(super) fn note_vote(&mut self, stamp: Option<Stamp>) {
+        self.voted_stamp.0 = self.voted_stamp.0.max(stamp.map_or(0, |stamp| stamp.nanos()));
+        self.raise_stamp(stamp);
+    }
+
+    /// Whether no vote has shown yet that the time of the shard has reached the latest stamp.
+    pub(super) fn may_lag(&self) -> bool {
+        self.voted_stamp.0 < self.latest_stamp.0
     }
 
     /// The number of tasks that belong to groups.

@@ -6,7 +6,7 @@ use crate::config::rules::{ADDED_ISSUERS, RECOVERABLE};
 use crate::config::{BucketMap, Cut, Roster};
 use crate::two_phase::link::{Question, SentRequest, ShardLink, TaskId, TaskKind};
 use crate::two_phase::servers::Reach;
-use crate::types::{NodeId, Reason, ShardId, Time};
+use crate::types::{NodeId, Reason, Session, ShardId, Time};
 
 /// One link for each shard, by the index of the shard. Added clusters have one even while they
 /// idle.
@@ -82,6 +82,12 @@ impl Links {
     /// Whether a shard is known to accept the sessions of an issuer (G11).
     pub(super) fn accepts(&self, shard: ShardId, issuer: ShardId) -> bool {
         !self.is_added(issuer) || self.all[shard.index()].level.reaches(ADDED_ISSUERS)
+    }
+
+    /// Whether a coordinator may run transactions of this session in a shard. Founders never get
+    /// those of a child, because clients look up the ids of numbered accounts only there.
+    pub(super) fn may_use(&self, shard: ShardId, session: Session) -> bool {
+        self.accepts(shard, session.shard()) && (self.is_added(shard) || !self.is_added(session.shard()))
     }
 
     pub(super) fn into_lazy(self) -> Links {

@@ -3,7 +3,7 @@
 //! The coordinator opens the session through the log of a founder, or of an added shard if no
 //! founder has a majority (G11). It replaces the session when a shard has closed it, when an
 //! unfinished transaction keeps its window from moving, after a split, and when it needs a shard
-//! whose rules do not accept it.
+//! in which it cannot use the session of an added one.
 
 use std::time::Duration;
 
@@ -143,7 +143,7 @@ impl OwnSession {
 
     /// Whether the own session, if there is one, can be used in all of these shards.
     pub(super) fn is_accepted(&self, shards: &[ShardId], links: &Links) -> bool {
-        self.current().is_none_or(|session| shards.iter().all(|shard| links.accepts(*shard, session.shard())))
+        self.current().is_none_or(|session| shards.iter().all(|shard| links.may_use(*shard, session)))
     }
 
     /// Whether no session can be had for a transaction of these shards, because no shard has a
@@ -166,7 +166,7 @@ impl OwnSession {
         }
     }
 
-    /// Gives up the session of an added shard, which some shard does not accept, once a founder can
+    /// Gives up the session of an added shard, which some shard cannot take, once a founder can
     /// issue another.
     pub(super) fn return_to_founder(&mut self, links: &Links) {
         if links.founders().iter().any(|link| link.leader().is_some()) {

@@ -86,8 +86,7 @@ impl Coordinator {
                 }
                 if let Some(group) = self.groups.get_mut(&group_id) {
                     let notes: Vec<Option<Note>> = result.notes().collect();
-                    self.links[index]
-                        .raise_stamp(notes.iter().flatten().filter_map(|note| note.stamp()).max());
+                    self.links[index].note_vote(notes.iter().flatten().filter_map(|note| note.stamp()).max());
                     group.set_votes(part, votes, notes);
                 }
                 self.evaluate(now, group_id, out);

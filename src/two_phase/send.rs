@@ -68,7 +68,7 @@ impl Coordinator {
         let full = self.links[index].full_until > now;
         let mut sessions = self.links[index].unfinished_sessions();
         let shard = self.links[index].shard;
-        sessions.extend(self.session.current().filter(|session| self.links.accepts(shard, session.shard())));
+        sessions.extend(self.session.current().filter(|session| self.links.may_use(shard, *session)));
         self.links[index].sent_marks.retain(|session, _| sessions.contains(session));
         for session in sessions {
             let mark = self.session.mark(index, session, &self.links);

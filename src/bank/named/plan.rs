@@ -235,9 +235,7 @@ impl Planning<'_> {
         let is_covered = |posted: EntryTransfer<'_>| {
             (posted.place, posted.from, posted.to) == (0, held.from, held.to) && posted.amount <= held.amount
         };
-        // L9: a recovery may have lost the first transfer of a `POST`.
-        let is_its_rest = |posted: EntryTransfer<'_>| entry.is_replayed && posted.from == held.from;
-        if !entry.transfers().take(1).all(|posted| is_covered(posted) || is_its_rest(posted)) {
+        if !entry.transfers().take(1).all(is_covered) {
             return Err(Cause::KeyReused.into());
         }
         Ok(KeyUsage::Ends(Leg {

@@ -37,6 +37,8 @@ struct Checkpoint {
     line: usize,
     balance: i128,
     change: i128,
+    /// The part of the change that `--column fee` has taken.
+    fee: i128,
     /// The figures in the [unread columns of amounts](super::survey::Survey::unread_amounts).
     unread: Vec<i128>,
 }
@@ -115,7 +117,8 @@ impl Balances {
             return Ok(());
         };
         let unread = unread_figures(reading, row, unit);
-        let below = Checkpoint { line: row.line, balance: balance.into(), change, unread };
+        let fee = i128::from(reading.change_before_fee(row, unit)?) - change;
+        let below = Checkpoint { line: row.line, balance: balance.into(), change, fee, unread };
         match (&chain.last, chain.between.take()) {
             (Some(above), between) => {
                 for theory in &mut self.theories {
@@ -135,19 +138,20 @@ impl Balances {
     ///
     /// The first difference, in the reading of the file that fits best.
     pub(super) fn finish(self) -> Result<Option<String>, Mistake> {
+        let fitting = || self.theories.iter().filter(|theory| theory.differences == 0);
+        // If the balances fit in both directions of time, either end may have the newest rows.
+        let may_be_newest_first = fitting().any(|theory| theory.is_newest_first);
+        let may_be_oldest_first = fitting().any(|theory| !theory.is_newest_first);
         let best = self.theories.into_iter().min_by_key(|theory| (theory.unexplained, theory.differences));
         let best = best.expect("there are two directions of time");
-        match best.first {
-            Some((line, what)) => {
-                let all = count(best.differences, "difference");
-                Err(Mistake::at(line, format!("{what}\nthe balances show {all}; {SKIP_CHECK}")))
-            }
-            None if best.is_newest_first => Ok(self.unchecked_at_top.note()),
-            None => {
-                let checked = self.chains.values().filter(|chain| chain.last.is_some());
-                Ok(checked.filter_map(|chain| chain.between).min().map(|(line, _)| unchecked(line)))
-            }
+        if let Some((line, what)) = best.first {
+            let all = count(best.differences, "difference");
+            return Err(Mistake::at(line, format!("{what}\nthe balances show {all}; {SKIP_CHECK}")));
         }
+        let checked = self.chains.values().filter(|chain| chain.last.is_some());
+        let at_bottom = checked.filter_map(|chain| chain.between).min().map(|(line, _)| unchecked(line));
+        let at_top = self.unchecked_at_top.note().filter(|_| may_be_newest_first);
+        Ok(at_top.or(at_bottom.filter(|_| may_be_oldest_first)))
     }
 }
 
@@ -200,6 +204,9 @@ fn likely_cause(
         Some(reading.header.label(reading.unread_amounts()[index]))
     };
     let gap = moved - booked;
+    if gap == row.fee {
+        return Some("the amounts seem to include the fees, so try --column fee= to charge none".into());
+    }
     if gap == -2 * row.change {
         return Some(
             "the row is read in the wrong direction, so check the columns of debits and credits".into(),

@@ -270,11 +270,7 @@ impl<'a> Sample<'a> {
         let has_charged = |place: &usize| self.cells(*place).any(|text| sign_of(text) != 0);
         if let Some(place) = self.place_of_fees().filter(|place| may_lack_fees && has_charged(place)) {
             let name = shell_word(&self.header.label(place));
-            // Running balances would show that the amounts include the fees.
-            flags.push(match self.find(Column::Balance) {
-                Some(_) => format!("--column fee={name}"),
-                None => format!("--column fee=<{name}, or nothing if the amounts include the fees>"),
-            });
+            flags.push(format!("--column fee=<{name}, or nothing if the amounts include the fees>"));
             read.push(place);
         }
         let unread = |skipped: &[usize]| {

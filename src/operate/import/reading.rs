@@ -242,7 +242,7 @@ impl<'s> Reading<'s> {
         if matches!(self.text(row, column).trim(), "" | "-") { Ok(0) } else { self.signed(row, column, unit) }
     }
 
-    fn change_before_fee(&self, row: &Row, unit: Unit) -> Result<i64, Mistake> {
+    pub(super) fn change_before_fee(&self, row: &Row, unit: Unit) -> Result<i64, Mistake> {
         let signed = |column| self.signed(row, column, unit);
         let optional = |column| self.signed_or_zero(row, column, unit);
         let marked = |column| match sign_of_direction(self.required(row, Column::Direction)?) {

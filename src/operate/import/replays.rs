@@ -10,7 +10,7 @@ use super::ImportArgs;
 use super::mistake::Occurrences;
 use super::plan::{Contents, Plan, key_of};
 use crate::client::{Bank, Error, Executed};
-use crate::ledger::reversal::PARTIAL_KEY_PREFIX;
+use crate::ledger::reversal::is_partial_key;
 use crate::ledger::{Account, Cause, Entry, EntryKind, Kind, Request, Stamp, State};
 use crate::print::progress::counter;
 
@@ -176,5 +176,5 @@ fn find_obstacle(bank: &Bank, account: &Account) -> Result<Option<String>, Error
 /// Whether a request copies a part of a partial transaction, which only a replay can do.
 fn needs_mark(request: &Request) -> bool {
     request.blocks_key()
-        || request.is_replayed && request.key.as_ref().is_some_and(|key| key.starts_with(PARTIAL_KEY_PREFIX))
+        || request.is_replayed && request.key.as_ref().is_some_and(|key| is_partial_key(key.as_bytes()))
 }

@@ -33,7 +33,7 @@ impl Run {
         }
         let requests = [
             Request::transfer("paid", &payer, &payee, Amount(10)),
-            Request::transfer("refused", &payer, &payee, Amount(1)),
+            Request::transfer("refused", &payer, &payee, Amount(1000)),
             Request::withdraw("withdrawn", &payee, Amount(10)),
         ];
         self.run_calmly(client, requests);

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::config::BucketMap;
 use crate::config::rules::REPLAYS;
@@ -26,9 +27,16 @@ struct Waiting {
     keys: BTreeMap<ShardId, Vec<(Account, String)>>,
 }
 
-/// The waiting pages, by tag. Each step returns the page once it is as complete as it can be.
+/// For this long after a shard has failed to answer, statements do not wait for another search
+/// for its leader.
+const PAUSE: Duration = Duration::from_secs(30);
+
+/// The waiting pages. Each step returns the page once it is as complete as it can be.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(super) struct HeldTexts(BTreeMap<u64, Waiting>);
+pub(super) struct HeldTexts {
+    by_tag: BTreeMap<u64, Waiting>,
+    failed_at: BTreeMap<ShardId, Time>,
+}
 
 /// Whether an entry is a line of a statement that may inherit a text. A replay has brought its
 /// texts along.
@@ -41,7 +49,7 @@ fn may_inherit(entry: &Entry) -> bool {
 
 impl HeldTexts {
     pub(super) fn awaits(&self, tag: u64) -> bool {
-        self.0.contains_key(&tag)
+        self.by_tag.contains_key(&tag)
     }
 
     /// Takes any page that the shard `home` has completed.
@@ -65,6 +73,10 @@ impl HeldTexts {
         let mut asked = BTreeMap::new();
         for (shard, keys) in keys {
             let link = &links[shard.index()];
+            let has_failed = self.failed_at.get(&shard).is_some_and(|at| now.since(*at) < PAUSE);
+            if has_failed && link.leader().is_none() {
+                continue;
+            }
             if let Some(leader) = link.leader().filter(|_| !link.level.reaches(REPLAYS)) {
                 // The level may have risen since the leader reported it.
                 out.send.push((leader, Request::Probe { request: links.request_number(), campaign: false }));
@@ -75,12 +87,12 @@ impl HeldTexts {
         if asked.is_empty() {
             return Some(page);
         }
-        self.0.insert(tag, Waiting { page, home, map: links.map().clone(), keys: asked });
+        self.by_tag.insert(tag, Waiting { page, home, map: links.map().clone(), keys: asked });
         None
     }
 
     pub(super) fn request(&self, tag: u64, request: u64, link: &ShardLink) -> Request {
-        let Waiting { map, keys, .. } = &self.0[&tag];
+        let Waiting { map, keys, .. } = &self.by_tag[&tag];
         let query = match link.level.reaches(REPLAYS) {
             true => Subject::HeldTexts(keys[&link.shard].clone()).into(),
             // An older release cannot decode that question, so it gets one with an empty answer.
@@ -104,8 +116,11 @@ impl HeldTexts {
         links: &mut Links,
         out: &mut Output,
     ) -> Option<Page> {
-        let waiting = self.0.get_mut(&tag)?;
+        let waiting = self.by_tag.get_mut(&tag)?;
         waiting.keys.remove(&shard);
+        if told.is_err() {
+            self.failed_at.insert(shard, now);
+        }
         if let Ok(Told::Reading(Reading::Page(holds))) = told {
             let holds: BTreeMap<_, _> =
                 holds.entries.iter().map(|hold| ((hold.account.clone(), hold.key.clone()), hold)).collect();
@@ -118,7 +133,7 @@ impl HeldTexts {
         if !waiting.keys.is_empty() {
             return None;
         }
-        let Waiting { page, home, map, .. } = self.0.remove(&tag)?;
+        let Waiting { page, home, map, .. } = self.by_tag.remove(&tag)?;
         // G7: some payers may have left the shard that was asked.
         if map == *links.map() { Some(page) } else { self.begin(now, tag, page, home, links, out) }
     }

@@ -347,3 +347,24 @@ fn deadline_in(request: &Request) -> Option<u64> {
         _ => None,
     })
 }
+
+/// The first coordinator dies when only D2 has the outcome.
+#[test]
+fn a_request_behind_a_repetition_gets_the_higher_stamp() {
+    let mut shards = Shards::new(SHIPPED);
+    let payment = from_fast_clock("first", &named(2), 5);
+    shards.run([payment.clone()]);
+    shards.silent = Some(S1);
+    for _ in 0..5 {
+        shards.round();
+    }
+    shards.under_way.clear();
+    shards.silent = None;
+    shards.coordinator = Coordinator::new(THREE, Timeouts::default(), shards.now);
+    for server in THREE.roster().servers() {
+        shards.step(Input::Connected(server));
+    }
+    let repeated = shards.run([payment]);
+    let last = shards.run([withdrawal()]);
+    assert!(stamp_of(&repeated[0]) < stamp_of(&last[0]), "O3: {repeated:?} {last:?}");
+}

@@ -439,8 +439,10 @@ fn a_child_takes_writes_while_no_founder_has_a_majority() {
     let session = shards.coordinator.session().expect("a session");
     assert_eq!(session.shard(), ShardId(2));
     shards.resume(S1);
+    let numbered = Op::Transfer(Transfer { from: AccountId(1), to: AccountId(2), amount: 1 });
+    assert_eq!(shards.run([numbered]), [Outcome::Committed]);
+    assert!(!shards.knows_session_of(S1, ShardId(2)), "a lookup of its id would not find it");
     assert_committed(&shards.run([pay("back", &y, &x, 10)]));
-    assert_eq!(shards.coordinator.session(), Some(session), "the founder accepts it");
     shards.wait(10);
     shards.retire(session);
     assert!([S1, S2].iter().all(|server| shards.banks[server.index()].sessions().is_expired(session)));

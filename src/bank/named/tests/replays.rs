@@ -83,6 +83,15 @@ fn a_replayed_post_pays_once_after_its_reservation_has_ended() {
 }
 
 #[test]
+fn a_replayed_post_leaves_another_reservation_with_its_key_alone() {
+    let mut d1 = Shard::after(&[OPEN[0], OPEN[1], "OPEN z/E", "HOLD a/E b/E 5 KEY k TTL 9"]);
+    for post in ["POST a/E z/E 3 KEY k", "POST a/E b/E 300 KEY k"] {
+        assert_eq!(d1.replay(post), No(Cause::KeyReused), "{post}");
+    }
+    d1.done("POST a/E b/E 5 KEY k");
+}
+
+#[test]
 fn a_replayed_post_without_a_reservation_locks_its_key() {
     for has_hold in [true, false] {
         let mut d1 = Shard::after(&OPEN);

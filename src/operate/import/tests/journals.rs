@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
+use crate::ledger::reversal::is_partial_key;
 use crate::ledger::{Direction, Kind};
 
 /// Entries of the account `a/E`, one millisecond apart.
@@ -58,6 +59,7 @@ fn the_rest_of_a_partial_transaction_keeps_its_key_while_its_owner_pays() {
     let keys: Vec<&str> = all.iter().filter_map(|request| request.key.as_deref()).collect();
     assert_eq!(keys, ["kept", "~partial:1700000000001-100000000001", "lost"]);
     assert!(all[2].blocks_key());
+    assert!(is_partial_key(keys[1].as_bytes()) && !is_partial_key(b"~partial:x"));
 }
 
 #[test]

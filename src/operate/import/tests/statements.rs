@@ -77,6 +77,20 @@ fn a_difference_names_its_line_and_its_likely_cause() {
 }
 
 #[test]
+fn amounts_that_include_their_fees_are_recognised() {
+    let file = "amount,Fee,balance\n-51,1,49\n-11,1,38\n";
+    assert_has(&error(file, &with_columns(&["fee=Fee"])), &["include the fees", "try --column fee= "]);
+}
+
+#[test]
+fn a_row_without_a_balance_gets_a_warning_at_either_end_if_time_may_run_both_ways() {
+    let file = "amount,balance\n-5,\n-500,100\n";
+    for file in [file.into(), newest_first(file)] {
+        assert_has(&booked(&file, &statement()).1, &["no balance of the file includes it"]);
+    }
+}
+
+#[test]
 fn fees_are_charged_only_on_request() {
     for file in [FEES.into(), FEES.replace(",0.50", ",-0.50").replace(",4.00", ",-4.00")] {
         assert_eq!(booked(&file, &with_columns(&["fee=Fee"])), (5550, String::new()));
@@ -119,7 +133,7 @@ fn a_mark_decides_over_a_column_of_charges() {
 
 #[test]
 fn no_proposal_passes_over_a_column_that_matters() {
-    assert_has(&proposal(FEES), &["--column fee=Fee"]);
+    assert_has(&proposal(FEES), &["--column fee=<Fee, or nothing if"]);
     assert_has(&proposal(STATES), &["--skip-rows Status=Declined --skip-rows Status=Pending"]);
     assert_has(&proposal("Gross,Fee,Net\n-5.00,-0.20,-5.20\n"), &["--column amount=Net"]);
     assert_has(&proposal("Amount,Fee,Net\n5.00,0.20,4.80\n"), &["--column amount=Net"]);
