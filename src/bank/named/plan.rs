@@ -235,7 +235,10 @@ impl Planning<'_> {
         let is_covered = |posted: EntryTransfer<'_>| {
             (posted.place, posted.from, posted.to) == (0, held.from, held.to) && posted.amount <= held.amount
         };
-        if !entry.transfers().take(1).all(is_covered) {
+        // L9: a recovery may have lost the first transfer of a `POST`.
+        let are_replayed = entry.is_replayed && reservation.entry().is_replayed;
+        let is_its_rest = |posted: EntryTransfer<'_>| are_replayed && posted.from == held.from;
+        if !entry.transfers().take(1).all(|posted| is_covered(posted) || is_its_rest(posted)) {
             return Err(Cause::KeyReused.into());
         }
         Ok(KeyUsage::Ends(Leg {

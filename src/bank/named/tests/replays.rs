@@ -92,6 +92,14 @@ fn a_replayed_post_leaves_another_reservation_with_its_key_alone() {
 }
 
 #[test]
+fn the_rest_of_a_partial_post_ends_its_replayed_reservation() {
+    let mut d1 = Shard::after(&[OPEN[0], OPEN[1], "OPEN z/E"]);
+    stamp_of(d1.replay("HOLD a/E b/E 5 KEY k TTL 9"));
+    stamp_of(d1.replay("POST a/E z/E 3 KEY k"));
+    assert_eq!(d1.money("a/E"), (-3, 0));
+}
+
+#[test]
 fn a_replayed_post_without_a_reservation_locks_its_key() {
     for has_hold in [true, false] {
         let mut d1 = Shard::after(&OPEN);
