@@ -24,10 +24,9 @@ impl Run {
         let [slowest, .., fastest] = shards[..] else { return };
         let payer = self.account_in(fastest);
         let payee = self.account_in(slowest);
-        self.run_calmly(
-            client,
-            [Request::open(&payer, Limit::of(Amount(10))), Request::open(&payee, Limit::ZERO)],
-        );
+        // With its limit, the payee can withdraw before the outcome of the payment arrives.
+        let limit = Limit::of(Amount(10));
+        self.run_calmly(client, [Request::open(&payer, limit), Request::open(&payee, limit)]);
         for id in roster.servers_of(slowest) {
             self.world.stall(id, STALL_US);
         }
