@@ -86,7 +86,7 @@ fn new_accounts_work_for_everybody_and_stay() {
     let results = ran.sets()[0]["results"].clone();
     let read: Vec<Option<u64>> = (0..4).map(|row| results[row]["balance"].as_u64()).collect();
     assert_eq!(read, [Some(25), Some(17), Some(3), None], "{results}");
-    assert!(ran.err.contains("names 1 accounts beyond 1 to 1100, such as 1101"), "{}", ran.err);
+    assert!(ran.err.contains("names account 1101, which is not among 1 to 1100"), "{}", ran.err);
     let second = &ran.sets()[1];
     assert_eq!(second["results"][0]["scope"], "cross-shard", "{second}");
     assert_eq!(

@@ -94,7 +94,12 @@ fn every_write_happens_once_and_every_read_shows_it() {
         ["16", "10", "0", "30", "0"]
     );
     let exported = run(&["export", "--config", &all.path, "--json"]).with_code(0).out;
-    assert_eq!(http.get("/journal")["data"].to_string(), format!("[{}]", exported.trim().replace('\n', ",")));
+    let mut entries: Vec<serde_json::Value> =
+        exported.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+    // Only a copy of the bank needs these.
+    let post_keys = entries.iter_mut().filter_map(|entry| entry.as_object_mut()?.remove("post_key"));
+    assert_eq!(post_keys.count(), 2);
+    assert_eq!(http.get("/journal")["data"], json!(entries));
     assert_eq!(http.get("/openapi.json"), *DESCRIPTION);
 }
 

@@ -465,7 +465,7 @@ impl Fleet for Cluster {
         let running = self.servers[&server].running.as_ref();
         if running.is_none() && command == AdminCommand::Wal {
             // The log is all that is left of a server that has crashed.
-            return Ok(wal_report(server, &FileDisk::look(&server_dir(self.data.path(), server))));
+            return Ok(wal_report(server, &FileDisk::look(server_dir(self.data.path(), server))));
         }
         let running = running.ok_or_else(|| CommandError::failure(format!("{server} has crashed")))?;
         running.ask(command).map_err(|why| match why {

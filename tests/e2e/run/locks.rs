@@ -78,13 +78,13 @@ fn other_changes_wait_for_the_recovery_as_in_a_file() {
         "The coordinator died",
         "have finished the transfer",
         "set 1: 1 committed",
-        "all accounts behind CF are in shard D1",
         "is alive",
         "The coordinator died",
         "have finished the transfer",
         "1700  11  11  11",
     ];
     assert_in_order(&said, &parts);
+    assert!(!said.contains("(1, 2, 3)"), "CF within one shard is refused:\n{said}");
 }
 
 #[test]

@@ -69,13 +69,13 @@ fn logs_and_money_are_right_while_servers_are_down_or_stale() {
     for phase in ["prepare", "commit"] {
         assert_eq!(logs.matches(&format!("(1, 1001, 4) ↔ {phase}")).count(), 2, "{logs}");
     }
-    assert_has(&logs, &["S1* has the first 1", "S2 has all 2", "S4* has none", "S9 has crashed"]);
+    assert_has(&logs, &["S1* has the first 1", "S2 has all 3", "S4* has none", "S9 has crashed"]);
     let balances = screen.ask("balance [1, 1001, 3001]");
     assert_eq!(row(&balances, "      1"), ["7*", "3", "3", "│", "1001", "10*", "14", "14"]);
     assert_has(&balances, &["there is no account 3001"]);
 
     assert!(screen.ask("recover all").starts_with("S1, S4 and S9 are back"));
-    assert_has(&screen.ask("log C1"), &["S1 has all 2"]);
+    assert_has(&screen.ask("log C1"), &["S1 has all 3"]);
     screen.ask("crash C2");
     assert_has(&screen.ask("total"), &["The total is not known now: no server of C2"]);
     assert!(screen.ask("restart all").starts_with("S4, S5 and S6 have restarted"));
@@ -132,7 +132,9 @@ fn the_prompt_of_a_busy_bank_shows_its_rates_and_no_wrong_total() {
         }
     });
     all.kill(6);
-    assert_has(&screen.ask("total"), &[right, "S6: —"]);
+    // S6 may have been the leader, and then the others lack a transfer until they have elected one.
+    let is_known = |said: &String| !said.starts_with("The total is not known now: without a leader");
+    assert_has(&eventually("a total", || Some(screen.ask("total")).filter(is_known)), &[right, "S6: —"]);
     assert_has(&screen.ask("log"), &["(1, 11, 7) ↔", "S6 has crashed"]);
     screen.ask("fail S2");
     assert_has(

@@ -31,7 +31,7 @@ fn follow(screen: &mut Screen, command: &str) -> Vec<String> {
         }
         ["status"] => &["leader"],
         ["balance", ..] => &["Cluster C", "account"],
-        ["log"] => &["slot transfer", " has all "],
+        ["log"] => &["slot", "ballot", "("],
         ["performance"] => &["p99"],
         ["help"] => &["Break and repair"],
         ["help", "ledger"] => &["named accounts"],
@@ -116,7 +116,7 @@ fn hints_fit_what_a_file_has_left() {
 fn the_hints_for_running_servers_work() {
     let servers = Local::started();
     let typed = follow_all(&["client", "--config", &servers.config], false);
-    assert_offered(&typed, &["status", "transfer 1 1001 1", "open alice/EUR"]);
+    assert_offered(&typed, &["status", "transfer 1 2 1", "open alice/EUR"]);
 }
 
 #[cfg_attr(feature = "full", test)]

@@ -311,6 +311,7 @@ fn the_books_add_up_wherever_the_logs_end() {
         "difference",
         "in debt",
         "in part",
+        "no reference",
         "opened again",
         "undone",
     ];
