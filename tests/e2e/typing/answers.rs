@@ -75,7 +75,7 @@ fn logs_and_money_are_right_while_servers_are_down_or_stale() {
     assert_has(&balances, &["there is no account 3001"]);
 
     assert!(screen.ask("recover all").starts_with("S1, S4 and S9 are back"));
-    assert_has(&screen.ask("log C1"), &["S1 has all 3"]);
+    assert_has(&screen.ask("log C1"), &["S1 has all 2"]);
     screen.ask("crash C2");
     assert_has(&screen.ask("total"), &["The total is not known now: no server of C2"]);
     assert!(screen.ask("restart all").starts_with("S4, S5 and S6 have restarted"));

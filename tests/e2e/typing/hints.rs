@@ -31,7 +31,9 @@ fn follow(screen: &mut Screen, command: &str) -> Vec<String> {
         }
         ["status"] => &["leader"],
         ["balance", ..] => &["Cluster C", "account"],
-        ["log"] => &["slot", "ballot", "("],
+        // A bank of one server has no logs to compare.
+        ["log"] if answer.starts_with("S1: ") => &["in log order", "(7, 8, 10)"],
+        ["log"] => &["slot transfer", " has all "],
         ["performance"] => &["p99"],
         ["help"] => &["Break and repair"],
         ["help", "ledger"] => &["named accounts"],
