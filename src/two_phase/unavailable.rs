@@ -101,6 +101,12 @@ impl Coordinator {
             }
             let outcome =
                 verdict.map_or(Outcome::Unknown, |verdict| self.groups[&group_id].outcome(i, verdict));
+            // O3: the silent shards have not heard of this stamp.
+            if let Outcome::Stamped(stamp) | Outcome::Repeated(stamp) = outcome {
+                for shard in &self.groups[&group_id].participants {
+                    self.links[shard.index()].raise_stamp(Some(stamp));
+                }
+            }
             self.groups.tell(group_id, i, outcome, out);
         }
     }

@@ -348,11 +348,9 @@ fn deadline_in(request: &Request) -> Option<u64> {
     })
 }
 
-/// The first coordinator dies when only D2 has the outcome.
-#[test]
-fn a_request_behind_a_repetition_gets_the_higher_stamp() {
+/// Replaces the coordinator when only D2 has the outcome of a payment into D1.
+fn with_new_coordinator(payment: &Op) -> Shards {
     let mut shards = Shards::new(SHIPPED);
-    let payment = from_fast_clock("first", &named(2), 5);
     shards.run([payment.clone()]);
     shards.silent = Some(S1);
     for _ in 0..5 {
@@ -364,7 +362,30 @@ fn a_request_behind_a_repetition_gets_the_higher_stamp() {
     for server in THREE.roster().servers() {
         shards.step(Input::Connected(server));
     }
+    shards
+}
+
+#[test]
+fn a_request_behind_a_repetition_gets_the_higher_stamp() {
+    let payment = from_fast_clock("first", &named(2), 5);
+    let mut shards = with_new_coordinator(&payment);
     let repeated = shards.run([payment]);
     let last = shards.run([withdrawal()]);
     assert!(stamp_of(&repeated[0]) < stamp_of(&last[0]), "O3: {repeated:?} {last:?}");
+}
+
+#[test]
+fn a_repetition_that_is_answered_without_one_shard_raises_its_time() {
+    let payment = from_fast_clock("first", &named(2), 5);
+    let mut shards = with_new_coordinator(&payment);
+    // D1 issues the session before it falls silent.
+    shards.run([Op::ledger(ledger::Request::withdraw("other", &named(2), Amount(1)))]);
+    shards.silent = Some(S1);
+    let tag = shards.enqueue(PipelineMode::Overlapping, payment);
+    while !shards.answers.contains_key(&tag) {
+        shards.now = shards.now + Duration::from_millis(20);
+        shards.round();
+    }
+    let stamp = stamp_of(&shards.answers[&tag]);
+    assert!(shards.coordinator.links[ShardId(1).index()].latest_stamp.0 >= stamp.nanos(), "O3");
 }
