@@ -151,7 +151,8 @@ impl Balances {
         let checked = self.chains.values().filter(|chain| chain.last.is_some());
         let at_bottom = checked.filter_map(|chain| chain.between).min().map(|(line, _)| unchecked(line));
         let at_top = self.unchecked_at_top.note().filter(|_| may_be_newest_first);
-        Ok(at_top.or(at_bottom.filter(|_| may_be_oldest_first)))
+        let warnings = at_top.into_iter().chain(at_bottom.filter(|_| may_be_oldest_first));
+        Ok(warnings.reduce(|top, bottom| format!("{top}\n{bottom}")))
     }
 }
 

@@ -83,6 +83,12 @@ fn amounts_that_include_their_fees_are_recognised() {
 }
 
 #[test]
+fn rows_without_a_balance_at_both_ends_are_both_named_if_time_may_run_both_ways() {
+    let (_, warnings) = booked("amount,balance\n-5,\n-500,100\n-7,\n", &statement());
+    assert_has(&warnings, &["line 2", "line 4"]);
+}
+
+#[test]
 fn a_row_without_a_balance_gets_a_warning_at_either_end_if_time_may_run_both_ways() {
     let file = "amount,balance\n-5,\n-500,100\n";
     for file in [file.into(), newest_first(file)] {
