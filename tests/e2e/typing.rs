@@ -297,7 +297,7 @@ fn leaving_the_prompt_warns_of_disconnected_servers() {
     let greeting = screen.wait_for("bank> ");
     assert!(greeting.contains("transfer 1 ") && !greeting.contains("next"), "{greeting}");
     let said = screen.ask("performance");
-    assert!(said.contains("S3") && said.contains("sync p99"), "without a set:\n{said}");
+    assert!(said.contains("S3") && said.contains("syncs"), "without a set:\n{said}");
     assert!(screen.ask("crash S1").contains("these servers are processes; kill or start them"));
     assert!(screen.ask("trace").contains("these servers are processes; `bank run FILE`"));
     assert!(!screen.ask("help").contains("trace"));

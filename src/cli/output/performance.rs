@@ -132,7 +132,7 @@ impl Overview<'_> {
     }
 
     fn servers(&self) -> String {
-        let header = ["server", "role", "commits", "commits/s", "Paxos avg", "p99", "sync avg", "sync p99"];
+        let header = ["server", "role", "commits", "commits/s", "Paxos avg", "p99", "syncs", "sync avg"];
         let mut table = Grid::new(header.map(title)).right(2..8).bare();
         for row in self.servers {
             let role = match row.up {
@@ -158,8 +158,8 @@ impl Overview<'_> {
             rate(period.work.get(&row.server).map_or(0, |work| work.commits), period.span)
         });
         let [paxos_mean, _, paxos_p99] = times(&metrics.led_latency);
-        let [sync_mean, _, sync_p99] = times(&metrics.sync_latency);
-        [commits, rate, paxos_mean, paxos_p99, sync_mean, sync_p99]
+        let [sync_mean, ..] = times(&metrics.sync_latency);
+        [commits, rate, paxos_mean, paxos_p99, metrics.syncs.to_string(), sync_mean]
     }
 }
 
