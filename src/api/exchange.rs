@@ -211,7 +211,7 @@ impl Exchange {
             },
             View::ReversalOf(visible) => {
                 let mut object = visible.to_json();
-                // Whoever sees a payment sees its reversal, which has the same accounts.
+                // A reversal has the same accounts as its payment, so this user may read it.
                 if let Some(line) = page.entries.iter().find(|line| line.kind == EntryKind::Transfer) {
                     object["reversed_by"] = line.stamp.to_text().into();
                 }

@@ -12,7 +12,7 @@ use crate::client::{Bank, Error};
 use crate::ledger::{Account, Query, Reading, Request, Stamp};
 use crate::two_phase::{Op, Outcome};
 
-/// What is known about the effect of a request.
+/// Whether a request has taken effect, as far as the client knows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Effect {
     At(Stamp),

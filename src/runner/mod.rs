@@ -214,13 +214,17 @@ impl Runner {
         }
         self.sets_run += 1;
         self.subjects.clear();
-        if let (Some(recorder), Some(tracing)) = (self.servers.fleet.recorder(), &mut self.tracing) {
+        if let Some(recorder) = self.servers.fleet.recorder()
+            && let Some(tracing) = &mut self.tracing
+        {
             let servers = self.servers.topology().roster().servers();
             let down = servers.filter(|server| self.servers.state(*server) != ServerState::Live);
             tracing.begin(recorder, set, down.collect());
         }
         let report = self.run_to_end(file, set, is_typed);
-        if let (Ok(report), Some(tracing)) = (&report, &mut self.tracing) {
+        if let Ok(report) = &report
+            && let Some(tracing) = &mut self.tracing
+        {
             tracing.add_rows(report, std::mem::take(&mut self.subjects));
         }
         // The story of a dead coordinator's transfer goes on until its recovery.
@@ -231,7 +235,9 @@ impl Runner {
     }
 
     fn end_recording(&mut self) {
-        if let (Some(recorder), Some(tracing)) = (self.servers.fleet.recorder(), &mut self.tracing) {
+        if let Some(recorder) = self.servers.fleet.recorder()
+            && let Some(tracing) = &mut self.tracing
+        {
             tracing.end(recorder);
         }
     }

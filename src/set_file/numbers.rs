@@ -49,7 +49,7 @@ pub(super) fn first_with_point(transaction: &str) -> Option<(&str, &str)> {
     before_key.find_map(|word| Some((word, split_at_point(word)?.0)))
 }
 
-/// What stands between groups of three digits, besides a point.
+/// The thousands separators other than the point.
 const GROUP_SEPARATORS: [char; 3] = [',', ' ', '\''];
 
 /// Whether a text is a number such as `1,650` or `1 650`.

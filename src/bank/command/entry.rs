@@ -157,7 +157,8 @@ impl<'a> LedgerEntry<'a> {
         let list = if head.code & IS_LIST == 0 { None } else { Some(take(rest)?) };
         let mut text = |length: u16| rest.split_off(..usize::from(length));
         let (mut account, key) = (text(head.account_bytes.into())?, text(head.key_bytes.into())?);
-        let (user, memo) = (text(head.user_bytes.into())?, text(extras.memo_bytes.get() & !MEMO_FLAGS)?);
+        let user = text(head.user_bytes.into())?;
+        let memo = text(extras.memo_bytes.get() & !MEMO_FLAGS)?;
         let (reference, reverses) = match extras.memo_bytes.get() & LABEL_FLAGS {
             0 => Default::default(),
             flags => take_labels(rest, flags)?,
@@ -452,7 +453,8 @@ pub fn put_entry(out: &mut Vec<u8>, request: &Request, user: &str, is_own: impl 
     let account = if is_implied { "" } else { request.account.as_str() };
     let texts = [account, request.key.as_deref().unwrap_or_default(), user, &request.memo];
     let [account_bytes, key_bytes, user_bytes, memo_bytes] = texts.map(str::len);
-    let (reference, reverses) = (request.labels.reference(), request.labels.stored_stamp());
+    let reference = request.labels.reference();
+    let reverses = request.labels.stored_stamp();
     let label_flags =
         (u16::from(!reference.is_empty()) * HAS_REFERENCE) | (u16::from(reverses.is_some()) * IS_REVERSAL);
     let replay_flag = u16::from(request.is_replayed) * IS_REPLAYED;

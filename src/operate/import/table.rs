@@ -26,7 +26,7 @@ pub(super) struct Header {
     line: usize,
     /// The names of all columns, in small letters.
     names: Vec<String>,
-    /// The same names as the file spells them.
+    /// The column names, spelled as in the file.
     spellings: Vec<String>,
     /// The place of each [`Column`] that counts.
     places: [Option<usize>; Column::ALL.len()],

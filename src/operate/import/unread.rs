@@ -55,7 +55,7 @@ pub(super) fn is_fee_name(name: &str) -> bool {
 /// A cell, and its line.
 type Example = (usize, String);
 
-/// What the cells of one column have shown. Empty ones show nothing.
+/// A summary of the non-empty cells of one column.
 #[derive(Default)]
 struct Seen {
     place: usize,
