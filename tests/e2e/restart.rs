@@ -12,7 +12,9 @@ use shardpaxosbank::internal::admin::status::Status;
 use shardpaxosbank::internal::exit::CommandError;
 use shardpaxosbank::internal::net::connections::Context;
 use shardpaxosbank::internal::runner::cluster::{Changed, Cluster, DataDir, Fleet};
-use shardpaxosbank::internal::runner::report::{Change, Refusal, Role, RowOutcome, ServerState, SetReport};
+use shardpaxosbank::internal::runner::report::{
+    Change, Log, Refusal, Role, RowOutcome, ServerState, SetReport,
+};
 use shardpaxosbank::internal::runner::{Options, Runner};
 use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
 use shardpaxosbank::testset::model::{Model, Outcome};
@@ -278,12 +280,13 @@ fn crashed_servers_restart_at_the_start_of_a_set() {
     shared.assert_digests_agree();
 
     // The logs of a cluster's servers list the same transactions, even if a server missed some of
-    // them.
+    // them. A new leader proposes open slots again, so the ballots may differ.
     for shard in TOPOLOGY.roster().shards() {
         let logs: Vec<_> = TOPOLOGY
             .roster()
             .servers_of(shard)
             .map(|s| runner.servers.log(s).unwrap_or_else(|e| panic!("{e:?}")))
+            .map(|log| Log { ballots: Default::default(), ..log })
             .collect();
         assert!(
             logs.iter().all(|log| *log == logs[0] && !log.lines.is_empty() && log.gaps.is_empty()),
