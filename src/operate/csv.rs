@@ -22,6 +22,8 @@ pub(crate) const SEPARATORS: [u8; 4] = *b",;\t|";
 pub(crate) const EXACT_DIGITS: usize = 15;
 /// The size of the longest row, which bounds the memory that a missing quote takes.
 const MAX_ROW_BYTES: usize = 1 << 20;
+/// The most cells of a row. Spreadsheets may append thousands of empty ones, which are dropped.
+const MAX_CELLS: usize = 1024;
 
 /// Returns the cell for a user's text, such as a name, a key or a memo. Amounts and times need no
 /// such care, and a negative number would become text.
@@ -118,7 +120,7 @@ pub(crate) struct Row {
 
 impl Row {
     /// Fills the cells from a line, and reuses their memory. Returns `None` unless every quote
-    /// stands at the very start or end of a cell.
+    /// stands at the very start or end of a cell, and the cells are not too many.
     fn split_simple(&mut self, mut line: &str, separator: u8) -> Option<()> {
         let may_have_marks = line.contains(MARK);
         let mut count = 0;
@@ -143,7 +145,7 @@ impl Row {
             }
             count += 1;
             match rest.bytes().next() {
-                Some(byte) if byte == separator => line = &rest[1..],
+                Some(byte) if byte == separator && count < MAX_CELLS => line = &rest[1..],
                 Some(_) => return None,
                 None => break,
             }
@@ -164,6 +166,10 @@ pub(crate) enum RowError {
     BehindQuote(usize),
     #[error("line {0}: the row does not end within {MAX_ROW_BYTES} bytes; shorten it, or close its quotes")]
     TooLong(usize),
+    #[error(
+        "line {0}: the row has more than {MAX_CELLS} cells; remove the columns that the import does not need"
+    )]
+    TooWide(usize),
     #[error("cannot be read: {0}")]
     Io(#[from] io::Error),
 }
@@ -177,11 +183,26 @@ pub(crate) struct Rows<R> {
     line: usize,
     row_line: usize,
     row_bytes: usize,
+    /// The size of all rows that [`Rows::read`] has begun before this one.
+    earlier_bytes: usize,
 }
 
 impl<R: BufRead> Rows<R> {
     pub(crate) fn new(input: R, separator: u8) -> Rows<R> {
-        Rows { input, separator, line: 1, row_line: 1, row_bytes: 0 }
+        Rows { input, separator, line: 1, row_line: 1, row_bytes: 0, earlier_bytes: 0 }
+    }
+
+    /// The bytes that [`Rows::read`] has taken so far.
+    pub(crate) fn bytes_read(&self) -> usize {
+        self.earlier_bytes + self.row_bytes
+    }
+
+    /// Passes over a run of empty cells at once.
+    fn skip_separators(&mut self) -> io::Result<()> {
+        let count = self.input.fill_buf()?.iter().take_while(|byte| **byte == self.separator).count();
+        self.input.consume(count);
+        self.row_bytes += count;
+        Ok(())
     }
 
     fn peek(&mut self) -> io::Result<Option<u8>> {
@@ -263,12 +284,24 @@ impl<R: BufRead> Rows<R> {
         if self.peek()?.is_none() {
             return Ok(None);
         }
-        (self.row_line, self.row_bytes) = (self.line, 0);
+        self.row_line = self.line;
+        self.earlier_bytes += std::mem::take(&mut self.row_bytes);
         let mut cells = Vec::new();
+        let mut is_too_wide = false;
         loop {
+            if cells.len() == MAX_CELLS {
+                self.skip_separators()?;
+            }
             let (cell, end) = self.cell()?;
-            cells.push(cell);
+            if cells.len() < MAX_CELLS {
+                cells.push(cell);
+            } else {
+                is_too_wide |= !cell.text.is_empty();
+            }
             if end != Some(self.separator) {
+                if is_too_wide {
+                    return Err(RowError::TooWide(self.row_line));
+                }
                 return Ok(Some(Row { line: self.row_line, cells, is_ended: end.is_some() }));
             }
         }
@@ -285,6 +318,18 @@ mod tests {
     fn read(file: &str) -> Result<Vec<Row>, RowError> {
         let mut rows = Rows::new(file.as_bytes(), b',');
         std::iter::from_fn(|| rows.read().transpose()).collect()
+    }
+
+    #[test]
+    fn a_row_keeps_a_limited_number_of_cells() {
+        let padded = format!("a,b{}\nc\n", ",".repeat(5 * MAX_CELLS));
+        let mut rows = Rows::new(padded.as_bytes(), b',');
+        let mut row = Row::default();
+        for (cells, first) in [(MAX_CELLS, "a"), (1, "c")] {
+            assert!(rows.read_into(&mut row).expect("a row"));
+            assert_eq!((row.cells.len(), row.cells[0].text.as_str()), (cells, first));
+        }
+        assert!(matches!(read(&format!("\n{}x\n", ",".repeat(MAX_CELLS))), Err(RowError::TooWide(2))));
     }
 
     fn texts(row: &Row) -> Vec<String> {

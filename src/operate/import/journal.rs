@@ -8,7 +8,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
-use std::io::{self, BufRead};
+use std::io::{self, BufRead, Read};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::Deserialize;
@@ -31,6 +31,8 @@ use crate::set_file::cell::excerpt;
 use crate::types::MAX_RESERVATION_SECONDS;
 
 const USE_EXPORT: &str = "use the unchanged output of `bank export --json`, with one entry on each line";
+/// The longest line. That of the largest transaction has less than half of it.
+const MAX_LINE_BYTES: u64 = 2 << 20;
 
 /// The fields of a line. Missing texts are empty.
 #[derive(Default, Deserialize)]
@@ -101,8 +103,20 @@ pub(super) fn plan(source: &Source, layout: &Layout) -> Result<Plan, Mistakes> {
     let mut replay = Replay::default();
     let mut mistakes = Mistakes::default();
     let bar = counter("checking line");
-    for (text, line) in source.bytes()?.lines().zip(1..) {
-        let added = match parse(text?.trim_matches(is_blank)) {
+    let mut input = source.bytes()?;
+    let mut bytes = Vec::new();
+    for line in 1.. {
+        bytes.clear();
+        if input.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut bytes)? == 0 {
+            break;
+        }
+        let parsed = if bytes.len() as u64 == MAX_LINE_BYTES && !bytes.ends_with(b"\n") {
+            input.skip_until(b'\n')?;
+            Err(Invalid::Syntax(format!("the line does not end within {MAX_LINE_BYTES} bytes")))
+        } else {
+            parse(String::from_utf8_lossy(&bytes).trim_matches(is_blank))
+        };
+        let added = match parsed {
             Ok(Some(entry)) => replay.add(&mut plan, line, entry),
             Ok(None) => Ok(()),
             Err(invalid) => Err(Mistake::at(line, invalid)),

@@ -8,6 +8,8 @@ use crate::print::layout::count;
 
 /// A message lists at most so many lines, and counts the others.
 pub(super) const MAX_LISTED: usize = 10;
+/// A longer line of a message quotes too much of the file, and loses its middle.
+const MAX_LINE_BYTES: usize = 2000;
 
 /// Why a file cannot be imported. Each message has the cause and a remedy.
 #[derive(Debug, thiserror::Error)]
@@ -79,8 +81,19 @@ impl Display for Mistakes {
             lines.push(format!("and {}", count(self.unlisted, "more line")));
         }
         lines.extend(self.advice.clone());
+        let lines: Vec<String> = lines.iter().flat_map(|text| text.lines()).map(shortened).collect();
         f.write_str(&lines.join("\n"))
     }
+}
+
+/// Keeps the place at the start of a line, and the remedy at its end.
+fn shortened(line: &str) -> String {
+    if line.len() <= MAX_LINE_BYTES {
+        return line.into();
+    }
+    let start = line.floor_char_boundary(MAX_LINE_BYTES / 4);
+    let end = line.floor_char_boundary(line.len() - MAX_LINE_BYTES / 4);
+    format!("{} … {}", &line[..start], &line[end..])
 }
 
 /// Rows that share one note: its text for the first of them, and their number.

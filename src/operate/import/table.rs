@@ -15,6 +15,8 @@ use crate::set_file::text::plain;
 
 /// The header is among so many rows at the top.
 const HEADER_ROWS: usize = 100;
+/// It also begins within this many bytes, because the rows at the top are kept in memory.
+const HEADER_BYTES: usize = 2 << 20;
 /// The header of exports up to release 0.3.0. Rows that were appended later also have `leg` and
 /// `ref`.
 const OLD_EXPORT: [&str; 11] =
@@ -55,7 +57,13 @@ fn has_text(cell: &str, text: &str) -> bool {
 /// The rows among which the header is, if the file has this separator.
 pub(super) fn top_rows(source: &Source, separator: u8) -> Result<Vec<Row>, RowError> {
     let mut rows = Rows::new(source.bytes()?, separator);
-    std::iter::from_fn(|| next_title(&mut rows).transpose()).take(HEADER_ROWS).collect()
+    let mut top = Vec::new();
+    while top.len() < HEADER_ROWS
+        && let Some(row) = next_title(&mut rows)?
+    {
+        top.push(row);
+    }
+    Ok(top)
 }
 
 impl Header {
@@ -68,11 +76,16 @@ impl Header {
         }
         let best = candidates.into_iter().min_by_key(|header| (header.missing(layout).len(), header.line));
         let Some(header) = best else {
+            // A first row beyond the limits hides all others.
+            Rows::new(source.bytes()?, SEPARATORS[0]).read()?;
             return Err(Mistake::File(format!(
                 "has no rows; begin it with a header that names {}",
                 joined(layout.required())
             )));
         };
+        if !header.missing(layout).is_empty() {
+            check_widths(source)?;
+        }
         header.check(layout)?;
         header.check_titles(source, layout)?;
         Ok(header)
@@ -306,16 +319,33 @@ impl Header {
     }
 }
 
-/// The next well-formed row. A title may have quotes in any place.
+/// Fails if one of the rows at the top has too many cells, because it may be the header.
+fn check_widths(source: &Source) -> Result<(), RowError> {
+    for separator in SEPARATORS {
+        let mut rows = Rows::new(source.bytes()?, separator);
+        for _ in 0..HEADER_ROWS {
+            match rows.read() {
+                Err(error @ RowError::TooWide(_)) => return Err(error),
+                Ok(None) | Err(RowError::TooLong(_)) => break,
+                _ if rows.bytes_read() >= HEADER_BYTES => break,
+                _ => {}
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The next well-formed row at the top of the file. A title may have quotes in any place.
 fn next_title(rows: &mut Rows<BufReader<&File>>) -> Result<Option<Row>, RowError> {
-    loop {
+    while rows.bytes_read() < HEADER_BYTES {
         match rows.read() {
-            Err(RowError::BehindQuote(_) | RowError::OpenQuote(_)) => {}
+            Err(RowError::BehindQuote(_) | RowError::OpenQuote(_) | RowError::TooWide(_)) => {}
             // With a wrong separator, a closing quote may open a cell that has no end.
-            Err(RowError::TooLong(_)) => return Ok(None),
+            Err(RowError::TooLong(_)) => break,
             read => return read,
         }
     }
+    Ok(None)
 }
 
 /// A pass over the rows below the header.

@@ -53,6 +53,23 @@ fn account(name: &str) -> Account {
 }
 
 #[test]
+fn huge_rows_and_lines_get_short_messages() {
+    let wide = format!("{}x\n", ",".repeat(2000));
+    let long = "x".repeat(100_000);
+    for (file, start) in [
+        (wide.clone() + SAMPLE.lines().last().expect("a row"), "line 1: the row has more than 1024 cells"),
+        (format!("from,to,amount,key\n{wide}"), "line 2: the row has more than 1024 cells"),
+        (format!("{}\n", "x".repeat(2 << 20)), "line 1: the row does not end within"),
+        (format!("{{\"memo\":\"{}\"}}\n{{}}", "x".repeat(3 << 20)), "line 1: the line does not end within"),
+        (format!("{{\"forced\":\"{long}\"}}"), "line 1: this is no whole entry"),
+        (format!("{long},{long}\n1,2\n"), ""),
+    ] {
+        let message = error(file, &Layout::default());
+        assert!(message.starts_with(start) && message.len() < 5000, "{message:.300}");
+    }
+}
+
+#[test]
 fn adjacent_rows_of_one_account_and_key_are_one_transaction() {
     let [bob, shop, fees] = ["bob/EUR", "shop/EUR", "fees/EUR"].map(account);
     let order =
