@@ -1,7 +1,8 @@
 //! Answers the questions about the past for which the core has found a settled time (J4).
 //!
-//! A sum of the distant past may take longer than any time-out. It therefore takes breaks for other
-//! questions, and its answer is kept for the copies that clients and coordinators send meanwhile.
+//! A sum of the distant past may take longer than any time-out. Cheaper questions therefore go
+//! first, before each answer and during its breaks (Q3). The answer of a long sum is kept for the
+//! copies that clients and coordinators send meanwhile.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use super::run::{Record, Topic};
 use super::view::{Doubt, Source, View};
 use super::{excerpt, scans};
 use crate::bank::{index_hash, reference_hash};
+use crate::ledger::cost::Cost;
 use crate::ledger::{
     Account, Balances, Entry, List, ListCursor, Page, Query, Reading, Scope, Selection, Stamp, Subject,
     Unread,
@@ -31,8 +33,8 @@ use crate::wal::Disk;
 /// being built anew, and questions have to wait for it.
 const MAX_UNINDEXED_BYTES: u64 = 256 * 1024 * 1024;
 
-/// A sum takes so many breaks for each file that it reads.
-const BREAKS_PER_FILE: u64 = 8;
+/// The number of breaks that a sum takes for each file that it reads.
+const BREAKS_PER_FILE: u64 = 64;
 
 type Question<D> = (Task, Arc<View<<D as Disk>::File>>);
 type Excerpts<D> = Receiver<(Excerpt, Arc<View<<D as Disk>::File>>)>;
@@ -43,28 +45,34 @@ type Excerpts<D> = Receiver<(Excerpt, Arc<View<<D as Disk>::File>>)>;
 struct Recent {
     start: u64,
     end: u64,
-    records: Vec<Record>,
+    /// A sum keeps its version while the questions of its breaks extend the index.
+    records: Arc<Vec<Record>>,
 }
 
 impl Recent {
     /// Covers the events from `start` to `end`, and possibly later ones.
     fn cover<D: Disk>(&mut self, start: u64, end: u64, source: &mut Source<'_, D>) -> Result<(), Doubt> {
         if !(self.start..=self.end).contains(&start) {
-            *self = Recent { start, end: start, records: Vec::new() };
+            *self = Recent { start, end: start, records: Arc::default() };
         } else if start > std::mem::replace(&mut self.start, start) {
-            self.records.retain(|record| record.position() >= start);
+            Arc::make_mut(&mut self.records).retain(|record| record.position() >= start);
         }
-        let (known, mut read) = (self.records.len(), Ok(()));
+        if self.end >= end {
+            return Ok(());
+        }
+        let records = Arc::make_mut(&mut self.records);
+        let known = records.len();
+        let mut read = Ok(());
         while self.end < end && read.is_ok() {
             read = source.event(self.end).map(|event| {
-                list_event(self.end, &event, &mut self.records);
+                list_event(self.end, &event, records);
                 self.end += event.bytes.len() as u64;
             });
         }
-        if self.records.len() > known {
+        if records.len() > known {
             // The second sort finds two sorted parts, and only merges them.
-            self.records[known..].sort_unstable();
-            self.records.sort();
+            records[known..].sort_unstable();
+            records.sort();
         }
         read
     }
@@ -81,7 +89,7 @@ pub struct Reader<D: Disk> {
     recent: Recent,
     break_bytes: u64,
     pub(super) handover: Option<Handover<D::File>>,
-    /// The sums that have arrived during another one.
+    /// The questions that cheaper ones have overtaken, oldest first.
     postponed: VecDeque<Question<D>>,
     /// The answers to the last sums that took a break, with their questions and moments.
     sums: VecDeque<(Arc<Query>, Stamp, Result<Reading, Unread>)>,
@@ -136,12 +144,19 @@ impl<D: Disk + Clone> Reader<D> {
             either.ready();
         }
         self.send_excerpt(wake);
-        let (task, view) = match self.postponed.pop_front().map_or_else(|| self.tasks.try_recv(), Ok) {
-            Ok(question) => question,
-            Err(error) => return error.is_empty(),
-        };
-        let answer = self.kept_sum(&task).or_else(|| self.answer(&task, &view, wake));
-        answer.is_none_or(|answer| self.tell(&task, answer, wake))
+        match self.postponed.pop_front().map_or_else(|| self.tasks.try_recv(), Ok) {
+            Ok(question) => self.serve(&question, wake),
+            Err(error) => error.is_empty(),
+        }
+    }
+
+    /// Answers a question after all cheaper ones. Returns `false` if the server has ended.
+    fn serve(&mut self, (task, view): &Question<D>, wake: &dyn Fn()) -> bool {
+        let answer = self.kept_sum(task).or_else(|| {
+            self.take_break(task.query.cost(), wake);
+            self.answer(task, view, wake)
+        });
+        answer.is_none_or(|answer| self.tell(task, answer, wake))
     }
 
     fn tell(&self, task: &Task, answer: Result<Reading, Unread>, wake: &dyn Fn()) -> bool {
@@ -175,26 +190,34 @@ impl<D: Disk + Clone> Reader<D> {
         Some(answer.clone())
     }
 
-    /// Answers the questions that wait, except for further sums.
-    fn take_break(&mut self, wake: &dyn Fn()) {
+    /// Answers the waiting questions that are cheaper than `cost`.
+    fn take_break(&mut self, cost: Cost, wake: &dyn Fn()) {
+        if cost == Cost::Page {
+            return;
+        }
         self.send_excerpt(wake);
         for _ in 0..self.tasks.len() {
-            let Ok((task, view)) = self.tasks.try_recv() else { return };
-            let is_sum =
-                matches!(*task.query, Query::Books | Query::Search(Subject::Books(_) | Subject::Sum(_), _));
-            let answer = match self.kept_sum(&task) {
-                Some(answer) => answer,
-                None if !is_sum => {
-                    let Some(answer) = self.answer(&task, &view, wake) else { continue };
-                    answer
-                }
-                None if self.postponed.len() == MAX_QUEUED_TASKS => Err(Unread::Busy(self.shard)),
-                None => {
-                    self.postponed.push_back((task, view));
-                    continue;
-                }
-            };
-            self.tell(&task, answer, wake);
+            let Ok(question) = self.tasks.try_recv() else { break };
+            let (task, _) = &question;
+            if task.query.cost() == Cost::Page || self.kept_sum(task).is_some() {
+                self.serve(&question, wake);
+            } else if self
+                .postponed
+                .iter()
+                .filter(|(other, _)| other.query.cost() == task.query.cost())
+                .count()
+                < MAX_QUEUED_TASKS
+            {
+                self.postponed.push_back(question);
+            } else {
+                self.tell(task, Err(Unread::Busy(self.shard)), wake);
+            }
+        }
+        let (cheaper, others) =
+            std::mem::take(&mut self.postponed).into_iter().partition(|(task, _)| task.query.cost() < cost);
+        self.postponed = others;
+        for question in cheaper {
+            self.serve(&question, wake);
         }
     }
 
@@ -216,10 +239,9 @@ impl<D: Disk + Clone> Reader<D> {
         if task.head.saturating_sub(indexed) > MAX_UNINDEXED_BYTES {
             return Some(Err(Unread::Incomplete(self.shard)));
         }
-        // The questions of a break need an index of their own.
-        let mut recent = std::mem::take(&mut self.recent);
-        let covered = recent.cover(indexed, task.head, &mut source);
-        let mut journal = Ordered::new(source, view, &recent.records, task.head);
+        let covered = self.recent.cover(indexed, task.head, &mut source);
+        let recent = Arc::clone(&self.recent.records);
+        let mut journal = Ordered::new(source, view, &recent, task.head);
         let shard = self.shard;
         let mut since_break = 0;
         let mut is_long = false;
@@ -228,12 +250,11 @@ impl<D: Disk + Clone> Reader<D> {
             if since_break > self.break_bytes {
                 since_break = 0;
                 is_long = true;
-                self.take_break(wake);
+                self.take_break(task.query.cost(), wake);
             }
         };
         let reading = covered.and_then(|()| read(&mut journal, task, shard, &mut progress));
         drop(journal);
-        self.recent = recent;
         let answer = match reading {
             Ok(Reading::Books(books)) if books.currencies.len() > Query::MAX_CURRENCIES => {
                 Err(Unread::TooManyCurrencies)

@@ -15,6 +15,8 @@ use crate::wal::Disk;
 
 /// Finding one past balance through the index takes about as long as reading so many bytes.
 const BYTES_PER_BALANCE: u64 = 8 * 1024;
+/// The same for adding one row to a sum.
+const BYTES_PER_ROW: u64 = 32;
 
 /// Adds up the live balances, and takes back the events behind the moment of the question. If
 /// those are many, it finds each past balance instead. Running totals would prove nothing.
@@ -60,8 +62,10 @@ pub(super) fn add_up<D: Disk>(
             position += event.bytes.len() as u64;
             progress(event.bytes.len() as u64);
         }
-        selected()
-            .for_each(|(row, account)| add(account, row.balance - later.get(account as usize).unwrap_or(&0)));
+        for (row, account) in selected() {
+            add(account, row.balance - later.get(account as usize).unwrap_or(&0));
+            progress(BYTES_PER_ROW);
+        }
     }
     sums.retain(|_, (totals, has_account)| *has_account || *totals != Totals::default());
     Ok(Books { at, currencies: sums.into_iter().map(|(name, (totals, _))| (name.into(), totals)).collect() })

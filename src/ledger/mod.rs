@@ -23,6 +23,7 @@
 
 mod account;
 mod amount;
+pub(crate) mod cost;
 mod cursor;
 mod decline;
 mod entry;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::bank::{BlockResult, Status};
 use crate::config::Timeouts;
 use crate::ledger::Stamp;
+use crate::ledger::cost::Cost;
 use crate::two_phase::clock::ShardClock;
 use crate::two_phase::group::Group;
 use crate::two_phase::level_gate::KnownLevel;
@@ -78,8 +79,8 @@ pub(crate) enum Question {
     Account,
     /// A round of a question about the past: see `reads/queries.rs`.
     Books {
-        /// Whether the answer may fill a frame.
-        is_large: bool,
+        /// The work of the shard's reader, if it has any. The answer may then fill a frame.
+        cost: Option<Cost>,
     },
 }
 
@@ -88,11 +89,16 @@ impl Question {
     /// other, and all of them have to fit into the buffer of the connection.
     pub(crate) const MAX_WEIGHT: usize = 12;
 
+    /// How many lists, and how many sums, may be among that weight. The rest is kept for
+    /// statements, which would otherwise wait for each sum before them (Q3).
+    pub(crate) const MAX_LISTS: usize = 3;
+    pub(crate) const MAX_SUMS: usize = 6;
+
     /// Zero for a question that the core answers alone.
     pub(crate) fn weight(self) -> usize {
         match self {
             Question::Statement(..) => 3,
-            Question::Books { is_large } => is_large.into(),
+            Question::Books { cost } => cost.is_some().into(),
             _ => 0,
         }
     }
@@ -101,6 +107,10 @@ impl Question {
 impl TaskKind {
     pub(crate) fn weight(self) -> usize {
         if let TaskKind::Read { question, .. } = self { question.weight() } else { 0 }
+    }
+
+    pub(crate) fn cost(self) -> Option<Cost> {
+        if let TaskKind::Read { question: Question::Books { cost }, .. } = self { cost } else { None }
     }
 
     pub(crate) fn group(self) -> Option<u64> {
@@ -368,6 +378,12 @@ impl ShardLink {
     pub(crate) fn weight_sent(&self) -> usize {
         let tasks = self.sent_reads.values().flat_map(|sent| &sent.tasks).filter_map(|id| self.tasks.get(id));
         tasks.map(|task| task.kind.weight()).sum()
+    }
+
+    /// The number of unanswered questions with this cost.
+    pub(crate) fn count_sent(&self, cost: Cost) -> usize {
+        let tasks = self.sent_reads.values().flat_map(|sent| &sent.tasks).filter_map(|id| self.tasks.get(id));
+        tasks.filter(|task| task.kind.cost() == Some(cost)).count()
     }
 
     /// Whether a question with a weight may wait for locks at the leader. Half of the weight is

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::bank::{BlockResult, command};
+use crate::ledger::cost::Cost;
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::io::Output;
 use crate::two_phase::link::{BlockCount, Question, SentRequest, TaskId, TaskKind};
@@ -133,11 +134,25 @@ impl Coordinator {
                 *sent <= Question::MAX_WEIGHT
             }
         };
+        let mut lists = None;
+        let mut sums = None;
+        let mut is_within_quota = |kind: TaskKind| {
+            let (count, cost, most) = match kind.cost() {
+                Some(Cost::List) => (&mut lists, Cost::List, Question::MAX_LISTS),
+                Some(Cost::Sum) => (&mut sums, Cost::Sum, Question::MAX_SUMS),
+                Some(Cost::Page) | None => return true,
+            };
+            let count = count.get_or_insert_with(|| link.count_sent(cost));
+            *count += 1;
+            *count <= most
+        };
         let (outcomes, others): (Vec<_>, Vec<_>) = link
             .ready
             .iter()
             .copied()
-            .filter(|(kind, _)| self.may_send(*kind, link.shard, held) && has_room(*kind))
+            .filter(|(kind, _)| {
+                self.may_send(*kind, link.shard, held) && is_within_quota(*kind) && has_room(*kind)
+            })
             .partition(|(kind, _)| matches!(kind, TaskKind::Outcome { .. }));
         let link = &mut self.links[index];
         if outcomes.is_empty() {

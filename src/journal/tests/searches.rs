@@ -155,6 +155,29 @@ fn all_pages_of_accounts_and_a_sum_show_one_moment() {
 }
 
 #[test]
+fn a_statement_overtakes_lists_and_sums_however_short_they_are() {
+    let limits = Limits { journal_file_bytes: 1 << 20, ..limits() };
+    let mut server = Server::new(2, limits);
+    server.fill(3);
+    server.is_read = false;
+    let list = Query::from(Subject::Accounts { cursor: AccountCursor::default(), count: 1 });
+    let statement = Query::Statement { account: own(0), selection: Selection::ALL.count(1) };
+    for query in [Query::Books, list, Query::Books, statement] {
+        assert_eq!(server.read(query, None), None);
+    }
+    server.is_read = true;
+    server.turn(Input::WallTime(server.wall));
+    let readings: Vec<_> = server.outbox.responses.drain(..).map(reading_in).collect();
+    assert!(
+        matches!(
+            readings[..],
+            [Ok(Reading::Page(_)), Ok(Reading::List(_)), Ok(Reading::Books(_)), Ok(Reading::Books(_))]
+        ),
+        "Q3: {readings:?}"
+    );
+}
+
+#[test]
 fn a_long_sum_lets_other_questions_pass_and_is_computed_once() {
     let mut server = Server::new(2, limits());
     let at = server.done(&pay("first", &own(0), &own(1)));

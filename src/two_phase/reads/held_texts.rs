@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::config::BucketMap;
 use crate::config::rules::REPLAYS;
+use crate::ledger::cost::Cost;
 use crate::ledger::{Account, Entry, EntryKind, Page, Query, Reading, Selection, Stamp, Subject, Unread};
 use crate::two_phase::io::Output;
 use crate::two_phase::link::{Question, ShardLink};
@@ -80,7 +81,7 @@ impl HeldTexts {
             if let Some(leader) = link.leader().filter(|_| !link.level.reaches(REPLAYS)) {
                 // The level may have risen since the leader reported it.
                 out.send.push((leader, Request::Probe { request: links.request_number(), campaign: false }));
-            } else if links.add_read(now, tag, shard, Question::Books { is_large: true }) {
+            } else if links.add_read(now, tag, shard, Question::Books { cost: Some(Cost::Page) }) {
                 asked.insert(shard, keys);
             }
         }

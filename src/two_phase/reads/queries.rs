@@ -100,8 +100,8 @@ impl Queries {
             return Some(join(open));
         }
         (open.asked, open.missing) = (shards.len(), shards.len());
-        let question =
-            Question::Books { is_large: matches!(open.ask, Ask::Read { .. } | Ask::Resume { .. }) };
+        let reads = matches!(open.ask, Ask::Read { .. } | Ask::Resume { .. });
+        let question = Question::Books { cost: reads.then(|| open.query.cost()) };
         self.0.insert(tag, open);
         let shard = shards.iter().find(|shard| !links.add_read(now, tag, **shard, question))?;
         self.on_answer(now, tag, Err(Unread::NoMajority(*shard)), links)

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::named::{account_in, client};
 use super::*;
+use crate::ledger::cost::Cost;
 use crate::ledger::labels::Annex;
 use crate::ledger::{
     Amount, Entry, EntryKind, ListCursor, NamedTransfer, Page, Query, Reading, Selection, Stamp, Unread,
@@ -170,4 +171,29 @@ fn a_page_of_accounts_needs_only_its_shard_in_a_bank_without_added_clusters() {
     let first = ListCursor { shard: ShardId(2), position: 0 };
     let out = client().turn([ask(Query::Accounts { first, at: Some(Stamp::last_of(5)) })]);
     assert_eq!(asks(&out).count(), 1);
+}
+
+#[test]
+fn sums_leave_places_for_a_statement() {
+    let mut world = client();
+    let submit = |tag, query| Input::Submit { tag, op: Op::Query(Arc::new(query)) };
+    let statement = Query::Statement { account: account_in(1), selection: Selection::ALL };
+    let mut out = world.turn((0..48).map(|tag| submit(tag, Query::Books)).chain([submit(48, statement)]));
+    let mut costs = Vec::new();
+    // The shards tell their times, and answer no read.
+    while asks(&out).next().is_some() {
+        let mut times = Vec::new();
+        for (from, request, ask) in asks(&out) {
+            match ask {
+                Ask::Read { query, .. } if from == S1 => costs.push(query.cost()),
+                Ask::Read { .. } => {}
+                _ => times.push(Input::Response {
+                    from,
+                    response: Response::Books { request, told: Box::new(Ok(time(5))) },
+                }),
+            }
+        }
+        out = world.turn(times);
+    }
+    assert!(costs.contains(&Cost::Sum) && costs.contains(&Cost::Page), "Q3: {costs:?}");
 }
