@@ -5,6 +5,7 @@
 
 #[doc(hidden)]
 pub mod records;
+pub(crate) mod text;
 
 use std::collections::BTreeMap;
 use std::fmt;

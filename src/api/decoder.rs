@@ -5,23 +5,42 @@ use crate::api::PREFIX;
 use crate::api::head::{self, Head, MAX_HEADERS};
 use crate::api::problem::Problem;
 use crate::api::response::Status;
+use crate::ledger::grammar::word::is_word;
+use crate::resp::codec::{MAX_INLINE_BYTES, is_page};
 
-/// It has room for the largest transaction.
-pub(super) const MAX_BODY_BYTES: usize = 512 * 1024;
+/// It has room for the largest transaction, even if each byte of its names is written as `\u0041`.
+pub(crate) const MAX_BODY_BYTES: usize = 1536 * 1024;
 /// The size of a line that announces a chunk, at most.
 const MAX_CHUNK_LINE_BYTES: usize = 128;
-const MAX_METHOD_BYTES: usize = 16;
+const METHODS: [&str; 9] = ["GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH"];
 
-/// Whether a connection that begins with these bytes is for the API. `None` if more are needed.
-pub(crate) fn is_api(first: &[u8]) -> Option<bool> {
-    let method = first.iter().take(MAX_METHOD_BYTES).take_while(|byte| byte.is_ascii_alphabetic()).count();
-    let mut rest = first[method..].iter();
-    for expected in b" ".iter().chain(PREFIX.as_bytes()) {
-        if rest.next()? != expected {
-            return Some(false);
+/// Whether a connection that begins with these bytes speaks HTTP. `None` if more are needed.
+///
+/// An inline command of RESP may have a word that looks like a URL, so only the path of the API
+/// decides before the end of the line.
+pub(crate) fn is_http(first: &[u8]) -> Option<bool> {
+    let start = &first[..first.len().min(MAX_INLINE_BYTES)];
+    let text = start.trim_ascii_start();
+    let end = text.iter().position(|byte| *byte == b'\n');
+    let line = &text[..end.unwrap_or(text.len())];
+    let words: Vec<&[u8]> = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).collect();
+    let is_for_api = |target: &[u8]| match target.strip_prefix(PREFIX.as_bytes()) {
+        Some([]) => words.len() > 2 || line.ends_with(b" "),
+        Some([next, ..]) => b"/?".contains(next),
+        None => false,
+    };
+    let is_version = |word: &[u8]| word.get(..5).is_some_and(|start| is_word(start, "HTTP/"));
+    match words[..] {
+        [method, ..] if !method.iter().all(|byte| byte.is_ascii_alphabetic() || *byte == b'-') => Some(false),
+        [_, target, ..] if is_for_api(target) => Some(true),
+        _ if end.is_none() && start.len() < MAX_INLINE_BYTES => None,
+        [_, target, ..] if end.is_none() => Some(is_page(target)),
+        [method, _, version] if is_version(version) && METHODS.iter().any(|own| is_word(method, own)) => {
+            Some(true)
         }
+        [_, target, .., version] => Some(is_version(version) && is_page(target)),
+        _ => Some(false),
     }
-    Some(b"/? ".contains(rest.next()?))
 }
 
 /// A complete request.
@@ -81,6 +100,25 @@ impl Decoder {
     pub(crate) fn awaits_body(&self) -> bool {
         self.begun.is_some()
     }
+
+    /// The head of the request whose body is arriving.
+    pub(crate) fn head(&self) -> Option<&Head> {
+        self.begun.as_ref().map(|(message, _)| &message.head)
+    }
+
+    /// Whether that request has announced the size of its whole body.
+    pub(crate) fn knows_length(&self) -> bool {
+        self.head().is_some_and(|head| head.length.is_some())
+    }
+
+    /// The size of that request, with the data that it has announced.
+    pub(crate) fn announced_bytes(&self) -> usize {
+        match &self.begun {
+            Some((message, Expected::Data(missing))) => message.bytes() + missing,
+            Some((message, _)) => message.bytes(),
+            None => 0,
+        }
+    }
 }
 
 fn take_head(rest: &mut &[u8]) -> Result<Option<(Box<Message>, Expected)>, Problem> {
@@ -100,6 +138,11 @@ fn take_head(rest: &mut &[u8]) -> Result<Option<(Box<Message>, Expected)>, Probl
 }
 
 impl Message {
+    /// An upper bound for the bytes that it holds.
+    pub(crate) fn bytes(&self) -> usize {
+        self.head.bytes + self.body.len()
+    }
+
     /// Takes one part of the body. Returns what follows it, or `None` if there is nothing to take.
     fn take_part(&mut self, expected: Expected, rest: &mut &[u8]) -> Result<Option<Expected>, Problem> {
         let (size, next) = match (expected, *rest) {
@@ -108,6 +151,12 @@ impl Message {
             (Expected::Nothing, _) | (_, []) | (Expected::ChunkEnd, [b'\r']) => return Ok(None),
             (Expected::Data(missing), bytes) => {
                 let size = missing.min(bytes.len());
+                if self.body.capacity() - self.body.len() < size {
+                    // The usual doubling could go far beyond the limit (Q5).
+                    let rest =
+                        if self.head.length.is_some() { missing } else { MAX_BODY_BYTES - self.body.len() };
+                    self.body.reserve_exact(size.max(self.body.len()).min(rest));
+                }
                 self.body.extend_from_slice(&bytes[..size]);
                 (size, Expected::Data(missing - size))
             }

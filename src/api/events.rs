@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::api::list::MAX_LIMIT;
 use crate::ledger::read::Read;
 use crate::ledger::{Entry, Query, Selection, Stamp};
+use crate::types::text::json_line;
 
 /// An idle stream gets a comment this often, so that proxies keep it open.
 const HEARTBEAT: Duration = Duration::from_secs(15);
@@ -37,6 +38,7 @@ impl EventStream {
         self.has_begun = true;
         let Some(last) = entries.last() else { return ":\n\n".into() };
         self.from = last.stamp.next();
-        entries.iter().map(|entry| format!("id: {}\ndata: {}\n\n", entry.stamp, entry.to_json())).collect()
+        let event = |entry: &Entry| format!("id: {}\ndata: {}\n\n", entry.stamp, json_line(&entry.to_json()));
+        entries.iter().map(event).collect()
     }
 }

@@ -17,6 +17,7 @@ use crate::ledger::{
     Account, AccountInfo, Amount, Cause, Entry, EntryKind, Page, Query, Reading, Request, Stamp, Subject,
     json, reversal,
 };
+use crate::types::text::json_line;
 
 /// The next thing that the gateway has to do for a request.
 #[derive(Debug)]
@@ -124,7 +125,13 @@ impl Exchange {
         self.encoder.is_last() || self.is_streaming()
     }
 
-    fn is_streaming(&self) -> bool {
+    /// Whether the request is for an event stream, which may not have begun yet.
+    pub(crate) fn is_for_events(&self) -> bool {
+        matches!(self.view, View::Events(_))
+    }
+
+    /// Whether the client has got the head of an event stream.
+    pub(crate) fn is_streaming(&self) -> bool {
         matches!(&self.view, View::Events(stream) if stream.has_begun())
     }
 
@@ -239,7 +246,9 @@ impl Exchange {
     /// The response for a problem. An event stream has its status already, and ends with a comment.
     pub(crate) fn refuse(&self, problem: Problem) -> Vec<u8> {
         if self.is_streaming() {
-            (self.encoder.chunk(&format!(": {}\n\n", problem.to_json())) + &self.encoder.chunk("")).into()
+            (self.encoder.chunk(&format!(": {}\n\n", json_line(&problem.to_json())))
+                + &self.encoder.chunk(""))
+                .into()
         } else if matches!(self.view, View::RepeatedPost(_)) {
             self.encoder.problem(&posting::unknown_key())
         } else if self.is_about_path && problem.code() == Cause::UnknownAccount.word() {

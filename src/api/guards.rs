@@ -22,10 +22,10 @@ pub(crate) fn check_origin(head: &Head) -> Result<(), Problem> {
 /// Refuses a host name that a stranger may have pointed at this server. A page under that name
 /// would have the same origin as the bank. With TLS, the certificate prevents that.
 pub(crate) fn check_host<'a>(
-    head: &Head,
+    host: Option<&str>,
     mut configured: impl Iterator<Item = &'a str>,
 ) -> Result<(), Problem> {
-    let Some(host) = head.host.as_deref() else { return Ok(()) };
+    let Some(host) = host else { return Ok(()) };
     let name =
         host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
     let is_address = match name.strip_prefix('[').and_then(|name| name.strip_suffix(']')) {
@@ -37,7 +37,8 @@ pub(crate) fn check_host<'a>(
         return Ok(());
     }
     Err(Problem::forbidden(format!(
-        "an open bank does not answer for the Host '{}'; use an IP address, localhost or a name in cluster.toml",
+        "without TLS, the bank does not answer for the Host '{}'; use an IP address or localhost, or add the \
+         name to host_names under [clients] in cluster.toml, and restart the server",
         show(host.as_bytes())
     )))
 }

@@ -10,8 +10,11 @@ use crate::api::response::{EVENTS, JSON, Status};
 use crate::ledger::grammar::word::{is_word, number};
 use crate::resp::command::Credentials;
 
-pub(crate) const MAX_HEAD_BYTES: usize = 32 * 1024;
+/// It has room for a URL with 1000 names of the largest size, all percent-encoded.
+pub(crate) const MAX_HEAD_BYTES: usize = 416 * 1024;
 pub(super) const MAX_HEADERS: usize = 100;
+/// More than any user and password take in base64. A connection keeps its last login (Q5).
+const MAX_LOGIN_BYTES: usize = 1024;
 
 /// The parts of a head that matter.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -34,6 +37,8 @@ pub(crate) struct Head {
     /// Whether the connection ends after this request.
     pub(super) is_last: bool,
     authorization: Authorization,
+    /// Its size as it has arrived.
+    pub(super) bytes: usize,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -52,9 +57,10 @@ impl Head {
         let headers = Headers(request.headers);
         let is_http_1_0 = request.version == Some(0);
         let is_plain = headers.items("Content-Encoding").all(|coding| is_word(coding, "identity"));
+        let (authority, target) = split_target(request.path.unwrap_or_default());
         let head = Head {
             method: request.method.unwrap_or_default().into(),
-            target: request.path.unwrap_or_default().into(),
+            target: target.into(),
             is_http_1_0,
             length: headers.length(is_http_1_0)?,
             expects_continue: !is_http_1_0 && headers.lists("Expect", "100-continue"),
@@ -63,7 +69,7 @@ impl Head {
                 .items("Accept")
                 .find(|item| is_word(item, JSON) || is_word(item, EVENTS))
                 .is_some_and(|first| is_word(first, EVENTS)),
-            host: headers.text("Host")?.map(Into::into),
+            host: authority.or(headers.text("Host")?).map(Into::into),
             origin: headers.text("Origin")?.map(Into::into),
             key: headers.text("Idempotency-Key")?.map(unquoted),
             last_event_id: headers.text("Last-Event-ID")?.filter(|id| !id.is_empty()).map(Into::into),
@@ -73,6 +79,7 @@ impl Head {
                 Some(value) => basic(value).map_or(Authorization::Unreadable, Authorization::Basic),
                 None => Authorization::Absent,
             },
+            bytes: size,
         };
         if head.host.is_none() && !is_http_1_0 {
             return Err(Problem::malformed("the header Host is missing; give it the address of the server"));
@@ -82,6 +89,22 @@ impl Head {
 
     pub(crate) fn authorization(&self) -> &Authorization {
         &self.authorization
+    }
+
+    pub(crate) fn host(&self) -> Option<&str> {
+        self.host.as_deref()
+    }
+}
+
+/// Divides a target in absolute form into its host and the rest. That host replaces the header
+/// `Host`; see RFC 9112. Any other target has none.
+pub(crate) fn split_target(target: &str) -> (Option<&str>, &str) {
+    match target.split_once("://") {
+        Some((scheme, rest)) if is_word(scheme.as_bytes(), "http") || is_word(scheme.as_bytes(), "https") => {
+            let (host, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+            (Some(host), if path.is_empty() { "/" } else { path })
+        }
+        _ => (None, target),
     }
 }
 
@@ -165,7 +188,7 @@ fn unquoted(key: &str) -> SmolStr {
 /// Decodes `Basic` and the base64 of `user:password`; see RFC 7617.
 pub(crate) fn basic(value: &[u8]) -> Option<Credentials> {
     let (scheme, encoded) = std::str::from_utf8(value).ok()?.trim().split_once(' ')?;
-    if !scheme.eq_ignore_ascii_case("basic") {
+    if !scheme.eq_ignore_ascii_case("basic") || encoded.len() > MAX_LOGIN_BYTES {
         return None;
     }
     let decoded = STANDARD_NO_PAD.decode(encoded.trim().trim_end_matches('=')).ok()?;
@@ -186,7 +209,8 @@ mod tests {
             assert_eq!(login(value), good, "{value}");
         }
         assert_eq!(login("Basic YTpiOmPDqQ=="), Some(("a".into(), "b:cé".into())));
-        for value in ["Bearer QWxhZGRpbg==", "Basic", "Basic !", "Basic QWxhZGRpbg==", ""] {
+        let endless = format!("Basic YTpi{}", "YmJi".repeat(1000));
+        for value in ["Bearer QWxhZGRpbg==", "Basic", "Basic !", "Basic QWxhZGRpbg==", "", &endless] {
             assert_eq!(login(value), None, "{value}");
         }
     }

@@ -36,6 +36,10 @@ impl Problem {
         Problem::coded("NOPERM", detail)
     }
 
+    pub(crate) fn busy(detail: impl Display) -> Problem {
+        Problem::coded("BUSY", detail)
+    }
+
     pub(crate) fn no_login() -> Problem {
         Problem::coded(
             "NOAUTH",

@@ -1,5 +1,7 @@
 //! Encodes responses: whole ones, and the pieces of an event stream.
 
+use std::time::SystemTime;
+
 use crate::api::head::Head;
 use crate::api::problem::Problem;
 use crate::types::named_enum;
@@ -84,7 +86,11 @@ impl Encoder {
     pub(super) fn begin_stream(mut self) -> String {
         self.close();
         let chunked = (!self.is_http_1_0).then_some(("Transfer-Encoding", "chunked"));
-        self.head(Status::Ok, EVENTS, [chunked, Some(("X-Accel-Buffering", "no"))])
+        self.head(
+            Status::Ok,
+            &format!("{EVENTS}; charset=utf-8"),
+            [chunked, Some(("X-Accel-Buffering", "no"))],
+        )
     }
 
     /// A piece of an event stream. An empty one ends it.
@@ -96,7 +102,9 @@ impl Encoder {
         let mut text = String::with_capacity(256);
         text.extend(["HTTP/1.1 ", itoa::Buffer::new().format(status as u16), " ", status.name(), "\r\n"]);
         let connection = if self.is_last { Some("close") } else { self.is_http_1_0.then_some("keep-alive") };
+        let date = httpdate::fmt_http_date(SystemTime::now());
         let always = [
+            ("Date", date.as_str()),
             ("Content-Type", media_type),
             ("Cache-Control", "no-store"),
             ("X-Content-Type-Options", "nosniff"),

@@ -59,12 +59,14 @@ struct LimitsTable {
     connections: Option<u32>,
 }
 
-/// Requirements for clients that speak RESP. Each server may have its own.
+/// Rules for clients that speak RESP or HTTP. Each server may have its own.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ClientsTable {
     #[serde(default)]
     require_id: bool,
+    #[serde(default)]
+    host_names: Vec<String>,
 }
 
 /// A valid configuration.
@@ -250,7 +252,17 @@ fn parse(text: &str) -> Result<(ClusterConfig, Secrets), Fault> {
         u128::from_str_radix(&file.cluster_id, 16).ok().filter(|_| file.cluster_id.len() == 32).ok_or_else(
             || Fault::new(format!("cluster_id {:?}: must be 32 hexadecimal digits", file.cluster_id)),
         )?;
-    let addresses = addresses(&file.servers, &topology).map_err(|e| Fault::within("[servers]", e))?;
+    let mut addresses = addresses(&file.servers, &topology).map_err(|e| Fault::within("[servers]", e))?;
+    let host_names = &file.clients.host_names;
+    if let Some(name) = host_names.iter().find(|name| format!("{name}:80").parse::<Address>().is_err()) {
+        return Err(Fault::new(format!(
+            "[clients] host_names: {name:?} is no host name; write one such as \"bank.example\", without a scheme, \
+             a port or a wildcard"
+        )));
+    }
+    for endpoints in addresses.values_mut() {
+        endpoints.client.set_aliases(host_names);
+    }
     let context = Context { cluster_id, topology, timeouts, addresses };
     let config = ClusterConfig {
         context,

@@ -147,9 +147,13 @@ fn needs_restart(me: NodeId, started: &ClusterConfig, present: &ClusterConfig) -
         ("[timeouts]", old.timeouts != new.timeouts),
         ("[keep]", old.keep != new.keep),
         ("[limits]", old.connections != new.connections),
-        ("[clients]", old.require_id != new.require_id),
+        ("[clients]", old.require_id != new.require_id || aliases(started, me) != aliases(present, me)),
     ];
     parts.into_iter().filter_map(|(part, differs)| differs.then_some(part)).collect()
+}
+
+fn aliases(config: &ClusterConfig, server: NodeId) -> &[String] {
+    config.context.addresses.get(&server).map_or(&[], |at| at.client.aliases())
 }
 
 fn log_changes(me: NodeId, before: &ConfigNews, news: &ConfigNews) {

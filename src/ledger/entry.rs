@@ -44,7 +44,8 @@ impl EntryKind {
 pub struct Entry {
     pub stamp: Stamp,
     pub kind: EntryKind,
-    /// The account to which the request and its key belong. A restore has none.
+    /// The account to which the request and its key belong. A restore has none. A user who is bound
+    /// to other names gets it only if it is in one of the [`transfers`](Entry::transfers).
     pub account: Option<Account>,
     /// This and the next two texts are empty if the request had none.
     pub key: String,

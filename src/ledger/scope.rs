@@ -21,6 +21,18 @@ impl Scope {
         self.covers(&transfer.from) || self.covers(&transfer.to)
     }
 
+    /// Whether a user may see the account that owns the key of an entry. `named` are the accounts
+    /// of the transfers that the user sees.
+    pub(crate) fn shows_owner<'a>(&self, owner: &Account, mut named: impl Iterator<Item = &'a str>) -> bool {
+        self.covers(owner) || named.any(|name| name == owner.as_str())
+    }
+
+    /// Leaves out the owner of an entry's key if it takes part only in other transfers.
+    pub(crate) fn hide_owner(&self, entry: &mut Entry) {
+        let named = entry.transfers.iter().flat_map(|one| [one.from.as_str(), one.to.as_str()]);
+        entry.account.take_if(|owner| !self.shows_owner(owner, named));
+    }
+
     /// The part of an entry that the statements of these accounts show, if any. The receiver of a
     /// reservation sees nothing of it before the money moves.
     pub(crate) fn view(&self, mut entry: Entry) -> Option<Entry> {

@@ -18,11 +18,12 @@ use parking_lot::Mutex;
 use crate::security::Security;
 
 /// `host:port`, where the host is a name, an IPv4 address, or an IPv6 address in brackets, with
-/// its TLS settings.
+/// its TLS settings and the other names under which clients reach it.
 #[derive(Clone)]
 pub struct Address {
     text: String,
     security: Option<Arc<Security>>,
+    aliases: Vec<String>,
 }
 
 impl PartialEq for Address {
@@ -59,7 +60,7 @@ impl FromStr for Address {
         let is_name = host.len() <= 253
             && host.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_'))
             && host.bytes().any(|b| b.is_ascii_alphabetic());
-        let address = Address { text: text.into(), security: None };
+        let address = Address { text: text.into(), security: None, aliases: Vec::new() };
         let is_valid = address.is_literal() || is_name && port.parse::<u16>().is_ok();
         if is_valid {
             Ok(address)
@@ -71,7 +72,7 @@ impl FromStr for Address {
 
 impl From<SocketAddr> for Address {
     fn from(address: SocketAddr) -> Address {
-        Address { text: address.to_string(), security: None }
+        Address { text: address.to_string(), security: None, aliases: Vec::new() }
     }
 }
 
@@ -98,9 +99,18 @@ impl Address {
         self.security = Some(security);
     }
 
+    /// The names of proxies and services that lead to this address.
+    pub(crate) fn aliases(&self) -> &[String] {
+        &self.aliases
+    }
+
+    pub(crate) fn set_aliases(&mut self, names: &[String]) {
+        self.aliases = names.to_vec();
+    }
+
     /// Returns the place of `other`, with the protection of this address.
     pub(crate) fn moved_to(&self, other: &Address) -> Address {
-        Address { text: other.text.clone(), security: self.security.clone() }
+        Address { text: other.text.clone(), ..self.clone() }
     }
 
     /// Looks up the present socket addresses. This may take seconds.

@@ -74,6 +74,8 @@ pub struct Connection {
     thorough: bool,
     limits: Limits,
     received: FrameReader,
+    /// A size of that buffer below the one that `limits` allow.
+    input_limit: Option<usize>,
     /// Encoded frames. The bytes before `written` have left. A short write only advances `written`.
     outgoing: Vec<u8>,
     written: usize,
@@ -128,6 +130,7 @@ impl Connection {
             thorough: false,
             limits,
             received: FrameReader::new(),
+            input_limit: None,
             outgoing: Vec::new(),
             written: 0,
             slack: Slack::default(),
@@ -170,6 +173,20 @@ impl Connection {
     /// Replaces the limits once the peer is known.
     pub(crate) fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
+    }
+
+    /// Keeps the receive buffer below the size of a frame, or lifts that limit. The bytes that wait
+    /// must fit.
+    pub(crate) fn limit_input(&mut self, bytes: Option<usize>) {
+        if bytes.is_some_and(|bytes| self.received.capacity() > bytes) {
+            self.received.release();
+        }
+        self.input_limit = bytes;
+    }
+
+    /// Frees the receive buffer, with the bytes that wait in it.
+    pub(crate) fn drop_input(&mut self) {
+        self.received = FrameReader::new();
     }
 
     /// Whether the connection is established, `Ok(false)` while it is in progress. An error, such
@@ -218,7 +235,10 @@ impl Connection {
         }
         self.channel.look_again();
         while budget > 0 {
-            let space = self.received.space(self.limits.frame_bytes);
+            let space = match self.input_limit {
+                Some(bytes) => self.received.space_within(bytes),
+                None => self.received.space(self.limits.frame_bytes),
+            };
             if space.is_empty() {
                 return Ok(ReadStatus::More);
             }

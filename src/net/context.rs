@@ -38,6 +38,11 @@ impl From<Address> for Endpoints {
 }
 
 impl Endpoints {
+    /// The addresses for peers, for clients, and for pages if there is one.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Address> {
+        [&self.peer, &self.client].into_iter().chain(&self.admin)
+    }
+
     /// Returns the places of `other`, protected like these endpoints. A change of the protection
     /// needs a restart.
     pub(crate) fn moved_to(&self, other: &Endpoints) -> Endpoints {
@@ -59,6 +64,12 @@ impl Context {
     pub fn roster(&self) -> Roster {
         let servers = self.addresses.last_key_value().map_or(0, |(last, _)| last.0);
         self.topology.roster().with_clusters(servers / self.topology.servers_per_cluster)
+    }
+
+    /// The hosts of all servers, and their aliases.
+    pub(crate) fn host_names(&self) -> impl Iterator<Item = &str> {
+        let addresses = self.addresses.values().flat_map(Endpoints::all);
+        addresses.flat_map(|address| address.aliases().iter().map(String::as_str).chain([address.host()]))
     }
 
     /// The topology with the added clusters, for code that only counts servers or clusters.

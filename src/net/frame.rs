@@ -91,12 +91,16 @@ impl FrameReader {
     /// and [`READ_BYTES`]. The space is empty only if the buffer is full, and then a frame or an
     /// error waits to be taken.
     pub fn space(&mut self, limit: usize) -> &mut [u8] {
+        self.space_within(HEADER_BYTES + limit + READ_BYTES)
+    }
+
+    /// Like [`space`](Self::space), in a buffer that grows to `most` bytes.
+    pub(crate) fn space_within(&mut self, most: usize) -> &mut [u8] {
         if self.end == self.bytes.len() {
             if self.start > 0 {
                 self.move_to_front();
             } else {
-                let most = HEADER_BYTES + limit + READ_BYTES;
-                let wanted = (2 * self.bytes.len()).clamp(READ_BYTES, most);
+                let wanted = (2 * self.bytes.len()).max(READ_BYTES).min(most);
                 if wanted > self.bytes.len() {
                     // Unlike `resize`, this is quick without optimisation, too.
                     let mut larger = vec![0; wanted];

@@ -14,7 +14,7 @@ pub mod layout;
 pub(crate) mod progress;
 pub mod queue;
 
-use std::fmt::{Display, Write as _};
+use std::fmt::Display;
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, StdoutLock, Write};
 use std::sync::OnceLock;
 use std::time::SystemTime;
@@ -24,6 +24,8 @@ use anstream::{AutoStream, ColorChoice};
 use log::Level;
 use serde::Serialize;
 use serde_json::json;
+
+use crate::types::text::{is_hidden, push_escaped};
 
 /// Clears a terminal if it begins a line.
 pub(crate) const CLEAR: &str = "\x1b[H\x1b[2J\x1b[3J";
@@ -100,15 +102,6 @@ fn seen(text: &str, stream: &impl anstream::stream::RawStream) -> String {
     }
 }
 
-/// Whether a character takes effect instead of being shown: it controls a terminal, changes the
-/// direction of the text around it, or takes no room.
-pub(crate) fn is_hidden(c: char) -> bool {
-    c.is_control()
-        || matches!(c, '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{feff}')
-        || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}')
-        || matches!(c, '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}')
-}
-
 /// Writes hidden characters as `\u202e`, which JSON reads as the same character. Line feeds, tabs,
 /// colours and [`CLEAR`] stay.
 pub(crate) fn escape_hidden(text: &str) -> String {
@@ -123,7 +116,7 @@ pub(crate) fn escape_hidden(text: &str) -> String {
         if !is_hidden(c) || matches!(c, '\n' | '\t') || is_colour(&text[at..]) {
             escaped.push(c);
         } else {
-            c.encode_utf16(&mut [0; 2]).iter().for_each(|unit| _ = write!(escaped, "\\u{unit:04x}"));
+            push_escaped(&mut escaped, c);
         }
     }
     escaped

@@ -61,6 +61,12 @@ pub enum ProtocolError {
     /// A web page made a browser send an HTTP request, whose body could contain transfers.
     #[error("this is not a web server")]
     Http,
+    #[error("a large request before the login; send AUTH first")]
+    LargeBeforeLogin,
+    #[error("a large request was not complete in time; it was not executed")]
+    Overdue,
+    #[error("the server has no room for large requests at present; send this one again on a new connection")]
+    NoRoom,
 }
 
 /// The last reply on a connection.
@@ -198,8 +204,10 @@ fn take_inline<'a>(rest: &mut &'a [u8]) -> Result<Args<'a>, Stop> {
 }
 
 /// Whether a word is the target of an HTTP request.
-fn is_page(word: &[u8]) -> bool {
-    ["/", "*", "http://", "https://"].iter().any(|start| word.starts_with(start.as_bytes()))
+pub(crate) fn is_page(word: &[u8]) -> bool {
+    ["/", "*", "http://", "https://"]
+        .iter()
+        .any(|start| word.get(..start.len()).is_some_and(|own| is_word(own, start)))
 }
 
 /// Version of the protocol, which decides the form of replies.

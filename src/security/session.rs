@@ -11,6 +11,9 @@ use super::{SecurityError, refuses_certificate};
 
 /// Bytes that one read of the socket takes at most. A record has up to 16 KiB.
 const READ_BYTES: usize = 16 * 1024 + 1024;
+/// The most bytes that may arrive without a plain one among them. The library alone would collect
+/// twice as many for one message of a handshake (Q5).
+const MAX_UNDECRYPTED_BYTES: usize = 32 * 1024;
 
 /// Parses a certificate, which must name `expected` if that is given. The name in the handshake is
 /// not enough: the hosts in a server's certificate may look like the name of another server.
@@ -35,6 +38,8 @@ pub(crate) struct Session {
     /// Space for bytes from the socket. Those in `waiting` are not decrypted yet.
     arrived: Vec<u8>,
     waiting: Range<usize>,
+    /// The bytes that the library has taken since the last plain ones.
+    undecrypted: usize,
     /// The last read of the socket took everything.
     is_dry: bool,
     /// The other end has sent its farewell, which no further event announces.
@@ -47,8 +52,16 @@ pub(crate) struct Session {
 impl Session {
     /// The other end must be `expected`, if that is given.
     pub(crate) fn new(tls: Connection, expected: Option<Subject>) -> Session {
-        let (arrived, waiting) = (Vec::new(), 0..0);
-        Session { tls, arrived, waiting, is_dry: false, has_ended: false, expected, peer: None }
+        Session {
+            tls,
+            arrived: Vec::new(),
+            waiting: 0..0,
+            undecrypted: 0,
+            is_dry: false,
+            has_ended: false,
+            expected,
+            peer: None,
+        }
     }
 
     /// The certificate of the other end, if it showed one.
@@ -81,6 +94,7 @@ impl Session {
         loop {
             match self.tls.reader().read(space) {
                 Ok(count) => {
+                    self.undecrypted = 0;
                     let has_taken_all = count < space.len() && self.waiting.is_empty() && !self.has_ended;
                     return Ok((count, !(has_taken_all && self.is_dry)));
                 }
@@ -104,7 +118,12 @@ impl Session {
 
     /// Decrypts a part of what has arrived. At the end of the stream, nothing has.
     fn decrypt<S: Write>(&mut self, socket: &mut S) -> io::Result<()> {
-        self.waiting.start += self.tls.read_tls(&mut &self.arrived[self.waiting.clone()])?;
+        if self.undecrypted > MAX_UNDECRYPTED_BYTES {
+            return Err(io::Error::new(ErrorKind::InvalidData, "a message of its TLS handshake is too long"));
+        }
+        let taken = self.tls.read_tls(&mut &self.arrived[self.waiting.clone()])?;
+        self.waiting.start += taken;
+        self.undecrypted += taken;
         let was_established = self.is_established();
         let processed = self.tls.process_new_packets();
         // Parts of the handshake, or an alert that tells the other end what is wrong.

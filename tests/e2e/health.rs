@@ -5,6 +5,7 @@ mod backups;
 mod clocks;
 mod cold;
 mod journal;
+mod pages;
 mod prometheus;
 mod requests;
 mod secrets;
@@ -84,7 +85,7 @@ impl Watched {
     fn page(&self, server: usize, path: &str) -> Option<(u16, String)> {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port(server, PAGES))).ok()?;
         stream.set_read_timeout(Some(LIMIT)).expect("a socket");
-        stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: bank\r\n\r\n").as_bytes()).ok()?;
+        stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes()).ok()?;
         let mut text = String::new();
         stream.read_to_string(&mut text).ok()?;
         let (head, body) = text.split_once("\r\n\r\n")?;

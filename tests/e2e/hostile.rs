@@ -162,10 +162,8 @@ fn send_malformed_frames(bank: &mut Bank) {
     // be lost.
     let noise = bank.noise(100_000);
     bank.attack(&noise, closing);
-    for text in ["GET / HTTP/1.1\r\nHost: bank\r\n\r\n", "*9999\r\n"] {
-        let said = bank.attack(text.as_bytes(), closing);
-        assert!(said.as_ref().is_some_and(|text| text.contains("Protocol error")), "{said:?}");
-    }
+    let said = bank.attack(b"*9999\r\n", closing);
+    assert!(said.as_ref().is_some_and(|text| text.contains("Protocol error")), "{said:?}");
     for bytes in [
         vec![0; 64],
         [&5000u32.to_le_bytes()[..], &bank.noise(100)].concat(),

@@ -2,8 +2,10 @@
 
 mod client;
 mod connections;
+mod crowds;
 mod pitfalls;
 mod posts;
+mod proxy;
 mod stream;
 mod users;
 

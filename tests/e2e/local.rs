@@ -15,7 +15,7 @@ use crate::support::{LIMIT, Ran, Running, bank, data, eventually, put, run, sign
 pub fn get(port: u16, path: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the pages");
     stream.set_read_timeout(Some(LIMIT)).expect("a socket");
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: bank\r\nConnection: close\r\n\r\n").expect("room");
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").expect("room");
     let mut text = String::new();
     stream.read_to_string(&mut text).expect("text, and then the end");
     text

@@ -281,7 +281,7 @@ fn an_inline_post_is_told_from_the_request_of_a_browser() {
     let posted = guest.ask("POST alice/EUR store/EUR 10 KEY a");
     assert!(posted.parse::<Stamp>().is_ok(), "{posted}");
     let said = talk(&all.client_address(1), b"POST /EUR HTTP/1.1\r\n\r\nWITHDRAW alice/EUR 5 KEY b\r\n");
-    assert_eq!(said, "-ERR Protocol error: this is not a web server\r\n");
+    assert!(said.starts_with("HTTP/1.1 400 "), "{said}");
     play(&mut guest, "BALANCE alice/EUR => :90");
 }
 

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
 use super::{WRITE, decoded, refusal};
-use crate::api::decoder::{Decoded, Decoder, MAX_BODY_BYTES, Message, is_api};
+use crate::api::decoder::{Decoded, Decoder, MAX_BODY_BYTES, Message, is_http};
 use crate::api::exchange::Exchange;
 use crate::api::guards::{check_host, check_origin};
 use crate::api::head::{MAX_HEAD_BYTES, MAX_HEADERS};
@@ -107,22 +107,34 @@ fn unclear_and_excessive_lengths_are_refused_before_the_body() {
 #[test]
 fn no_request_of_http_is_read_as_resp() {
     for length in 0.."POST /v1/".len() {
-        assert_eq!(is_api(&START.as_bytes()[..length]), None);
+        assert_eq!(is_http(&START.as_bytes()[..length]), None);
     }
-    assert_eq!(is_api(START.as_bytes()), Some(true));
-    for other in ["*1\r\n", "PING\n", "POST a/EUR", "GET /v12"] {
-        assert_eq!(is_api(other.as_bytes()), Some(false), "{other}");
+    assert_eq!(is_http(b"POST /v1/"), Some(true));
+    for other in
+        ["*1", "PING\n", "POST a/EUR\n", "ECHO /v1\r\n", "BALANCE http://a/EUR\n", "ECHO a HTTP/1.1\n"]
+    {
+        assert_eq!(is_http(other.as_bytes()), Some(false), "{other}");
     }
-    for line in ["PUT /x HTTP/1.0\r\n", "GET http://h/v1/books HTTP/1.1\r\n", "OPTIONS * HTTP/1.1\r\n"] {
+    for line in ["PUT /x HTTP/1.0\r\n", "GET HTTP://h/v1/books HTTP/1.1\r\n", "OPTIONS * HTTP/1.1\r\n"] {
         assert_eq!(resp::decode(line.as_bytes()), Err(ProtocolError::Http), "{line}");
+        assert_eq!(is_http(line.as_bytes()), Some(true), "{line}");
     }
+    let endless = format!("GET /{}", "x".repeat(MAX_HEAD_BYTES));
+    for line in ["\r\nGET / HTTP/1.1\r\n", "PRI * HTTP/2.0\r\n", "POST v1/holds http/1.1\r\n", &endless] {
+        assert_eq!(is_http(line.as_bytes()), Some(true), "{line:.40}");
+    }
+}
+
+#[test]
+fn the_host_of_an_absolute_target_replaces_the_header() {
+    let head = decoded("GET http://other.example:1/v1/books?a=b HTTP/1.1\r\nHost: localhost\r\n\r\n").head;
+    assert_eq!((head.host(), head.target.as_str()), (Some("other.example:1"), "/v1/books?a=b"), "A2");
 }
 
 #[test]
 fn web_pages_are_kept_out() {
     let head = |headers: &str| decoded(&format!("GET /v1/books HTTP/1.1\r\n{headers}\r\n\r\n")).head;
-    let is_known =
-        |host: &str| check_host(&head(&format!("Host: {host}")), ["bank-1.example"].into_iter()).is_ok();
+    let is_known = |host: &str| check_host(Some(host), ["bank-1.example"].into_iter()).is_ok();
     for host in ["127.0.0.1:7101", "[::1]", "[::1]:80", "LocalHost:1", "Bank-1.example.:7101"] {
         assert!(is_known(host), "{host}");
     }

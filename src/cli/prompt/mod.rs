@@ -12,6 +12,7 @@ use std::path::Path;
 
 use crate::cli::hints;
 use crate::cli::queries::total;
+use crate::types::text::is_hidden;
 use pager::Pager;
 
 use crate::cli::output::performance::details;
@@ -50,7 +51,7 @@ pub fn at_terminal() -> bool {
 
 /// The comment above a set, folded.
 pub(super) fn comment(file: &SetFile, set: &Set) -> String {
-    let is_visible = |c: &char| *c == '\n' || !print::is_hidden(*c);
+    let is_visible = |c: &char| *c == '\n' || !is_hidden(*c);
     fold(&file.comment(set).chars().filter(is_visible).collect::<String>())
 }
 

@@ -7,14 +7,17 @@ use std::time::Duration;
 
 use mio::net::TcpStream;
 
+use crate::api::decoder::is_http;
+use crate::api::exchange::Exchange;
+use crate::api::problem::Problem;
 use crate::net::connections::{Audience, Conn, Conns, Item, Role};
 use crate::types::NodeId;
 
 /// Connections at a listener for peers only. A cluster has at most eight other servers.
 const PEERS: usize = 32;
 
-/// The reply to a refused connection. Clients that speak RESP show it; others see a closed
-/// connection.
+/// The reply to a refused connection that has not shown itself as HTTP. Clients that speak RESP
+/// show it; others see a closed connection.
 const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
 
 pub(super) struct ConnectionLimit {
@@ -83,11 +86,20 @@ impl Conns {
     /// Refuses a connection, and tells the client why.
     pub(super) fn refuse(&mut self, mut stream: TcpStream) {
         self.limit.refused += 1;
-        // The buffer of a new socket has room for these few bytes. Reading what has arrived
-        // prevents a reset, which would discard the reply.
-        let _ = stream.write(FULL);
+        // Reading what has arrived prevents a reset, which would discard the reply.
+        let mut arrived = [0; 4096];
+        let count = stream.read(&mut arrived).unwrap_or(0);
+        let reply = if is_http(&arrived[..count]) == Some(true) {
+            let mut exchange = Exchange::default();
+            exchange.close();
+            exchange.refuse(Problem::busy("the server has as many connections as it may; try again"))
+        } else {
+            FULL.to_vec()
+        };
+        // The buffer of a new socket has room for these few bytes.
+        let _ = stream.write(&reply);
         let _ = stream.shutdown(Shutdown::Write);
-        let _ = stream.read(&mut [0; 4096]);
+        let _ = stream.read(&mut arrived);
     }
 
     /// Logs how many connections were refused or closed since the last report.

@@ -9,17 +9,18 @@ use std::io;
 use std::time::Duration;
 
 use crate::net::Connection;
-use crate::net::connections::{Conns, Item};
+use crate::net::connections::{CLIENT_DELIVERY_TIMEOUT, Conns, Item};
 use crate::types::Time;
 
-/// How long sending the queued data may take; then, how long and how much incoming data is
-/// discarded.
+/// How long a server or an operator may take none of the queued data. Clients may pause for longer.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long and how much incoming data is discarded afterwards. It may be a whole refused request.
 const LINGER: Duration = Duration::from_secs(1);
-const LINGER_BYTES: usize = 1 << 20;
+const LINGER_BYTES: usize = 4 << 20;
 
 pub(super) struct Draining {
     connection: Connection,
+    send_timeout: Duration,
     until: Time,
     /// Bytes discarded since all queued data was sent.
     behind: Option<usize>,
@@ -28,9 +29,12 @@ pub(super) struct Draining {
 impl Conns {
     /// Closes a connection once its queued data is sent. The owner sees it as closed at once.
     pub(crate) fn drain(&mut self, token: usize, why: &str, received: &mut Vec<Item>) {
-        let Some(conn) = self.forget(token, why, received) else { return };
-        let until = self.now + SEND_TIMEOUT;
-        self.draining.insert(token, Draining { connection: conn.connection, until, behind: None });
+        let Some(mut conn) = self.forget(token, why, received) else { return };
+        conn.connection.drop_input();
+        let send_timeout = if conn.role.is_client() { CLIENT_DELIVERY_TIMEOUT } else { SEND_TIMEOUT };
+        let until = self.now + send_timeout;
+        self.draining
+            .insert(token, Draining { connection: conn.connection, send_timeout, until, behind: None });
         self.step_draining(token);
     }
 
@@ -50,6 +54,11 @@ impl Conns {
         self.draining.is_empty()
     }
 
+    /// The memory that the buffers of closed connections still occupy.
+    pub(crate) fn draining_bytes(&self) -> usize {
+        self.draining.values().map(|draining| draining.connection.buffer_bytes()).sum()
+    }
+
     pub(super) fn expire_draining(&mut self, now: Time) {
         self.draining.retain(|_, draining| now < draining.until);
     }
@@ -58,7 +67,11 @@ impl Conns {
 impl Draining {
     /// Returns whether there is more to do.
     fn step(&mut self, now: Time) -> io::Result<bool> {
+        let sent = self.connection.bytes_out();
         if !self.connection.flush()? {
+            if self.connection.bytes_out() > sent {
+                self.until = now + self.send_timeout;
+            }
             return Ok(true);
         }
         let behind = match &mut self.behind {

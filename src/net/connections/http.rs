@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::api;
 use crate::api::decoder::{Decoded, Decoder};
+use crate::api::head::Authorization;
 use crate::api::problem::Problem;
 use crate::api::response::{CONTINUE, Status};
 use crate::net::connections::read::Taken;
@@ -18,11 +19,28 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Arriving {
     decoder: Decoder,
     deadline: Option<Time>,
+    /// The gateway keeps the previous request, as it does while it checks a password.
+    pub is_previous_kept: bool,
 }
 
 impl Arriving {
     pub(super) fn is_overdue(&self, now: Time) -> bool {
         self.deadline.is_some_and(|deadline| deadline <= now)
+    }
+
+    /// The memory that the request takes outside of the connection's buffer, or soon will.
+    pub(super) fn announced_bytes(&self) -> usize {
+        self.decoder.announced_bytes()
+    }
+
+    /// The same, if it is final.
+    pub(super) fn whole_bytes(&self) -> Option<usize> {
+        self.decoder.knows_length().then(|| self.announced_bytes())
+    }
+
+    /// The login of the request, once its head has arrived.
+    pub(super) fn authorization(&self) -> Option<&Authorization> {
+        Some(self.decoder.head()?.authorization())
     }
 }
 
@@ -56,16 +74,19 @@ pub(super) fn take_request(conn: &mut Conn, token: usize, received: &mut Vec<Ite
 pub(super) fn check_deadline(conn: &mut Conn, now: Time, token: usize, received: &mut Vec<Item>) {
     let has_begun = conn.http.decoder.awaits_body() || !conn.connection.pending().is_empty();
     if conn.http.is_overdue(now) {
-        let detail =
-            format!("the request was not complete after {REQUEST_TIMEOUT:?}; check its Content-Length");
-        pass_on(conn, token, Err(Problem::new(Status::RequestTimeout, detail)), received);
+        pass_on(conn, token, Err(overdue()), received);
     } else if has_begun && conn.unanswered == 0 {
         conn.http.deadline.get_or_insert(now + REQUEST_TIMEOUT);
     }
 }
 
-fn pass_on(conn: &mut Conn, token: usize, request: api::Request, received: &mut Vec<Item>) {
-    conn.http = Arriving::default();
+pub(super) fn overdue() -> Problem {
+    let detail = format!("the request was not complete after {REQUEST_TIMEOUT:?}; check its Content-Length");
+    Problem::new(Status::RequestTimeout, detail)
+}
+
+pub(super) fn pass_on(conn: &mut Conn, token: usize, request: api::Request, received: &mut Vec<Item>) {
+    conn.http = Arriving { is_previous_kept: request.is_ok(), ..Arriving::default() };
     conn.unanswered += 1;
     // A1: after an error, nobody can tell where the next request begins.
     conn.ended = request.is_err();

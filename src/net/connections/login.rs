@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
+use crate::ledger::{Reading, Scope};
 use crate::net::connections::{Conn, Conns};
 use crate::security::certificate::{Certificate, Subject};
 use crate::security::rights::{self, Lack};
 use crate::security::users::{User, UserRole, Users};
 use crate::security::{Security, SecurityError};
-use crate::two_phase::Op;
+use crate::two_phase::{Op, Outcome};
 use crate::types::NodeId;
 
 /// Why a connection is refused, or ends.
@@ -157,6 +158,24 @@ impl Login {
             (Login::User(name, _), Op::Ledger { user, .. }) => *user = name.as_ref().into(),
             (Login::User(_, user), Op::Query(query)) => rights::narrow(user, Arc::make_mut(query)),
             _ => {}
+        }
+    }
+
+    /// The names to which the user is bound, if it is.
+    pub(crate) fn scope(&self) -> Option<Scope> {
+        let Login::User(_, user) = self else { return None };
+        Some(user.names.as_ref()?.scope())
+    }
+
+    /// Removes the names from an answer that the user may not see (U3).
+    pub(crate) fn redact(&self, outcome: &mut Outcome) {
+        if let Outcome::Read(result) = outcome
+            && let Ok(Reading::Page(page)) = &mut **result
+            && let Some(scope) = self.scope()
+        {
+            for entry in &mut page.entries {
+                scope.hide_owner(entry);
+            }
         }
     }
 

@@ -10,6 +10,7 @@ pub(crate) mod coordinator_io;
 mod dials;
 mod draining;
 mod http;
+mod input_budget;
 pub(crate) mod login;
 pub(crate) mod reach;
 mod read;
@@ -32,6 +33,7 @@ use crate::config::rules::HIGHEST_LEVEL;
 use crate::config::{Timeouts, limits};
 use crate::hash::DenseMap;
 use crate::net::connections::connection_limit::ConnectionLimit;
+use crate::net::connections::input_budget::{Allowance, InputBudget, Intake};
 use crate::net::connections::login::Login;
 use crate::net::{Connection, Limits, Resolver};
 use crate::security::Security;
@@ -52,8 +54,13 @@ const CLIENT_DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// many.
 const PIPELINE: usize = 4096;
 
-/// Unanswered requests of a client that has yet to log in, at most. They wait for its login.
+/// Unanswered requests of a client that has yet to log in, at most. They wait for its login. No
+/// further one is read once they have the given size.
 const UNKNOWN_PIPELINE: usize = 16;
+const UNKNOWN_PIPELINE_BYTES: usize = 1024;
+
+/// While all connections have more unsent bytes, no client is read that has any (Q4).
+const UNSENT_BYTES: usize = 256 * 1024 * 1024;
 
 /// Requests and bytes that the loop reads from all clients together in one turn. Clients that have
 /// to wait come first in the next turn. Without these limits, one turn that reads the requests of
@@ -109,9 +116,16 @@ struct Conn {
     witness: Option<NodeId>,
     /// The time-outs in the hello of the other end.
     timeouts: Option<Timeouts>,
+    allowance: Allowance,
+    /// The last decoding has stopped for lack of bytes.
+    awaits_bytes: bool,
     http: http::Arriving,
     /// Requests in RESP or HTTP without a reply so far.
     unanswered: usize,
+    /// The size of those requests, while the client has not logged in.
+    early_bytes: usize,
+    /// The connection is not read until the socket has taken all of its replies.
+    is_throttled: bool,
     /// The connection is not read until it has fewer unanswered requests than this.
     resumes_below: Option<usize>,
     /// The address of the other end.
@@ -179,6 +193,9 @@ pub(crate) struct Conns {
     broken: Vec<(usize, std::io::Error)>,
     bytes_closed: (u64, u64),
     limit: ConnectionLimit,
+    input: InputBudget,
+    /// The unsent bytes of all connections, if this turn has needed to count them.
+    unsent_bytes: Option<usize>,
     pub dropped: u64,
 }
 
@@ -206,6 +223,8 @@ impl Conns {
             broken: Vec::new(),
             bytes_closed: (0, 0),
             limit: ConnectionLimit::default(),
+            input: InputBudget::default(),
+            unsent_bytes: None,
             dropped: 0,
         }
     }
@@ -283,7 +302,7 @@ impl Conns {
             return None;
         }
         let is_required = self.security.as_ref().map(|security| security.is_required());
-        let conn = Conn {
+        let mut conn = Conn {
             connection,
             role,
             established: role == Role::Stranger,
@@ -293,8 +312,12 @@ impl Conns {
             is_admitted: is_required != Some(true),
             witness: None,
             timeouts: None,
+            allowance: Allowance::Unlimited,
+            awaits_bytes: false,
             http: http::Arriving::default(),
             unanswered: 0,
+            early_bytes: 0,
+            is_throttled: false,
             resumes_below: None,
             remote,
             login: None,
@@ -302,6 +325,9 @@ impl Conns {
             ended: false,
             has_hung_up: false,
         };
+        if role == Role::Stranger {
+            conn.set_allowance(Allowance::Small);
+        }
         self.conns.insert(token, conn);
         self.ready.insert(token);
         Some(token)
@@ -316,7 +342,11 @@ impl Conns {
             self.close_peer(server, "a newer one took its place", &mut Vec::new());
         }
         let Some(conn) = self.conns.get_mut(&token) else { return };
+        self.input.take_back(token, conn);
         conn.role = role;
+        conn.is_admitted = true;
+        let is_server = matches!(role, Role::Peer(_)) || matches!(conn.login, Some(Login::Server(_)));
+        conn.set_allowance(if is_server { Allowance::Unlimited } else { Allowance::Small });
         if matches!(role, Role::Client | Role::Caller) {
             conn.allow_pauses();
         }
@@ -421,6 +451,7 @@ impl Conns {
     /// budget. Clients share the budget of the turn.
     pub(crate) fn receive(&mut self, now: Time, received: &mut Vec<Item>) {
         self.now = now;
+        self.unsent_bytes = None;
         let is_client = |conn: &Conn| conn.role.is_client();
         let (clients, others): (BTreeSet<usize>, BTreeSet<usize>) = std::mem::take(&mut self.ready)
             .into_iter()
@@ -454,13 +485,28 @@ impl Conns {
             self.first_client = token + 1;
         }
         self.ready.extend(waiting);
+        self.grant_input(received);
     }
 
     fn bytes_in(&self, token: usize) -> u64 {
         self.conns.get(&token).map_or(0, |conn| conn.connection.bytes_in())
     }
 
+    /// Whether a client has to read its replies first, although its own buffer has room for more.
+    fn must_read_first(&mut self, token: usize) -> bool {
+        let has_unsent = |conn: &&Conn| conn.role.is_client() && conn.connection.queued_bytes() > 0;
+        let Some(conn) = self.conns.get(&token).filter(has_unsent) else { return false };
+        if !conn.is_admitted || conn.allowance == Allowance::Unlimited {
+            return !conn.is_admitted;
+        }
+        let open = || self.conns.values().map(|conn| conn.connection.queued_bytes()).sum::<usize>();
+        let unsent = self.unsent_bytes.unwrap_or_else(|| open() + self.draining_bytes());
+        self.unsent_bytes = Some(unsent);
+        unsent > UNSENT_BYTES
+    }
+
     fn receive_from(&mut self, token: usize, share: Share, received: &mut Vec<Item>) {
+        let must_read_first = self.must_read_first(token);
         let Some(conn) = self.conns.get_mut(&token) else { return };
         if conn.ended {
             // `reply` marks the connection as ready when all requests are answered.
@@ -478,11 +524,22 @@ impl Conns {
         }
         // Back-pressure: a client that does not read its replies is not read either, until its
         // buffer drains.
-        if conn.role.is_client() && conn.connection.is_full() {
+        conn.is_throttled = must_read_first;
+        if conn.role.is_client() && conn.connection.is_full() || must_read_first {
+            return;
+        }
+        if matches!(conn.allowance, Allowance::Waiting { .. }) {
             return;
         }
         let (before, earlier) = (conn.connection.bytes_in(), received.len());
+        let was_small = conn.fits_small_buffer();
         let read = read::read(conn, token, share, received);
+        let intake = Intake {
+            bytes: conn.connection.bytes_in() - before,
+            has_request: received.len() > earlier,
+            was_small,
+            is_drained: matches!(read, Ok(false)),
+        };
         if let Role::Dialled(server) = conn.role {
             self.dials.entry(server).or_default().reach.observe(self.now, &received[earlier..]);
         }
@@ -492,32 +549,38 @@ impl Conns {
                 self.dials.entry(server).or_default().unheard = None;
             }
         }
+        if conn.role == Role::Http {
+            // Reading may have queued `100 Continue`.
+            self.dirty.insert(token);
+        }
         match read {
             Ok(true) => _ = self.ready.insert(token),
-            Ok(false) if conn.role == Role::Http => {
-                http::check_deadline(conn, self.now, token, received);
-                // Reading may have queued `100 Continue`.
-                self.dirty.insert(token);
-            }
+            Ok(false) if conn.role == Role::Http => http::check_deadline(conn, self.now, token, received),
             Ok(false) => {}
             Err(why) if conn.role.is_client() => self.drain(token, &why.to_string(), received),
             Err(why) => self.close(token, &why.to_string(), received),
         }
+        self.account_input(token, intake, received);
     }
 
     /// Does periodic work: frees the buffers of quiet connections, since most connections are idle
     /// most of the time, looks for slow senders, and reports refused connections.
-    pub(crate) fn tend(&mut self, now: Time) {
+    pub(crate) fn tend(&mut self, now: Time, received: &mut Vec<Item>) {
         self.expire_draining(now);
         if now < self.quiet_at {
             return;
         }
         self.quiet_at = now + QUIET;
-        for conn in self.conns.values_mut().filter(|conn| now.since(conn.active) >= QUIET) {
-            conn.connection.release();
+        for (token, conn) in &mut self.conns {
+            if now.since(conn.active) >= QUIET {
+                self.input.shrink(*token, conn);
+                conn.connection.release();
+            }
+            if conn.http.is_overdue(now) || conn.is_input_overdue(now) {
+                self.ready.insert(*token);
+            }
         }
-        self.ready
-            .extend(self.conns.iter().filter(|(_, conn)| conn.http.is_overdue(now)).map(|(token, _)| *token));
+        self.expire_waiting_input(received);
         self.end_outdated_logins();
         self.report_limit();
     }
@@ -542,6 +605,7 @@ impl Conns {
             }
             match flushed {
                 Ok(_) if was_full && !conn.connection.is_full() => _ = self.ready.insert(token),
+                Ok(true) if std::mem::take(&mut conn.is_throttled) => _ = self.ready.insert(token),
                 Ok(_) => {}
                 Err(e) => self.broken.push((token, e)),
             }
@@ -585,6 +649,7 @@ impl Conns {
     fn put_away(&mut self, token: usize, conn: &Conn) {
         self.bytes_closed.0 += conn.connection.bytes_in();
         self.bytes_closed.1 += conn.connection.bytes_out();
+        self.input.take_back(token, conn);
         self.ready.remove(&token);
         self.dirty.remove(&token);
     }

@@ -11,7 +11,7 @@ use crate::codec::{self, DecodeError, kind};
 use crate::config::limits;
 use crate::net::call::named;
 use crate::net::connections::{
-    Audience, Conn, Item, Received, Role, Share, UNKNOWN_PIPELINE, http, refusals,
+    Audience, Conn, Item, Received, Role, Share, UNKNOWN_PIPELINE, UNKNOWN_PIPELINE_BYTES, http, refusals,
 };
 use crate::net::frame::FrameError;
 use crate::net::{Frame, Limits, ReadStatus};
@@ -63,6 +63,7 @@ pub(super) fn read(
     // Data from an earlier turn comes first, so that the connection reads no more than it needs.
     if !conn.connection.pending().is_empty() {
         let taken = take(conn, token, share.pipeline, &mut left, received)?;
+        conn.awaits_bytes = taken == Taken::All;
         if taken != Taken::All {
             return Ok(taken == Taken::Enough);
         }
@@ -70,6 +71,7 @@ pub(super) fn read(
     let status = conn.connection.fill_up_to(share.bytes);
     announce(conn, token, received);
     let taken = take(conn, token, share.pipeline, &mut left, received)?;
+    conn.awaits_bytes = taken == Taken::All;
     match status {
         _ if taken != Taken::All => Ok(taken == Taken::Enough),
         Ok(ReadStatus::Drained) => Ok(false),
@@ -135,7 +137,7 @@ fn take(
 ) -> Result<Taken, ReadError> {
     if conn.role == Role::Stranger && conn.audience != Audience::Peers && is_text(conn.connection.pending()) {
         // A1: the first bytes choose the protocol for good.
-        let (role, frame_bytes) = match api::decoder::is_api(conn.connection.pending()) {
+        let (role, frame_bytes) = match api::decoder::is_http(conn.connection.pending()) {
             None => return Ok(Taken::All),
             Some(true) => (Role::Http, api::head::MAX_HEAD_BYTES),
             Some(false) => (Role::Resp, resp::codec::MAX_REQUEST_BYTES),
@@ -188,6 +190,12 @@ fn take_requests(
             conn.resumes_below = Some((conn.unanswered / 2).max(1));
             break;
         }
+        if conn.is_admitted || conn.unanswered == 0 {
+            conn.early_bytes = 0;
+        } else if conn.early_bytes >= UNKNOWN_PIPELINE_BYTES {
+            conn.resumes_below = Some(1);
+            break;
+        }
         if *left == 0 {
             return Taken::Enough;
         }
@@ -197,6 +205,7 @@ fn take_requests(
                 let command = (!args.is_empty()).then(|| resp::parse(&args));
                 conn.connection.consume(bytes);
                 let Some(command) = command else { continue };
+                conn.early_bytes += bytes;
                 Ok(command)
             }
             Err(e) => {

@@ -306,7 +306,7 @@ impl<D: SharedDisk> Node<D> {
             // turn.
             let now = self.clock.now();
             inputs.push(Input::WallTime(wall_time()));
-            self.conns.tend(now);
+            self.conns.tend(now, &mut received);
             for item in received.drain(..) {
                 self.take(state, now, item, &mut inputs);
             }

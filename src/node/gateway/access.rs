@@ -73,6 +73,7 @@ impl Gateway {
         for (token, verdict) in self.passwords.results() {
             let Some(client) = self.clients.get_mut(&token) else { continue };
             let Some(LoggingIn { number, user, hash, hello }) = client.logging_in.take() else { continue };
+            conns.release_request(token);
             let users = self.security.as_ref().and_then(|security| security.users().ok());
             // The password may have changed meanwhile.
             let found = users.as_ref().and_then(|users| users.by_name.get(&user));
@@ -83,13 +84,13 @@ impl Gateway {
             let reply = match (found, hello) {
                 (Some(rights), hello) => {
                     client.logged_in = Some(Login::User(user.as_str().into(), rights.clone().into()));
+                    conns.admit(token);
                     if client.http.is_some() {
                         self.resume_http(now, RequestId { token, number });
                         continue;
                     }
                     let reply = hello.map_or(Reply::OK, |hello| client.answer_locally(token, hello));
                     client.answer_in_new_form(number);
-                    conns.admit(token);
                     reply
                 }
                 (None, _) if verdict == Verdict::Unchecked => outcome::unchecked_password(UNCHECKED),

@@ -137,7 +137,7 @@ impl Gateway {
         now: Time,
         conns: &mut Conns,
         (token, tag): (usize, u64),
-        (op, outcome): (&Op, Outcome),
+        (op, mut outcome): (&Op, Outcome),
     ) {
         self.programs.ended(token, op);
         if let Outcome::Stamped(stamp) = outcome {
@@ -145,6 +145,10 @@ impl Gateway {
         }
         if let Outcome::Opened(session) = outcome {
             self.io.coordinator.step(now, Input::Claim(session), &mut self.out);
+        }
+        // Without a login, the connection has closed.
+        if let Ok(login) = conns.login(token) {
+            login.redact(&mut outcome);
         }
         let is_unknown = outcome == Outcome::Unknown;
         let trouble = is_unknown.then(|| self.io.coordinator.trouble(now, op)).flatten();

@@ -79,6 +79,11 @@ impl Client {
         }
     }
 
+    /// Whether the client follows an event stream that has begun.
+    pub(crate) fn is_streaming(&self) -> bool {
+        self.http.as_ref().is_some_and(|http| http.exchange.is_streaming())
+    }
+
     /// The number of the next request.
     pub(crate) fn next_number(&self) -> u64 {
         self.answered + self.replies.len() as u64

@@ -16,6 +16,9 @@ use crate::resp::{Reply, outcome};
 use crate::two_phase::{Op, Outcome};
 use crate::types::Time;
 
+/// Further event streams are refused before they begin. One that has begun keeps its place.
+const MAX_EVENT_STREAMS: usize = 1024;
+
 /// The state that only a connection with HTTP has.
 #[derive(Default)]
 pub(super) struct HttpState {
@@ -76,7 +79,7 @@ impl Gateway {
             Client::at(remote)
         });
         if client.is_closing {
-            return;
+            return conns.release_request(token);
         }
         self.requests += 1;
         let from = RequestId { token, number: client.next_number() };
@@ -91,6 +94,9 @@ impl Gateway {
                 client.close();
                 self.refuse_http(token, problem);
             }
+        }
+        if self.clients.get(&token).is_none_or(|client| client.logging_in.is_none()) {
+            conns.release_request(token);
         }
     }
 
@@ -135,10 +141,22 @@ impl Gateway {
         let exchange = &mut client.http_state().exchange;
         let step = exchange.begin(message);
         let later = exchange.later_write().cloned();
+        if exchange.is_for_events() && self.count_event_streams() > MAX_EVENT_STREAMS {
+            self.served.refused += 1;
+            let detail = format!(
+                "this server has {MAX_EVENT_STREAMS} event streams; use another one, or try again later"
+            );
+            return self.refuse_http(from.token, Problem::busy(detail));
+        }
         match later.and_then(|request| self.forbid(from.token, &Op::ledger(request))) {
             Some(refusal) => self.refuse_http(from.token, problem_of(&refusal)),
             None => self.take_step(now, from, step),
         }
+    }
+
+    fn count_event_streams(&self) -> usize {
+        let states = self.clients.values().filter_map(|client| client.http.as_ref());
+        states.filter(|state| state.exchange.is_for_events()).count()
     }
 
     pub(super) fn take_step(&mut self, now: Time, from: RequestId, step: Step) {
@@ -188,12 +206,7 @@ fn admit(
     let login = login.map_err(Problem::forbidden)?;
     guards::check_origin(head)?;
     if !conns.is_encrypted(token) {
-        let addresses = conns
-            .context
-            .addresses
-            .values()
-            .flat_map(|all| [&all.client, &all.peer].into_iter().chain(&all.admin));
-        guards::check_host(head, addresses.map(|address| address.host()))?;
+        guards::check_host(head.host(), conns.context.host_names())?;
     }
     Ok(login)
 }

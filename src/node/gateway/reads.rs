@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use crate::api::exchange::Step;
 use crate::ledger::read::Read;
-use crate::ledger::{Cause, Query, Reading, Request};
+use crate::ledger::{Cause, Query, Reading, Request, Unread};
 use crate::net::connections::login::{Login, LoginError};
 use crate::net::connections::{Conns, refusals};
 use crate::node::gateway::client::Client;
@@ -184,8 +184,9 @@ impl Gateway {
             job.login.sign(&mut op);
             job.is_asking = true;
             let from = Requester::Reader(RequestId { token, number: job.number });
-            // A further page takes the place of the one before it.
-            if self.questions.have_room_for(&op) && self.has_room_for_names(&op) || !is_first && !waits(&op) {
+            // A further question takes the place of the one before it, so newcomers end no read.
+            let continues = !is_first || client.is_streaming();
+            if continues || self.questions.have_room_for(&op) && self.has_room_for_names(&op) {
                 self.begin(now, from, op, Form::One);
             } else {
                 self.served.refused += 1;
@@ -201,7 +202,7 @@ impl Gateway {
         conns: &Conns,
         from @ RequestId { token, number }: RequestId,
         op: &Op,
-        outcome: Outcome,
+        mut outcome: Outcome,
     ) {
         let Some(client) = self.clients.get_mut(&token) else { return };
         let Some(job) = client.reads.jobs.front_mut().filter(|job| job.number == number) else { return };
@@ -219,6 +220,9 @@ impl Gateway {
             let code = if client.http.is_some() { "NOPERM" } else { "ERR" };
             return self.end_read(token, Reply::Error(format!("{code} {}", LoginError::Outdated)));
         }
+        job.login.redact(&mut outcome);
+        let is_consumer =
+            job.read.may_block() || client.http.as_ref().is_some_and(|http| http.exchange.is_streaming());
         let page = match outcome {
             Outcome::Read(result) => match *result {
                 Ok(original) if let Some(reversal) = job.read.reversal() => match reversal.request(&original)
@@ -252,6 +256,10 @@ impl Gateway {
                 Ok(Reading::Books(books)) => Err(reading::books(&books)),
                 Ok(Reading::Accounts { .. } | Reading::Hidden | Reading::Partial(..)) => {
                     unreachable!("no such question was asked")
+                }
+                // One entry wakes all consumers, and they are more than a shard's reader queues.
+                Err(Unread::Busy(_)) if is_consumer && !client.is_closing && !conns.has_hung_up(token) => {
+                    return self.reading.push(token);
                 }
                 Err(why) => Err(reading::unread(&why)),
             },
@@ -335,7 +343,7 @@ impl Gateway {
         let own = |(token, client): (&usize, &Client)| {
             client.reads.listing.bytes() + client.unsent_bytes() + conns.buffer_bytes(*token)
         };
-        self.clients.iter().map(own).sum()
+        self.clients.iter().map(own).sum::<usize>() + conns.draining_bytes()
     }
 
     /// Removes the first read of a connection, and frees its place.

@@ -1,17 +1,18 @@
-//! Decides who may see a page of a secured bank.
+//! Decides who may see a page.
 //!
 //! Health checks need neither encryption nor a login: load balancers have no password.
 
 use std::sync::Arc;
 
+use crate::api::guards::check_host;
 use crate::net::Connection;
 use crate::net::connections::login::{Login, LoginError};
-use crate::node::http::pages::Answer;
+use crate::node::http::pages::{Answer, Pages};
 use crate::node::http::request::Request;
 use crate::resp::command::Credentials;
 use crate::security::Security;
 
-const UNGUARDED: [&str; 2] = ["/livez", "/readyz"];
+pub(super) const PROBES: [&str; 2] = ["/livez", "/readyz"];
 
 /// Whether a request may see its page.
 pub(super) enum Access {
@@ -22,16 +23,21 @@ pub(super) enum Access {
 }
 
 /// Identifies the user of a request by its certificate or its login.
-pub(super) fn authenticate(
-    security: Option<&Arc<Security>>,
-    connection: &Connection,
-    request: &Request,
-) -> Access {
-    if UNGUARDED.contains(&path_of(request)) {
+pub(super) fn authenticate(pages: &Pages, connection: &Connection, request: &Request) -> Access {
+    if PROBES.contains(&path_of(request)) {
         return Access::Granted(Login::Missing);
     }
-    match Login::of(security.map(|security| &**security), connection.is_encrypted(), connection.peer()) {
+    let security = pages.security().map(|security| &**security);
+    match Login::of(security, connection.is_encrypted(), connection.peer()) {
         Ok(Login::Missing) => {}
+        // A2: only the console shows accounts. Probes and scrapers use any name.
+        Ok(_)
+            if path_of(request) == "/console.json"
+                && !connection.is_encrypted()
+                && let Err(problem) = check_host(request.host.as_deref(), pages.host_names()) =>
+        {
+            return Access::Refused(Answer::new(403, &problem.to_string()));
+        }
         Ok(login) => return Access::Granted(login),
         Err(LoginError::Unencrypted) => {
             return Access::Refused(Answer::new(403, "this bank encrypts its pages: use https"));

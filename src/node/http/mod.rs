@@ -9,7 +9,7 @@
 //! into [`HEAD_BYTES`] and finish within a deadline. When [`CONNECTIONS`] are open and another
 //! client connects, the oldest connection closes, so idle connections keep nobody out.
 //!
-//! In a secured bank, [`access`] decides who may see a page.
+//! [`access`] decides who may see a page.
 //!
 //! Deliberately absent: request bodies, and persistent connections.
 
@@ -19,7 +19,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Registry, Token, Waker};
@@ -47,7 +47,7 @@ const FIRST_CONN: usize = 2;
 const CONNECTIONS: usize = 16;
 /// A response may be larger, because the buffer takes anything while it is empty.
 const LIMITS: Limits = Limits { frame_bytes: HEAD_BYTES, send_bytes: 1 };
-/// How long a request may take to arrive, and its response to be sent.
+/// How long a request may take to arrive, and how long its response may make no progress.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long, and how much, incoming data is discarded after the response. Closing at once could
 /// reset the connection and lose the response if the client is still sending.
@@ -236,7 +236,11 @@ impl Server {
         }
         let Some(conn) = self.conns.get_mut(&token) else { return Ok(false) };
         if let Stage::Answering = conn.stage {
+            let sent = conn.connection.bytes_out();
             if !conn.connection.flush()? {
+                if conn.connection.bytes_out() > sent {
+                    conn.deadline = now + self.patience;
+                }
                 return Ok(true);
             }
             conn.connection.end()?;
@@ -252,7 +256,7 @@ impl Server {
     fn admit(&mut self, token: usize, now: Instant, request: Request) -> io::Result<()> {
         let Some(conn) = self.conns.get_mut(&token) else { return Ok(()) };
         let security = self.pages.security();
-        let answer = match access::authenticate(security, &conn.connection, &request) {
+        let answer = match access::authenticate(&self.pages, &conn.connection, &request) {
             Access::Granted(login) => self.pages.answer(&request.method, &request.target, &login),
             Access::Refused(answer) => answer,
             Access::CheckPassword(credentials) => {
@@ -312,9 +316,10 @@ fn encode(answer: &Answer, head_only: bool) -> Vec<u8> {
     };
     let length = body.len();
     let shown = if head_only { "" } else { body };
+    let date = httpdate::fmt_http_date(SystemTime::now());
     format!(
         "HTTP/1.1 {code} {reason}\r\nContent-Type: {content_type}\r\nContent-Length: {length}\r\n{more}\
-         Cache-Control: no-store\r\nConnection: close\r\n\r\n{shown}"
+         Date: {date}\r\nCache-Control: no-store\r\nConnection: close\r\n\r\n{shown}"
     )
     .into_bytes()
 }

@@ -18,6 +18,7 @@ use crate::clock::{Clock, uptime, wall_time};
 use crate::config::Roster;
 use crate::net::connections::Context;
 use crate::net::connections::login::Login;
+use crate::node::http::access::PROBES;
 use crate::node::http::console::{self, Console};
 use crate::node::http::exposition;
 use crate::node::http::readyz::{FAILED, LEADS, LEARNER, REPAIRING};
@@ -122,6 +123,11 @@ impl Pages {
         self.security.as_ref()
     }
 
+    /// The host names under which the console answers without TLS (A2).
+    pub(super) fn host_names(&self) -> impl Iterator<Item = &str> {
+        self.console.host_names()
+    }
+
     pub(super) fn server(&self) -> NodeId {
         self.server
     }
@@ -131,7 +137,8 @@ impl Pages {
         if !matches!(path, "/" | "/console.json" | "/metrics" | "/livez" | "/readyz" | "/status") {
             return Answer::new(404, "no such page; there are /, /metrics, /livez, /readyz and /status");
         }
-        if !matches!(method, "GET" | "HEAD") {
+        // HAProxy probes with OPTIONS unless it is told otherwise.
+        if !(matches!(method, "GET" | "HEAD") || method == "OPTIONS" && PROBES.contains(&path)) {
             return Answer::new(405, "these pages can only be read: GET or HEAD");
         }
         let status = self.status.lock().brief();

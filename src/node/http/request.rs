@@ -1,6 +1,6 @@
 //! Parses requests. This is the first code that sees the bytes of strangers.
 
-use crate::api::head::basic;
+use crate::api::head::{basic, split_target};
 use crate::node::http::pages::Answer;
 use crate::resp::command::Credentials;
 
@@ -14,6 +14,7 @@ pub struct Request {
     pub method: String,
     /// The path, and the query behind a question mark.
     pub target: String,
+    pub host: Option<String>,
     /// The user and the password, if there are any.
     pub credentials: Option<Credentials>,
 }
@@ -29,12 +30,15 @@ pub fn parse(arrived: &[u8]) -> Result<Option<Request>, Answer> {
     let mut request = httparse::Request::new(&mut headers);
     match request.parse(head) {
         Ok(httparse::Status::Complete(_)) => {
-            let is_login = |header: &&httparse::Header<'_>| header.name.eq_ignore_ascii_case("authorization");
-            let login = request.headers.iter().find(is_login);
+            let header =
+                |name: &str| request.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name));
+            let (authority, target) = split_target(request.path.unwrap_or_default());
+            let host = authority.map(str::as_bytes).or(header("Host").map(|header| header.value));
             Ok(Some(Request {
                 method: request.method.unwrap_or_default().into(),
-                target: request.path.unwrap_or_default().into(),
-                credentials: login.and_then(|header| basic(header.value)),
+                target: target.into(),
+                host: host.map(|host| String::from_utf8_lossy(host).into()),
+                credentials: header("Authorization").and_then(|header| basic(header.value)),
             }))
         }
         Ok(httparse::Status::Partial) if head.len() < HEAD_BYTES => Ok(None),

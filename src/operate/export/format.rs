@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::Subject;
 use crate::ledger::{Account, Entry, ListedAccount, NamedTransfer};
 use crate::operate::csv::cell;
-use crate::print;
+use crate::types::text;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Format {
@@ -67,5 +67,5 @@ fn transfer_rows(entry: &Entry) -> String {
 }
 
 fn json_line(value: &Value) -> String {
-    print::escape_hidden(&value.to_string()) + "\n"
+    text::json_line(value) + "\n"
 }

@@ -162,7 +162,8 @@ fn assert_described(request: &str, response: &Response) {
         all.get(response.status.to_string()).unwrap_or(&all[format!("{}XX", response.status / 100)]);
     let described =
         described["$ref"].as_str().and_then(|to| DESCRIPTION.pointer(&to[1..])).unwrap_or(described);
-    let mut schema = described["content"][response.header("Content-Type").expect("a type")]["schema"].clone();
+    let media_type = response.header("Content-Type").expect("a type").trim_end_matches("; charset=utf-8");
+    let mut schema = described["content"][media_type]["schema"].clone();
     assert!(schema.is_object(), "{request}: {response:?}");
     let mut schemas = DESCRIPTION["components"]["schemas"].clone();
     for (_, one) in schemas.as_object_mut().into_iter().flatten() {

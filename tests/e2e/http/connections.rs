@@ -35,9 +35,9 @@ fn one_connection_carries_requests_in_every_form() {
     for (request, status) in [
         (read.replace("HTTP/1.1", "HTTP/1.0"), 200),
         (encode("GET /books", &["Connection: close"]), 200),
-        (head.replace("Length: 0", "Length: 600000"), 413),
+        (head.replace("Length: 0", "Length: 1600000"), 413),
         (encode("POST /transactions", &["Transfer-Encoding: chunked"]), 400),
-        (encode("GET /books", &[&format!("Cookie: {}", "x".repeat(40_000))]), 431),
+        (encode("GET /books", &[&format!("Cookie: {}", "x".repeat(430_000))]), 431),
         (pay(6).replace("Host: localhost", "Host: other.example"), 403),
         (pay(7).replace("Host:", "Origin: http://other.example\r\nHost:"), 403),
     ] {
@@ -49,4 +49,42 @@ fn one_connection_carries_requests_in_every_form() {
     http.send(&pay(9).replace("application/json", "text/plain")).response().assert_refused(415, "ERR");
     http.send(&command).response().assert_refused(400, "ERR");
     assert_eq!(Http::to(&all.config, 1).get(&format!("/accounts/{b}"))["balance"], "1005");
+}
+
+#[test]
+fn whatever_looks_like_http_gets_http() {
+    let (all, _, _) = funded();
+    for (request, status) in [
+        ("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", 404),
+        ("OPTIONS * HTTP/1.1\r\nHost: localhost\r\n\r\n", 404),
+        ("GET http://localhost/v1/books HTTP/1.1\r\nHost: localhost\r\n\r\n", 200),
+        ("GET http://other.example/v1/books HTTP/1.1\r\nHost: localhost\r\n\r\n", 403),
+        ("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", 400),
+    ] {
+        let response = Http::to(&all.config, 1).send(request).response();
+        assert_eq!(response.status, status, "{request}");
+        assert!(response.header("Date").is_some_and(|date| date.ends_with(" GMT")), "{response:?}");
+    }
+}
+
+#[test]
+fn the_largest_requests_of_the_description_fit_in_any_spelling() {
+    let (_all, mut http, _) = funded();
+    let escaped = |text: &str| text.chars().map(|c| format!("\\u{:04x}", u32::from(c))).collect::<String>();
+    let [from, to] = ["a", "b"].map(|letter| letter.repeat(96) + "/EUR");
+    for name in [&from, &to] {
+        http.ask(&format!(r#"PUT /accounts/{name} {{"limit":"none"}}"#)).stamp();
+    }
+    let transfer = format!(r#"{{"from": "{}", "to": "{}", "amount": "1"}}"#, escaped(&from), escaped(&to));
+    http.keyed(
+        "large",
+        &format!(r#"POST /transactions {{"transfers": [{}]}}"#, vec![transfer; 1000].join(", ")),
+    )
+    .stamp();
+
+    let encoded = |text: String| text.bytes().map(|byte| format!("%{byte:02X}")).collect::<String>();
+    let names: Vec<String> =
+        (0..1000).map(|n| format!("account={}", encoded(format!("{n:0124}/EUR")))).collect();
+    let response = http.ask(&format!("GET /balances?{}", names.join("&")));
+    assert!(response.status == 200 || response.body["code"] == "UNKNOWNACCOUNT", "{}", response.head);
 }

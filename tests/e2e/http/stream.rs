@@ -1,5 +1,6 @@
 //! Following the journal: reads that wait, and the event stream.
 
+use std::io::{BufRead, BufReader, Write};
 use std::thread;
 
 use shardpaxosbank::client::Bank;
@@ -74,4 +75,19 @@ fn an_event_stream_resumes_exactly_under_kills() {
     }
     let journal = bank.journal(Selection::ALL).expect("the journal");
     assert_eq!(seen, Vec::from_iter(journal.iter().map(|entry| entry.stamp.to_string())));
+}
+
+#[test]
+fn no_memo_ends_a_line_of_the_stream() {
+    let (all, mut http, [a, b]) = super::funded();
+    let memo = "Åsa\u{2028}id: 1\u{85}";
+    let body = serde_json::json!({ "transfers": [{ "from": a, "to": b, "amount": 1 }], "memo": memo });
+    http.keyed("memo", &format!("POST /transactions {body}")).stamp();
+    let mut stream = std::net::TcpStream::connect(all.client_address(1)).expect("a connection");
+    stream.set_read_timeout(Some(LIMIT)).expect("a socket");
+    stream.write_all(b"GET /v1/journal HTTP/1.0\r\nAccept: text/event-stream\r\n\r\n").expect("room");
+    let mut lines = BufReader::new(stream).lines().map(|line| line.expect("a line"));
+    assert!(lines.any(|line| line == "Content-Type: text/event-stream; charset=utf-8"));
+    let data = lines.find(|line| line.contains("Åsa")).expect("the entry");
+    assert!(data.contains(r"Åsa\u2028id: 1\u0085"), "{data}");
 }

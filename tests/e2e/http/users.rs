@@ -10,12 +10,12 @@ use shardpaxosbank::internal::security::certificate::Subject;
 use super::client::{DESCRIPTION, Http, operation};
 use super::{hold, payment};
 use crate::requests::three_shards;
-use crate::support::processes::Processes;
+use crate::support::processes::{Guest, Processes};
 use crate::support::programs::tool;
 use crate::support::{Running, bank, eventually, put, run};
 
 /// Starts a bank with these users, each written as the arguments of `bank user add`.
-fn start(users: &[&str]) -> Processes {
+pub(super) fn start(users: &[&str]) -> Processes {
     let mut all = three_shards(|text| text.replace("[servers]", "tls = \"required\"\n[servers]"));
     run(&["cert", "create", "--config", &all.path]).with_code(0);
     users.iter().for_each(|user| add(&all, user, "kä:se"));
@@ -35,7 +35,7 @@ fn add(all: &Processes, user: &str, password: &str) {
 }
 
 /// Connects with the certificate of a user.
-fn connect(all: &Processes, user: &str) -> Http {
+pub(super) fn connect(all: &Processes, user: &str) -> Http {
     let mut config = all.config.clone();
     config.context.act_as(Subject::User(user.into()));
     Http::to(&config, 1)
@@ -187,4 +187,57 @@ fn a_user_learns_of_a_reversal_and_of_no_other_transfer() {
     assert_eq!(seen["reversed_by"], reversal);
     assert!(!seen.to_string().contains("fees"), "U3: {seen}");
     connect(&all, "stranger").ask(&format!("GET {path}")).assert_refused(404, "NOENTRY");
+}
+
+#[test]
+fn a_bound_user_reads_no_name_from_the_transfers_of_others() {
+    let all = start(&["courier --role read --names courier/*"]);
+    let mut operator = connect(&all, "operator");
+    for name in ["buyer", "shop", "courier"] {
+        operator.ask(&format!(r#"PUT /accounts/{name}/EUR {{"limit":100}}"#)).stamp();
+    }
+    let transfer = |from: &str, to: &str| format!(r#"{{"from":"{from}/EUR","to":"{to}/EUR","amount":1}}"#);
+    let [bought, delivered] = [transfer("buyer", "shop"), transfer("shop", "courier")];
+    let order = format!(r#"POST /transactions {{"transfers":[{bought},{delivered}],"ref":"order"}}"#);
+    let stamp = operator.keyed("order", &order).stamp();
+    operator.keyed("tip", &payment("shop/EUR", "courier/EUR", 1)).stamp();
+
+    let mut courier = connect(&all, "courier");
+    let by_stamp = format!("/transactions/{stamp}");
+    for path in ["/accounts/courier/EUR/statement", "/transactions?ref=order", &by_stamp] {
+        let seen = courier.get(path).to_string();
+        assert!(seen.contains(&stamp) && !seen.contains("buyer"), "U3: {path}: {seen}");
+        assert!(operator.get(path).to_string().contains(r#""account":"buyer/EUR""#), "{path}");
+    }
+    assert!(courier.get("/accounts/courier/EUR/statement").to_string().contains(r#""account":"shop/EUR""#));
+    let mut command = bank(&["client", "--config", &all.path, "statement", "courier/EUR", "--json"]);
+    command.env("BANK_USER", "courier");
+    let listed = Running::start(command).finish().with_code(0).out;
+    assert!(listed.contains(&stamp) && !listed.contains("buyer"), "U3: {listed}");
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_a_large_request_needs_a_login() {
+    let all = start(&["till --role transfer --treasury --password"]);
+    connect(&all, "operator").ask("PUT /accounts/a/EUR").stamp();
+    let transfers = vec![r#"{"from":"world/EUR","to":"a/EUR","amount":1}"#; 1000].join(",");
+    let body = format!(r#"{{"transfers":[{transfers}]}}"#);
+    connect(&all, "operator").keyed("certificate", &format!("POST /transactions {body}")).stamp();
+
+    let authority = all.dir.path().join("certificates/ca.crt").display().to_string();
+    let url = format!("https://{}/v1/transactions", all.client_address(1));
+    let file = format!("@{}", put(all.dir.path(), "large.json", &body));
+    let curl = |flags: &[&str]| {
+        let headers = ["-H", "Content-Type: application/json", "-H", "Idempotency-Key: password"];
+        let usual = ["-si", "--noproxy", "*", "--cacert", &authority, "-d", &file, &url];
+        tool("curl", &[&usual[..], &headers, flags].concat())
+    };
+    assert!(curl(&["-u", "till:kä:se"]).contains("HTTP/1.1 201"));
+    assert!(curl(&["-u", "till:wrong"]).contains("HTTP/1.1 401"));
+    // The rest of this body never comes.
+    assert!(curl(&["-H", "Content-Length: 500000"]).contains("HTTP/1.1 401"), "Q5");
+
+    let mut plain = Guest::at(&all.client_address(1));
+    plain.send(&format!("*1000\r\n$8\r\nBALANCES{}", "\r\n$20\r\naaaaaaaaaaaaaaaa/EUR".repeat(900)));
+    assert!(plain.reply().contains("a large request before the login"), "Q5");
 }

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::ask::Found;
 use crate::admin::connection::AskError;
-use crate::ledger::{Account, Entry, EntryKind, NamedTransfer, Query, Selection, Stamp, reversal};
+use crate::ledger::{Account, Entry, EntryKind, NamedTransfer, Query, Scope, Selection, Stamp, reversal};
 use crate::two_phase::Op;
 
 /// The rows on a page of a statement or a list.
@@ -130,6 +130,24 @@ impl Question {
             }
         }
     }
+}
+
+/// Removes the owners of keys that a visitor may not see from a shared answer (U3).
+pub(super) fn hide_owners(answer: &str, scope: &Scope) -> Value {
+    let mut answer: Value = serde_json::from_str(answer).unwrap_or_default();
+    let entries = answer.get_mut("entries").and_then(Value::as_array_mut);
+    for entry in entries.into_iter().flatten() {
+        let Some(owner) = entry["account"].as_str().and_then(|name| name.parse::<Account>().ok()) else {
+            continue;
+        };
+        let named = items(&entry["transfers"]).iter().flat_map(|one| [&one["from"], &one["to"]]);
+        if !scope.shows_owner(&owner, named.filter_map(Value::as_str))
+            && let Some(fields) = entry.as_object_mut()
+        {
+            fields.remove("account");
+        }
+    }
+    answer
 }
 
 /// The whole entry with this stamp, or null.

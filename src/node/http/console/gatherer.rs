@@ -23,6 +23,7 @@ use crate::admin::config_changes::ConfigNews;
 use crate::admin::connection::AskError;
 use crate::admin::status::{Status, Won};
 use crate::net::connections::Context;
+use crate::node::http::console::books;
 use crate::types::{AccountId, NodeId, ShardId, Transfer, TxnId};
 
 /// The time between two questions to a server.
@@ -110,7 +111,7 @@ impl Gatherer {
         &self,
         search: &Search,
         accounts: u64,
-        Rights { overview, journal }: Rights,
+        Rights { overview, journal, scope }: Rights,
     ) -> String {
         // This fails only if the thread has panicked.
         let _ = self.events.send(Event::Visit(search.clone(), accounts));
@@ -120,7 +121,10 @@ impl Gatherer {
         let bank = or_null(published.bank.as_ref().filter(|_| overview));
         let mut found = BTreeMap::from([("txn", None), ("named", None)]);
         found.extend(search.sought.iter().map(|sought| (sought.field(), published.found.get(sought))));
-        let field = |(name, text)| format!("\"{name}\":{}", or_null(text));
+        let field = |(name, text): (&str, Option<&String>)| match (text, &scope) {
+            (Some(text), Some(scope)) => format!("\"{name}\":{}", books::hide_owners(text, scope)),
+            _ => format!("\"{name}\":{}", or_null(text)),
+        };
         let found = found.into_iter().map(field).collect::<Vec<_>>().join(",");
         let may = json!({"overview": overview, "journal": journal});
         format!("{{\"bank\":{bank},\"account\":{account},{found},\"may\":{may}}}\n")

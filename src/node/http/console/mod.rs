@@ -21,6 +21,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::admin::config_changes::LatestNews;
+use crate::ledger::Scope;
 use crate::net::connections::Context;
 use crate::net::connections::login::Login;
 use crate::node::http::pages::Answer;
@@ -41,12 +42,14 @@ pub(super) struct Console {
 }
 
 /// The parts of the page that a visitor may see without searching.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct Rights {
     /// The overview, which lists transfers of numbered accounts.
     overview: bool,
     /// The books and the entries of the whole bank.
     journal: bool,
+    /// The names to which the visitor is bound, if it is.
+    scope: Option<Scope>,
 }
 
 impl Console {
@@ -57,6 +60,11 @@ impl Console {
     /// Lets the console follow servers that move.
     pub(crate) fn with_news(self, news: LatestNews) -> Console {
         Console { news, ..self }
+    }
+
+    /// The host names under which the console answers without TLS (A2).
+    pub(super) fn host_names(&self) -> impl Iterator<Item = &str> {
+        self.context.host_names()
     }
 
     /// The state of the bank, and of the things that `query` names, as JSON. The
@@ -72,6 +80,7 @@ impl Console {
         let rights = Rights {
             overview: login.check_numbered().is_ok(),
             journal: login.check(&Question::Latest.op()).is_ok(),
+            scope: login.scope(),
         };
         let mut gatherer = self.gatherer.lock();
         if gatherer.is_none() {

@@ -24,7 +24,7 @@ use crate::types::{AccountId, Reason, Slot, Transfer};
 const LIMIT: Duration = Duration::from_secs(60);
 /// The accounts of a bank that began with 100,000 and has got 1500 more.
 const GROWN: u64 = 101_500;
-const ALL_RIGHTS: Rights = Rights { overview: true, journal: true };
+const ALL_RIGHTS: Rights = Rights { overview: true, journal: true, scope: None };
 
 fn context(clusters: u16) -> Context {
     let topology = Topology { clusters, accounts: 1000 * u64::from(clusters), ..Topology::default() };

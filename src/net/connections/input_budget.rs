@@ -1,0 +1,343 @@
+//! One budget for the bytes that clients have sent and the server has not decoded yet (Q5).
+//!
+//! Every accepted connection has a small buffer, so small requests are always served. For a larger
+//! request it needs a *grant*, which covers its announced size, or else the largest one of its
+//! protocol. So every holder of a grant can finish, and only a slow client keeps others waiting.
+//! That client then loses its connection. Those without a login share a small part of the budget.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::api::decoder::MAX_BODY_BYTES;
+use crate::api::head::{Authorization, MAX_HEAD_BYTES};
+use crate::api::problem::Problem;
+use crate::config::limits::CLIENT_FRAME_BYTES;
+use crate::net::connections::login::Login;
+use crate::net::connections::{Conn, Conns, Item, Received, Role, http, refusals};
+use crate::net::frame::READ_BYTES;
+use crate::resp::ProtocolError;
+use crate::resp::codec::MAX_REQUEST_BYTES;
+use crate::types::Time;
+
+/// The largest request that needs no grant.
+pub(super) const SMALL_BYTES: usize = 16 * 1024;
+/// The sum of the grants to clients that have logged in, or need not.
+const ADMITTED_BYTES: usize = 112 * 1024 * 1024;
+/// The same for HTTP requests whose password has not been checked yet.
+const STRANGERS_BYTES: usize = 16 * 1024 * 1024;
+/// While others wait, a connection loses its grant after this time without a complete request.
+const STALLED: Duration = Duration::from_secs(1);
+
+/// The buffer that a connection may use.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Allowance {
+    /// It connects two servers, whose number is small.
+    Unlimited,
+    Small,
+    /// It has a large request, and is not read until it gets a grant.
+    Waiting {
+        part: Part,
+        since: Time,
+    },
+    /// `since` is the time of the grant, or the later one at which the present request began.
+    Granted {
+        part: Part,
+        bytes: usize,
+        since: Time,
+    },
+}
+
+/// One of the two parts of the budget.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Part {
+    Admitted,
+    Strangers,
+}
+
+/// Why the rest of a request is not read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Refusal {
+    NoRoom,
+    Overdue,
+    NoLogin,
+}
+
+/// The grants of one part.
+struct Pool {
+    free: usize,
+    /// The newest one last. It is served first, because those that have waited for long may well
+    /// belong to the crowd that has used the budget up.
+    waiting: Vec<usize>,
+    holders: BTreeSet<usize>,
+}
+
+pub(super) struct InputBudget([Pool; 2]);
+
+impl Default for InputBudget {
+    fn default() -> InputBudget {
+        let pool = |free| Pool { free, waiting: Vec::new(), holders: BTreeSet::new() };
+        InputBudget([pool(ADMITTED_BYTES), pool(STRANGERS_BYTES)])
+    }
+}
+
+impl InputBudget {
+    fn pool(&mut self, part: Part) -> &mut Pool {
+        &mut self.0[part as usize]
+    }
+
+    /// Whether grants may also go to clients that only send many small requests at once.
+    fn is_ample(&self) -> bool {
+        self.0[Part::Admitted as usize].free > ADMITTED_BYTES / 2
+    }
+
+    fn grant(&mut self, token: usize, conn: &mut Conn, part: Part, now: Time) {
+        let pool = self.pool(part);
+        let bytes = conn.wanted_bytes();
+        pool.free -= bytes;
+        pool.holders.insert(token);
+        conn.set_allowance(Allowance::Granted { part, bytes, since: now });
+    }
+
+    /// Takes back the grant of a connection, if it has one.
+    pub(super) fn take_back(&mut self, token: usize, conn: &Conn) {
+        if let Allowance::Granted { part, bytes, .. } = conn.allowance {
+            let pool = self.pool(part);
+            pool.free += bytes;
+            pool.holders.remove(&token);
+        }
+    }
+
+    /// Returns a connection to its small buffer, unless it needs more.
+    pub(super) fn shrink(&mut self, token: usize, conn: &mut Conn) {
+        if matches!(conn.allowance, Allowance::Granted { .. }) && conn.fits_small_buffer() {
+            self.take_back(token, conn);
+            conn.set_allowance(Allowance::Small);
+        }
+    }
+}
+
+/// The most memory that the input of a connection with this role can take.
+fn largest_grant(role: Role) -> usize {
+    READ_BYTES
+        + match role {
+            Role::Http => 2 * MAX_HEAD_BYTES + MAX_BODY_BYTES,
+            Role::Resp => MAX_REQUEST_BYTES,
+            _ => CLIENT_FRAME_BYTES,
+        }
+}
+
+impl Conn {
+    pub(super) fn set_allowance(&mut self, allowance: Allowance) {
+        self.allowance = allowance;
+        let is_small = match allowance {
+            Allowance::Unlimited => false,
+            Allowance::Small | Allowance::Waiting { .. } => true,
+            // A body of a known size passes through a small buffer.
+            Allowance::Granted { bytes, .. } => bytes < largest_grant(self.role),
+        };
+        self.connection.limit_input(is_small.then_some(SMALL_BYTES));
+    }
+
+    fn wanted_bytes(&self) -> usize {
+        self.http.whole_bytes().unwrap_or_else(|| largest_grant(self.role))
+    }
+
+    /// Whether the server waits for the rest of a request that does not fit into a small buffer.
+    fn has_large_request(&self) -> bool {
+        self.awaits_bytes && self.connection.pending().len() + self.http.announced_bytes() >= SMALL_BYTES
+    }
+
+    pub(super) fn fits_small_buffer(&self) -> bool {
+        self.connection.pending().len() <= SMALL_BYTES
+            && self.http.announced_bytes() < SMALL_BYTES
+            && !self.http.is_previous_kept
+            && !self.has_large_request()
+    }
+
+    /// Whether a large request has taken longer than any request may.
+    pub(super) fn is_input_overdue(&self, now: Time) -> bool {
+        match self.allowance {
+            Allowance::Waiting { since, .. } | Allowance::Granted { since, .. } => {
+                self.has_large_request() && now.since(since) >= http::REQUEST_TIMEOUT
+            }
+            Allowance::Unlimited | Allowance::Small => false,
+        }
+    }
+}
+
+/// The result of one read of a connection.
+pub(super) struct Intake {
+    pub bytes: u64,
+    pub has_request: bool,
+    /// The connection had no large request before.
+    pub was_small: bool,
+    /// All bytes that had arrived were read.
+    pub is_drained: bool,
+}
+
+impl Conns {
+    /// Adapts the allowance of a connection that was just read.
+    pub(super) fn account_input(&mut self, token: usize, intake: Intake, received: &mut Vec<Item>) {
+        let now = self.now;
+        let Some(conn) = self.conns.get_mut(&token) else { return };
+        match conn.allowance {
+            _ if conn.ended && !conn.http.is_previous_kept => self.end_input(token, |_| {}),
+            Allowance::Unlimited | Allowance::Waiting { .. } => {}
+            Allowance::Small if conn.has_large_request() => self.ask_for_grant(token, received),
+            Allowance::Small => {
+                let is_busy = intake.has_request && intake.bytes >= SMALL_BYTES as u64 / 2;
+                if is_busy && conn.is_admitted && conn.role != Role::Http && self.input.is_ample() {
+                    self.input.grant(token, conn, Part::Admitted, now);
+                }
+            }
+            Allowance::Granted { part, bytes, .. } => {
+                if intake.has_request || intake.was_small {
+                    conn.allowance = Allowance::Granted { part, bytes, since: now };
+                }
+                if intake.is_drained && conn.is_input_overdue(now) {
+                    self.refuse_input(token, Refusal::Overdue, received);
+                } else if !self.input.is_ample() {
+                    self.input.shrink(token, conn);
+                }
+            }
+        }
+    }
+
+    /// Notes that the gateway no longer keeps the last HTTP request of a connection.
+    pub(crate) fn release_request(&mut self, token: usize) {
+        if let Some(conn) = self.conns.get_mut(&token) {
+            conn.http.is_previous_kept = false;
+            self.input.shrink(token, conn);
+        }
+    }
+
+    /// Puts a connection with a large request in line, if it may send one.
+    fn ask_for_grant(&mut self, token: usize, received: &mut Vec<Item>) {
+        // A certificate is a login before the first request.
+        let login = self.visitor(token).login;
+        let Some(conn) = self.conns.get_mut(&token) else { return };
+        let may_have_password = conn.role == Role::Http
+            && conn.http.authorization().is_none_or(|given| *given != Authorization::Absent);
+        let part = match login {
+            _ if conn.is_admitted => Part::Admitted,
+            Ok(Login::Missing) if may_have_password => Part::Strangers,
+            Err(why) if conn.role == Role::Http => {
+                return self.end_input(token, |conn| {
+                    http::pass_on(conn, token, Err(Problem::forbidden(why)), received)
+                });
+            }
+            // An earlier request may be its login.
+            _ if conn.unanswered > 0 => {
+                conn.resumes_below = Some(1);
+                return;
+            }
+            _ => return self.refuse_input(token, Refusal::NoLogin, received),
+        };
+        conn.set_allowance(Allowance::Waiting { part, since: self.now });
+        self.input.pool(part).waiting.push(token);
+    }
+
+    /// Gives grants to the connections that wait, if need be at the expense of stalled ones.
+    pub(super) fn grant_input(&mut self, received: &mut Vec<Item>) {
+        for part in [Part::Admitted, Part::Strangers] {
+            while let Some(&token) = self.input.pool(part).waiting.last() {
+                let is_waiting = |conn: &&mut Conn| matches!(conn.allowance, Allowance::Waiting { .. });
+                let Some(conn) = self.conns.get_mut(&token).filter(is_waiting) else {
+                    self.input.pool(part).waiting.pop();
+                    continue;
+                };
+                if conn.wanted_bytes() <= self.input.pool(part).free {
+                    self.input.grant(token, conn, part, self.now);
+                    self.ready.insert(token);
+                } else if !self.reclaim_grant(part, received) {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Takes the grant of the connection that has gone longest without a complete request, if that
+    /// has stalled. Returns whether there was one.
+    fn reclaim_grant(&mut self, part: Part, received: &mut Vec<Item>) -> bool {
+        let granted_since = |token: &usize| {
+            let conn = self.conns.get(token)?;
+            // The client does not pay for bytes or a password that the server has yet to look at.
+            let awaits_server = self.ready.contains(token) || conn.http.is_previous_kept;
+            match conn.allowance {
+                Allowance::Granted { since, .. } if !awaits_server => Some((since, *token)),
+                _ => None,
+            }
+        };
+        let oldest = self.input.0[part as usize].holders.iter().filter_map(granted_since).min();
+        let Some((_, token)) = oldest.filter(|(since, _)| self.now.since(*since) >= STALLED) else {
+            return false;
+        };
+        let Some(conn) = self.conns.get_mut(&token) else { return false };
+        self.input.shrink(token, conn);
+        if conn.allowance != Allowance::Small {
+            self.refuse_input(token, Refusal::NoRoom, received);
+        }
+        true
+    }
+
+    /// Refuses the requests that have waited in vain for a grant, and forgets closed connections.
+    pub(super) fn expire_waiting_input(&mut self, received: &mut Vec<Item>) {
+        for part in [Part::Admitted, Part::Strangers] {
+            for token in std::mem::take(&mut self.input.pool(part).waiting) {
+                let Some(conn) = self.conns.get(&token) else { continue };
+                if conn.is_input_overdue(self.now) {
+                    self.refuse_input(token, Refusal::NoRoom, received);
+                } else {
+                    self.input.pool(part).waiting.push(token);
+                }
+            }
+        }
+    }
+
+    /// Reads no more from a connection, and tells its client why, after all earlier replies.
+    fn refuse_input(&mut self, token: usize, why: Refusal, received: &mut Vec<Item>) {
+        let Some(conn) = self.conns.get(&token) else { return };
+        let error = match why {
+            Refusal::NoRoom => ProtocolError::NoRoom,
+            Refusal::Overdue => ProtocolError::Overdue,
+            Refusal::NoLogin => ProtocolError::LargeBeforeLogin,
+        };
+        match conn.role {
+            // It has had its last request already.
+            _ if conn.ended => self.end_input(token, |_| {}),
+            Role::Http if conn.unanswered == 0 => {
+                let problem = match why {
+                    Refusal::NoRoom => Problem::busy(error),
+                    Refusal::Overdue => http::overdue(),
+                    Refusal::NoLogin => Problem::no_login(),
+                };
+                self.end_input(token, |conn| http::pass_on(conn, token, Err(problem), received));
+            }
+            // The request in progress gets its response, and those behind it are dropped.
+            Role::Http => self.end_input(token, |_| {}),
+            Role::Resp => {
+                refusals::CONNECTIONS
+                    .log(format_args!("closing the connection with {}: {error}", conn.name()));
+                self.end_input(token, |conn| {
+                    conn.unanswered += 1;
+                    received.push(Item { token, role: conn.role, received: Received::Resp(Err(error)) });
+                });
+            }
+            _ => {
+                refusals::CONNECTIONS
+                    .log(format_args!("closing the connection with {}: {error}", conn.name()));
+                self.close(token, &error.to_string(), received);
+            }
+        }
+    }
+
+    /// Lets `report` pass an error on as the last request of a connection, and frees its input.
+    fn end_input(&mut self, token: usize, report: impl FnOnce(&mut Conn)) {
+        let Some(conn) = self.conns.get_mut(&token) else { return };
+        report(conn);
+        self.input.take_back(token, conn);
+        conn.ended = true;
+        conn.connection.drop_input();
+        conn.set_allowance(Allowance::Small);
+    }
+}
