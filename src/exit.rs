@@ -17,7 +17,8 @@ pub enum Exit {
     Usage = 2,
     /// The outcome of a transfer is unknown.
     Unknown = 3,
-    /// A server cannot start yet, and may be able to later (`EX_TEMPFAIL` of sysexits.h).
+    /// A server cannot start yet, or its address has changed, so another start may work
+    /// (`EX_TEMPFAIL` of sysexits.h).
     NotYet = 75,
     Interrupted = 130,
 }

@@ -24,6 +24,7 @@ pub mod local;
 pub mod logs;
 pub mod node;
 pub mod output;
+mod own_address;
 pub mod prompt;
 pub(crate) mod queries;
 pub mod request;

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 
 use crate::admin::config_changes::{ConfigNews, LatestNews};
 use crate::admin::status::Status;
+use crate::cli::own_address::{self, Bound};
 use crate::client::config_file::{self, ClusterConfig};
 use crate::client::config_reload::ReloadedConfig;
 use crate::clock::Clock;
@@ -70,7 +71,7 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     let topology = config.context.topology;
     let named = |e: CommandError| e.about(server);
     let host = args.listen.as_deref();
-    let (listeners, place) = open_listeners(server, &config, host).map_err(named)?;
+    let Listening { listeners, place, bound } = open_listeners(server, &config, host).map_err(named)?;
     let id = config.context.cluster_id;
     let blank = match (args.format, args.rejoin) {
         (true, _) => Blank::Format(id, Origin::Provisional),
@@ -95,6 +96,7 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
         let _ = stop.send(if again { Control::Stop } else { Control::Leave });
         let _ = wake.wake();
     })?;
+    let own_address = watch_address(server, bound, control.clone(), waker.clone())?;
     let news = LatestNews::default();
     let tell = teller(news.clone(), control.clone(), waker.clone());
     let watcher = file.map(|file| file.watch(server, config.clone(), tell)).transpose();
@@ -126,7 +128,26 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
         thread.join().unwrap_or_else(|_| Err(io::Error::other("its thread panicked; see the message above")));
     // A closed channel would have stopped the loop.
     drop(control);
-    ended.map(|()| Exit::Success).or_failure("the server has stopped for good")
+    ended.or_failure("the server has stopped for good")?;
+    match own_address.move_found() {
+        Some(why) => Err(named(CommandError::new(Exit::NotYet, why))),
+        None => Ok(Exit::Success),
+    }
+}
+
+/// Lets the server stop in good order if its host name moves to another address of this machine.
+fn watch_address(
+    server: NodeId,
+    bound: Vec<Bound>,
+    control: Sender<Control>,
+    waker: Arc<Waker>,
+) -> Result<own_address::Watcher, CommandError> {
+    let stop = move || {
+        // If the loop has ended, the process is about to end too.
+        let _ = control.send(Control::Leave);
+        let _ = waker.wake();
+    };
+    own_address::Watcher::start(server, bound, stop).or_usage(format_args!("{server}: no thread"))
 }
 
 /// This does not look at the cold directory, because a server has to start while that hangs.
@@ -175,12 +196,20 @@ fn protect(dir: &Path, context: &Context) {
 
 // ---- listeners ----
 
-/// Binds the server's addresses. Returns the listeners, and a description of the addresses.
+/// The listeners of a server's event loop.
+struct Listening {
+    listeners: Vec<(TcpListener, Audience)>,
+    /// A description of their addresses.
+    place: String,
+    bound: Vec<Bound>,
+}
+
+/// Binds the server's addresses.
 fn open_listeners(
     server: NodeId,
     config: &ClusterConfig,
     host: Option<&str>,
-) -> Result<(Vec<(TcpListener, Audience)>, String), CommandError> {
+) -> Result<Listening, CommandError> {
     let endpoints = &config.context.addresses[&server];
     let (listener, peer) = bind(&endpoints.peer, host, listen)?;
     if host.is_none() && is_hidden(&endpoints.peer, peer, config.context.addresses.values()) {
@@ -197,12 +226,23 @@ fn open_listeners(
              `bank cert create` and tls in the configuration protect it"
         );
     }
+    let mut bound = vec![Bound { address: on_host(&endpoints.peer, host)?, socket: peer }];
     if endpoints.peer == endpoints.client {
-        return Ok((vec![(listener, Audience::Anybody)], peer.to_string()));
+        return Ok(Listening {
+            listeners: vec![(listener, Audience::Anybody)],
+            place: peer.to_string(),
+            bound,
+        });
     }
     let (clients, client) = bind(&endpoints.client, host, listen)?;
     let place = format!("{client} for clients, and on {peer} for servers");
-    Ok((vec![(listener, Audience::Peers), (clients, Audience::Clients)], place))
+    bound.push(Bound { address: on_host(&endpoints.client, host)?, socket: client });
+    Ok(Listening { listeners: vec![(listener, Audience::Peers), (clients, Audience::Clients)], place, bound })
+}
+
+/// The address itself, or the same port on another host.
+fn on_host(address: &Address, host: Option<&str>) -> Result<Address, CommandError> {
+    host.map_or(Ok(address.clone()), |host| address.with_host(host)).map_err(CommandError::usage)
 }
 
 /// Whether the server listens only on a loopback address, although its host name suggests that
@@ -218,8 +258,7 @@ fn bind<T>(
     host: Option<&str>,
     attempt: impl Fn(SocketAddr) -> io::Result<T>,
 ) -> Result<T, CommandError> {
-    let address = host.map_or(Ok(address.clone()), |host| address.with_host(host));
-    let address = address.map_err(CommandError::usage)?;
+    let address = on_host(address, host)?;
     when_free(|| address.first(&attempt)).map_err(|e| {
         let lasting = matches!(e.kind(), ErrorKind::AddrInUse | ErrorKind::PermissionDenied);
         // Other errors may pass: while a machine starts, names and addresses can be missing.

@@ -122,7 +122,10 @@ fn the_manual_lists_the_threads_of_a_server() {
     let listed: BTreeSet<&str> =
         table.lines().filter_map(|row| row.strip_prefix("| `")?.split('`').next()).collect();
 
-    let bank = Local::started();
+    let bank = Local::new();
+    let config = fs::read_to_string(&bank.config).expect("a configuration");
+    fs::write(&bank.config, config.replacen("peer = \"127.0.0.1", "peer = \"localhost", 1)).expect("room");
+    bank.run("up", &[]).with_code(0);
     bank.page(1, "/console.json");
     bank.run("client", &["history", "1"]).with_code(0);
     bank.run("audit", &[]).with_code(0);

@@ -1,0 +1,133 @@
+//! Notices when a host name on which a server listens comes to stand for another address.
+//!
+//! Other servers and clients look the name up for each connection, so they no longer find the
+//! server. If the new address is one of this machine, the server ends, and its supervisor starts it
+//! there. Otherwise the name may be wrong, and a mistake in the DNS must not stop all servers.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
+
+use crate::net::Address;
+use crate::types::NodeId;
+
+/// The time between two look-ups.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// An address from the configuration, and the socket address that it stood for at the start.
+pub(super) struct Bound {
+    pub address: Address,
+    pub socket: SocketAddr,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Change {
+    /// The name stands for this other address of this machine.
+    Here(IpAddr),
+    /// It stands for no address on which the server could listen.
+    Elsewhere(IpAddr),
+}
+
+impl Change {
+    fn of(bound: IpAddr, found: &[SocketAddr], is_local: impl Fn(IpAddr) -> bool) -> Option<Change> {
+        if found.iter().any(|socket| socket.ip() == bound) {
+            return None;
+        }
+        // Without its name server, a machine may answer for its own name with a loopback address.
+        let is_usable = |ip: &IpAddr| (bound.is_loopback() || !ip.is_loopback()) && is_local(*ip);
+        match found.iter().map(SocketAddr::ip).find(is_usable) {
+            Some(ip) => Some(Change::Here(ip)),
+            None => Some(Change::Elsewhere(found.first()?.ip())),
+        }
+    }
+}
+
+/// A handle to the thread that looks the names up. The thread ends when the handle is dropped.
+pub(super) struct Watcher {
+    _alive: Sender<()>,
+    moves: Receiver<String>,
+}
+
+impl Watcher {
+    /// Watches those addresses that are names. It calls `stop` when one of them has moved.
+    pub(super) fn start(
+        server: NodeId,
+        mut all: Vec<Bound>,
+        stop: impl FnOnce() + Send + 'static,
+    ) -> io::Result<Watcher> {
+        let (_alive, dropped) = bounded(0);
+        let (moved, moves) = bounded(1);
+        all.retain(|bound| !bound.address.is_literal());
+        if !all.is_empty() {
+            std::thread::Builder::new().name(format!("{server} address")).spawn(move || {
+                if let Some(why) = await_move(server, &all, &dropped) {
+                    log::warn!("{server} stops: {why}");
+                    let _ = moved.send(why);
+                    stop();
+                }
+            })?;
+        }
+        Ok(Watcher { _alive, moves })
+    }
+
+    /// The change for which the server was stopped, if it was.
+    pub(super) fn move_found(&self) -> Option<String> {
+        self.moves.try_recv().ok()
+    }
+}
+
+/// Returns the description of a move, or `None` once the server has ended.
+fn await_move(server: NodeId, all: &[Bound], dropped: &Receiver<()>) -> Option<String> {
+    let mut logged = vec![None; all.len()];
+    while dropped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        for (Bound { address, socket }, logged) in all.iter().zip(&mut logged) {
+            let Ok(found) = address.resolve() else { continue };
+            let change = Change::of(socket.ip(), &found, |ip| UdpSocket::bind((ip, 0)).is_ok());
+            let what = |ip| format!("it listens on {socket}, but {} now stands for {ip}", address.host());
+            match change {
+                Some(Change::Here(ip)) => return Some(format!("{}; start it again", what(ip))),
+                Some(Change::Elsewhere(ip)) if *logged != change => log::warn!(
+                    "{server}: {}, where it cannot listen; correct the name, or move the server",
+                    what(ip)
+                ),
+                _ => {}
+            }
+            *logged = change;
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_ends_only_for_an_address_on_which_it_can_listen() {
+        let ip = |text: &str| text.parse::<IpAddr>().expect("an address");
+        let is_local = |address: IpAddr| address.is_loopback() || address == ip("10.0.0.2");
+        for (bound, found, expected) in [
+            ("10.0.0.1", &["10.0.0.2", "10.0.0.1"][..], None),
+            ("10.0.0.1", &["10.9.9.9", "10.0.0.2"], Some(Change::Here(ip("10.0.0.2")))),
+            ("10.0.0.1", &["10.9.9.9"], Some(Change::Elsewhere(ip("10.9.9.9")))),
+            ("10.0.0.1", &["127.0.1.1"], Some(Change::Elsewhere(ip("127.0.1.1")))),
+            ("127.0.0.1", &["127.0.0.2"], Some(Change::Here(ip("127.0.0.2")))),
+        ] {
+            let found: Vec<SocketAddr> = found.iter().map(|text| SocketAddr::new(ip(text), 7001)).collect();
+            assert_eq!(Change::of(ip(bound), &found, is_local), expected);
+        }
+    }
+
+    #[test]
+    fn a_name_that_has_moved_stops_the_server() {
+        let address = "localhost:7001".parse().expect("an address");
+        let bound = Bound { address, socket: SocketAddr::from(([127, 0, 0, 2], 7001)) };
+        let (stop, stopped) = bounded(1);
+        let watcher = Watcher::start(NodeId(1), vec![bound], move || _ = stop.send(())).expect("a thread");
+        stopped.recv_timeout(30 * INTERVAL).expect("the name stands for 127.0.0.1");
+        let why = watcher.move_found().expect("a reason");
+        assert!(why.starts_with("it listens on 127.0.0.2:7001, but localhost now stands for"), "{why}");
+    }
+}
