@@ -94,7 +94,7 @@ endif
 help:
 	@echo 'make run              run a set file on nine servers, or without one the tour     FILE=sets.csv  ARGS="--json"  FAST=1'
 	@echo 'make test             test every part; needs only Rust, make and a C compiler'
-	@echo 'make test-interop     test with other programs: Redis clients, a browser, promtool, strace and perf; installs what it can'
+	@echo 'make test-interop     test with other programs: Redis clients, a browser, nginx, promtool, strace and perf; installs what it can'
 	@echo 'make test-long        test an optimised build: the simulator, the model checker, exhaustive damage, and servers under long loads'
 	@echo 'make check            check the formatting, and run clippy with warnings as errors'
 	@echo 'make sim              run the simulator with a range of seeds     SEEDS=$(SEEDS)'

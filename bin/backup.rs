@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use shardpaxosbank::client::config_file::CERTIFICATES;
 use shardpaxosbank::internal::exit::{CommandError, Exit};
-use shardpaxosbank::internal::operate::backup;
+use shardpaxosbank::internal::operate::backup::{self, RestoreArgs};
 
 use crate::{Named, cluster_id, config_file};
 
@@ -74,10 +74,15 @@ pub struct Restore {
     /// authority, and all clients need new files.
     #[arg(long, value_name = "DIR", env = CERTIFICATES)]
     certificates: Option<PathBuf>,
+    /// The number of servers in each cluster of the new bank: 1, 3, 5, 7 or 9. By default, it is
+    /// that of the copied bank.
+    #[arg(long, value_name = "N")]
+    servers: Option<u16>,
 }
 
 impl Restore {
     pub fn run(self) -> Result<Exit, CommandError> {
-        backup::restore(&self.backup, &self.to, self.cluster_id, self.certificates)
+        let Restore { backup, to, cluster_id, certificates, servers } = self;
+        backup::restore(&RestoreArgs { from: backup, to, cluster_id, certificates, servers })
     }
 }

@@ -1,4 +1,4 @@
-# An image with only the executable. Build it in the top folder of the repository:
+# An image with only the executable and the script for backups. Build it in the top folder of the repository:
 #   docker build -f data/deploy/Dockerfile -t shardpaxosbank .
 FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
@@ -10,6 +10,7 @@ RUN groupadd --system --gid 999 bank \
     && useradd --system --uid 999 --gid bank --home-dir /var/lib/bank bank \
     && install --directory --owner bank --group bank /var/lib/bank
 COPY --from=build /src/target/release/bank /usr/local/bin/bank
+COPY data/deploy/bank-backup.sh /usr/local/bin/
 USER 999
 VOLUME /var/lib/bank
 ENTRYPOINT ["bank"]

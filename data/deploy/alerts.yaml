@@ -29,7 +29,7 @@ groups:
           unless on (shard) (
             shardpaxosbank_role{role="leader"} == 1 unless on (server) (
               shardpaxosbank_cut_off == 1
-              or (shardpaxosbank_ready == 0 unless on (server) shardpaxosbank_findings{kind=~"journal-incomplete|index-behind"} > 0)
+              or (shardpaxosbank_ready == 0 unless on (server) shardpaxosbank_findings{kind=~"journal-incomplete|journal-unchecked|index-behind"} > 0)
             )
           )
         for: 30s
@@ -37,6 +37,16 @@ groups:
         annotations:
           summary: "No server leads {{ $labels.shard }}, so its accounts cannot be used."
           runbook: docs/runbooks.md#bankwithoutleader
+      # Each server may be ready, although a cluster has started on empty or stale directories after a split.
+      - alert: BankNamesWithoutOneOwner
+        expr: |
+          abs(sum(max by (shard) (shardpaxosbank_named_share_ratio)) - 1) > 0.000001
+          and count(group by (shard) (shardpaxosbank_named_share_ratio)) >= max(shardpaxosbank_counted_clusters)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Some named accounts have no owner, or two. `bank status` names the cluster."
+          runbook: docs/runbooks.md#banknameswithoutoneowner
       - alert: BankServerNotReady
         expr: shardpaxosbank_ready == 0
         for: 1m

@@ -14,7 +14,7 @@ python3 -m venv "$tools/venv"
 "$tools/venv/bin/hadolint" Dockerfile
 # The linter requires that the executable exists.
 for unit in *.service *.timer; do
-  sed "s|/usr/local/bin/bank |$(type -P true) |" "$unit" >"$tools/$unit"
+  sed "s|/usr/local/bin/bank[^ ]* |$(type -P true) |" "$unit" >"$tools/$unit"
 done
 systemd-analyze verify "$tools"/*.service "$tools"/*.timer
 # The queries of the dashboard, as rules that promtool can read.

@@ -4,8 +4,8 @@
 #   kubectl create secret generic bank-backup $(ls certificates/{ca.crt,backup.*} | sed s/^/--from-file=/)
 #   kubectl apply -f kubernetes-backup.yaml
 #
-# Choose a storage class that outlives the servers' volumes. Each backup replaces the previous one, and snapshots of
-# the volume keep older ones. For a longer interval, also change the alert BankBackupOld in alerts.yaml.
+# Choose a storage class that outlives the servers' volumes. It needs hard links, by which the volume keeps the
+# backups of the last 24 hours and 7 days. For a longer interval, also change the alert BankBackupOld in alerts.yaml.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -44,12 +44,12 @@ spec:
             - name: backup
               image: shardpaxosbank:latest
               imagePullPolicy: IfNotPresent
-              command: ["/bin/sh", "-c"]
-              args:
-                - >-
-                  bank backup --config /etc/bank/cluster.toml --to /backup/latest
-                  && bank backup verify /backup/latest
+              command: ["bank-backup.sh", "/etc/bank/cluster.toml", "/backup"]
               env:
+                - name: KEEP_HOURLY
+                  value: "24"
+                - name: KEEP_DAILY
+                  value: "7"
                 - name: BANK_USER
                   value: backup
                 - name: BANK_CERTIFICATES

@@ -89,7 +89,7 @@ impl<D: Disk> OpenLog<D> {
         let Recovered { incarnation, origin, promised, decided, snapshot, votes, loss, damaged, .. } =
             recovered;
         if let Some(((slot, ..), _)) = votes.iter().zip(decided.0 + 1..).find(|(vote, n)| vote.0.0 != *n) {
-            let what = format!("wal: damaged (W2): the next vote after slot {decided} is for slot {slot}");
+            let what = format!("wal: damaged: the next vote after slot {decided} is for slot {slot}");
             return Err(io::Error::other(what));
         }
         let votes = votes.into_iter().map(|(_, ballot, value)| (ballot, value)).collect();

@@ -78,10 +78,12 @@ named_enum! {
 }
 
 impl Kind {
-    /// Whether the kind with this name says that a server is mending its journal or its index. It
-    /// votes meanwhile, and may lead.
+    /// Whether the kind with this name says that a server is checking or mending its journal or its
+    /// index. It votes meanwhile, and may lead.
     pub fn is_repair(name: &str) -> bool {
-        [Kind::JournalIncomplete, Kind::IndexBehind].iter().any(|kind| kind.name() == name)
+        [Kind::JournalIncomplete, Kind::JournalUnchecked, Kind::IndexBehind]
+            .iter()
+            .any(|kind| kind.name() == name)
     }
 
     pub fn severity(self) -> Severity {
@@ -129,6 +131,11 @@ impl Finding {
     /// an operator would lose data by taking them for ready.
     pub(crate) fn unready(self) -> Finding {
         Finding { is_unready: true, ..self }
+    }
+
+    /// Whether the reporter's directory or its shard is not that of the bank (W4).
+    pub(crate) fn is_from_the_past(&self) -> bool {
+        self.is(Kind::DiskFromThePast) || self.is(Kind::ShardFromThePast)
     }
 
     pub fn is(&self, kind: Kind) -> bool {

@@ -223,11 +223,11 @@ pub(crate) fn lost(slots: &[(Slot, Slot)], decided: bool) -> String {
     };
     match decided {
         true => format!(
-            "{named}: decided, and no server that answers has the values whole: the cluster stops here until one does (W2); \
+            "{named}: decided, and no server that answers has the values whole: the cluster stops here until one does; \
              start all of its servers, from copies of their directories if need be"
         ),
         false => format!(
-            "{named}: too few servers know what was voted: the cluster stops here until more of them answer (W2)"
+            "{named}: too few servers know what was voted: the cluster stops here until more of them answer"
         ),
     }
 }

@@ -311,7 +311,7 @@ fn explain(place: &str, gaps: &[(Slot, Slot)], met_damage: bool, loss: Option<&L
     for (from, to) in gaps {
         let lacks = format!("the list lacks {}", slots(*from, *to));
         say(match (met_damage, from.0) {
-            (true, _) => format!("{lacks}, and the log is damaged (W2); {others} more"),
+            (true, _) => format!("{lacks}, and the log is damaged; {others} more"),
             (false, 1) => format!(
                 "the list reaches back only to slot {}: the older log was removed, or the directory began with a \
                  snapshot because it replaces a lost one or was restored",
@@ -325,7 +325,7 @@ fn explain(place: &str, gaps: &[(Slot, Slot)], met_damage: bool, loss: Option<&L
             true => format!("what follows up to slot {} needs the other servers", loss.known),
             false => format!("later slots may have been decided, which {others}"),
         };
-        say(format!("the list ends with slot {last}, because the log is damaged (W2); {lacks}"));
+        say(format!("the list ends with slot {last}, because the log is damaged; {lacks}"));
     }
     loss.is_none() && (gaps.is_empty() || !met_damage)
 }

@@ -323,6 +323,37 @@ mod tests {
         grown_health(2, change, &Vec::from_iter(1..=9))
     }
 
+    /// Two founding clusters and C3. Only the servers of these shards have the cut from C1 to C3.
+    fn split(with_cut: &[u16], is_copying: bool) -> Health {
+        let change = |status: &mut Status| {
+            let shard = status.server.0.div_ceil(3);
+            let mut map = Topology { clusters: 2, ..Topology::default() }.placement().founding_map();
+            if with_cut.contains(&shard) {
+                let buckets = map.buckets(ShardId(1)).upper_half();
+                map.learn(&[crate::config::Cut { nanos: 1, parent: ShardId(1), child: ShardId(3), buckets }]);
+            }
+            let copier = copying(3, None, false).clusters.pop().and_then(|child| child.split?.copy);
+            let copy = copier.filter(|_| is_copying && shard == 3);
+            let split = SplitStatus { clusters: 3, map, position: 400, checksum: 0, restoration: 0, copy };
+            status.growth = Some(GrowthStatus { split, listed_clusters: 3 });
+            status.ledger = Some(LedgerStatus::default());
+        };
+        grown_health(2, change, &Vec::from_iter(1..=9))
+    }
+
+    #[test]
+    fn every_name_needs_one_owner() {
+        for (health, is_well, part) in [
+            (split(&[1, 3], false), true, "All 3 clusters work"),
+            (split(&[1], false), false, "but C3 lacks that split, so these names have no owner"),
+            (split(&[3], false), false, "but C1 lacks that split, so these names have two owners"),
+            (split(&[1], true), false, "the cut is made, and its accounts wait for the rest"),
+        ] {
+            assert!(verdict(&health).contains(part), "{}", verdict(&health));
+            assert_eq!(health.is_well(), is_well, "G12: {part}");
+        }
+    }
+
     #[test]
     fn an_added_cluster_matters_once_it_counts_or_its_copy_fails() {
         for (health, is_well, outages, part) in [
@@ -330,6 +361,7 @@ mod tests {
             (copying(2, None, true), true, 0, "the bank does not depend on C3 yet"),
             (copying(3, None, false), true, 0, "only some clusters count it"),
             (copying(3, None, true), false, 1, "C3 has no majority"),
+            (copying(3, None, true), false, 1, "start all of its servers on empty ones"),
             (copying(2, Some(CopyFault::Differs), false), false, 0, "S9: its copy of C1 has stopped"),
             (copying(4, None, false), false, 0, "C4 is missing from this configuration"),
         ] {

@@ -27,6 +27,8 @@ pub enum AuditQuestion {
     Read(Extent),
     /// Like `Begin`, with the votes among the pages. It needs version 14 of the wire format.
     BeginWithVotes,
+    /// Lets the server verify the file that has this position, and repair it. It needs version 15.
+    Verify(u64),
 }
 
 /// A page of a state, or the bytes of an extent.

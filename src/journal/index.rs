@@ -319,5 +319,5 @@ impl<D: Disk> Index<D> {
 }
 
 fn damaged(name: &str) -> Notice {
-    Notice::IndexDamaged(format!("{name}: damaged (J3); the index is built again from there"))
+    Notice::IndexDamaged(format!("{name}: damaged; the index is built again from there"))
 }

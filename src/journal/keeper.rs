@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
 
+use super::census::Census;
 use super::cold::mover::Mover;
 use super::cold::worker::Outcome;
 use super::durable::Durable;
@@ -67,6 +68,7 @@ pub struct Keeper<D: Disk> {
     durable: Durable,
     /// The last view that the event loop has got.
     shown: Option<Arc<View<D::File>>>,
+    census: Census,
     /// The background check goes from new files to old ones. The last one began at this position.
     checked: u64,
     check_due: Time,
@@ -105,6 +107,7 @@ impl<D: Disk + Clone> Keeper<D> {
                 shard.timeouts().heartbeat(),
             ),
             shown: None,
+            census: Census::default(),
             checked: u64::MAX,
             check_due: Time::default(),
             is_rechecking: false,
@@ -122,10 +125,17 @@ impl<D: Disk + Clone> Keeper<D> {
             synced: self.durable.position(),
             indexed: runs.last().map_or(0, |run| run.summary.end.position),
             lacking: self.files.lacking().iter().map(|(start, end)| end.position - start).sum(),
+            is_uncompared: self.has_uncompared_files(),
+            lacks_cold_files: false,
         };
         // Nothing vouches for the files before the first piece.
         let sealed = if self.files.head().is_some() { self.files.sealed().clone() } else { Arc::default() };
         View { sealed, active: self.files.active(), runs, progress, cold: None }
+    }
+
+    fn has_uncompared_files(&self) -> bool {
+        !self.census.has_finished_a_round() && !self.files.sealed().is_empty()
+            || self.mover.as_ref().is_some_and(|mover| mover.has_uncompared_files(&self.files))
     }
 
     pub(super) fn has_moved_files(&self) -> bool {
@@ -142,7 +152,8 @@ impl<D: Disk + Clone> Keeper<D> {
         let lacks = self.shown.as_ref().is_some_and(|view| view.progress.lacking > 0);
         let fetch = (lacks).then_some(self.fetcher.due);
         let has_files = self.files.spans().next().is_some() || self.index.has_retired();
-        let check = has_files.then_some(self.check_due.max(self.pauses[0].unwrap_or_default()));
+        let check =
+            has_files.then(|| self.check_due.min(self.census.due()).max(self.pauses[0].unwrap_or_default()));
         let merge = self.index.next_step().filter(|_| self.pauses[1].is_none());
         let cold = self.mover.as_ref().and_then(Mover::next_deadline);
         [fetch, check, merge, cold, self.durable.next_deadline()]
@@ -190,7 +201,11 @@ impl<D: Disk + Clone> Keeper<D> {
             return;
         }
         self.is_busy = false;
-        let done = self.attempt(now, 0, |keeper| keeper.write().and_then(|()| keeper.check(now)));
+        let done = self.attempt(now, 0, |keeper| {
+            keeper.compare_sizes(now)?;
+            keeper.write()?;
+            keeper.check(now)
+        });
         let done = done.and_then(|()| self.talk(now));
         let done =
             done.and_then(|()| self.attempt(now, 1, |keeper| keeper.index.work(now, &mut keeper.files)));
@@ -266,6 +281,21 @@ impl<D: Disk + Clone> Keeper<D> {
         Ok(self.durable.own)
     }
 
+    /// Verifies those of the next files that are missing or too short (J10).
+    fn compare_sizes(&mut self, now: Time) -> io::Result<()> {
+        if self.census.due() > now {
+            return Ok(());
+        }
+        let batch = self.census.next_batch(self.files.spans());
+        self.census.advance(now, &batch);
+        for span in batch {
+            if !span.is_damaged && self.files.is_missing_or_short(span) {
+                self.files.check(span)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Verifies a file that a reader doubts, or the next one in turn. Returns whether doubts
     /// remain.
     fn check(&mut self, now: Time) -> io::Result<bool> {
@@ -281,6 +311,7 @@ impl<D: Disk + Clone> Keeper<D> {
                 let pause = |span: Span| pause_after_check(span.bytes(), self.files.sealed().len());
                 self.check_due = now + next.filter(|_| self.is_rechecking).map_or(CHECK_INTERVAL, pause);
                 next.inspect(|span| self.checked = span.start.position)
+                    .filter(|span| !self.files.has_cold_backlog(*span))
             }
             None => None,
         };

@@ -24,10 +24,13 @@
 //!   of the very state that says so.
 //! * **J9** A file leaves for the [`cold`] directory only when its copy is durable. None of the
 //!   three parts waits for that directory, and its absence is no gap.
+//! * **J10** The names and sizes of all files are compared before a server is ready, and every few
+//!   seconds. Only their contents are checked slowly.
 //!
 //! Deliberately absent: clocks and threads, except to time the cold directory.
 
 mod audit_view;
+mod census;
 pub mod cold;
 mod copies;
 mod durable;
@@ -57,7 +60,7 @@ use crossbeam::channel::{Receiver, Sender, bounded, unbounded};
 use crate::ledger::Unread;
 use crate::paxos::Message;
 use crate::shard::drive::Ports;
-use crate::shard::{Event, Excerpt, Shard, Task};
+use crate::shard::{Event, Excerpt, Progress, Shard, Task};
 use crate::two_phase::message::Response;
 use crate::wal::Disk;
 
@@ -72,9 +75,10 @@ pub use recent::RecentEvents;
 pub(crate) use stored::Survey;
 pub use stored::{Inventory, StoredFile};
 
+use cold::Volume;
 use cold::events::EventCache;
 use keeper::{Job, News};
-use view::View;
+use view::{Doubt, View};
 
 /// The number of questions that may wait for the reader. Further ones are answered *busy*.
 const MAX_QUEUED_TASKS: usize = 256;
@@ -93,6 +97,7 @@ pub struct Journal<D: Disk> {
     /// Whether a search for keys has to continue in the next turn.
     is_searching: bool,
     cold_events: Option<EventCache>,
+    volume: Option<Arc<Volume>>,
 }
 
 impl<D: Disk> Drop for Journal<D> {
@@ -130,6 +135,7 @@ pub fn open<D: Disk + Clone>(disk: &D, shard: &Shard) -> io::Result<(Journal<D>,
             excerpts,
             is_searching: false,
             cold_events: None,
+            volume: None,
         },
         keeper,
         reader,
@@ -152,7 +158,8 @@ impl<D: Disk> Journal<D> {
                 News::Failed(error) => return Err(error),
             }
         }
-        let orders = shard.journal_orders(self.view.progress);
+        let lacks_cold_files = self.volume.as_deref().is_some_and(Volume::withholds_files);
+        let orders = shard.journal_orders(Progress { lacks_cold_files, ..self.view.progress });
         let mut doubts = Vec::new();
         self.cold_events.iter_mut().for_each(EventCache::receive);
         self.is_searching =
@@ -179,6 +186,12 @@ impl<D: Disk> Journal<D> {
             }
         }
         Ok(())
+    }
+
+    /// Lets the keeper verify the file that has this position, and repair it if it is damaged.
+    pub(crate) fn verify(&self, position: u64) {
+        // A keeper that has ended stops the server in the next turn.
+        let _ = self.jobs.send(Job::Check(Doubt::Event(position)));
     }
 
     /// Whether [`Journal::tend`] has something to do, even if the core has not.

@@ -95,16 +95,16 @@ impl Survey {
             let mut fault = |what: String| survey.faults.push(format!("{}{what}", file.name()));
             let Some(start) = file.start else {
                 if file.bytes > 0 {
-                    fault(": damaged (J1): its header".into());
+                    fault(": damaged: its header".into());
                 }
                 before = file.end.unwrap_or(before);
                 continue;
             };
             if start.position > before.position {
                 let (first, end) = (before.position, start.position);
-                fault(format!(": no file has the bytes {first} to {end} of the journal before it (J2)"));
+                fault(format!(": no file has the bytes {first} to {end} of the journal before it"));
             } else if start.position == before.position && start != before {
-                fault(": damaged (J1): it begins with another hash than the previous file ends with".into());
+                fault(": damaged: it begins with another hash than the previous file ends with".into());
             }
             let reached = match location::read_events(disk, file.position, 0, file.bytes) {
                 Err(e) if location::is_unavailable(&e) => {
@@ -115,11 +115,11 @@ impl Survey {
             };
             match file.end {
                 Some(end) if reached.position < end.position => fault(format!(
-                    " at offset {}: damaged (J1): no intact event",
+                    " at offset {}: damaged: no intact event",
                     file.offset_of(reached.position)
                 )),
                 Some(end) if reached != end => {
-                    fault(": damaged (J1): its events do not lead to the hash in its header".into())
+                    fault(": damaged: its events do not lead to the hash in its header".into())
                 }
                 _ => {}
             }
@@ -135,7 +135,7 @@ impl Survey {
             let is_intact = Run::load(file).is_some_and(|run| is_intact(&run));
             // A running server shortens the runs that it has merged and removed.
             if !is_intact && disk.list()?.contains(name) {
-                survey.faults.push(format!("{name}: damaged (J3); the server builds its index again"));
+                survey.faults.push(format!("{name}: damaged; the server builds its index again"));
             }
             survey.index_files += 1;
         }

@@ -1,15 +1,16 @@
 //! How the clusters of a bank are, and what is wrong: one verdict for `bank status`, the prompt and
 //! the console.
 //!
-//! A bank is well if every server is ready, as its page `/readyz` says, and none reports a fault.
+//! A bank is well if every server is ready, as its page `/readyz` says, none reports a fault, and
+//! every name has one owner.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::admin::findings::{Finding, Kind, Severity};
 use crate::admin::growth::counted_clusters;
 use crate::admin::status::{LedgerStatus, Role, Status};
 use crate::bank::SplitStatus;
-use crate::config::Topology;
+use crate::config::{Cut, Topology};
 use crate::node::http::{Unready, readiness};
 use crate::types::{NodeId, ShardId};
 
@@ -36,6 +37,8 @@ pub(crate) struct Cluster {
     /// Whether the bank depends on the cluster. An added one counts from shortly before its cut
     /// (G2).
     pub is_counted: bool,
+    /// Whether some server has the cut that gives this cluster its buckets.
+    has_been_given_buckets: bool,
     /// Servers that do not answer or have stopped.
     down: Vec<NodeId>,
     /// Servers that an operator, or the list of a set, disconnected.
@@ -77,6 +80,11 @@ impl Cluster {
             let all = reported.cloned().chain(difference(status, &connected));
             findings.extend(all.map(|finding| (status.server, finding)));
         }
+        let cuts = known_cuts(topology, answers);
+        // Without a leader, all servers may still have to apply a cut.
+        if let Some(cut) = cuts.iter().find(|cut| leader.is_some() && lacks_side(shard, cut, &connected)) {
+            findings.extend(connected.iter().map(|status| (status.server, one_sided(shard, cut))));
+        }
         let highest = |of: fn(&Status) -> u64| connected.iter().copied().map(of).max().unwrap_or(0);
         let slowest = connected.iter().map(|status| status.applied.0).min().unwrap_or(0);
         let newest =
@@ -89,6 +97,7 @@ impl Cluster {
             ledger: newest.and_then(|status| status.ledger),
             split: newest.and_then(|status| Some(status.growth.as_ref()?.split.clone())),
             is_counted,
+            has_been_given_buckets: cuts.iter().any(|cut| cut.child == shard),
             shard,
             leader,
             lag: highest(|status| status.decided.0).saturating_sub(slowest),
@@ -113,10 +122,18 @@ impl Cluster {
         self.is_counted && !self.works()
     }
 
-    /// Whether every server that counts is ready, and none reports a fault.
+    /// Whether the cluster has yet to copy its cut, so that nobody serves its names.
+    fn awaits_buckets(&self) -> bool {
+        self.has_been_given_buckets
+            && self.split.as_ref().is_some_and(|own| own.map.buckets(self.shard).is_empty())
+    }
+
+    /// Whether the cluster serves its names, every server that counts is ready, and none reports a
+    /// fault.
     pub(crate) fn is_well(&self) -> bool {
         let has_fault = self.findings.iter().any(|(_, finding)| finding.severity == Severity::Fault);
         !has_fault
+            && !self.awaits_buckets()
             && (!self.is_counted || self.works() && self.absent().is_empty() && self.troubles.is_empty())
     }
 
@@ -156,6 +173,38 @@ impl Cluster {
             format!("{name} has exclusive locks, no keys and no MULTI until all of its servers have been up")
         })
     }
+}
+
+/// The cuts in the states of all servers that own names, and do not know themselves to be stale.
+fn known_cuts(topology: &Topology, answers: &Answers<'_>) -> BTreeSet<Cut> {
+    let mut cuts = BTreeSet::new();
+    for (server, status) in answers {
+        let Some(growth) = &status.growth else { continue };
+        let owns_names = !growth.split.map.buckets(topology.roster().shard_of(*server)).is_empty();
+        if owns_names && !status.findings.iter().any(Finding::is_from_the_past) {
+            cuts.extend(growth.split.map.cuts());
+        }
+    }
+    cuts
+}
+
+/// Whether a shard took part in a cut, and none of its servers has that or will copy it (G12).
+fn lacks_side(shard: ShardId, cut: &Cut, servers: &[&Status]) -> bool {
+    let mut states = servers.iter().filter_map(|status| Some(&status.growth.as_ref()?.split)).peekable();
+    let has_side =
+        |own: &SplitStatus| own.map.cuts().contains(cut) || shard == cut.child && own.copy.is_some();
+    [cut.parent, cut.child].contains(&shard) && states.peek().is_some() && !states.any(has_side)
+}
+
+fn one_sided(shard: ShardId, cut: &Cut) -> Finding {
+    let owners = if shard == cut.child { "no owner" } else { "two owners" };
+    let text = format!(
+        "C{} gave half of its names to C{}, but C{} lacks that split, so these names have {owners}; its \
+         directories are empty or stale: start its servers on their latest ones, or else stop all servers \
+         and use `bank recover`",
+        cut.parent.0, cut.child.0, shard.0
+    );
+    Finding::new(Kind::ShardFromThePast, text)
 }
 
 /// Reports that other servers have another state than this one after the same slot (P4).
@@ -208,12 +257,21 @@ pub(crate) fn growth_lines(clusters: &[Cluster]) -> impl Iterator<Item = String>
         {
             return Some(format!("{what}; the bank does not depend on C{child} yet"));
         }
+        let earlier_work = || clusters.iter().take_while(|other| other.shard < cluster.shard).all(Cluster::works);
+        let is_added = clusters[0].split.as_ref().is_some_and(|first| child > first.map.founders());
+        if is_added && cluster.is_out() && !cluster.has_been_given_buckets && earlier_work() {
+            return Some(format!(
+                "C{child} has no accounts yet; if its directories are lost, start all of its servers on empty \
+                 ones with `bank node --format`, and repeat `bank split`; if they then report stale \
+                 directories, use `bank recover`"
+            ));
+        }
         let own = cluster.split.as_ref().filter(|own| own.map.buckets(cluster.shard).is_empty())?;
         let Some(copy) = own.copy else {
             // A child that has lost its directories reports a fault, and no split would help it.
-            let mut others = clusters.iter().filter_map(|other| other.split.as_ref());
-            let has_cut = others.any(|other| other.map.cut_for(cluster.shard).is_some());
-            return (!has_cut).then(|| format!("C{child} has no accounts yet; `bank split` gives it some"));
+            let urgency = if cluster.is_counted { ", and sessions may not expire until then" } else { "" };
+            let advice = || format!("C{child} has no accounts yet; `bank split` gives it some{urgency}");
+            return (!cluster.has_been_given_buckets).then(advice);
         };
         let parent = clusters.iter().find(|other| other.shard == copy.parent.shard);
         let parent = parent.and_then(|parent| parent.split.as_ref());

@@ -3,7 +3,7 @@
 //! The command talks to no server. It replaces the configuration last, so a failure leaves the bank
 //! as it was.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
@@ -18,6 +18,7 @@ use crate::exit::{CommandError, ResultExt, cannot_be};
 use crate::net::connections::Context;
 use crate::node::health::list;
 use crate::operate::access::certify_added;
+use crate::operate::addresses::PortPlan;
 use crate::operate::configuration::{self, argument, quoted};
 use crate::operate::init::{format_founders, is_local};
 use crate::print::layout::{cluster, count};
@@ -100,11 +101,6 @@ fn check_name(args: &AddArgs, context: &Context) -> Result<(), CommandError> {
 
 /// The lines for `[servers]`. Each server gets the lowest ports that the file leaves on its host.
 fn entries(args: &AddArgs, context: &Context) -> Result<String, CommandError> {
-    let addresses =
-        context.addresses.values().flat_map(|at| [&at.peer, &at.client].into_iter().chain(&at.admin));
-    let machine = |host: &str| if is_local(host) { String::new() } else { host.to_string() };
-    let mut taken: BTreeSet<(String, u32)> =
-        addresses.map(|at| (machine(at.host()), at.port().into())).collect();
     let (first, size) = (&context.addresses[&NodeId(1)], context.roster().cluster_size());
     if args.hosts.is_empty() && !is_local(first.peer.host()) {
         return Err(CommandError::usage(
@@ -117,24 +113,15 @@ fn entries(args: &AddArgs, context: &Context) -> Result<String, CommandError> {
             count(size as u64, "server")
         )));
     }
-    let lowest: Vec<u32> = match args.base_port {
-        Some(base) => [1, 101, 201].map(|above| u32::from(base) + above).into(),
-        None => {
-            [&first.peer, &first.client].into_iter().chain(&first.admin).map(|at| at.port().into()).collect()
-        }
-    };
+    let mut plan = args.base_port.map_or_else(|| PortPlan::like(first), PortPlan::above);
+    for server in context.addresses.values() {
+        plan.avoid(server);
+    }
     let mut hosts = args.hosts.iter().map(String::as_str).cycle();
     let mut lines = String::new();
     for server in context.roster().servers_of(args.cluster) {
         let host = hosts.next().unwrap_or(first.peer.host());
-        let mut ports = lowest.clone();
-        while ports.iter().any(|port| taken.contains(&(machine(host), *port))) {
-            ports.iter_mut().for_each(|port| *port += 1);
-        }
-        taken.extend(ports.iter().map(|port| (machine(host), *port)));
-        let field = |(name, port)| format!("{name} = {:?}", format!("{host}:{port}"));
-        let fields: Vec<String> = ["peer", "client", "admin"].into_iter().zip(ports).map(field).collect();
-        lines += &format!("\n{server} = {{ {} }}", fields.join(", "));
+        lines += &format!("\n{}", plan.line(server, &[host; 3]));
     }
     Ok(lines)
 }

@@ -6,6 +6,7 @@ use crate::exit::{CommandError, ResultExt, cannot_be};
 use crate::runner::cluster::is_server_dir;
 use crate::shard::Shard;
 use crate::shard::drive::{self, ServerConfig};
+use crate::shard::witness::Memory;
 use crate::types::Time;
 use crate::wal::{Expected, FileDisk, Identity, Overlay, StorageError, Wal, holds_log, read_identity};
 
@@ -29,8 +30,16 @@ pub(crate) fn servers(dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
 
 /// The state with which the server of a directory would start. Nothing is written.
 pub(crate) fn look_at_server(dir: &Path) -> Result<Shard, StorageError> {
+    look_at_directory(dir).map(|(shard, _)| shard)
+}
+
+/// Like [`look_at_server`], with what the server remembers as a witness.
+pub(crate) fn look_at_directory(dir: &Path) -> Result<(Shard, Memory), StorageError> {
     let disk = Overlay::new(FileDisk::look(dir));
     let (Identity { cluster_id, topology, server, .. }, _) = read_identity(&disk)?;
     let (mut wal, recovered) = Wal::open(disk, Expected { cluster_id: Some(cluster_id), topology, server })?;
-    drive::restore(ServerConfig::new(server, topology), Time::default(), 0, &mut wal, recovered)
+    let (reincarnation, bytes) = wal.memory();
+    let memory = Memory::decode(reincarnation, bytes);
+    let shard = drive::restore(ServerConfig::new(server, topology), Time::default(), 0, &mut wal, recovered)?;
+    Ok((shard, memory))
 }

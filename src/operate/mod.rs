@@ -3,6 +3,7 @@
 
 pub mod access;
 pub mod add;
+mod addresses;
 pub mod audit;
 pub mod backup;
 pub mod configuration;

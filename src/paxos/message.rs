@@ -48,6 +48,8 @@ pub enum Message {
     Indexed(u64),
     /// A message between the keepers of two journals, of which one lacks a part (J2).
     Journal(Value),
+    /// Like `Indexed`, from a server that cannot read its cold files (J9). It needs level 7.
+    IndexedWithoutColdFiles(u64),
 }
 
 impl Message {

@@ -38,7 +38,7 @@ pub(super) enum Role {
 }
 
 /// Why a healthy leader steps down and campaigns again.
-pub(crate) const STEP_DOWN_FOR_FORGOTTEN_VOTES: &str = "a server has forgotten votes of this ballot (W2)";
+pub(crate) const STEP_DOWN_FOR_FORGOTTEN_VOTES: &str = "a server has forgotten votes of this ballot";
 pub(crate) const STEP_DOWN_FOR_SPACE: &str = "its log has no space, and those of a majority have";
 pub(crate) const STEP_DOWN_FOR_NO_QUORUM: &str = "a majority was not heard for an election time-out";
 
@@ -278,7 +278,11 @@ impl Replica {
                 self.note_decided(&m);
                 self.on_learner(now, from, &m, out);
             }
-            Message::Digests(_) | Message::WallTime(_) | Message::Indexed(_) | Message::Journal(_) => {}
+            Message::Digests(_)
+            | Message::WallTime(_)
+            | Message::Indexed(_)
+            | Message::IndexedWithoutColdFiles(_)
+            | Message::Journal(_) => {}
         }
     }
 

@@ -7,7 +7,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::bank::{Anchor, Event, Ledger, command};
+use crate::bank::{Anchor, Bank, Event, Ledger, command};
+use crate::config::rules::REPLAYS;
 use crate::config::{Limits, Timeouts};
 use crate::paxos::{Message, Replica};
 use crate::shard::SnapshotSchedule;
@@ -47,6 +48,10 @@ pub struct Progress {
     pub indexed: u64,
     /// The number of bytes before `written` that are missing or damaged.
     pub lacking: u64,
+    /// The names and sizes of some files have not been compared yet (J10).
+    pub is_uncompared: bool,
+    /// Old files are in a cold directory that cannot be read. This is no gap (J9).
+    pub lacks_cold_files: bool,
 }
 
 /// Something that the keeper of a journal tells the operator.
@@ -138,6 +143,15 @@ impl Tail {
     }
 }
 
+/// A peer's word that its journal is whole.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct IndexReport {
+    pub at: Time,
+    /// How far its index reaches.
+    pub indexed: u64,
+    pub has_cold_files: bool,
+}
+
 /// A server's knowledge of its own journal and of those of its peers.
 #[derive(Clone, Default, Debug)]
 pub(super) struct JournalState {
@@ -146,8 +160,8 @@ pub(super) struct JournalState {
     orders: Orders,
     /// The position up to which the keeper was asked to sync.
     sync_asked: u64,
-    /// The last report of each peer whose journal is whole: when it came, and how far its index is.
-    reports: BTreeMap<NodeId, (Time, u64)>,
+    /// The last report of each peer whose journal is whole.
+    reports: BTreeMap<NodeId, IndexReport>,
     /// Since when this leader's own journal or index is insufficient.
     behind_since: Option<Time>,
     /// The last position up to which this leader proposed to forget keys, and when it may repeat
@@ -161,8 +175,8 @@ impl JournalState {
     }
 
     /// Notes how far a peer's index reaches.
-    pub(super) fn reported(&mut self, now: Time, peer: NodeId, indexed: u64) {
-        self.reports.insert(peer, (now, indexed));
+    pub(super) fn reported(&mut self, peer: NodeId, report: IndexReport) {
+        self.reports.insert(peer, report);
     }
 
     /// Passes a peer's message on to the keeper.
@@ -223,6 +237,11 @@ impl JournalState {
             && progress.indexed >= ledger.forgotten()
     }
 
+    /// Whether this server can answer for all keys and all of the past, as a leader has to.
+    fn can_serve_history(&self, ledger: &Ledger) -> bool {
+        self.is_whole(ledger) && !self.progress.lacks_cold_files
+    }
+
     /// Notes the progress of the keeper, and takes out the work for it and for the reader.
     pub(super) fn take_orders(
         &mut self,
@@ -259,12 +278,19 @@ impl JournalState {
     }
 
     /// The report about this server's index, if its peers may rely on it.
-    pub(super) fn index_report(&self, ledger: &Ledger) -> Option<Message> {
-        let is_useful = ledger.head().position > 0 && self.is_whole(ledger);
-        is_useful.then_some(Message::Indexed(self.progress.indexed))
+    pub(super) fn index_report(&self, bank: &Bank) -> Option<Message> {
+        let Progress { indexed, is_uncompared, lacks_cold_files, .. } = self.progress;
+        if bank.ledger().head().position == 0 || !self.is_whole(bank.ledger()) {
+            None
+        } else if lacks_cold_files {
+            (bank.rules().level >= REPLAYS).then_some(Message::IndexedWithoutColdFiles(indexed))
+        } else {
+            (!is_uncompared).then_some(Message::Indexed(indexed))
+        }
     }
 
-    /// Whether a peer has lately reported a whole journal and a sufficient index.
+    /// Whether a peer has lately reported a whole journal and a sufficient index. If this server
+    /// lacks only its cold files, the peer must have them, or the leadership would go in a circle.
     pub(super) fn has_reported_index(
         &self,
         now: Time,
@@ -272,9 +298,10 @@ impl JournalState {
         ledger: &Ledger,
         timeouts: &Timeouts,
     ) -> bool {
-        self.reports.get(&peer).is_some_and(|(at, indexed)| {
-            now.since(*at) <= timeouts.election() * REPORT_LIFETIME_IN_ELECTIONS
-                && *indexed >= ledger.forgotten()
+        self.reports.get(&peer).is_some_and(|report| {
+            now.since(report.at) <= timeouts.election() * REPORT_LIFETIME_IN_ELECTIONS
+                && report.indexed >= ledger.forgotten()
+                && (report.has_cold_files || !self.progress.lacks_cold_files || !self.is_whole(ledger))
         })
     }
 
@@ -300,7 +327,7 @@ impl JournalState {
         settings: &Settings,
         queue: &mut ProposalQueue,
     ) {
-        let is_behind = role.leads && !self.is_whole(ledger);
+        let is_behind = role.leads && !self.can_serve_history(ledger);
         let is_leading = role.leads && !role.is_stepping_down;
         self.behind_since = is_behind.then(|| self.behind_since.unwrap_or(now));
         // A restart or a snapshot ends one server's file early. The others index the same events

@@ -60,7 +60,7 @@ use crate::paxos::{Message, Replica};
 use crate::shard::digests::Comparison;
 use crate::shard::growth::{propose_growth, propose_split};
 use crate::shard::jitter::Jitter;
-use crate::shard::journal::{JournalState, Orders};
+use crate::shard::journal::{IndexReport, JournalState, Orders};
 use crate::shard::key_clock::KeyClock;
 use crate::shard::leadership::Handover;
 use crate::shard::learners::Readmissions;
@@ -297,7 +297,7 @@ impl Shard {
         if turn_ends {
             self.confirm_for_journal(now);
             self.comparison.turn_end(now, out);
-            self.rollback.testify(now, &self.replica, out);
+            self.rollback.testify(now, &self.replica, self.bank.ledger().map(), out);
             self.begin_snapshot(out);
             self.snapshots.free_replaced();
             // Thousands of reads may wait, so they are checked only once in a turn.
@@ -375,7 +375,10 @@ impl Shard {
     fn peer_message(&mut self, now: Time, from: NodeId, message: Message, out: &mut Output) {
         match message {
             Message::WallTime(wall) => return self.wall_clocks.read_peer(now, from, wall, &self.settings),
-            Message::Indexed(position) => return self.journal.0.reported(now, from, position),
+            Message::Indexed(indexed) | Message::IndexedWithoutColdFiles(indexed) => {
+                let has_cold_files = matches!(message, Message::Indexed(_));
+                return self.journal.0.reported(from, IndexReport { at: now, indexed, has_cold_files });
+            }
             Message::Journal(bytes) => return self.journal.0.forward(from, bytes),
             Message::Prepare(_) => self.wall_clocks.report_at_once(),
             _ => {}
@@ -473,7 +476,7 @@ impl Shard {
     /// Tells the peers about this server's wall clock and index, if that is due.
     fn report_to_peers(&mut self, now: Time, out: &mut Output) {
         let Some(clock) = self.wall_clocks.take_report(now, &self.bank, &self.settings) else { return };
-        for report in [clock].into_iter().chain(self.journal.0.index_report(self.bank.ledger())) {
+        for report in [clock].into_iter().chain(self.journal.0.index_report(&self.bank)) {
             let peers = self.settings.topology.roster().peers_of(self.settings.me);
             out.paxos.now.extend(peers.map(|peer| (peer, report.clone())));
         }

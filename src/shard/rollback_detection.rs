@@ -12,6 +12,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 
+use crate::config::BucketMap;
 use crate::paxos::{Message, Replica, Standing};
 use crate::shard::settings::Settings;
 use crate::shard::witness::{Condition, Testimony, Witness};
@@ -189,14 +190,14 @@ impl RollbackDetector {
     }
 
     /// Sends the testimonies that are due.
-    pub(super) fn testify(&mut self, now: Time, replica: &Replica, out: &mut Output) {
+    pub(super) fn testify(&mut self, now: Time, replica: &Replica, map: &BucketMap, out: &mut Output) {
         if !self.witness().is_some_and(|witness| witness.has_work(now)) {
             return;
         }
         let condition = self.condition(replica);
         let led = (is_confirmed(replica, 1) && !self.leads_behind(replica)).then(|| replica.decided());
         if let Some(witness) = self.witness_mut() {
-            witness.testify(now, condition, led, &mut out.testimonies);
+            witness.testify(now, condition, led, map, &mut out.testimonies);
         }
     }
 

@@ -41,6 +41,8 @@ impl Shard {
         }
         let range_code = request.range_code();
         let question = match request {
+            // G12: its NO, or its close of a session, would contradict the real disks.
+            Request::Submit { .. } if self.bank.may_replace_lost_shard() => return refuse(Refusal::Busy),
             Request::Submit { blocks, .. } => {
                 let why = self.enqueue(now, from, number, blocks).err()?;
                 if let (Refusal::Malformed(what), Requester::Client(client)) = (&why, from) {

@@ -132,6 +132,7 @@ pub(crate) fn message(message: &Message) -> String {
         Message::Outdated(m) => format!("Outdated disk {:x} decided={}", m.incarnation.0, m.decided),
         Message::Resign { ballot } => format!("Resign {ballot}"),
         Message::Indexed(position) => format!("Indexed {position}"),
+        Message::IndexedWithoutColdFiles(position) => format!("Indexed {position}, without cold files"),
         Message::Journal(bytes) => format!("Journal, {} bytes", bytes.len()),
         Message::WallTime(wall) => format!("WallTime {wall}"),
         Message::Fetch(m) => format!("Fetch from {}", m.from),

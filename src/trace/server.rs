@@ -139,6 +139,7 @@ fn is_shown(message: &Message) -> bool {
         Message::Digests(_)
             | Message::WallTime(_)
             | Message::Indexed(_)
+            | Message::IndexedWithoutColdFiles(_)
             | Message::Journal(_)
             | Message::Piece { .. }
             | Message::GetPiece { .. }

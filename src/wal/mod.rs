@@ -189,9 +189,9 @@ impl StorageError {
     pub(crate) fn what(&self) -> String {
         match self {
             StorageError::Damaged { file, offset: Some(offset), what } => {
-                format!("{file} at offset {offset}: damaged (W2): {what}")
+                format!("{file} at offset {offset}: damaged: {what}")
             }
-            StorageError::Damaged { file, offset: None, what } => format!("{file}: damaged (W2): {what}"),
+            StorageError::Damaged { file, offset: None, what } => format!("{file}: damaged: {what}"),
             StorageError::Io { file, doing, source } => format!("{file}: cannot {doing}: {source}"),
             other => other.to_string(),
         }

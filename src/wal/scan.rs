@@ -500,7 +500,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         Ok(torn.then(|| {
             format!(
                 "{file} at offset {}: {why}; cut group {}, which was being written and never confirmed, back to {} at \
-                 offset {} (W1)",
+                 offset {}",
                 stop.offset,
                 self.group + 1,
                 segment_name(end.segment),

@@ -205,7 +205,7 @@ impl Snapshot {
         let field = |i: usize| u32::from_le_bytes([header[i], header[i + 1], header[i + 2], header[i + 3]]);
         if field(0) != crc32c::crc32c(piece) || field(4) as usize != len {
             let file = name(self.info.slot);
-            let text = format!("{file} at offset {at}: damaged (W2): bad checksum of piece {n}");
+            let text = format!("{file} at offset {at}: damaged: bad checksum of piece {n}");
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
         bytes.drain(..PIECE_HEADER as usize);

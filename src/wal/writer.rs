@@ -442,7 +442,7 @@ pub(super) struct Tail<F> {
 fn read_value<F: DiskFile>(file: &F, at: Position, slot: Slot) -> io::Result<(Ballot, Value)> {
     let damaged = |what: &str| {
         let file = segment_name(at.segment);
-        let text = format!("{file} at offset {}: damaged (W2): {what} of slot {slot}", at.offset);
+        let text = format!("{file} at offset {}: damaged: {what} of slot {slot}", at.offset);
         io::Error::new(io::ErrorKind::InvalidData, text)
     };
     let io = |e: io::Error| {

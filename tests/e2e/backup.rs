@@ -1,6 +1,7 @@
 //! `bank backup` of a bank under load and of a killed one, `bank restore`, and the errors of both.
 
 mod damage;
+mod generations;
 mod journal;
 mod network;
 

@@ -303,9 +303,15 @@ fn dead_servers_are_reported_down_to_the_last_one() {
     recording.spares(r#"alertname=~"BankDown|BankFault|BankServerUnreachable""#);
     (1..=5).for_each(|server| bank.readyz_says(server, 200, "ok"));
 
+    const OWNERS: &str = r#"alertname="BankNamesWithoutOneOwner""#;
+    recording.spares(OWNERS);
+    for share in [0.25, 0.75] {
+        recording.clone().with("named_share_ratio", share).fires("BankNamesWithoutOneOwner", "");
+    }
+
     (4..=5).for_each(|server| bank.all.kill(server));
     (1..=3).for_each(|server| bank.readyz_says(server, 200, "ok"));
-    Recording::of(&bank).fires("BankWithoutLeader", r#"shard="D2""#);
+    Recording::of(&bank).fires("BankWithoutLeader", r#"shard="D2""#).spares(OWNERS);
 
     (1..=3).for_each(|server| bank.all.kill(server));
     Recording::of(&bank).fires("BankDown", "");

@@ -126,7 +126,7 @@ impl Torture {
     fn hear(&mut self, server: usize, harms: &[Harm]) {
         let before = self.said_before.entry(server).or_default();
         if let Some(why) = self.all.refusal(server) {
-            assert!(self.damaged.contains(&server) && why.contains("damaged (W2)"), "{harms:?}: {why}");
+            assert!(self.damaged.contains(&server) && why.contains("damaged"), "{harms:?}: {why}");
             self.tally.heard(harms, before, &[why]);
             self.remove_disk(server);
             self.all.launch_with(server, "--rejoin");
@@ -149,7 +149,7 @@ impl Torture {
     /// no start needs, the list ends with a message about that.
     fn read_log(&mut self, server: usize) {
         let Ran { code, out, err } = run(&["log", &self.all.place(server).display().to_string(), "--json"]);
-        assert!(code == Some(0) || code == Some(1) && err.contains("damaged (W2)"), "{code:?} {err}");
+        assert!(code == Some(0) || code == Some(1) && err.contains("damaged"), "{code:?} {err}");
         let mut listed: BTreeMap<String, Vec<Transfer>> = BTreeMap::new();
         let lines = out.lines().map(|line| serde_json::from_str::<Value>(line).expect("a line of JSON"));
         for line in lines.filter(|line| line.get("missing_from").is_none()) {

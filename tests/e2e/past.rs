@@ -165,7 +165,7 @@ fn a_restored_directory_takes_no_part_in_the_copied_bank() {
     fs::remove_file(all.place(3).join(WITNESS[0])).expect("the founding");
     restart(&mut all, &[3]);
     let ran = all.running[2].take().expect("it was started").finish().with_code(1);
-    assert!(ran.err.contains("P4: the state of S3 differs"), "{}", ran.err);
+    assert!(ran.err.contains("the state of S3 differs"), "{}", ran.err);
     eventually("the others go on", || (balance(&all, 1) == ":39").then_some(()));
 }
 

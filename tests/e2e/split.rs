@@ -1,6 +1,7 @@
 //! `bank add` and `bank split`, with the mistakes that an operator may make.
 
 mod backups;
+mod empty_disks;
 mod lost_disks;
 mod outage;
 mod under_load;

@@ -39,7 +39,7 @@ pub(crate) enum CannotBegin {
     #[error("{0} belongs to the bank, but its state is missing; use another backup")]
     Missing(ShardId),
     #[error(
-        "{0} lacks a split in which it took part, so some accounts would have two owners or none (G10); use another backup"
+        "{0} lacks a split in which it took part, so some accounts would have two owners or none; use another backup"
     )]
     LacksCut(ShardId),
 }

@@ -84,6 +84,14 @@ impl Bank {
         &self.members
     }
 
+    /// Whether this is an added shard that may have begun on empty disks after its cut (G12). A
+    /// sound copy shows that it has not, and so does a restore.
+    pub(crate) fn may_replace_lost_shard(&self) -> bool {
+        !self.ledger.has_buckets()
+            && self.ledger.copy_status().is_none_or(|copy| copy.fault.is_some())
+            && self.sessions.floor(self.shard) == 0
+    }
+
     /// The sum of all balances and reservations of the numbered accounts of this shard.
     pub fn total(&self) -> u128 {
         let accounts = self.balances.accounts().iter();

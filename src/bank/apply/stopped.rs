@@ -154,6 +154,11 @@ impl StoppedShards<'_> {
 }
 
 impl Bank {
+    /// Lets the founding disks of all servers count again, for a new bank with other servers.
+    pub(crate) fn forget_replaced_disks(&mut self) {
+        self.members.clear();
+    }
+
     /// Empties the ledger of a shard that has no buckets.
     pub(crate) fn drop_copy(&mut self) {
         if !self.ledger.has_buckets() {

@@ -191,7 +191,7 @@ pub enum ImageError {
     /// The decoder refuses a part, with this message.
     #[error("{0}")]
     Undecodable(String),
-    #[error("P4: the digest after slot {slot} is {found:016x}, not {expected:016x}")]
+    #[error("the digest after slot {slot} is {found:016x}, not {expected:016x}")]
     Digest { slot: Slot, found: u64, expected: u64 },
     #[error("the lock of {0} does not fit its vote or its accounts")]
     Lock(TxnId),

@@ -144,7 +144,9 @@ fn pieces_of_another_size_and_unlikely_images_are_refused() {
         assert!(Incoming::new(SnapshotInfo { bytes, ..cut }, &topology, D1).is_err(), "{bytes}");
     }
     let other = SnapshotInfo { digest: cut.digest ^ 1, ..cut };
-    assert!(taken(other, &pieces, topology).is_err_and(|e| e.to_string().starts_with("P4")));
+    assert!(
+        taken(other, &pieces, topology).is_err_and(|e| e.to_string().starts_with("the digest after slot"))
+    );
 }
 
 /// A snapshot is compared with its digest while it is written. Any wrong balance, lock or register

@@ -46,7 +46,7 @@ pub(crate) struct Reconciled {
 /// Why the shards cannot be made to fit. Another attempt without the last votes may succeed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Irreconcilable {
-    #[error("L2: the accounts in {0} add up to {1} instead of 0, so these sources contradict each other")]
+    #[error("the accounts in {0} add up to {1} instead of 0, so these sources contradict each other")]
     Imbalance(String, i128),
     #[error("the state of {0} contradicts {1}, which another shard has committed")]
     Contradicted(ShardId, String),

@@ -4,7 +4,7 @@
 use std::io::{self, ErrorKind};
 
 use crate::journal::files::{self, Header, REJECTED, Span};
-use crate::wal::{Disk, Identity};
+use crate::wal::{Disk, DiskFile, Identity};
 
 const OWNER: &str = "owner-";
 
@@ -46,6 +46,8 @@ pub(super) trait Directory: Send + Sync {
     fn claim(&self) -> io::Result<()>;
     /// See [`read`].
     fn read(&self, file: Span, skip: u64, length: u64, proof: Proof) -> io::Result<Vec<u8>>;
+    /// The length of a file, its header included.
+    fn size(&self, file: Span) -> io::Result<u64>;
     /// Makes a sealed file durable, and reads it back.
     fn store(&self, file: Span, bytes: &[u8]) -> io::Result<()>;
 }
@@ -98,6 +100,10 @@ impl<D: Disk, F: Fn(bool) -> io::Result<D> + Send + Sync> Directory for Owned<F>
 
     fn read(&self, file: Span, skip: u64, length: u64, proof: Proof) -> io::Result<Vec<u8>> {
         read(&(self.open)(false)?, file, skip, length, proof)
+    }
+
+    fn size(&self, file: Span) -> io::Result<u64> {
+        (self.open)(false)?.open(&file.file_name())?.len()
     }
 
     fn store(&self, file: Span, bytes: &[u8]) -> io::Result<()> {

@@ -70,6 +70,7 @@ pub(crate) fn attach<D: Disk + Clone>(
     let (tasks, queued_tasks) = bounded(MAX_QUEUED_TASKS);
     let (excerpts, queued_excerpts) = bounded(MAX_QUEUED_EXCERPTS);
     journal.cold_events = Some(EventCache::new(reads.clone()));
+    journal.volume = Some(volume.clone());
     keeper.mover = Some(Mover::new(volume.clone(), files, reads));
     reader.handover = Some(Handover { volume: volume.clone(), tasks, excerpts });
     let worker = |orders| Worker::new(journal.disk.clone(), volume.clone(), orders, journal.jobs.clone());

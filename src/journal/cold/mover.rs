@@ -11,6 +11,7 @@ use crossbeam::channel::Sender;
 use super::Volume;
 use super::worker::{Order, Outcome};
 use crate::bank::Anchor;
+use crate::journal::census::Census;
 use crate::journal::fetch::Wanted;
 use crate::journal::files::{Files, Span};
 use crate::shard::Notice;
@@ -35,6 +36,7 @@ pub(in crate::journal) struct Mover {
     probe_due: Time,
     copy_due: Time,
     load_due: Time,
+    census: Census,
     /// The positions of the fetched files that are old, and have not moved yet.
     fetched: BTreeSet<u64>,
 }
@@ -52,12 +54,19 @@ impl Mover {
             probe_due: now,
             copy_due: now,
             load_due: now,
+            census: Census::default(),
             fetched: BTreeSet::new(),
         }
     }
 
     pub(in crate::journal) fn next_deadline(&self) -> Option<Time> {
-        (!self.is_waiting).then_some(self.probe_due)
+        let due = if self.is_present { self.probe_due.min(self.census.due()) } else { self.probe_due };
+        (!self.is_waiting).then_some(due)
+    }
+
+    /// Whether files have moved, and have not been looked for since the volume appeared (J10).
+    pub(in crate::journal) fn has_uncompared_files<D: Disk>(&self, files: &Files<D>) -> bool {
+        !self.census.has_finished_a_round() && files.intact_cold_spans().next().is_some()
     }
 
     /// Returns whether a worker will answer a peer's request for a piece of a cold file.
@@ -79,7 +88,7 @@ impl Mover {
         files: &mut Files<D>,
         indexed: u64,
     ) -> io::Result<bool> {
-        let has_loaded = matches!(self.outcome, Some(Outcome::Loaded(..)));
+        let has_loaded = matches!(self.outcome, Some(Outcome::Loaded(..) | Outcome::Compared { .. }));
         if let Some(outcome) = self.outcome.take() {
             self.is_waiting = false;
             match self.conclude(now, outcome, files) {
@@ -110,8 +119,10 @@ impl Mover {
     fn conclude<D: Disk>(&mut self, now: Time, outcome: Outcome, files: &mut Files<D>) -> io::Result<()> {
         match outcome {
             Outcome::Probed { is_present } => {
-                // It may have come back without its files.
-                if is_present && !self.is_present {
+                // It may come back without its files, or with other contents.
+                if !is_present {
+                    self.census = Census::default();
+                } else if !self.is_present {
                     files.doubt_cold_neighbours(u64::MAX);
                     self.load_due = now;
                 }
@@ -132,6 +143,16 @@ impl Mover {
                 self.load_due = now + RETRY;
                 files.load_failed(span.start.position);
             }
+            Outcome::Compared { batch, loads } => {
+                for load in loads {
+                    match load {
+                        // Each round meets this file again, so a pause would never end.
+                        Outcome::LoadFailed(span) => files.load_failed(span.start.position),
+                        load => self.conclude(now, load, files)?,
+                    }
+                }
+                self.census.advance(now, &batch);
+            }
         }
         Ok(())
     }
@@ -142,9 +163,15 @@ impl Mover {
             self.volume.set_moved_bytes(moved_bytes);
             return Some(Order::Probe { has_moved_files: moved_bytes > 0 });
         }
-        if !self.is_present || files.head().is_none() {
+        if !self.is_present {
             return None;
         }
+        if self.census.due() <= now {
+            let batch = self.census.next_batch(files.intact_cold_spans());
+            let with_file = |span: Span| Some((files.cold_file(span.start.position)?, span));
+            return Some(Order::Compare(batch.into_iter().filter_map(with_file).collect()));
+        }
+        files.head()?;
         let may_load = self.load_due <= now;
         if self.copy_due <= now && !(may_load && files.index_waits()) {
             match self.next_to_move(files, indexed) {

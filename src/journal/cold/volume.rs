@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::directory::{Directory, Owned, Proof};
 use super::location;
 use crate::clock::wall_time;
-use crate::journal::files::Span;
+use crate::journal::files::{HEADER_BYTES, Span};
 use crate::os;
 use crate::security::keep_private;
 use crate::wal::{Disk, FileDisk, Identity};
@@ -146,6 +146,11 @@ impl Volume {
             .or(is_slow.then_some(Trouble::Slow))
     }
 
+    /// Whether files have moved there, and it cannot be read.
+    pub(in crate::journal) fn withholds_files(&self) -> bool {
+        self.moved_bytes() > 0 && matches!(self.trouble(), Some(Trouble::Unreadable(_)))
+    }
+
     /// Whether reads hang. A slow write says nothing about them.
     pub(super) fn hangs(&self) -> bool {
         self.is_overdue(Access::Read)
@@ -207,6 +212,12 @@ impl Volume {
         proof: Proof,
     ) -> io::Result<Vec<u8>> {
         self.timed(Access::Read, length, || self.directory.read(file, skip, length, proof))
+    }
+
+    /// Whether the directory is known to have a file that is long enough for these events.
+    pub(super) fn has_file_for(&self, span: Span) -> bool {
+        let size = self.timed(Access::Read, 0, || self.directory.size(span));
+        size.is_ok_and(|bytes| bytes >= HEADER_BYTES + span.bytes())
     }
 
     /// The verified events of `span`, which `file` begins with. `None` if they are damaged or

@@ -26,6 +26,8 @@ pub(in crate::journal) enum Order {
         file: Span,
         span: Span,
     },
+    /// Compare the names and sizes of these files, each with the part of it that counts (J10).
+    Compare(Vec<(Span, Span)>),
     Serve {
         file: Span,
         peer: NodeId,
@@ -51,6 +53,11 @@ pub(in crate::journal) enum Outcome {
     /// Without bytes, the file is damaged or missing.
     Loaded(Span, Option<Vec<u8>>),
     LoadFailed(Span),
+    /// The worker has tried to load each file of the batch that seemed missing or short.
+    Compared {
+        batch: Vec<Span>,
+        loads: Vec<Outcome>,
+    },
 }
 
 /// Carries out orders, one after the other.
@@ -79,11 +86,8 @@ impl<D: Disk> Worker<D> {
                 Job::Cold(Outcome::Probed { is_present: self.volume.probe(&self.hot, has_moved_files) })
             }
             Order::Copy(span) => Job::Cold(self.copy(span)),
-            Order::Load { file, span } => Job::Cold(
-                self.volume
-                    .load(file, span)
-                    .map_or(Outcome::LoadFailed(span), |bytes| Outcome::Loaded(span, bytes)),
-            ),
+            Order::Load { file, span } => Job::Cold(self.load(file, span)),
+            Order::Compare(files) => Job::Cold(self.compare(&files)),
             Order::Serve { file, peer, wanted } => Job::Send(peer, self.serve(file, wanted)),
             Order::Event { file, position, reply } => {
                 let event = self.event(file, position);
@@ -105,6 +109,21 @@ impl<D: Disk> Worker<D> {
         } else {
             Outcome::CopyFailed
         }
+    }
+
+    fn load(&self, file: Span, span: Span) -> Outcome {
+        self.volume.load(file, span).map_or(Outcome::LoadFailed(span), |bytes| Outcome::Loaded(span, bytes))
+    }
+
+    /// Only a load tells a missing file from a missing volume (J9).
+    fn compare(&self, files: &[(Span, Span)]) -> Outcome {
+        let mut loads = Vec::new();
+        for &(file, span) in files {
+            if !self.volume.has_file_for(span) {
+                loads.push(self.load(file, span));
+            }
+        }
+        Outcome::Compared { batch: files.iter().map(|(_, span)| *span).collect(), loads }
     }
 
     fn serve(&self, file: Span, wanted: Wanted) -> Message {

@@ -565,7 +565,7 @@ impl<D: Disk> Files<D> {
         self.disk.rename(&name, &aside)?;
         self.headers.remove(&position);
         let text = format!(
-            "{name}: damaged (J1): its events do not lead to the hash that follows them; it is kept as {aside}"
+            "{name}: damaged: its events do not lead to the hash that follows them; it is kept as {aside}"
         );
         self.notices.push(Notice::Damaged(text));
         Ok(())
@@ -573,7 +573,7 @@ impl<D: Disk> Files<D> {
 
     fn report(&mut self, position: u64, reached: Anchor) {
         let offset = HEADER_BYTES + reached.position - position;
-        let text = format!("{} at offset {offset}: damaged (J1): no intact event", file_name(position));
+        let text = format!("{} at offset {offset}: damaged: no intact event", file_name(position));
         self.notices.push(Notice::Damaged(text));
     }
 
@@ -585,6 +585,18 @@ impl<D: Disk> Files<D> {
     /// The file cannot be opened at present.
     pub fn read(&self, position: u64, skip: u64, length: u64) -> io::Result<Vec<u8>> {
         read_events(&self.disk, position, skip, length)
+    }
+
+    /// Whether the data directory lacks one of the [files](Files::spans), or the end of it. A file
+    /// that cannot be opened at present gets the benefit of the doubt.
+    pub(super) fn is_missing_or_short(&self, span: Span) -> bool {
+        let is_stub = self.cold_file(span.start.position).is_some();
+        let expected = if is_stub { HEADER_BYTES } else { HEADER_BYTES + span.bytes() };
+        match open(&self.disk, &span.file_name()) {
+            Ok(Some(file)) => file.len().is_ok_and(|bytes| bytes < expected),
+            Ok(None) => true,
+            Err(_) => false,
+        }
     }
 
     /// Verifies one of the [files](Files::spans), and returns its events if they are intact.
@@ -608,7 +620,7 @@ impl<D: Disk> Files<D> {
             let has_bad_header =
                 header.start != Some(span.start) || !is_active && header.end != Some(span.end);
             if has_bad_header && span.bytes() > 0 {
-                self.notices.push(Notice::Damaged(format!("{}: damaged (J1): its header", span.file_name())));
+                self.notices.push(Notice::Damaged(format!("{}: damaged: its header", span.file_name())));
                 self.store(whole, &bytes)?;
                 self.active.take_if(|_| is_active);
             }

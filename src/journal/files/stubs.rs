@@ -14,7 +14,7 @@ use crate::wal::{Disk, DiskFile, is_full};
 /// A file that gives up its space for a stub, so that files can leave a disk that is full.
 const RESERVE: &str = "cold-reserve";
 const RESERVE_BYTES: usize = 64 * 1024;
-/// While so many cold files wait for their check, others are left to the next round.
+/// While this many cold files wait for their check, the background check skips others.
 const MAX_DOUBTED: usize = 64;
 
 /// The cold files that a worker has to read.
@@ -33,6 +33,11 @@ impl<D: Disk> Files<D> {
     /// The span in the stub at this position, if there is one.
     pub(in crate::journal) fn cold_file(&self, position: u64) -> Option<Span> {
         self.headers.get(&position)?.cold_file()
+    }
+
+    /// The files that have moved and count as intact, in order.
+    pub(in crate::journal) fn intact_cold_spans(&self) -> impl DoubleEndedIterator<Item = Span> + '_ {
+        self.spans().filter(|span| !span.is_damaged && self.cold_file(span.start.position).is_some())
     }
 
     /// The sealed file at this position, unless it has moved or is damaged.
@@ -82,7 +87,7 @@ impl<D: Disk> Files<D> {
             let events = self.read(file.start.position, 0, 1)?;
             if events.is_empty() {
                 write_whole(&self.disk, &name, &stub_of(file).encode(), &[])?;
-                self.notices.push(Notice::Damaged(format!("{name}: damaged (J1): its stub")));
+                self.notices.push(Notice::Damaged(format!("{name}: damaged: its stub")));
             }
         }
         Ok(())
@@ -151,17 +156,24 @@ impl<D: Disk> Files<D> {
     /// The events of a cold file, if a worker has just verified them. Otherwise one will.
     pub(super) fn check_cold(&mut self, span: Span) -> Option<Vec<u8>> {
         let loaded = self.loads.loaded.take_if(|(loaded, _)| *loaded == span);
-        if loaded.is_none() && self.loads.doubted.len() < MAX_DOUBTED {
+        if loaded.is_none() {
             self.loads.doubted.insert(span.start.position);
         }
         loaded.map(|(_, bytes)| bytes)
     }
 
-    pub(in crate::journal) fn load_failed(&mut self, position: u64) {
-        self.loads.failed.push_back(position);
+    /// Whether this is a cold file, and many others wait for their check.
+    pub(in crate::journal) fn has_cold_backlog(&self, span: Span) -> bool {
+        self.loads.doubted.len() >= MAX_DOUBTED && self.cold_file(span.start.position).is_some()
     }
 
-    /// Orders checks of the nearest cold files that count as intact. Files are rarely lost alone.
+    pub(in crate::journal) fn load_failed(&mut self, position: u64) {
+        if !self.loads.failed.contains(&position) {
+            self.loads.failed.push_back(position);
+        }
+    }
+
+    /// Orders checks of the nearest cold files that count as intact. Damage rarely comes alone.
     pub(in crate::journal) fn doubt_cold_neighbours(&mut self, position: u64) {
         let is_intact = |(_, header): &(&u64, &Header)| header.cold_end.is_some() && !header.is_damaged;
         let nearest =
@@ -198,7 +210,7 @@ impl<D: Disk> Files<D> {
         match bytes {
             Some(bytes) if is_for_index => self.loads.loaded = Some((span, bytes)),
             None if !span.is_damaged => {
-                let text = format!("{}: damaged or missing in the cold directory (J1)", span.file_name());
+                let text = format!("{}: damaged or missing in the cold directory", span.file_name());
                 self.notices.push(Notice::Damaged(text));
                 self.doubt_cold_neighbours(position);
             }

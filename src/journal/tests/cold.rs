@@ -215,10 +215,64 @@ fn a_missing_empty_or_foreign_volume_is_no_gap_and_gets_no_file() {
         assert_eq!((tiered.repeat(), tiered.lines()), (PENDING, Err(Unread::Incomplete(BOTH[0]))));
         assert!(matches!(tiered.volume.trouble(), Some(Trouble::Unreadable(why)) if why.contains(cause)));
         assert!(tiered.server.shard.has_whole_journal() && names() == before);
+        assert!(tiered.server.shard.journal_progress().lacks_cold_files);
         tiered.mount.lock().disk = Some(cold.copy());
         tiered.run(2);
         assert_eq!((tiered.repeat(), tiered.lines(), tiered.hot_files()), (REPEATED, Ok(42), 0));
         assert_eq!((tiered.volume.trouble(), tiered.server.outbox.notices), (None, Vec::new()));
+    }
+}
+
+fn remove(disk: &MemDisk, name: &str) {
+    disk.take_away(name);
+}
+
+fn shorten(disk: &MemDisk, name: &str) {
+    let mut bytes = disk.contents(name).expect("the file exists");
+    bytes.pop();
+    disk.overwrite(name, bytes);
+}
+
+#[test]
+fn a_volume_without_the_oldest_file_never_passes_for_whole() {
+    let (moved, cold) = Tiered::moved(&old_payment(), 100);
+    for harm in [remove, shorten] {
+        let cold = cold.copy();
+        harm(&cold, &file_name(0));
+        let mut tiered = Tiered::start(&moved.server, Some(&cold));
+        while tiered.server.shard.journal_progress().is_uncompared {
+            assert!(tiered.step(), "the comparison needs no time to pass");
+            tiered.server.turn(Input::WallTime(tiered.server.wall));
+        }
+        assert!(!tiered.server.shard.has_whole_journal(), "J10");
+    }
+}
+
+#[test]
+fn a_file_that_goes_under_a_running_server_is_missed_within_seconds() {
+    for (has_moved, harm) in [false, true].into_iter().flat_map(|is| [remove, shorten].map(|harm| (is, harm)))
+    {
+        let cold = MemDisk::new();
+        let mut tiered = Tiered::start(&server_with(&old_payment(), 100), has_moved.then_some(&cold));
+        tiered.run(2);
+        harm(if has_moved { &cold } else { &tiered.server.disk }, &file_name(0));
+        tiered.run(3);
+        assert!(!tiered.server.shard.has_whole_journal(), "J10: has moved: {has_moved}");
+    }
+}
+
+#[test]
+fn a_file_that_an_audit_names_is_verified_at_once() {
+    for has_moved in [false, true] {
+        let cold = MemDisk::new();
+        let mut tiered = Tiered::start(&server_with(&old_payment(), 100), has_moved.then_some(&cold));
+        tiered.run(2);
+        flip(if has_moved { &cold } else { &tiered.server.disk }, &file_name(0), HEADER_BYTES as usize + 9);
+        tiered.run(3);
+        assert!(tiered.server.shard.has_whole_journal(), "its size is right");
+        tiered.server.journal.verify(9);
+        tiered.run(1);
+        assert!(!tiered.server.shard.has_whole_journal(), "has moved: {has_moved}");
     }
 }
 

@@ -10,6 +10,7 @@ use crate::config::{BucketMap, Timeouts};
 use crate::ledger::read::Read;
 use crate::ledger::reversal::Reversal;
 use crate::ledger::{AccountCursor, Entry, Filter, HoldCursor, ListCursor, Listed, Selection, Subject};
+use crate::two_phase::message::Refusal;
 use crate::two_phase::{self, Coordinator, Op, Outcome};
 
 const CLUSTERS: u16 = 5;
@@ -432,4 +433,16 @@ fn a_child_reports_a_copied_restore_to_a_consumer_that_has_missed_it() {
     let range_code = founders[0].ledger().map().range_code(ShardId(3));
     let page = reading::page(child.ask(Request::BooksIn { request: 1, ask, range_code }).map(reading_in));
     assert!(matches!(page.entries[..], [Entry { backup: Some(_), .. }]), "J5: {page:?}");
+}
+
+#[test]
+fn an_empty_child_neither_votes_nor_closes_sessions() {
+    let mut bank = Growing::new();
+    let child = &mut bank.servers[2];
+    let range = child.range;
+    let fence = child.submit(|out| command::put_fence(out, range));
+    let close = child.submit(|out| command::put_close(out, range.session, 1));
+    for response in [fence, close] {
+        assert!(matches!(response, Response::Refused { why: Refusal::Busy, .. }), "G12: {response:?}");
+    }
 }

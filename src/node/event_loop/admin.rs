@@ -183,6 +183,10 @@ impl<D: SharedDisk> Node<D> {
                 Reading::Done(report) => report,
                 Reading::Listing(job) => return self.pending.listings.push((job, reply)),
             },
+            AdminCommand::Audit(AuditQuestion::Verify(position)) => {
+                self.journal.verify(position);
+                Report::Done
+            }
             AdminCommand::Audit(question) => match withheld(&state.shard) {
                 Some(refusal) => refusal,
                 None => return self.audits.ask(reply, question, &state.shard, state.wal.disk()),

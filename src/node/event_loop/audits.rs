@@ -66,7 +66,7 @@ impl Audits {
             }
             AuditQuestion::Begin => Some(Disclosure::of(shard).without_votes().into()),
             AuditQuestion::BeginWithVotes => Some(Disclosure::of(shard).into()),
-            AuditQuestion::Continue | AuditQuestion::Read(_) => None,
+            AuditQuestion::Continue | AuditQuestion::Read(_) | AuditQuestion::Verify(_) => None,
         };
         self.pass(reply, Question::Audit(question, state), disk);
     }

@@ -37,15 +37,17 @@ pub(super) struct Completeness {
     owed: Option<(Time, u64)>,
     /// How far the index was at the last look.
     indexed: u64,
+    /// Whether the journal has ever let this process be ready.
+    has_passed: bool,
 }
 
 impl Completeness {
     /// Notes that the state has jumped to a snapshot. The files may not show the gap yet.
     pub(super) fn jumped(&mut self) {
-        *self = Completeness::default();
+        *self = Completeness { has_passed: self.has_passed, ..Completeness::default() };
     }
 
-    /// The reason for which the server is not ready, if there is one.
+    /// The finding about the journal, if there is one.
     pub(super) fn judge(&mut self, now: Time, facts: Facts) -> Option<Finding> {
         let Facts { progress: Progress { written, indexed, lacking, .. }, forgotten, is_whole } = facts;
         if let Some((since, _)) = self.owed.take_if(|(_, position)| *position <= indexed) {
@@ -57,8 +59,17 @@ impl Completeness {
         let is_late = self.owed.is_some_and(|(since, _)| now.since(since) > GRACE);
         let has_shrunk = indexed < std::mem::replace(&mut self.indexed, indexed);
         self.keeps_up = is_whole || self.keeps_up && !is_late && !has_shrunk && lacking == 0;
-        let (kind, text) = if self.keeps_up {
+        // J9: a cold directory that cannot be read has a finding of its own.
+        let is_uncompared = facts.progress.is_uncompared && !facts.progress.lacks_cold_files;
+        let (kind, text) = if self.keeps_up && !is_uncompared {
+            self.has_passed = true;
             return None;
+        } else if self.keeps_up && self.has_passed {
+            // The server stays ready, because the volumes of all servers may return at once.
+            let text = "its cold directory is back, and it looks whether all files are there";
+            return Some(Finding::new(Kind::ColdUnavailable, text));
+        } else if self.keeps_up {
+            (Kind::JournalUnchecked, "it looks whether all files of its journal are there".into())
         } else if lacking > 0 {
             let text = format!(
                 "{lacking} bytes of its journal are missing or damaged, and it asks the other servers of its \
@@ -135,6 +146,21 @@ mod tests {
         let mut server = whole();
         assert_eq!(server.at(1, 10, 10, 7), Some(Kind::JournalIncomplete));
         assert_eq!([server.at(2, 10, 20, 0), server.at(3, 20, 20, 0)], [BEHIND, None]);
+    }
+
+    #[test]
+    fn a_server_is_not_ready_before_it_has_looked_for_its_files() {
+        let mut server = Completeness::default();
+        let is_unready = [false, true, false].map(|lacks_cold_files| {
+            let progress = Progress { is_uncompared: true, lacks_cold_files, ..Progress::default() };
+            let finding = server.judge(Time::default(), Facts { progress, forgotten: 0, is_whole: true });
+            finding.map(|finding| finding.is_unready)
+        });
+        assert_eq!(
+            is_unready,
+            [Some(true), None, Some(false)],
+            "J10: at the start, without the volume, with it"
+        );
     }
 
     #[test]

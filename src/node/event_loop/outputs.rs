@@ -145,9 +145,9 @@ impl Ports for NodePorts<'_> {
             }
             LogDamaged { slot, why } => {
                 log::debug!("{me} cannot read slot {slot} back: {why}");
-                self.turn.damage.push(Damage::Other(format!(
-                    "slot {slot} is decided and cannot be read back (W2): {why}"
-                )));
+                self.turn
+                    .damage
+                    .push(Damage::Other(format!("slot {slot} is decided and cannot be read back: {why}")));
             }
             Journal(Notice::Damaged(why)) => self.turn.damage.push(Damage::Journal(why.clone())),
             Journal(Notice::IndexDamaged(why)) => self.turn.damage.push(Damage::Other(why.clone())),

@@ -169,16 +169,25 @@ pub(super) fn certify_added(
     config: ClusterConfig,
     servers: &[NodeId],
 ) -> Result<(), CommandError> {
-    let bank = Bank { config, ..Bank::open(path)? };
+    certify_servers(&Bank { config, ..Bank::open(path)? }, servers)
+}
+
+/// Issues certificates for all servers of a configuration, with the authority in `dir`.
+pub(super) fn certify_all_servers(path: &Path, dir: &Path) -> Result<(), CommandError> {
+    let bank = Bank { dir: dir.into(), ..Bank::open(path)? };
+    certify_servers(&bank, &Vec::from_iter(bank.config.context.roster().servers()))
+}
+
+fn certify_servers(bank: &Bank, servers: &[NodeId]) -> Result<(), CommandError> {
     let _lock = bank.lock()?;
     let (authority, users) = (bank.authority()?, Users::default());
     // Names that all servers share, such as that of a load balancer, hold for the new ones too.
     let context = &bank.config.context;
-    let names = |server| bank.certificate(&Subject::Server(server)).map_or(Vec::new(), |found| found.hosts);
-    let (mut shared, own) = (names(NodeId(1)), hosts(context, NodeId(1)));
-    shared.retain(|name| {
-        !own.contains(name) && context.roster().peers_of(NodeId(1)).all(|peer| names(peer).contains(name))
-    });
+    let names = |server| bank.certificate(&Subject::Server(server)).map(|found| found.hosts);
+    let own = hosts(context, NodeId(1));
+    let of_peers: Vec<Vec<String>> = context.roster().peers_of(NodeId(1)).filter_map(names).collect();
+    let mut shared = names(NodeId(1)).unwrap_or_default();
+    shared.retain(|name| !own.contains(name) && of_peers.iter().all(|names| names.contains(name)));
     servers.iter().try_for_each(|server| bank.issue(&authority, Subject::Server(*server), &users, &shared))
 }
 

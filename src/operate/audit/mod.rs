@@ -3,12 +3,14 @@
 //! | module | job |
 //! |---|---|
 //! | `sources` | takes a state and a copy of the journal from each server, or from a backup |
+//! | `memories` | compares data directories with what their witnesses remember |
 //! | `walk` | verifies the hashes of one shard, and compares its copies byte by byte |
 //! | `balances` | computes every balance anew from the transfers |
 //! | `matching` | joins the sides of each transaction |
 //! | `cuts` | compares both sides of each split |
 //! | `unique` | looks for stamps and keys that come twice |
 //! | `proof`, `report` | the hashes that an auditor keeps, and the output |
+//! | `repair` | names damaged files to their servers |
 //!
 //! The audit walks through all journals side by side, in the order of their times. So it holds one
 //! file of each shard, and only those transactions of which it has not met all sides yet.
@@ -16,7 +18,9 @@
 mod balances;
 mod cuts;
 mod matching;
+mod memories;
 mod proof;
+mod repair;
 mod report;
 mod sources;
 #[cfg(test)]
@@ -75,7 +79,14 @@ pub fn audit(args: &AuditArgs) -> Result<Exit, CommandError> {
     }
     let report = examine(sources, &proofs);
     let text = if args.json { format!("{:#}", report.to_json()) } else { report.to_text() };
-    Ok(deliver(text, if report.differences.is_empty() { Exit::Success } else { Exit::Failure }))
+    if report.differences.is_empty() {
+        return Ok(deliver(text, Exit::Success));
+    }
+    let exit = deliver(text, Exit::Failure);
+    if let Subject::Servers(config) = &args.subject {
+        repair::request(config, &report.differences)?;
+    }
+    Ok(exit)
 }
 
 /// The differences that an audit finds in stopped shards with these whole journals.

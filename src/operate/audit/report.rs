@@ -1,11 +1,12 @@
 //! The result of an audit, as text and as JSON.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
 
 use serde_json::{Value, json};
 
 use super::proof::Proof;
-use crate::journal::JournalCopy;
+use crate::journal::{JournalCopy, StoredFile};
 use crate::ledger::Stamp;
 use crate::print::layout::{count, joined};
 use crate::types::ShardId;
@@ -36,14 +37,24 @@ pub(super) struct Difference {
     offset: Option<u64>,
     /// The position in the journal.
     position: Option<u64>,
+    /// The position at which the file begins, if the difference is in its header.
+    file_start: Option<u64>,
     stamp: Option<Stamp>,
     problem: String,
 }
 
 impl Difference {
     pub(super) fn new(shard: ShardId, problem: impl Display) -> Difference {
-        let (server, file, offset, position, stamp) = Default::default();
-        Difference { shard, server, file, offset, position, stamp, problem: problem.to_string() }
+        Difference {
+            shard,
+            server: None,
+            file: None,
+            offset: None,
+            position: None,
+            file_start: None,
+            stamp: None,
+            problem: problem.to_string(),
+        }
     }
 
     pub(super) fn of(self, server: &str) -> Difference {
@@ -56,6 +67,10 @@ impl Difference {
 
     pub(super) fn in_file(self, file: String) -> Difference {
         Difference { file: Some(file), ..self }
+    }
+
+    pub(super) fn in_header_of(self, file: &StoredFile) -> Difference {
+        Difference { file_start: Some(file.position), ..self.in_file(file.name()) }
     }
 
     fn to_json(&self) -> Value {
@@ -90,11 +105,18 @@ impl Display for Difference {
 pub(super) struct Differences {
     listed: Vec<Difference>,
     count: u64,
+    /// For each copy, the positions in the journal at which its files differ.
+    damaged: BTreeMap<String, BTreeSet<u64>>,
 }
 
 impl Differences {
     pub(super) fn add(&mut self, difference: Difference) {
         self.count += 1;
+        if let Some(server) = &difference.server
+            && let Some(position) = difference.position.or(difference.file_start)
+        {
+            self.damaged.entry(server.clone()).or_default().insert(position);
+        }
         if self.listed.len() < MAX_LISTED {
             self.listed.push(difference);
         }
@@ -106,6 +128,11 @@ impl Differences {
 
     pub(super) fn listed(&self) -> &[Difference] {
         &self.listed
+    }
+
+    /// The positions in the journal at which the files of a server differ.
+    pub(super) fn damaged_at(&self, server: &str) -> Option<&BTreeSet<u64>> {
+        self.damaged.get(server)
     }
 
     /// Turns the positions in a shard's journal into files and offsets. A difference that concerns
@@ -153,7 +180,7 @@ impl Report {
     }
 
     pub(super) fn to_text(&self) -> String {
-        let Differences { listed, count: differences } = &self.differences;
+        let Differences { listed, count: differences, .. } = &self.differences;
         let mut lines: Vec<String> = listed.iter().map(Difference::to_string).collect();
         for ShardSummary { proof, events, accounts, copies, .. } in self.audited() {
             let (events, accounts) = (count(*events, "event"), count(*accounts, "account"));

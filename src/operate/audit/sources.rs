@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::Subject;
 use super::cuts::Cuts;
+use super::memories::Memories;
 use super::report::{Difference, Differences};
 use crate::admin::command::{AdminCommand, Report, SLOTS_VERSION};
 use crate::admin::connection::{AdminConnection, AskError};
@@ -15,13 +16,13 @@ use crate::bank::{Anchor, SplitStatus};
 use crate::config::rules::LEDGER;
 use crate::config::{Cut, Topology};
 use crate::exit::{CommandError, ResultExt};
-use crate::health::poll::ask_all;
+use crate::health::poll::{look, settled};
 use crate::journal::{AuditAnswer, AuditQuestion, Disclosure, JournalCopy};
 use crate::ledger::Account;
 use crate::net::connections::Context;
 use crate::operate::backup::{Stored, find_manifest, journal_dir, journal_disk, read_backup};
 use crate::operate::configuration::{self, advise_start};
-use crate::operate::data_dirs::{look_at_server, servers};
+use crate::operate::data_dirs::{look_at_directory, servers};
 use crate::shard::Piece;
 use crate::types::{NodeId, ShardId};
 use crate::wal::{Disk, FileDisk, read_identity};
@@ -201,7 +202,7 @@ impl Sources {
 
     fn of_servers(config: &Path) -> Result<Sources, CommandError> {
         let context = &configuration::load(config)?.context;
-        let said = ask_all(context);
+        let (said, health) = settled(|| look(context));
         if said.values().all(|said| matches!(said, Err(AskError::Unreachable(_)))) {
             let advice = advise_start(context, config);
             return Err(CommandError::usage(format!("{advice}, or audit their directories with --dirs")));
@@ -213,7 +214,14 @@ impl Sources {
                 .and_then(|status| Source::of_server(context, server, &status));
             found.push((context.roster().shard_of(server), server.to_string(), source));
         }
-        let sources = Sources::counted(context.topology, found);
+        let mut sources = Sources::counted(context.topology, found);
+        // W4: the books of an empty or old shard may add up, too.
+        for (server, finding) in health.findings() {
+            if finding.is_from_the_past() {
+                let difference = Difference::new(context.roster().shard_of(*server), &finding.text);
+                sources.differences.add(difference.of(&server.to_string()));
+            }
+        }
         let counted = sources.shards.len();
         if counted > context.roster().clusters().into() {
             let problem = format!(
@@ -234,22 +242,36 @@ impl Sources {
         let has_several_shards =
             identities.iter().any(|other| !roster.same_cluster(first.server, other.server));
         let mut found = Vec::new();
-        let length =
-            |dir: &PathBuf| look_at_server(dir).map_or(0, |shard| shard.bank().ledger().head().position);
-        let lengths: Vec<_> = dirs.iter().map(|dir| has_several_shards.then(|| length(dir))).collect();
+        let mut memories = Memories::default();
+        let mut lengths = vec![None; dirs.len()];
+        if has_several_shards {
+            for (dir, length) in dirs.iter().zip(&mut lengths) {
+                *length = Some(0);
+                if let Ok((shard, memory)) = look_at_directory(dir) {
+                    *length = Some(shard.bank().ledger().head().position);
+                    memories.add_witness(memory);
+                }
+            }
+        }
         for ((dir, identity), earlier_length) in dirs.iter().zip(identities).zip(lengths) {
             let name = dir.display().to_string();
             if (identity.cluster_id, identity.topology) != (first.cluster_id, first.topology) {
                 let other = dirs[0].display();
                 return Err(CommandError::usage(format!("{name} and {other} belong to different banks")));
             }
-            let state = look_at_server(dir).map_err(|e| io::Error::other(e.what()));
-            let mut source = state
-                .and_then(|shard| Source::on_disk(name.clone(), Disclosure::of(&shard), FileDisk::look(dir)));
+            let state = look_at_directory(dir).map_err(|e| io::Error::other(e.what()));
+            let mut source = state.and_then(|(shard, memory)| {
+                memories.add_log(&name, &shard, &memory);
+                Source::on_disk(name.clone(), Disclosure::of(&shard), FileDisk::look(dir))
+            });
             source.iter_mut().for_each(|source| source.claim.earlier_length = earlier_length);
             found.push((roster.shard_of(identity.server), name, source));
         }
-        Ok(Sources::counted(first.topology, found))
+        let mut sources = Sources::counted(first.topology, found);
+        for shard in (1..).map(ShardId).take(sources.shards.len()) {
+            memories.compare(shard, roster.majority(), &mut sources.differences);
+        }
+        Ok(sources)
     }
 
     fn of_backup(backup: &Path) -> Result<Sources, CommandError> {

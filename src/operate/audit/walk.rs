@@ -306,7 +306,7 @@ fn compare(
         if (is_unreadable || file.start.into_iter().chain(file.end).any(is_wrong))
             && is_new(Some(file.position))
         {
-            found.push(Difference::new(shard, "its header is damaged or was changed").in_file(file.name()));
+            found.push(Difference::new(shard, "its header is damaged or was changed").in_header_of(file));
         }
     }
     found

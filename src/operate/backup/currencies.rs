@@ -12,7 +12,7 @@ const MAX_NAMED: usize = 20;
 
 /// A currency whose balances, `world` included, do not add up to zero.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
-#[error("L2: the accounts in {currency} add up to {sum} instead of 0")]
+#[error("the accounts in {currency} add up to {sum} instead of 0")]
 pub(crate) struct Imbalance {
     currency: String,
     sum: i128,

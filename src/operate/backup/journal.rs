@@ -49,7 +49,7 @@ pub(crate) struct Verified {
 
 /// A part of a journal that no copy has intact.
 #[derive(Debug, thiserror::Error)]
-#[error("the bytes {} to {} of the journal are missing, damaged or changed (J1){places}", .part.start.position, .part.end.position)]
+#[error("the bytes {} to {} of the journal are missing, damaged or changed{places}", .part.start.position, .part.end.position)]
 pub(crate) struct Lost {
     part: Part,
     /// Names the files that should have them.
@@ -422,10 +422,8 @@ mod tests {
         assert_eq!(contents(&backup(&[&forged, &honest]).expect("one is honest")), contents(&disk(&[0, 12])));
         honest.remove(&name(0)).expect("a file");
         let Err(lost) = backup(&[&forged, &honest]) else { panic!("the copy has a forged event") };
-        let expected = format!(
-            "the bytes 0 to 500 of the journal are missing, damaged or changed (J1); see S/{}",
-            name(0)
-        );
+        let expected =
+            format!("the bytes 0 to 500 of the journal are missing, damaged or changed; see S/{}", name(0));
         assert_eq!(lost.to_string(), expected);
     }
 

@@ -17,6 +17,7 @@ mod manifest;
 mod network;
 mod place;
 mod remote;
+mod resize;
 pub(crate) mod restore;
 pub(crate) mod settings;
 mod spool;
@@ -39,7 +40,7 @@ pub(crate) use self::manifest::find_manifest;
 use self::manifest::{Content, Details, History, MANIFEST, Manifest, ShardFile, format_for, hex};
 pub use self::network::backup_servers;
 use self::place::Layers;
-pub use self::restore::{restore, verify};
+pub use self::restore::{RestoreArgs, restore, verify};
 use self::settings::OldSettings;
 use self::target::fill;
 use crate::bank::{Anchor, Bank, ImageError, Incoming};
@@ -324,10 +325,7 @@ fn read_states(from: &Path, manifest: &Manifest) -> Result<Vec<Bank>, CommandErr
     let banks =
         shards.iter().map(|shard| read_state(from, topology, shard)).collect::<Result<Vec<_>, _>>()?;
     if copy::counted_clusters(&banks) != banks.len() {
-        return Err(unusable(
-            &from.join(MANIFEST),
-            "it does not name the clusters that its states count (G2)",
-        ));
+        return Err(unusable(&from.join(MANIFEST), "it does not name the clusters that its states count"));
     }
     Ok(banks)
 }

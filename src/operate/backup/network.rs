@@ -51,11 +51,12 @@ pub fn backup_servers(path: &Path, to: &Path, salvage: bool) -> Result<Exit, Com
     settings.users = fetch_users(&servers)?;
     // Looking first leaves no lock in the backup of another bank.
     previous(&config, to)?;
-    let fetch = Fetch { servers, place: Place::open(to)?, histories: previous(&config, to)? };
+    let mut fetch = Fetch { servers, place: Place::open(to)?, histories: previous(&config, to)? };
     if statuses.iter().any(|status| status.ledger.is_some_and(|ledger| ledger.journal.length > 0)) {
         settle(&config);
     }
-    let backup = fetch.states();
+    let previous_states = fetch.previous_states()?;
+    let backup = fetch.states(previous_states);
     // Nobody misses the servers of a cluster that is not counted (G2).
     let counted = backup.as_ref().map_or(usize::MAX, |backup| backup.banks.len());
     for (_, why) in absent.iter().filter(|(server, _)| context.roster().shard_of(*server).index() < counted) {
@@ -172,7 +173,7 @@ struct Fetch {
 }
 
 impl Fetch {
-    fn states(&self) -> Result<Backup, CommandError> {
+    fn states(&self, previous: BTreeMap<ShardId, Rc<Base>>) -> Result<Backup, CommandError> {
         let dir = &self.place.partial;
         let file = tempfile::tempfile_in(dir).or_failure(cannot_be("written", dir))?;
         let bar = progress::bar(true, u64::MAX, "reading the states and their logs: {decimal_bytes}");
@@ -186,12 +187,7 @@ impl Fetch {
         };
         let servers =
             self.servers.iter().filter_map(|server| Some((server.id, server.log(bar.clone())?))).collect();
-        let options = Options {
-            scratch: Some(dir.clone()),
-            servers,
-            previous: self.previous_states()?,
-            pause: READING_PAUSE,
-        };
+        let options = Options { scratch: Some(dir.clone()), servers, previous, pause: READING_PAUSE };
         let backup = copy::read(&self.servers.iter().map(source).collect::<Vec<_>>(), options);
         bar.finish_and_clear();
         cache.failure.take().map_or(Ok(()), Err).or_failure(cannot_be("written", dir))?;
@@ -199,19 +195,20 @@ impl Fetch {
     }
 
     /// The states of the previous backup from which this one can continue. A damaged one is
-    /// fetched anew.
-    fn previous_states(&self) -> Result<BTreeMap<ShardId, Rc<Base>>, CommandError> {
+    /// fetched anew. This forgets the history of a cluster without buckets, which may have been
+    /// founded again (G12), or may no longer count.
+    fn previous_states(&mut self) -> Result<BTreeMap<ShardId, Rc<Base>>, CommandError> {
         let mut states = BTreeMap::new();
-        if self.histories.is_none() {
-            return Ok(states);
-        }
+        let Some(histories) = &mut self.histories else { return Ok(states) };
         let manifest = Manifest::read(&self.place.dir)?;
         let topology = manifest.content.topology;
         for stored in &manifest.content.shards {
             let shard = ShardId(stored.shard);
-            if let Some(origin) = manifest.lineage(shard).zip(manifest.decided(shard))
-                && let Ok(bank) = read_state(&self.place.dir, &topology, stored)
-            {
+            let Ok(bank) = read_state(&self.place.dir, &topology, stored) else { continue };
+            if !bank.ledger().has_buckets() {
+                histories.truncate(shard.index());
+            }
+            if let Some(origin) = manifest.lineage(shard).zip(manifest.decided(shard)) {
                 let mut base = Base::new(bank).spool(topology, shard, Some(&self.place.partial))?;
                 (base.lineage, base.decided) = origin;
                 states.insert(shard, base.into());
@@ -225,14 +222,8 @@ impl Fetch {
     fn check_history(&self, backup: &Backup) -> Result<(), CommandError> {
         let histories = self.histories.as_deref().unwrap_or_default();
         if histories.len() > backup.banks.len() && backup.left_out.is_empty() {
-            // The vote that counted a cluster may have been overruled since.
-            let content = Manifest::read(&self.place.dir)?.content;
-            for stored in content.shards.iter().skip(backup.banks.len()) {
-                if read_state(&self.place.dir, &content.topology, stored)?.ledger().has_buckets() {
-                    let why = "it has accounts in the backup, and the bank does not count it";
-                    return Err(self.other_history(ShardId(stored.shard), why));
-                }
-            }
+            let why = "it has accounts in the backup, and the bank does not count it";
+            return Err(self.other_history(ShardId(histories.len() as u16), why));
         }
         for ((shard, bank), earlier) in with_shards(&backup.banks).zip(histories) {
             if bank.sessions().floor(shard) != earlier.restoration {
@@ -260,14 +251,23 @@ impl Fetch {
         let [old, new] = [&self.place.dir, &self.place.partial].map(|dir| journal_dir(dir, shard));
         let earlier = self.histories.as_ref().and_then(|histories| histories.get(shard.index()));
         let mut attempts = 1..JOURNAL_ATTEMPTS;
+        // The files of a quiet shard lack its newest events. These are in the previous backup,
+        // unless that is damaged, so a second attempt takes them from the servers' memory.
+        let mut needs_tails = false;
         loop {
             let mut copies = vec![events.to_copy(), files_in(&old), files_in(&new)];
-            copies.extend(self.servers.iter().filter(|server| server.shard == shard).map(Server::journal));
+            for server in self.servers.iter().filter(|server| server.shard == shard) {
+                copies.push(if needs_tails { server.journal_with_tail() } else { server.journal() });
+            }
             let mut update = Update::begin(&old, &new).or_failure(cannot_be("written", &new))?;
             let store = |span, bytes: &[u8]| update.store(span, bytes);
             let has_failed = |copy: &JournalCopy| copy.failure.is_some();
             return match journal::fetch(&mut copies, head, earlier, JOURNAL_FILE_BYTES, store) {
                 Ok(()) => update.finish().or_failure(cannot_be("written", &new)),
+                Err(FetchError::Lost(_)) if !needs_tails => {
+                    needs_tails = true;
+                    continue;
+                }
                 Err(FetchError::Lost(_)) if copies.iter().any(has_failed) && attempts.next().is_some() => {
                     continue;
                 }

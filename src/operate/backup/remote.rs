@@ -26,6 +26,7 @@ use crate::admin::status::Status;
 use crate::codec;
 use crate::journal::{AuditAnswer, AuditQuestion, JournalCopy};
 use crate::net::connections::Context;
+use crate::shard::Piece;
 use crate::types::{NodeId, ShardId};
 use crate::wal::{FrozenDisk, FrozenFile};
 
@@ -122,6 +123,37 @@ impl Server {
             progress.inc(bytes);
             Ok(answer)
         }))
+    }
+
+    /// Like [`Server::journal`], with the events that are in no file yet.
+    pub(super) fn journal_with_tail(self: &Rc<Server>) -> JournalCopy {
+        // The files that are listed afterwards have all events before the tail.
+        let tail = self.unwritten_events();
+        let mut copy = self.journal();
+        match tail {
+            Ok(tail) => copy.tail = tail,
+            Err(e) => log::debug!("{} does not send its newest events: {e}", self.id),
+        }
+        copy
+    }
+
+    fn unwritten_events(&self) -> io::Result<Vec<Piece>> {
+        let mut tail = Vec::new();
+        let mut question = if self.opens_logs { AuditQuestion::BeginWithVotes } else { AuditQuestion::Begin };
+        loop {
+            match self.command(&AdminCommand::Audit(question))? {
+                Report::Audit(AuditAnswer::End) => return Ok(tail),
+                Report::Audit(AuditAnswer::Tail(pieces)) => {
+                    for (start, end, bytes) in pieces {
+                        self.journal_bytes.update(|sum| sum + bytes.len() as u64);
+                        tail.push(Piece { start, end, bytes });
+                    }
+                }
+                Report::Audit(_) => {}
+                _ => return Err(another_answer()),
+            }
+            question = AuditQuestion::Continue;
+        }
     }
 
     /// The files of the server's journal as they are now.

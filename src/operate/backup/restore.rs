@@ -21,17 +21,25 @@ use crate::shard::witness::Memory;
 use crate::types::{Origin, ShardId, Slot, Time};
 use crate::wal::{Expected, FileDisk, Identity, Wal};
 
-/// `bank restore`: creates directories for all servers of the bank whose copy is in `from`, and
-/// their configuration. `certificates` are those of the copied bank.
-pub fn restore(
-    from: &Path,
-    to: &Path,
-    cluster_id: Option<u128>,
-    certificates: Option<PathBuf>,
-) -> Result<Exit, CommandError> {
-    find_manifest(from)?;
-    let written = write_servers(from, to, cluster_id.unwrap_or_else(rand::random), certificates);
-    Ok(written.unwrap_or_else(|e| e.report_plain()))
+/// Arguments of `bank restore`.
+pub struct RestoreArgs {
+    /// The directory of the copy.
+    pub from: PathBuf,
+    pub to: PathBuf,
+    pub cluster_id: Option<u128>,
+    /// The directory with the certificates of the copied bank.
+    pub certificates: Option<PathBuf>,
+    /// The size of the new bank's clusters, if it is to differ.
+    pub servers: Option<u16>,
+}
+
+/// `bank restore`: creates directories for all servers of a copied bank, and their configuration.
+pub fn restore(args: &RestoreArgs) -> Result<Exit, CommandError> {
+    find_manifest(&args.from)?;
+    if let Some(servers_per_cluster) = args.servers {
+        Topology { servers_per_cluster, ..Topology::default() }.validate().or_usage("--servers")?;
+    }
+    Ok(write_servers(args).unwrap_or_else(|e| e.report_plain()))
 }
 
 /// `bank backup verify`: makes all checks of a restoration, and writes nothing.
@@ -62,16 +70,20 @@ fn begin_anew(
     Ok((journals, events))
 }
 
-fn write_servers(
-    from: &Path,
-    to: &Path,
-    cluster_id: u128,
-    certificates: Option<PathBuf>,
-) -> Result<Exit, CommandError> {
-    let Stored { manifest, topology, mut banks, settings } = read_backup(from)?;
+fn write_servers(args: &RestoreArgs) -> Result<Exit, CommandError> {
+    let RestoreArgs { from, to, cluster_id, certificates, servers } = args;
+    let cluster_id = cluster_id.unwrap_or_else(rand::random);
+    let Stored { manifest, mut topology, mut banks, settings } = read_backup(from)?;
     let copied: Vec<(Slot, u64)> = banks.iter().map(|bank| (bank.applied(), bank.digest())).collect();
+    if let Some(servers) = servers.filter(|servers| *servers != topology.servers_per_cluster) {
+        topology.servers_per_cluster = servers;
+        // W3: the numbers of the servers change, so the replaced disks would belong to others.
+        for bank in &mut banks {
+            bank.forget_replaced_disks();
+        }
+    }
     let (journals, events) = begin_anew(from, &topology, &mut banks)?;
-    let settings = OldSettings { certificates, ..settings };
+    let settings = OldSettings { certificates: certificates.clone(), ..settings };
     let directions = NewBank { cluster_id, topology, settings, banks: &banks, journals, events }.write(to)?;
     let mut text = String::new();
     for ((shard, bank), (slot, before)) in with_shards(&banks).zip(copied) {

@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use toml::Spanned;
 
+use super::resize::resize;
 use crate::client::config_file;
 use crate::config::{Locks, Topology};
 use crate::exit::{CommandError, ResultExt, cannot_be};
-use crate::operate::access::create_certificates;
+use crate::operate::access::{certify_all_servers, create_certificates};
 use crate::operate::configuration::{self, argument};
 use crate::operate::init::{self, InitArgs};
 use crate::security::certificate::AUTHORITY;
@@ -57,7 +58,7 @@ impl OldSettings {
         let listed = config.context.roster().clusters();
         if usize::from(listed) < counted {
             return Err(CommandError::usage(format!(
-                "{} lacks C{counted}, which the bank counts (G2); replace it by the file that `bank add` has written",
+                "{} lacks C{counted}, which the bank counts; replace it by the file that `bank add` has written",
                 configuration::DEFAULT
             )));
         }
@@ -75,8 +76,11 @@ impl OldSettings {
         clusters: u16,
     ) -> Result<String, CommandError> {
         let (path, shown) = (dir.join(configuration::DEFAULT), to.join(configuration::DEFAULT));
-        let (text, keeps_path) = match &self.configuration {
-            Some(old) => self.rewrite(old, cluster_id).or_failure("the old configuration")?,
+        let resized = self.resized(topology)?;
+        // The servers of a resized bank get new certificates, which must not replace the old ones.
+        let may_keep_path = resized.is_none();
+        let (text, keeps_path) = match resized.as_ref().or(self.configuration.as_ref()) {
+            Some(old) => self.rewrite(old, cluster_id, may_keep_path).or_failure("the old configuration")?,
             None => (default_configuration(cluster_id, topology, clusters)?, false),
         };
         let is_secured =
@@ -84,6 +88,10 @@ impl OldSettings {
         fs::write(&path, text).or_failure(cannot_be("written", &path))?;
         let (file, bank) = (shown.display(), argument(&shown));
         let mut said = match self.configuration {
+            Some(_) if resized.is_some() => format!(
+                "{file} is the old configuration with this id and new servers; all clients need it.\nEach \
+                 cluster has the hosts of its old servers. To move a server, edit its line.\n"
+            ),
             Some(_) => format!("{file} is the old configuration with this id; all clients need it.\n"),
             None => format!(
                 "The backup has no configuration, so {file} describes an open bank on this machine.\nTo use \
@@ -93,6 +101,10 @@ impl OldSettings {
         if is_secured && !keeps_path {
             self.write_certificates(&dir.join(CERTIFICATES), &path)?;
             said += &self.describe_certificates(&to.join(CERTIFICATES), &bank);
+            if resized.is_some() && self.certificates.is_some() {
+                certify_all_servers(&path, &dir.join(CERTIFICATES))?;
+                said += "The servers have new certificates there, because their numbers have changed.\n";
+            }
         }
         if is_secured {
             said += "Users who were removed lately may be back. Once the bank runs, `bank user sync` on the machine that \
@@ -105,11 +117,27 @@ impl OldSettings {
         ))
     }
 
+    /// The old configuration for the clusters of `topology`, if these have another size.
+    fn resized(&self, topology: Topology) -> Result<Option<String>, CommandError> {
+        let Some(text) = &self.configuration else { return Ok(None) };
+        let old =
+            config_file::check(Path::new(configuration::DEFAULT), text).map_err(CommandError::failure)?;
+        if old.context.topology == topology {
+            return Ok(None);
+        }
+        resize(text, &old.context, topology).map(Some).or_failure("the old configuration")
+    }
+
     /// Returns the new text, and whether it still names the old certificates by an absolute path.
-    fn rewrite(&self, old: &str, cluster_id: u128) -> Result<(String, bool), toml::de::Error> {
+    fn rewrite(
+        &self,
+        old: &str,
+        cluster_id: u128,
+        may_keep_path: bool,
+    ) -> Result<(String, bool), toml::de::Error> {
         let Changing { cluster_id: id, certificates } = toml::from_str(old)?;
         let is_kept = |path: &PathBuf| path.is_absolute() && self.certificates.as_ref() == Some(path);
-        let keeps_path = certificates.as_ref().is_some_and(|named| is_kept(named.get_ref()));
+        let keeps_path = may_keep_path && certificates.as_ref().is_some_and(|named| is_kept(named.get_ref()));
         let mut changes = vec![(id.span(), format!("{cluster_id:032x}"))];
         changes.extend(certificates.filter(|_| !keeps_path).map(|named| (named.span(), CERTIFICATES.into())));
         changes.sort_by_key(|(span, _)| std::cmp::Reverse(span.start));
@@ -188,9 +216,12 @@ mod tests {
         };
         let at = |dir: &str| OldSettings { certificates: Some(dir.into()), ..OldSettings::default() };
         let moved = Ok((text("\"certificates\"", 2), false));
-        assert_eq!(at("../keys").rewrite(&text("'../keys'", 1), 2), moved);
-        assert_eq!(at("/media/keys").rewrite(&text("'/etc/keys'", 1), 2), moved);
-        assert_eq!(at("/etc/keys").rewrite(&text("'/etc/keys'", 1), 2), Ok((text("'/etc/keys'", 2), true)));
+        assert_eq!(at("../keys").rewrite(&text("'../keys'", 1), 2, true), moved);
+        assert_eq!(at("/media/keys").rewrite(&text("'/etc/keys'", 1), 2, true), moved);
+        assert_eq!(
+            at("/etc/keys").rewrite(&text("'/etc/keys'", 1), 2, true),
+            Ok((text("'/etc/keys'", 2), true))
+        );
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::{POLL_INTERVAL, SplitArgs};
 use crate::admin::connection::AskError;
 use crate::admin::growth::outdated_file;
-use crate::admin::status::Status;
+use crate::admin::status::{LedgerStatus, Status};
 use crate::config::rules::RECOVERABLE;
 use crate::exit::CommandError;
 use crate::health::poll;
@@ -19,9 +19,15 @@ use crate::wal::DiskSpace;
 
 /// How long servers that have just started may take to elect leaders and to follow new rules.
 const SETTLING: Duration = Duration::from_secs(5);
-/// A copy needs so many times the space of the journal, because of its index, the log and
-/// snapshots.
-const SPACE_FACTOR: u64 = 2;
+/// The space of a copy, in percent of the journal. Its bytes stay in the log, too, and it gets an
+/// index.
+const COPY_PERCENT: u64 = 250;
+/// The space that a server needs after the cut for its next segments of log and files of journal.
+const WORKING_BYTES: u64 = 32 * 1024 * 1024;
+/// Upper estimates of the sizes in a snapshot.
+const ACCOUNT_BYTES: u64 = 128;
+const KEY_BYTES: u64 = 64;
+const RESERVATION_BYTES: u64 = 256;
 
 pub(super) fn check_names(args: &SplitArgs, context: &Context) -> Result<(), CommandError> {
     let roster = context.roster();
@@ -118,21 +124,33 @@ fn unready_cluster(args: &SplitArgs, context: &Context, statuses: &[Status]) -> 
     })
 }
 
-/// Checks that these disks have room for so many more bytes of journal. Servers may share a disk.
+/// The space that each server of the child must have left after its copy: enough to go on working,
+/// and to write a snapshot of the parent's ledger.
+pub(super) fn reserve(parent: &LedgerStatus) -> u64 {
+    WORKING_BYTES
+        + parent.accounts * ACCOUNT_BYTES
+        + parent.keys * KEY_BYTES
+        + parent.reservations * RESERVATION_BYTES
+}
+
+/// Checks that these disks have room for the `missing` bytes of journal, and a `reserve` beyond
+/// them. Servers may share a disk.
 pub(super) fn check_space(
     context: &Context,
     disks: &[(NodeId, DiskSpace)],
     missing: u64,
+    reserve: u64,
 ) -> Result<(), CommandError> {
     let place = |(server, space): &(NodeId, DiskSpace)| (context.addresses[server].peer.host(), space.volume);
     for disk in disks {
         let users: Vec<NodeId> =
             disks.iter().filter(|other| place(other) == place(disk)).map(|(server, _)| *server).collect();
-        let needed = missing * SPACE_FACTOR * users.len() as u64;
+        let needed = (missing * COPY_PERCENT / 100 + reserve) * users.len() as u64;
         if disk.1.free < needed {
             return Err(CommandError::failure(format!(
-                "the disk of {} has {} free, and the copy needs about {}; make room there first, or add \
-                 --no-space-check if old files move to a cold directory with room",
+                "the disk of {} has {} free, and needs about {} for the copy and the work after the cut; make \
+                 room there and repeat this command, or add --no-space-check if old files move to a cold \
+                 directory with room",
                 list(&users),
                 bytes(disk.1.free),
                 bytes(needed)
@@ -159,8 +177,12 @@ mod tests {
     fn servers_on_one_disk_need_room_for_all_of_their_copies() {
         let disks = [(7, 1), (8, 2), (9, 2)]
             .map(|(server, volume)| (NodeId(server), DiskSpace { volume, free: 400 }));
-        assert!(check_space(&context(), &disks, 100).is_ok());
-        assert!(check_space(&context(), &disks, 101).is_err_and(|e| e.message.contains("disk of S8 and S9")));
+        for (missing, reserve, fits) in [(80, 0, true), (81, 0, false), (0, 200, true), (1, 199, false)] {
+            match check_space(&context(), &disks, missing, reserve) {
+                Ok(()) => assert!(fits),
+                Err(e) => assert!(!fits && e.message.contains("disk of S8 and S9"), "{e}"),
+            }
+        }
     }
 
     #[test]

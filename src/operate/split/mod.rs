@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use crate::admin::growth::{percent, remedy, share};
+use crate::admin::status::Status;
 use crate::bank::SplitStatus;
 use crate::bank::command::SplitStep;
 use crate::bank::split_plan::{self, Next, SplitError};
@@ -28,6 +29,8 @@ use progress::Progress;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The time between two attempts to cut. Transfers between shards wait meanwhile (G3).
 const CUT_INTERVAL: Duration = Duration::from_millis(5);
+/// The time between two checks of the child's space, while the split counts or cuts.
+const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 /// A step that was sent may still take effect, so no message says that there was no cut.
 const UNFINISHED: &str = "`bank status` shows how far the split has got, and the same command continues it";
 
@@ -55,11 +58,13 @@ pub fn split(args: &SplitArgs) -> Result<String, CommandError> {
     let statuses = checks::await_servers(args, context)?;
     let mut leaders = Leaders::new(context, args.child);
     let shards = leaders.await_states(args.timeout)?;
+    let is_of_parent = |status: &&Status| context.roster().shard_of(status.server) == args.parent;
+    let ledgers = statuses.iter().filter(is_of_parent).filter_map(|status| status.ledger.as_ref());
+    let reserve = ledgers.map(checks::reserve).max().unwrap_or(0);
     if !matches!(plan(&shards, args.parent, 0)?, Next::Finishing | Next::Done) {
-        let missing =
-            shards[args.parent.index()].position.saturating_sub(shards[args.child.index()].position);
+        let missing = missing_bytes(args, &shards);
         if args.checks_space {
-            checks::check_space(context, &leaders.spaces_of_child(), missing)?;
+            checks::check_space(context, &leaders.spaces_of_child(), missing, reserve)?;
         }
         confirm(args, missing)?;
         // The child gets no numbered accounts, but its servers tell clients how many there are.
@@ -68,10 +73,15 @@ pub fn split(args: &SplitArgs) -> Result<String, CommandError> {
             grow::add(context, args.child, accounts)?;
         }
     }
-    let shards = run(args, context, &mut leaders)?;
+    let shards = run(args, context, &mut leaders, reserve)?;
     let [parent, child] = [args.parent, args.child]
         .map(|shard| format!("{} has {}", cluster(shard), percent(share(&shards[shard.index()], shard))));
     Ok(format!("The split is complete: {parent} of the names, and {child}"))
+}
+
+/// The bytes of the parent's journal that the child has yet to copy.
+fn missing_bytes(args: &SplitArgs, shards: &[SplitStatus]) -> u64 {
+    shards[args.parent.index()].position.saturating_sub(shards[args.child.index()].position)
 }
 
 fn plan(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<Next, CommandError> {
@@ -101,14 +111,17 @@ fn confirm(args: &SplitArgs, missing: u64) -> Result<(), CommandError> {
 }
 
 /// Takes steps until the child has its buckets. Returns the states of the shards after that.
+/// `reserve` is the space that the child's servers must have left.
 fn run(
     args: &SplitArgs,
     context: &Context,
     leaders: &mut Leaders<'_>,
+    reserve: u64,
 ) -> Result<Vec<SplitStatus>, CommandError> {
     let interrupt = signals::interrupt()?;
     let token = rand::random();
     let mut progress = Progress::new(args.parent, args.child, Instant::now());
+    let mut space_due = Instant::now();
     loop {
         let mut pause = POLL_INTERVAL;
         let obstacle = match leaders.states() {
@@ -118,6 +131,13 @@ fn run(
                 // The parent was asked before the child, and may have cut in between.
                 if next == Next::Done && shards[args.parent.index()].map.cut_for(args.child).is_some() {
                     return Ok(shards);
+                }
+                // The first check was an estimate, and neither a count nor a cut can be undone.
+                let is_final = matches!(next, Next::Propose(_, SplitStep::Count(_) | SplitStep::Cut { .. }));
+                if is_final && args.checks_space && space_due <= Instant::now() {
+                    space_due = Instant::now() + SPACE_INTERVAL;
+                    let missing = missing_bytes(args, &shards);
+                    checks::check_space(context, &leaders.spaces_of_child(), missing, reserve)?;
                 }
                 progress.observe(next, Instant::now());
                 if let Next::Propose(shard, step) = next {

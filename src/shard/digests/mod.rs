@@ -141,7 +141,7 @@ impl fmt::Display for Divergence {
         let (first, last) = (self.agreed.unwrap_or_default().next(), self.slot);
         write!(
             f,
-            "P4: the state of {} differs from that of {} since one of the slots {first} to {last}",
+            "the state of {} differs from that of {} since one of the slots {first} to {last}",
             self.server,
             others.join(" and ")
         )?;

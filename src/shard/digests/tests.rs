@@ -386,7 +386,7 @@ fn a_difference_names_the_slots_between_which_it_began() {
         world.deliver_all();
     }
     let text = world.stopped[&NodeId(3)].to_string();
-    let begin = "P4: the state of S3 differs from that of S1 and S2 since one of the slots 5 to 8";
+    let begin = "the state of S3 differs from that of S1 and S2 since one of the slots 5 to 8";
     assert!(text.starts_with(begin), "{text}");
 }
 

@@ -47,16 +47,26 @@ fn a_server_that_lacks_events_tries_a_later_slot_if_its_peers_have_passed_the_fi
 
 #[test]
 fn it_hands_over_only_to_a_server_that_has_reported_a_whole_journal() {
-    for has_reported in [false, true] {
+    let with_gap = Progress { lacking: 1, ..Progress::default() };
+    let without_volume = Progress { lacks_cold_files: true, ..Progress::default() };
+    let whole = Message::Indexed(0);
+    let whole_without_volume = Message::IndexedWithoutColdFiles(0);
+    for (progress, report, resigns) in [
+        (with_gap, None, false),
+        (with_gap, Some(&whole), true),
+        (with_gap, Some(&whole_without_volume), true),
+        (without_volume, Some(&whole), true),
+        (without_volume, Some(&whole_without_volume), false),
+    ] {
         let (mut shard, mut now) = leader_of_three();
-        shard.journal_orders(Progress { lacking: 1, ..Progress::default() });
+        shard.journal_orders(progress);
         let mut out = Output::default();
         for _ in 0..10 {
             now = now + Timeouts::default().heartbeat();
-            let report = has_reported.then(|| from_s2(Message::Indexed(0)));
+            let report = report.cloned().map(from_s2);
             shard.step_all(now, report.into_iter().chain([echo(None), Input::TurnEnd]).collect(), &mut out);
         }
         let has_resigned = out.paxos.now.contains(&(S2, Message::Resign { ballot: Ballot::new(1, S1) }));
-        assert_eq!((has_resigned, shard.replica().is_leader()), (has_reported, !has_reported));
+        assert_eq!((has_resigned, shard.replica().is_leader()), (resigns, !resigns));
     }
 }

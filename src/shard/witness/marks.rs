@@ -24,6 +24,11 @@ pub struct DiskMark {
 }
 
 impl DiskMark {
+    /// The mark of the same disk that claims nothing, so that no disk is ever behind it.
+    pub(super) fn blank(self) -> DiskMark {
+        DiskMark { is_founder: false, synced: 0, ..self }
+    }
+
     /// Whether a disk that started with this mark is older than one of those that a witness has
     /// seen of the same server, or poses as its first disk.
     pub(crate) fn is_behind(&self, seen: &[DiskMark]) -> bool {
@@ -145,7 +150,17 @@ impl Memory {
         self.shards.get(&shard).copied().unwrap_or_default()
     }
 
+    /// Whether most of the marks that name a founding name another one than this server's log has.
+    pub(crate) fn is_contradicted(&self, marks: impl Iterator<Item = ShardMark> + Clone) -> bool {
+        let Some(own) = self.founding else { return false };
+        let named = marks.filter_map(|mark| mark.founding);
+        2 * named.clone().filter(|founding| *founding != own).count() > named.count()
+    }
+
     pub(super) fn raise_disk(&mut self, server: NodeId, mark: DiskMark) {
+        if mark == mark.blank() {
+            return;
+        }
         let disks = self.disks.entry(server).or_default();
         match disks.iter_mut().find(|known| known.incarnation == mark.incarnation) {
             Some(known) => known.synced = known.synced.max(mark.synced),

@@ -19,6 +19,9 @@
 //! its log had *at the start*. A witness that was away therefore exposes the disk later, however
 //! far the log has grown meanwhile.
 //!
+//! An added cluster reports no progress to other clusters until it has buckets (G12). So it can be
+//! founded again before its cut, and empty disks after its cut cannot displace the real ones.
+//!
 //! Deliberately absent: any repair of a shard that has lost decided slots.
 
 mod marks;
@@ -28,7 +31,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::config::{Roster, Timeouts, Topology};
+use crate::config::{BucketMap, Roster, Timeouts, Topology};
 use crate::types::{Incarnation, NodeId, ShardId, Slot, Time};
 
 pub(crate) use marks::{Condition, DiskMark, Founding, ShardMark};
@@ -190,11 +193,12 @@ impl Witness {
     }
 
     fn weigh_foundings(&mut self) {
-        let Some(own) = self.memory.founding else { return };
+        if self.memory.founding.is_none() {
+            return;
+        }
         // A cluster that does not count may be left over from before a restore.
-        let counted = || self.others.iter().filter(|(server, _)| self.is_counted(**server));
-        let named = || counted().filter_map(|(_, other)| other.your_shard.founding);
-        self.is_foreign = 2 * named().filter(|founding| *founding != own).count() > named().count();
+        let counted = self.others.iter().filter(|(server, _)| self.is_counted(**server));
+        self.is_foreign = self.memory.is_contradicted(counted.map(|(_, other)| other.your_shard));
         // G10: founders that were restored without this added cluster own its accounts again.
         let is_added = self.home().0 > self.topology.clusters;
         self.is_foreign |= is_added && !self.restored_founders.is_empty();
@@ -293,12 +297,13 @@ impl Witness {
     }
 
     /// Answers questions, and testifies to everybody if that is due. `led` is the decided slot of a
-    /// leader that may answer reads.
+    /// leader that may answer reads, and `map` is that of this server's state.
     pub(crate) fn testify(
         &mut self,
         now: Time,
         condition: Condition,
         led: Option<Slot>,
+        map: &BucketMap,
         out: &mut Vec<(NodeId, Testimony)>,
     ) {
         let founding = self.memory.founding.or(self.mark().founding);
@@ -310,16 +315,26 @@ impl Witness {
             self.may_store = true;
             led.into_iter().for_each(|led| self.raise(self.home(), led));
         }
+        let home = self.home();
+        let has_buckets = !map.buckets(home).is_empty();
+        let disk = DiskMark { synced: self.synced, ..self.disk };
         for (server, other) in self.others.iter_mut().filter(|(_, other)| is_due || other.asks.is_some()) {
+            let shard = self.topology.roster().shard_of(*server);
+            let reports_progress = has_buckets || shard == home;
+            let mut your_shard = self.memory.shard(shard);
+            if has_buckets && map.cut_for(shard).is_some() {
+                // G12: a cut has the token that its child decided in a slot.
+                your_shard.decided = your_shard.decided.max(Slot(1));
+            }
             let testimony = Testimony {
                 from: self.me,
-                disk: DiskMark { synced: self.synced, ..self.disk },
+                disk: if reports_progress { disk } else { disk.blank() },
                 condition,
-                led,
+                led: led.filter(|_| reports_progress),
                 asks: (!other.answered).then_some(self.process),
                 answers: other.asks.take(),
                 your_disks: self.memory.disks_of(*server).to_vec(),
-                your_shard: self.memory.shard(self.topology.roster().shard_of(*server)),
+                your_shard,
             };
             out.push((*server, testimony));
         }

@@ -20,8 +20,13 @@ fn start(me: NodeId, process: u64, disk: DiskMark, memory: Memory) -> Witness {
 
 /// The testimony that a witness sends next to the only other one.
 fn say(witness: &mut Witness, led: Option<u64>) -> Testimony {
+    say_with(witness, led, &PAIR.placement().founding_map())
+}
+
+/// The same for a server whose state has this map.
+fn say_with(witness: &mut Witness, led: Option<u64>, map: &BucketMap) -> Testimony {
     let mut out = Vec::new();
-    witness.testify(witness.next_deadline(), Condition::Sound, led.map(Slot), &mut out);
+    witness.testify(witness.next_deadline(), Condition::Sound, led.map(Slot), map, &mut out);
     out.pop().expect("a testimony is due").1
 }
 
@@ -212,5 +217,46 @@ fn a_child_stands_aside_while_its_founders_run_another_bank() {
         assert_eq!(child.is_foreign(), founding == 2);
         child.hear(Time(0), &say(&mut parent, None));
         assert_eq!(child.is_foreign(), founding == 2, "the loss of a leader changes nothing");
+    }
+}
+
+/// S1 of the only founder and S2 of an added cluster, after both have answered, and the maps before
+/// and after the cut.
+fn parent_and_child() -> (Witness, Witness, [BucketMap; 2]) {
+    let one = Topology { clusters: 1, ..PAIR };
+    let [mut parent, mut child] = [S1, S2].map(|me| {
+        let start =
+            Start { memory: founded(me.0.into()), disk: disk(me.0.into(), 500), process: 7, reach: 1 };
+        Witness::new(me, (one, PAIR.roster()), &Timeouts::default(), start)
+    });
+    parent.count(2);
+    let before = one.placement().founding_map();
+    for _ in 0..2 {
+        parent.hear(Time(0), &say_with(&mut child, None, &before));
+        child.hear(Time(0), &say_with(&mut parent, None, &before));
+    }
+    let mut after = before.clone();
+    let buckets = before.buckets(ShardId(1)).upper_half();
+    after.learn(&[crate::config::Cut { nanos: 1, parent: ShardId(1), child: ShardId(2), buckets }]);
+    (parent, child, [before, after])
+}
+
+#[test]
+fn an_added_cluster_is_remembered_only_once_it_has_buckets() {
+    let (mut parent, mut child, [before, after]) = parent_and_child();
+    parent.hear(Time(0), &say_with(&mut child, Some(9), &before));
+    assert_eq!(parent.memory.disks_of(S2), [], "G12");
+    assert_eq!(parent.memory.shard(ShardId(2)), ShardMark::default(), "G12");
+    parent.hear(Time(0), &say_with(&mut child, Some(9), &after));
+    assert_eq!(parent.memory.disks_of(S2), [disk(2, 500)]);
+    assert_eq!(parent.memory.shard(ShardId(2)).decided, Slot(9));
+}
+
+#[test]
+fn a_cut_shows_that_its_child_was_founded() {
+    let (mut parent, mut child, [before, after]) = parent_and_child();
+    for (map, decided) in [(before, 0), (after, 1)] {
+        child.hear(Time(0), &say_with(&mut parent, None, &map));
+        assert_eq!(child.mark().decided, Slot(decided), "G12");
     }
 }

@@ -42,7 +42,7 @@ fn one_that_differs_from_two_stops_and_the_two_go_on() {
     assert_eq!(world.stopped.len(), 1);
     let text = world.stopped[&S3].to_string();
     let begin =
-        "P4: the state of S3 differs from that of S1 and S2 since one of the slots 1 to 4, and a majority";
+        "the state of S3 differs from that of S1 and S2 since one of the slots 1 to 4, and a majority";
     assert!(text.starts_with(begin), "{text}");
     assert!(world.divergence(S3).outvoted);
     for id in [S1, S2] {

@@ -230,8 +230,8 @@ fn transfers_are_counted_by_outcome_and_scope() {
 #[test]
 fn json_obeys_its_schema() {
     let mut damaged = report();
-    damaged.performance.servers[0].metrics.record_damage("wal-00000001.seg at offset 4096: damaged (W2)");
-    let told = json!({"S1": ["wal-00000001.seg at offset 4096: damaged (W2)"]});
+    damaged.performance.servers[0].metrics.record_damage("wal-00000001.seg at offset 4096: damaged");
+    let told = json!({"S1": ["wal-00000001.seg at offset 4096: damaged"]});
     assert_eq!(to_json(&damaged)["performance"]["damage"], told);
     for report in [report(), empty_report(), long_report(100), damaged] {
         let errors = crate::schema::errors(&to_json(&report));

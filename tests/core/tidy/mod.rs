@@ -5,6 +5,7 @@
 
 mod configuration;
 mod manual;
+mod messages;
 mod size;
 mod source;
 

@@ -65,6 +65,33 @@ pub fn code_of(text: &str) -> String {
     code
 }
 
+/// A string or character literal, and the place of its start among the characters of its file.
+pub struct Literal {
+    pub start: usize,
+    pub text: String,
+}
+
+/// All literals of a text, without those in comments.
+pub fn literals(text: &str) -> Vec<Literal> {
+    let chars: Vec<char> = text.chars().collect();
+    let code: Vec<char> = code_of(text).chars().collect();
+    let mut found = Vec::new();
+    let mut i = 0;
+    while i < chars.len() {
+        i = if chars[i] == code[i] {
+            i + 1
+        } else if let Some(end) = end_of_literal(&chars, i) {
+            found.push(Literal { start: i, text: chars[i..end].iter().collect() });
+            end
+        } else if chars[i + 1] == '*' {
+            end_of_block_comment(&chars, i)
+        } else {
+            (i..chars.len()).find(|&j| chars[j] == '\n').unwrap_or(chars.len())
+        };
+    }
+    found
+}
+
 fn end_of_block_comment(chars: &[char], start: usize) -> usize {
     let mut depth = 0;
     let mut i = start;

@@ -430,8 +430,8 @@ fn an_unreadable_sector_is_named_or_refused() {
             assert!(!survey(&copy, |_| {}).expect("formatted").faults.is_empty(), "{name} at {at}");
             match Wal::open(copy.copy(), expected()) {
                 Ok((_, recovered)) => {
-                    let text = format!("{name} at offset {at}: damaged (W2): cannot read");
-                    let header = format!("{name} at offset 0: damaged (W2): cannot read");
+                    let text = format!("{name} at offset {at}: damaged: cannot read");
+                    let header = format!("{name} at offset 0: damaged: cannot read");
                     let found = |text: &str| recovered.damaged.iter().any(|found| found.starts_with(text));
                     assert!(
                         found(&text) || at < 4096 && found(&header),

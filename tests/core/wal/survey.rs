@@ -250,10 +250,7 @@ fn an_audit_gives_back_what_was_noted_and_says_what_is_missing() {
             Err(e) => break e.to_string(),
         }
     };
-    assert!(
-        text.starts_with(&format!("{last} at offset 4096: damaged (W2): 4096 bytes long instead")),
-        "{text}"
-    );
+    assert!(text.starts_with(&format!("{last} at offset 4096: damaged: 4096 bytes long instead")), "{text}");
 }
 
 /// W2: a server lists the values after damage, and nothing that the damage may have changed.

@@ -46,7 +46,7 @@ fn a_copy_has_what_each_disk_of_a_cluster_has_lost() {
         damage(&bank.join(server), slot);
     }
     let made = backup(&bank, &copy).with_code(0);
-    assert_eq!(made.err.matches("damaged (W2)").count(), 3, "{}", made.err);
+    assert_eq!(made.err.matches(": damaged:").count(), 3, "{}", made.err);
     restore(&copy, &again).with_code(0);
     assert!(serve(&again, &TOPOLOGY).into_values().eq([940, 1030, 1030, 1000]));
 

@@ -75,6 +75,35 @@ impl Tiered {
             .spares(r#"alertname="BankFault""#);
     }
 
+    /// Whether a server has the oldest file in either directory.
+    fn has_first_file(&self, server: usize) -> bool {
+        let is_whole = |path: PathBuf| fs::metadata(path).is_ok_and(|data| data.len() > STUB_BYTES);
+        // A fetched file reaches the cold directory before it leaves the other one.
+        is_whole(self.paid.file(server)) || is_whole(self.dir("volume", server).join(FIRST_FILE))
+    }
+
+    fn loses_no_file_to_volumes_that_lack_it(&mut self) {
+        for server in SERVERS {
+            self.paid.bank.all.stop(server);
+            fs::remove_file(self.dir("volume", server).join(FIRST_FILE)).expect("a file");
+            self.launch(server, "--format");
+            self.paid.bank.readyz_says(server, 200, "ok");
+            assert!(self.has_first_file(server), "J10: S{server} is ready without its oldest file");
+            self.has_moved(server);
+        }
+    }
+
+    fn has_a_leader_with_its_volume(&self) {
+        let all = &self.paid.bank.all;
+        let leader = all.leader(1..=3);
+        let volume = self.dir("volume", leader);
+        fs::rename(&volume, volume.with_extension("away")).expect("a directory");
+        eventually("J9: another leader", || (all.leader(1..=3) != leader).then_some(()));
+        self.paid.is_remembered();
+        fs::rename(volume.with_extension("away"), &volume).expect("a directory");
+        self.paid.bank.is_well();
+    }
+
     fn predicts_full_disks(&self) {
         // A pause of the machine may make the volume count as slow for a while.
         let is_calm = |now: &Recording| {
@@ -135,6 +164,9 @@ fn old_history_moves_and_new_keys_go_on_without_its_volume() {
     tiered.mount("volume");
     tiered.paid.bank.is_well();
     tiered.paid.is_remembered();
+
+    tiered.loses_no_file_to_volumes_that_lack_it();
+    tiered.has_a_leader_with_its_volume();
 
     // Both repairs get the file from the cold directory of a peer.
     fs::remove_file(tiered.dir("volume", 3).join(FIRST_FILE)).expect("a file");

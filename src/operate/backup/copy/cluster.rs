@@ -239,7 +239,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
         let more = if runs.len() > NAMED_RUNS { " and more" } else { "" };
         runs.truncate(NAMED_RUNS);
         Ok(format!(
-            "{shard}: a copy lacks {}, because no disk has the decided value of {}{more} intact (W2)",
+            "{shard}: a copy lacks {}, because no disk has the decided value of {}{more} intact",
             super::slots(first, known),
             runs.join(", ")
         ))
@@ -248,7 +248,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
     fn describe_doubt(&self, slot: Slot) -> String {
         format!(
             "{}: a copy may lack slot {slot} and later ones, because no majority of the disks can say how it \
-             voted there (W2)",
+             voted there",
             self.shard
         )
     }

@@ -19,11 +19,11 @@ pub(super) struct Stage {
 /// A step that one state needs, and that another one lacks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum MissingStep {
-    #[error("G10: {shard} lacks the cut by which {} gave accounts to {}", cut.parent, cut.child)]
+    #[error("{shard} lacks the cut by which {} gave accounts to {}", cut.parent, cut.child)]
     Cut { shard: ShardId, cut: Cut },
-    #[error("G2: {shard} does not count {child}, which has accounts")]
+    #[error("{shard} does not count {child}, which has accounts")]
     Count { shard: ShardId, child: ShardId },
-    #[error("G2: {0} has no accounts yet, but the next cluster is counted")]
+    #[error("{0} has no accounts yet, but the next cluster is counted")]
     EarlierSplit(ShardId),
 }
 

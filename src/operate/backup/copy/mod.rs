@@ -249,8 +249,17 @@ impl<D: Disk, F: Fn() -> D> Reader<'_, F> {
         }
         let (mut logs, mut faults, mut memories) = (Vec::new(), Vec::new(), Vec::new());
         for shard in topology.roster().with_clusters(counted).shards() {
-            let (log, own_faults, own_memories) =
-                readings.remove(&shard).ok_or_else(|| not_here(shard))??;
+            let reading = readings.remove(&shard).unwrap_or_else(|| Err(not_here(shard)));
+            let (log, own_faults, own_memories) = match reading {
+                // Only the last cluster that counts can be without buckets.
+                Err(e) if shard.0 == counted && counted > topology.clusters => {
+                    let empty = ShardLog::of(shard, Bank::new(*topology, shard), Slot::ZERO);
+                    let fault =
+                        format!("{shard} cannot be read, but has no accounts yet, so the copy has it empty");
+                    (ShardLog { unread: Some(e.message), ..empty }, vec![fault], Vec::new())
+                }
+                reading => reading?,
+            };
             logs.push(ShardLog { scratch: options.scratch.clone(), ..log });
             faults.extend(own_faults);
             memories.extend(own_memories);
@@ -262,7 +271,7 @@ impl<D: Disk, F: Fn() -> D> Reader<'_, F> {
 
 fn not_here(shard: ShardId) -> CommandError {
     CommandError::failure(format!(
-        "{shard}: the bank counts this added cluster (G2), but none of its servers is here; name their directories, \
+        "{shard}: the bank counts this added cluster, but none of its servers is here; name their directories, \
          or start them and use a configuration that lists them"
     ))
 }
@@ -291,6 +300,15 @@ fn check_origins<'a>(logs: impl Iterator<Item = &'a ShardLog> + Clone) -> Result
 
 /// The latest consistent state that the logs lead to.
 fn state_of(topology: &Topology, logs: &[ShardLog]) -> Result<Consistent, CommandError> {
+    if let Some(ShardLog { unread: Some(why), remembered, .. }) = logs.last() {
+        // G12: nothing may show that the shard has got buckets.
+        let state = state_of_all(topology, logs).ok().filter(|state| state.unfinished.is_none());
+        return state.filter(|_| *remembered == Slot::ZERO).ok_or_else(|| CommandError::failure(why));
+    }
+    state_of_all(topology, logs)
+}
+
+fn state_of_all(topology: &Topology, logs: &[ShardLog]) -> Result<Consistent, CommandError> {
     check_origins(logs.iter())?;
     let lost: Vec<&str> = logs.iter().filter_map(|log| log.lost.as_deref()).collect();
     consistent(topology, logs).map_err(|e| match lost.is_empty() {
@@ -385,7 +403,7 @@ fn check_money(topology: &Topology, banks: &[Bank]) -> Result<(), CommandError> 
     if sum == opened {
         return Ok(());
     }
-    Err(from_different_moments(format!("B2: {sum} units instead of {opened}")))
+    Err(from_different_moments(format!("{sum} units instead of {opened}")))
 }
 
 fn from_different_moments(sign: impl Display) -> CommandError {

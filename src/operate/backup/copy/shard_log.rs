@@ -64,6 +64,8 @@ pub(super) struct ShardLog {
     pub lost: Option<String>,
     /// The last slot that a witness remembers as decided (W4).
     pub remembered: Slot,
+    /// Why the shard cannot be read, if this empty log stands in for that of an added one (G12).
+    pub unread: Option<String>,
     /// The directory for temporary files.
     pub scratch: Option<PathBuf>,
 }
@@ -82,6 +84,7 @@ impl ShardLog {
             known,
             lost: None,
             remembered: Slot::ZERO,
+            unread: None,
             scratch: None,
         }
     }
@@ -90,7 +93,7 @@ impl ShardLog {
     pub(super) fn behind(&self, decided: Slot) -> Option<String> {
         (self.lost.is_none() && self.last() < decided).then(|| {
             let (shard, lacking) = (self.shard, slots(self.last().next(), decided));
-            format!("{shard}: a copy lacks {lacking}, which other servers remember; its directories are from the past (W4)")
+            format!("{shard}: a copy lacks {lacking}, which other servers remember; its directories are from the past")
         })
     }
 

@@ -142,7 +142,7 @@ fn slots_that_no_disk_has_are_named() {
     }
     let copy = copy_of(&disks);
     let named =
-        "D1: a copy lacks slots 3 to 6, because no disk has the decided value of slot 3, slot 5 intact (W2)";
+        "D1: a copy lacks slots 3 to 6, because no disk has the decided value of slot 3, slot 5 intact";
     assert_eq!((copy.banks[0].applied(), copy.left_out), (Slot(2), vec![named.to_string()]));
 }
 

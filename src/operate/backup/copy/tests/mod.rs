@@ -119,7 +119,7 @@ fn a_session_that_was_never_issued_shortens_no_log() {
 fn money_that_is_not_there_is_missed() {
     let paid = compacted(&TOPOLOGY, &log(2, &[prepare(1), outcome(1, true)]));
     let refused = consistent(&TOPOLOGY, &[log(1, &[open()]), paid]).expect_err("3 units from nowhere");
-    assert!(refused.message.starts_with("B2: 83 units instead of 80"), "{refused}");
+    assert!(refused.message.starts_with("83 units instead of 80"), "{refused}");
     // One shard has applied its half and the other holds the money, in both directions.
     assert_eq!(lengths(&[open(), prepare(1), outcome(1, true)], &[prepare(1)]), (3, 1));
     assert_eq!(lengths(&[open(), prepare(1)], &[prepare(1), outcome(1, true)]), (2, 2));

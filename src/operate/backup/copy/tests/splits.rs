@@ -64,10 +64,7 @@ fn one_side_of_a_cut_in_a_snapshot_gives_no_copy() {
     let [parent, other, child] = split();
     let logs = [log(1, &parent[..5]), log(2, &other), compacted(&TOPOLOGY, &log(3, &child))];
     let refused = consistent(&TOPOLOGY, &logs).expect_err("two owners");
-    assert!(
-        refused.message.starts_with("G10: D1 lacks the cut by which D1 gave accounts to D3"),
-        "{refused}"
-    );
+    assert!(refused.message.starts_with("D1 lacks the cut by which D1 gave accounts to D3"), "{refused}");
 }
 
 #[test]
@@ -92,7 +89,10 @@ fn a_copy_has_exactly_the_clusters_that_any_state_counts() {
 
     let counted = disks(&[&parent[..2], &other[..1], &child[..2]]);
     assert_eq!(copy_of(&counted).banks.len(), 3);
-    let refused = read(&sources(&counted[..2])).expect_err("D3 may have accounts by now");
+    let without_child = copy_of(&counted[..2]);
+    assert_eq!((without_child.banks[2].applied(), without_child.left_out), (Slot::ZERO, vec![]), "G12");
+    assert!(without_child.faults[0].starts_with("D3 cannot be read, but has no accounts yet"));
+    let refused = read(&sources(&disks(&[&parent, &other]))).expect_err("G12: D3 has accounts");
     assert!(refused.message.starts_with("D3: the bank counts this added cluster"), "{refused}");
 
     // The founders are from before the split.

@@ -1,0 +1,82 @@
+//! Walks through a journal's files every few seconds, to compare their names and sizes (J10).
+//!
+//! The check of their contents takes up to 36 hours for a round. In that time, an operator could
+//! lose the same file at all servers.
+
+use std::time::Duration;
+
+use super::files::Span;
+use crate::types::Time;
+
+/// The number of files that are compared in one step.
+const BATCH_FILES: usize = 256;
+/// The time between two steps. The first round has none, because readiness waits for it.
+const STEP_PAUSE: Duration = Duration::from_millis(25);
+const ROUND_PAUSE: Duration = Duration::from_secs(2);
+
+/// The progress of the comparison in one directory. Each round goes from new files to old ones.
+#[derive(Default)]
+pub(super) struct Census {
+    /// The position of the last file that this round has compared.
+    reached: Option<u64>,
+    due: Time,
+    has_finished_a_round: bool,
+}
+
+impl Census {
+    /// When the next step is due.
+    pub(super) fn due(&self) -> Time {
+        self.due
+    }
+
+    pub(super) fn has_finished_a_round(&self) -> bool {
+        self.has_finished_a_round
+    }
+
+    /// Selects the files of the next step from all files, which are in order.
+    pub(super) fn next_batch(&self, files: impl DoubleEndedIterator<Item = Span>) -> Vec<Span> {
+        let limit = self.reached.unwrap_or(u64::MAX);
+        files.rev().skip_while(|file| file.start.position >= limit).take(BATCH_FILES).collect()
+    }
+
+    /// Notes that the files of [`Census::next_batch`] have been compared.
+    pub(super) fn advance(&mut self, now: Time, batch: &[Span]) {
+        self.reached = batch.get(BATCH_FILES - 1).map(|last| last.start.position);
+        if self.reached.is_none() {
+            self.has_finished_a_round = true;
+            self.due = now + ROUND_PAUSE;
+        } else if self.has_finished_a_round {
+            self.due = now + STEP_PAUSE;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bank::Anchor;
+
+    #[test]
+    fn each_round_has_every_file_once() {
+        let at = |position| Anchor { position, ..Anchor::default() };
+        for count in [0, 1, 255, 256, 257, 1000] {
+            let files: Vec<Span> =
+                (0..count).map(|n| Span { start: at(n), end: at(n + 1), is_damaged: false }).collect();
+            let mut census = Census::default();
+            for round in 1..=2 {
+                let mut seen = Vec::new();
+                let mut pause = Duration::ZERO;
+                while pause < ROUND_PAUSE {
+                    assert_eq!(census.has_finished_a_round(), round > 1);
+                    let now = census.due();
+                    let batch = census.next_batch(files.iter().copied());
+                    census.advance(now, &batch);
+                    seen.extend(batch);
+                    pause = census.due().since(now);
+                }
+                seen.reverse();
+                assert_eq!(seen, files);
+            }
+        }
+    }
+}

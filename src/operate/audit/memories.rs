@@ -1,0 +1,55 @@
+//! Compares the logs in data directories with what the other directories remember of them (W4).
+
+use super::report::{Difference, Differences};
+use crate::shard::Shard;
+use crate::shard::witness::Memory;
+use crate::types::{ShardId, Slot};
+
+/// The log in one directory.
+struct Log {
+    name: String,
+    shard: ShardId,
+    last_slot: Slot,
+    is_foreign: bool,
+}
+
+/// The witnesses of an audit, and the logs that were read after all of them. In this order, no
+/// witness of a running bank is ahead of the logs.
+#[derive(Default)]
+pub(super) struct Memories {
+    witnesses: Vec<Memory>,
+    logs: Vec<Log>,
+}
+
+impl Memories {
+    pub(super) fn add_witness(&mut self, memory: Memory) {
+        self.witnesses.push(memory);
+    }
+
+    pub(super) fn add_log(&mut self, name: &str, server: &Shard, memory: &Memory) {
+        let shard = server.shard();
+        let is_foreign = memory.is_contradicted(self.witnesses.iter().map(|witness| witness.shard(shard)));
+        self.logs.push(Log { name: name.into(), shard, last_slot: server.replica().position(), is_foreign });
+    }
+
+    /// Reports the directories of a shard that are not those of the bank. Only a `majority` of them
+    /// must have every decided slot.
+    pub(super) fn compare(&self, shard: ShardId, majority: usize, differences: &mut Differences) {
+        let logs: Vec<&Log> = self.logs.iter().filter(|log| log.shard == shard).collect();
+        for log in logs.iter().filter(|log| log.is_foreign) {
+            let problem = "it comes from another founding or restoration of the bank than the other \
+                           directories; name the latest directory of its server";
+            differences.add(Difference::new(shard, problem).of(&log.name));
+        }
+        let last_slot = logs.iter().map(|log| log.last_slot).max().unwrap_or_default();
+        let marks = self.witnesses.iter().map(|witness| witness.shard(shard).decided);
+        let remembered = marks.max().unwrap_or_default();
+        if logs.len() >= majority && last_slot < remembered {
+            let problem = format!(
+                "other servers remember that it decided slot {remembered}, but its directories end at slot \
+                 {last_slot}, so they are empty, damaged or stale; name its latest ones, or use `bank recover`"
+            );
+            differences.add(Difference::new(shard, problem));
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Tells running servers which of their files differ, so that they repair them at once (J10).
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use super::report::Differences;
+use crate::admin::command::{AdminCommand, LOCKS_VERSION, Report};
+use crate::admin::connection::{AdminConnection, AskError};
+use crate::exit::CommandError;
+use crate::journal::AuditQuestion;
+use crate::net::connections::Context;
+use crate::operate::configuration;
+use crate::print;
+use crate::types::NodeId;
+
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Names the damaged files to their servers, and tells the user what follows.
+pub(super) fn request(config: &Path, differences: &Differences) -> Result<(), CommandError> {
+    let context = &configuration::load(config)?.context;
+    for server in context.roster().servers() {
+        let Some(positions) = differences.damaged_at(&server.to_string()) else { continue };
+        match name_files(context, server, positions) {
+            Ok(()) => print::note(format_args!(
+                "{server} verifies these files now, and fetches damaged ones from its cluster; audit again once it is ready"
+            )),
+            Err(e) => print::note(format_args!("{e}; a restart makes it verify its files")),
+        }
+    }
+    Ok(())
+}
+
+fn name_files(context: &Context, server: NodeId, positions: &BTreeSet<u64>) -> Result<(), AskError> {
+    let mut connection = AdminConnection::open(context, server, ANSWER_TIMEOUT)?;
+    let report = connection.ask(&AdminCommand::Status)?;
+    if !matches!(report, Report::Status(status) if status.speaks(LOCKS_VERSION)) {
+        return Err(AskError::Refused(format!("{server} runs an earlier release")));
+    }
+    for position in positions {
+        if let Report::Failed(why) = connection.ask(&AdminCommand::Audit(AuditQuestion::Verify(*position)))? {
+            return Err(AskError::Refused(why));
+        }
+    }
+    Ok(())
+}

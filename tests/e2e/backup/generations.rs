@@ -1,0 +1,127 @@
+//! A backup directory over time: damage to its newest file, the generations of the shipped job, and
+//! a restore into larger clusters.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use tempfile::TempDir;
+
+use crate::local::Stops;
+use crate::support::ports::base_port;
+use crate::support::{Ran, Running, data, run, temp};
+
+/// A running bank with one account that has 5 units.
+struct Small {
+    _stops: Stops,
+    dir: TempDir,
+    place: String,
+}
+
+impl Small {
+    fn start(flags: &[&str]) -> Small {
+        let dir = temp();
+        let place = dir.path().join("bank").display().to_string();
+        let bank = Small { _stops: Stops(place.clone()), dir, place };
+        let port = base_port(6).to_string();
+        run(&[&["init", &bank.place, "--base-port", &port], flags].concat()).with_code(0);
+        run(&["up", &bank.place]).with_code(0);
+        run(&["client", &bank.place, "open", "a/EUR"]).with_code(0);
+        bank.deposit("first");
+        bank
+    }
+
+    fn deposit(&self, key: &str) {
+        run(&["client", &self.place, "deposit", "a/EUR", "5", "key", key]).with_code(0);
+    }
+
+    fn beside(&self, name: &str) -> String {
+        self.dir.path().join(name).display().to_string()
+    }
+}
+
+#[test]
+fn a_short_newest_file_is_fetched_again_from_a_quiet_shard() {
+    let bank = Small::start(&["--clusters", "1", "--servers", "3"]);
+    let copy = bank.beside("copy");
+    let backup = || run(&["backup", "--config", &bank.place, "--to", &copy]).with_code(0);
+    backup();
+    bank.deposit("second");
+    backup();
+    let newest = Path::new(&copy).join("shard-1.journal/journal-0000000000000000");
+    let bytes = fs::read(&newest).expect("a journal");
+    fs::write(&newest, &bytes[..bytes.len() - 20]).expect("space");
+    run(&["backup", "verify", &copy]).with_code(1);
+    backup();
+    run(&["backup", "verify", &copy]).with_code(0);
+}
+
+#[cfg_attr(feature = "full", test)]
+fn a_restore_makes_three_servers_of_one() {
+    for tls in [&[][..], &["--tls"]] {
+        let bank = Small::start(&[&["--clusters", "2", "--servers", "1"], tls].concat());
+        let [copy, larger] = ["copy", "larger"].map(|name| bank.beside(name));
+        run(&["backup", "--config", &bank.place, "--to", &copy]).with_code(0);
+        run(&["down", &bank.place]).with_code(0);
+        let certificates = format!("{}/certificates", bank.place);
+        let restore = |servers: &str| {
+            run(&["restore", &copy, "--to", &larger, "--servers", servers, "--certificates", &certificates])
+        };
+        assert!(restore("2").with_code(2).err.contains("--servers"));
+        assert!(restore("3").with_code(0).out.contains("equal at S4, S5, S6"));
+
+        let _stops = Stops(larger.clone());
+        run(&["up", &larger]).with_code(0);
+        run(&["audit", &larger]).with_code(0);
+        for server in ["S1", "S4"] {
+            let pid = fs::read_to_string(format!("{larger}/{server}.pid")).expect("a process id");
+            crate::support::signal(pid.trim().parse().expect("a number"), libc::SIGKILL);
+        }
+        for key in ["first", "second"] {
+            run(&["client", &larger, "deposit", "a/EUR", "5", "key", key]).with_code(0);
+        }
+        assert_eq!(run(&["client", &larger, "balance", "a/EUR"]).with_code(0).out.trim(), "10");
+    }
+}
+
+fn generations(folder: &Path) -> Vec<PathBuf> {
+    let mut all: Vec<PathBuf> =
+        fs::read_dir(folder).expect("a folder").flatten().map(|one| one.path()).collect();
+    all.sort();
+    all
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_the_hourly_job_keeps_generations() {
+    let bank = Small::start(&["--clusters", "1", "--servers", "1"]);
+    let dir = PathBuf::from(bank.beside("back ups"));
+    let hourly = dir.join("hourly");
+    let job = || -> Ran {
+        let programs = Path::new(env!("CARGO_BIN_EXE_bank")).parent().expect("a folder").display();
+        let path = format!("{programs}:{}", std::env::var("PATH").expect("a path"));
+        let mut command = Command::new(data("deploy/bank-backup.sh"));
+        command.arg(&bank.place).arg(&dir).env("PATH", path).env("KEEP_HOURLY", "2");
+        Running::start(command).finish()
+    };
+    for hour in 1..=3 {
+        job().with_code(0);
+        // The next run may fall into the same second.
+        let newest = generations(&hourly).pop().expect("a generation");
+        fs::rename(newest, hourly.join(format!("2020-01-01T0{hour}0000Z"))).expect("a directory");
+        bank.deposit(&hour.to_string());
+    }
+    let kept = generations(&hourly);
+    assert_eq!(kept, ["2020-01-01T020000Z", "2020-01-01T030000Z"].map(|name| hourly.join(name)));
+    let inode = |backup: &Path| fs::metadata(backup.join("shard-1.image")).expect("a state").ino();
+    assert_eq!(inode(&kept[1]), inode(&dir.join("latest")));
+    let first_of_all = generations(&dir.join("daily")).remove(0);
+    for (backup, keys) in [(&first_of_all, "1 key"), (&kept[0], "2 keys"), (&kept[1], "3 keys")] {
+        let said = run(&["backup", "verify", &backup.display().to_string()]).with_code(0).out;
+        assert!(said.contains(keys), "{said}");
+    }
+
+    run(&["down", &bank.place]).with_code(0);
+    job().with_code(2);
+    assert_eq!(generations(&hourly), kept);
+}

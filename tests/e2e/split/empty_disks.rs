@@ -1,0 +1,174 @@
+//! Clusters that start on empty directories, before and after a cut.
+
+use shardpaxosbank::internal::admin::command::Report;
+use shardpaxosbank::internal::bank::command::{Parent, SplitStep};
+use shardpaxosbank::types::ShardId;
+
+use super::*;
+
+impl Growing {
+    /// A bank of one server with eight accounts, and an added cluster that runs.
+    fn with_added_cluster() -> Growing {
+        let bank = Growing::start(&["--servers", "1"]);
+        for name in 'a'..='h' {
+            bank.says(&format!("client open {name}/EUR"), 0, "");
+        }
+        bank.says("add C2", 0, "Added C2");
+        bank.stop_and_start();
+        bank
+    }
+
+    /// Runs S2 on an empty directory.
+    fn format_child(&self) -> Running {
+        let config = self.file("cluster.toml");
+        let dir = self.file("S2");
+        let mut child = Running::start(bank(&[
+            "node",
+            "--config",
+            &config,
+            "--server",
+            "S2",
+            "--data-dir",
+            &dir,
+            "--format",
+        ]));
+        assert!(child.line().is_some_and(|line| line.contains("listens")));
+        child
+    }
+
+    fn deposit_everywhere(&self, key: &str) {
+        for name in 'a'..='h' {
+            self.says(&format!("client deposit {name}/EUR 1 key {key}"), 0, "");
+        }
+    }
+
+    fn eventually_says(&self, command: &str, code: i32, part: &str) {
+        eventually(part, || {
+            let ran = self.run(command, &[]);
+            let said = ran.out.split_whitespace().collect::<Vec<_>>().join(" ");
+            (ran.code == Some(code) && said.contains(part)).then_some(())
+        });
+    }
+
+    /// Takes the steps of a split up to its cut.
+    fn count_child(&self) {
+        let context = config_file::load(self.file("cluster.toml").as_ref()).expect("a configuration").context;
+        let ask = |server, step| match connection::ask(&context, NodeId(server), &AdminCommand::Split(step)) {
+            Ok(Report::Split(report)) => report.status,
+            other => panic!("{other:?}"),
+        };
+        let own = eventually("a leader", || ask(1, None));
+        let parent = Parent {
+            shard: ShardId(1),
+            first_bucket: 0,
+            token: 7,
+            position: own.position,
+            checksum: own.checksum,
+            restoration: own.restoration,
+        };
+        eventually("a copy", || ask(2, Some(SplitStep::Follow(parent))).filter(|child| child.position > 0));
+        for server in [1, 2] {
+            eventually("a count", || ask(server, Some(SplitStep::Count(2))).filter(|own| own.clusters == 2));
+        }
+    }
+}
+
+/// Makes a server forget all that it remembers as a witness.
+fn remove_marks(dir: &str) {
+    let marks = fs::read_dir(dir).expect("a directory").flatten();
+    let mut removed = 0;
+    for file in marks.filter(|file| file.file_name().to_string_lossy().starts_with("witness")) {
+        fs::remove_file(file.path()).expect("a file");
+        removed += 1;
+    }
+    assert!(removed > 0, "{dir} has no marks");
+}
+
+#[cfg_attr(feature = "full", test)]
+fn an_empty_child_is_a_fault_and_does_not_displace_the_real_one() {
+    let bank = Growing::with_added_cluster();
+    bank.says("split C1 C2 --yes", 0, "The split is complete");
+    bank.deposit_everywhere("before");
+    bank.run("down", &[]).with_code(0);
+    remove_marks(&bank.file("S1"));
+    fs::rename(bank.file("S2"), bank.file("real")).expect("a directory");
+
+    // Alone, it founds a shard before its parent can object.
+    let empty = bank.format_child();
+    eventually("a leader", || (bank.statuses()[1]["role"] == "leader").then_some(()));
+    bank.run("up", &[]);
+    bank.eventually_says("status", 1, "C2 lacks that split, so these names have no owner");
+    bank.says("audit", 1, "lacks the split");
+    empty.interrupt();
+    empty.finish().with_code(0);
+
+    fs::remove_dir_all(bank.file("S2")).expect("a directory");
+    fs::rename(bank.file("real"), bank.file("S2")).expect("a directory");
+    bank.stop_and_start();
+    bank.deposit_everywhere("after");
+    bank.eventually_says("status", 0, "All 2 clusters work");
+}
+
+#[cfg_attr(feature = "full", test)]
+fn a_child_that_is_lost_before_its_cut_is_founded_again() {
+    let bank = Growing::with_added_cluster();
+    let copy = bank.dir.path().join("copy").display().to_string();
+    let backup = || run(&["backup", "--config", &bank.place, "--to", &copy]).with_code(0);
+    bank.count_child();
+    assert!(backup().out.contains("D2:"));
+    // A server that stops tells its witnesses how far it has got.
+    let pid = fs::read_to_string(bank.file("S2.pid")).expect("a process id");
+    signal(pid.trim().parse().expect("a number"), libc::SIGTERM);
+    let command_line = || fs::read(format!("/proc/{}/cmdline", pid.trim())).unwrap_or_default();
+    eventually("the end of S2", || command_line().is_empty().then_some(()));
+    bank.eventually_says("status", 1, "start all of its servers on empty ones");
+    fs::remove_dir_all(bank.file("S2")).expect("a directory");
+    bank.deposit_everywhere("without");
+    assert!(backup().err.contains("D2 cannot be read, but has no accounts yet"));
+    run(&["backup", "verify", &copy]).with_code(0);
+    let again = bank.dir.path().join("again").display().to_string();
+    run(&["restore", &copy, "--to", &again]).with_code(0);
+
+    let child = bank.format_child();
+    bank.says("split C1 C2 --yes", 0, "The split is complete");
+    bank.deposit_everywhere("after");
+    assert!(backup().out.contains("8 named accounts"));
+    bank.says("audit", 0, "the books add up");
+
+    drop(child);
+    bank.run("down", &[]);
+    let _stops = Stops(again.clone());
+    run(&["up", &again]).with_code(0);
+    run(&["split", &again, "C1", "C2", "--yes"]).with_code(0);
+    run(&["audit", &again]).with_code(0);
+}
+
+#[cfg_attr(feature = "full", test)]
+fn an_audit_fails_for_a_founder_that_was_emptied() {
+    let dir = temp();
+    let place = dir.path().join("bank").display().to_string();
+    let two = Growing { _stops: Stops(place.clone()), dir, place, base_port: base_port(2) };
+    two.run("init", &["--clusters", "2", "--servers", "1", "--base-port", &two.base_port.to_string()])
+        .with_code(0);
+    two.run("up", &[]).with_code(0);
+    for name in 'a'..='h' {
+        two.says(&format!("client open {name}/EUR"), 0, "");
+    }
+    two.deposit_everywhere("only");
+    // After a restart, each server has heard the other one's last slot.
+    two.stop_and_start();
+    two.says("audit", 0, "the books add up");
+    two.run("down", &[]).with_code(0);
+    fs::remove_dir_all(two.file("S2")).expect("a directory");
+
+    let mut command = bank(&["node", "--config", &two.file("cluster.toml"), "--server", "S1"]);
+    command.args(["--data-dir", &two.file("S1")]);
+    let mut first = Running::start(command);
+    assert!(first.line().is_some_and(|line| line.contains("listens")));
+    let empty = two.format_child();
+    two.eventually_says("status", 1, "D2 had decided slot");
+    two.says("audit", 1, "D2 had decided slot");
+    drop((first, empty));
+    let said = run(&["audit", "--dirs", &two.place]).with_code(1).out;
+    assert!(said.contains("other servers remember that it decided slot"), "{said}");
+}
