@@ -149,9 +149,14 @@ struct Bank {
 
 impl Bank {
     fn start() -> Bank {
+        Bank::with_timeouts(Timeouts::default())
+    }
+
+    fn with_timeouts(timeouts: Timeouts) -> Bank {
         let topology =
             Topology { clusters: 1, servers_per_cluster: 3, accounts: ACCOUNTS, initial_balance: 1_000_000 };
-        let (dir, clock, timeouts) = (temp(), Clock::start(), Timeouts::default());
+        let dir = temp();
+        let clock = Clock::start();
         let listeners: BTreeMap<NodeId, _> = topology
             .roster()
             .servers()
@@ -328,7 +333,8 @@ fn one_full_disk_stops_nothing() {
 /// Answers must not wait for space that only later records may need.
 #[test]
 fn no_answer_waits_for_space_that_is_not_needed_yet() {
-    let mut bank = Bank::start();
+    // With one server down, a slow sync of another would otherwise end a transfer as unknown.
+    let mut bank = Bank::with_timeouts(Timeouts { unreachable_timeout_ms: 30_000, ..Timeouts::default() });
     bank.recovers();
     let leader = bank.leader();
     let mut followers = bank.servers.keys().copied().filter(|id| id.0 != leader);
