@@ -256,6 +256,19 @@ fn a_scope_hides_other_accounts_and_their_transfers() {
 }
 
 #[test]
+fn a_scope_hides_the_owner_of_a_key_who_is_only_in_other_transfers() {
+    let mut server = Server::new(3, limits());
+    let stamp = server.done(&pay("pay", &own(0), &own(1)).and_transfer(&own(1), &own(2), Amount(1)));
+    let entry = server.entries(Subject::Original(stamp)).remove(0);
+    for (user, expected) in [(0, Some(own(0))), (1, Some(own(0))), (2, None)] {
+        let scope = Scope::of(vec![own(user).to_string()]);
+        let mut seen = scope.view(entry.clone()).expect("a transfer of the user");
+        scope.hide_owner(&mut seen);
+        assert_eq!(seen.account, expected, "U3: user {user}");
+    }
+}
+
+#[test]
 fn a_hold_without_a_reference_keeps_its_memo_to_itself() {
     let mut server = Server::new(2, limits());
     server.done(&hold("plain").memo("card"));

@@ -176,24 +176,28 @@ fn a_page_of_accounts_needs_only_its_shard_in_a_bank_without_added_clusters() {
 #[test]
 fn sums_leave_places_for_a_statement() {
     let mut world = client();
-    let submit = |tag, query| Input::Submit { tag, op: Op::Query(Arc::new(query)) };
-    let statement = Query::Statement { account: account_in(1), selection: Selection::ALL };
-    let mut out = world.turn((0..48).map(|tag| submit(tag, Query::Books)).chain([submit(48, statement)]));
-    let mut costs = Vec::new();
-    // The shards tell their times, and answer no read.
-    while asks(&out).next().is_some() {
-        let mut times = Vec::new();
-        for (from, request, ask) in asks(&out) {
-            match ask {
-                Ask::Read { query, .. } if from == S1 => costs.push(query.cost()),
-                Ask::Read { .. } => {}
-                _ => times.push(Input::Response {
-                    from,
-                    response: Response::Books { request, told: Box::new(Ok(time(5))) },
-                }),
+    // Returns the costs of the reads that reach S1. The shards answer only with their times.
+    let mut send = |inputs: Vec<Input>| {
+        let mut out = world.turn(inputs);
+        let mut costs = Vec::new();
+        while asks(&out).next().is_some() {
+            let mut times = Vec::new();
+            for (from, request, ask) in asks(&out) {
+                match ask {
+                    Ask::Read { query, .. } if from == S1 => costs.push(query.cost()),
+                    Ask::Read { .. } => {}
+                    _ => times.push(Input::Response {
+                        from,
+                        response: Response::Books { request, told: Box::new(Ok(time(5))) },
+                    }),
+                }
             }
+            out = world.turn(times);
         }
-        out = world.turn(times);
-    }
-    assert!(costs.contains(&Cost::Sum) && costs.contains(&Cost::Page), "Q3: {costs:?}");
+        costs
+    };
+    let submit = |tag, query| Input::Submit { tag, op: Op::Query(Arc::new(query)) };
+    assert!(send((0..48).map(|tag| submit(tag, Query::Books)).collect()).contains(&Cost::Sum));
+    let statement = Query::Statement { account: account_in(1), selection: Selection::ALL };
+    assert_eq!(send(vec![submit(48, statement)]), [Cost::Page], "Q3");
 }
