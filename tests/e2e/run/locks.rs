@@ -43,11 +43,15 @@ fn a_lock_is_watched_from_its_vote_to_its_recovery() {
             ": commit",
             "no transfer waits",
             "slot ballot transfer",
-            "1.S1   (700, 2700, 8) ↔ prepare",
-            "1.S1   (700, 2700, 8) ↔ commit",
+            "(700, 2700, 8) ↔ prepare",
+            "(700, 2700, 8) ↔ commit",
             "S1 has all 2",
         ],
     );
+    // Any server may have won the first election.
+    let (before, _) = said.split_once("(700, 2700, 8) ↔ prepare").expect("a row");
+    let ballot = before.split_whitespace().next_back().expect("a ballot");
+    assert!([".S1", ".S2", ".S3"].iter().any(|leader| ballot.ends_with(leader)), "{ballot}");
     let locks = rows_after(&said, "locked on");
     let [debit, credit] = &locks[..] else { panic!("{locks:?}") };
     assert!(debit.starts_with("700 -8 D") && debit.ends_with("(700, 2700, 8) C1: S1, S2, S3"), "{debit}");
@@ -114,6 +118,6 @@ fn processes_show_their_records_ballots_and_contact_servers() {
     let said =
         typed(&["run", &file, "--config", &servers.config], "next\nnext\nlocks\nwal S2\nlog C1 --all\n");
     let parts =
-        ["S3 took over C1 from S1", "No account is locked", "S2: the last", "(5, 6, 7)", ".S1   (5, 6, 7)"];
+        ["S3 took over C1 from S", "No account is locked", "S2: the last", "(5, 6, 7)", ".S1   (5, 6, 7)"];
     assert_in_order(&said, &parts);
 }
