@@ -13,9 +13,9 @@ use crate::shard::Task;
 use crate::types::ShardId;
 use crate::wal::Disk;
 
-/// Finding one past balance through the index takes about as long as reading so many bytes.
+/// Finding one past balance through the index takes about as long as reading this many bytes.
 const BYTES_PER_BALANCE: u64 = 8 * 1024;
-/// The same for adding one row to a sum.
+/// Adding one row to a sum takes about as long as reading this many bytes.
 const BYTES_PER_ROW: u64 = 32;
 
 /// Adds up the live balances, and takes back the events behind the moment of the question. If

@@ -13,7 +13,7 @@ pub(super) struct PortPlan {
     taken: BTreeSet<(String, u32)>,
 }
 
-/// The same text for all names of this machine.
+/// Identifies the machine of a host. All names of this machine give the empty string.
 fn machine(host: &str) -> String {
     if is_local(host) { String::new() } else { host.to_string() }
 }

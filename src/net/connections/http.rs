@@ -33,7 +33,7 @@ impl Arriving {
         self.decoder.announced_bytes()
     }
 
-    /// The same, if it is final.
+    /// The memory that the whole request takes, if its head has announced the length of its body.
     pub(super) fn whole_bytes(&self) -> Option<usize> {
         self.decoder.knows_length().then(|| self.announced_bytes())
     }

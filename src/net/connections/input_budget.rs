@@ -23,7 +23,7 @@ use crate::types::Time;
 pub(super) const SMALL_BYTES: usize = 16 * 1024;
 /// The sum of the grants to clients that have logged in, or need not.
 const ADMITTED_BYTES: usize = 112 * 1024 * 1024;
-/// The same for HTTP requests whose password has not been checked yet.
+/// The sum of the grants to HTTP requests whose password has not been checked yet.
 const STRANGERS_BYTES: usize = 16 * 1024 * 1024;
 /// While others wait, a connection loses its grant after this time without a complete request.
 const STALLED: Duration = Duration::from_secs(1);

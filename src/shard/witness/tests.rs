@@ -23,7 +23,7 @@ fn say(witness: &mut Witness, led: Option<u64>) -> Testimony {
     say_with(witness, led, &PAIR.placement().founding_map())
 }
 
-/// The same for a server whose state has this map.
+/// The testimony of a server whose state has this map.
 fn say_with(witness: &mut Witness, led: Option<u64>, map: &BucketMap) -> Testimony {
     let mut out = Vec::new();
     witness.testify(witness.next_deadline(), Condition::Sound, led.map(Slot), map, &mut out);
