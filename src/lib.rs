@@ -45,35 +45,21 @@
 #![cfg_attr(all(test, not(feature = "full")), allow(dead_code))]
 
 pub mod client;
-pub mod config;
 pub mod ledger;
-pub mod types;
+pub use base::{config, types};
 
-mod admin;
-mod api;
 mod bank;
+mod base;
 mod bench;
 mod cli;
-mod clock;
-mod codec;
-mod exit;
-mod hash;
-mod health;
+mod gateway;
 mod journal;
-mod metrics;
 mod node;
 mod operate;
-mod os;
-mod parallel;
 mod paxos;
-mod print;
-mod resp;
 mod runner;
-mod security;
 mod shard;
-mod signals;
 mod sim;
-mod trace;
 mod two_phase;
 mod wal;
 
@@ -85,9 +71,7 @@ pub mod lab {
 #[doc(hidden)]
 pub mod net;
 #[doc(hidden)]
-pub mod set_file;
-#[doc(hidden)]
-pub use set_file as testset;
+pub use runner::{set_file, set_file as testset};
 #[doc(hidden)]
 pub use sim::{serializability as history, workload};
 #[doc(hidden)]
@@ -109,8 +93,9 @@ pub mod internal {
             })*
         };
     }
-    expose!(admin, bank, bench, cli, clock, codec, exit, journal, metrics, node, operate, paxos, print);
-    expose!(resp, runner, security, shard, sim, trace, two_phase, wal, relay in client);
+    expose!(bank, bench, cli, journal, node, operate, paxos, runner, shard, sim, two_phase, wal);
+    expose!(clock in base, codec in base, exit in base, metrics in base, print in base);
+    expose!(admin in net, security in net, relay in client, resp in gateway, trace in runner);
     pub mod grammar {
         pub use crate::ledger::grammar::numbered::{DEFAULT_HISTORY_COUNT, Numbered, parse_key};
     }

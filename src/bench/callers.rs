@@ -4,14 +4,14 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
+use crate::base::exit::{CommandError, ResultExt};
+use crate::base::types::Reason;
 use crate::client::{Bank, Error, TIMEOUT};
-use crate::exit::{CommandError, ResultExt};
+use crate::gateway::resp::reply_reader::{Token, read_token};
 use crate::ledger::grammar::word::number;
 use crate::ledger::{Account, Amount, Cause, Request};
 use crate::net::connections::Endpoints;
-use crate::resp::reply_reader::{Token, read_token};
 use crate::two_phase::Outcome;
-use crate::types::Reason;
 
 /// The most requests that a connection sends before it reads their replies. A server reads no more
 /// from it anyway.

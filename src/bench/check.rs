@@ -3,14 +3,14 @@
 
 use std::time::{Duration, Instant};
 
-use crate::admin::command::{AdminCommand, Report};
-use crate::admin::status::Status;
+use crate::base::exit::CommandError;
+use crate::base::print::layout::joined;
+use crate::base::types::{AccountId, NodeId, ShardId, Slot};
 use crate::bench::drive::Finished;
-use crate::exit::CommandError;
-use crate::print::layout::joined;
+use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::admin::status::Status;
 use crate::runner::cluster::{Fleet, unexpected};
 use crate::runner::report::ServerState;
-use crate::types::{AccountId, NodeId, ShardId, Slot};
 
 /// Balances that are requested in one command.
 const AT_ONCE: usize = 50_000;
@@ -122,8 +122,8 @@ pub(crate) fn check(fleet: &mut dyn Fleet, before: &[u64], finished: &Finished) 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::config::{Settings, Topology};
     use crate::bench::drive::Measured;
-    use crate::config::{Settings, Topology};
     use crate::runner::cluster::{Cluster, DataDir};
 
     /// Without this test, a check that never finds anything would go unnoticed.

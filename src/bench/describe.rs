@@ -1,9 +1,9 @@
 //! Sentences that tell the reader of a result what the benchmark ran, and what it checked.
 
+use crate::base::config::Topology;
+use crate::base::print::layout::{count, shape};
 use crate::bench::figures::grouped;
 use crate::bench::{BenchArgs, Interface, Load, Mix, Place};
-use crate::config::Topology;
-use crate::print::layout::{count, shape};
 
 /// Describes the bank and the load.
 pub(crate) fn run(args: &BenchArgs, topology: &Topology) -> String {

@@ -15,9 +15,9 @@ use rand::rngs::SmallRng;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_distr::{Distribution, Zipf};
 
-use crate::config::Topology;
+use crate::base::config::Topology;
+use crate::base::types::{AccountId, Transfer};
 use crate::two_phase::Op;
-use crate::types::{AccountId, Transfer};
 
 /// The largest amount; the smallest is 1.
 const MAX_AMOUNT: u32 = 9;

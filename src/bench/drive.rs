@@ -13,16 +13,16 @@ use std::time::Duration;
 
 use mio::{Events, Poll, Token, Waker};
 
+use crate::base::clock::{Clock, until};
+use crate::base::exit::{CommandError, ResultExt};
+use crate::base::metrics::Latencies;
+use crate::base::os::Timer;
+use crate::base::types::{Reason, Slot, Time};
 use crate::bench::draw::{Asked, Kind, Source};
 use crate::bench::floor::wait;
-use crate::clock::{Clock, until};
-use crate::exit::{CommandError, ResultExt};
-use crate::metrics::Latencies;
 use crate::net::connections::coordinator_io::CoordinatorIo;
 use crate::net::connections::{Conns, Context, Item};
-use crate::os::Timer;
 use crate::two_phase::{self, Answer, Coordinator, Op, Outcome, Output, Reach};
-use crate::types::{Reason, Slot, Time};
 
 const WAKER: Token = Token(0);
 const TIMER: Token = Token(1);

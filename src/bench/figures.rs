@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use crate::base::metrics::{Latencies, per_second};
+use crate::base::print::layout::{Grid, joined, plain};
 use crate::bench::drive::{INTERVAL, Measured};
 use crate::bench::floor::Floor;
-use crate::metrics::{Latencies, per_second};
-use crate::print::layout::{Grid, joined, plain};
 
 /// The resources used by a server, or by all clients together, during the whole run including the
 /// warm-up.

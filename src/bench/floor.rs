@@ -25,7 +25,7 @@ use mio::{Events, Interest, Poll, Token};
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
 
-use crate::metrics::{Latencies, per_second};
+use crate::base::metrics::{Latencies, per_second};
 use crate::runner::cores;
 use crate::sim::workload::SplitMix64;
 use crate::wal::{Disk, DiskFile, FileDisk, RealFile};

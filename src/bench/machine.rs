@@ -4,10 +4,10 @@ use std::time::SystemTime;
 
 use serde::Serialize;
 
+use crate::base::print::layout::count;
 use crate::operate::configuration::shell_word;
-use crate::print::layout::count;
 
-use crate::os;
+use crate::base::os;
 
 /// Above this load for each core, other programs take part of the processor.
 const BUSY: f64 = 0.25;

@@ -35,22 +35,22 @@ pub use callers::Interface;
 pub use draw::Mix;
 pub use drive::{End, Load, MAX_BATCH};
 
+use crate::base::config::{Locks, Settings, Topology};
+use crate::base::exit::{CommandError, Exit, ResultExt, cannot_be, deliver};
+use crate::base::print;
+use crate::base::print::layout::fold;
+use crate::base::print::progress;
+use crate::base::signals;
+use crate::base::types::NodeId;
 use crate::bench::draw::Source;
 use crate::bench::figures::{CLIENTS, Cost, Figures};
 use crate::bench::named::Twins;
 use crate::cli::build;
 use crate::cli::local;
 use crate::client::config_file::{self, ClusterConfig};
-use crate::config::{Locks, Settings, Topology};
-use crate::exit::{CommandError, Exit, ResultExt, cannot_be, deliver};
-use crate::health::poll;
+use crate::operate::health::poll;
 use crate::operate::init::{InitArgs, init, port_stride};
-use crate::print;
-use crate::print::layout::fold;
-use crate::print::progress;
 use crate::runner::cluster::{Cluster, DataDir, Fleet, Processes};
-use crate::signals;
-use crate::types::NodeId;
 
 /// The answer to `--predict`.
 const NO_FORECAST: &str = "--predict: the forecast for many clusters is gone, because it overestimated them; bank bench \

@@ -11,14 +11,14 @@ use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
+use crate::base::config::{Settings, Topology};
+use crate::base::exit::{CommandError, ResultExt};
 use crate::bench::callers::{Caller, Interface, Payment, connect};
 use crate::bench::draw::{Asked, Kind, Source};
 use crate::bench::drive::{End, Finished, Load, MAX_SLEEP, Measured, add_changes};
 use crate::bench::figures::CLIENTS;
 use crate::bench::usage;
 use crate::client::{Bank, ClusterConfig};
-use crate::config::{Settings, Topology};
-use crate::exit::{CommandError, ResultExt};
 use crate::ledger::{Account, Amount, Limit, Query, Request};
 use crate::net::connections::Context;
 use crate::two_phase::Outcome;

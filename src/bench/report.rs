@@ -9,17 +9,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Value, json};
 
+use crate::base::config::Topology;
+use crate::base::exit::{CommandError, ResultExt};
+use crate::base::metrics::Latencies;
+use crate::base::print;
 use crate::bench::drive::INTERVAL;
 use crate::bench::figures::Figures;
 use crate::bench::machine::Machine;
 use crate::bench::plot::{Axis, Plot, Scale, Series, Unit, short, svg};
 use crate::bench::{Bank, BenchArgs, Load, Place, draw, measure};
 use crate::cli::build;
-use crate::config::Topology;
-use crate::exit::{CommandError, ResultExt};
-use crate::metrics::Latencies;
-use crate::print;
-use crate::trace::page::escaped;
+use crate::runner::trace::page::escaped;
 
 /// The loads of the open-loop runs, as shares of the maximum throughput.
 const LOADS: [f64; 6] = [0.1, 0.25, 0.5, 0.75, 0.9, 1.0];

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::exit::{CommandError, ResultExt};
-use crate::os;
+use crate::base::exit::{CommandError, ResultExt};
+use crate::base::os;
 
 /// Returns the processor time of this process's threads in nanoseconds. Threads with the same name
 /// are added up.

@@ -3,14 +3,14 @@
 use std::fmt::Display;
 
 use crate::bank::numbered::reservations::Intent;
+use crate::base::exit::{CommandError, Exit};
+use crate::base::print::layout::{Tone, key_text};
+use crate::base::types::Reason;
 use crate::cli::output::tables;
 use crate::client::keyed::{CANCELLED, KEYS_FULL, NOT_RESERVED, UNSUPPORTED};
-use crate::exit::{CommandError, Exit};
 use crate::ledger::{Account, Cause, Reading, Unread};
-use crate::print::layout::{Tone, key_text};
-use crate::set_file::Letters;
+use crate::runner::set_file::Letters;
 use crate::two_phase::{Op, Outcome};
-use crate::types::Reason;
 
 pub(super) fn unknown(what: impl Display) -> CommandError {
     CommandError::new(Exit::Unknown, format!("unknown: {what}"))

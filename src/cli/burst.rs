@@ -8,13 +8,13 @@ use std::time::Duration;
 use crossbeam::channel::Receiver;
 use rand::seq::SliceRandom;
 
+use crate::base::config::{Settings, Topology};
+use crate::base::exit::CommandError;
+use crate::base::types::{AccountId, Transfer};
 use crate::cli::output::performance::Overview;
-use crate::config::{Settings, Topology};
-use crate::exit::CommandError;
 use crate::runner::cluster::{Cluster, DataDir};
+use crate::runner::set_file::{Command, Row, Set, SetFile};
 use crate::runner::{Factory, Options, Runner};
-use crate::set_file::{Command, Row, Set, SetFile};
-use crate::types::{AccountId, Transfer};
 
 /// The number of transfers under way.
 pub(super) const IN_FLIGHT: usize = 64;

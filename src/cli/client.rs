@@ -5,21 +5,21 @@ use std::time::Duration;
 
 use crossbeam::channel::RecvTimeoutError;
 
-use crate::admin::command::{AdminCommand, Report};
-use crate::admin::connection;
+use crate::base::exit::{CommandError, Exit, ResultExt, deliver};
+use crate::base::print;
+use crate::base::print::layout::Tone;
+use crate::base::types::{AccountId, NodeId, Reason, Transfer};
 use crate::cli::answer::{self, aborted, unknown};
 use crate::cli::prompt::lacks;
 use crate::cli::request::{Begun, Typed};
 use crate::client::config_file::ClusterConfig;
 use crate::client::relay::{Relay, Reply, is_unreached, may_repeat, shuffled_servers};
-use crate::exit::{CommandError, Exit, ResultExt, deliver};
-use crate::health::poll::is_down;
+use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::admin::connection;
 use crate::operate::configuration::{self, advise_start};
-use crate::print;
-use crate::print::layout::Tone;
+use crate::operate::health::poll::is_down;
 use crate::runner::requests::took_effect;
 use crate::two_phase::{Op, Outcome};
-use crate::types::{AccountId, NodeId, Reason, Transfer};
 
 /// Longer than the bank's own time-outs together.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);

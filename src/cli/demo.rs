@@ -7,15 +7,15 @@ use std::time::Duration;
 use crossbeam::channel::{RecvTimeoutError, Sender, bounded, unbounded};
 use rand::seq::SliceRandom;
 
+use crate::base::config::Topology;
+use crate::base::exit::{CommandError, ResultExt};
+use crate::base::print;
+use crate::base::types::{AccountId, Transfer};
 use crate::client::relay::Relay;
-use crate::config::Topology;
-use crate::exit::{CommandError, ResultExt};
 use crate::net::connections::Context;
-use crate::print;
 use crate::runner::Runner;
-use crate::set_file::SetFile;
+use crate::runner::set_file::SetFile;
 use crate::two_phase::Op;
-use crate::types::{AccountId, Transfer};
 
 /// The load uses so many accounts at the end of each shard.
 const ACCOUNTS_PER_SHARD: usize = 100;

@@ -3,13 +3,13 @@
 //! A hint fits the bank as it is: a suggested transfer commits, and a suggested failure leaves
 //! every cluster its majority, in whichever order the hints of one list are typed.
 
+use crate::base::print;
+use crate::base::print::layout::{Tone, cluster, count, stack};
+use crate::base::types::{AccountId, ShardId, Transfer};
 use crate::cli::build;
-use crate::print;
-use crate::print::layout::{Tone, cluster, count, stack};
 use crate::runner::Runner;
 use crate::runner::report::{RowOutcome, RowReport, ServerState, SetReport};
-use crate::set_file::accounts_of;
-use crate::types::{AccountId, ShardId, Transfer};
+use crate::runner::set_file::accounts_of;
 
 /// The most accounts of a shard among which a hint looks for one that can pay.
 const SEARCHED_ACCOUNTS: usize = 10;

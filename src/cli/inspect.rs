@@ -9,19 +9,19 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::bank::Committed;
+use crate::base::config::Scope;
+use crate::base::exit::{Exit, after_output};
+use crate::base::print;
+use crate::base::print::layout::{count, joined, key_text};
+use crate::base::types::{AccountId, Loss, Slot, Time, Transfer, TxnId};
 use crate::cli::output::blocks::blocks;
-use crate::config::Scope;
-use crate::exit::{Exit, after_output};
 use crate::journal;
 use crate::operate::backup::copy::{contradictions, slots};
 use crate::operate::backup::sources;
 use crate::operate::data_dirs::servers;
-use crate::print;
-use crate::print::layout::{count, joined, key_text};
-use crate::set_file::Letters;
-use crate::shard::committed_log::{self, Listing, Replay};
+use crate::runner::set_file::Letters;
 use crate::shard::drive::{self, ServerConfig};
-use crate::types::{AccountId, Loss, Slot, Time, Transfer, TxnId};
+use crate::shard::history::committed_log::{self, Listing, Replay};
 use crate::wal::{
     DecidedReader, Expected, FileDisk, Identity, Overlay, Seen, StorageError, Survey, Wal, survey,
 };

@@ -12,27 +12,27 @@ use mio::Waker;
 use mio::net::TcpListener;
 use parking_lot::Mutex;
 
-use crate::admin::config_changes::{ConfigNews, LatestNews};
-use crate::admin::status::Status;
+use crate::base::clock::Clock;
+use crate::base::config::{Settings, limits};
+use crate::base::exit::{CommandError, Exit, ResultExt};
+use crate::base::os::socket_of;
+use crate::base::print;
+use crate::base::signals;
+use crate::base::types::{NodeId, Origin};
 use crate::cli::own_address::{self, Bound};
 use crate::client::config_file::{self, ClusterConfig};
 use crate::client::config_reload::ReloadedConfig;
-use crate::clock::Clock;
-use crate::config::{Settings, limits};
-use crate::exit::{CommandError, Exit, ResultExt};
 use crate::journal::cold::ColdOptions;
+use crate::net::admin::config_changes::{ConfigNews, LatestNews};
+use crate::net::admin::status::Status;
 use crate::net::connections::{Audience, Context, Endpoints};
+use crate::net::security::certificate::Subject;
+use crate::net::security::keep_private;
 use crate::net::{Address, listen};
 use crate::node::event_loop::{self, Control, Directories, poll_and_waker};
 use crate::node::http::{self, Pages};
-use crate::os::socket_of;
-use crate::print;
 use crate::runner::capacity::affordable;
 use crate::runner::cluster::{Blank, EventLoop, open_log, prepare};
-use crate::security::certificate::Subject;
-use crate::security::keep_private;
-use crate::signals;
-use crate::types::{NodeId, Origin};
 use crate::wal::FileDisk;
 
 /// How long a server waits for an address or a directory that another process uses. A process that

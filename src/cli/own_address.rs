@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
+use crate::base::types::NodeId;
 use crate::net::Address;
-use crate::types::NodeId;
 
 /// The time between two look-ups.
 const INTERVAL: Duration = Duration::from_secs(2);

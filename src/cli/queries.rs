@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use crate::admin::command::{AdminCommand, Report};
-use crate::admin::status::Status;
 use crate::bank::numbered::money::Money;
+use crate::base::exit::CommandError;
+use crate::base::print::layout::{Tone, fold, stack};
+use crate::base::types::{AccountId, NodeId, ShardId, Slot, Transfer, TxnId};
 use crate::cli::output::locks::{self, ServerLocks};
 use crate::cli::output::logs::{self, ClusterLog, Replica};
 use crate::cli::output::performance::Overview;
@@ -13,13 +14,12 @@ use crate::cli::output::slot::{self, SlotCopy};
 use crate::cli::output::tables::{self, Rows};
 use crate::cli::output::total::{Holding, ShardMoney, Total};
 use crate::cli::output::wal;
-use crate::exit::CommandError;
-use crate::print::layout::{Tone, fold, stack};
+use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::admin::status::Status;
 use crate::runner::cluster::unexpected;
 use crate::runner::report::{Performance, Role, ServerRow, ServerState};
+use crate::runner::set_file::SetFile;
 use crate::runner::{Runner, Servers};
-use crate::set_file::SetFile;
-use crate::types::{AccountId, NodeId, ShardId, Slot, Transfer, TxnId};
 
 /// How long `total` looks for a moment in which no shard changes.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(2);

@@ -6,27 +6,27 @@ use std::path::{Path, PathBuf};
 
 use crossbeam::channel::Receiver;
 
+use crate::base::config::{Keep, Locks, Settings, Topology};
+use crate::base::exit::{CommandError, Exit, ResultExt, after_output};
+use crate::base::os;
+use crate::base::print;
+use crate::base::print::layout;
+use crate::base::signals;
 use crate::cli::demo;
 use crate::cli::output::tables;
 use crate::cli::prompt::{Ended, comment, interact};
 use crate::cli::run_warnings::{note_lock_flags, warn_of_absent_clusters, warn_of_unknown};
 use crate::cli::tour::{self, Figures, PageDir};
 use crate::client::config_file::ClusterConfig;
-use crate::config::{Keep, Locks, Settings, Topology};
-use crate::exit::{CommandError, Exit, ResultExt, after_output};
 use crate::operate::configuration::{self, advise_start};
 use crate::operate::data_dirs;
-use crate::os;
-use crate::print;
-use crate::print::layout;
 use crate::runner::capacity::shared_timeouts;
 use crate::runner::cluster::{Cluster, DataDir, Fleet, Processes, remove_server_dirs};
 use crate::runner::json::Json;
 use crate::runner::report::{RowOutcome, RowReport, ServerState, SetReport};
+use crate::runner::set_file::{self, Commas, Mistake, Note, ParseError, SetFile, parse_sets, shape};
 use crate::runner::tracing;
 use crate::runner::{Factory, Options, Runner};
-use crate::set_file::{self, Commas, Mistake, Note, ParseError, SetFile, parse_sets, shape};
-use crate::signals;
 use crate::wal::{FileDisk, Identity, read_identity};
 
 /// How many transactions are in progress at the same time by default.

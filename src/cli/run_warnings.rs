@@ -1,10 +1,10 @@
 //! What `bank run` says on standard error if a set file probably needs other flags.
 
-use crate::config::{Locks, Topology};
-use crate::print;
-use crate::print::layout;
+use crate::base::config::{Locks, Topology};
+use crate::base::print;
+use crate::base::print::layout;
+use crate::runner::set_file::{Conflict, SetFile};
 use crate::runner::{Options, Runner};
-use crate::set_file::{Conflict, SetFile};
 
 /// Names clusters that rows need in vain. The file was probably written for another bank.
 pub(super) fn warn_of_absent_clusters(name: &str, file: &SetFile, topology: &Topology) {

@@ -7,18 +7,18 @@ use std::time::Duration;
 use crossbeam::channel::Receiver;
 use serde_json::{Value, json};
 
-use crate::admin::connection::AskError;
-use crate::admin::status::{Role, Status};
-use crate::exit::{CommandError, Exit, after_output, deliver};
-use crate::health::Health;
-use crate::health::poll::{StatusResult, look, settled};
+use crate::base::exit::{CommandError, Exit, after_output, deliver};
+use crate::base::print;
+use crate::base::print::layout::{Entry, Grid, Tone, fold};
+use crate::base::signals;
+use crate::base::types::{NodeId, Slot};
+use crate::net::admin::connection::AskError;
+use crate::net::admin::status::{Role, Status};
 use crate::net::connections::Context;
 use crate::node::http;
 use crate::operate::configuration::{self, advise_start};
-use crate::print;
-use crate::print::layout::{Entry, Grid, Tone, fold};
-use crate::signals;
-use crate::types::{NodeId, Slot};
+use crate::operate::health::Health;
+use crate::operate::health::poll::{StatusResult, look, settled};
 
 /// The time between two overviews of `--watch`.
 const WATCH_PAUSE: Duration = Duration::from_secs(1);

@@ -5,16 +5,16 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use crate::base::config::Topology;
+use crate::base::exit::CommandError;
+use crate::base::print;
+use crate::base::print::layout::{Tone, fold, stack};
 use crate::cli::output::tables;
 use crate::cli::queries::{logs, performance, total};
 use crate::cli::{burst, hints};
-use crate::config::Topology;
-use crate::exit::CommandError;
-use crate::print;
-use crate::print::layout::{Tone, fold, stack};
 use crate::runner::Runner;
 use crate::runner::report::SetReport;
-use crate::set_file::{self, Commas, Fault, Note, SetFile};
+use crate::runner::set_file::{self, Commas, Fault, Note, SetFile};
 
 /// The set file of `bank demo`.
 pub(super) const FILE: &str = include_str!("../../data/demo.csv");

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::base::types::MAX_KEY_BYTES;
 use crate::client::keyed::UNSUPPORTED;
 use crate::client::{Bank, Error};
 use crate::ledger::read::Read;
@@ -11,7 +12,6 @@ use crate::ledger::{
     Selection, Stamp, Unread,
 };
 use crate::two_phase::{Op, Outcome};
-use crate::types::MAX_KEY_BYTES;
 
 impl Bank {
     /// The lines of an account. They include every transaction that was acknowledged before the

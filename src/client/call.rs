@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use crossbeam::channel::unbounded;
 
+use crate::base::types::{Reason, Transfer, TxnId};
 use crate::client::relay::{MAX_IN_FLIGHT, Reply};
 use crate::client::schedule::Scheduler;
 use crate::client::{Bank, Error, Receipt};
 use crate::two_phase::{Op, Outcome};
-use crate::types::{Reason, Transfer, TxnId};
 
 /// Pause before an operation is repeated. A gateway looks for a majority at about the same pace.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);

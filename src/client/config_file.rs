@@ -11,14 +11,14 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 
-use crate::config::Roster;
-use crate::config::{Keep, Locks, Settings, Timeouts, Topology, limits};
+use crate::base::config::Roster;
+use crate::base::config::{Keep, Locks, Settings, Timeouts, Topology, limits};
+use crate::base::types::NodeId;
 use crate::net::Address;
 use crate::net::connections::{Context, Endpoints};
-use crate::security::certificate::Subject;
-use crate::security::users::check_name;
-use crate::security::{OPERATOR, Security, Tls};
-use crate::types::NodeId;
+use crate::net::security::certificate::Subject;
+use crate::net::security::users::check_name;
+use crate::net::security::{OPERATOR, Security, Tls};
 
 /// The environment variable that names the user whose certificate a program shows.
 pub const USER: &str = "BANK_USER";

@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use crossbeam::channel::{RecvTimeoutError, Sender, bounded};
 
-use crate::admin::config_changes::ConfigNews;
-use crate::admin::findings::{Finding, Kind};
+use crate::base::types::NodeId;
 use crate::client::config_file::{self, ClusterConfig};
+use crate::net::admin::config_changes::ConfigNews;
+use crate::net::admin::findings::{Finding, Kind};
 use crate::net::connections::{Context, Endpoints};
-use crate::security::reloaded::{Reloaded, TRUSTED};
-use crate::types::NodeId;
+use crate::net::security::reloaded::{Reloaded, TRUSTED};
 
 /// A configuration file, and its last valid contents.
 pub(crate) struct ReloadedConfig {

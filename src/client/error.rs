@@ -2,9 +2,9 @@
 
 use std::fmt;
 
+use crate::base::types::{MAX_KEY_BYTES, Reason, Transfer, TxnId};
 use crate::client::keyed::{CANCELLED, NOT_RESERVED, UNSUPPORTED};
 use crate::ledger::{Account, Cause, Invalid, Unread};
-use crate::types::{MAX_KEY_BYTES, Reason, Transfer, TxnId};
 
 /// Why a call has no result. [`Error::is_definite`] tells whether the program may send a transfer
 /// again under another id.

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::bank::numbered::reservations::{Intent, Ttl};
+use crate::base::types::{AccountId, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 use crate::client::call::check_size;
 use crate::client::{Bank, Error};
 use crate::ledger::grammar::check_numbered;
 use crate::two_phase::{Op, Outcome};
-use crate::types::{AccountId, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 
 /// How far the clock of a machine may be set forward while a transfer is under way. A longer time
 /// counts as sleep.
@@ -37,7 +37,7 @@ impl Bank {
     /// same key may still succeed, and one that did not return, or returned [`Error::UnknownKey`],
     /// may take effect up to ten minutes after a server has read it. A suspended server reads it
     /// only when it resumes, so repeat such a call with the same key. The reason is
-    /// [`Reason::IdReused`](crate::types::Reason) if the key stands for other transfers.
+    /// [`Reason::IdReused`](crate::base::types::Reason) if the key stands for other transfers.
     ///
     /// [`Error::UnknownKey`] if the outcome was unknown until the time-out, or for as long as the
     /// bank remembers a key; [`Error::TransactionSize`]; [`Error::KeyLength`];
@@ -84,8 +84,8 @@ impl Bank {
     ///
     /// # Errors
     ///
-    /// Those of [`Bank::transact`]. The reason [`Reason::IdReused`](crate::types::Reason) says that
-    /// a request with the key has taken effect.
+    /// Those of [`Bank::transact`]. The reason [`Reason::IdReused`](crate::base::types::Reason)
+    /// says that a request with the key has taken effect.
     pub fn cancel(&self, key: impl AsRef<[u8]>, from: AccountId) -> Result<(), Error> {
         self.ask_with_key(key.as_ref(), &[Transfer { from, to: from, amount: 0 }], Intent::Cancel)
     }

@@ -23,11 +23,11 @@ use parking_lot::Mutex;
 use super::ClusterConfig;
 use super::config_reload::ReloadedConfig;
 use super::relay::{Relay, ReplyTo, shuffled_servers};
-use crate::config::BucketMap;
-use crate::config::rules::Locks;
+use crate::base::config::BucketMap;
+use crate::base::config::rules::Locks;
+use crate::base::types::ShardId;
 use crate::net::connections::Context;
 use crate::two_phase::{Op, owner_home};
-use crate::types::ShardId;
 
 /// The number of payments in progress from which a program is busy.
 const BUSY_PAYMENTS: usize = 128;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::types::Reason;
 use crate::client::keyed::UNSUPPORTED;
 use crate::client::relay::Reply;
 use crate::client::{Bank, Error};
 use crate::ledger::{Account, AccountInfo, Cause, Decline, Request, Stamp};
 use crate::two_phase::{Op, Outcome};
-use crate::types::Reason;
 
 impl Bank {
     /// Carries out a transaction of named accounts, and returns its stamp.

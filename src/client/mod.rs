@@ -117,19 +117,19 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::base::types::MAX_HISTORY;
 use crate::client::call::ClientIdOp;
 use crate::client::config_reload::ReloadedConfig;
 use crate::client::lanes::Lanes;
 use crate::client::relay::{Relay, Reply};
 use crate::two_phase::{Op, Outcome};
-use crate::types::MAX_HISTORY;
 
-#[doc(hidden)]
-pub use crate::admin::connection as admin;
 pub use crate::bank::numbered::statement::{End as StatementEnd, Movement, Statement};
+pub use crate::base::types::{AccountId, Reason, Transfer, TxnId};
 pub use crate::client::config_file::ClusterConfig;
+#[doc(hidden)]
+pub use crate::net::admin::connection as admin;
 pub use crate::two_phase::Found;
-pub use crate::types::{AccountId, Reason, Transfer, TxnId};
 pub use error::Error;
 pub use ordered::Executed;
 pub use session::Session;

@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
+use crate::base::types::Reason;
 use crate::client::call::PAUSE;
 use crate::client::keyed::UNSUPPORTED;
 use crate::client::ledger::{lasts, with_made_up_key};
@@ -16,7 +17,6 @@ use crate::client::{Bank, Error};
 use crate::ledger::{Request, Stamp};
 use crate::net::call::named::encode_sequence;
 use crate::two_phase::{Op, Outcome, StepOutcome};
-use crate::types::Reason;
 
 /// The length of the first sequence. Its transactions may take a round each, and have one answer.
 const FIRST_WINDOW: usize = 256;

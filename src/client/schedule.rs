@@ -9,7 +9,7 @@ use std::collections::{BinaryHeap, HashMap, VecDeque};
 
 use smallvec::SmallVec;
 
-use crate::types::AccountId;
+use crate::base::types::AccountId;
 
 /// Releases rows in their order, as far as they may run concurrently. Rows are numbered from 0.
 #[derive(Clone, Default, Debug)]

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use crate::bank::client_id_window;
+use crate::base::clock::Clock;
+use crate::base::config::Limits;
+use crate::base::types::{self, AccountId, Time, Transfer, TxnId};
 use crate::client::call::ClientIdOp;
 use crate::client::{Bank, Error, Receipt};
-use crate::clock::Clock;
-use crate::config::Limits;
 use crate::two_phase::{Found, Op, Outcome};
-use crate::types::{self, AccountId, Time, Transfer, TxnId};
 
 /// Gives transfers their ids and executes them. Clones share the session and never hand out the
 /// same id twice.

@@ -9,9 +9,9 @@ use super::copies::Extent;
 use super::stored::{Inventory, StoredFile};
 use crate::bank::command::{self, Command};
 use crate::bank::{Anchor, Bank, Lock, Rows, SplitStatus};
+use crate::base::types::{Slot, Value};
 use crate::ledger::Account;
 use crate::shard::{Piece, Shard};
-use crate::types::{Slot, Value};
 use crate::wal::Disk;
 
 /// The number of accounts or files in one answer.

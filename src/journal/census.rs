@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::files::Span;
-use crate::types::Time;
+use crate::base::types::Time;
 
 /// The number of files that are compared in one step.
 const BATCH_FILES: usize = 256;

@@ -14,7 +14,7 @@ use super::cold::location;
 
 use super::stored::{Inventory, StoredFile};
 use crate::bank::{Anchor, Event};
-use crate::config::limits::JOURNAL_FILE_BYTES;
+use crate::base::config::limits::JOURNAL_FILE_BYTES;
 use crate::shard::Piece;
 use crate::wal::Disk;
 

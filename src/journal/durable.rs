@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::fetch::Message;
-use crate::types::{NodeId, Time};
+use crate::base::types::{NodeId, Time};
 
 pub(super) struct Durable {
     /// The position up to which this server has synced its files.

@@ -2,9 +2,9 @@
 
 use super::view::{Doubt, Source, View};
 use crate::bank::command::MAX_COPY_BYTES;
+use crate::base::types::Value;
 use crate::shard::Excerpt;
 use crate::two_phase::message::Response;
-use crate::types::Value;
 use crate::wal::Disk;
 
 /// Reads as much as one block can copy. Every event is checked, so the child need not sort out

@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use super::files::{Files, Span};
 use crate::bank::{Anchor, Event};
-use crate::config::{Limits, Timeouts};
+use crate::base::config::{Limits, Timeouts};
+use crate::base::types::{NodeId, Time, Value};
 use crate::shard::Notice;
-use crate::types::{NodeId, Time, Value};
 use crate::wal::Disk;
 
 /// The pause after a round in which all servers have failed, in election time-outs.

@@ -13,8 +13,8 @@ use super::files::{self, Files, Span};
 use super::pace::MergePace;
 use super::run::{self, BadRun, Record, Run, Summary, Topic, Writer};
 use crate::bank::{Anchor, Event, reference_hash};
+use crate::base::types::Time;
 use crate::shard::Notice;
-use crate::types::Time;
 use crate::wal::{Disk, DiskFile};
 
 /// An event is *late* if the shard's time had passed its stamp by more than these nanoseconds.

@@ -17,10 +17,10 @@ use super::files::{self, Files, Span};
 use super::index::Index;
 use super::pace::{CHECK_INTERVAL, pause_after_check};
 use super::view::{Doubt, View};
-use crate::codec;
+use crate::base::codec;
+use crate::base::types::{ClientId, NodeId, Time, Value};
 use crate::shard::{Notice, Piece, Progress, Shard};
 use crate::two_phase::message::Response;
-use crate::types::{ClientId, NodeId, Time, Value};
 use crate::wal::{Disk, is_full};
 
 /// The pause after a lack of space.

@@ -5,10 +5,10 @@
 //! of this, because its present owner has its whole past.
 
 use crate::bank::Row;
-use crate::config::{BucketMap, Buckets};
+use crate::base::config::{BucketMap, Buckets};
+use crate::base::types::ShardId;
 use crate::ledger::{Account, Selection, Stamp, bucket_of};
 use crate::shard::Task;
-use crate::types::ShardId;
 
 /// What a shard owned at the moment of a question.
 pub(super) struct Ownership<'a> {

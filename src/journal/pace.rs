@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::types::Time;
+use crate::base::types::Time;
 
 /// The shortest time between the checks of two files.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -19,6 +19,7 @@ use super::run::{Record, Topic};
 use super::view::{Doubt, Source, View};
 use super::{excerpt, scans};
 use crate::bank::{index_hash, reference_hash};
+use crate::base::types::ShardId;
 use crate::ledger::cost::Cost;
 use crate::ledger::{
     Account, Balances, Entry, List, ListCursor, Page, Query, Reading, Scope, Selection, Stamp, Subject,
@@ -26,7 +27,6 @@ use crate::ledger::{
 };
 use crate::shard::{Excerpt, Task};
 use crate::two_phase::message::{Refusal, Response, Told};
-use crate::types::ShardId;
 use crate::wal::Disk;
 
 /// The most bytes behind the runs that a reader indexes by itself. An index that lags further is

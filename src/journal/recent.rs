@@ -6,8 +6,8 @@ use super::copies::{Extent, JournalCopy, overlay};
 use super::files;
 use super::stored::Inventory;
 use crate::bank::Event;
+use crate::base::types::Value;
 use crate::shard::Shard;
-use crate::types::Value;
 use crate::wal::SharedDisk;
 
 /// Consecutive, intact events.

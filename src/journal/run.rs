@@ -16,9 +16,10 @@ use serde::{Deserialize, Serialize};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
 use super::files;
-use crate::bank::{Anchor, prefetch};
-use crate::codec;
-use crate::hash::crc32c;
+use crate::bank::Anchor;
+use crate::bank::prefetch;
+use crate::base::codec;
+use crate::base::hash::crc32c;
 use crate::wal::{Disk, DiskFile};
 
 pub(super) const PREFIX: &str = "index-";

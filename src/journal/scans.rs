@@ -6,11 +6,11 @@ use super::order::Ordered;
 use super::ownership::Ownership;
 use super::run::Topic;
 use super::view::Doubt;
+use crate::base::types::ShardId;
 use crate::ledger::{
     Account, Bookmark, Books, Limit, List, ListedAccount, Page, Scope, Stamp, State, Totals,
 };
 use crate::shard::Task;
-use crate::types::ShardId;
 use crate::wal::Disk;
 
 /// Finding one past balance through the index takes about as long as reading this many bytes.

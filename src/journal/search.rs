@@ -8,10 +8,10 @@ use super::run::{PageCache, Probe, Record, Topic};
 use super::view::{Doubt, Source, View};
 use crate::bank::command::{self, Command, LedgerEntry};
 use crate::bank::{Finding, index_hashes};
-use crate::config::{Buckets, Placement};
+use crate::base::config::{Buckets, Placement};
+use crate::base::types::Value;
 use crate::ledger::bucket_of;
 use crate::shard::{KeySearch, Shard};
-use crate::types::Value;
 use crate::wal::Disk;
 
 /// The most keys for which one turn reads the disk.

@@ -6,11 +6,11 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use smol_str::{SmolStr, format_smolstr};
 
-use crate::config::{BucketMap, Placement};
-use crate::hash::crc32c;
+use crate::base::config::{BucketMap, Placement};
+use crate::base::hash::crc32c;
+use crate::base::types::{ShardId, named_enum};
 use crate::ledger::invalid::shown;
 use crate::ledger::{Invalid, Limit, Stamp};
-use crate::types::{ShardId, named_enum};
 
 /// The holder of the accounts through which money enters and leaves the bank.
 const WORLD: &str = "world";

@@ -5,9 +5,9 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::types::digits;
 use crate::ledger::Invalid;
 use crate::ledger::invalid::shown;
-use crate::types::digits;
 
 /// Money in whole minor units of its currency, such as cents.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]

@@ -10,10 +10,10 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 
-use crate::hash::crc32c::crc32c;
+use crate::base::hash::crc32c::crc32c;
+use crate::base::types::ShardId;
 use crate::ledger::invalid::shown;
 use crate::ledger::{Account, Filter, Invalid, Stamp};
-use crate::types::ShardId;
 
 /// The place at which a list continues.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::types::named_enum;
 use crate::ledger::Account;
-use crate::types::named_enum;
 
 named_enum! {
     /// Why the bank did nothing for a request. If several causes apply, the first in this order is

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::types::named_enum;
 use crate::ledger::labels::Annex;
 use crate::ledger::{Account, Date, Limit, NamedTransfer, Request, Stamp, State};
-use crate::types::named_enum;
 
 named_enum! {
     /// The kinds of things that happen to named accounts.

@@ -1,7 +1,7 @@
 //! The mistakes that can be found in a request without asking the bank.
 
+use crate::base::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 use crate::ledger::{Account, Amount, Request};
-use crate::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 
 /// Why a request, or a part of one, is wrong whatever the state of the bank. Nothing was sent.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

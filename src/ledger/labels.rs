@@ -77,7 +77,7 @@ pub(super) struct RequestLayout {
     /// Labels follow a line break, and a tab begins a replay. No name has either, so releases that
     /// do not know them refuse such a request.
     account: SmolStr,
-    #[serde(deserialize_with = "crate::types::decode_small")]
+    #[serde(deserialize_with = "crate::base::types::decode_small")]
     transfers: SmallVec<[NamedTransfer; 1]>,
     key: Option<SmolStr>,
     memo: SmolStr,

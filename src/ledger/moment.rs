@@ -2,9 +2,9 @@
 
 use std::str::FromStr;
 
+use crate::base::types::{ShardId, digits};
 use crate::ledger::invalid::shown;
 use crate::ledger::{Date, Invalid, Stamp};
-use crate::types::{ShardId, digits};
 
 const MILLISECOND: i128 = 1_000_000;
 const SECOND: i128 = 1000 * MILLISECOND;

@@ -5,9 +5,9 @@
 //! [labels](super::labels). It lies beyond [`Stamp::MAX`], so it is never taken for a stamp, and
 //! release 0.4.0 stores it without showing it.
 
-use crate::hash::sha256;
+use crate::base::hash::sha256;
+use crate::base::types::ShardId;
 use crate::ledger::Stamp;
-use crate::types::ShardId;
 
 /// These bits put a number beyond all stamps.
 const HIGH_BITS: u64 = 0b11 << 62;

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::rules::{LEDGER, RECOVERABLE, REPLAYS};
+use crate::base::config::rules::{LEDGER, RECOVERABLE, REPLAYS};
+use crate::base::types::{MAX_KEY_BYTES, ShardId};
 use crate::ledger::{Account, Entry, Limit, List, Scope, Stamp, State, Subject};
-use crate::types::{MAX_KEY_BYTES, ShardId};
 
 /// A part of a statement or of the journal.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]

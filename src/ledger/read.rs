@@ -183,8 +183,8 @@ impl Read {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::types::ShardId;
     use crate::ledger::EntryKind;
-    use crate::types::ShardId;
 
     fn stamp(nanos: usize) -> Stamp {
         Stamp::new(nanos as u64, ShardId(1))

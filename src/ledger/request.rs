@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use smol_str::SmolStr;
 
+use crate::base::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 use crate::ledger::labels::{Labels, RequestLayout};
 use crate::ledger::{Account, Amount, Date, Direction, Invalid, Limit, Mention, currency_of, reversal};
-use crate::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 
 /// A movement of money between two named accounts of one currency.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]

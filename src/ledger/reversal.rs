@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use smol_str::SmolStr;
 
-use crate::hash::sha256;
+use crate::base::hash::sha256;
 use crate::ledger::{Account, Date, Entry, EntryKind, Kind, Labels, NamedTransfer, Reading, Request, Stamp};
 
 /// Banks store these keys, and other ones would refund again, so their form never changes.

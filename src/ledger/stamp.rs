@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::types::{ShardId, digits};
 use crate::ledger::Invalid;
 use crate::ledger::invalid::shown;
-use crate::types::{ShardId, digits};
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
 

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use mio::Waker;
 use parking_lot::Mutex;
 
-use crate::security::Security;
+use crate::net::security::Security;
 
 /// `host:port`, where the host is a name, an IPv4 address, or an IPv6 address in brackets, with
 /// its TLS settings and the other names under which clients reach it.

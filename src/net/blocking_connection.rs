@@ -7,10 +7,10 @@ use std::time::Duration;
 use rustls::{ClientConnection, StreamOwned};
 
 use super::Address;
-use crate::security::certificate::Subject;
-use crate::security::explain;
-use crate::security::session::subject;
-use crate::types::NodeId;
+use crate::base::types::NodeId;
+use crate::net::security::certificate::Subject;
+use crate::net::security::explain;
+use crate::net::security::session::subject;
 
 pub enum Line {
     Plain(TcpStream),

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use mio::net::TcpStream;
 
-use crate::security::Security;
-use crate::security::session::Session;
+use crate::net::security::Security;
+use crate::net::security::session::Session;
 
 /// The first byte of a TLS connection. Neither frames nor RESP begin with it.
 const TLS_HANDSHAKE: u8 = 22;

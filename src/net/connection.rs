@@ -36,11 +36,11 @@ use rustix::net::sockopt;
 use super::Slack;
 use super::channel::Channel;
 use super::frame::{self, Frame, FrameError, FrameReader};
-use crate::os;
-use crate::security::Security;
-use crate::security::certificate::{Certificate, Subject};
-use crate::security::session::Session;
-use crate::types::NodeId;
+use crate::base::os;
+use crate::base::types::NodeId;
+use crate::net::security::Security;
+use crate::net::security::certificate::{Certificate, Subject};
+use crate::net::security::session::Session;
 
 /// Limits on the memory that one connection can use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

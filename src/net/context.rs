@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::codec::{Hello, Opener};
-use crate::config::{Placement, Roster, Timeouts, Topology};
+use crate::base::codec::{Hello, Opener};
+use crate::base::config::{Placement, Roster, Timeouts, Topology};
+use crate::base::types::NodeId;
 use crate::net::Address;
-use crate::security::Security;
-use crate::security::certificate::Subject;
-use crate::types::NodeId;
+use crate::net::security::Security;
+use crate::net::security::certificate::Subject;
 
 /// The configuration of this end. Every hello carries it, apart from the addresses.
 #[derive(Clone, Debug)]

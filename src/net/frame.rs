@@ -18,7 +18,7 @@
 use thiserror::Error;
 
 use super::Slack;
-use crate::hash::crc32c;
+use crate::base::hash::crc32c;
 
 /// Size of the length and the checksum, which precede the kind.
 pub const HEADER_BYTES: usize = 8;

@@ -16,14 +16,15 @@
 //! flood or a reset: every failure is a value that belongs to one [`Connection`], and its owner
 //! closes that connection.
 //!
-//! Encryption belongs to [`crate::security`]. A [`Connection`] applies it below its buffers, so no
-//! other part notices.
+//! Encryption belongs to [`crate::net::security`]. A [`Connection`] applies it below its buffers,
+//! so no other part notices.
 //!
 //! Deliberately absent: messages and their encoding (`codec`), authorization of the peer (the first
 //! frame, checked in `connections`), reconnects, time-outs, and delivery guarantees. A queued frame
 //! may be lost with its connection. Paxos and the exactly-once ids tolerate that.
 
 pub(crate) mod address;
+pub(crate) mod admin;
 pub(crate) mod blocking_connection;
 pub mod call;
 mod channel;
@@ -32,6 +33,7 @@ pub mod connections;
 pub(crate) mod context;
 pub(crate) mod frame;
 pub(crate) mod listen;
+pub(crate) mod security;
 
 pub use address::Address;
 pub(crate) use address::Resolver;

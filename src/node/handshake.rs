@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::admin::connection::ALLOW_ADMIN;
-use crate::codec::{Hello, Mismatch, Opener};
+use crate::base::codec::{Hello, Mismatch, Opener};
+use crate::base::types::{NodeId, Time};
+use crate::net::admin::connection::ALLOW_ADMIN;
 use crate::net::connections::login::{Login, LoginError};
 use crate::net::connections::{Audience, Context, Role};
-use crate::types::{NodeId, Time};
 
 /// While a peer has been silent for less than this, a second server with its name is refused.
 const TWIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -108,7 +108,7 @@ impl Handshake {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Timeouts, Topology};
+    use crate::base::config::{Timeouts, Topology};
 
     const S1: NodeId = NodeId(1);
     const S2: NodeId = NodeId(2);

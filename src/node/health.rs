@@ -6,13 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::admin::findings::{Finding, Kind, Severity};
-use crate::admin::growth::counted_clusters;
-use crate::admin::status::{LedgerStatus, Role, Status};
 use crate::bank::SplitStatus;
-use crate::config::{Cut, Topology};
+use crate::base::config::{Cut, Topology};
+use crate::base::types::{NodeId, ShardId};
+use crate::net::admin::findings::{Finding, Kind, Severity};
+use crate::net::admin::growth::counted_clusters;
+use crate::net::admin::status::{LedgerStatus, Role, Status};
 use crate::node::http::{Unready, readiness};
-use crate::types::{NodeId, ShardId};
 
 /// A verdict has at most so many lines for one kind of finding.
 const LINES_OF_A_KIND: usize = 3;

@@ -8,9 +8,9 @@ use mio::net::TcpListener;
 use mio::{Interest, Registry, Token};
 use rustix::net::{Shutdown, shutdown};
 
+use crate::base::types::{NodeId, Time};
 use crate::net::connections::{Audience, Conns, Item};
 use crate::net::{Accepted, SpareFd, accept};
-use crate::types::{NodeId, Time};
 
 /// Pause before accepting again after the process ran out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -8,12 +8,8 @@
 //! Deliberately absent: protocol decisions. What a message means is decided in [`crate::shard`].
 
 pub mod event_loop;
-pub(crate) mod gateway;
 pub(crate) mod handshake;
 pub(crate) mod health;
 pub mod http;
 pub(crate) mod listeners;
-pub(crate) mod passwords;
 pub(crate) mod turn_log;
-pub(crate) mod usage;
-mod worker;

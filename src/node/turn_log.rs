@@ -7,20 +7,20 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::admin::activity::{Sample, Samples, Tally};
-use crate::admin::failures::Failures;
-use crate::admin::findings::{Finding, Kind};
-use crate::admin::growth::GrowthStatus;
-use crate::admin::status::{ClockDifferences, JournalStatus, Role, Status, VolumeStatus, Won, awaits};
 use crate::bank::LockTable;
-use crate::clock::uptime;
-use crate::metrics::{Counts, Served, ServerMetrics};
-use crate::os;
+use crate::base::clock::uptime;
+use crate::base::metrics::{Counts, Served, ServerMetrics};
+use crate::base::os;
+use crate::base::types::{NodeId, Slot, Time, TxnId};
+use crate::gateway::resp::ErrorCounts;
+use crate::net::admin::activity::{Sample, Samples, Tally};
+use crate::net::admin::failures::Failures;
+use crate::net::admin::findings::{Finding, Kind};
+use crate::net::admin::growth::GrowthStatus;
+use crate::net::admin::status::{ClockDifferences, JournalStatus, Role, Status, VolumeStatus, Won, awaits};
 use crate::paxos::{self, Standing};
-use crate::resp::ErrorCounts;
 use crate::shard::drive;
 use crate::shard::{self, Notice, Shard};
-use crate::types::{NodeId, Slot, Time, TxnId};
 use crate::wal::{Disk, Wal};
 
 /// The maximum number of distinct disk faults that a server reports.

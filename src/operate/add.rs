@@ -12,18 +12,18 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use toml::Spanned;
 
+use crate::base::config::Topology;
+use crate::base::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::print::layout::{cluster, count};
+use crate::base::types::{NodeId, ShardId};
 use crate::client::config_file;
-use crate::config::Topology;
-use crate::exit::{CommandError, ResultExt, cannot_be};
 use crate::net::connections::Context;
 use crate::node::health::list;
 use crate::operate::access::certify_added;
 use crate::operate::addresses::PortPlan;
 use crate::operate::configuration::{self, argument, quoted};
 use crate::operate::init::{format_founders, is_local};
-use crate::print::layout::{cluster, count};
 use crate::runner::cluster::server_dir;
-use crate::types::{NodeId, ShardId};
 
 /// Arguments of `bank add`.
 pub struct AddArgs {

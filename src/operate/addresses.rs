@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use crate::base::types::NodeId;
 use crate::net::connections::Endpoints;
 use crate::operate::init::is_local;
-use crate::types::NodeId;
 
 /// Gives each server the lowest ports that are left on its host.
 pub(super) struct PortPlan {

@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::admin::growth::outdated_file;
+use crate::base::exit::CommandError;
+use crate::base::print::layout::joined;
 use crate::client::config_file::{self, ClusterConfig};
-use crate::exit::CommandError;
-use crate::health::poll;
+use crate::net::admin::growth::outdated_file;
 use crate::net::connections::Context;
-use crate::print::layout::joined;
+use crate::operate::health::poll;
 
 /// The environment variable that names the configuration.
 pub const VARIABLE: &str = "BANK_CONFIG";

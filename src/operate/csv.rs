@@ -9,7 +9,7 @@
 
 use std::io::{self, BufRead};
 
-use crate::set_file::cell::is_formula_error;
+use crate::runner::set_file::cell::is_formula_error;
 
 const MARK: char = '\'';
 /// A formula begins with one of these. East Asian spreadsheets also take the full-width forms.

@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::types::Time;
 use crate::runner::cluster::is_server_dir;
 use crate::shard::Shard;
 use crate::shard::drive::{self, ServerConfig};
 use crate::shard::witness::Memory;
-use crate::types::Time;
 use crate::wal::{Expected, FileDisk, Identity, Overlay, StorageError, Wal, holds_log, read_identity};
 
 /// Returns `dir` if it belongs to a server, or else the servers' directories in it, in order of

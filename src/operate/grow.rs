@@ -5,16 +5,16 @@ use std::time::{Duration, Instant};
 
 use crossbeam::channel::unbounded;
 
-use crate::admin::command::{AdminCommand, Report};
-use crate::admin::connection::{self, AskError};
-use crate::config::Topology;
-use crate::config::rules::EXTENDED;
-use crate::exit::CommandError;
-use crate::health::poll;
+use crate::base::config::Topology;
+use crate::base::config::rules::EXTENDED;
+use crate::base::exit::CommandError;
+use crate::base::types::{NodeId, ShardId};
+use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::admin::connection::{self, AskError};
 use crate::net::connections::Context;
 use crate::node::health::are;
 use crate::operate::configuration::{self, advise_start};
-use crate::types::{NodeId, ShardId};
+use crate::operate::health::poll;
 
 /// How long a cluster may take to add accounts, or to elect a leader first.
 const GROW_TIMEOUT: Duration = Duration::from_secs(30);

@@ -6,15 +6,15 @@ use std::io::Write;
 use std::path::Path;
 use std::path::PathBuf;
 
+use crate::base::config::{Locks, Topology};
+use crate::base::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::parallel::in_parallel;
+use crate::base::types::{NodeId, Origin};
 use crate::client::config_file;
-use crate::config::{Locks, Topology};
-use crate::exit::{CommandError, ResultExt, cannot_be};
+use crate::net::security::Tls;
 use crate::operate::access::create_certificates;
 use crate::operate::configuration;
-use crate::parallel::in_parallel;
 use crate::runner::cluster::{format_log, server_dir};
-use crate::security::Tls;
-use crate::types::{NodeId, Origin};
 use crate::wal::{FileDisk, Identity};
 
 /// Arguments of `bank init`.

@@ -4,9 +4,9 @@
 //! Safety does not depend on the news being true. Each step here is one that a time-out may cause
 //! at any moment. False news may cost an election, and the requests that are refused meanwhile.
 
+use crate::base::types::{NodeId, Time};
 use crate::paxos::output::Output;
 use crate::paxos::replica::{Replica, Role};
-use crate::types::{NodeId, Time};
 
 impl Replica {
     /// Stops waiting for the `absent` servers, and addresses all others at once, because they may

@@ -1,8 +1,8 @@
 //! The moment of commit: how slots become decided at a leader and at all other servers.
 
+use crate::base::types::{Slot, Time};
 use crate::paxos::output::Output;
 use crate::paxos::replica::{Replica, Role};
-use crate::types::{Slot, Time};
 
 impl Replica {
     /// Decides every slot that a majority has accepted in this leader's ballot: **the moment of

@@ -6,7 +6,7 @@
 //! receives it again when there is space. The last bytes are spent in this order:
 //!
 //! 1. New work may use the space above the *reserve*
-//!    ([`Limits::reserve_bytes`](crate::config::Limits)).
+//!    ([`Limits::reserve_bytes`](crate::base::config::Limits)).
 //! 2. Outcomes, which free locks, and proposals that were in flight when the reserve began may use
 //!    all but the last quarter of the reserve. The same holds for all acceptances, because a
 //!    follower cannot distinguish values.
@@ -23,10 +23,10 @@
 
 use std::time::Duration;
 
-use crate::config::limits::RECORD_BYTES;
+use crate::base::config::limits::RECORD_BYTES;
+use crate::base::types::{Record, Time, Value};
 use crate::paxos::output::{Event, Output};
 use crate::paxos::replica::{Replica, Role};
-use crate::types::{Record, Time, Value};
 
 /// How long to wait before asking a full disk for space again.
 const ASK_AGAIN: Duration = Duration::from_secs(1);

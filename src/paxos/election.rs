@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::config::limits::RECORD_BYTES;
+use crate::base::config::limits::RECORD_BYTES;
+use crate::base::types::{Ballot, NodeId, Record, Slot, Time, Value};
 use crate::paxos::disk_space::record_bytes;
 use crate::paxos::leader::{Leader, Progress};
 use crate::paxos::message::*;
 use crate::paxos::output::{Event, Output};
 use crate::paxos::repair::choose;
 use crate::paxos::replica::{Replica, Role};
-use crate::types::{Ballot, NodeId, Record, Slot, Time, Value};
 
 /// What a server knows about the leadership of its cluster, and when it acts if it hears nothing.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

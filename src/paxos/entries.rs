@@ -1,9 +1,9 @@
 //! Sends decided entries to servers that lack them, from memory or from disk.
 
+use crate::base::types::{Ballot, NodeId, Record, Slot, Time, Value};
 use crate::paxos::message::*;
 use crate::paxos::output::{Event, Output, Purpose, ReadLog};
 use crate::paxos::replica::{Replica, Role};
-use crate::types::{Ballot, NodeId, Record, Slot, Time, Value};
 
 impl Replica {
     /// Handles the entries that a [`ReadLog`] asked for.

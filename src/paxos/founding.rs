@@ -29,13 +29,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::base::types::{Incarnation, NodeId, Rejoined, Slot, Time, Value};
 use crate::paxos::election::highest_votes;
 use crate::paxos::membership::LOST_DISK_PROMISED;
 use crate::paxos::message::{Accept, Learner, Promise};
 use crate::paxos::output::{Event, Output};
 use crate::paxos::repair::choose;
 use crate::paxos::replica::{Replica, Role};
-use crate::types::{Incarnation, NodeId, Rejoined, Slot, Time, Value};
 
 const FIRST: Slot = Slot(1);
 

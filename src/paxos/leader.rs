@@ -11,8 +11,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::base::types::{NodeId, Slot, Time};
 use crate::paxos::message::ForgottenVotes;
-use crate::types::{NodeId, Slot, Time};
 
 /// The progress of one server. A leader also keeps one for itself.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

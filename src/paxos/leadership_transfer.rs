@@ -6,10 +6,10 @@
 //! healthy leader. Safety does not depend on this mechanism: a lost or repeated message only delays
 //! a campaign or causes another one.
 
+use crate::base::types::{NodeId, Time};
 use crate::paxos::message::{ForgottenVotes, Message};
 use crate::paxos::output::{Event, Output};
 use crate::paxos::replica::{Replica, Role};
-use crate::types::{NodeId, Time};
 
 /// Why a leader steps down before its server stops.
 pub(crate) const STEP_DOWN_FOR_SHUTDOWN: &str = "it transfers leadership to another server";

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use crate::types::{Ballot, Slot, Value};
+use crate::base::types::{Ballot, Slot, Value};
 
 /// Consecutive entries above `floor`. An entry is a vote until its slot is decided.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -97,7 +97,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::types::NodeId;
+    use crate::base::types::NodeId;
 
     #[derive(Clone, Debug)]
     enum Step {

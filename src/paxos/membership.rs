@@ -14,11 +14,11 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::types::{Ballot, Incarnation, Incidental, NodeId, Origin, Rejoined, Slot, Time, Value};
 use crate::paxos::leader::Progress;
 use crate::paxos::message::{Fetch, Heartbeat, Learner, Message, Outdated};
 use crate::paxos::output::Output;
 use crate::paxos::replica::{Replica, Role};
-use crate::types::{Ballot, Incarnation, Incidental, NodeId, Origin, Rejoined, Slot, Time, Value};
 
 /// Why a message from a replaced disk counts for nothing.
 pub(crate) const LOST_DISK_VOUCHED: &str = "the vote of a lost disk";

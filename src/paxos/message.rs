@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Ballot, Incarnation, Loss, NodeId, Slot, SnapshotInfo, Value};
+use crate::base::types::{Ballot, Incarnation, Loss, NodeId, Slot, SnapshotInfo, Value};
 
 /// A message between two servers of a cluster. The connection identifies the sender.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]

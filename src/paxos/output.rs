@@ -1,7 +1,7 @@
 //! The output of a replica: requests to its driver, and events.
 
+use crate::base::types::{Ballot, NodeId, Record, Slot};
 use crate::paxos::message::Message;
-use crate::types::{Ballot, NodeId, Record, Slot};
 
 /// The requests of one step to the driver, which acts on each list in order.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]

@@ -43,10 +43,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::base::types::{Ballot, Loss, NodeId, Record, Slot, Time, Value, Vote};
 use crate::paxos::message::{Fetch, ForgottenVotes, Learner, Message, Prepare, Promise};
 use crate::paxos::output::{Event, Output, Purpose, ReadLog};
 use crate::paxos::replica::{Replica, Role};
-use crate::types::{Ballot, Loss, NodeId, Record, Slot, Time, Value, Vote};
 
 /// The damage that is left to repair.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::config::{Limits, Timeouts};
+use crate::base::config::{Limits, Timeouts};
+use crate::base::types::{Ballot, NodeId, Record, Slot, Time, Value};
 use crate::paxos::disk_space::FullDisk;
 use crate::paxos::election::Election;
 use crate::paxos::leader::Leader;
@@ -15,7 +16,6 @@ use crate::paxos::membership::{LOST_DISK_VOUCHED, Membership};
 use crate::paxos::message::*;
 use crate::paxos::output::{Event, Output, Standing};
 use crate::paxos::repair::Repair;
-use crate::types::{Ballot, NodeId, Record, Slot, Time, Value};
 
 /// How long a decided slot may lack a record that says so. After a crash, the server learns it from
 /// its peers again.

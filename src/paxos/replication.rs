@@ -16,13 +16,13 @@
 
 use std::time::Duration;
 
-use crate::config::limits::RECORD_BYTES;
+use crate::base::config::limits::RECORD_BYTES;
+use crate::base::types::{Ballot, NodeId, Slot, Time, Value};
 use crate::paxos::disk_space::record_bytes;
 use crate::paxos::leader::Leader;
 use crate::paxos::message::{Accept, Heartbeat, Message};
 use crate::paxos::output::{Output, Purpose};
 use crate::paxos::replica::{Replica, Role};
-use crate::types::{Ballot, NodeId, Slot, Time, Value};
 
 /// The longest time for which a follower may lack news: a decision that the next `Accept` will
 /// report, or a proposal that others have received.

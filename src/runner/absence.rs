@@ -2,9 +2,9 @@
 //! time-outs. The news only shortens waits: the servers still elect their leaders by themselves.
 
 use super::{Ask, Runner};
-use crate::admin::command::AdminCommand;
-use crate::exit::CommandError;
-use crate::types::NodeId;
+use crate::base::exit::CommandError;
+use crate::base::types::NodeId;
+use crate::net::admin::command::AdminCommand;
 
 impl Runner {
     pub(super) fn announce_absent(&mut self) -> Result<(), CommandError> {

@@ -7,10 +7,10 @@ use std::thread::available_parallelism;
 use rustix::fs::statvfs;
 use rustix::process::{Resource, Rlimit, getrlimit, getuid, setrlimit};
 
-use crate::config::limits::{CONNECTIONS_LEAST, SEGMENT_BYTES, WITNESS_REACH};
-use crate::config::{Timeouts, Topology};
-use crate::exit::CommandError;
-use crate::os;
+use crate::base::config::limits::{CONNECTIONS_LEAST, SEGMENT_BYTES, WITNESS_REACH};
+use crate::base::config::{Timeouts, Topology};
+use crate::base::exit::CommandError;
+use crate::base::os;
 
 /// File descriptors that each server keeps for its disk, peers, pages and operators, and the number
 /// added for each server of the bank, because the gateway and the recoverer may connect to all of

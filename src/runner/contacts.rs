@@ -1,10 +1,10 @@
 //! Makes the contact servers of a set the leaders of their clusters.
 
 use super::Runner;
-use crate::admin::command::{AdminCommand, LOCKS_VERSION};
-use crate::exit::CommandError;
+use crate::base::exit::CommandError;
+use crate::base::types::NodeId;
+use crate::net::admin::command::{AdminCommand, LOCKS_VERSION};
 use crate::runner::report::{ServerState, Takeover};
-use crate::types::NodeId;
 
 /// A leader gives up a transfer after two election time-outs, which a busy machine may need.
 const ATTEMPTS: u32 = 3;

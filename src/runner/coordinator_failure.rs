@@ -4,10 +4,10 @@
 use std::time::{Duration, Instant};
 
 use super::{Ask, BARRIER_TIMEOUT, Runner, SetRun, start_client};
-use crate::exit::CommandError;
+use crate::base::exit::CommandError;
+use crate::base::types::{AccountId, Reason};
 use crate::runner::report::{CoordinatorFailure, Scope};
 use crate::two_phase::{Op, Outcome};
-use crate::types::{AccountId, Reason};
 
 /// A transaction whose coordinator has died.
 pub(super) struct Orphan {

@@ -14,7 +14,7 @@ use std::thread::{Builder, JoinHandle};
 
 use crossbeam::channel::bounded;
 
-use crate::os;
+use crate::base::os;
 
 /// Starts a thread. With `turn`, the thread is pinned to one of the cores that this process may
 /// use, and successive numbers take the cores in turns.

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::Servers;
-use crate::exit::CommandError;
+use crate::base::exit::CommandError;
+use crate::base::types::{NodeId, ShardId};
 use crate::runner::report::Failover;
-use crate::types::{NodeId, ShardId};
 
 /// The elections that a change of servers may cause.
 pub(super) struct Stopwatch {

@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::{Map, Value, json};
 
-use crate::metrics::Latencies;
+use crate::base::metrics::Latencies;
+use crate::base::types::{NodeId, Transfer};
 use crate::runner::report::{Balances, Performance, Resolved, RowOutcome, RowReport, Scope, SetReport};
 use crate::runner::reshard::{Move, Plan};
-use crate::set_file::{Action, Command, Keyed};
-use crate::types::{NodeId, Transfer};
+use crate::runner::set_file::{Action, Command, Keyed};
 
 /// Serializes a report row by row. A single tree of values for a long set would take far more
 /// memory than the bank.

@@ -17,6 +17,8 @@ pub(crate) mod requests;
 pub mod reshard;
 mod rows;
 mod servers;
+pub mod set_file;
+pub(crate) mod trace;
 pub(crate) mod tracing;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,24 +29,24 @@ use std::time::Duration;
 use crossbeam::channel::{Receiver, after, never};
 use crossbeam::select;
 
-use crate::admin::command::{AdminCommand, Report};
 use crate::bank::numbered::statement::Statement;
+use crate::base::config::Topology;
+use crate::base::exit::{CommandError, Exit, ResultExt};
+use crate::base::print::progress::row_bar;
+use crate::base::types::{AccountId, NodeId, ShardId, Time, Transfer};
 use crate::client::keyed::UNSUPPORTED;
-use crate::config::Topology;
-use crate::exit::{CommandError, Exit, ResultExt};
-use crate::print::progress::row_bar;
+use crate::net::admin::command::{AdminCommand, Report};
 use crate::runner::cluster::{Changed, Fleet};
 use crate::runner::coordinator_thread::{Command as Ask, CoordinatorThread, News};
 use crate::runner::report::{
     Change, Performance, Resolved, RowOutcome, RowReport, Scope, ServerState, SetReport,
 };
 use crate::runner::reshard::Plan;
+use crate::runner::set_file::{Command, Keyed, Letters, Row, Set, SetFile, accounts_of, cluster_of};
+use crate::runner::trace::Recorder;
+use crate::runner::trace::story::Subject;
 use crate::runner::tracing::Tracing;
-use crate::set_file::{Command, Keyed, Letters, Row, Set, SetFile, accounts_of, cluster_of};
-use crate::trace::Recorder;
-use crate::trace::story::Subject;
 use crate::two_phase::{Op, Outcome, Reach, Retries};
-use crate::types::{AccountId, NodeId, ShardId, Time, Transfer};
 
 use coordinator_failure::Orphan;
 use failover::Stopwatch;

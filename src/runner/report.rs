@@ -6,14 +6,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use crate::admin::status::Role;
-pub use crate::config::Scope;
+pub use crate::base::config::Scope;
+use crate::base::metrics::{Latencies, ServerMetrics, per_second};
+use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Transfer, TxnId};
 use crate::ledger::NamedTransfer;
-use crate::metrics::{Latencies, ServerMetrics, per_second};
-use crate::set_file::{Command, Keyed, Letters};
-use crate::shard::committed_log::PhaseEntry;
+pub use crate::net::admin::status::Role;
+use crate::runner::set_file::{Command, Keyed, Letters};
+use crate::shard::history::committed_log::PhaseEntry;
 use crate::two_phase::Retries;
-use crate::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Transfer, TxnId};
 use crate::wal::Ballots;
 
 /// The balances of accounts on each server of their clusters. `None` if the server has crashed.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Runner;
 
-use crate::exit::CommandError;
+use crate::base::exit::CommandError;
 use crate::runner::coordinator_thread::{Command as Ask, News, Row};
 use crate::two_phase::{Op, Outcome};
 

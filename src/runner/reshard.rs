@@ -9,11 +9,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::config::Topology;
-use crate::print::layout::{WIDTH, cluster, count, fold, stack};
+use crate::base::config::Topology;
+use crate::base::print::layout::{WIDTH, cluster, count, fold, stack};
+use crate::base::types::{AccountId, ShardId};
 use crate::runner::report::{RowOutcome, RowReport, SetReport};
-use crate::set_file::{Action, Command, Keyed};
-use crate::types::{AccountId, ShardId};
+use crate::runner::set_file::{Action, Command, Keyed};
 
 /// The most rounds through all accounts. Nearly always, the third one changes nothing any more.
 const ROUNDS: usize = 32;

@@ -3,7 +3,7 @@
 use crate::bank::numbered::reservations::{Intent, Ttl};
 use crate::runner::coordinator_thread::{Row, Segment};
 use crate::runner::report::{Performance, Refusal, RowOutcome, RowReport};
-use crate::set_file::{Action, Command, Keyed};
+use crate::runner::set_file::{Action, Command, Keyed};
 use crate::two_phase::{Op, Outcome};
 
 /// A transfer or a read, as the coordinator thread takes it.

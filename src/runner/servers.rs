@@ -3,26 +3,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::admin::activity::Sample;
-use crate::admin::command::{AdminCommand, FullLog, LOCKS_VERSION, Report, SLOTS_VERSION};
-use crate::admin::status::Status;
 use crate::bank::{Committed, Event, HeldLocks};
-use crate::config::Topology;
-use crate::config::rules::EXTENDED;
-use crate::config::{BucketMap, Roster};
-use crate::exit::CommandError;
-use crate::health::poll::settled;
-use crate::health::{Health, reconnect};
+use crate::base::config::Topology;
+use crate::base::config::rules::EXTENDED;
+use crate::base::config::{BucketMap, Roster};
+use crate::base::exit::CommandError;
+use crate::base::print::layout::{Tone, fold};
+use crate::base::types::{AccountId, NodeId, ShardId, Slot};
 use crate::ledger::bucket_of;
+use crate::net::admin::activity::Sample;
+use crate::net::admin::command::{AdminCommand, FullLog, LOCKS_VERSION, Report, SLOTS_VERSION};
+use crate::net::admin::status::Status;
 use crate::net::connections::Context;
-use crate::print::layout::{Tone, fold};
+use crate::operate::health::poll::settled;
+use crate::operate::health::{Health, reconnect};
 use crate::runner::cluster::{Fleet, unexpected};
 use crate::runner::report::{
     Balances, Change, Election, Log, LogLine, Payment, Performance, Role, Scope, ServerRow, ServerState, Work,
 };
-use crate::set_file::Set;
-use crate::shard::committed_log::{Listing, SlotState};
-use crate::types::{AccountId, NodeId, ShardId, Slot};
+use crate::runner::set_file::Set;
+use crate::shard::history::committed_log::{Listing, SlotState};
 use crate::wal::StoredRecord;
 
 /// The servers of a run, and the elections that they have reported.

@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::types::NodeId;
 use crate::runner::cluster::Fleet;
 use crate::runner::json;
 use crate::runner::report::SetReport;
-use crate::set_file::{Set, SetFile};
-use crate::trace::page::{self, About};
-use crate::trace::story::Subject;
-use crate::trace::{LIMIT, Recorder};
-use crate::types::NodeId;
+use crate::runner::set_file::{Set, SetFile};
+use crate::runner::trace::page::{self, About};
+use crate::runner::trace::story::Subject;
+use crate::runner::trace::{LIMIT, Recorder};
 
 /// The page of a run, with all sets so far.
 pub(crate) struct Tracing {

@@ -1,10 +1,10 @@
 //! Advances the bank, by decided slots or by a snapshot, together with the parts that follow it.
 
 use crate::bank::{Bank, Effects, command};
-use crate::shard::requests::{Batch, Requester};
+use crate::base::types::{Slot, SnapshotInfo, Time, Value};
+use crate::shard::proposing::requests::{Batch, Requester};
 use crate::shard::{Event, Output, Shard};
 use crate::two_phase::message::Response;
-use crate::types::{Slot, SnapshotInfo, Time, Value};
 
 impl Shard {
     /// Applies all decided slots to the bank, and answers the requests in them.

@@ -13,7 +13,8 @@
 use std::io::ErrorKind;
 
 use crate::bank::{Bank, Effects, Image, ImageError, Incoming, NewerRules, Verifier, command};
-use crate::config::{Limits, Timeouts, Topology, limits};
+use crate::base::config::{Limits, Timeouts, Topology, limits};
+use crate::base::types::{ClientId, NodeId, Origin, Record, ShardId, Slot, SnapshotInfo, Time, Value};
 use crate::paxos::disk_space::record_bytes;
 use crate::paxos::{self, DurableState, Membership, Message, ReadLog, RejoinCodec, Replica};
 use crate::shard::witness::{DiskMark, Memory, Start, Testimony};
@@ -21,7 +22,6 @@ use crate::shard::{
     self, CommitList, Divergence, Event, Input, Output, ReadPiece, Replayed, Shard, SnapshotSchedule, Tail,
 };
 use crate::two_phase::message::{Request, Response};
-use crate::types::{ClientId, NodeId, Origin, Record, ShardId, Slot, SnapshotInfo, Time, Value};
 use crate::wal::{CommitStats, Disk, Pieces, Recovered, StableLog, StorageError, Wal};
 
 /// The interface of a driver. Delivery is not guaranteed: the protocol tolerates the loss of any

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use crate::bank::command::SplitStep;
 use crate::bank::{Image, ImageError, NewerRules};
-use crate::config::{Rules, Timeouts};
+use crate::base::config::{Rules, Timeouts};
+use crate::base::types::records::Records;
+use crate::base::types::{AccountId, Ballot, ClientId, NodeId, Reason, Slot, SnapshotInfo, TxnId, Value};
 use crate::paxos::{self, Message, Purpose};
 use crate::shard::witness::Testimony;
 use crate::shard::{Divergence, Notice, ReadPiece, UnlistedCluster};
 use crate::two_phase;
 use crate::two_phase::message::{Request, Response};
-use crate::types::records::Records;
-use crate::types::{AccountId, Ballot, ClientId, NodeId, Reason, Slot, SnapshotInfo, TxnId, Value};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Input {

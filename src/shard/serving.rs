@@ -1,16 +1,16 @@
 //! Routes each request to the part that handles it, and each response to its requester.
 
 use crate::bank::command::MAX_COPY_BYTES;
-use crate::config::rules::LEDGER;
+use crate::base::config::rules::LEDGER;
+use crate::base::types::{ClientId, Reason, Time};
 use crate::paxos::Standing;
-use crate::shard::books::BooksQuery;
-use crate::shard::read_drain::{DrainConditions, ReadAccounts};
+use crate::shard::named::books::BooksQuery;
+use crate::shard::proposing::requests::Requester;
+use crate::shard::reads::drain::{DrainConditions, ReadAccounts};
 use crate::shard::reads::{Question, ReadView};
-use crate::shard::requests::Requester;
 use crate::shard::{Event, Excerpt, Output, Shard};
 use crate::two_phase;
 use crate::two_phase::message::{Refusal, Request, Response};
-use crate::types::{ClientId, Reason, Time};
 
 impl Shard {
     /// Accepts a request, or returns its response if that is already known.

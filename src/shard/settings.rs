@@ -1,11 +1,11 @@
 //! The identity and configuration of a server, which the parts of its core only read.
 
-use crate::config::{Limits, Roster, Timeouts, Topology};
-use crate::shard::peer_timeouts::Pace;
-use crate::types::{NodeId, ShardId};
+use crate::base::config::{Limits, Roster, Timeouts, Topology};
+use crate::base::types::{NodeId, ShardId};
+use crate::shard::leadership::peer_timeouts::Pace;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Settings {
+pub(crate) struct Settings {
     pub me: NodeId,
     pub shard: ShardId,
     pub topology: Topology,

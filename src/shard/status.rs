@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use crate::bank::Bank;
-use crate::config::{Limits, Timeouts, Topology};
+use crate::base::config::{Limits, Timeouts, Topology};
+use crate::base::types::{NodeId, ShardId, Slot, SnapshotInfo, Time};
 use crate::paxos::Replica;
 use crate::paxos::disk_space::record_bytes;
-use crate::shard::key_limit::keys_in_use;
+use crate::shard::numbered::key_limit::keys_in_use;
 use crate::shard::witness::{Condition, Witness};
 use crate::shard::{Piece, Progress, Rollback, Run, Shard};
-use crate::types::{NodeId, ShardId, Slot, SnapshotInfo, Time};
 
 impl Shard {
     pub fn id(&self) -> NodeId {

@@ -12,10 +12,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bank::command;
-use crate::config::Roster;
+use crate::base::config::Roster;
+use crate::base::types::{Ballot, Incarnation, NodeId, ShardId, Slot, Value};
 use crate::paxos::Message;
 use crate::shard::Shard;
-use crate::types::{Ballot, Incarnation, NodeId, ShardId, Slot, Value};
 
 /// Everything that one disk of a server was seen to hold, at the end of turns whose records are
 /// durable.
@@ -251,8 +251,8 @@ impl Acceptances {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Topology;
-    use crate::types::Rejoined;
+    use crate::base::config::Topology;
+    use crate::base::types::Rejoined;
 
     const TOPOLOGY: Topology =
         Topology { clusters: 1, servers_per_cluster: 3, accounts: 3, initial_balance: 1 };

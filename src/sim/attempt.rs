@@ -9,10 +9,10 @@ use std::sync::Once;
 
 use serde::{Deserialize, Serialize};
 
+use crate::runner::trace::Recorder;
 use crate::sim::chaos::{Summary, run_recorded};
 use crate::sim::plan::Plan;
 use crate::sim::trace::Trace;
-use crate::trace::Recorder;
 
 /// The number of log lines in a report: of the whole world, and of each server.
 const LAST_LINES: usize = 60;

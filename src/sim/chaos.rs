@@ -3,8 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::config::Limits;
-use crate::config::rules::{ADDED_ISSUERS, RECOVERABLE};
+use crate::base::config::Limits;
+use crate::base::config::rules::{ADDED_ISSUERS, RECOVERABLE};
+use crate::base::types::{AccountId, NodeId, Reason, ShardId, Time, Transfer, TxnId, Value};
+use crate::runner::trace::Recorder;
 use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::fault_scenarios::Plot;
 use crate::sim::hold_lists::HoldList;
@@ -19,9 +21,7 @@ use crate::sim::serializability::ledger::Transcript;
 use crate::sim::splits::Operator;
 use crate::sim::trace::Trace;
 use crate::sim::world::{Options, World};
-use crate::trace::Recorder;
 use crate::two_phase::{Op, Outcome};
-use crate::types::{AccountId, NodeId, Reason, ShardId, Time, Transfer, TxnId, Value};
 
 /// Virtual time within which everything must come to rest after the world has healed.
 pub(super) const REST_LIMIT_US: u64 = 60_000_000;

@@ -1,9 +1,9 @@
 //! Clients that give ids to their transactions. They submit them again through any coordinator and
 //! look up their outcomes. Sometimes a client uses an id for a second, different one.
 
+use crate::base::types::{AccountId, Session, ShardId, Transfer, TxnId};
 use crate::sim::chaos::Run;
 use crate::two_phase::Op;
-use crate::types::{AccountId, Session, ShardId, Transfer, TxnId};
 
 /// Clients repeat one of this many latest transfers.
 const RECENT: u64 = 6;

@@ -6,16 +6,16 @@ use std::collections::BTreeMap;
 use crate::bank::Fingerprint;
 use crate::bank::numbered::reservations::Intent;
 use crate::bank::numbered::transaction;
+use crate::base::types::{AccountId, KeyText, NodeId, Reason, Slot, Time, Transfer, TxnId};
 use crate::ledger::Cause;
+use crate::runner::trace;
 use crate::sim::clock::Clock;
 use crate::sim::coverage::Seen;
 use crate::sim::network::{Packet, Place};
 use crate::sim::text;
 use crate::sim::world::{Options, SPIN_LIMIT, World};
-use crate::trace;
 use crate::two_phase::message::Request;
 use crate::two_phase::{self, Coordinator, Found, Op, Outcome, PipelineId, PipelineMode};
-use crate::types::{AccountId, KeyText, NodeId, Reason, Slot, Time, Transfer, TxnId};
 
 /// The size of a request without its blocks, roughly.
 const REQUEST_BYTES: usize = 30;

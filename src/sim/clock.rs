@@ -1,7 +1,7 @@
 //! The clocks of the simulated places. Safety must not depend on them, so they may run fast or
 //! slow, be wrong, and jump both ways.
 
-use crate::types::Time;
+use crate::base::types::Time;
 
 const EVEN: u64 = 1_000_000;
 

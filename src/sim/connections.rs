@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::types::{ClientId, NodeId};
 use crate::sim::network::Place;
 use crate::two_phase::message::Request;
-use crate::types::{ClientId, NodeId};
 
 struct Connection {
     id: ClientId,

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::types::NodeId;
 use crate::sim::coverage::Seen;
 use crate::sim::server::DiskFault;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
-use crate::types::NodeId;
 use crate::wal::{Disk, MemDisk, SPARE, survey};
 
 /// The kinds of damage.

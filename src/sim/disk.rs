@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::bank::command::{self, Command};
-use crate::types::{Ballot, Record, Slot, SnapshotInfo, Value};
+use crate::base::types::{Ballot, Record, Slot, SnapshotInfo, Value};
 use crate::wal::{CommitStats, Disk, DiskFile, MemDisk, MemFile, Pieces, StableLog, Wal};
 
 /// The fault that strikes a server when it overwrites one of its votes.

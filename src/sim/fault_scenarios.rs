@@ -3,13 +3,13 @@
 //! abandoned.
 
 use crate::bank::command;
+use crate::base::types::{NodeId, ShardId, Slot, Time};
 use crate::paxos::Replica;
 use crate::sim::chaos::Run;
 use crate::sim::coverage::Seen;
 use crate::sim::disk::OverwriteFault;
 use crate::sim::network::Place;
 use crate::sim::server::Harm;
-use crate::types::{NodeId, ShardId, Slot, Time};
 
 /// The speed, in millionths, of the clock of a server that has to wait.
 const FROZEN: u64 = 100;

@@ -1,10 +1,10 @@
 //! Injects and repairs faults, step by step, with the probabilities of the plan's swarm.
 
+use crate::base::types::NodeId;
 use crate::sim::chaos::{Clogged, Run};
 use crate::sim::disk::OverwriteFault;
 use crate::sim::network::Place;
 use crate::sim::server::Harm;
-use crate::types::NodeId;
 
 impl Run {
     pub(super) fn harm(&mut self) {

@@ -1,11 +1,11 @@
 //! Damage to all servers of a cluster that leaves every record intact on some of them (W2). The
 //! name alludes to the two strands of DNA, each of which holds a copy of the other.
 
+use crate::base::types::{NodeId, ShardId, Slot};
 use crate::sim::coverage::Seen;
 use crate::sim::damage::Damage;
 use crate::sim::server::DiskFault;
 use crate::sim::world::World;
-use crate::types::{NodeId, ShardId, Slot};
 use crate::wal::survey;
 
 /// The maximum number of records of one log that are damaged at once.

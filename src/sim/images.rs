@@ -4,12 +4,12 @@
 //! and answers before the server gives up waiting. The server is restarted until that happens. If
 //! the witness forgets meanwhile, the disk is wiped instead.
 
+use crate::base::types::{NodeId, Slot};
 use crate::shard::witness::{Condition, DiskMark, Witness};
 use crate::sim::coverage::Seen;
 use crate::sim::disk::SimDisk;
 use crate::sim::promises::Told;
 use crate::sim::world::World;
-use crate::types::{NodeId, Slot};
 use crate::wal::MemDisk;
 
 /// A copy of a server's disk.

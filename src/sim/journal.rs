@@ -3,6 +3,7 @@
 
 use std::io;
 
+use crate::base::types::{NodeId, Time};
 use crate::journal::{self, Journal, Keeper, Reader};
 use crate::shard::{Progress, Shard};
 use crate::sim::coverage::Seen;
@@ -11,7 +12,6 @@ use crate::sim::network::Place;
 use crate::sim::outbox::Outbox;
 use crate::sim::schedule::Event;
 use crate::sim::world::World;
-use crate::types::{NodeId, Time};
 
 /// The journal of a running server, with its two threads.
 pub struct Threads {

@@ -6,7 +6,8 @@
 
 use std::ops::Range;
 
-use crate::hash::crc32c;
+use crate::base::hash::crc32c;
+use crate::base::types::{NodeId, ShardId, Slot};
 use crate::journal::Files;
 use crate::shard::Notice;
 use crate::sim::chaos::Run;
@@ -14,7 +15,6 @@ use crate::sim::coverage::Seen;
 use crate::sim::damage::{self, Damage};
 use crate::sim::disk::{JOURNAL_HEADER_BYTES, journal_position};
 use crate::sim::world::World;
-use crate::types::{NodeId, ShardId, Slot};
 use crate::wal::{Disk, DiskFile, Kept, MemDisk};
 
 /// The anchor at the start of a file, within its header. Its checksum follows it.

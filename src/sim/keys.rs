@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use crate::bank::numbered::keys::ShardTime;
 use crate::bank::numbered::reservations::{Intent, Ttl};
 use crate::bank::numbered::transaction;
+use crate::base::types::{AccountId, KeyText, Transfer, Transfers};
 use crate::sim::chaos::Run;
 use crate::two_phase::Op;
-use crate::types::{AccountId, KeyText, Transfer, Transfers};
 
 /// Clients repeat one of this many latest transactions.
 const RECENT: u64 = 5;

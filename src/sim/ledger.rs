@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::config::rules::{RECOVERABLE, REPLAYS};
+use crate::base::config::rules::{RECOVERABLE, REPLAYS};
 use crate::ledger::reversal::Reversal;
 use crate::ledger::{
     Account, Amount, Direction, Entry, EntryKind, Kind, Limit, NamedTransfer, Page, Reading, Request, State,

@@ -1,12 +1,12 @@
 //! At the end of a run, every server lists its committed transactions from its disk, and the last
 //! transfers of an account. Each list must agree with what was decided (B3).
 
-use crate::shard::committed_log::{Listing, Replay};
-use crate::shard::statement::{Reader, Wanted};
+use crate::base::types::AccountId;
+use crate::shard::history::committed_log::{Listing, Replay};
+use crate::shard::history::statement::{Reader, Wanted};
 use crate::sim::coverage::Seen;
 use crate::sim::server::Running;
 use crate::sim::world::World;
-use crate::types::AccountId;
 use crate::wal::StorageError;
 
 impl World {

@@ -9,15 +9,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::codec::{self, kind};
-use crate::config::limits;
+use crate::base::codec::{self, kind};
+use crate::base::config::limits;
+use crate::base::types::{ClientId, NodeId, Time};
 use crate::net;
 use crate::paxos::Message;
 use crate::shard::witness::Testimony;
 use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::workload::SplitMix64;
 use crate::two_phase::message::{Request, Response};
-use crate::types::{ClientId, NodeId, Time};
 
 /// An end of a link.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -1,11 +1,11 @@
 //! Collects the outputs of a turn. The model checker and tests use the same type.
 
+use crate::base::types::{ClientId, NodeId, Time};
 use crate::paxos::{self, Message};
 use crate::shard;
 use crate::shard::drive::Ports;
 use crate::shard::witness::Testimony;
 use crate::two_phase::message::{Request, Response};
-use crate::types::{ClientId, NodeId, Time};
 use crate::wal::CommitStats;
 
 #[derive(Debug)]

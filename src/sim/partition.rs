@@ -1,10 +1,10 @@
 //! The shapes of partitions. Most systems survive a split into two halves; the other shapes are
 //! those that cause endless elections.
 
+use crate::base::types::NodeId;
 use crate::sim::coverage::Seen;
 use crate::sim::network::Place;
 use crate::sim::world::World;
-use crate::types::NodeId;
 
 impl World {
     fn places(&self) -> Vec<Place> {

@@ -5,9 +5,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::config::limits::CLIENT_BUFFER_BYTES;
-use crate::config::rules::{EXTENDED, LEDGER};
-use crate::config::{Limits, Timeouts, Topology};
+use crate::base::config::limits::CLIENT_BUFFER_BYTES;
+use crate::base::config::rules::{EXTENDED, LEDGER};
+use crate::base::config::{Limits, Timeouts, Topology};
+use crate::base::types::AccountId;
 use crate::sim::network::Weather;
 use crate::sim::releases::Releases;
 use crate::sim::splits::PlannedSplit;
@@ -15,7 +16,6 @@ use crate::sim::trace::Trace;
 use crate::sim::wall_clocks::WallFaults;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::Options;
-use crate::types::AccountId;
 use crate::wal::Retention;
 
 /// The frequency of each fault, as a probability per thousand in each step of ten milliseconds.

@@ -4,8 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::config::limits::WITNESS_REACH;
+use crate::base::config::limits::WITNESS_REACH;
+use crate::base::types::{ClientId, NodeId, Origin, ShardId, Slot, Time};
 use crate::journal;
+use crate::runner::trace::{ServerTap, What};
 use crate::shard::Input;
 use crate::shard::drive::{self, ServerConfig};
 use crate::sim::acceptances::first_disk;
@@ -18,8 +20,6 @@ use crate::sim::promises::Told;
 use crate::sim::schedule::Event;
 use crate::sim::server::{DiskFault, Harm, RemovedDisk, Running, Server};
 use crate::sim::world::{Options, World};
-use crate::trace::{ServerTap, What};
-use crate::types::{ClientId, NodeId, Origin, ShardId, Slot, Time};
 use crate::wal::{Expected, Identity, Kept, StorageError, Unsynced, Wal, survey};
 
 /// The observations during a successful start.

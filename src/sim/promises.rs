@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::types::{Ballot, NodeId, Slot, Vote};
 use crate::paxos::Message;
 use crate::shard::Shard;
 use crate::sim::acceptances::acknowledgement;
-use crate::types::{Ballot, NodeId, Slot, Vote};
 
 #[derive(Clone, Default, Debug)]
 pub struct Told {

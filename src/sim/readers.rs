@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::base::types::{NodeId, Reason, ShardId, Time};
 use crate::ledger::{
     Account, Filter, ListCursor, Query, Reading, Request, Selection, Stamp, Subject, Unread,
 };
@@ -12,7 +13,6 @@ use crate::sim::coverage::Seen;
 use crate::sim::wall_clocks::YEAR_NANOS;
 use crate::sim::world::World;
 use crate::two_phase::{Op, Outcome};
-use crate::types::{NodeId, Reason, ShardId, Time};
 
 /// The number of old requests that are repeated at the end of a run.
 const LAST_REPETITIONS: usize = 4;

@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 
 use crate::bank::command::{self, Command};
 use crate::bank::numbered::reservations::Intent;
-use crate::config::rules::{ADDED_ISSUERS, EXTENDED, HIGHEST_LEVEL, LEDGER, RECOVERABLE, REPLAYS};
-use crate::config::{Limits, Locks, Timeouts};
+use crate::base::config::rules::{ADDED_ISSUERS, EXTENDED, HIGHEST_LEVEL, LEDGER, RECOVERABLE, REPLAYS};
+use crate::base::config::{Limits, Locks, Timeouts};
+use crate::base::types::{NodeId, Time, Value};
 use crate::paxos::Message;
 use crate::sim::coverage::Seen;
 use crate::sim::network::Packet;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
 use crate::two_phase::message::{Ask, Request};
-use crate::types::{NodeId, Time, Value};
 
 /// A rolling upgrade, and configurations that differ between servers. By default, every server
 /// runs the newest release as it ships.

@@ -11,11 +11,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bank::numbered::reservations::Intent;
-use crate::config::Topology;
+use crate::base::config::Topology;
+use crate::base::types::{AccountId, KeyText, Transfer};
 use crate::sim::clients::{Asked, accounts_of};
 use crate::sim::serializability::{Call, Operation, Reply};
 use crate::two_phase::Op;
-use crate::types::{AccountId, KeyText, Transfer};
 
 /// The account of one reservation, and when a client first asked for it.
 struct Reserved {

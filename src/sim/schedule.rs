@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::base::types::{ClientId, NodeId, Time};
 use crate::sim::network::{Packet, Place};
-use crate::types::{ClientId, NodeId, Time};
 
 /// The number of events in one run. A run that needs more is in a livelock.
 const EVENTS_LIMIT: u64 = 3_000_000;

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::types::{ClientId, NodeId, Slot, Time, Value};
+use crate::runner::trace::{ServerTap, What};
 use crate::shard::{Input, Shard};
 use crate::sim::clock::Clock;
 use crate::sim::damage::Damage;
@@ -11,8 +13,6 @@ use crate::sim::journal::Threads;
 use crate::sim::journal_files::JournalFaults;
 use crate::sim::network::Place;
 use crate::sim::promises::Told;
-use crate::trace::{ServerTap, What};
-use crate::types::{ClientId, NodeId, Slot, Time, Value};
 use crate::wal::Wal;
 
 /// Faults that end a server's turn early.

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bank::{Span, Status};
+use crate::base::types::{Session, ShardId, TxnId};
 use crate::sim::coverage::{Coverage, Seen};
-use crate::types::{Session, ShardId, TxnId};
 
 /// The sessions that each shard has closed and forgotten.
 #[derive(Default)]

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use crate::base::types::{NodeId, SnapshotInfo};
 use crate::paxos::leadership_transfer::{
     STEP_DOWN_FOR_INDEX, STEP_DOWN_FOR_SHUTDOWN, STEP_DOWN_FOR_SLOWNESS,
 };
@@ -16,7 +17,6 @@ use crate::sim::server::Running;
 use crate::sim::world::World;
 use crate::two_phase;
 use crate::two_phase::message::{Refusal, Response};
-use crate::types::{NodeId, SnapshotInfo};
 use crate::wal::Wal;
 
 /// The properties of a server before a turn that decide what the turn counts as.

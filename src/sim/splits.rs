@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use crate::bank::SplitStatus;
 use crate::bank::command::SplitStep;
-use crate::bank::split_plan::{self, Next};
-use crate::config::rules::{ADDED_ISSUERS, RECOVERABLE};
-use crate::config::{BucketMap, Cut};
+use crate::bank::named::split_plan::{self, Next};
+use crate::base::config::rules::{ADDED_ISSUERS, RECOVERABLE};
+use crate::base::config::{BucketMap, Cut};
+use crate::base::types::{NodeId, Reason, ShardId, Time};
 use crate::ledger::{Account, Limit, Request};
 use crate::shard::Input;
 use crate::sim::chaos::{REST_LIMIT_US, Run};
@@ -18,7 +19,6 @@ use crate::sim::wall_clocks::WallFaults;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
 use crate::two_phase::{Op, Outcome};
-use crate::types::{NodeId, Reason, ShardId, Time};
 
 /// With this value, no seed splits that was in `data/seeds.txt` or in a test before shards could.
 const SALT: u64 = 0x2_f688_4900_0000;

@@ -2,10 +2,10 @@
 
 use crate::bank::command::{self, Command, Range};
 use crate::bank::{BlockResult, Fingerprint, Note, Span, Status};
-use crate::config::Rules;
+use crate::base::config::Rules;
+use crate::base::types::{ShardId, Slot, TxnId, Value, Vote};
 use crate::paxos::Message;
 use crate::two_phase::message::{Refusal, Request, Response};
-use crate::types::{ShardId, Slot, TxnId, Value, Vote};
 
 /// Describes the blocks of a slot's value.
 pub(crate) fn value(value: &Value) -> String {

@@ -3,6 +3,7 @@
 
 use std::io;
 
+use crate::base::types::{NodeId, Origin, Slot, Time};
 use crate::shard::drive;
 use crate::shard::{self, Input};
 use crate::sim::checker::Observed;
@@ -16,7 +17,6 @@ use crate::sim::text;
 use crate::sim::world::{SPIN_LIMIT, World};
 use crate::two_phase;
 use crate::two_phase::message::{Refusal, Response};
-use crate::types::{NodeId, Origin, Slot, Time};
 
 impl Server {
     /// Takes the inputs of a turn, including a timer that is due. If there is nothing to do, fails

@@ -4,7 +4,8 @@
 use std::collections::HashMap;
 
 use crate::bank::numbered::reservations::Intent;
-use crate::config::Topology;
+use crate::base::config::Topology;
+use crate::base::types::{AccountId, KeyText, Reason, TxnId};
 use crate::ledger::Request;
 use crate::sim::clients::{Asked, WithKey};
 use crate::sim::reservations::Reservations;
@@ -12,7 +13,6 @@ use crate::sim::serializability::ledger::{self, Question, Read, Transcript, Writ
 use crate::sim::serializability::{self, Call, Failure, Operation, Reply};
 use crate::sim::world::World;
 use crate::two_phase::{Op, Outcome};
-use crate::types::{AccountId, KeyText, Reason, TxnId};
 
 /// The steps that the search may take for one run; nearly all runs need far fewer.
 const BUDGET: u64 = 200_000_000;

@@ -2,14 +2,14 @@
 //! differ, drift, and are set forward and back. One of them may be wrong by years, and so may all
 //! clocks of one cluster.
 
-use crate::config::Roster;
-use crate::config::rules::LEDGER;
+use crate::base::config::Roster;
+use crate::base::config::rules::LEDGER;
+use crate::base::types::{NodeId, ShardId, Time};
 use crate::shard::Input;
 use crate::sim::chaos::Run;
 use crate::sim::clock::Clock;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
-use crate::types::{NodeId, ShardId, Time};
 
 /// A right clock shows this when a run begins: 2027-01-01, in microseconds since 1970.
 const EPOCH_US: u64 = 1_798_761_600_000_000;

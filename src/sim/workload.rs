@@ -6,7 +6,7 @@
 
 use std::fmt::Write;
 
-use crate::config::Topology;
+use crate::base::config::Topology;
 
 /// The contents of a random file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -134,7 +134,7 @@ fn random_command(
 }
 
 fn random_account(rng: &mut SplitMix64, topology: &Topology, options: &SetFileOptions) -> u64 {
-    let shard = crate::types::ShardId(rng.below(u64::from(topology.clusters)) as u16 + 1);
+    let shard = crate::base::types::ShardId(rng.below(u64::from(topology.clusters)) as u16 + 1);
     let range = topology.placement().first_accounts(shard);
     let size = range.end() - range.start() + 1;
     range.start() + rng.below(options.hot_accounts.unwrap_or(size).clamp(1, size))

@@ -3,9 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::config::limits::CLIENT_BUFFER_BYTES;
-use crate::config::{Limits, Roster, Timeouts, Topology};
+use crate::base::config::limits::CLIENT_BUFFER_BYTES;
+use crate::base::config::{Limits, Roster, Timeouts, Topology};
+use crate::base::types::{AccountId, ClientId, NodeId, Origin, Session, Time, TxnId};
 use crate::paxos::Message;
+use crate::runner::trace::{Recorder, ServerTap};
 use crate::shard::Input;
 use crate::sim::acceptances::first_disk;
 use crate::sim::checker::Checker;
@@ -19,10 +21,8 @@ use crate::sim::schedule::{Event, Schedule};
 use crate::sim::server::{Running, Server};
 use crate::sim::trace::{Trace, TraceHash, keep_recent};
 use crate::sim::workload::SplitMix64;
-use crate::trace::{Recorder, ServerTap};
 use crate::two_phase;
 use crate::two_phase::message::Request;
-use crate::types::{AccountId, ClientId, NodeId, Origin, Session, Time, TxnId};
 use crate::wal::{Identity, Retention, Wal};
 
 /// The time that a connection attempt waits for an answer.

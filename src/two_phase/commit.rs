@@ -5,13 +5,13 @@
 //! client is answered before the participants hear the outcome (T3). The group ends when all of
 //! them have confirmed it (T7).
 
+use crate::base::types::{NodeId, Reason, Time, TxnId};
 use crate::two_phase::coordinator::Coordinator;
-use crate::two_phase::cuts;
 use crate::two_phase::group::{Group, Verdict};
 use crate::two_phase::io::{Event, Outcome, Output};
-use crate::two_phase::link::TaskKind;
 use crate::two_phase::links::Links;
-use crate::types::{NodeId, Reason, Time, TxnId};
+use crate::two_phase::links::link::TaskKind;
+use crate::two_phase::named::cuts;
 
 impl Coordinator {
     /// Takes every step that the present votes of a group allow.

@@ -6,26 +6,26 @@ use smol_str::SmolStr;
 
 use crate::bank::command::Range;
 use crate::bank::{check_form, client_id_window};
-use crate::config::rules::{ADDED_ISSUERS, LEDGER, RECOVERABLE};
-use crate::config::{BucketMap, Cut, Limits, Placement, Roster, Timeouts, Topology};
+use crate::base::config::rules::{ADDED_ISSUERS, LEDGER, RECOVERABLE};
+use crate::base::config::{BucketMap, Cut, Limits, Placement, Roster, Timeouts, Topology};
+use crate::base::types::{AccountId, Incidental, NodeId, Reason, Session, ShardId, Time, Transfer};
 use crate::ledger::Request;
-use crate::two_phase::account_discovery::KnownAccounts;
-use crate::two_phase::admission_queue::{AdmissionQueue, Work};
-use crate::two_phase::client_sessions::ClientSessions;
+use crate::two_phase::admission::level_gate;
+use crate::two_phase::admission::queue::{AdmissionQueue, Work};
 use crate::two_phase::groups::Groups;
 use crate::two_phase::io::{Found, Input, Op, Outcome, Output, PipelineId};
-use crate::two_phase::level_gate;
-use crate::two_phase::link::{Question, ShardLink, TaskKind};
 use crate::two_phase::links::Links;
+use crate::two_phase::links::link::{Question, ShardLink, TaskKind};
+use crate::two_phase::numbered::account_discovery::KnownAccounts;
 use crate::two_phase::order::{Held, Pipelines, Place};
-use crate::two_phase::own_session::OwnSession;
+use crate::two_phase::reads::waiters::Waiters;
 use crate::two_phase::reads::{Reads, shards_of_account, shards_of_query};
 use crate::two_phase::recovery::{InDoubt, Recoveries};
 use crate::two_phase::retry::Retrier;
-use crate::two_phase::session_expiry::Retirements;
+use crate::two_phase::sessions::clients::ClientSessions;
+use crate::two_phase::sessions::expiry::Retirements;
+use crate::two_phase::sessions::own::OwnSession;
 use crate::two_phase::transaction::{Participants, Txn};
-use crate::two_phase::waiters::Waiters;
-use crate::types::{AccountId, Incidental, NodeId, Reason, Session, ShardId, Time, Transfer};
 
 /// Drives transactions across shards. [`crate::two_phase`] describes the path of a transfer
 /// through it.

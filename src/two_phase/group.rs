@@ -5,14 +5,14 @@
 use crate::bank::command::{self, GuardBlock, Range};
 use crate::bank::numbered::keys::KeyAnswer;
 use crate::bank::{Fingerprint, Note, Status};
-use crate::config::Topology;
+use crate::base::config::Topology;
+use crate::base::types::{Reason, ShardId, Time};
 use crate::ledger::{Decline, Stamp};
 use crate::two_phase::io::{Answer, Outcome, Output, Retries};
-use crate::two_phase::link::{BlockCount, ShardLink};
 use crate::two_phase::links::Links;
+use crate::two_phase::links::link::{BlockCount, ShardLink};
 use crate::two_phase::order::{self, Guards};
 use crate::two_phase::transaction::{Contents, Txn};
-use crate::types::{Reason, ShardId, Time};
 
 /// The decision on one transaction of a group.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -36,7 +36,7 @@ pub(crate) enum Told {
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Group {
+pub(crate) struct Group {
     pub range: Range,
     /// In ascending order. Only a transaction of several transfers may have more than two.
     pub participants: Vec<ShardId>,
@@ -400,7 +400,7 @@ impl Group {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Session;
+    use crate::base::types::Session;
 
     fn verdict(votes: [Option<Status>; 2]) -> Option<Verdict> {
         let range = Range { session: Session::new(ShardId(1), 1), first: 1, count: 1 };

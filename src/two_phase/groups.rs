@@ -8,7 +8,7 @@ use crate::two_phase::io::{Outcome, Output};
 
 /// Ids ascend and are never reused, so a late answer cannot reach another group.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Groups {
+pub(crate) struct Groups {
     /// A pipeline may have thousands of groups, and the tree moves its values.
     by_id: BTreeMap<u64, Box<Group>>,
     last_id: u64,

@@ -11,13 +11,13 @@ use smol_str::SmolStr;
 use crate::bank::numbered::reservations::{Intent, Ttl};
 use crate::bank::numbered::statement::Statement;
 use crate::bank::{Fingerprint, Span};
-use crate::ledger::grammar::numbered::Numbered;
-use crate::ledger::{self, Account, AccountInfo, Decline, Query, Reading, Stamp, Unread, grammar};
-use crate::two_phase::message::{Request, Response};
-use crate::two_phase::servers::Reach;
-use crate::types::{
+use crate::base::types::{
     AccountId, Ballot, KeyText, NodeId, Reason, Session, ShardId, Time, Transfer, Transfers, TxnId, Value,
 };
+use crate::ledger::grammar::numbered::Numbered;
+use crate::ledger::{self, Account, AccountInfo, Decline, Query, Reading, Stamp, Unread, grammar};
+use crate::two_phase::links::servers::Reach;
+use crate::two_phase::message::{Request, Response};
 
 /// The operations that clients submit.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -40,15 +40,15 @@ pub enum Op {
     /// stands for the whole list.
     Transaction {
         id: Option<TxnId>,
-        #[serde(deserialize_with = "crate::types::decode_small")]
+        #[serde(deserialize_with = "crate::base::types::decode_small")]
         transfers: Transfers,
     },
     /// The same with a key of the client's own, of 1 to 128 bytes. The transfers take effect at
     /// most once, whoever asks for them with this key, and however often.
     Keyed {
-        #[serde(deserialize_with = "crate::types::decode_small")]
+        #[serde(deserialize_with = "crate::base::types::decode_small")]
         key: KeyText,
-        #[serde(deserialize_with = "crate::types::decode_small")]
+        #[serde(deserialize_with = "crate::base::types::decode_small")]
         transfers: Transfers,
         intent: Intent,
     },
@@ -69,9 +69,9 @@ pub enum Op {
     /// Like [`Op::Keyed`], for a key that belongs to this account instead of the lowest payer.
     KeyedBy {
         account: AccountId,
-        #[serde(deserialize_with = "crate::types::decode_small")]
+        #[serde(deserialize_with = "crate::base::types::decode_small")]
         key: KeyText,
-        #[serde(deserialize_with = "crate::types::decode_small")]
+        #[serde(deserialize_with = "crate::base::types::decode_small")]
         transfers: Transfers,
         intent: Intent,
     },
@@ -514,7 +514,7 @@ impl Output {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec;
+    use crate::base::codec;
 
     /// A decoder that reserved the memory first would fail for another reason, or exhaust it.
     #[test]

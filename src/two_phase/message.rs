@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use crate::bank::numbered::keys::ShardTime;
 use crate::bank::numbered::statement::Statement;
 use crate::bank::{BlockResult, Fingerprint};
-use crate::config::Cut;
+use crate::base::config::Cut;
+use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, TxnId, Value};
 use crate::ledger::{Account, AccountInfo, Query, Reading, Stamp, Unread};
-use crate::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, TxnId, Value};
 
 /// A message from a client to a server. The client numbers its requests, and each response repeats
 /// the number.
@@ -92,7 +92,7 @@ pub enum Told {
 }
 
 impl Request {
-    /// The [range](crate::config::BucketMap::range_code) that a question about named accounts
+    /// The [range](crate::base::config::BucketMap::range_code) that a question about named accounts
     /// assumes.
     pub(crate) fn range_code(&self) -> u16 {
         match self {

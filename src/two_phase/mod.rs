@@ -74,39 +74,27 @@
 //! coordinators. Deliberately absent: sockets, clocks, and a list of servers that an operator
 //! believes to be up. The servers themselves are the only source for that.
 
-mod account_discovery;
 mod admission;
-mod admission_queue;
-mod batch;
-mod client_sessions;
-mod clock;
 mod commit;
 mod coordinator;
-mod cuts;
-mod flow_control;
 mod group;
 mod groups;
 mod io;
-mod keyed;
-mod level_gate;
-mod link;
 mod links;
 pub mod message;
 mod named;
+pub(crate) mod numbered;
 mod order;
-mod own_session;
 mod prepare;
 mod reads;
 mod recovery;
 mod responses;
 mod retry;
 mod send;
-mod servers;
-mod session_expiry;
+pub(crate) mod sessions;
 mod transaction;
 mod turn;
 mod unavailable;
-mod waiters;
 
 pub use coordinator::Coordinator;
 pub(crate) use io::Answer;
@@ -114,8 +102,8 @@ pub use io::{Event, Found, Input, Op, Outcome, Output, PipelineId, PipelineMode,
 pub(crate) use named::{owner_home, spans_shards};
 pub(crate) use order::Place;
 
-pub(crate) use client_sessions::SIGNS_OF_LIFE;
-pub(crate) use servers::Reach;
+pub(crate) use crate::two_phase::links::servers::Reach;
+pub(crate) use crate::two_phase::sessions::clients::SIGNS_OF_LIFE;
 
 #[cfg(test)]
 mod tests;

@@ -6,20 +6,21 @@
 
 use crate::bank::command::Range;
 use crate::bank::{BlockResult, Note, Status};
-use crate::config::Limits;
-use crate::config::rules::{ADDED_ISSUERS, RECOVERABLE};
-use crate::two_phase::batch::Batch;
+use crate::base::config::Limits;
+use crate::base::config::rules::{ADDED_ISSUERS, RECOVERABLE};
+use crate::base::types::{Reason, ShardId, Time, TxnId};
+use crate::two_phase::admission::batch::Batch;
+use crate::two_phase::admission::level_gate;
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::group::Group;
 use crate::two_phase::groups::Groups;
 use crate::two_phase::io::Output;
-use crate::two_phase::link::{Task, TaskKind};
 use crate::two_phase::links::Links;
-use crate::two_phase::own_session::OwnSession;
+use crate::two_phase::links::link::{Task, TaskKind};
 use crate::two_phase::responses::BUSY_PAUSE;
+use crate::two_phase::retry;
+use crate::two_phase::sessions::own::OwnSession;
 use crate::two_phase::transaction::{Contents, Txn};
-use crate::two_phase::{level_gate, retry};
-use crate::types::{Reason, ShardId, Time, TxnId};
 
 impl Coordinator {
     /// Turns the batches into groups, with one task for each participant.

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use crate::bank::{BlockResult, Status};
-use crate::two_phase::admission_queue::Wait;
+use crate::base::types::{NodeId, Reason, Time};
+use crate::two_phase::admission::queue::Wait;
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::group::Group;
 use crate::two_phase::io::{Event, Output};
-use crate::two_phase::link::{Question, SentRequest, Task, TaskId, TaskKind};
+use crate::two_phase::links::link::{Question, SentRequest, Task, TaskId, TaskKind};
 use crate::two_phase::message::{Refusal, Response};
-use crate::types::{NodeId, Reason, Time};
 
 /// How long a coordinator sends nothing to a shard whose leader was busy.
 pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(5);

@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::bank::numbered::keys::KeyAnswer;
-use crate::config::Timeouts;
-use crate::two_phase::admission_queue::{AdmissionQueue, Unsent, Wait, Work};
+use crate::base::config::Timeouts;
+use crate::base::types::Time;
+use crate::two_phase::admission::queue::{AdmissionQueue, Unsent, Wait, Work};
 use crate::two_phase::group::{Group, Told};
 use crate::two_phase::io::{Answer, Event, Outcome, Output, Retries};
 use crate::two_phase::links::Links;
-use crate::types::Time;
 
 /// For how long a transfer is retried. Transactions in progress usually end much sooner.
 const RETRY_TIMEOUT: Duration = Duration::from_millis(100);

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::bank::{BlockResult, command};
+use crate::base::types::{NodeId, ShardId, Time, Value};
 use crate::ledger::cost::Cost;
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::io::Output;
-use crate::two_phase::link::{BlockCount, Question, SentRequest, TaskId, TaskKind};
+use crate::two_phase::links::link::{BlockCount, Question, SentRequest, TaskId, TaskKind};
 use crate::two_phase::message::Request;
-use crate::types::{NodeId, ShardId, Time, Value};
 
 /// How long outcomes wait for a request that they can precede (T3).
 const OUTCOME_DELAY: Duration = Duration::from_millis(1);

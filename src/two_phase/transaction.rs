@@ -14,19 +14,19 @@ use crate::bank::numbered::keys::ShardTime;
 use crate::bank::numbered::reservations::{Deadline, Intent, Ttl};
 use crate::bank::numbered::transaction;
 use crate::bank::{Fingerprint, validate};
-use crate::config::rules::{EXTENDED, LEDGER, RECOVERABLE, REPLAYS};
-use crate::config::{BucketMap, Topology};
+use crate::base::config::rules::{EXTENDED, LEDGER, RECOVERABLE, REPLAYS};
+use crate::base::config::{BucketMap, Topology};
+use crate::base::types::{AccountId, KeyText, Reason, ShardId, Transfer, Transfers, TxnId};
 use crate::ledger::Request;
 use crate::two_phase::io::Outcome;
-use crate::two_phase::keyed::Key;
-use crate::two_phase::link::ShardLink;
+use crate::two_phase::links::link::ShardLink;
 use crate::two_phase::message;
 use crate::two_phase::named::{self, LedgerBody};
-use crate::types::{AccountId, KeyText, Reason, ShardId, Transfer, Transfers, TxnId};
+use crate::two_phase::numbered::keyed::Key;
 
 /// The shards that take part in a transaction, in ascending order.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(super) enum Participants {
+pub(crate) enum Participants {
     /// Two shards, or the same one twice. This form needs no allocation.
     Pair([ShardId; 2]),
     More(Arc<[ShardId]>),
@@ -73,7 +73,7 @@ impl Deref for Participants {
 
 /// The effect of a transaction on the accounts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) enum Body {
+pub(crate) enum Body {
     Transfer(Transfer),
     /// Two or more transfers that take effect together or not at all.
     Transfers(Transfers),
@@ -162,7 +162,7 @@ enum Identity {
 
 /// A valid transaction.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Txn {
+pub(crate) struct Txn {
     body: Body,
     identity: Identity,
     participants: Participants,
@@ -383,7 +383,7 @@ impl Txn {
 
 /// The transactions of a group, in the order of their sequence numbers.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) enum Contents {
+pub(crate) enum Contents {
     /// Plain transfers, which share one block.
     Plain(Vec<Transfer>),
     /// Other transactions. Either all are of named accounts and share one block, or each has its

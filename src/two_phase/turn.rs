@@ -1,12 +1,12 @@
 //! The end of a turn: time-outs, new groups, requests to the leaders, and probes.
 
+use crate::base::types::Time;
+use crate::two_phase::admission::flow_control;
 use crate::two_phase::coordinator::Coordinator;
-use crate::two_phase::cuts;
-use crate::two_phase::flow_control;
 use crate::two_phase::io::Output;
 use crate::two_phase::message::Request;
+use crate::two_phase::named::cuts;
 use crate::two_phase::order::Sender;
-use crate::types::Time;
 
 impl Coordinator {
     /// Sends everything that this turn has prepared, and acts on answers that did not arrive in

@@ -8,18 +8,19 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::config::rules::RECOVERABLE;
-use crate::two_phase::admission_queue::Wait;
+use crate::base::config::rules::RECOVERABLE;
+use crate::base::types::{Reason, ShardId, Time, TxnId};
+use crate::two_phase::admission::level_gate;
+use crate::two_phase::admission::queue::Wait;
 use crate::two_phase::coordinator::Coordinator;
-use crate::two_phase::cuts;
 use crate::two_phase::group::{Told, Verdict};
 use crate::two_phase::io::{Event, Op, Outcome, Output};
-use crate::two_phase::link::{Question, SentRequest, TaskId, TaskKind};
+use crate::two_phase::links::link::{Question, SentRequest, TaskId, TaskKind};
+use crate::two_phase::links::servers::Reach;
+use crate::two_phase::named::cuts;
 use crate::two_phase::reads::Obstacle;
-use crate::two_phase::servers::Reach;
 use crate::two_phase::transaction::Txn;
-use crate::two_phase::{level_gate, named, reads};
-use crate::types::{Reason, ShardId, Time, TxnId};
+use crate::two_phase::{named, reads};
 
 /// How long a coordinator sends no new work to a shard without disk space.
 const FULL_PAUSE: Duration = Duration::from_millis(250);

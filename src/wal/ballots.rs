@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Ballot, Slot};
+use crate::base::types::{Ballot, Slot};
 
 /// The ballot of each slot. Ballots change rarely, so this keeps only the first slot of each.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]

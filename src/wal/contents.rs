@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 
 use super::format::{Kind, Position};
 use super::sync_point::Jump;
-use crate::types::{Ballot, Slot};
+use crate::base::types::{Ballot, Slot};
 
 /// Maximum distance of a value above the others. It only limits memory: by P2, the protocol leaves
 /// no gaps.
@@ -377,7 +377,7 @@ impl Contents {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::NodeId;
+    use crate::base::types::NodeId;
 
     /// The index is as long as the highest slot, so a record with an impossible slot must be
     /// refused.

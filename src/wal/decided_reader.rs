@@ -12,13 +12,13 @@ use super::recover::{damaged_file, gapless, read_identity};
 use super::scan::{Unreadable, read_sectors};
 use super::writer::{Wal, io_error};
 use super::{Identity, StorageError};
-use crate::types::{Ballot, Slot, Value};
+use crate::base::types::{Ballot, Slot, Value};
 
 /// Content of the log for a run of slots.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Entry {
     /// The decided values of the slots from `from` on, and a list of their committed transactions
-    /// in the form of [`crate::types::Record::History`].
+    /// in the form of [`crate::base::types::Record::History`].
     History { from: Slot, values: Vec<Value>, bytes: Vec<u8> },
     /// Nothing is known, because old log was removed or this server continued from another one's
     /// snapshot.

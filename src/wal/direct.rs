@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::os;
+use crate::base::os;
 
 /// Alignment of direct writes. Hardly any disk needs more.
 pub(crate) const BLOCK: u64 = 4096;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::direct::{self, Direct};
-use crate::os;
+use crate::base::os;
 
 /// A server's data directory. Created, renamed and removed files survive a power failure only after
 /// [`Disk::sync_dir`].

@@ -18,9 +18,9 @@ use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::Identity;
-use crate::config::Topology;
-use crate::hash::crc32c;
-use crate::types::{Ballot, NodeId, Origin, Slot, named_enum};
+use crate::base::config::Topology;
+use crate::base::hash::crc32c;
+use crate::base::types::{Ballot, NodeId, Origin, Slot, named_enum};
 
 /// The version of all files that this release writes. Version 8 has the layout of version 7, but
 /// its logs and snapshots may contain entries and parts that releases before 0.2.0 do not know.
@@ -248,7 +248,7 @@ impl Block {
 }
 
 named_enum! {
-    /// Kind of a record: those of [`crate::types::Record`], and *End*.
+    /// Kind of a record: those of [`crate::base::types::Record`], and *End*.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     #[repr(u8)]
     pub(super) enum Kind {
@@ -443,7 +443,7 @@ mod tests {
     #[test]
     fn a_record_is_no_longer_than_the_core_believes() {
         for len in 0..100 {
-            assert!(record_bytes(len) <= len as u64 + crate::config::limits::RECORD_BYTES);
+            assert!(record_bytes(len) <= len as u64 + crate::base::config::limits::RECORD_BYTES);
         }
     }
 

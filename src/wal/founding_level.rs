@@ -10,7 +10,7 @@ use std::io;
 use super::StorageError;
 use super::disk::Disk;
 use super::writer::{Wal, io_error};
-use crate::types::Origin;
+use crate::base::types::Origin;
 
 const PREFIX: &str = "level-";
 

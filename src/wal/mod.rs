@@ -32,8 +32,8 @@
 
 use std::io;
 
-use crate::config::Topology;
-use crate::types::{Ballot, Incarnation, Loss, NodeId, Origin, Slot, SnapshotInfo, Value};
+use crate::base::config::Topology;
+use crate::base::types::{Ballot, Incarnation, Loss, NodeId, Origin, Slot, SnapshotInfo, Value};
 
 mod ballots;
 mod contents;

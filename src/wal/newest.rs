@@ -7,8 +7,8 @@ use super::disk::{Disk, DiskFile};
 use super::format::{BLOCK, Kind, RecordHeader, first_nonzero, record_at, segment_name, segment_number};
 use super::recover::damaged_file;
 use super::writer::io_error;
-use crate::config::limits::VALUE_BYTES;
-use crate::types::{Ballot, Slot, Value};
+use crate::base::config::limits::VALUE_BYTES;
+use crate::base::types::{Ballot, Slot, Value};
 
 /// The most records in one answer.
 const NEWEST_RECORDS: usize = 20;

@@ -110,8 +110,8 @@ pub(crate) fn read_frozen(disk: &impl Disk, name: &str, offset: u64, length: usi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Topology;
-    use crate::types::{Ballot, NodeId, Origin, Record, Slot, Value};
+    use crate::base::config::Topology;
+    use crate::base::types::{Ballot, NodeId, Origin, Record, Slot, Value};
     use crate::wal::{Expected, FrozenDisk, Identity, MemDisk, Overlay, Wal};
 
     #[test]

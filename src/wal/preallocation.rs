@@ -13,7 +13,7 @@ use super::Identity;
 use super::disk::{Disk, DiskFile};
 use super::format::{BLOCK, Block, HEADER, record_bytes, segment_name, segment_name_new};
 use super::writer::{Wal, final_error, is_full, sync};
-use crate::config::limits;
+use crate::base::config::limits;
 
 /// Number of zeros that one step writes.
 const PIECE: u64 = 128 * 1024;

@@ -23,8 +23,8 @@ use super::snapshot::{self, Snapshot, Start};
 use super::sync_point::{Jump, SYNC_POINT, SyncPoint, SyncPointFiles, read_sync_point};
 use super::writer::{Tail, Wal, io_error, names_identity};
 use super::{Expected, Identity, Recovered, StorageError};
-use crate::config::Topology;
-use crate::types::{Ballot, Loss, Slot, Value, Vote};
+use crate::base::config::Topology;
+use crate::base::types::{Ballot, Loss, Slot, Value, Vote};
 
 pub(super) fn damaged_file(file: &str, offset: impl Into<Option<u64>>, what: impl ToString) -> StorageError {
     StorageError::Damaged { file: file.to_string(), offset: offset.into(), what: what.to_string() }

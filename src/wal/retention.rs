@@ -10,7 +10,7 @@ use super::format::{segment_name, segment_number};
 use super::snapshot::{self, Pieces, Snapshot, Start, Writing};
 use super::sync_point::Jump;
 use super::writer::{Wal, final_error, is_full};
-use crate::types::{Slot, SnapshotInfo};
+use crate::base::types::{Slot, SnapshotInfo};
 
 /// How much log is kept beyond what a restart needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -16,7 +16,7 @@ use super::snapshot::Start;
 use super::sync_point::{FoundSyncPoint, SLOT_BYTES, SYNC_POINT, SyncPoint};
 use super::writer::io_error;
 use super::{Fault, StorageError};
-use crate::types::Slot;
+use crate::base::types::Slot;
 
 /// Minimum unit that a disk loses.
 const SECTOR: usize = 512;

@@ -21,8 +21,8 @@ use super::format::{BLOCK, Position, open_block, seal_block};
 use super::recover::damaged_file;
 use super::writer::{final_error, io_error, sync};
 use super::{Identity, StorageError};
-use crate::hash::crc32c;
-use crate::types::{Ballot, Slot, SnapshotInfo};
+use crate::base::hash::crc32c;
+use crate::base::types::{Ballot, Slot, SnapshotInfo};
 
 /// Maximum number of bytes between two syncs of a snapshot.
 const SYNC_EVERY: u64 = 1024 * 1024;

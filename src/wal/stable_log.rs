@@ -5,7 +5,7 @@ use std::io;
 use super::disk::Disk;
 use super::snapshot::Pieces;
 use super::writer::{CommitStats, Wal};
-use crate::types::{Ballot, Record, Slot, SnapshotInfo, Value};
+use crate::base::types::{Ballot, Record, Slot, SnapshotInfo, Value};
 
 /// The part of the log that a turn and a restart use. Papers on Paxos call it stable storage.
 ///

@@ -18,7 +18,7 @@ use super::snapshot::{self, Snapshot};
 use super::sync_point::{FoundSyncPoint, SYNC_POINT, SyncPoint, read_sync_point};
 use super::writer::io_error;
 use super::{Identity, StorageError};
-use crate::types::{Ballot, Slot, SnapshotInfo};
+use crate::base::types::{Ballot, Slot, SnapshotInfo};
 
 /// A record in a segment.
 #[derive(Clone, Copy, Debug)]

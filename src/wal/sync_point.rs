@@ -16,8 +16,8 @@ use super::recover::damaged_file;
 use super::scan::{Unreadable, read_sectors};
 use super::writer::{io_error, is_full};
 use super::{Fault, StorageError};
-use crate::hash::crc32c;
-use crate::types::{Ballot, Slot};
+use crate::base::hash::crc32c;
+use crate::base::types::{Ballot, Slot};
 
 pub(super) const SYNC_POINT: &str = "mark";
 /// Distance of the slots. It is one page, so no disk writes both slots at once.

@@ -14,8 +14,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::disk::{Disk, DiskFile};
 use super::writer::{Wal, is_full, sync};
-use crate::hash::crc32c;
-use crate::types::{Incarnation, Origin};
+use crate::base::hash::crc32c;
+use crate::base::types::{Incarnation, Origin};
 
 /// The names of the files.
 pub const WITNESS: [&str; 2] = ["witness-0", "witness-1"];
@@ -132,8 +132,8 @@ impl<D: Disk> Wal<D> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Topology;
-    use crate::types::NodeId;
+    use crate::base::config::Topology;
+    use crate::base::types::NodeId;
     use crate::wal::{Expected, Identity, Kept, MemDisk};
 
     fn format(disk: &MemDisk, incarnation: u128) -> Wal<MemDisk> {

@@ -18,9 +18,9 @@ use super::snapshot::{self, Snapshot, Start, Writing};
 use super::sync_point::{Jump, SYNC_POINT, SyncPoint, SyncPointFiles};
 use super::witness_marks::WitnessFiles;
 use super::{Identity, StorageError};
-use crate::config::limits;
-use crate::hash::crc32c;
-use crate::types::{Ballot, Record, Slot, Value};
+use crate::base::config::limits;
+use crate::base::hash::crc32c;
+use crate::base::types::{Ballot, Record, Slot, Value};
 
 /// The write-ahead log of one server. Reading needs `&self`; the writer owns the log.
 #[derive(Debug)]

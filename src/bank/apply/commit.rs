@@ -8,14 +8,14 @@ use super::numbered::plan::{Partner, Refusal};
 use super::{Bank, Effects, TxnRef, check_form};
 use crate::bank::apply::rule_upgrade::TRANSACTIONS;
 use crate::bank::command::{Range, Transaction};
-use crate::bank::locks::{GeneralRecord, Leg, Lock, PlainRecord};
 use crate::bank::numbered::keys::KeyAnswer;
-use crate::bank::session::Register;
-use crate::bank::session_table::ActiveSession;
+use crate::bank::participant::locks::{GeneralRecord, Leg, Lock, PlainRecord};
+use crate::bank::participant::session::Register;
+use crate::bank::participant::session_table::ActiveSession;
 use crate::bank::{Note, Status};
-use crate::config::rules::{LEDGER, RECOVERABLE};
+use crate::base::config::rules::{LEDGER, RECOVERABLE};
+use crate::base::types::{Reason, Transfer, TxnId};
 use crate::ledger::Stamp;
-use crate::types::{Reason, Transfer, TxnId};
 
 impl Bank {
     /// Executes a plain transfer between two accounts of this shard.

@@ -4,9 +4,10 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::bank::command::Range;
-use crate::bank::locks::Leg;
-use crate::bank::{BlockResult, Events, Note, Status, commit_list};
-use crate::types::{Reason, Session, ShardId, Slot, Transfer, TxnId, Value};
+use crate::bank::numbered::commit_list;
+use crate::bank::participant::locks::Leg;
+use crate::bank::{BlockResult, Events, Note, Status};
+use crate::base::types::{Reason, Session, ShardId, Slot, Transfer, TxnId, Value};
 
 /// A transaction that took effect at this shard, in log order.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -44,7 +45,7 @@ pub struct Effects {
     pub commits: u64,
     /// How many of them are single transfers across shards.
     pub singles_across: u64,
-    /// The committed transactions, encoded for the log: see [`crate::bank::commit_list`].
+    /// The committed transactions, encoded for the log: see [`crate::bank::numbered::commit_list`].
     pub history: Vec<u8>,
     /// The committed transactions of several transfers that other shards took part in, too, each
     /// with all participants.

@@ -4,9 +4,9 @@ use super::TxnRef;
 use super::commit::existing_answer;
 use crate::bank::Status;
 use crate::bank::command::GuardBlock;
-use crate::bank::session::Register;
-use crate::bank::session_table::ActiveSession;
-use crate::types::{Reason, TxnId};
+use crate::bank::participant::session::Register;
+use crate::bank::participant::session_table::ActiveSession;
+use crate::base::types::{Reason, TxnId};
 
 /// The vote on a transaction that is put off. It does not count as an abort.
 pub(super) const PUT_OFF: Register = Register::No(Reason::LockContention);

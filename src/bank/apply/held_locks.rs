@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Bank;
 use crate::bank::Lock;
+use crate::base::types::{AccountId, Transfer, TxnId};
 use crate::ledger::{Account, NamedTransfer};
-use crate::types::{AccountId, Transfer, TxnId};
 
 /// The list ends once it has this many transfers, so that it fits into a frame.
 const MAX_TRANSFERS: usize = 2000;

@@ -20,6 +20,7 @@ mod guards;
 mod held_locks;
 mod named;
 mod numbered;
+pub(crate) mod part;
 mod parts;
 mod restored;
 mod rule_upgrade;
@@ -27,27 +28,28 @@ mod state;
 mod stopped;
 #[cfg(test)]
 mod tests;
+pub(crate) mod users;
 
 use std::collections::BTreeMap;
 
 use crate::bank::apply::rule_upgrade::GROWTH;
 use crate::bank::command::{self, Command, GuardBlock, Range};
-use crate::bank::digest::{TRAIL, share};
-use crate::bank::locks::LockTable;
-use crate::bank::notes::Notes;
 use crate::bank::numbered::balances::Balances;
 use crate::bank::numbered::keys::Keys;
 use crate::bank::numbered::locked::LockedAccounts;
 use crate::bank::numbered::reservations::Reservations;
-use crate::bank::session::Register;
-use crate::bank::session_table::ActiveSession;
-use crate::bank::sessions::Sessions;
+use crate::bank::participant::locks::LockTable;
+use crate::bank::participant::notes::Notes;
+use crate::bank::participant::session::Register;
+use crate::bank::participant::session_table::ActiveSession;
+use crate::bank::participant::sessions::Sessions;
+use crate::bank::tables::digest::{TRAIL, share};
 use crate::bank::{BlockResult, Fingerprint, Ledger, Status, UserRecords};
-use crate::config::rules::{ADDED_ISSUERS, LEDGER, RECOVERABLE};
-use crate::config::{Rules, Topology};
-use crate::hash::crc32c;
+use crate::base::config::rules::{ADDED_ISSUERS, LEDGER, RECOVERABLE};
+use crate::base::config::{Rules, Topology};
+use crate::base::hash::crc32c;
+use crate::base::types::{NodeId, Reason, Rejoined, ShardId, Slot, Transfer, TxnId, Value};
 use crate::ledger::Stamp;
-use crate::types::{NodeId, Reason, Rejoined, ShardId, Slot, Transfer, TxnId, Value};
 
 pub(crate) use effects::NewerRules;
 pub use effects::{Committed, Effects};

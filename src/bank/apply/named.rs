@@ -10,15 +10,15 @@ use super::guards::check_guards;
 use super::{Bank, Effects, TxnRef};
 use crate::bank::SplitStatus;
 use crate::bank::command::{GuardBlock, LedgerBlock, LedgerEntry, Range};
-use crate::bank::locks::Lock;
 use crate::bank::named::{Known, Ledger, Refusal};
 use crate::bank::numbered::keys::KeyAnswer;
-use crate::bank::session::Register;
-use crate::bank::session_table::ActiveSession;
+use crate::bank::participant::locks::Lock;
+use crate::bank::participant::session::Register;
+use crate::bank::participant::session_table::ActiveSession;
 use crate::bank::{Note, Status};
-use crate::config::rules::LEDGER;
+use crate::base::config::rules::LEDGER;
+use crate::base::types::Reason;
 use crate::ledger::{Cause, Stamp};
-use crate::types::Reason;
 
 impl Bank {
     /// Pushes one status and one note for each transaction of a block.

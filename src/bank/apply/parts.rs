@@ -7,20 +7,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Bank;
-use crate::bank::digest::Shares;
-use crate::bank::locks::{GeneralRecord, Lock, LockTable, PlainRecord};
-use crate::bank::notes::Notes;
+use crate::bank::apply::part::{Part, StateTable};
 use crate::bank::numbered::balances::Balances;
 use crate::bank::numbered::keys::{Clock, Keys};
 use crate::bank::numbered::locked::LockedAccounts;
 use crate::bank::numbered::reservations::Reservations;
-use crate::bank::sessions::Sessions;
-use crate::bank::state_parts::{Part, StateTable};
+use crate::bank::participant::locks::{GeneralRecord, Lock, LockTable, PlainRecord};
+use crate::bank::participant::notes::Notes;
+use crate::bank::participant::sessions::Sessions;
+use crate::bank::tables::digest::Shares;
 use crate::bank::{ImageError, Ledger, UserRecords};
-use crate::config::limits::LOCK_BYTES;
-use crate::config::rules::HIGHEST_LEVEL;
-use crate::config::{Rules, Topology};
-use crate::types::{ShardId, Slot, SnapshotInfo, TxnId};
+use crate::base::config::limits::LOCK_BYTES;
+use crate::base::config::rules::HIGHEST_LEVEL;
+use crate::base::config::{Rules, Topology};
+use crate::base::types::{ShardId, Slot, SnapshotInfo, TxnId};
 
 impl Bank {
     /// A digest of the whole state and of all states before it. It is equal on all servers of a
@@ -33,7 +33,7 @@ impl Bank {
         shares.sum().wrapping_add(self.balances.share())
     }
 
-    pub(in crate::bank) fn balances(&self) -> &Balances {
+    pub(crate) fn balances(&self) -> &Balances {
         &self.balances
     }
 

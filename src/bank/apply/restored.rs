@@ -18,11 +18,11 @@
 //! A child without its cut loses its copy, which may have events that its parent lacks (G10).
 
 use super::{Bank, Effects, StoppedShards};
-use crate::bank::sessions::first_number_of;
+use crate::bank::participant::sessions::first_number_of;
 use crate::bank::{Events, Sessions, Status};
-use crate::config::rules::{LEDGER, REPLAYS};
+use crate::base::config::rules::{LEDGER, REPLAYS};
+use crate::base::types::{Session, ShardId, Slot, Value};
 use crate::ledger::Stamp;
-use crate::types::{Session, ShardId, Slot, Value};
 
 /// More sessions than any shard opens between a copy and its restoration. It replaces the clock if
 /// the clock is behind. There are 2^48 numbers.
@@ -170,8 +170,8 @@ mod tests {
     use super::*;
     use crate::bank::command::{self, Range};
     use crate::bank::{BlockResult, Incoming};
-    use crate::config::Topology;
-    use crate::types::{AccountId, Transfer, TxnId};
+    use crate::base::config::Topology;
+    use crate::base::types::{AccountId, Transfer, TxnId};
 
     const TOPOLOGY: Topology =
         Topology { clusters: 2, servers_per_cluster: 1, accounts: 8, initial_balance: 10 };

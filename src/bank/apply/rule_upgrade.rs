@@ -3,8 +3,8 @@
 use super::{Bank, Effects};
 use crate::bank::Status;
 use crate::bank::apply::effects::NewerRules;
-use crate::bank::locks::Leg;
-use crate::config::Rules;
+use crate::bank::participant::locks::Leg;
+use crate::base::config::Rules;
 
 // Levels 1 to 3 have only a part of what level 4 adds, and stored logs may contain them. Level 1
 // has the choice of locks and more sessions.
@@ -60,9 +60,9 @@ impl Bank {
 mod fixtures {
     use super::*;
     use crate::bank::command;
-    use crate::config::Locks;
-    use crate::config::rules::HIGHEST_LEVEL;
-    use crate::types::{Slot, Value};
+    use crate::base::config::Locks;
+    use crate::base::config::rules::HIGHEST_LEVEL;
+    use crate::base::types::{Slot, Value};
 
     impl Bank {
         /// Gives a new bank the rules that its first leader would propose, without using a slot.

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use super::Bank;
 use crate::bank::{AccountRef, LockTable, Sessions, UserRecords};
-use crate::config::rules::HIGHEST_LEVEL;
-use crate::config::{Limits, Topology};
-use crate::types::{AccountId, NodeId, Rejoined, ShardId, Slot};
+use crate::base::config::rules::HIGHEST_LEVEL;
+use crate::base::config::{Limits, Topology};
+use crate::base::types::{AccountId, NodeId, Rejoined, ShardId, Slot};
 
 impl Bank {
     /// A new shard, in which every account has the initial balance.

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use super::{Bank, Effects};
 use crate::bank::command::{self, LedgerEntry, Range};
-use crate::bank::locks::Lock;
+use crate::bank::participant::locks::Lock;
 use crate::bank::{BlockResult, CopyFault, Event, Events, Fingerprint, Ledger, Note, Status, Unadoptable};
-use crate::config::Rules;
+use crate::base::config::Rules;
+use crate::base::types::records::Records;
+use crate::base::types::{AccountId, Session, ShardId, TxnId, Value};
 use crate::ledger::{Account, Stamp};
-use crate::types::records::Records;
-use crate::types::{AccountId, Session, ShardId, TxnId, Value};
 
 /// The states of all shards in order, and the events that have been added to their journals.
 pub(crate) struct StoppedShards<'a> {
@@ -171,12 +171,7 @@ impl Bank {
     /// Applies events that this shard has lost and a relative has kept (G10). Only the last one may
     /// be a cut. `bucket` is the shard's first one, and the relative has left the keys before
     /// `forgotten` to its index.
-    pub(in crate::bank) fn extend(
-        &mut self,
-        events: &[u8],
-        bucket: u16,
-        forgotten: u64,
-    ) -> Result<(), CopyFault> {
+    pub(crate) fn extend(&mut self, events: &[u8], bucket: u16, forgotten: u64) -> Result<(), CopyFault> {
         // The events have the effects of these locks, and R2 commits those of other shards.
         for id in self.locks_ended_by(events) {
             let mut abort = Vec::new();

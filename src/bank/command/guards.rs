@@ -10,9 +10,10 @@
 use zerocopy::little_endian::U16;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::{GUARDS, HEADER, Header, Range, encode, ledger};
+use super::{GUARDS, HEADER, Header, Range, encode};
+use crate::bank::command::named::block;
+use crate::base::types::{ShardId, TxnId};
 use crate::ledger::Stamp;
-use crate::types::{ShardId, TxnId};
 
 /// Names one predecessor of one transaction.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -107,7 +108,7 @@ impl<'a> GuardBlock<'a> {
         let flags = [ShardId(self.needs_success.into()), ShardId(self.needs_outcome.into())];
         encode::put(out, GUARDS, flags, self.range, &self.not_before.to_le_bytes());
         out.extend_from_slice(self.guards.as_bytes());
-        ledger::set_length(&mut out[start..]);
+        block::set_length(&mut out[start..]);
     }
 }
 

@@ -9,11 +9,10 @@
 //! their shape.
 
 mod encode;
-mod entry;
+pub(crate) mod fingerprint;
 mod guards;
-mod ledger;
+pub(crate) mod named;
 mod records;
-mod split;
 #[cfg(test)]
 mod tests;
 
@@ -21,29 +20,33 @@ use zerocopy::little_endian::{I64, U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::bank::Fingerprint;
-use crate::bank::expired_sessions::Span;
 use crate::bank::numbered::keys::{ONLY_KNOWN, ShardTime};
 use crate::bank::numbered::reservations::{Deadline, Intent};
-use crate::bank::status::Bytes;
-use crate::codec;
-use crate::config::limits::{SESSION_WINDOW, VALUE_BYTES};
-use crate::config::rules::{HIGHEST_LEVEL, Locks, Rules};
-use crate::ledger::Stamp;
-use crate::types::records::Records;
-use crate::types::{
+use crate::bank::participant::expired_sessions::Span;
+use crate::bank::participant::status::Bytes;
+use crate::base::codec;
+use crate::base::config::limits::{SESSION_WINDOW, VALUE_BYTES};
+use crate::base::config::rules::{HIGHEST_LEVEL, Locks, Rules};
+use crate::base::types::records::Records;
+use crate::base::types::{
     AccountId, Ballot, Incarnation, MAX_KEY_BYTES, NodeId, Rejoined, Session, ShardId, Transfer, TxnId, Value,
 };
+use crate::ledger::Stamp;
 
+pub(crate) use crate::bank::command::named::block::ledger_bytes;
+pub use crate::bank::command::named::block::{
+    LedgerBlock, StampRecord, put_ledger, set_findings, set_range_code, set_wall_time,
+};
+pub use crate::bank::command::named::entry::{EntryTransfer, LedgerEntry, put_entry};
+pub(crate) use crate::bank::command::named::entry::{
+    MAX_SINGLE_ENTRY_BYTES, entry_bytes, hash_of_payment, put_joined_entry, set_dry_run,
+};
+pub use crate::bank::command::named::split::{MAX_COPY_BYTES, Parent, SplitStep, put_copy, put_split};
 pub use encode::*;
-pub use entry::{EntryTransfer, LedgerEntry, put_entry};
-pub(crate) use entry::{MAX_SINGLE_ENTRY_BYTES, entry_bytes, hash_of_payment, put_joined_entry, set_dry_run};
 pub(crate) use guards::require_outcomes;
 pub use guards::{Guard, GuardBlock};
-pub(crate) use ledger::ledger_bytes;
-pub use ledger::{LedgerBlock, StampRecord, put_ledger, set_findings, set_range_code, set_wall_time};
 pub use records::TransferRecords;
 use records::Widths;
-pub use split::{MAX_COPY_BYTES, Parent, SplitStep, put_copy, put_split};
 
 /// The header of every block. `bytes` includes the header, so a reader can step from block to
 /// block.
@@ -575,10 +578,10 @@ impl Header {
                 Command::Users(UsersBlock(records))
             }
             (WALL_TIME, 0, 0, 0, [0, 0], wall) if wall.len() == size_of::<u64>() => {
-                Command::WallTime(ledger::take_wall_time(wall)?.0)
+                Command::WallTime(named::block::take_wall_time(wall)?.0)
             }
             (SPLIT, 0, 0, 0, [0, 0], body) => {
-                let (wall, step) = ledger::take_wall_time(body)?;
+                let (wall, step) = named::block::take_wall_time(body)?;
                 Command::Split { wall, step: codec::decode(step).ok()? }
             }
             (COPY, 0, position, 0, [0, 0], bytes) => Command::Copy { position, bytes },

@@ -4,7 +4,7 @@
 //! largest number, so a transfer among a million accounts takes seven bytes instead of 24. Zeros
 //! behind the last row let a reader load eight bytes at every number.
 
-use crate::types::{AccountId, Transfer};
+use crate::base::types::{AccountId, Transfer};
 
 const FULL: usize = size_of::<u64>();
 

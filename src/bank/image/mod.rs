@@ -22,11 +22,11 @@ use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+use crate::bank::apply::part::{Part, StateTable};
 use crate::bank::apply::{Bank, NewerRules};
 use crate::bank::numbered::accounts::Account;
-use crate::bank::state_parts::{Part, StateTable};
-use crate::config::{Topology, limits};
-use crate::types::{ShardId, Slot, SnapshotInfo, TxnId};
+use crate::base::config::{Topology, limits};
+use crate::base::types::{ShardId, Slot, SnapshotInfo, TxnId};
 
 /// The state of a shard at one slot, to be read once, piece by piece. It shares that state with the
 /// bank that it was taken from, and releases each part when the part is encoded.

@@ -3,13 +3,13 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::bank::hash_table::Table;
 use crate::bank::numbered::keys::KeyEntry;
 use crate::bank::numbered::reservations::Reservation;
-use crate::bank::session::SessionState;
+use crate::bank::participant::session::SessionState;
+use crate::bank::tables::hash_table::Table;
 use crate::bank::{Effects, Span, command};
-use crate::config::{Limits, Locks, Rules};
-use crate::types::{AccountId, Session, Slot, Transfer, TxnId, Value};
+use crate::base::config::{Limits, Locks, Rules};
+use crate::base::types::{AccountId, Session, Slot, Transfer, TxnId, Value};
 
 const D1: ShardId = ShardId(1);
 const PIECE: u32 = 256 * 1024;

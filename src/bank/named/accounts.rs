@@ -10,9 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use super::by_name::{ByName, hash_name};
 use crate::bank::ImageError;
-use crate::bank::digest::{NAMED_ACCOUNT, NAMED_BALANCE, Shares, bytes_share, halves, share_of, stem};
-use crate::bank::prefetch::prefetch_all;
-use crate::bank::state_parts::{Part, StateTable};
+use crate::bank::apply::part::{Part, StateTable};
+use crate::bank::tables::digest::{
+    NAMED_ACCOUNT, NAMED_BALANCE, Shares, bytes_share, halves, share_of, stem,
+};
+use crate::bank::tables::prefetch::prefetch_all;
 use crate::ledger::{Account, Limit, State};
 
 /// The number of rows in a chunk. A snapshot increments one reference count for each chunk, and the

@@ -5,7 +5,7 @@
 
 use std::hash::{DefaultHasher, Hasher};
 
-use crate::bank::prefetch::prefetch;
+use crate::bank::tables::prefetch::prefetch;
 
 const BUCKETS: usize = 1 << 13;
 /// A search first looks at so many places on either side of the place that an even spread predicts.

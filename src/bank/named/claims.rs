@@ -9,8 +9,8 @@ use std::hash::{Hash, Hasher};
 
 use super::Leg;
 use super::votes::{AccountVotes, AllVotes};
-use crate::bank::prefetch::prefetch_all;
-use crate::hash::DenseMap;
+use crate::bank::tables::prefetch::prefetch_all;
+use crate::base::hash::DenseMap;
 
 /// The locks and reservations of one account.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]

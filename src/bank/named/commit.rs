@@ -9,10 +9,10 @@ use super::keys::{KeyUse, LOST_HOLD, Purpose, contents_of, end_of, ends_reservat
 use super::plan::{OwnKey, Plan};
 use super::{Known, Ledger, Leg, NamedReservation};
 use crate::bank::command::{LedgerBlock, LedgerEntry};
-use crate::bank::digest::{LEDGER_LOCK, fold, share, share_of};
-use crate::hash::crc32c;
+use crate::bank::tables::digest::{LEDGER_LOCK, fold, share, share_of};
+use crate::base::hash::crc32c;
+use crate::base::types::{ShardId, TxnId, Value};
 use crate::ledger::{Account, Kind, Limit, Stamp, State};
-use crate::types::{ShardId, TxnId, Value};
 
 /// The most reservations that end in one block, apart from those whose keys it names.
 const MAX_ENDED: usize = 4096;
@@ -24,9 +24,9 @@ const NANOS_PER_SECOND: u64 = 1_000_000_000;
 pub struct LedgerLock {
     /// The transaction's stamp is the highest one of its votes (L3).
     pub vote: Stamp,
-    #[serde(deserialize_with = "crate::types::decode_small")]
+    #[serde(deserialize_with = "crate::base::types::decode_small")]
     pub participants: SmallVec<[ShardId; 4]>,
-    #[serde(deserialize_with = "crate::types::decode_small")]
+    #[serde(deserialize_with = "crate::base::types::decode_small")]
     pub legs: SmallVec<[Leg; 2]>,
     pub(super) key: Option<OwnKey>,
     pub(super) entry: Value,

@@ -20,13 +20,13 @@ use zerocopy::{FromBytes, Immutable, IntoBytes};
 use serde::{Deserialize, Serialize};
 
 use crate::bank::command::{EntryTransfer, LedgerEntry};
-use crate::bank::varint::{self, Writer, take, take_signed};
-use crate::config::{Buckets, Cut};
-use crate::hash::{crc32c, sha256};
+use crate::bank::tables::varint::{self, Writer, take, take_signed};
+use crate::base::config::{Buckets, Cut};
+use crate::base::hash::{crc32c, sha256};
+use crate::base::types::ShardId;
 use crate::ledger::{
     Account, Amount, Direction, Entry, EntryKind, Kind, Limit, Mention, NamedTransfer, Stamp, State,
 };
-use crate::types::ShardId;
 
 /// A place between two events of a journal, with the hash of everything before it.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]

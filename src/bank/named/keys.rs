@@ -12,10 +12,10 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::Event;
 use crate::bank::command::{LedgerEntry, StampRecord};
-use crate::bank::digest::{LASTING_KEY, fold, halves, share};
-use crate::hash::sha256;
+use crate::bank::tables::digest::{LASTING_KEY, fold, halves, share};
+use crate::base::hash::sha256;
+use crate::base::types::ShardId;
 use crate::ledger::{Kind, Stamp};
-use crate::types::ShardId;
 
 /// The message whose hash stands for a key. No name of an account has a zero.
 #[inline]

@@ -7,7 +7,7 @@ use super::by_name::hash_name;
 use super::keys::hash_keys;
 use super::{Ledger, LedgerLock};
 use crate::bank::command::{LedgerBlock, LedgerEntry};
-use crate::bank::prefetch::prefetch_all;
+use crate::bank::tables::prefetch::prefetch_all;
 use crate::ledger::{bucket_of, is_world};
 
 /// The facts that nearly every entry needs. No earlier entry can change them.

@@ -11,7 +11,7 @@ use super::plan::OwnKey;
 use super::replay::{CopyFault, Copying};
 use super::{Ledger, Leg};
 use crate::bank::command::{self, LedgerEntry, Parent};
-use crate::config::rules::HIGHEST_LEVEL;
+use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::ledger::{Account, Kind, Limit, Mention, Request, Stamp, State, is_world};
 
 /// Why a shard cannot take a lost side.
@@ -36,7 +36,7 @@ impl Ledger {
     }
 
     /// The time up to which the shard has the event or the lock of each of its transactions.
-    pub(in crate::bank) fn complete_until(&self) -> u64 {
+    pub(crate) fn complete_until(&self) -> u64 {
         self.claims.lost_vote.map_or(self.time, |vote| vote - 1)
     }
 

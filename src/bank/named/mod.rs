@@ -30,6 +30,7 @@ mod recent_keys;
 mod replay;
 mod reservations;
 mod split;
+pub mod split_plan;
 #[cfg(test)]
 mod tests;
 mod votes;
@@ -54,10 +55,10 @@ pub(super) use split::Growth;
 pub use split::{CopyStatus, SplitStatus};
 
 use crate::bank::ImageError;
-use crate::bank::state_parts::{Part, StateTable};
-use crate::config::Placement;
+use crate::bank::apply::part::{Part, StateTable};
+use crate::base::config::Placement;
+use crate::base::types::ShardId;
 use crate::ledger::{Account, AccountInfo, Stamp, bucket_of};
-use crate::types::ShardId;
 use accounts::Accounts;
 use claims::Claims;
 use recent_keys::RecentKeys;

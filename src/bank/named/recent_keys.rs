@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use super::keys::KeyUse;
 use crate::bank::ImageError;
-use crate::bank::digest::Shares;
-use crate::bank::prefetch::prefetch;
-use crate::bank::state_parts::{Part, StateTable};
+use crate::bank::apply::part::{Part, StateTable};
+use crate::bank::tables::digest::Shares;
+use crate::bank::tables::prefetch::prefetch;
 
 /// The number of uses in a chunk, and in a part of an image.
 const CHUNK: usize = 512;

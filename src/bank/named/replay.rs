@@ -11,11 +11,11 @@ use super::keys::{LOST_HOLD, Purpose, contents_of, end_of, ends_reservation, has
 use super::{Anchor, CopyStatus, Event, Events, KeyUse, Ledger, NamedReservation};
 use crate::bank::Status;
 use crate::bank::command::{LedgerEntry, Parent};
-use crate::bank::prefetch::prefetch_all;
-use crate::config::Cut;
-use crate::config::rules::REPLAYS;
+use crate::bank::tables::prefetch::prefetch_all;
+use crate::base::config::Cut;
+use crate::base::config::rules::REPLAYS;
+use crate::base::types::Value;
 use crate::ledger::{Account, Kind};
-use crate::types::Value;
 
 /// Why a shard cannot continue with an event.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize, thiserror::Error)]

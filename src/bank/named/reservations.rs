@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::keys::hash_key;
+use crate::bank::apply::part::Part;
 use crate::bank::command::{EntryTransfer, LedgerEntry, MAX_SINGLE_ENTRY_BYTES};
-use crate::bank::digest::{NAMED_RESERVATION, bytes_share, halves, share_of, stem};
-use crate::bank::hash_table::{Entry, Stored, Table, bucket_of};
-use crate::bank::state_parts::Part;
+use crate::bank::tables::digest::{NAMED_RESERVATION, bytes_share, halves, share_of, stem};
+use crate::bank::tables::hash_table::{Entry, Stored, Table, bucket_of};
+use crate::base::types::Value;
 use crate::ledger::Kind;
-use crate::types::Value;
 
 /// The money of one `HOLD` request.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]

@@ -9,13 +9,13 @@ use super::events::CutRecord;
 use super::replay::{CopyFault, Copying};
 use super::{Events, Ledger};
 use crate::bank::Status;
+use crate::bank::apply::part::{Part, StateTable};
 use crate::bank::command::{LedgerBlock, LedgerEntry, Parent, SplitStep};
-use crate::bank::digest::{GROWTH, bytes_share, share_of, stem};
-use crate::bank::state_parts::{Part, StateTable};
-use crate::codec;
-use crate::config::{BucketMap, Buckets, Cut, Placement};
+use crate::bank::tables::digest::{GROWTH, bytes_share, share_of, stem};
+use crate::base::codec;
+use crate::base::config::{BucketMap, Buckets, Cut, Placement};
+use crate::base::types::ShardId;
 use crate::ledger::{bucket_of, is_world};
-use crate::types::ShardId;
 
 /// The nanoseconds for which a parent takes no new locks, so that it can cut (G3).
 const PAUSE: u64 = 700_000_000;

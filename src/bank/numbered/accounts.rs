@@ -9,7 +9,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 
-use crate::bank::prefetch::prefetch;
+use crate::bank::tables::prefetch::prefetch;
 
 /// The number of accounts in a chunk of 1 KiB, which is copied at most once for each snapshot.
 /// Larger chunks would slow down the slots after a snapshot, which touch many chunks. Smaller
@@ -23,7 +23,7 @@ const CHUNK: usize = 128;
 pub(crate) struct Account(u64);
 
 /// The sum of all balances stays below this bit
-/// ([`Topology::validate`](crate::config::Topology::validate)).
+/// ([`Topology::validate`](crate::base::config::Topology::validate)).
 const LOCKED: u64 = 1 << 63;
 
 impl Account {

@@ -1,8 +1,8 @@
 //! The balances of a shard by account number, and their share of the digest.
 //!
 //! The accounts with which the bank began stay where they are. Later ones (B5) go to the shards in
-//! turn, so their numbers alone tell where they are ([`crate::config::Placement`]). Each shard
-//! keeps the number of all accounts of the bank, and knows of its own ones for certain.
+//! turn, so their numbers alone tell where they are ([`crate::base::config::Placement`]). Each
+//! shard keeps the number of all accounts of the bank, and knows of its own ones for certain.
 
 use std::collections::VecDeque;
 use std::iter::repeat_n;
@@ -10,15 +10,15 @@ use std::sync::Arc;
 
 use super::accounts::{Account, Accounts};
 use crate::bank::ImageError;
-use crate::bank::digest::{BALANCE, Shares, digest_balances, share_of, stem, vectorised};
-use crate::bank::state_parts::Part;
-use crate::config::Topology;
-use crate::types::{AccountId, ShardId};
+use crate::bank::apply::part::Part;
+use crate::bank::tables::digest::{BALANCE, Shares, digest_balances, share_of, stem, vectorised};
+use crate::base::config::Topology;
+use crate::base::types::{AccountId, ShardId};
 
 /// The accounts of one shard. The *index* of an account is its position here: the first accounts
 /// come first, and later ones follow.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(in crate::bank) struct Balances {
+pub(crate) struct Balances {
     topology: Topology,
     shard: ShardId,
     first_account: u64,
@@ -55,7 +55,7 @@ impl Balances {
         Balances { topology, shard, first_account, first_count, total, accounts, shares, changes }
     }
 
-    pub(in crate::bank) fn accounts(&self) -> &Accounts {
+    pub(crate) fn accounts(&self) -> &Accounts {
         &self.accounts
     }
 

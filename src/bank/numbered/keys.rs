@@ -11,12 +11,12 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use zerocopy::IntoBytes;
 
+use crate::bank::apply::part::Part;
 use crate::bank::command::TransferRecord;
-use crate::bank::digest::{CLOCK, KEY, halves, share_of, stem};
-use crate::bank::hash_table::{Entry, Stored, Table};
-use crate::bank::state_parts::Part;
-use crate::hash::sha256;
-use crate::types::{AccountId, Transfer};
+use crate::bank::tables::digest::{CLOCK, KEY, halves, share_of, stem};
+use crate::bank::tables::hash_table::{Entry, Stored, Table};
+use crate::base::hash::sha256;
+use crate::base::types::{AccountId, Transfer};
 
 /// How many ticks of the clock it takes to remove old keys from all buckets.
 const SWEEP: usize = 64;

@@ -14,8 +14,8 @@ use std::collections::hash_map::Entry;
 use std::hash::{Hash, Hasher};
 use std::sync::OnceLock;
 
-use crate::bank::locks::Leg;
-use crate::hash::DenseMap;
+use crate::bank::participant::locks::Leg;
+use crate::base::hash::DenseMap;
 
 type Table<T> = DenseMap<usize, T>;
 

@@ -2,6 +2,7 @@
 
 pub(super) mod accounts;
 pub(super) mod balances;
+pub mod commit_list;
 pub mod keys;
 pub(super) mod locked;
 pub mod money;

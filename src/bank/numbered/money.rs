@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::bank::{Bank, Status};
-use crate::config::Topology;
-use crate::types::{AccountId, ShardId, Slot, Transfer, TxnId};
+use crate::base::config::Topology;
+use crate::base::types::{AccountId, ShardId, Slot, Transfer, TxnId};
 
 /// The most transactions that a question or an answer lists. So many ids fit into a client's frame.
 pub(crate) const MAX_LISTED: usize = 10_000;

@@ -10,13 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::bank::ImageError;
-use crate::bank::digest::{RESERVATION, halves, share_of, stem};
-use crate::bank::hash_table::{Entry, Stored, Table};
+use crate::bank::apply::part::Part;
 use crate::bank::numbered::balances::Balances;
 use crate::bank::numbered::keys::ShardTime;
-use crate::bank::state_parts::Part;
-use crate::config::rules::{EXTENDED, LEDGER};
-use crate::types::{AccountId, Transfer};
+use crate::bank::tables::digest::{RESERVATION, halves, share_of, stem};
+use crate::bank::tables::hash_table::{Entry, Stored, Table};
+use crate::base::config::rules::{EXTENDED, LEDGER};
+use crate::base::types::{AccountId, Transfer};
 
 /// How long a reservation lasts, in milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]

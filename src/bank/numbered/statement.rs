@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{AccountId, TxnId};
+use crate::base::types::{AccountId, TxnId};
 
 /// One transfer of an account.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]

@@ -5,8 +5,8 @@
 //! one moment: money that comes in with one of them can pay another one.
 
 use crate::bank::validate;
-use crate::config::Topology;
-use crate::types::{AccountId, Reason, ShardId, Transfer};
+use crate::base::config::Topology;
+use crate::base::types::{AccountId, Reason, ShardId, Transfer};
 
 /// Checks the transfers of a transaction without looking at any state, and returns the shards of
 /// all accounts in ascending order.

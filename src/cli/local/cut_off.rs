@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use crate::base::types::NodeId;
 use crate::cli::local::readiness::{self, Readiness};
 use crate::net::connections::Context;
 use crate::node::http::readyz::Cause;
-use crate::types::NodeId;
 
 /// How long servers may take to find the leader that their cluster has.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
+use crate::base::print::layout::{NONE, cluster, plain};
 use crate::net::connections::Context;
 use crate::operate::configuration::{argument, quoted};
-use crate::print::layout::{NONE, cluster, plain};
 
 /// A larger bank is shown up to this server, so that the directions fit a screen.
 const MAX_SHOWN: usize = 9;

@@ -11,19 +11,19 @@ use std::time::{Duration, Instant};
 
 use crossbeam::channel::RecvTimeoutError;
 
+use crate::base::config::Roster;
+use crate::base::exit::{CommandError, ResultExt};
+use crate::base::os::{self, ends_within};
+use crate::base::print;
+use crate::base::print::layout::joined;
+use crate::base::types::{NodeId, ShardId};
 use crate::cli::local::launch::{Launcher, Started, log_file, pid_file};
 use crate::cli::local::{cut_off, directions};
 use crate::client::config_file::{self, ClusterConfig};
-use crate::config::Roster;
-use crate::exit::{CommandError, ResultExt};
 use crate::operate::configuration;
-use crate::os::{self, ends_within};
-use crate::print;
-use crate::print::layout::joined;
 use crate::runner::cluster::server_dir;
 use crate::runner::coordinator_thread::{self, CoordinatorThread, News};
 use crate::two_phase::{Op, Outcome, Reach};
-use crate::types::{NodeId, ShardId};
 
 /// How long to wait until every cluster has a leader, or until all servers have stopped.
 const START_STOP_TIMEOUT: Duration = Duration::from_secs(30);

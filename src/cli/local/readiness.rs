@@ -4,14 +4,14 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use crate::admin::command::{AdminCommand, Report};
-use crate::admin::connection::{self, AskError};
-use crate::admin::status::Role;
+use crate::base::types::NodeId;
 use crate::net::Address;
+use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::admin::connection::{self, AskError};
+use crate::net::admin::status::Role;
 use crate::net::connections::Context;
 use crate::node::http::readiness;
 use crate::node::http::readyz::{self, Cause};
-use crate::types::NodeId;
 
 /// Limits for the page `/readyz`.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(2);

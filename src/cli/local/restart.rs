@@ -15,23 +15,23 @@ use std::time::{Duration, Instant};
 
 use crossbeam::channel::Receiver;
 
+use crate::base::exit::{CommandError, Exit, ResultExt};
+use crate::base::os::{self, ends_within};
+use crate::base::print;
+use crate::base::print::layout::joined;
+use crate::base::signals;
+use crate::base::types::{NodeId, ShardId};
 use crate::cli::local::launch::{Launcher, Started, log_file, pid_file};
 use crate::cli::local::processes::{data_dir, pids, running};
 use crate::cli::local::readiness::{self, Readiness};
 use crate::cli::node;
 use crate::client::config_file::ClusterConfig;
-use crate::exit::{CommandError, Exit, ResultExt};
-use crate::health::poll;
 use crate::net::Address;
 use crate::net::connections::Context;
 use crate::node::http::readyz::Cause;
 use crate::operate::configuration;
-use crate::os::{self, ends_within};
-use crate::print;
-use crate::print::layout::joined;
+use crate::operate::health::poll;
 use crate::runner::cluster::server_dir;
-use crate::signals;
-use crate::types::{NodeId, ShardId};
 use crate::wal::{Expected, FileDisk, expect_identity};
 
 /// How long a cluster may take to get the ready servers that a restart needs. An election is over

@@ -2,10 +2,10 @@
 
 use crate::bank::command::{self, Command, LedgerEntry};
 use crate::bank::numbered::reservations::Intent;
+use crate::base::print::escape_hidden;
+use crate::base::print::layout::{count, joined};
 use crate::ledger::Stamp;
-use crate::print::escape_hidden;
-use crate::print::layout::{count, joined};
-use crate::set_file::Letters;
+use crate::runner::set_file::Letters;
 
 /// A slot may hold thousands of transfers, so its summary ends after this many characters.
 const MAX_SUMMARY_CHARS: usize = 200;

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use super::log_rows::named;
 use super::tables::{Rows, Shown, abridge};
 use crate::bank::{HeldLock, HeldLocks};
-use crate::exit::CommandError;
+use crate::base::exit::CommandError;
+use crate::base::print::escape_hidden;
+use crate::base::print::layout::{Grid, cluster, count, fold, joined, stack};
+use crate::base::types::{NodeId, ShardId, TxnId};
 use crate::ledger::Account;
-use crate::print::escape_hidden;
-use crate::print::layout::{Grid, cluster, count, fold, joined, stack};
 use crate::runner::report::ServerState;
-use crate::set_file::Letters;
-use crate::types::{NodeId, ShardId, TxnId};
+use crate::runner::set_file::Letters;
 
 const NO_LOCKS: &str = "No account is locked. A transfer across shards holds its locks from the YES votes until its \
     outcome, usually for a few milliseconds. `help CF` shows how to stop one in between.";

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::print::escape_hidden;
+use crate::base::types::{Ballot, Slot, TxnId};
 use crate::ledger::NamedTransfer;
-use crate::print::escape_hidden;
 use crate::runner::report::{Log, Scope};
-use crate::set_file::Letters;
-use crate::shard::committed_log::{Phase, PhaseEntry};
-use crate::types::{Ballot, Slot, TxnId};
+use crate::runner::set_file::Letters;
+use crate::shard::history::committed_log::{Phase, PhaseEntry};
 
 /// Where a server keeps a transaction. The journal does not record slots.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

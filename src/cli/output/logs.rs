@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 
 use super::log_rows::{ABORT, LogRow, Place, named, rows_of};
 use super::tables::{Rows, Shown, abridge};
-use crate::exit::CommandError;
-use crate::node::health::list;
-use crate::print::layout::{
+use crate::base::exit::CommandError;
+use crate::base::print::layout::{
     Grid, RULE, Tone, cluster_title, count, fold, joined, key_text, side_by_side, stack,
 };
+use crate::base::types::{NodeId, ShardId, Slot, TxnId};
+use crate::node::health::list;
 use crate::runner::report::{Log, Scope, ServerState};
-use crate::set_file::Letters;
-use crate::types::{NodeId, ShardId, Slot, TxnId};
+use crate::runner::set_file::Letters;
 
 /// Marks a transfer across shards.
 const ACROSS: &str = "↔";

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::tables;
-use crate::metrics::{Latencies, per_second};
-use crate::print::layout::{
+use crate::base::metrics::{Latencies, per_second};
+use crate::base::print::layout::{
     Entry, Grid, NONE, Tone, bytes, cluster, count, duration, fold, joined, micros, stack,
 };
 use crate::runner::report::{Failover, Performance, RowOutcome, ScopeTally, ServerRow, ServerState};

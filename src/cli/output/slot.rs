@@ -1,12 +1,12 @@
 //! One slot of the log on each server: how far Paxos has got with it, and what it holds.
 
 use super::blocks::summary;
-use crate::exit::CommandError;
-use crate::print::layout::{Grid, NONE, cluster, fold, stack};
+use crate::base::exit::CommandError;
+use crate::base::print::layout::{Grid, NONE, cluster, fold, stack};
+use crate::base::types::{NodeId, ShardId, Slot};
 use crate::runner::report::ServerState;
-use crate::set_file::Letters;
-use crate::shard::committed_log::SlotState;
-use crate::types::{NodeId, ShardId, Slot};
+use crate::runner::set_file::Letters;
+use crate::shard::history::committed_log::SlotState;
 
 const LEGEND: &str = "A server accepts a proposal, learns that a majority has decided it, and then applies it to \
     its balances. Each cluster has a log of its own. `open` begins a client's session, and `mark` says that its earlier \

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::performance;
 use crate::bank::numbered::statement::{End, Statement};
-use crate::print::layout::{
+use crate::base::print::layout::{
     Entry, Grid, NONE, RULE, Tone, cluster, cluster_title, count, duration, fold, joined, key_text,
     side_by_side, stack,
 };
@@ -14,7 +14,7 @@ use crate::runner::report::{
     Balances, CoordinatorFailure, Election, Failover, Performance, Role, RowOutcome, RowReport, Scope,
     ServerRow, ServerState, SetReport, Takeover,
 };
-use crate::set_file::{Command, Letters};
+use crate::runner::set_file::{Command, Letters};
 
 /// How many rows of a long set to show.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bank::numbered::money::{MAX_LISTED, Money};
-use crate::exit::CommandError;
+use crate::base::exit::CommandError;
+use crate::base::print::layout::{Grid, NONE, Tone, cluster, count, fold, joined, stack};
+use crate::base::types::{NodeId, ShardId, TxnId};
 use crate::node::health::list;
-use crate::print::layout::{Grid, NONE, Tone, cluster, count, fold, joined, stack};
 use crate::runner::report::ServerState;
-use crate::types::{NodeId, ShardId, TxnId};
 
 const SERVERS_IN_A_LINE: usize = 3;
 

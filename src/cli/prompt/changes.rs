@@ -1,13 +1,13 @@
 //! The commands of the prompt that fail, recover, crash and restart servers.
 
-use crate::admin::command::{AdminCommand, Report};
+use crate::base::exit::CommandError;
+use crate::base::print::layout::{fold, stack};
+use crate::base::types::{NodeId, ShardId};
 use crate::cli::output::tables;
-use crate::exit::CommandError;
+use crate::net::admin::command::{AdminCommand, Report};
 use crate::node::health::list;
-use crate::print::layout::{fold, stack};
 use crate::runner::Runner;
 use crate::runner::report::{Change, ServerState};
-use crate::types::{NodeId, ShardId};
 
 /// Changes servers together, and says what came of it. An error of one server does not keep the
 /// others from their change.

@@ -1,10 +1,10 @@
 //! The time between `CF` and the recovery of its transfer, in which the user looks at the locks.
 
 use super::language::PromptCommand;
+use crate::base::exit::CommandError;
+use crate::base::print::layout::{fold, stack};
 use crate::cli::hints::{self, Hint};
 use crate::cli::queries;
-use crate::exit::CommandError;
-use crate::print::layout::{fold, stack};
 use crate::runner::Runner;
 
 /// Whether a command waits until the locks have ended. As in a set file, only single transfers

@@ -27,9 +27,9 @@ use rustyline::{
 };
 
 use super::language::{Language, PromptCommand, takes_file};
-use crate::print;
-use crate::print::layout::Tone;
-use crate::set_file::Letters;
+use crate::base::print;
+use crate::base::print::layout::Tone;
+use crate::runner::set_file::Letters;
 
 /// Commands that the history keeps.
 const HISTORY: usize = 1000;

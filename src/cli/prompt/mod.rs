@@ -10,9 +10,9 @@ mod requests;
 use std::io::{self, ErrorKind, IsTerminal};
 use std::path::Path;
 
+use crate::base::types::text::is_hidden;
 use crate::cli::hints;
 use crate::cli::queries::total;
-use crate::types::text::is_hidden;
 use pager::Pager;
 
 use crate::cli::output::performance::details;
@@ -20,14 +20,14 @@ use crate::cli::output::tables;
 use crate::cli::prompt::editor::Prompt;
 use crate::cli::prompt::language::{Language, PromptCommand};
 
+use crate::base::exit::{CommandError, Exit, ResultExt, cannot_be};
+use crate::base::print;
+use crate::base::print::layout::{count, fold, joined, shape, stack};
+use crate::base::types::{AccountId, NodeId, Reason, ShardId, Transfer};
 use crate::cli::tour::{self, Figures};
-use crate::exit::{CommandError, Exit, ResultExt, cannot_be};
-use crate::print;
-use crate::print::layout::{count, fold, joined, shape, stack};
 use crate::runner::Runner;
 use crate::runner::report::{RowOutcome, ServerState, SetReport};
-use crate::set_file::{Command, Keyed, Row, Set, SetFile};
-use crate::types::{AccountId, NodeId, Reason, ShardId, Transfer};
+use crate::runner::set_file::{Command, Keyed, Row, Set, SetFile};
 
 /// The directory of `trace` alone.
 const DEFAULT_TRACE: &str = "bank-trace";

@@ -1,13 +1,13 @@
 //! The commands of the prompt that are requests of the grammar.
 
+use crate::base::exit::{CommandError, Exit};
+use crate::base::print;
+use crate::base::print::layout::{Tone, fold, key_text, stack};
+use crate::base::types::Reason;
 use crate::cli::answer;
 use crate::cli::request::{Begun, Typed};
-use crate::exit::{CommandError, Exit};
-use crate::print;
-use crate::print::layout::{Tone, fold, key_text, stack};
 use crate::runner::Runner;
 use crate::two_phase::{Op, Outcome};
-use crate::types::Reason;
 
 /// Executes a request, and says what came of it.
 pub(super) fn execute(runner: &mut Runner, typed: &Typed) -> Result<String, CommandError> {

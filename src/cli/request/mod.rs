@@ -16,16 +16,16 @@ use std::sync::Arc;
 pub use manual::{Keyword, MANUAL, NOTES, Page, READING_NOTES};
 pub(crate) use words::split;
 
+use crate::base::exit::CommandError;
+use crate::base::print::layout::stack;
+use crate::base::types::Reason;
 use crate::cli::answer;
 use crate::client::ledger::with_made_up_key;
-use crate::exit::CommandError;
 use crate::ledger::grammar::{self, Command};
 use crate::ledger::read::Read;
 use crate::ledger::reversal::REVERSED_OTHERWISE;
 use crate::ledger::{Cause, Decline, Invalid, Reading, Request};
-use crate::print::layout::stack;
 use crate::two_phase::{Op, Outcome};
-use crate::types::Reason;
 
 /// A request that is valid, at least with a made-up key.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use crate::base::exit::CommandError;
+use crate::base::print::layout::{Grid, key_text, stack};
 use crate::cli::answer;
-use crate::exit::CommandError;
 use crate::ledger::read::Read;
 use crate::ledger::{Account, Balances, Books, Entry, Listed, ListedAccount, Reading, Stamp, json};
-use crate::print::layout::{Grid, key_text, stack};
 use crate::two_phase::Op;
 
 /// Asks questions until the answer is whole, and returns its text. `ask` executes one of them.

@@ -2,7 +2,7 @@
 
 use super::{MANUAL, Page};
 use crate::ledger::Invalid;
-use crate::set_file::keyed::QUOTES;
+use crate::runner::set_file::keyed::QUOTES;
 
 /// The flags with a value that only numbered accounts have. Their values are no accounts.
 const OTHER_FLAGS: [&str; 2] = ["--id", "--consistency"];

@@ -12,12 +12,12 @@ use crossbeam::channel::{Receiver, RecvTimeoutError, unbounded};
 use parking_lot::Mutex;
 
 use super::{Batch, GatewayInfo, RelayLoop, Reply, ReplyTo, shuffled_servers};
+use crate::base::config::{BucketMap, Timeouts};
+use crate::base::types::NodeId;
 use crate::client::config_reload::ReloadedConfig;
-use crate::config::{BucketMap, Timeouts};
 use crate::net::connections::Context;
 use crate::net::connections::client_loop::{ClientThread, Poller};
 use crate::two_phase::Op;
-use crate::types::NodeId;
 
 /// After this time the thread takes the loop back, so that it notices a broken connection.
 const LOAN: Duration = Duration::from_millis(500);

@@ -30,9 +30,10 @@ use parking_lot::Mutex;
 use rand::seq::SliceRandom;
 
 use crate::bank::numbered::reservations::Intent;
+use crate::base::codec::{OLDEST_VERSION, Opener, VERSION, kind};
+use crate::base::config::{Cut, Timeouts};
+use crate::base::types::{NodeId, Reason, Time};
 use crate::client::config_reload::ReloadedConfig;
-use crate::codec::{OLDEST_VERSION, Opener, VERSION, kind};
-use crate::config::{Cut, Timeouts};
 use crate::ledger::Query;
 use crate::net::call::named::{self, Stamped};
 use crate::net::call::{Call, CallAnswer, CallResult};
@@ -40,7 +41,6 @@ use crate::net::connections::client_loop::Poller;
 use crate::net::connections::tagged::Tagged;
 use crate::net::connections::{Conns, Context, Item, Received, Role};
 use crate::two_phase::{Op, Outcome, StepOutcome};
-use crate::types::{NodeId, Reason, Time};
 
 pub use handle::Relay;
 

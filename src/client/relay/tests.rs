@@ -6,12 +6,12 @@ use std::net::{TcpListener, TcpStream};
 
 use super::*;
 use crate::bank::numbered::reservations::Intent;
+use crate::base::codec;
+use crate::base::config::{Timeouts, Topology};
+use crate::base::types::{AccountId, ShardId, Transfer};
 use crate::client::{Bank, ClusterConfig};
-use crate::codec;
-use crate::config::{Timeouts, Topology};
 use crate::ledger::{Account, Request, Stamp};
 use crate::net::{Address, FrameReader, encode};
-use crate::types::{AccountId, ShardId, Transfer};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 const PAYMENT: Transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 3 };

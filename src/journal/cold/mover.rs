@@ -11,11 +11,11 @@ use crossbeam::channel::Sender;
 use super::Volume;
 use super::worker::{Order, Outcome};
 use crate::bank::Anchor;
+use crate::base::types::{NodeId, Time};
 use crate::journal::census::Census;
 use crate::journal::fetch::Wanted;
 use crate::journal::files::{Files, Span};
 use crate::shard::Notice;
-use crate::types::{NodeId, Time};
 use crate::wal::{Disk, is_full};
 
 /// The time between two probes, and between two looks for a file that is old enough.

@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 
 use super::directory::{Directory, Owned, Proof};
 use super::location;
-use crate::clock::wall_time;
+use crate::base::clock::wall_time;
+use crate::base::os;
 use crate::journal::files::{HEADER_BYTES, Span};
-use crate::os;
-use crate::security::keep_private;
+use crate::net::security::keep_private;
 use crate::wal::{Disk, FileDisk, Identity};
 
 /// A call is slow if it takes longer than this, and as long again for each MiB.

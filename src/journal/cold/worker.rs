@@ -7,11 +7,11 @@ use crossbeam::channel::{Receiver, Sender};
 use super::events::Arrival;
 use super::{Proof, Volume};
 use crate::bank::Event;
+use crate::base::types::NodeId;
 use crate::journal::fetch::{Message, Wanted};
 use crate::journal::files::{self, Span};
 use crate::journal::keeper::Job;
 use crate::journal::view::{Doubt, SMALL_READ};
-use crate::types::NodeId;
 use crate::wal::Disk;
 
 /// A request to a worker. Each `file` is the span in a stub.

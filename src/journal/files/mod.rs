@@ -17,8 +17,8 @@ use std::io;
 use std::sync::Arc;
 
 use crate::bank::{Anchor, Event};
-use crate::codec;
-use crate::hash::crc32c;
+use crate::base::codec;
+use crate::base::hash::crc32c;
 use crate::shard::{Notice, Piece};
 use crate::wal::{Disk, DiskFile, final_error, is_full};
 

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use super::*;
-use crate::bank::split_plan::{self, Next};
+use crate::bank::named::split_plan::{self, Next};
 use crate::bank::{Bank, Effects, begin_anew};
-use crate::config::{BucketMap, Timeouts};
+use crate::base::config::{BucketMap, Timeouts};
 use crate::ledger::read::Read;
 use crate::ledger::reversal::Reversal;
 use crate::ledger::{AccountCursor, Entry, Filter, HoldCursor, ListCursor, Listed, Selection, Subject};
@@ -421,7 +421,7 @@ fn a_child_reports_a_copied_restore_to_a_consumer_that_has_missed_it() {
     command::put_split(&mut blocks, command::SplitStep::Cut { child: ShardId(3), token: 7 });
     command::set_wall_time(&mut blocks, TODAY);
     let mut effects = Effects::default();
-    founders[0].apply(crate::types::Slot(2), &Value::from_slice(&blocks), &mut effects);
+    founders[0].apply(crate::base::types::Slot(2), &Value::from_slice(&blocks), &mut effects);
     journal.extend_from_slice(effects.events.bytes());
     let bytes = Value::from_slice(&journal);
     let response = Response::Journal { request: 0, position: 0, bytes, boundary: journal.len() as u64 };

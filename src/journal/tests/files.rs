@@ -1,7 +1,7 @@
 //! Damage and gaps in the files, and their repair from peers (J1).
 
 use super::*;
-use crate::config::Timeouts;
+use crate::base::config::Timeouts;
 use crate::journal::fetch::Fetcher;
 use crate::journal::files::HEADER_BYTES;
 use crate::journal::{Files, RecentEvents, Span};

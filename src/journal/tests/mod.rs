@@ -15,13 +15,13 @@ use std::sync::Arc;
 use super::{Journal, Keeper, Reader};
 use crate::bank::command::{self, Range};
 use crate::bank::{BlockResult, Note, Status};
-use crate::config::{Limits, Topology};
+use crate::base::config::{Limits, Topology};
+use crate::base::types::{ClientId, NodeId, Origin, Session, ShardId, Time, Value};
 use crate::ledger::{self, Account, Amount, Limit, NamedTransfer, Query, Reading, Stamp, Unread};
 use crate::paxos::{self, Message};
 use crate::shard::drive::{self, Ports, ServerConfig};
 use crate::shard::{self, Input, Notice, Piece, Shard};
 use crate::two_phase::message::{Ask, Request, Response, Told};
-use crate::types::{ClientId, NodeId, Origin, Session, ShardId, Time, Value};
 use crate::wal::{CommitStats, Disk, Expected, Identity, MemDisk, Wal};
 
 const ME: NodeId = NodeId(1);

@@ -121,7 +121,7 @@ fn pages_that_are_cut_add_up_to_the_selection() {
         let (mut next, mut pages) = (Some(Query::Statement { account: own(1), selection }), Vec::new());
         while let Some(query) = next {
             let page = page(server.read(query.clone(), None));
-            assert!(codec_bytes(&page) < crate::config::limits::CLIENT_FRAME_BYTES);
+            assert!(codec_bytes(&page) < crate::base::config::limits::CLIENT_FRAME_BYTES);
             next = query.rest(&page);
             pages.push(page.entries);
         }
@@ -135,7 +135,7 @@ fn pages_that_are_cut_add_up_to_the_selection() {
 }
 
 fn codec_bytes(page: &Page) -> usize {
-    crate::codec::encoded_len(page)
+    crate::base::codec::encoded_len(page)
 }
 
 /// T1 votes 10 here and 50 elsewhere, and is acknowledged. T2 locks the account at 20, and would

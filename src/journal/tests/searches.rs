@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::reading::page;
 use super::*;
-use crate::codec;
+use crate::base::codec;
 use crate::ledger::read::Read;
 use crate::ledger::reversal::Reversal;
 use crate::ledger::{AccountCursor, Entry, Filter, HoldCursor, Kind, Listed, Scope, Selection, Subject};

@@ -14,12 +14,12 @@ use std::sync::Arc;
 
 use smol_str::SmolStr;
 
+use crate::base::types::{AccountId, KeyText, Transfer, Transfers, digits, named_enum};
 use crate::ledger::grammar::word::is_word;
 use crate::ledger::invalid::shown;
 use crate::ledger::read::Read;
 use crate::ledger::reversal::Reversal;
 use crate::ledger::{Account, Amount, Direction, Invalid, Kind, Limit, NamedTransfer, Request};
-use crate::types::{AccountId, KeyText, Transfer, Transfers, digits, named_enum};
 
 named_enum! {
     /// The first word of a request.

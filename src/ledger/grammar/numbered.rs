@@ -5,10 +5,10 @@
 
 use super::Verb;
 use super::word::{is_word, number, show};
-use crate::ledger::Invalid;
-use crate::types::{
+use crate::base::types::{
     AccountId, KeyText, MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer, TxnId,
 };
+use crate::ledger::Invalid;
 
 /// The number of transfers that `HISTORY` lists without `COUNT`.
 pub const DEFAULT_HISTORY_COUNT: u32 = 10;

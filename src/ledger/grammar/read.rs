@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::{Verb, Words, is_word, looks_numbered, syntax, text, utf8};
+use crate::base::types::{MAX_KEY_BYTES, digits};
 use crate::ledger::invalid::shown;
 use crate::ledger::read::{JOURNAL, Read};
 use crate::ledger::{Account, Invalid, Moment, Query, Selection, Stamp};
-use crate::types::{MAX_KEY_BYTES, digits};
 
 impl<'a> Words<'a> {
     pub(super) fn past(mut self) -> Result<Read, Invalid> {

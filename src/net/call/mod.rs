@@ -4,9 +4,9 @@ pub(crate) mod named;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::{Cut, Timeouts};
+use crate::base::config::{Cut, Timeouts};
+use crate::base::types::Reason;
 use crate::two_phase::{Op, Outcome};
-use crate::types::Reason;
 
 /// An operation for the gateway of a server. The program chooses `tag`, and the answer repeats it.
 #[derive(Clone, Debug, Serialize, Deserialize)]

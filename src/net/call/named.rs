@@ -15,9 +15,9 @@ use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::bank::command::{LedgerEntry, StampRecord, entry_bytes, put_entry};
-use crate::config::limits::VALUE_BYTES;
+use crate::base::config::limits::VALUE_BYTES;
+use crate::base::types::Value;
 use crate::ledger::{Request, Stamp};
-use crate::types::Value;
 
 /// A frame takes no further call or stamp that would make it larger than this.
 const FRAME_BYTES: usize = 32 * 1024;

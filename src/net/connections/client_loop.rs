@@ -8,9 +8,9 @@ use std::time::Duration;
 use crossbeam::channel::{Receiver, Sender, unbounded};
 use mio::{Events, Poll, Token, Waker};
 
-use crate::clock::Clock;
+use crate::base::clock::Clock;
+use crate::base::types::Time;
 use crate::net::connections::{Conns, Context, Item};
-use crate::types::Time;
 
 const WAKER: Token = Token(0);
 const FIRST_CONN: usize = 1;

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use mio::net::TcpStream;
 
-use crate::api::decoder::is_http;
-use crate::api::exchange::Exchange;
-use crate::api::problem::Problem;
+use crate::base::types::NodeId;
+use crate::gateway::api::decoder::is_http;
+use crate::gateway::api::exchange::Exchange;
+use crate::gateway::api::problem::Problem;
 use crate::net::connections::{Audience, Conn, Conns, Item, Role};
-use crate::types::NodeId;
 
 /// Connections at a listener for peers only. A cluster has at most eight other servers.
 const PEERS: usize = 32;

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::codec::{Opener, kind};
+use crate::base::codec::{Opener, kind};
+use crate::base::types::{NodeId, Time};
 use crate::net::connections::{Conns, Item, Received, Role};
 use crate::two_phase::message::Request;
 use crate::two_phase::{Answer, Coordinator, Input, Output};
-use crate::types::{NodeId, Time};
 
 /// A coordinator and the connections that it dials.
 pub(crate) struct CoordinatorIo {

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::codec::{Opener, kind};
-use crate::config::limits;
+use crate::base::codec::{Opener, kind};
+use crate::base::config::limits;
+use crate::base::types::{NodeId, Time};
 use crate::net::connections::reach::Attempts;
 use crate::net::connections::{Audience, Conn, Conns, Endpoints, GREETING, Item, Role};
 use crate::net::{Connection, Limits};
-use crate::types::{NodeId, Time};
 
 /// The pause before a failed connection is retried. It doubles with each failure up to
 /// `LONGEST_REDIAL_PAUSE`, and starts over once a connection has lasted.

@@ -8,9 +8,9 @@
 use std::io;
 use std::time::Duration;
 
+use crate::base::types::Time;
 use crate::net::Connection;
 use crate::net::connections::{CLIENT_DELIVERY_TIMEOUT, Conns, Item};
-use crate::types::Time;
 
 /// How long a server or an operator may take none of the queued data. Clients may pause for longer.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use crate::api;
-use crate::api::decoder::{Decoded, Decoder};
-use crate::api::head::Authorization;
-use crate::api::problem::Problem;
-use crate::api::response::{CONTINUE, Status};
+use crate::base::types::Time;
+use crate::gateway::api;
+use crate::gateway::api::decoder::{Decoded, Decoder};
+use crate::gateway::api::head::Authorization;
+use crate::gateway::api::problem::Problem;
+use crate::gateway::api::response::{CONTINUE, Status};
 use crate::net::connections::read::Taken;
 use crate::net::connections::{Conn, Item, Received};
-use crate::types::Time;
 
 /// The time for the rest of a request, once the server has read a part of it.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -8,16 +8,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::api::decoder::MAX_BODY_BYTES;
-use crate::api::head::{Authorization, MAX_HEAD_BYTES};
-use crate::api::problem::Problem;
-use crate::config::limits::CLIENT_FRAME_BYTES;
+use crate::base::config::limits::CLIENT_FRAME_BYTES;
+use crate::base::types::Time;
+use crate::gateway::api::decoder::MAX_BODY_BYTES;
+use crate::gateway::api::head::{Authorization, MAX_HEAD_BYTES};
+use crate::gateway::api::problem::Problem;
+use crate::gateway::resp::ProtocolError;
+use crate::gateway::resp::codec::MAX_REQUEST_BYTES;
 use crate::net::connections::login::Login;
 use crate::net::connections::{Conn, Conns, Item, Received, Role, http, refusals};
 use crate::net::frame::READ_BYTES;
-use crate::resp::ProtocolError;
-use crate::resp::codec::MAX_REQUEST_BYTES;
-use crate::types::Time;
 
 /// The largest request that needs no grant.
 pub(super) const SMALL_BYTES: usize = 16 * 1024;

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
+use crate::base::types::NodeId;
 use crate::ledger::{Reading, Scope};
 use crate::net::connections::{Conn, Conns};
-use crate::security::certificate::{Certificate, Subject};
-use crate::security::rights::{self, Lack};
-use crate::security::users::{User, UserRole, Users};
-use crate::security::{Security, SecurityError};
+use crate::net::security::certificate::{Certificate, Subject};
+use crate::net::security::rights::{self, Lack};
+use crate::net::security::users::{User, UserRole, Users};
+use crate::net::security::{Security, SecurityError};
 use crate::two_phase::{Op, Outcome};
-use crate::types::NodeId;
 
 /// Why a connection is refused, or ends.
 #[derive(Debug, Error)]

@@ -28,16 +28,16 @@ use mio::net::TcpStream;
 use mio::{Registry, Token, Waker};
 use serde::Serialize;
 
-use crate::codec::{self, Capabilities, kind};
-use crate::config::rules::HIGHEST_LEVEL;
-use crate::config::{Timeouts, limits};
-use crate::hash::DenseMap;
+use crate::base::codec::{self, Capabilities, kind};
+use crate::base::config::rules::HIGHEST_LEVEL;
+use crate::base::config::{Timeouts, limits};
+use crate::base::hash::DenseMap;
+use crate::base::types::{NodeId, Time};
 use crate::net::connections::connection_limit::ConnectionLimit;
 use crate::net::connections::input_budget::{Allowance, InputBudget, Intake};
 use crate::net::connections::login::Login;
+use crate::net::security::Security;
 use crate::net::{Connection, Limits, Resolver};
-use crate::security::Security;
-use crate::types::{NodeId, Time};
 
 pub use super::context::{Context, Endpoints};
 pub use received::Role;

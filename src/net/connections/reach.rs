@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
+use crate::base::types::{NodeId, Time};
 use crate::net::connections::{Conns, Item, Received};
-use crate::types::{NodeId, Time};
 
 /// A connection that has been open for so long was not refused.
 const ADMITTED_AFTER: Duration = Duration::from_secs(1);

@@ -5,17 +5,17 @@ use std::io::{self, ErrorKind};
 
 use thiserror::Error;
 
-use crate::admin::users::NOTE_TAG;
-use crate::api;
-use crate::codec::{self, DecodeError, kind};
-use crate::config::limits;
+use crate::base::codec::{self, DecodeError, kind};
+use crate::base::config::limits;
+use crate::gateway::api;
+use crate::gateway::resp;
+use crate::net::admin::users::NOTE_TAG;
 use crate::net::call::named;
 use crate::net::connections::{
     Audience, Conn, Item, Received, Role, Share, UNKNOWN_PIPELINE, UNKNOWN_PIPELINE_BYTES, http, refusals,
 };
 use crate::net::frame::FrameError;
 use crate::net::{Frame, Limits, ReadStatus};
-use crate::resp;
 
 /// Why nothing more can be read from a connection.
 #[derive(Debug, Error)]

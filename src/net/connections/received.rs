@@ -1,17 +1,17 @@
 //! The messages that arrive on a connection, and the role of their sender.
 
-use crate::admin::command::AdminCommand;
-use crate::admin::failures::Failures;
-use crate::admin::users::{UsersNote, UsersRequest};
-use crate::api;
-use crate::codec::{Capabilities, Hello};
+use crate::base::codec::{Capabilities, Hello};
+use crate::base::types::NodeId;
+use crate::gateway::api;
+use crate::gateway::resp;
+use crate::net::admin::command::AdminCommand;
+use crate::net::admin::failures::Failures;
+use crate::net::admin::users::{UsersNote, UsersRequest};
 use crate::net::call::named::{NamedCall, Stamped};
 use crate::net::call::{Call, CallAnswer};
 use crate::paxos::Message;
-use crate::resp;
 use crate::shard::witness::Testimony;
 use crate::two_phase::message::{Request, Response};
-use crate::types::NodeId;
 
 /// The other end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

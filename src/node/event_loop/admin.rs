@@ -8,21 +8,21 @@ use std::collections::BTreeMap;
 
 use crossbeam::channel::{Sender, TryRecvError};
 
-use crate::admin::activity::{Activity, LISTED_IN_DOUBT};
-use crate::admin::backup::{BackupAnswer, BackupQuestion};
-use crate::admin::command::{AdminCommand, Report, withheld};
-use crate::admin::growth::SplitReport;
 use crate::bank::command::SplitStep;
-use crate::codec::{OLDEST_VERSION, kind};
+use crate::base::codec::{OLDEST_VERSION, kind};
+use crate::base::types::{NodeId, Slot, Time, Transfer, TxnId};
 use crate::journal::AuditQuestion;
+use crate::net::admin::activity::{Activity, LISTED_IN_DOUBT};
+use crate::net::admin::backup::{BackupAnswer, BackupQuestion};
+use crate::net::admin::command::{AdminCommand, Report, withheld};
+use crate::net::admin::growth::SplitReport;
 use crate::net::connections::login::Login;
 use crate::net::connections::refusals;
 use crate::node::event_loop::listing::ListingJob;
 use crate::node::event_loop::state::{Reading, State};
 use crate::node::event_loop::{Control, Node};
+use crate::runner::trace::What;
 use crate::shard::{Input, Shard};
-use crate::trace::What;
-use crate::types::{NodeId, Slot, Time, Transfer, TxnId};
 use crate::wal::SharedDisk;
 
 /// Where the report on a command goes.

@@ -11,14 +11,14 @@ use mio::Waker;
 
 use super::admin::ReplyTo;
 use super::backups;
-use crate::admin::backup::BackupQuestion;
-use crate::admin::command::Report;
+use crate::base::types::{NodeId, Value};
+use crate::base::worker::{ResultSender, Worker};
 use crate::journal::{AuditAnswer, AuditQuestion, Disclosure, Pages};
+use crate::net::admin::backup::BackupQuestion;
+use crate::net::admin::command::Report;
 use crate::net::connections::Context;
-use crate::node::worker::{ResultSender, Worker};
-use crate::security::users;
+use crate::net::security::users;
 use crate::shard::Shard;
-use crate::types::{NodeId, Value};
 use crate::wal::{Disk, SharedDisk};
 
 /// The number of questions that may wait. An auditor asks one at a time.

@@ -6,10 +6,10 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::admin::backup::{BLOCK_BYTES, BackupAnswer, BackupQuestion, fingerprint};
-use crate::admin::backup_log::OpenLog;
+use crate::base::types::Value;
 use crate::journal::Inventory;
-use crate::types::Value;
+use crate::net::admin::backup::{BLOCK_BYTES, BackupAnswer, BackupQuestion, fingerprint};
+use crate::net::admin::backup_log::OpenLog;
 use crate::wal::{Disk, FrozenDisk, FrozenFile, Overlay, SharedDisk, freeze, read_frozen, read_identity};
 
 /// Begins the name of the file.

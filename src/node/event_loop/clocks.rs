@@ -7,13 +7,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::admin::findings::{Finding, Kind};
-use crate::admin::status::ClockDifferences;
-use crate::config::{Roster, Timeouts};
-use crate::metrics::median;
+use crate::base::config::{Roster, Timeouts};
+use crate::base::metrics::median;
+use crate::base::types::{NodeId, ShardId, Time};
+use crate::net::admin::findings::{Finding, Kind};
+use crate::net::admin::status::ClockDifferences;
 use crate::node::health::list;
 use crate::shard::Shard;
-use crate::types::{NodeId, ShardId, Time};
 
 /// Clocks agree if they are at most so far apart. NTP keeps them within milliseconds.
 const TOLERANCE: Duration = Duration::from_secs(1);
@@ -124,7 +124,7 @@ pub(super) fn roughly(duration: Duration) -> String {
 mod tests {
     use super::*;
     use crate::bank::Bank;
-    use crate::config::Topology;
+    use crate::base::config::Topology;
     use crate::paxos::{DurableState, Message, Replica};
     use crate::shard::{Input, Output};
 

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use crate::admin::findings::{Finding, Kind};
+use crate::base::types::Time;
+use crate::net::admin::findings::{Finding, Kind};
 use crate::shard::{Progress, Shard};
-use crate::types::Time;
 
 /// A healthy index reaches the keys that the state has forgotten within this time.
 const GRACE: Duration = Duration::from_secs(10);

@@ -1,24 +1,24 @@
-//! Finds out what is wrong with a server and around it; see [`crate::admin::findings`].
+//! Finds out what is wrong with a server and around it; see [`crate::net::admin::findings`].
 
 use std::collections::BTreeMap;
 use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::admin::findings::{Finding, Kind};
-use crate::admin::growth::GrowthStatus;
-use crate::codec::Opener;
-use crate::config::Cut;
+use crate::base::codec::Opener;
+use crate::base::config::Cut;
+use crate::base::types::{NodeId, Time};
+use crate::net::admin::findings::{Finding, Kind};
+use crate::net::admin::growth::GrowthStatus;
 use crate::net::connections::reach::Trouble;
 use crate::net::connections::{Conns, Context, Item, Received};
+use crate::net::security::Condition;
 use crate::node::event_loop::Node;
 use crate::node::event_loop::clocks::stamps_ahead;
 use crate::node::event_loop::completeness::Facts;
 use crate::node::event_loop::state::State;
 use crate::node::health::list;
 use crate::paxos::Standing;
-use crate::security::Condition;
 use crate::shard::Rollback;
-use crate::types::{NodeId, Time};
 use crate::wal::SharedDisk;
 
 /// The shortest time between two inspections that nobody has asked for.

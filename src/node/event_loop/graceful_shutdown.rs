@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
+use crate::base::types::Time;
 use crate::net::connections::Item;
 use crate::node::event_loop::Node;
 use crate::node::event_loop::state::State;
 use crate::shard::Input;
-use crate::types::Time;
 use crate::wal::SharedDisk;
 
 /// How long the server waits for its clients, in total.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crossbeam::channel::{Receiver, bounded};
 use mio::Waker;
 
-use crate::clock::{Clock, until};
+use crate::base::clock::{Clock, until};
 use crate::journal::cold::{self, Volume, Workers};
 use crate::journal::{self, Journal};
 use crate::shard::Shard;

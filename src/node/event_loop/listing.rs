@@ -1,9 +1,9 @@
 //! Lists a server's committed transactions for an operator, one segment of the log at a time.
 
 use super::state::State;
-use crate::admin::command::{AdminCommand, FullLog, Report, withheld};
 use crate::journal::RecentEvents;
-use crate::shard::committed_log::{Listing, Phase, Replay};
+use crate::net::admin::command::{AdminCommand, FullLog, Report, withheld};
+use crate::shard::history::committed_log::{Listing, Phase, Replay};
 use crate::wal::SharedDisk;
 
 /// The most transactions in one report. So many fit into one frame and into a server's memory.

@@ -2,10 +2,11 @@
 
 use std::time::Instant;
 
-use crate::admin::status::{Won, lost};
-use crate::clock::{Clock, uptime, wall_time};
-use crate::codec::{Opener, kind};
-use crate::config::Rules;
+use crate::base::clock::{Clock, uptime, wall_time};
+use crate::base::codec::{Opener, kind};
+use crate::base::config::Rules;
+use crate::base::types::{ClientId, NodeId, Time};
+use crate::net::admin::status::{Won, lost};
 use crate::net::connections::Conns;
 use crate::node::event_loop::statements::Asked;
 use crate::node::turn_log::{Damage, TurnLog};
@@ -14,7 +15,6 @@ use crate::shard::drive::Ports;
 use crate::shard::witness::Testimony;
 use crate::shard::{self, Notice, Rollback, Shard};
 use crate::two_phase::{self, message};
-use crate::types::{ClientId, NodeId, Time};
 use crate::wal::CommitStats;
 
 /// The output of the core during one turn.

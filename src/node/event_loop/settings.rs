@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::admin::config_changes::ConfigNews;
-use crate::admin::findings::{Finding, Kind};
-use crate::config::Timeouts;
+use crate::base::config::Timeouts;
+use crate::base::types::{NodeId, Time};
+use crate::net::admin::config_changes::ConfigNews;
+use crate::net::admin::findings::{Finding, Kind};
 use crate::node::event_loop::findings::Probes;
 use crate::node::event_loop::state::State;
 use crate::node::event_loop::{FIRST_PROBE, Node};
 use crate::node::health::list;
 use crate::shard::Input;
-use crate::types::{NodeId, Time};
 use crate::wal::SharedDisk;
 
 /// The most servers that a finding names.

@@ -13,10 +13,10 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::listing::ListingJob;
-use crate::admin::command::{AdminCommand, Report, wal_report, withheld};
 use crate::bank::numbered::money::Money;
+use crate::net::admin::command::{AdminCommand, Report, wal_report, withheld};
 use crate::shard::Shard;
-use crate::shard::committed_log::SlotState;
+use crate::shard::history::committed_log::SlotState;
 use crate::wal::{SharedDisk, Wal};
 
 /// The replicated state of one server, and the log that makes it durable.
@@ -114,11 +114,11 @@ impl<D: SharedDisk> StateReader<D> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::command::tests::disputed;
-    use crate::config::Topology;
+    use crate::base::config::Topology;
+    use crate::base::types::{AccountId, NodeId, Origin, Time};
+    use crate::net::admin::command::tests::disputed;
     use crate::runner::cluster::{Blank, open_log};
     use crate::shard::drive::{self, ServerConfig};
-    use crate::types::{AccountId, NodeId, Origin, Time};
 
     #[test]
     fn another_thread_reads_only_a_sound_state_between_two_turns() {

@@ -12,11 +12,11 @@ use crossbeam::channel::Receiver;
 use mio::Waker;
 
 use crate::bank::numbered::statement::{End, Statement};
-use crate::node::worker::{ResultSender, Worker};
-use crate::shard::statement::{Reader, Wanted};
+use crate::base::types::{AccountId, ClientId, MAX_HISTORY, NodeId, Slot};
+use crate::base::worker::{ResultSender, Worker};
+use crate::shard::history::statement::{Reader, Wanted};
 use crate::shard::{Run, Shard};
 use crate::two_phase::message::{Request, Response};
-use crate::types::{AccountId, ClientId, MAX_HISTORY, NodeId, Slot};
 use crate::wal::{LogReader, SharedDisk, Wal};
 
 /// How long reading a statement may take. It then has the transfers that were found.

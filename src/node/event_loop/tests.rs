@@ -3,11 +3,11 @@
 use super::*;
 use crate::bank::command::{self, SplitStep};
 use crate::bank::{Bank, Effects};
-use crate::config::{Timeouts, Topology, limits};
+use crate::base::config::{Timeouts, Topology, limits};
+use crate::base::types::{Origin, ShardId, Slot, Value};
 use crate::paxos::{DurableState, Replica};
 use crate::runner::cluster::{Blank, EventLoop, open_log, prepare};
 use crate::shard::Shard;
-use crate::types::{Origin, ShardId, Slot, Value};
 use crate::wal::FileDisk;
 
 const ME: NodeId = NodeId(1);

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::clocks::roughly;
-use crate::admin::findings::{Finding, Kind};
-use crate::admin::status::{ColdStatus, VolumeStatus};
+use crate::base::os;
+use crate::base::types::{NodeId, Time};
 use crate::journal::cold::{ColdOptions, Trouble, Volume};
-use crate::os;
-use crate::types::{NodeId, Time};
+use crate::net::admin::findings::{Finding, Kind};
+use crate::net::admin::status::{ColdStatus, VolumeStatus};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 /// A forecast needs a quarter of an hour, and looks back for an hour.

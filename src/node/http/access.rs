@@ -4,13 +4,13 @@
 
 use std::sync::Arc;
 
-use crate::api::guards::check_host;
+use crate::gateway::api::guards::check_host;
+use crate::gateway::resp::command::Credentials;
 use crate::net::Connection;
 use crate::net::connections::login::{Login, LoginError};
+use crate::net::security::Security;
 use crate::node::http::pages::{Answer, Pages};
 use crate::node::http::request::Request;
-use crate::resp::command::Credentials;
-use crate::security::Security;
 
 pub(super) const PROBES: [&str; 2] = ["/livez", "/readyz"];
 

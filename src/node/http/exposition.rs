@@ -17,15 +17,15 @@ use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Registry;
 use rustix::process::{Resource, getrlimit};
 
-use crate::admin::findings::{Finding, Kind};
-use crate::admin::growth::share;
-use crate::admin::status::{LedgerStatus, Role, Status};
-use crate::config::Roster;
-use crate::metrics::Durations;
+use crate::base::config::Roster;
+use crate::base::metrics::Durations;
+use crate::base::os;
+use crate::base::usage;
+use crate::net::admin::findings::{Finding, Kind};
+use crate::net::admin::growth::share;
+use crate::net::admin::status::{LedgerStatus, Role, Status};
+use crate::net::security::Condition;
 use crate::node::http::pages::{VERSION, name, readiness};
-use crate::node::usage;
-use crate::os;
-use crate::security::Condition;
 
 /// The facts that the metrics show besides the status.
 #[derive(Clone, Debug)]
@@ -458,7 +458,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::types::NodeId;
+    use crate::base::types::NodeId;
 
     /// The names of metrics in a file for Prometheus or Grafana.
     fn names(text: &str) -> BTreeSet<&str> {

@@ -24,8 +24,8 @@ use std::time::{Duration, Instant, SystemTime};
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Registry, Token, Waker};
 
+use crate::gateway::passwords::{LONGEST_PAUSE, Passwords, UNCHECKED, Verdict};
 use crate::net::{Accepted, Connection, Limits, ReadStatus, accept, listen};
-use crate::node::passwords::{LONGEST_PAUSE, Passwords, UNCHECKED, Verdict};
 
 mod access;
 mod console;

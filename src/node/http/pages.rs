@@ -8,23 +8,23 @@ use parking_lot::Mutex;
 use prometheus_client::encoding::prometheus_text::CONTENT_TYPE as METRICS;
 use serde_json::{Value, json};
 
-use crate::admin::config_changes::LatestNews;
-use crate::admin::findings::Finding;
-use crate::admin::growth::share;
-use crate::admin::status::Role;
-use crate::admin::status::{LedgerStatus, Status, awaits};
 use crate::bank::SplitStatus;
-use crate::clock::{Clock, uptime, wall_time};
-use crate::config::Roster;
+use crate::base::clock::{Clock, uptime, wall_time};
+use crate::base::config::Roster;
+use crate::base::os;
+use crate::base::types::{NodeId, ShardId};
+use crate::net::admin::config_changes::LatestNews;
+use crate::net::admin::findings::Finding;
+use crate::net::admin::growth::share;
+use crate::net::admin::status::Role;
+use crate::net::admin::status::{LedgerStatus, Status, awaits};
 use crate::net::connections::Context;
 use crate::net::connections::login::Login;
+use crate::net::security::Security;
 use crate::node::http::access::PROBES;
 use crate::node::http::console::{self, Console};
 use crate::node::http::exposition;
 use crate::node::http::readyz::{FAILED, LEADS, LEARNER, REPAIRING};
-use crate::os;
-use crate::security::Security;
-use crate::types::{NodeId, ShardId};
 
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 

@@ -3,8 +3,8 @@
 //! The page is one line: `ok: ROLE …` or `KIND: …`. The role and the kind are codes that all
 //! releases share. The rest of the line is for people, and may change.
 
-use crate::admin::findings::Kind;
-use crate::admin::status::Role;
+use crate::net::admin::findings::Kind;
+use crate::net::admin::status::Role;
 
 /// The role of a leader that is ready.
 pub(super) const LEADS: &str = "leads";

@@ -1,8 +1,8 @@
 //! Parses requests. This is the first code that sees the bytes of strangers.
 
-use crate::api::head::{basic, split_target};
+use crate::gateway::api::head::{basic, split_target};
+use crate::gateway::resp::command::Credentials;
 use crate::node::http::pages::Answer;
-use crate::resp::command::Credentials;
 
 /// The maximum size of a request, which is its first line and its headers.
 pub const HEAD_BYTES: usize = 8192;

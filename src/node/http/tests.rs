@@ -11,19 +11,19 @@ use prometheus_parse::{Sample, Scrape, Value};
 use super::pages::{describe, liveness, readiness};
 use super::request::HEADERS;
 use super::*;
-use crate::admin::command::AdminCommand;
-use crate::admin::status::Role;
-use crate::admin::status::{ClockDifferences, JournalStatus, LedgerStatus, Status, Won};
-use crate::clock::Clock;
-use crate::config::{Timeouts, Topology};
-use crate::metrics::Durations;
+use crate::base::clock::Clock;
+use crate::base::config::{Timeouts, Topology};
+use crate::base::metrics::Durations;
+use crate::base::types::{AccountId, Ballot, NodeId, Origin, Reason, ShardId, Slot, Transfer};
 use crate::net::Address;
+use crate::net::admin::command::AdminCommand;
+use crate::net::admin::status::Role;
+use crate::net::admin::status::{ClockDifferences, JournalStatus, LedgerStatus, Status, Won};
 use crate::net::connections::{Audience, Context};
 use crate::node::event_loop::{self, Control, poll_and_waker};
 use crate::runner::cluster::{Blank, EventLoop, open_log, prepare};
 use crate::runner::coordinator_thread::{Command, CoordinatorThread, News, Row};
 use crate::two_phase::{Op, Outcome};
-use crate::types::{AccountId, Ballot, NodeId, Origin, Reason, ShardId, Slot, Transfer};
 
 /// A limit for anything that must happen eventually.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -78,7 +78,7 @@ fn follower() -> Status {
 pub(super) fn around(started: f64) -> exposition::Surroundings {
     exposition::Surroundings {
         refused_configs: 0,
-        roster: crate::config::Topology::default().roster(),
+        roster: crate::base::config::Topology::default().roster(),
         started,
         wall: 1.8e9,
         security: None,

@@ -4,16 +4,16 @@ use std::path::Path;
 
 use super::Bank;
 use super::servers::Servers;
-use crate::exit::CommandError;
+use crate::base::exit::CommandError;
+use crate::base::print;
+use crate::base::print::layout::count;
+use crate::base::types::NodeId;
 use crate::net::connections::Context;
 use crate::net::connections::login::Login;
+use crate::net::security::Lock;
+use crate::net::security::certificate::{self, Subject};
+use crate::net::security::users::{FILE, Users};
 use crate::operate::data_dirs;
-use crate::print;
-use crate::print::layout::count;
-use crate::security::Lock;
-use crate::security::certificate::{self, Subject};
-use crate::security::users::{FILE, Users};
-use crate::types::NodeId;
 use crate::wal::{FileDisk, read_identity};
 
 /// The size of all records up to which a command may add users, and revoke certificates. The rest

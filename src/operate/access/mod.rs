@@ -13,21 +13,21 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
+use crate::base::exit::{CommandError, ResultExt};
+use crate::base::print;
+use crate::base::print::layout::{Entry, Grid, Tone, count};
+use crate::base::types::NodeId;
 use crate::client::config_file::{self, ClusterConfig};
-use crate::exit::{CommandError, ResultExt};
 use crate::net::connections::Context;
 use crate::net::connections::login::Login;
-use crate::operate::configuration::advise_start;
-use crate::print;
-use crate::print::layout::{Entry, Grid, Tone, count};
-use crate::security::authority::{self, Authority};
-use crate::security::certificate::{self, AUTHORITY, Certificate, Subject};
-use crate::security::names::Names;
-use crate::security::users::{
+use crate::net::security::authority::{self, Authority};
+use crate::net::security::certificate::{self, AUTHORITY, Certificate, Subject};
+use crate::net::security::names::Names;
+use crate::net::security::users::{
     self, Accounts, PASSWORD_BYTES, User, UserRole, Users, check_name, hash_password,
 };
-use crate::security::{self, Lock, OPERATOR};
-use crate::types::NodeId;
+use crate::net::security::{self, Lock, OPERATOR};
+use crate::operate::configuration::advise_start;
 
 pub use change::Reach;
 use change::{Change, REVOCATIONS_BYTES, USERS_BYTES};
@@ -284,7 +284,9 @@ pub fn revoke_certificate(path: &Path, which: &str, reach: Reach) -> Result<Stri
     }
     let holder = subject.or(listed.flatten()).map(|subject| subject.to_string());
     if holder.is_none() {
-        crate::print::note("No certificate here has this serial number, so check that it is whole and right");
+        crate::base::print::note(
+            "No certificate here has this serial number, so check that it is whole and right",
+        );
     }
     change.users.revoke(&serial, holder.as_deref().unwrap_or("?"));
     change.check(REVOCATIONS_BYTES)?;

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::admin::connection::AskError;
-use crate::admin::users::{UsersAnswer, UsersConnection, UsersRequest};
+use crate::base::types::NodeId;
+use crate::base::types::records::Records;
+use crate::net::admin::connection::AskError;
+use crate::net::admin::users::{UsersAnswer, UsersConnection, UsersRequest};
 use crate::net::connections::Context;
+use crate::net::security::users::FILE;
 use crate::node::health::{are, list};
-use crate::security::users::FILE;
-use crate::types::NodeId;
-use crate::types::records::Records;
 
 /// How long a server may take to answer, and its cluster to store a change. One that has just
 /// started lets users wait for some seconds.

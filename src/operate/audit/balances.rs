@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, HashMap};
 
 use crate::bank::Event;
-use crate::config::{BucketMap, Cut};
+use crate::base::config::{BucketMap, Cut};
+use crate::base::types::ShardId;
 use crate::ledger::{Account, EntryKind, Stamp, bucket_of, is_world};
-use crate::types::ShardId;
 
 /// The shard that has the account `name` in a transfer with `other` at this stamp (G9).
 pub(super) fn home(map: &BucketMap, stamp: Stamp, name: &[u8], other: &[u8]) -> ShardId {

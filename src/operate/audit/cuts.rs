@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use super::report::Difference;
 use super::sources::Sources;
 use crate::bank::Anchor;
-use crate::config::{BucketMap, Cut};
-use crate::types::ShardId;
+use crate::base::config::{BucketMap, Cut};
+use crate::base::types::ShardId;
 
 /// The cuts that any state has.
 pub(super) struct Cuts {

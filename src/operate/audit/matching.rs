@@ -15,10 +15,10 @@ use super::report::{Differences, Spot};
 use super::walk::Walk;
 use crate::bank::Event;
 use crate::bank::command::{self, LedgerEntry};
-use crate::bank::reconcile::{SETTLES, settling_advice};
-use crate::config::BucketMap;
+use crate::base::config::BucketMap;
+use crate::base::types::ShardId;
 use crate::ledger::{NamedTransfer, Request, Stamp};
-use crate::types::ShardId;
+use crate::operate::reconcile::{SETTLES, settling_advice};
 
 /// The parts of a request that all participants have.
 #[derive(PartialEq, Eq)]

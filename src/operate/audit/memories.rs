@@ -1,9 +1,9 @@
 //! Compares the logs in data directories with what the other directories remember of them (W4).
 
 use super::report::{Difference, Differences};
+use crate::base::types::{ShardId, Slot};
 use crate::shard::Shard;
 use crate::shard::witness::Memory;
-use crate::types::{ShardId, Slot};
 
 /// The log in one directory.
 struct Log {

@@ -32,10 +32,10 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::path::PathBuf;
 
-use crate::config::limits::JOURNAL_FILE_BYTES;
-use crate::exit::{CommandError, Exit, deliver};
-use crate::print::progress;
-use crate::types::ShardId;
+use crate::base::config::limits::JOURNAL_FILE_BYTES;
+use crate::base::exit::{CommandError, Exit, deliver};
+use crate::base::print::progress;
+use crate::base::types::ShardId;
 use cuts::Cuts;
 use matching::{Matching, Unmatched};
 use proof::Proof;
@@ -92,7 +92,7 @@ pub fn audit(args: &AuditArgs) -> Result<Exit, CommandError> {
 /// The differences that an audit finds in stopped shards with these whole journals.
 #[cfg(test)]
 pub(crate) fn differences_in(
-    topology: crate::config::Topology,
+    topology: crate::base::config::Topology,
     banks: &[crate::bank::Bank],
     journals: &[Vec<u8>],
 ) -> Vec<String> {

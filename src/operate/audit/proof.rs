@@ -4,8 +4,8 @@ use std::fmt;
 use std::path::Path;
 
 use crate::bank::Anchor;
-use crate::exit::{CommandError, ResultExt, cannot_be};
-use crate::types::{ShardId, digits};
+use crate::base::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::types::{ShardId, digits};
 
 const FORM: &str = "a hash has the form D1:BYTES:HASH, with 64 hexadecimal digits, as `bank audit` prints it";
 

@@ -5,14 +5,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::report::Differences;
-use crate::admin::command::{AdminCommand, LOCKS_VERSION, Report};
-use crate::admin::connection::{AdminConnection, AskError};
-use crate::exit::CommandError;
+use crate::base::exit::CommandError;
+use crate::base::print;
+use crate::base::types::NodeId;
 use crate::journal::AuditQuestion;
+use crate::net::admin::command::{AdminCommand, LOCKS_VERSION, Report};
+use crate::net::admin::connection::{AdminConnection, AskError};
 use crate::net::connections::Context;
 use crate::operate::configuration;
-use crate::print;
-use crate::types::NodeId;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 

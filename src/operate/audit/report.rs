@@ -6,10 +6,10 @@ use std::fmt::{self, Display};
 use serde_json::{Value, json};
 
 use super::proof::Proof;
+use crate::base::print::layout::{count, joined};
+use crate::base::types::ShardId;
 use crate::journal::{JournalCopy, StoredFile};
 use crate::ledger::Stamp;
-use crate::print::layout::{count, joined};
-use crate::types::ShardId;
 
 /// The number of differences that a report lists. It counts all.
 const MAX_LISTED: usize = 100;

@@ -5,8 +5,8 @@ use std::hash::{BuildHasher, RandomState};
 
 use crate::bank::command::LedgerEntry;
 use crate::bank::{Event, index_hash};
+use crate::base::types::ShardId;
 use crate::ledger::{EntryKind, Stamp};
-use crate::types::ShardId;
 
 /// The number of stamps that one shard keeps while a transaction in doubt holds it unsettled.
 const MAX_STAMPS: usize = 1_000_000;

@@ -13,10 +13,10 @@ use super::report::{Difference, Differences, ShardSummary, Spot};
 use super::sources::{Claim, Source};
 use super::unique::Stamps;
 use crate::bank::{Anchor, Event};
-use crate::config::Cut;
+use crate::base::config::Cut;
+use crate::base::types::ShardId;
 use crate::journal::{JournalCopy, Part, Stretch, trace};
 use crate::ledger::Stamp;
-use crate::types::ShardId;
 
 /// A disk writes a sector as a whole or not at all.
 const SECTOR_BYTES: u64 = 512;

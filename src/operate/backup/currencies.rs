@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bank::{Bank, Status};
-use crate::config::Topology;
+use crate::base::config::Topology;
+use crate::base::print::layout::{count, joined};
 use crate::ledger::NamedTransfer;
-use crate::print::layout::{count, joined};
 
 /// The most currencies that a report names.
 const MAX_NAMED: usize = 20;

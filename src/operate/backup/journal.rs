@@ -15,13 +15,13 @@ use super::logged_events::LoggedEvents;
 use super::manifest::History;
 use super::place::Layers;
 use crate::bank::{Anchor, Event};
-use crate::config::limits::JOURNAL_FILE_BYTES;
-use crate::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::config::limits::JOURNAL_FILE_BYTES;
+use crate::base::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::print::progress;
+use crate::base::types::{ShardId, Value};
 use crate::journal::{Files, JournalCopy, Part, Span, Stretch, trace, trace_back};
 use crate::operate::data_dirs::look_at_server;
-use crate::print::progress;
 use crate::shard::{Piece, Shard};
-use crate::types::{ShardId, Value};
 use crate::wal::{Disk, FileDisk};
 
 /// The directory of a shard's journal in a backup.

@@ -3,10 +3,10 @@
 use std::io;
 
 use super::spool::{CHUNK_BYTES, Spool, Spooled};
-use crate::exit::CommandError;
+use crate::base::exit::CommandError;
+use crate::base::types::Value;
 use crate::journal::{Extent, JournalCopy, StoredFile};
 use crate::shard::Piece;
-use crate::types::Value;
 
 #[derive(Clone, Default, Debug)]
 pub(crate) struct LoggedEvents {

@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 use super::copy::Lineage;
 use super::place::Layers;
 use super::{read_file, unusable};
-use crate::admin::backup_log::LogHash;
 use crate::bank::{Anchor, Bank};
-use crate::config::Topology;
-use crate::exit::{CommandError, ResultExt, cannot_be};
-use crate::hash::crc32c;
-use crate::types::{ShardId, Slot};
+use crate::base::config::Topology;
+use crate::base::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::hash::crc32c;
+use crate::base::types::{ShardId, Slot};
+use crate::net::admin::backup_log::LogHash;
 use crate::wal::Disk;
 
 pub(super) const MANIFEST: &str = "backup.json";
@@ -210,6 +210,6 @@ impl Manifest {
     pub(super) fn describe(&self) -> String {
         let Some(Details { made_at, up_to, .. }) = &self.details else { return String::new() };
         let up_to = up_to.as_ref().map(|stamp| format!(", with every transaction up to the stamp {stamp}"));
-        crate::print::escape_hidden(&format!("made at {made_at}{}\n", up_to.unwrap_or_default()))
+        crate::base::print::escape_hidden(&format!("made at {made_at}{}\n", up_to.unwrap_or_default()))
     }
 }

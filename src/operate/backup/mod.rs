@@ -44,18 +44,18 @@ pub use self::restore::{RestoreArgs, restore, verify};
 use self::settings::OldSettings;
 use self::target::fill;
 use crate::bank::{Anchor, Bank, ImageError, Incoming};
+use crate::base::config::{Topology, limits};
+use crate::base::exit::{CommandError, Exit, ResultExt, cannot_be};
+use crate::base::hash::crc32c;
+use crate::base::print;
 use crate::client::config_file;
-use crate::config::{Topology, limits};
-use crate::exit::{CommandError, Exit, ResultExt, cannot_be};
-use crate::hash::crc32c;
 use crate::ledger::Stamp;
+use crate::net::security::users::{self, Users};
 use crate::operate::configuration;
 use crate::operate::data_dirs::servers;
-use crate::print;
-use crate::security::users::{self, Users};
 
-use crate::types::records::Records;
-use crate::types::{ShardId, Slot, SnapshotInfo};
+use crate::base::types::records::Records;
+use crate::base::types::{ShardId, Slot, SnapshotInfo};
 use crate::wal::{Disk, DiskFile, FileDisk, Overlay, read_identity};
 
 /// `bank backup`: copies a bank to a new directory. `dirs` are the servers' directories, or contain

@@ -14,22 +14,22 @@ use super::remote::{self, BlockCache, Server};
 use super::settings::OldSettings;
 use super::update::Update;
 use super::{check_complete, create, finish, read_state, with_shards, write_files};
-use crate::admin::backup::{BackupAnswer, BackupQuestion};
-use crate::admin::connection::AskError;
-use crate::admin::status::{Role, Status};
 use crate::bank::Anchor;
+use crate::base::config::limits::JOURNAL_FILE_BYTES;
+use crate::base::exit::{CommandError, Exit, ResultExt, cannot_be};
+use crate::base::print;
+use crate::base::print::layout::bytes;
+use crate::base::print::progress;
 use crate::client::{self, ClusterConfig};
-use crate::config::limits::JOURNAL_FILE_BYTES;
-use crate::exit::{CommandError, Exit, ResultExt, cannot_be};
-use crate::health::poll::ask_all;
 use crate::journal::JournalCopy;
+use crate::net::admin::backup::{BackupAnswer, BackupQuestion};
+use crate::net::admin::connection::AskError;
+use crate::net::admin::status::{Role, Status};
+use crate::net::security::users;
 use crate::operate::configuration::{self, advise_start};
-use crate::print;
-use crate::print::layout::bytes;
-use crate::print::progress;
-use crate::security::users;
+use crate::operate::health::poll::ask_all;
 
-use crate::types::{NodeId, ShardId};
+use crate::base::types::{NodeId, ShardId};
 use crate::wal::Overlay;
 
 /// How long the shards may take to settle up to the present.

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use super::manifest::MANIFEST;
 use super::target::{LOST_AND_FOUND, PARTIAL, names, seal, sync};
-use crate::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::wal::{Disk, FileDisk, RealFile};
 
 const NEXT: &str = "next";

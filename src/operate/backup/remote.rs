@@ -18,16 +18,16 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
-use crate::admin::backup::{BLOCK_BYTES, BackupAnswer, BackupQuestion, fingerprint};
-use crate::admin::backup_log::{AskLog, LogQuestion};
-use crate::admin::command::{AdminCommand, Report, SLOTS_VERSION};
-use crate::admin::connection::{AdminConnection, AskError};
-use crate::admin::status::Status;
-use crate::codec;
+use crate::base::codec;
+use crate::base::types::{NodeId, ShardId};
 use crate::journal::{AuditAnswer, AuditQuestion, JournalCopy};
+use crate::net::admin::backup::{BLOCK_BYTES, BackupAnswer, BackupQuestion, fingerprint};
+use crate::net::admin::backup_log::{AskLog, LogQuestion};
+use crate::net::admin::command::{AdminCommand, Report, SLOTS_VERSION};
+use crate::net::admin::connection::{AdminConnection, AskError};
+use crate::net::admin::status::Status;
 use crate::net::connections::Context;
 use crate::shard::Piece;
-use crate::types::{NodeId, ShardId};
 use crate::wal::{FrozenDisk, FrozenFile};
 
 /// How long a server may take for one answer.

@@ -3,10 +3,10 @@
 use serde::Deserialize;
 use toml::Spanned;
 
-use crate::config::Topology;
+use crate::base::config::Topology;
+use crate::base::types::NodeId;
 use crate::net::connections::Context;
 use crate::operate::addresses::PortPlan;
-use crate::types::NodeId;
 
 #[derive(Deserialize)]
 struct Size {

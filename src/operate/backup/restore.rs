@@ -10,15 +10,15 @@ use super::settings::OldSettings;
 use super::target::fill;
 use super::{Stored, currencies, describe, find_manifest, finish, read_backup, unusable, with_shards};
 use crate::bank::{self, Bank};
-use crate::config::{Topology, limits};
-use crate::exit::{CommandError, Exit, ResultExt};
+use crate::base::config::{Topology, limits};
+use crate::base::exit::{CommandError, Exit, ResultExt};
+use crate::base::print::layout::joined;
+use crate::base::types::{Origin, ShardId, Slot, Time};
 use crate::ledger::Stamp;
 use crate::operate::init::format_founders;
-use crate::print::layout::joined;
 use crate::runner::cluster::server_dir;
 use crate::shard::drive::{self, Checked, ServerConfig};
 use crate::shard::witness::Memory;
-use crate::types::{Origin, ShardId, Slot, Time};
 use crate::wal::{Expected, FileDisk, Identity, Wal};
 
 /// Arguments of `bank restore`.
@@ -222,7 +222,7 @@ fn restored_digest(dir: &Path, expected: Expected) -> Result<u64, CommandError> 
 mod tests {
     use super::*;
     use crate::bank::Effects;
-    use crate::types::Value;
+    use crate::base::types::Value;
 
     #[test]
     fn only_the_clusters_that_count_get_marks() {

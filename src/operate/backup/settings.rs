@@ -8,14 +8,14 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::resize::resize;
+use crate::base::config::{Locks, Topology};
+use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::client::config_file;
-use crate::config::{Locks, Topology};
-use crate::exit::{CommandError, ResultExt, cannot_be};
+use crate::net::security::certificate::AUTHORITY;
+use crate::net::security::{OPERATOR, users};
 use crate::operate::access::{certify_all_servers, create_certificates};
 use crate::operate::configuration::{self, argument};
 use crate::operate::init::{self, InitArgs};
-use crate::security::certificate::AUTHORITY;
-use crate::security::{OPERATOR, users};
 
 /// The directory of certificates beside the new configuration.
 const CERTIFICATES: &str = "certificates";

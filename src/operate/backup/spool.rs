@@ -8,9 +8,9 @@ use std::rc::Rc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::codec;
-use crate::exit::{CommandError, ResultExt, cannot_be};
-use crate::hash::crc32c;
+use crate::base::codec;
+use crate::base::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::hash::crc32c;
 
 /// The size up to which small items are collected before they enter a spool together.
 pub(super) const CHUNK_BYTES: usize = 512 * 1024;

@@ -7,7 +7,7 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use super::manifest::MANIFEST;
-use crate::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::exit::{CommandError, ResultExt, cannot_be};
 
 /// Ends the name of a directory that is being filled.
 pub(super) const PARTIAL: &str = ".partial";

@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use crate::config::limits::JOURNAL_FILE_BYTES;
+use crate::base::config::limits::JOURNAL_FILE_BYTES;
 use crate::journal::{Files, Inventory, Span, StoredFile};
 use crate::wal::{Disk, FileDisk};
 

@@ -3,9 +3,9 @@
 use serde_json::Value;
 
 use super::Subject;
+use crate::base::types::text;
 use crate::ledger::{Account, Entry, ListedAccount, NamedTransfer};
 use crate::operate::csv::cell;
-use crate::types::text;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Format {

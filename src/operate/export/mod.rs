@@ -14,11 +14,11 @@ use std::str::FromStr;
 
 use crossbeam::channel::bounded;
 
+use crate::base::exit::{CommandError, Exit, ResultExt};
 use crate::client::Bank;
-use crate::exit::{CommandError, Exit, ResultExt};
-use crate::health::poll::is_down;
 use crate::ledger::{Date, Entry, Invalid, Moment, Stamp};
 use crate::operate::configuration::{self, advise_start};
+use crate::operate::health::poll::is_down;
 pub use format::Format;
 use read::Reader;
 

@@ -10,11 +10,11 @@ use crossbeam::channel::{Receiver, select_biased};
 use indicatif::{HumanCount, ProgressBar};
 
 use super::read::{Event, Piece, Stop};
-use crate::exit::{CommandError, Exit, ResultExt};
+use crate::base::exit::{CommandError, Exit, ResultExt};
+use crate::base::print;
+use crate::base::print::progress::bar;
+use crate::base::signals::interrupt_or_exit;
 use crate::ledger::Stamp;
-use crate::print;
-use crate::print::progress::bar;
-use crate::signals::interrupt_or_exit;
 
 /// The bar appears after this time. A closed pipe is noticed as often while nothing is written.
 const MOMENT: Duration = Duration::from_millis(500);

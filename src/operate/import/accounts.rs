@@ -3,11 +3,11 @@
 use super::mistake::{MAX_LISTED, Mistake, Mistakes};
 use super::send::{FULL_CHUNK, explain};
 use super::{CHECK_TIMEOUT, ImportArgs};
+use crate::base::exit::CommandError;
+use crate::base::print::layout::{count, joined};
+use crate::base::print::progress::counter;
 use crate::client::{Bank, Error};
-use crate::exit::CommandError;
 use crate::ledger::{Account, Cause, Limit, Query, Request};
-use crate::print::layout::{count, joined};
-use crate::print::progress::counter;
 
 /// An account, behind the first line that needs it.
 type Needed<'a> = (usize, &'a Account);

@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 
 use crate::ledger::Amount;
 use crate::operate::csv::{EXACT_DIGITS, are_thousands, is_digits};
-use crate::set_file::text::plain;
+use crate::runner::set_file::text::plain;
 
 /// Separators of thousands that are never a decimal mark.
 const SPACERS: [char; 3] = [' ', '\'', '_'];

@@ -10,9 +10,9 @@ use super::layout::Column;
 use super::mistake::{Mistake, Occurrences};
 use super::reading::Reading;
 use super::table::shell_word;
+use crate::base::print::layout::count;
 use crate::ledger::Account;
 use crate::operate::csv::Row;
-use crate::print::layout::count;
 
 pub(super) const SKIP_CHECK: &str = "--column balance= skips this check";
 

@@ -1,9 +1,9 @@
 //! Dates in the spellings of spreadsheets, which must have exactly one meaning.
 
+use crate::base::types::digits;
 use crate::ledger::Date;
 use crate::operate::csv::is_digits;
-use crate::set_file::text::plain;
-use crate::types::digits;
+use crate::runner::set_file::text::plain;
 
 /// Years of two digits mean this year or one of the 99 after it.
 const FIRST_SHORT_YEAR: u32 = 1970;

@@ -3,10 +3,10 @@
 use std::io::{self, Write};
 
 use super::plan::{Contents, Plan};
-use crate::exit::{Exit, after_output};
+use crate::base::exit::{Exit, after_output};
+use crate::base::print;
 use crate::ledger::{Kind, Request};
 use crate::operate::csv;
-use crate::print;
 
 pub(super) const TRANSFERS_HEADER: &str = "key,from,to,amount,account,date,memo";
 

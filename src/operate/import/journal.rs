@@ -20,15 +20,15 @@ use super::mistake::{Mistake, Mistakes, Occurrences, repeats};
 use super::plan::{Contents, Plan, Step, key_of};
 use super::replays::Post;
 use super::source::Source;
+use crate::base::print::progress::counter;
+use crate::base::types::MAX_RESERVATION_SECONDS;
 use crate::ledger::reversal::PARTIAL_KEY_PREFIX;
 use crate::ledger::{
     Account, Direction, EntryKind, Invalid, Kind, Labels, Moment, NamedTransfer, PostKey, Request, Stamp,
     State,
 };
 use crate::operate::csv::is_blank;
-use crate::print::progress::counter;
-use crate::set_file::cell::excerpt;
-use crate::types::MAX_RESERVATION_SECONDS;
+use crate::runner::set_file::cell::excerpt;
 
 const USE_EXPORT: &str = "use the unchanged output of `bank export --json`, with one entry on each line";
 /// The longest line. That of the largest transaction has less than half of it.

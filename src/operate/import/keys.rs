@@ -8,7 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use smol_str::SmolStr;
 
 use super::plan::Step;
-use crate::hash::sha256;
+use crate::base::hash::sha256;
 use crate::ledger::{Date, NamedTransfer};
 
 /// The part of a row's hash that its key shows.

@@ -3,9 +3,9 @@
 use std::str::FromStr;
 
 use super::date::DateOrder;
+use crate::base::print::layout::joined;
+use crate::base::types::named_enum;
 use crate::ledger::Account;
-use crate::print::layout::joined;
-use crate::types::named_enum;
 
 /// With more decimals, not even one major unit would be a valid amount.
 const MAX_DECIMALS: usize = 18;

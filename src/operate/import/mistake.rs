@@ -3,8 +3,8 @@
 use std::fmt::{self, Display};
 use std::io;
 
+use crate::base::print::layout::count;
 use crate::operate::csv::RowError;
-use crate::print::layout::count;
 
 /// A message lists at most so many lines, and counts the others.
 pub(super) const MAX_LISTED: usize = 10;

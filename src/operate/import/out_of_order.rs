@@ -5,10 +5,10 @@ use std::collections::HashMap;
 
 use super::mistake::{Mistake, Mistakes};
 use super::plan::Step;
+use crate::base::print::layout::count;
 use crate::client::turns::changed_accounts;
 use crate::client::{Error, Executed};
 use crate::ledger::{Account, Stamp};
-use crate::print::layout::count;
 
 /// The rows of one account that this run has booked, and that no warning names yet.
 struct NewRows {

@@ -11,11 +11,11 @@ use smol_str::{SmolStr, format_smolstr};
 
 use super::replays::Post;
 use super::source::BUFFER_BYTES;
-use crate::codec;
+use crate::base::codec;
+use crate::base::print::layout::count;
+use crate::base::types::MAX_RESERVATION_SECONDS;
 use crate::ledger::reversal::PARTIAL_KEY_PREFIX;
 use crate::ledger::{Account, Kind, Request, Stamp};
-use crate::print::layout::count;
-use crate::types::MAX_RESERVATION_SECONDS;
 
 /// The things that a file lists.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

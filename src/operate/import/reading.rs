@@ -11,10 +11,10 @@ use super::mistake::Mistake;
 use super::source::{SAVE_AS_UTF8, Source};
 use super::survey::{Survey, inexact_digits, sign_of_direction};
 use super::table::Header;
+use crate::base::print::layout::joined;
 use crate::ledger::{Account, Amount, Date, Invalid, Limit, NamedTransfer};
 use crate::operate::csv::{Row, is_digits, is_spreadsheet_value};
-use crate::print::layout::joined;
-use crate::set_file::cell::excerpt;
+use crate::runner::set_file::cell::excerpt;
 
 /// A file whose columns and spellings are known.
 pub(super) struct Reading<'s> {

@@ -6,10 +6,10 @@
 use super::mistake::{Mistake, Mistakes};
 use super::plan::{Plan, Step, stamp_in};
 use super::{ImportArgs, UNREADABLE};
+use crate::base::exit::{CommandError, ResultExt};
+use crate::base::print::layout::count;
 use crate::client::{Bank, Error, Executed};
-use crate::exit::{CommandError, ResultExt};
 use crate::ledger::{Date, Entry, EntryKind, Selection, Stamp};
-use crate::print::layout::count;
 
 /// The entries that one read asks for.
 const PAGE: usize = 1000;

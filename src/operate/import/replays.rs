@@ -9,10 +9,10 @@ use std::collections::HashSet;
 use super::ImportArgs;
 use super::mistake::Occurrences;
 use super::plan::{Contents, Plan, key_of};
+use crate::base::print::progress::counter;
 use crate::client::{Bank, Error, Executed};
 use crate::ledger::reversal::is_partial_key;
 use crate::ledger::{Account, Cause, Entry, EntryKind, Kind, Request, Stamp, State};
-use crate::print::progress::counter;
 
 type Results = Vec<Result<Executed, Error>>;
 

@@ -10,11 +10,11 @@ use super::plan::{Contents, Plan, Step};
 use super::reading::Reading;
 use super::source::Source;
 use super::suspects::Suspects;
+use crate::base::print::layout::joined;
+use crate::base::print::progress::counter;
+use crate::base::types::{Transfer, digits};
 use crate::ledger::{Amount, Invalid, Kind, NamedTransfer, Request, State};
 use crate::operate::csv::Row;
-use crate::print::layout::joined;
-use crate::print::progress::counter;
-use crate::types::{Transfer, digits};
 
 /// Checks a whole file: every request for itself, and that no key stands for two of them.
 pub(super) fn plan(source: &Source, layout: &Layout) -> Result<Plan, Mistakes> {

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::Receiver;
 
 use super::plan::{Contents, Plan, Step};
+use crate::base::exit::{CommandError, Exit};
+use crate::base::print;
+use crate::base::print::progress::bar;
 use crate::client::window::Window;
 use crate::client::{Error, Executed};
-use crate::exit::{CommandError, Exit};
 use crate::ledger::Cause;
-use crate::print;
-use crate::print::progress::bar;
 
 /// The transfers in a chunk at full speed.
 pub(super) const FULL_CHUNK: usize = 32_000;

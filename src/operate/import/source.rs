@@ -8,7 +8,7 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
 use std::path::Path;
 
 use super::mistake::Mistake;
-use crate::set_file::text::{Utf16, not_text, utf16_of, windows_1252};
+use crate::runner::set_file::text::{Utf16, not_text, utf16_of, windows_1252};
 
 /// The bytes that tell the format of a file.
 const START_BYTES: u64 = 16;

@@ -7,8 +7,8 @@ use super::mistake::Mistake;
 use super::source::Source;
 use super::table::{Header, shell_word};
 use super::unread::Unread;
+use crate::base::print::progress::counter;
 use crate::operate::csv::{EXACT_DIGITS, Row, is_digits};
-use crate::print::progress::counter;
 
 /// The words with which statements give an amount its direction.
 const DEBITS: [&str; 9] = ["debit", "dbit", "dr", "d", "withdrawal", "out", "soll", "s", "af"];

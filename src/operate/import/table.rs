@@ -8,10 +8,10 @@ use super::date::is_date;
 use super::layout::{Column, Layout};
 use super::mistake::Mistake;
 use super::source::Source;
+use crate::base::print::layout::joined;
 use crate::ledger::Account;
 use crate::operate::csv::{Cell, Row, RowError, Rows, SEPARATORS};
-use crate::print::layout::joined;
-use crate::set_file::text::plain;
+use crate::runner::set_file::text::plain;
 
 /// The header is among so many rows at the top.
 const HEADER_ROWS: usize = 100;

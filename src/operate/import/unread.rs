@@ -8,8 +8,8 @@ use super::layout::{Column, Layout};
 use super::survey::sign_of_direction;
 use super::table::{Header, shell_word};
 use crate::operate::csv::Row;
-use crate::set_file::cell::excerpt;
-use crate::set_file::text::plain;
+use crate::runner::set_file::cell::excerpt;
+use crate::runner::set_file::text::plain;
 
 /// The states of a payment that has moved no money, or not yet.
 const UNSETTLED: [&str; 20] = [

@@ -3,15 +3,15 @@
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use crate::bank::reconcile::Extension;
 use crate::bank::{Bank, Event};
+use crate::base::print::layout::count;
+use crate::base::types::Slot;
 use crate::ledger::Stamp;
 use crate::node::event_loop::last_backup;
 use crate::operate::backup::GivenBackup;
 use crate::operate::backup::copy::remains::Remains;
 use crate::operate::backup::copy::slots;
-use crate::print::layout::count;
-use crate::types::Slot;
+use crate::operate::reconcile::Extension;
 use crate::wal::FileDisk;
 
 /// Servers date a backup by their own clocks, in whole seconds.

@@ -2,12 +2,12 @@
 //!
 //! The last votes of a lone disk go first, because they may be for values that were never decided.
 
-use crate::bank::reconcile::{Extension, Irreconcilable};
-use crate::exit::CommandError;
+use crate::base::exit::CommandError;
+use crate::base::types::ShardId;
 use crate::ledger::Stamp;
 use crate::operate::backup::copy::remains::Remains;
 use crate::operate::backup::journal::Verified;
-use crate::types::ShardId;
+use crate::operate::reconcile::{Extension, Irreconcilable};
 
 /// Prepares another attempt after one that had these journals and extensions.
 ///

@@ -2,13 +2,13 @@
 
 use super::FindJournal;
 use crate::bank::Anchor;
-use crate::bank::reconcile::{Extension, Irreconcilable, Journals, Survivor};
-use crate::exit::CommandError;
+use crate::base::exit::CommandError;
+use crate::base::types::ShardId;
 use crate::journal::cold::reports_unavailable;
 use crate::operate::backup::copy::remains::Remains;
 use crate::operate::backup::journal::Verified;
+use crate::operate::reconcile::{Extension, Irreconcilable, Journals, Survivor};
 use crate::shard::Piece;
-use crate::types::ShardId;
 use crate::wal::Identity;
 
 /// All shards in order, including those that nobody counts.

@@ -3,18 +3,18 @@
 use std::time::{Duration, Instant};
 
 use super::{POLL_INTERVAL, SplitArgs};
-use crate::admin::connection::AskError;
-use crate::admin::growth::outdated_file;
-use crate::admin::status::{LedgerStatus, Status};
-use crate::config::rules::RECOVERABLE;
-use crate::exit::CommandError;
-use crate::health::poll;
+use crate::base::config::rules::RECOVERABLE;
+use crate::base::exit::CommandError;
+use crate::base::print;
+use crate::base::print::layout::{bytes, cluster};
+use crate::base::types::{NodeId, ShardId};
+use crate::net::admin::connection::AskError;
+use crate::net::admin::growth::outdated_file;
+use crate::net::admin::status::{LedgerStatus, Status};
 use crate::net::connections::Context;
 use crate::node::health::{Answers, Cluster, are, list};
 use crate::operate::configuration::{advise_start, argument};
-use crate::print;
-use crate::print::layout::{bytes, cluster};
-use crate::types::{NodeId, ShardId};
+use crate::operate::health::poll;
 use crate::wal::DiskSpace;
 
 /// How long servers that have just started may take to elect leaders and to follow new rules.
@@ -165,8 +165,8 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::admin::status::Role;
     use crate::client::config_file;
+    use crate::net::admin::status::Role;
 
     fn context() -> Context {
         let text = include_str!("../../../data/cluster.toml").replace("clusters = 3", "clusters = 2");

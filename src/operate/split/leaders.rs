@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use super::POLL_INTERVAL;
-use crate::admin::command::{AdminCommand, Report};
-use crate::admin::connection::{AdminConnections, AskError};
-use crate::admin::growth::SplitReport;
 use crate::bank::SplitStatus;
 use crate::bank::command::SplitStep;
-use crate::exit::CommandError;
+use crate::base::exit::CommandError;
+use crate::base::types::{NodeId, ShardId};
+use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::admin::connection::{AdminConnections, AskError};
+use crate::net::admin::growth::SplitReport;
 use crate::net::connections::Context;
-use crate::types::{NodeId, ShardId};
 use crate::wal::DiskSpace;
 
 /// A cluster in which no server has answered as the leader.

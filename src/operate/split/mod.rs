@@ -10,18 +10,18 @@ mod progress;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use crate::admin::growth::{percent, remedy, share};
-use crate::admin::status::Status;
 use crate::bank::SplitStatus;
 use crate::bank::command::SplitStep;
-use crate::bank::split_plan::{self, Next, SplitError};
-use crate::exit::{CommandError, Exit};
-use crate::health::poll;
+use crate::bank::named::split_plan::{self, Next, SplitError};
+use crate::base::exit::{CommandError, Exit};
+use crate::base::print::layout::{bytes, cluster, fold};
+use crate::base::types::ShardId;
+use crate::base::{print, signals};
+use crate::net::admin::growth::{percent, remedy, share};
+use crate::net::admin::status::Status;
 use crate::net::connections::Context;
+use crate::operate::health::poll;
 use crate::operate::{configuration, grow};
-use crate::print::layout::{bytes, cluster, fold};
-use crate::types::ShardId;
-use crate::{print, signals};
 use leaders::Leaders;
 use progress::Progress;
 

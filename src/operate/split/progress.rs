@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use indicatif::ProgressBar;
 
 use crate::bank::command::SplitStep;
-use crate::bank::split_plan::Next;
-use crate::print;
-use crate::print::layout::{bytes, cluster};
-use crate::print::progress::bar;
-use crate::types::ShardId;
+use crate::bank::named::split_plan::Next;
+use crate::base::print;
+use crate::base::print::layout::{bytes, cluster};
+use crate::base::print::progress::bar;
+use crate::base::types::ShardId;
 
 /// The time between two lines about the copy, where no bar can be shown.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);

@@ -1,7 +1,7 @@
 //! The reactions of a single server to messages and times that are rare in a whole cluster.
 
 use super::*;
-use crate::config::limits;
+use crate::base::config::limits;
 
 const CLUSTER: [NodeId; 3] = [S1, S2, S3];
 

@@ -1,8 +1,8 @@
 //! Banks whose disks were formatted one by one (W3).
 
 use super::*;
+use crate::base::types::{Loss, Origin, Rejoined, Vote};
 use crate::paxos::{Membership, RejoinCodec};
-use crate::types::{Loss, Origin, Rejoined, Vote};
 
 const S4: NodeId = NodeId(4);
 const S5: NodeId = NodeId(5);

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use super::message::*;
 use super::*;
-use crate::config::Timeouts;
-use crate::types::{Ballot, Incarnation, NodeId, Record, Slot, Time, Value};
+use crate::base::config::Timeouts;
+use crate::base::types::{Ballot, Incarnation, NodeId, Record, Slot, Time, Value};
 
 /// Every server has its first disk.
 const DISK: Incarnation = Incarnation(0);

@@ -2,8 +2,8 @@
 //! something.
 
 use super::*;
+use crate::base::types::{Origin, Rejoined};
 use crate::paxos::{Membership, RejoinCodec};
-use crate::types::{Origin, Rejoined};
 
 const NEW: Incarnation = Incarnation(9);
 const S4: NodeId = NodeId(4);

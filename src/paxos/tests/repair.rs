@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::*;
+use crate::base::types::{Loss, Vote};
 use crate::paxos::disk_space::record_bytes;
 use crate::paxos::repair::choose;
 use crate::paxos::replica::STEP_DOWN_FOR_FORGOTTEN_VOTES;
-use crate::types::{Loss, Vote};
 
 fn value(byte: u8) -> Value {
     Value::from_slice(&[byte])

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::{Blank, open_log, server_dir, unusable};
-use crate::config::Topology;
-use crate::exit::{CommandError, ResultExt};
-use crate::parallel::in_parallel;
+use crate::base::config::Topology;
+use crate::base::exit::{CommandError, ResultExt};
+use crate::base::parallel::in_parallel;
+use crate::base::types::{NodeId, Origin};
 use crate::runner::capacity::check_space;
-use crate::types::{NodeId, Origin};
 use crate::wal::{Expected, FileDisk, Identity, Recovered, StorageError, Wal, expect_identity, holds_log};
 
 pub(super) type Log = (Wal<FileDisk>, Recovered);

@@ -20,14 +20,15 @@ use mio::net::TcpListener;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
-use crate::admin::command::{AdminCommand, Report, wal_report};
-use crate::admin::status::Status;
-use crate::clock::Clock;
-use crate::config::rules::HIGHEST_LEVEL;
-use crate::config::{Limits, Settings, Topology, limits};
-use crate::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::clock::Clock;
+use crate::base::config::rules::HIGHEST_LEVEL;
+use crate::base::config::{Limits, Settings, Topology, limits};
+use crate::base::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::types::{NodeId, Origin};
 use crate::journal;
 use crate::journal::Inventory;
+use crate::net::admin::command::{AdminCommand, Report, wal_report};
+use crate::net::admin::status::Status;
 use crate::net::connections::{Audience, Context, Endpoints};
 use crate::net::{Address, listen};
 use crate::node::event_loop::{self, Control, Setup, State, StateReader, Unreadable, poll_and_waker};
@@ -37,9 +38,8 @@ use crate::runner::capacity::{
 };
 use crate::runner::cores;
 use crate::runner::report::{Change, ServerState};
+use crate::runner::trace::{Place, Recorder, What};
 use crate::shard::drive::{self, ServerConfig};
-use crate::trace::{Place, Recorder, What};
-use crate::types::{NodeId, Origin};
 use crate::wal::{
     Expected, FileDisk, Identity, Recovered, Retention, SharedDisk, StorageError, Wal, is_formatted,
 };

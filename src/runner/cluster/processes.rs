@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::admin::command::{AdminCommand, Report};
-use crate::admin::connection::{AdminConnections, AskError};
-use crate::admin::growth::outdated_file;
-use crate::exit::CommandError;
+use crate::base::exit::CommandError;
+use crate::base::types::{NodeId, Slot};
+use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::admin::connection::{AdminConnections, AskError};
+use crate::net::admin::growth::outdated_file;
 use crate::net::connections::Context;
 use crate::runner::cluster::{Changed, Fleet};
 use crate::runner::report::{Change, ServerState};
-use crate::types::{NodeId, Slot};
 
 /// Servers that run as processes.
 ///

@@ -9,14 +9,14 @@ use std::time::Duration;
 use crossbeam::channel::{Receiver, Sender, TryRecvError, unbounded};
 
 use self::reporter::Reporter;
-use crate::clock::until;
-use crate::metrics::Latencies;
+use crate::base::clock::until;
+use crate::base::metrics::Latencies;
+use crate::base::types::{NodeId, Time};
 use crate::net::connections::client_loop::{ClientThread, Poller};
 use crate::net::connections::coordinator_io::CoordinatorIo;
 use crate::net::connections::{Context, Received, Role};
-use crate::trace::{Packet, Place, Recorder, What, coordinator_sends};
+use crate::runner::trace::{Packet, Place, Recorder, What, coordinator_sends};
 use crate::two_phase::{Answer, Coordinator, Input, Op, Outcome, Output, PipelineId, PipelineMode, Retries};
-use crate::types::{NodeId, Time};
 
 /// The first tag for [`Command::Op`], far above the tags of rows.
 const FIRST_OP: u64 = 1 << 63;

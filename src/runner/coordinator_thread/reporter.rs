@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::admin::failures::Failures;
-use crate::codec::kind;
+use crate::base::codec::kind;
+use crate::base::types::{NodeId, Time};
+use crate::net::admin::failures::Failures;
 use crate::net::connections::Conns;
 use crate::shard::witness::Testimony;
-use crate::types::{NodeId, Time};
 
 /// The shortest time between two reports of a busy program.
 const REPORT_EVERY: Duration = Duration::from_millis(100);

@@ -6,11 +6,11 @@ use std::time::Instant;
 
 use super::*;
 use crate::bank::{BlockResult, Status};
-use crate::codec::{self, kind};
-use crate::config::{Timeouts, Topology};
+use crate::base::codec::{self, kind};
+use crate::base::config::{Timeouts, Topology};
+use crate::base::types::{AccountId, Ballot, Session, ShardId, Slot, Transfer};
 use crate::net::{Address, FrameReader, encode};
 use crate::two_phase::message::{Request, Response};
-use crate::types::{AccountId, Ballot, Session, ShardId, Slot, Transfer};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 const TOPOLOGY: Topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 10 };

@@ -1,15 +1,15 @@
 //! P4 between servers: compares the digests of their states at agreed slots.
 //!
 //! An *agreed slot* is one whose number is a multiple of
-//! [`Limits::digest_slots`](crate::config::Limits::digest_slots), or one at which some server stood
-//! when it connected to a peer or needed a confirmation. After applying one, a server *reports* its
-//! digest to the others, so an idle cluster compares its states, too. For each of the latest agreed
-//! slots, a server keeps a *view*: the digests that it knows, by server. A report carries the
-//! sender's whole view, so news travels around broken links. Once in a heartbeat interval, a server
-//! sends its view of the latest agreed slot to every server that has not shown the same view, and
-//! asks for that server's view. The exchange ends when all live servers have shown the same view. A
-//! view in which digests differ goes to all servers whenever it grows, because under load the next
-//! agreed slot comes before the heartbeat.
+//! [`Limits::digest_slots`](crate::base::config::Limits::digest_slots), or one at which some server
+//! stood when it connected to a peer or needed a confirmation. After applying one, a server
+//! *reports* its digest to the others, so an idle cluster compares its states, too. For each of the
+//! latest agreed slots, a server keeps a *view*: the digests that it knows, by server. A report
+//! carries the sender's whole view, so news travels around broken links. Once in a heartbeat
+//! interval, a server sends its view of the latest agreed slot to every server that has not shown
+//! the same view, and asks for that server's view. The exchange ends when all live servers have
+//! shown the same view. A view in which digests differ goes to all servers whenever it grows,
+//! because under load the next agreed slot comes before the heartbeat.
 //!
 //! A server whose own report is in a view of a cluster of n servers draws one of these conclusions:
 //!
@@ -45,11 +45,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use crate::config::Timeouts;
+use crate::base::config::Timeouts;
+use crate::base::types::{NodeId, Slot, Time};
 use crate::paxos::Message;
 use crate::paxos::message::Digests;
 use crate::shard::{Event, Output};
-use crate::types::{NodeId, Slot, Time};
 
 /// The number of views that a server keeps of agreed slots that it has reached.
 const KEPT: usize = 8;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::bank::Status;
-use crate::config::Locks;
+use crate::base::config::Locks;
 
 const SESSION: Session = Session(2 << 48 | 1);
 

@@ -20,8 +20,8 @@ use crate::bank::command::{self, Range};
 use crate::paxos::message::{Accepted, Heartbeat, HeartbeatReply, PreVoteReply, Promise};
 use crate::paxos::{DurableState, Message};
 
+use crate::base::types::{AccountId, ClientId, Incarnation, Reason, Session, ShardId, Transfer, TxnId};
 use crate::two_phase::message::{Refusal, Request, Response};
-use crate::types::{AccountId, ClientId, Incarnation, Reason, Session, ShardId, Transfer, TxnId};
 
 const DISK: Incarnation = Incarnation(0);
 const S1: NodeId = NodeId(1);

@@ -5,7 +5,7 @@ use crate::paxos::message::Digests;
 use crate::paxos::{Membership, RejoinCodec};
 use crate::shard::witness::{Condition, DiskMark, Memory, ShardMark, Start, Testimony, witnesses};
 
-use crate::types::Origin;
+use crate::base::types::Origin;
 
 const PROCESS: u64 = 7;
 const OWN: DiskMark = DiskMark { incarnation: DISK, is_founder: true, synced: 0 };

@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::bank::{Effects, NewerRules};
-use crate::config::rules::HIGHEST_LEVEL;
-use crate::config::{Locks, Rules};
+use crate::base::config::rules::HIGHEST_LEVEL;
+use crate::base::config::{Locks, Rules};
+use crate::base::types::Origin;
 use crate::shard::drive::{self, ServerConfig};
-use crate::types::Origin;
 use crate::wal::{Expected, Identity, MemDisk, Wal};
 
 const SHARED: Rules = Rules { level: HIGHEST_LEVEL, locks: Locks::Shared };

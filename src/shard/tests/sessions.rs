@@ -3,8 +3,8 @@
 
 use super::*;
 use crate::bank::{BlockResult, Status};
-use crate::config::rules::RECOVERABLE;
-use crate::config::{Locks, Rules};
+use crate::base::config::rules::RECOVERABLE;
+use crate::base::config::{Locks, Rules};
 
 fn request(number: u64, put: impl FnOnce(&mut Vec<u8>)) -> Input {
     let mut blocks = Vec::new();

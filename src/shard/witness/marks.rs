@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::codec;
-use crate::types::{Incarnation, NodeId, ShardId, Slot};
+use crate::base::codec;
+use crate::base::types::{Incarnation, NodeId, ShardId, Slot};
 
 /// The number of disks that a witness remembers of each server. The marks of a replaced disk still
 /// matter, because a copy of it may return before its successor is readmitted.

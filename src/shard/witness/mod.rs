@@ -25,14 +25,15 @@
 //! Deliberately absent: any repair of a shard that has lost decided slots.
 
 mod marks;
+pub(crate) mod rollback_detection;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::config::{BucketMap, Roster, Timeouts, Topology};
-use crate::types::{Incarnation, NodeId, ShardId, Slot, Time};
+use crate::base::config::{BucketMap, Roster, Timeouts, Topology};
+use crate::base::types::{Incarnation, NodeId, ShardId, Slot, Time};
 
 pub(crate) use marks::{Condition, DiskMark, Founding, ShardMark};
 pub use marks::{Memory, Testimony};

@@ -237,7 +237,7 @@ fn parent_and_child() -> (Witness, Witness, [BucketMap; 2]) {
     }
     let mut after = before.clone();
     let buckets = before.buckets(ShardId(1)).upper_half();
-    after.learn(&[crate::config::Cut { nanos: 1, parent: ShardId(1), child: ShardId(2), buckets }]);
+    after.learn(&[crate::base::config::Cut { nanos: 1, parent: ShardId(1), child: ShardId(2), buckets }]);
     (parent, child, [before, after])
 }
 

@@ -1,8 +1,8 @@
 //! The number of accounts according to the logs (B5).
 
-use crate::config::rules::EXTENDED;
+use crate::base::config::rules::EXTENDED;
+use crate::base::types::{AccountId, TxnId};
 use crate::sim::checker::Checker;
-use crate::types::{AccountId, TxnId};
 
 impl Checker {
     /// Whether the shard of an account has decided that there is one.

@@ -7,13 +7,13 @@ use zerocopy::IntoBytes;
 
 use crate::bank::command::{self, Command};
 use crate::bank::{Anchor, Effects, Finding};
-use crate::config::rules::LEDGER;
+use crate::base::config::rules::LEDGER;
+use crate::base::types::{ShardId, Slot, Value};
 use crate::ledger::{Account, Query, Reading};
 use crate::shard::Shard;
 use crate::sim::checker::Checker;
 use crate::sim::coverage::Seen;
 use crate::sim::serializability::ledger::home_at;
-use crate::types::{ShardId, Slot, Value};
 
 /// A reader finds an event only through the index if the shard's time had passed it by so much.
 const LATE_NANOS: u64 = 100_000_000;

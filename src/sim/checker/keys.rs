@@ -7,11 +7,11 @@ use crate::bank::command::Keyed;
 use crate::bank::numbered::keys::{KeyAnswer, ShardTime, hash_contents, hash_key};
 use crate::bank::numbered::reservations::Intent;
 use crate::bank::numbered::transaction;
+use crate::base::types::{AccountId, ShardId, TxnId};
 use crate::sim::checker::Checker;
 use crate::sim::clients::WithKey;
 use crate::sim::coverage::Seen;
 use crate::two_phase::Outcome;
-use crate::types::{AccountId, ShardId, TxnId};
 
 type Key = (AccountId, Vec<u8>);
 

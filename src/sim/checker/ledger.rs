@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 
 use crate::bank::command::{self, Command};
 use crate::bank::{self, Bank, Effects, Status};
-use crate::config::{BucketMap, Cut};
+use crate::base::config::{BucketMap, Cut};
+use crate::base::types::{ShardId, TxnId, Value};
 use crate::ledger::{Account, AccountInfo, Kind, Request, Stamp};
 use crate::sim::checker::Checker;
 use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::serializability::ledger::{Event, Part, Vote};
 use crate::sim::wall_clocks::YEAR_NANOS;
-use crate::types::{ShardId, TxnId, Value};
 
 /// An undecided YES.
 struct Lock {

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bank::Status;
 use crate::bank::command::{self, Command, Range};
+use crate::base::types::{Reason, Session, ShardId, TxnId};
 use crate::sim::checker::Checker;
 use crate::sim::coverage::{Coverage, Seen};
-use crate::types::{Reason, Session, ShardId, TxnId};
 
 /// Everything that the logs and the clients say about one transaction.
 #[derive(Default, Debug)]

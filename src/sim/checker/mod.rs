@@ -19,7 +19,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bank::command::{self, Command, Range};
 use crate::bank::{Bank, BlockResult, Committed, Effects, Fingerprint, Status};
-use crate::config::{BucketMap, Limits, Roster, Topology};
+use crate::base::config::{BucketMap, Limits, Roster, Topology};
+use crate::base::types::{
+    AccountId, ClientId, NodeId, Session, ShardId, Slot, Transfer, Transfers, TxnId, Value,
+};
 use crate::shard::{Divergence, Shard};
 use crate::sim::acceptances::Acceptances;
 use crate::sim::checker::journal::Journal;
@@ -35,7 +38,6 @@ use crate::sim::sessions::Sessions;
 use crate::sim::text;
 use crate::two_phase::Outcome;
 use crate::two_phase::message::{Request, Response};
-use crate::types::{AccountId, ClientId, NodeId, Session, ShardId, Slot, Transfer, Transfers, TxnId, Value};
 
 /// A transaction as its client knows it: the client's number, and transfers that this client never
 /// repeats.

@@ -10,10 +10,10 @@ use crate::bank::SplitStatus;
 use crate::bank::command::{self, Command, LedgerBlock, MAX_COPY_BYTES, SplitStep};
 use crate::bank::numbered::keys::KeyAnswer;
 use crate::bank::{Bank, BlockResult, Effects, Finding, Ledger, Note, Status};
-use crate::config::{BucketMap, Cut, Placement};
+use crate::base::config::{BucketMap, Cut, Placement};
+use crate::base::types::{ShardId, Value};
 use crate::sim::checker::Checker;
 use crate::sim::coverage::Seen;
-use crate::types::{ShardId, Value};
 
 /// What the checker keeps about one shard of a bank with added clusters.
 #[derive(Default)]

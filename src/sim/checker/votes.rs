@@ -7,9 +7,9 @@ use std::fmt::Display;
 
 use crate::bank::command::{self, Command};
 use crate::bank::{AccountRef, Status};
+use crate::base::types::{ClientId, NodeId, ShardId, TxnId};
 use crate::shard::Shard;
 use crate::two_phase::message::{Request, Response};
-use crate::types::{ClientId, NodeId, ShardId, TxnId};
 
 struct Arrival {
     request: Request,

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::bank::command::{self, Command};
+use crate::base::types::{NodeId, ShardId, Time, Value};
 use crate::sim::checker::Checker;
 use crate::sim::coverage::Seen;
 use crate::sim::wall_clocks::YEAR_NANOS;
-use crate::types::{NodeId, ShardId, Time, Value};
 
 /// A reading counts for so many election time-outs.
 const READING_LIFETIME: u32 = 5;

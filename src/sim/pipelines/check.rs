@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::model::{Expected, Sequential};
-use crate::config::rules::RECOVERABLE;
+use crate::base::config::rules::RECOVERABLE;
+use crate::base::types::Reason;
 use crate::ledger::Account;
 use crate::sim::clients::Asked;
 use crate::sim::coverage::Seen;
 use crate::sim::serializability::ledger::Event;
 use crate::sim::world::World;
 use crate::two_phase::{Op, Outcome, PipelineMode};
-use crate::types::Reason;
 
 /// The events of each submission, by its memo.
 type Events<'a> = BTreeMap<&'a str, Vec<&'a Event>>;

@@ -1,11 +1,11 @@
 //! A pipeline whose stamps depend on its gate, which random requests hardly ever form (O3).
 
 use super::MAX_PIPELINES;
-use crate::config::rules::RECOVERABLE;
+use crate::base::config::rules::RECOVERABLE;
+use crate::base::types::{ShardId, Time};
 use crate::ledger::{Account, Amount, Limit, Request};
 use crate::sim::chaos::{REST_LIMIT_US, Run};
 use crate::two_phase::{PipelineId, PipelineMode};
-use crate::types::{ShardId, Time};
 
 const PIPELINE: PipelineId = PipelineId { number: MAX_PIPELINES + 1, mode: PipelineMode::Overlapping };
 /// Longer than a round in the healed world.

@@ -9,14 +9,16 @@ mod named;
 mod numbered;
 mod splits;
 
-use crate::bank::commit_list::WithName;
-use crate::bank::reconcile::{Irreconcilable, Item, Reconciled, Reconciliation, Survivor, extend_in_memory};
+use crate::bank::numbered::commit_list::WithName;
 use crate::bank::{Bank, Effects};
-use crate::config::rules::RECOVERABLE;
+use crate::base::config::rules::RECOVERABLE;
+use crate::base::types::{NodeId, ShardId, Slot, Value};
+use crate::operate::reconcile::{
+    Irreconcilable, Item, Reconciled, Reconciliation, Survivor, extend_in_memory,
+};
 use crate::sim::coverage::Seen;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
-use crate::types::{NodeId, ShardId, Slot, Value};
 
 /// The number of recoveries at the end of a run.
 const RECOVERIES: usize = 3;

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Replayed;
 use crate::bank::command::{self, LedgerEntry, Range};
 use crate::bank::numbered::keys::KeyAnswer;
-use crate::bank::reconcile::{Item, Reconciled};
 use crate::bank::{Bank, BlockResult, Effects, Event, Finding, Note, Status};
-use crate::config::{BucketMap, Limits};
+use crate::base::config::{BucketMap, Limits};
+use crate::base::types::{Session, ShardId, Value};
 use crate::ledger::{Account, Cause, Kind, Request, Stamp};
+use crate::operate::reconcile::{Item, Reconciled};
 use crate::sim::serializability::ledger::home_at;
 use crate::sim::world::World;
-use crate::types::{Session, ShardId, Value};
 
 /// The requests that have moved money, each with the shards that have its event.
 type Payments = BTreeMap<Stamp, (Request, Vec<ShardId>)>;

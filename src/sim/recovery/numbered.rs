@@ -6,9 +6,9 @@ use super::Replayed;
 use crate::bank::Committed;
 use crate::bank::command::{self, Command};
 use crate::bank::numbered::keys::hash_key;
-use crate::bank::reconcile::{Item, Reconciled};
+use crate::base::types::{AccountId, ShardId, TxnId};
+use crate::operate::reconcile::{Item, Reconciled};
 use crate::sim::world::World;
-use crate::types::{AccountId, ShardId, TxnId};
 
 pub(super) fn check(world: &World, shards: &[Replayed], recovered: &Reconciled) {
     let topology = world.options.topology;

@@ -3,10 +3,10 @@
 
 use super::Replayed;
 use crate::bank::Bank;
-use crate::config::BucketMap;
+use crate::base::config::BucketMap;
+use crate::base::types::ShardId;
 use crate::sim::coverage::Seen;
 use crate::sim::world::World;
-use crate::types::ShardId;
 
 /// The owners of the buckets, by all cuts that have survived.
 pub(super) fn joined_map(world: &World, shards: &[Replayed]) -> BucketMap {

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::Topology;
+use crate::base::config::Topology;
+use crate::base::types::{AccountId, Reason, Transfer};
 use crate::sim::serializability::split::{Effect, Observation};
 use crate::sim::serializability::{Call, Operation, Reply};
-use crate::types::{AccountId, Reason, Transfer};
 
 #[derive(Default)]
 pub(crate) struct Claims {

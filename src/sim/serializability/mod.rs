@@ -97,9 +97,9 @@ mod sum;
 
 use std::sync::Arc;
 
-use crate::config::Topology;
+use crate::base::config::Topology;
+use crate::base::types::{AccountId, Reason, Transfer};
 use crate::sim::serializability::component::Answer;
-use crate::types::{AccountId, Reason, Transfer};
 
 /// The request of a client.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -7,11 +7,11 @@ use std::path::Path;
 use parking_lot::Mutex;
 
 use super::{Plan, Totals, soak};
-use crate::exit::{CommandError, Exit, ResultExt, after_output};
-use crate::print;
+use crate::base::exit::{CommandError, Exit, ResultExt, after_output};
+use crate::base::print;
+use crate::runner::trace::page::{self, About};
+use crate::runner::trace::{self, LIMIT, Record, Recorder};
 use crate::sim::{self, Trace, Violation, attempt_recorded};
-use crate::trace::page::{self, About};
-use crate::trace::{self, LIMIT, Record, Recorder};
 
 /// Parses `A..B`, two numbers with A below B.
 pub fn parse_range(text: &str) -> Result<(u64, u64), CommandError> {

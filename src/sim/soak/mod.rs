@@ -12,9 +12,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::exit::{CommandError, ResultExt, cannot_be};
-use crate::print::layout::joined;
-use crate::print::progress;
+use crate::base::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::print::layout::joined;
+use crate::base::print::progress;
 use crate::sim::{self, Coverage, Trace, Violation};
 
 mod command;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use super::{Plan, Totals, save};
-use crate::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::sim::{Summary, Violation};
 
 /// The number of seeds between two checks of the time limit, and between two writes of the progress

@@ -8,10 +8,10 @@ use smallvec::SmallVec;
 
 use crate::bank::Status;
 use crate::bank::command::{Guard, GuardBlock, Range};
+use crate::base::types::ShardId;
 use crate::two_phase::group::Group;
 use crate::two_phase::groups::Groups;
 use crate::two_phase::links::Links;
-use crate::types::ShardId;
 
 /// The most participants of a guarded transaction.
 pub(super) const MAX_PARTICIPANTS: usize = u32::BITS as usize;
@@ -36,7 +36,7 @@ struct Awaited {
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(in crate::two_phase) struct Guards {
+pub(crate) struct Guards {
     needs_success: bool,
     edges: Vec<Edge>,
     gate: Option<ShardId>,

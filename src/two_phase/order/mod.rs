@@ -17,12 +17,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::bank::Status;
 use crate::bank::numbered::keys::KeyAnswer;
-use crate::hash::DenseMap;
+use crate::base::hash::DenseMap;
+use crate::base::types::Reason;
 use crate::two_phase::group::{Group, Told};
 use crate::two_phase::groups::Groups;
 use crate::two_phase::io::{Answer, Event, Op, Outcome, Output, PipelineId};
 use crate::two_phase::links::Links;
-use crate::types::Reason;
 use guards::Gates;
 use pipeline::{Pipeline, State};
 

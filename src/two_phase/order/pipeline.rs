@@ -5,7 +5,7 @@ use std::ops::Index;
 
 use super::predecessors::{LastUses, Numbers};
 use super::{Agenda, Place};
-use crate::config::BucketMap;
+use crate::base::config::BucketMap;
 use crate::two_phase::io::{Op, Outcome, PipelineId, PipelineMode};
 use crate::two_phase::transaction::Txn;
 

@@ -8,11 +8,11 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use crate::hash::DenseMap;
-use crate::hash::crc32c::crc32c;
+use crate::base::hash::DenseMap;
+use crate::base::hash::crc32c::crc32c;
+use crate::base::types::TxnId;
 use crate::ledger::{Account, bucket_of};
 use crate::two_phase::io::Op;
-use crate::types::TxnId;
 
 /// Numbers of operations. They begin at 1.
 pub(super) type Numbers = SmallVec<[u64; 2]>;
@@ -155,8 +155,8 @@ fn for_each_account(op: &Op, mut visit: impl FnMut(u64, bool)) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::types::AccountId;
     use crate::ledger::{Amount, Request};
-    use crate::types::AccountId;
 
     #[test]
     fn an_operation_follows_those_that_could_change_its_result() {

@@ -7,18 +7,20 @@ use super::guards::{Guards, MAX_PARTICIPANTS};
 use super::pipeline::{Pipeline, State};
 use super::{Pipelines, Place, pipeline_at};
 use crate::bank::command::{self, GuardBlock};
-use crate::config::limits::VALUE_BYTES;
-use crate::config::rules::RECOVERABLE;
-use crate::config::{Limits, Timeouts, Topology};
-use crate::two_phase::account_discovery::KnownAccounts;
+use crate::base::config::limits::VALUE_BYTES;
+use crate::base::config::rules::RECOVERABLE;
+use crate::base::config::{Limits, Timeouts, Topology};
+use crate::base::types::{Session, ShardId, Time};
+use crate::two_phase::admission::level_gate;
 use crate::two_phase::group::Group;
 use crate::two_phase::groups::Groups;
 use crate::two_phase::io::{Output, PipelineMode};
 use crate::two_phase::links::Links;
-use crate::two_phase::own_session::OwnSession;
+use crate::two_phase::numbered::account_discovery::KnownAccounts;
+use crate::two_phase::numbered::keyed;
+use crate::two_phase::prepare;
+use crate::two_phase::sessions::own::OwnSession;
 use crate::two_phase::transaction::{Contents, Participants, Txn};
-use crate::two_phase::{keyed, level_gate, prepare};
-use crate::types::{Session, ShardId, Time};
 
 /// The most unanswered predecessors of a guarded transaction.
 const MAX_PREDECESSORS: u32 = 32;

@@ -8,11 +8,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::base::types::{Reason, Time};
 use crate::ledger::{Entry, EntryKind, Kind, Reading, Unread};
 use crate::two_phase::io::Outcome;
 use crate::two_phase::message::Request;
 use crate::two_phase::transaction::Txn;
-use crate::types::{Reason, Time};
 
 /// The number of keys that are read at once.
 const MAX_READS: usize = 64;

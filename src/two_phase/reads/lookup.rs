@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use crate::bank::{Fingerprint, Status};
+use crate::base::types::{ShardId, Time, TxnId};
 use crate::two_phase::io::{Found, Outcome, Output};
-use crate::two_phase::link::{Question, TaskKind};
 use crate::two_phase::links::Links;
-use crate::types::{ShardId, Time, TxnId};
+use crate::two_phase::links::link::{Question, TaskKind};
 
 /// A question about an id, and the answers that have arrived.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

@@ -3,43 +3,41 @@
 //! Each kind that needs several answers keeps its state in a module of its own. [`Reads`] builds
 //! their requests, routes the responses, and answers the clients.
 
-mod held_texts;
 mod key_checks;
-mod lists;
 mod lookup;
-mod named_accounts;
-mod queries;
+pub(crate) mod waiters;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::config::Timeouts;
-use crate::config::rules::{EXTENDED, LEDGER, RECOVERABLE};
+use crate::base::config::Timeouts;
+use crate::base::config::rules::{EXTENDED, LEDGER, RECOVERABLE};
+use crate::base::types::{Reason, ShardId, Time, TxnId};
 use crate::ledger::{Account, AccountInfo, Query, Reading, Stamp, Unread};
 use crate::two_phase::group::{Group, Told};
 use crate::two_phase::io::{Answer, Outcome, Output, Retries};
-use crate::two_phase::link::{Question, ShardLink, TaskKind};
 use crate::two_phase::links::Links;
+use crate::two_phase::links::link::{Question, ShardLink, TaskKind};
 use crate::two_phase::message;
 use crate::two_phase::message::{Request, Response};
+use crate::two_phase::named::accounts::AccountReads;
+use crate::two_phase::named::held_texts::HeldTexts;
+use crate::two_phase::named::queries::Queries;
 use crate::two_phase::reads::key_checks::{KeyChecks, Refused};
 use crate::two_phase::reads::lookup::{Lookups, Remembered};
-use crate::two_phase::reads::named_accounts::AccountReads;
-use crate::two_phase::reads::queries::Queries;
 use crate::two_phase::transaction::Txn;
-use crate::types::{Reason, ShardId, Time, TxnId};
 
+pub(crate) use crate::two_phase::named::accounts::shards_of_account;
+pub(crate) use crate::two_phase::named::queries::shards_of_query;
 pub(super) use key_checks::Obstacle;
-pub(super) use named_accounts::shards_of_account;
-pub(super) use queries::shards_of_query;
 
 /// All reads in progress.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Reads {
+pub(crate) struct Reads {
     lookups: Lookups,
     account_reads: AccountReads,
     queries: Queries,
-    held_texts: held_texts::HeldTexts,
+    held_texts: HeldTexts,
     key_checks: KeyChecks,
     /// When each unanswered read was first sent, by tag.
     first_sent: BTreeMap<u64, Time>,

@@ -1,7 +1,7 @@
 //! Accounts that the bank may have got after the coordinator began (B5).
 
 use super::*;
-use crate::config::rules::HIGHEST_LEVEL;
+use crate::base::config::rules::HIGHEST_LEVEL;
 
 /// In S1, which gets the first ones.
 const NEW: AccountId = AccountId(5);

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::bank::command::transfers_bytes;
-use crate::config::limits::{SESSION_WINDOW, VALUE_BYTES};
+use crate::base::config::limits::{SESSION_WINDOW, VALUE_BYTES};
 
 const D1: ShardId = ShardId(1);
 

@@ -3,8 +3,8 @@
 use super::*;
 use crate::bank::Effects;
 use crate::bank::numbered::reservations::{Intent, Ttl};
-use crate::config::rules::HIGHEST_LEVEL;
-use crate::config::{Locks, Rules};
+use crate::base::config::rules::HIGHEST_LEVEL;
+use crate::base::config::{Locks, Rules};
 
 struct Banks([Bank; 2]);
 
@@ -239,7 +239,7 @@ fn each_shard_speaks_for_its_own_accounts() {
     command::put_grow(&mut bytes, 2048);
     banks.apply(1, &Value::from_slice(&bytes));
     let mut world = world(HIGHEST_LEVEL);
-    let (ours, theirs) = (AccountId(5), AccountId(5 + crate::config::Placement::BLOCK));
+    let (ours, theirs) = (AccountId(5), AccountId(5 + crate::base::config::Placement::BLOCK));
     let read = Input::Submit { tag: 1, op: Op::Read(theirs) };
     assert_eq!(banks.run(&mut world, vec![read]), [(1, Outcome::Balance(0))]);
     let refused = |tag| vec![(tag, Outcome::Aborted(Reason::UnknownAccount))];

@@ -3,7 +3,7 @@
 use super::*;
 use crate::bank::numbered::keys::KeyAnswer;
 use crate::bank::numbered::reservations::{Deadline, Intent, Ttl};
-use crate::config::rules::HIGHEST_LEVEL;
+use crate::base::config::rules::HIGHEST_LEVEL;
 
 fn keyed(tag: u64) -> Input {
     let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
@@ -56,7 +56,7 @@ fn answer_with(out: &Output, status: Status) -> Input {
 /// suspension.
 #[test]
 fn all_attempts_have_the_limit_of_the_first() {
-    let (mut world, limit) = (client(), crate::config::limits::ATTEMPT_MS);
+    let (mut world, limit) = (client(), crate::base::config::limits::ATTEMPT_MS);
     let out = world.turn([keyed(7)]);
     let out = world.turn([clock(&out, 5_000, false)]);
     assert_eq!(until(&out), 5_000 + limit);
@@ -139,7 +139,7 @@ fn a_group_fits_into_one_frame() {
     let mut attempts = 0;
     for (_, request) in &out.send {
         let Request::Submit { blocks, .. } = request else { continue };
-        assert!(blocks.len() <= crate::config::limits::VALUE_BYTES, "{} bytes", blocks.len());
+        assert!(blocks.len() <= crate::base::config::limits::VALUE_BYTES, "{} bytes", blocks.len());
         attempts += command::check(&blocks.0).expect("valid blocks").new_keys;
     }
     assert_eq!((attempts, world.coordinator.groups.len()), (3_000, 3));
@@ -174,7 +174,7 @@ fn an_attempt_that_finds_no_room_is_repeated_until_the_shard_is_full() {
     let mut out = world.turn([keyed(7)]);
     for time in [5_000, 6_000] {
         out = world.turn([clock(&out, time, false)]);
-        assert_eq!(until(&out), 5_000 + crate::config::limits::ATTEMPT_MS);
+        assert_eq!(until(&out), 5_000 + crate::base::config::limits::ATTEMPT_MS);
         assert_eq!(world.later(Duration::from_millis(1), [answer(&out, KeyAnswer::Late)]).answers, []);
         out = world.later(Duration::from_secs(1), []);
     }

@@ -28,13 +28,13 @@ use super::*;
 use crate::bank::command::{self, Command, Range};
 use crate::bank::numbered::statement::Statement;
 use crate::bank::{Bank, BlockResult, Status};
-use crate::config::limits::RECOVERIES;
-use crate::config::{Timeouts, Topology};
-use crate::paxos::{DurableState, Replica};
-use crate::shard::{self, Shard};
-use crate::types::{
+use crate::base::config::limits::RECOVERIES;
+use crate::base::config::{Timeouts, Topology};
+use crate::base::types::{
     AccountId, Ballot, ClientId, NodeId, Reason, Session, ShardId, Slot, Time, Transfer, TxnId, Value,
 };
+use crate::paxos::{DurableState, Replica};
+use crate::shard::{self, Shard};
 
 const S1: NodeId = NodeId(1);
 const S2: NodeId = NodeId(2);

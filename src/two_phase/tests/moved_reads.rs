@@ -2,8 +2,8 @@
 
 use super::named::{client, execute, outcomes, stamped, vote};
 use super::*;
-use crate::config::Cut;
-use crate::config::rules::RECOVERABLE;
+use crate::base::config::Cut;
+use crate::base::config::rules::RECOVERABLE;
 use crate::ledger::{self, Account, Direction, Query, Selection, Stamp, Unread, bucket_of};
 use crate::two_phase::message::{Ask, Told};
 

@@ -3,7 +3,7 @@
 use super::*;
 use crate::bank::Note;
 use crate::bank::numbered::keys::KeyAnswer;
-use crate::config::rules::{LEDGER, RECOVERABLE};
+use crate::base::config::rules::{LEDGER, RECOVERABLE};
 use crate::ledger::{self, Account, AccountInfo, Amount, Cause, Decline, Direction, Stamp};
 
 pub(super) fn account_in(shard: u16) -> Account {
@@ -147,7 +147,7 @@ fn the_answers_to_the_fences_of_one_request_fit_into_a_frame() {
         let counts = command::blocks(&blocks.0).flatten().filter_map(|block| block.range()).map(|r| r.count);
         let note = (Status::Committed.code(), Some(Note::Stamp(Stamp::ZERO)));
         let results: Vec<_> = counts.map(|count| BlockResult::Noted(vec![note; count as usize])).collect();
-        assert!(crate::codec::encoded_len(&results) < crate::config::limits::CLIENT_FRAME_BYTES);
+        assert!(crate::base::codec::encoded_len(&results) < crate::base::config::limits::CLIENT_FRAME_BYTES);
         fenced += results.iter().map(BlockResult::transactions).sum::<u64>();
     }
     assert_eq!(fenced, count);

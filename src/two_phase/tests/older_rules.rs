@@ -4,7 +4,7 @@ use super::named::{account_in, client, execute, outcomes, stamped, vote};
 use super::queries::tell;
 use super::*;
 use crate::bank::numbered::keys::KeyAnswer;
-use crate::config::rules::{LEDGER, RECOVERABLE};
+use crate::base::config::rules::{LEDGER, RECOVERABLE};
 use crate::ledger::{self, Amount, Entry, EntryKind, Page, Reading, Stamp};
 use crate::two_phase::message::Told;
 

@@ -6,8 +6,8 @@ use rand::{RngExt, SeedableRng};
 use super::shards::{SHIPPED, Shards};
 use super::*;
 use crate::bank::numbered::reservations::{Deadline, Intent, Ttl};
-use crate::config::rules::LEDGER;
-use crate::config::{Locks, Rules};
+use crate::base::config::rules::LEDGER;
+use crate::base::config::{Locks, Rules};
 use crate::ledger::{self, Account, Amount, Limit, Stamp};
 
 const THREE: Topology = Topology { clusters: 3, servers_per_cluster: 1, accounts: 9, initial_balance: 1000 };

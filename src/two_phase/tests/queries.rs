@@ -129,7 +129,7 @@ fn the_stream_joins_the_sides_of_a_transaction_and_ends_with_a_page_that_was_cut
 #[test]
 fn no_time_is_called_future_while_a_shard_was_never_heard() {
     let mut world = World::client();
-    world.coordinator.links[0].level.reported(0, crate::config::rules::LEDGER);
+    world.coordinator.links[0].level.reported(0, crate::base::config::rules::LEDGER);
     world.lose_s2();
     let out = world.turn([balances(&[1], Some(30))]);
     assert_eq!(result(&tell(&mut world, &out, [time(10)])), Err(Unread::NoMajority(ShardId(2))));
@@ -158,7 +158,7 @@ fn an_original_is_whole_only_if_its_parts_give_the_hash_of_its_request() {
             .coordinator
             .links
             .iter_mut()
-            .for_each(|link| link.level.reported(0, crate::config::rules::RECOVERABLE));
+            .for_each(|link| link.level.reported(0, crate::base::config::rules::RECOVERABLE));
         let out = world.turn([ask(crate::ledger::Subject::Original(stamp).into())]);
         let out = tell(&mut world, &out, [time(9), time(9)]);
         let joined = result(&tell(&mut world, &out, [part(1), part(count)]));

@@ -1,7 +1,7 @@
 //! How a coordinator finds the leader of a shard, and when it gives up.
 
 use super::*;
-use crate::two_phase::link::{SentRequest, ShardLink};
+use crate::two_phase::links::link::{SentRequest, ShardLink};
 
 /// A server whose port is closed refuses a connection at once. The next attempt has to wait
 /// until it is due.

@@ -7,8 +7,8 @@ use rand::rngs::SmallRng;
 
 use super::*;
 use crate::bank::Effects;
-use crate::config::rules::HIGHEST_LEVEL;
-use crate::config::{Locks, Rules};
+use crate::base::config::rules::HIGHEST_LEVEL;
+use crate::base::config::{Locks, Rules};
 
 pub(super) const SHIPPED: Rules = Rules { level: HIGHEST_LEVEL, locks: Locks::Shared };
 

@@ -3,7 +3,7 @@
 use super::answers::{answered, outcomes, refused};
 use super::named::{account_in, execute};
 use super::*;
-use crate::config::rules::RECOVERABLE;
+use crate::base::config::rules::RECOVERABLE;
 use crate::ledger::{self, Direction};
 
 const FULL: Outcome = Outcome::Aborted(Reason::StorageFull);

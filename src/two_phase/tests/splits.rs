@@ -7,8 +7,8 @@ use rand::{RngExt, SeedableRng};
 use super::shards::{SHIPPED, Shards};
 use super::*;
 use crate::bank::command::{Parent, SplitStep};
-use crate::config::rules::RECOVERABLE;
-use crate::config::{Placement, Rules};
+use crate::base::config::rules::RECOVERABLE;
+use crate::base::config::{Placement, Rules};
 use crate::ledger::{self, Account, Amount, Limit, bucket_of};
 
 const S3: NodeId = NodeId(3);

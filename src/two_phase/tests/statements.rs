@@ -1,7 +1,7 @@
 //! Requests for statements, of which a leader reads one after the other.
 
 use super::*;
-use crate::config::rules::HIGHEST_LEVEL;
+use crate::base::config::rules::HIGHEST_LEVEL;
 
 fn asked(out: &Output) -> Vec<u64> {
     let statements = out.send.iter().filter_map(|(_, request)| match request {

@@ -5,7 +5,7 @@ use shardpaxosbank::internal::cli::output::logs::{self, ClusterLog, Replica};
 use shardpaxosbank::internal::cli::output::tables::Rows;
 use shardpaxosbank::internal::exit::CommandError;
 use shardpaxosbank::internal::runner::report::{Log, LogLine, Payment, Scope, ServerState};
-use shardpaxosbank::internal::shard::committed_log::{Phase, PhaseEntry};
+use shardpaxosbank::internal::shard::history::committed_log::{Phase, PhaseEntry};
 use shardpaxosbank::ledger::{Amount, NamedTransfer};
 use shardpaxosbank::testset::Letters;
 use shardpaxosbank::types::{Ballot, NodeId, Session, ShardId, Slot, TxnId};

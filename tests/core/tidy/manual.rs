@@ -152,7 +152,7 @@ fn the_command_is_bank() {
 
 #[test]
 fn every_arrow_of_a_trace_is_matched_with_the_textbook() {
-    let script = fs::read_to_string(root().join("src/trace/diagram.js")).expect("the script");
+    let script = fs::read_to_string(root().join("src/runner/trace/diagram.js")).expect("the script");
     let (_, table) = script.split_once("const ARROWS = {\n").expect("the names of the arrows");
     let rows = table.lines().take_while(|line| *line != "};");
     let names: Vec<&str> =

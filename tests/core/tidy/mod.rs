@@ -19,20 +19,21 @@ use source::{Named, Source, code_of, paths, tokens, without_tests};
 
 /// The import rule: a part may use only the parts in earlier rows, and a pure part only pure ones.
 const LAYERS: &[&[&str]] = &[
-    &["types", "hash", "os"],
-    &["config", "metrics", "clock"],
-    &["ledger", "codec"],
-    &["paxos", "bank", "wal", "resp", "security", "set_file", "sim::serializability"],
-    &["two_phase", "net", "api", "sim::workload"],
-    &["shard", "security::rights", "net::call"],
-    &["shard::drive", "shard::committed_log", "shard::statement"],
-    &["journal", "trace"],
-    &["admin", "sim"],
+    &["base::types", "base::hash", "base::os"],
+    &["base::config", "base::metrics", "base::clock", "base::usage"],
+    &["ledger", "base::codec", "base::worker"],
+    &["paxos", "bank", "wal", "gateway::resp", "net::security", "runner::set_file", "sim::serializability"],
+    &["two_phase", "net", "gateway::api", "sim::workload", "operate::reconcile"],
+    &["shard", "net::security::rights", "net::call"],
+    &["shard::drive", "shard::history::committed_log", "shard::history::statement"],
+    &["journal", "runner::trace"],
+    &["net::admin", "sim"],
     &["net::connections"],
-    &["client", "node", "print"],
-    &["exit", "health"],
-    &["signals", "parallel", "sim::soak"],
-    &["runner"],
+    &["gateway"],
+    &["client", "node", "base::print"],
+    &["base::exit", "operate::health"],
+    &["base::signals", "base::parallel", "sim::soak"],
+    &["runner", "base"],
     &["operate"],
     &["cli"],
     &["bench"],
@@ -41,16 +42,17 @@ const LAYERS: &[&[&str]] = &[
 /// The parts that know the world only through their inputs, so that three drivers can run them and
 /// every run can be repeated.
 const PURE: &[&str] = &[
-    "types",
-    "config",
-    "codec",
+    "base::types",
+    "base::config",
+    "base::codec",
+    "base::hash",
     "ledger",
-    "resp",
-    "hash",
+    "gateway::resp",
     "paxos",
     "bank",
     "two_phase",
     "shard",
+    "operate::reconcile",
     "sim::serializability",
 ];
 const NOT_IN_PURE: &[&str] = &[
@@ -70,7 +72,7 @@ const NOT_IN_PURE: &[&str] = &[
 ];
 /// The only pure files with hash tables. Nothing depends on the order of their entries.
 const WITHOUT_ORDER: [&str; 3] =
-    ["src/hash/spread.rs", "src/bank/numbered/locked.rs", "src/bank/named/claims.rs"];
+    ["src/base/hash/spread.rs", "src/bank/numbered/locked.rs", "src/bank/named/claims.rs"];
 /// The simulator has one thread and its own time.
 const NOT_IN_SIM: &[&str] = &["mio", "std::thread", "std::net", "Instant", "SystemTime"];
 /// The executable parses arguments; what it starts lives in the library, where it can be tested.
@@ -144,7 +146,7 @@ fn check_purity(source: &Source) -> Vec<String> {
     if source.is_in("bin/") {
         complaints.extend(bans(source, NOT_IN_BIN));
     }
-    if part != "codec" {
+    if part != "base::codec" {
         complaints.extend(bans(source, &["bincode"]));
     }
     complaints
@@ -223,9 +225,10 @@ fn check_habits(source: &Source) -> Vec<String> {
     complaints
 }
 
-/// The macros of the standard library panic when they cannot print, those of `src/print` do not.
+/// The macros of the standard library panic when they cannot print, those of `src/base/print` do
+/// not.
 fn check_printing(source: &Source) -> Vec<String> {
-    if source.is_in("src/print/") || !(source.is_in("src/") || source.is_in("bin/")) {
+    if source.is_in("src/base/print/") || !(source.is_in("src/") || source.is_in("bin/")) {
         return Vec::new();
     }
     let tokens = tokens(&source.shipped);
@@ -237,7 +240,7 @@ fn check_printing(source: &Source) -> Vec<String> {
         n.path.windows(2).any(|pair| pair[0] == "io" && matches!(pair[1].as_str(), "stdout" | "stderr"))
     });
     let lines = macros.map(|pair| pair[0].0).chain(streams.map(|named| named.line));
-    lines.map(|line| format!("{}:{line}: prints by itself; use crate::print", source.path)).collect()
+    lines.map(|line| format!("{}:{line}: prints by itself; use crate::base::print", source.path)).collect()
 }
 
 /// Complains about paths that exist on one developer's machine only. The check reads this file too,
@@ -295,7 +298,7 @@ fn assert_clean(complaints: Vec<String>) {
 }
 
 fn assert_sources_pass(check: fn(&Source) -> Vec<String>) {
-    assert!(SOURCES.iter().any(|s| s.path == "src/types.rs"), "the sources were not found");
+    assert!(SOURCES.iter().any(|s| s.path == "src/base/types/mod.rs"), "the sources were not found");
     assert_clean(SOURCES.iter().flat_map(check).collect());
 }
 
@@ -420,7 +423,7 @@ fn impure_code_is_rejected() {
     }
     assert_eq!(complaints(check_purity, "src/wal/writer.rs", "use std::fs::File;"), 0);
     assert_eq!(complaints(check_purity, "src/wal/writer.rs", "use bincode::config;"), 1);
-    assert_eq!(complaints(check_purity, "src/codec.rs", "use bincode::config;"), 0);
+    assert_eq!(complaints(check_purity, "src/base/codec.rs", "use bincode::config;"), 0);
     assert_eq!(complaints(check_purity, "src/sim/world.rs", "use std::thread; use std::time::Instant;"), 2);
     assert_eq!(complaints(check_purity, "bin/bank.rs", "use std::net::{SocketAddr, TcpStream};"), 1);
 }
@@ -428,9 +431,9 @@ fn impure_code_is_rejected() {
 #[test]
 fn imports_uphill_are_rejected() {
     let bad = [
-        ("src/types.rs", "use crate::config::Topology;"),
-        ("src/types.rs", "use super::config::Topology;"),
-        ("src/paxos/log.rs", "use crate::{types::Slot, bank::Bank};"),
+        ("src/base/types/mod.rs", "use crate::base::config::Topology;"),
+        ("src/base/types/mod.rs", "use super::config::Topology;"),
+        ("src/paxos/log.rs", "use crate::{base::types::Slot, bank::Bank};"),
         ("src/paxos/log.rs", "fn f() { super::super::bank::g() }"),
         ("src/net/mod.rs", "fn f() { crate::node::stop() }"),
         ("src/shard/mod.rs", "use crate::shard::drive;"),
@@ -441,9 +444,12 @@ fn imports_uphill_are_rejected() {
         assert_eq!(complaints(check_imports, path, text), 1, "{path}: {text}");
     }
     for (path, text) in [
-        ("src/paxos/log.rs", "use crate::types::Slot; use super::message; use crate::paxos::log;"),
+        ("src/paxos/log.rs", "use crate::base::types::Slot; use super::message; use crate::paxos::log;"),
         ("src/shard/mod.rs", "use crate::{bank::Bank, paxos::{Replica}};"),
-        ("src/types.rs", "#[cfg(test)] mod tests { use super::*; use crate::config::Topology; }"),
+        (
+            "src/base/types/mod.rs",
+            "#[cfg(test)] mod tests { use super::*; use crate::base::config::Topology; }",
+        ),
         ("src/lib.rs", "pub mod node; pub use crate::node::Node;"),
         ("tests/net.rs", "use crate::anything;"),
     ] {
@@ -461,10 +467,11 @@ fn printing_that_may_panic_is_rejected() {
         "fn f() { io::stderr().write_all(b\"x\"); }",
     ] {
         assert_eq!(complaints(check_printing, "src/shard/mod.rs", bad), 1, "{bad}");
-        assert_eq!(complaints(check_printing, "src/print/mod.rs", bad), 0, "{bad}");
+        assert_eq!(complaints(check_printing, "src/base/print/mod.rs", bad), 0, "{bad}");
         assert_eq!(complaints(check_printing, "examples/transfer.rs", bad), 0, "{bad}");
     }
-    let good = "use crate::print; fn f() { print::line(1); command.stdout(Stdio::null()); } // println!";
+    let good =
+        "use crate::base::print; fn f() { print::line(1); command.stdout(Stdio::null()); } // println!";
     assert_eq!(complaints(check_printing, "bin/bank.rs", good), 0);
 }
 

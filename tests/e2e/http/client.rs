@@ -136,8 +136,9 @@ impl Http {
     }
 }
 
-pub static DESCRIPTION: LazyLock<Value> =
-    LazyLock::new(|| serde_json::from_str(include_str!("../../../src/api/openapi.json")).expect("JSON"));
+pub static DESCRIPTION: LazyLock<Value> = LazyLock::new(|| {
+    serde_json::from_str(include_str!("../../../src/gateway/api/openapi.json")).expect("JSON")
+});
 
 /// The description of the route that a request takes.
 pub fn operation(request: &str) -> &'static Value {

@@ -8,9 +8,9 @@ use crate::bank::Status;
 use crate::bank::apply::guards::{PUT_OFF, guards_hold};
 use crate::bank::apply::{Bank, Effects, TxnRef};
 use crate::bank::command::{GuardBlock, Range, TransferRecords};
-use crate::bank::session::Register;
-use crate::bank::session_table::ActiveSession;
-use crate::types::{Reason, Transfer, TxnId};
+use crate::bank::participant::session::Register;
+use crate::bank::participant::session_table::ActiveSession;
+use crate::base::types::{Reason, Transfer, TxnId};
 
 /// Such a block, and the places of its results.
 pub(in crate::bank::apply) struct Batch<'a> {

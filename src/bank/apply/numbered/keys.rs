@@ -15,8 +15,8 @@ use crate::bank::apply::{Bank, check_form};
 use crate::bank::command::Keyed;
 use crate::bank::numbered::keys::{KeyAnswer, KeyEntry, Keys, ShardTime, hash_contents};
 use crate::bank::numbered::reservations::{Deadline, Intent, Reservation, Reservations};
-use crate::config::rules::LEDGER;
-use crate::types::Transfer;
+use crate::base::config::rules::LEDGER;
+use crate::base::types::Transfer;
 
 /// The contents of a key whose reservation was given up.
 const RELEASED: u128 = 0;

@@ -10,12 +10,12 @@ use super::keys::{Attempt, KeyChange};
 use crate::bank::apply::rule_upgrade::GROWTH;
 use crate::bank::apply::{Bank, check_form};
 use crate::bank::command::Transaction;
-use crate::bank::locks::Leg;
 use crate::bank::numbered::accounts::Account;
 use crate::bank::numbered::keys::KeyAnswer;
 use crate::bank::numbered::locked::Sums;
 use crate::bank::numbered::reservations::{Deadline, Intent, Reservation};
-use crate::types::{AccountId, Reason, ShardId, Transfer};
+use crate::bank::participant::locks::Leg;
+use crate::base::types::{AccountId, Reason, ShardId, Transfer};
 
 /// Why a transaction changes nothing.
 pub(in crate::bank::apply) enum Refusal {

@@ -7,7 +7,7 @@
 use crate::bank::apply::Bank;
 use crate::bank::command::{self, Range, TransferRecords};
 use crate::bank::numbered::keys::hash_key;
-use crate::types::Transfer;
+use crate::base::types::Transfer;
 
 const DISTANCE: usize = 32;
 const BATCH: usize = 16;

@@ -4,7 +4,7 @@ use super::*;
 use crate::bank::command::Keyed;
 use crate::bank::numbered::keys::{KeyAnswer, hash_contents};
 use crate::bank::numbered::reservations::Intent;
-use crate::config::rules::HIGHEST_LEVEL;
+use crate::base::config::rules::HIGHEST_LEVEL;
 
 const DONE: Status = Status::Keyed(KeyAnswer::Done);
 const LATE: Status = Status::Keyed(KeyAnswer::Late);

@@ -13,15 +13,15 @@ mod users;
 use proptest::prelude::*;
 
 use super::*;
-use crate::bank::digest::{
+use crate::bank::apply::part::StateTable;
+use crate::bank::numbered::accounts::Account;
+use crate::bank::participant::session::Register;
+use crate::bank::tables::digest::{
     BALANCE, CLOSED, EXPIRED, FLOOR, ISSUED, MARK, MORE_SESSIONS, RULES, Shares, register_stem, share_of,
 };
-use crate::bank::numbered::accounts::Account;
-use crate::bank::session::Register;
-use crate::bank::state_parts::StateTable;
-use crate::config::limits::SESSION_WINDOW;
-use crate::config::{Limits, Locks};
-use crate::types::{AccountId, Session};
+use crate::base::config::limits::SESSION_WINDOW;
+use crate::base::config::{Limits, Locks};
+use crate::base::types::{AccountId, Session};
 
 const D1: ShardId = ShardId(1);
 const BOTH: [ShardId; 2] = [ShardId(1), ShardId(2)];

@@ -6,7 +6,7 @@ use crate::bank::apply::rule_upgrade::GROWTH;
 use crate::bank::command::Keyed;
 use crate::bank::numbered::keys::{KeyAnswer, hash_contents};
 use crate::bank::numbered::reservations::{Deadline, Intent};
-use crate::config::rules::HIGHEST_LEVEL;
+use crate::base::config::rules::HIGHEST_LEVEL;
 
 const DONE: Status = Status::Keyed(KeyAnswer::Done);
 const TAKEN: Status = Status::Keyed(KeyAnswer::Taken);

@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::bank::Span;
-use crate::config::limits::SESSION_PLACE_BYTES;
+use crate::base::config::limits::SESSION_PLACE_BYTES;
 
 const SHARED: Rules = Rules { level: 1, locks: Locks::Shared };
 

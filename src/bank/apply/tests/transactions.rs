@@ -1,7 +1,7 @@
 //! Transactions of several transfers.
 
 use super::*;
-use crate::config::limits::LOCK_BYTES;
+use crate::base::config::limits::LOCK_BYTES;
 
 const ALL: [ShardId; 3] = [ShardId(1), ShardId(2), ShardId(3)];
 const NO: Status = Status::Aborted(Reason::InsufficientBalance);

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::bank::{Incoming, begin_mended};
-use crate::types::records::Records;
-use crate::types::records::tests::records;
+use crate::base::types::records::Records;
+use crate::base::types::records::tests::records;
 
 fn at_level(level: u32) -> Log {
     let (mut log, _) = Log::new();

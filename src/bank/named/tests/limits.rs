@@ -1,7 +1,7 @@
 //! Limits, the size of a balance, freezing and closing (L1, L6).
 
 use super::*;
-use crate::config::rules::HIGHEST_LEVEL;
+use crate::base::config::rules::HIGHEST_LEVEL;
 
 const MAX: i64 = i64::MAX;
 
@@ -54,7 +54,7 @@ fn exclusive_locks_keep_others_from_an_account_but_not_from_world() {
     d1.yes("TRANSACT a/EUR KEY k TRANSFER world/EUR a/EUR 5 TRANSFER a/EUR C/EUR 1");
     assert_eq!(
         d1.send("DEPOSIT a/EUR 1 KEY l"),
-        Other(Status::Aborted(crate::types::Reason::LockContention))
+        Other(Status::Aborted(crate::base::types::Reason::LockContention))
     );
     d1.done("DEPOSIT b/EUR 1 KEY l");
 }

@@ -10,11 +10,11 @@ mod stamps;
 use crate::bank::command::{self, Range};
 use crate::bank::numbered::keys::KeyAnswer;
 use crate::bank::{Bank, BlockResult, Effects, Incoming, Note, Status};
-use crate::config::rules::{HIGHEST_LEVEL, LEDGER};
-use crate::config::{Locks, Rules, Topology};
+use crate::base::config::rules::{HIGHEST_LEVEL, LEDGER};
+use crate::base::config::{Locks, Rules, Topology};
+use crate::base::types::{Session, ShardId, Value};
 use crate::ledger::grammar::{self, Command};
 use crate::ledger::{Account, Amount, Cause, NamedTransfer, Request, Stamp};
-use crate::types::{Session, ShardId, Value};
 
 const TOPOLOGY: Topology = Topology { clusters: 2, servers_per_cluster: 1, accounts: 2, initial_balance: 1 };
 const D1: ShardId = ShardId(1);
@@ -255,5 +255,7 @@ fn the_largest_request_fits_into_a_slot() {
     command::put_ledger(&mut bytes, Range { first: 1, ..Shard::after(&[]).range }, &[D1], entry);
     assert!(command::check(&bytes).is_ok());
     assert!(bytes.len() <= command::ledger_bytes(1, &request, &"u".repeat(64)));
-    assert!(command::ledger_bytes(1000, &request, &"u".repeat(64)) < crate::config::limits::VALUE_BYTES);
+    assert!(
+        command::ledger_bytes(1000, &request, &"u".repeat(64)) < crate::base::config::limits::VALUE_BYTES
+    );
 }

@@ -1,9 +1,9 @@
 //! Requests that an import replays (L9), and reservations after a recovery (R5).
 
 use super::*;
-use crate::bank::reconcile::{Item, Reconciled, Reconciliation, Survivor};
 use crate::bank::{Event, Finding};
-use crate::config::rules::REPLAYS;
+use crate::base::config::rules::REPLAYS;
+use crate::operate::reconcile::{Item, Reconciled, Reconciliation, Survivor};
 
 const OPEN: [&str; 2] = ["OPEN a/E LIMIT 9", "OPEN b/E"];
 

@@ -3,7 +3,7 @@
 use super::*;
 use crate::bank::CopyFault;
 use crate::bank::command::{Parent, SplitStep};
-use crate::bank::split_plan::{self, Next, SplitError};
+use crate::bank::named::split_plan::{self, Next, SplitError};
 use crate::ledger::bucket_of;
 
 const D3: ShardId = ShardId(3);

@@ -9,9 +9,9 @@ use std::path::PathBuf;
 
 use super::PromptError;
 use super::vocabulary::{Spec, Takes};
-use crate::config::{Roster, Topology};
-use crate::set_file::{Command, cell};
-use crate::types::{AccountId, NodeId, Transfer};
+use crate::base::config::{Roster, Topology};
+use crate::base::types::{AccountId, NodeId, Transfer};
+use crate::runner::set_file::{Command, cell};
 
 /// The most accounts in one command.
 pub(super) const MAX_ACCOUNTS: u64 = 10_000;

@@ -16,14 +16,14 @@ use std::path::PathBuf;
 use arguments::{MAX_ACCOUNTS, is_separator, quoted, read_account, unexpected, words};
 use vocabulary::{ALL, DATASTORE, LEDGER, NAMED, PAST, REJOIN, Spec, Takes, Where, find};
 
+use crate::base::config::{Roster, Topology};
+use crate::base::print::layout::cluster;
+use crate::base::types::{AccountId, NodeId, Slot, Transfer};
 use crate::cli::output::tables::Rows;
 use crate::cli::request::{self, Page, Typed};
-use crate::config::{Roster, Topology};
 use crate::ledger::Invalid;
-use crate::print::layout::cluster;
 use crate::runner::report::Change;
-use crate::set_file::{Keyed, Letters, Mistake, coordinator, keyed, transaction};
-use crate::types::{AccountId, NodeId, Slot, Transfer};
+use crate::runner::set_file::{Keyed, Letters, Mistake, coordinator, keyed, transaction};
 
 /// A command. Each list has at least one item, and none twice.
 #[derive(Clone, PartialEq, Eq, Debug)]

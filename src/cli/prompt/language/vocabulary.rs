@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use super::{Change, PromptCommand};
+use crate::base::types::AccountId;
 use crate::cli::request::{MANUAL, Page};
-use crate::types::AccountId;
 
 /// The option of `restart`.
 pub(crate) const REJOIN: &str = "--rejoin";

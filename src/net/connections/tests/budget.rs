@@ -1,7 +1,7 @@
 //! The limits on the input and the unread replies of all clients together (Q4, Q5).
 
 use super::*;
-use crate::resp::ProtocolError;
+use crate::gateway::resp::ProtocolError;
 
 impl End {
     /// Accepts a connection, and reads these bytes from it as far as the budget allows.

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::types::{ShardId, Time};
+use crate::base::types::{ShardId, Time};
 
 /// How long the server waits for further leaders after the first one. A cluster that is down must
 /// not keep the others from serving.

@@ -12,24 +12,24 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::admin::command::AdminCommand;
-use crate::admin::findings::{Finding, Kind};
-use crate::admin::users::{NOTE_TAG, UsersAnswer, UsersNote, UsersRequest};
 use crate::bank::UserRecords;
-use crate::codec::{Opener, kind};
-use crate::config::limits::WITNESS_REACH;
-use crate::config::rules::LEDGER;
+use crate::base::codec::{Opener, kind};
+use crate::base::config::limits::WITNESS_REACH;
+use crate::base::config::rules::LEDGER;
+use crate::base::types::ShardId;
+use crate::base::types::records::Records;
+use crate::base::types::{NodeId, Slot, Time};
+use crate::net::admin::command::AdminCommand;
+use crate::net::admin::findings::{Finding, Kind};
+use crate::net::admin::users::{NOTE_TAG, UsersAnswer, UsersNote, UsersRequest};
 use crate::net::connections::Conns;
 use crate::net::connections::login::Login;
 use crate::net::connections::refusals;
+use crate::net::security::Security;
+use crate::net::security::users::{self, Users};
 use crate::paxos::Standing;
-use crate::security::Security;
-use crate::security::users::{self, Users};
 use crate::shard::witness::witnesses;
 use crate::shard::{Input, Shard};
-use crate::types::ShardId;
-use crate::types::records::Records;
-use crate::types::{NodeId, Slot, Time};
 
 use gate::{Entry, Gate};
 

@@ -7,16 +7,16 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::Sought;
-use crate::admin::activity::{Activity, Sample};
-use crate::admin::command::{AdminCommand, Report};
-use crate::admin::connection::{AdminConnection, AskError};
-use crate::admin::status::Status;
-use crate::codec::Opener;
+use crate::base::codec::Opener;
+use crate::base::types::{AccountId, NodeId};
+use crate::gateway::resp::Reply;
+use crate::gateway::resp::reply_reader::{malformed, read_reply};
 use crate::net::Line;
+use crate::net::admin::activity::{Activity, Sample};
+use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::admin::connection::{AdminConnection, AskError};
+use crate::net::admin::status::Status;
 use crate::net::connections::Context;
-use crate::resp::Reply;
-use crate::resp::reply_reader::{malformed, read_reply};
-use crate::types::{AccountId, NodeId};
 
 /// How long a connection, and each answer, may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use serde_json::{Map, Value, json};
 
 use super::ask::Found;
-use crate::admin::connection::AskError;
 use crate::ledger::{Account, Entry, EntryKind, NamedTransfer, Query, Scope, Selection, Stamp, reversal};
+use crate::net::admin::connection::AskError;
 use crate::two_phase::Op;
 
 /// The rows on a page of a statement or a list.

@@ -19,12 +19,12 @@ use super::ask::{Answers, Found, look_up};
 use super::books::Question;
 use super::time_series::{Course, Seconds};
 use super::{Rights, Search, Sought, overview};
-use crate::admin::config_changes::ConfigNews;
-use crate::admin::connection::AskError;
-use crate::admin::status::{Status, Won};
+use crate::base::types::{AccountId, NodeId, ShardId, Transfer, TxnId};
+use crate::net::admin::config_changes::ConfigNews;
+use crate::net::admin::connection::AskError;
+use crate::net::admin::status::{Status, Won};
 use crate::net::connections::Context;
 use crate::node::http::console::books;
-use crate::types::{AccountId, NodeId, ShardId, Transfer, TxnId};
 
 /// The time between two questions to a server.
 const PERIOD: Duration = Duration::from_secs(1);

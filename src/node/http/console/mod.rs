@@ -20,12 +20,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::admin::config_changes::LatestNews;
+use crate::base::types::NodeId;
 use crate::ledger::Scope;
+use crate::net::admin::config_changes::LatestNews;
 use crate::net::connections::Context;
 use crate::net::connections::login::Login;
 use crate::node::http::pages::Answer;
-use crate::types::NodeId;
 use books::Question;
 use gatherer::Gatherer;
 use search::{Search, Sought};

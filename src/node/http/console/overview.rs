@@ -8,17 +8,17 @@ use super::ask::Found;
 use super::books;
 use super::gatherer::{Doubt, Known};
 use super::time_series::{self, Change, Seconds, quantile};
-use crate::admin::activity::{Sample, WINDOW};
-use crate::admin::connection::AskError;
-use crate::admin::failures::Failures;
-use crate::admin::findings::Severity;
-use crate::admin::status::{Role, Status};
+use crate::base::types::{AccountId, NodeId, ShardId, TxnId};
 use crate::ledger::Account;
+use crate::net::admin::activity::{Sample, WINDOW};
+use crate::net::admin::connection::AskError;
+use crate::net::admin::failures::Failures;
+use crate::net::admin::findings::Severity;
+use crate::net::admin::status::{Role, Status};
 use crate::net::connections::Context;
 use crate::node::health::{self, Cluster};
 use crate::node::http::pages::describe_split;
 use crate::node::http::pages::{VERSION, describe_clocks, describe_named, readiness};
-use crate::types::{AccountId, NodeId, ShardId, TxnId};
 
 /// Transfers in doubt that the page lists, the oldest first.
 const LISTED: usize = 20;

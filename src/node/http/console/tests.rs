@@ -12,14 +12,14 @@ use super::ask::Answers;
 use super::gatherer::{Ask, Gatherer, SERVERS};
 use super::time_series::{Change, Course, quantile, steps};
 use super::*;
-use crate::admin::activity::{Activity, Sample, Tally};
-use crate::admin::connection::AskError;
-use crate::admin::status::{Role, Status};
-use crate::config::{Timeouts, Topology};
-use crate::metrics::Durations;
-use crate::security::users::{User, UserRole};
+use crate::base::config::{Timeouts, Topology};
+use crate::base::metrics::Durations;
+use crate::base::types::{AccountId, Reason, Slot, Transfer};
+use crate::net::admin::activity::{Activity, Sample, Tally};
+use crate::net::admin::connection::AskError;
+use crate::net::admin::status::{Role, Status};
+use crate::net::security::users::{User, UserRole};
 use crate::two_phase::{Op, Outcome};
-use crate::types::{AccountId, Reason, Slot, Transfer};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// The accounts of a bank that began with 100,000 and has got 1500 more.

@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use crate::admin::activity::{Sample, WINDOW};
-use crate::admin::failures::Failures;
-use crate::metrics::Durations;
+use crate::base::metrics::Durations;
+use crate::net::admin::activity::{Sample, WINDOW};
+use crate::net::admin::failures::Failures;
 
 /// The most steps of a curve.
 const STEPS: f64 = 60.0;

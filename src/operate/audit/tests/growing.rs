@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use crate::bank::command::{self, Parent, Range, SplitStep};
 use crate::bank::{Bank, BlockResult, Effects, Note, Status};
-use crate::config::rules::RECOVERABLE;
-use crate::config::{BucketMap, Locks, Placement, Rules, Topology};
+use crate::base::config::rules::RECOVERABLE;
+use crate::base::config::{BucketMap, Locks, Placement, Rules, Topology};
+use crate::base::types::{Session, ShardId, Value};
 use crate::ledger::{Account, Amount, Limit, Request, Stamp, bucket_of};
-use crate::types::{Session, ShardId, Value};
 
 pub(crate) const FOUNDED: Topology =
     Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 10 };

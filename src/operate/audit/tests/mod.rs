@@ -9,11 +9,11 @@ use super::sources::Source;
 use super::*;
 use crate::bank::command::{self, Range};
 use crate::bank::{Anchor, Bank, Effects, Event, begin_anew};
-use crate::config::{Locks, Rules, Topology};
+use crate::base::config::{Locks, Rules, Topology};
+use crate::base::types::{Session, ShardId, Value};
 use crate::journal::{Disclosure, Files};
 use crate::ledger::{Account, Amount, Limit, NamedTransfer, Request, Stamp};
 use crate::shard::Piece;
-use crate::types::{Session, ShardId, Value};
 use crate::wal::{Disk, MemDisk};
 
 const TOPOLOGY: Topology =

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::admin::backup_log::LogHash;
 use crate::bank::{Anchor, Bank, Incoming, Sessions};
-use crate::config::{Topology, limits};
-use crate::exit::{CommandError, ResultExt};
+use crate::base::config::{Topology, limits};
+use crate::base::exit::{CommandError, ResultExt};
+use crate::base::types::{NodeId, Rejoined, ShardId, Slot, SnapshotInfo, Value};
+use crate::net::admin::backup_log::LogHash;
 use crate::operate::backup::spool::{Spool, Spooled};
-use crate::types::{NodeId, Rejoined, ShardId, Slot, SnapshotInfo, Value};
 
 /// Says how a state came about. Any disk with that snapshot and those values leads to it (J6).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -16,16 +16,16 @@ use super::base::Base;
 use super::server_log::ServerLog;
 use super::values::{DecidedValues, Run};
 use super::{Options, ShardLog, Source};
-use crate::admin::backup_log::LogHash;
 use crate::bank::{Anchor, Bank, Effects, command};
-use crate::config::Topology;
-use crate::exit::CommandError;
+use crate::base::config::Topology;
+use crate::base::exit::CommandError;
+use crate::base::types::{NodeId, Rejoined, ShardId, Slot, SnapshotInfo, Value};
+use crate::net::admin::backup_log::LogHash;
 use crate::operate::backup::spool::Spool;
 use crate::paxos::choose;
 use crate::paxos::message::Promise;
 use crate::shard::drive;
 use crate::shard::witness::Memory;
-use crate::types::{NodeId, Rejoined, ShardId, Slot, SnapshotInfo, Value};
 use crate::wal::{Disk, Identity, StorageError};
 
 /// The most runs of lost slots that a message names.

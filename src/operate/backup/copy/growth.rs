@@ -6,8 +6,8 @@
 //! child's accounts.
 
 use crate::bank::Bank;
-use crate::config::{BucketMap, Cut};
-use crate::types::ShardId;
+use crate::base::config::{BucketMap, Cut};
+use crate::base::types::ShardId;
 
 /// The steps of splits that one state has taken.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -37,15 +37,15 @@ use self::cluster::{Cluster, Directory, Fetched, enough};
 pub(super) use self::growth::counted_clusters;
 use self::growth::{MissingStep, Stage};
 use self::shard_log::{ShardLog, State, Trace};
-use crate::admin::backup_log::AskLog;
 use crate::bank::command::Command;
 use crate::bank::{Anchor, Bank, Status};
-use crate::config::Topology;
-use crate::exit::CommandError;
+use crate::base::config::Topology;
+use crate::base::exit::CommandError;
+use crate::base::types::{NodeId, Session, ShardId, Slot, TxnId};
+use crate::net::admin::backup_log::AskLog;
 use crate::operate::backup::currencies;
 use crate::operate::backup::logged_events::LoggedEvents;
 use crate::shard::witness::Memory;
-use crate::types::{NodeId, Session, ShardId, Slot, TxnId};
 use crate::wal::{Disk, Identity, newest_snapshot, read_identity};
 
 /// How often to start again if the servers advance too fast.

@@ -5,11 +5,11 @@ use std::io;
 use std::rc::Rc;
 
 use super::base::{Base, Lineage};
-use crate::admin::backup_log::{AskLog, LogAnswer, LogHash, LogQuestion, LogSummary, OpenLog};
 use crate::bank::command;
+use crate::base::types::{NodeId, Rejoined, Slot, SnapshotInfo, Value};
+use crate::net::admin::backup_log::{AskLog, LogAnswer, LogHash, LogQuestion, LogSummary, OpenLog};
 use crate::operate::backup::remote::another_answer;
 use crate::paxos::message::Promise;
-use crate::types::{NodeId, Rejoined, Slot, SnapshotInfo, Value};
 use crate::wal::{Disk, Identity};
 
 pub(super) struct ServerLog<'a, D: Disk> {

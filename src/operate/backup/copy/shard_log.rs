@@ -9,12 +9,12 @@ use super::slots;
 use super::values::Values;
 use crate::bank::command::{self, Command, SplitStep};
 use crate::bank::{Anchor, Bank, Effects, validate};
-use crate::config::Topology;
-use crate::exit::CommandError;
+use crate::base::config::Topology;
+use crate::base::exit::CommandError;
+use crate::base::types::{ShardId, Slot, TxnId, Value};
 use crate::operate::backup::logged_events::LoggedEvents;
 use crate::operate::backup::spool::{CHUNK_BYTES, Spool, Spooled};
 use crate::shard::Piece;
-use crate::types::{ShardId, Slot, TxnId, Value};
 
 pub(super) type State = (Bank, Trace);
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::exit::CommandError;
+use crate::base::exit::CommandError;
+use crate::base::types::{Slot, Value};
 use crate::operate::backup::spool::{Spool, Spooled};
-use crate::types::{Slot, Value};
 
 /// The values of a few consecutive slots.
 #[derive(Clone, Debug)]

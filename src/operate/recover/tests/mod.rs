@@ -10,13 +10,13 @@ use super::*;
 use crate::bank::command::{self, Keyed, Range};
 use crate::bank::numbered::keys::hash_contents;
 use crate::bank::numbered::reservations::{Deadline, Intent};
-use crate::bank::reconcile::Survivor;
 use crate::bank::{BlockResult, Effects, Event, Note, Status};
-use crate::config::{Locks, Rules, Topology};
+use crate::base::config::{Locks, Rules, Topology};
+use crate::base::types::{Ballot, NodeId, Origin, Record, Session, Slot, Transfer, Value};
 use crate::ledger::{Account, Amount, Limit, NamedTransfer, Request, Stamp};
 use crate::operate::audit::differences_in;
+use crate::operate::reconcile::Survivor;
 use crate::sim::workload::SplitMix64;
-use crate::types::{Ballot, NodeId, Origin, Record, Session, Slot, Transfer, Value};
 use crate::wal::{MemDisk, Wal};
 
 const TOPOLOGY: Topology = Topology { clusters: 3, servers_per_cluster: 3, accounts: 6, initial_balance: 20 };

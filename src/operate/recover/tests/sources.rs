@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::bank::begin_anew;
-use crate::config::limits::PIECE_BYTES;
+use crate::base::config::limits::PIECE_BYTES;
 use crate::shard::drive::Checked;
 use crate::wal::{Seen, survey};
 

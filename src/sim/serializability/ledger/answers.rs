@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::states::States;
 use super::{Broken, Read, Reply, Transaction, Transactions, Transcript, Write};
-use crate::config::BucketMap;
+use crate::base::config::BucketMap;
 use crate::ledger::{Account, AccountInfo, Cause, Decline, Kind, NamedTransfer, Request, Stamp, State};
 
 struct Judge<'a> {

@@ -30,11 +30,11 @@ mod states;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::config::BucketMap;
+use crate::base::config::BucketMap;
+use crate::base::types::ShardId;
 use crate::ledger::{
     Account, AccountInfo, Decline, Kind, NamedTransfer, Query, Reading, Request, Stamp, Unread,
 };
-use crate::types::ShardId;
 use model::Books;
 use readings::Past;
 use states::States;

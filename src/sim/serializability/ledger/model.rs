@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Broken, Part, Transaction, Vote};
-use crate::config::BucketMap;
+use crate::base::config::BucketMap;
 use crate::ledger::{Account, Amount, Direction, Kind, Limit, NamedTransfer, Stamp, State};
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use super::model::{Change, Changes};
 use super::{Broken, Question, Transaction, Transactions, home_at, owner_at};
-use crate::config::BucketMap;
+use crate::base::config::BucketMap;
 use crate::ledger::Request;
 use crate::ledger::{
     Account, Direction, Entry, EntryKind, Kind, ListCursor, ListedAccount, Query, Reading, Selection, Stamp,

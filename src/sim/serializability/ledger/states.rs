@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::model::Changes;
 use super::{Broken, Event, Part, owner_at};
-use crate::config::BucketMap;
+use crate::base::config::BucketMap;
 use crate::ledger::{Account, AccountInfo, Kind, Stamp};
 
 /// An account after an event.

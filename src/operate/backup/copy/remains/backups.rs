@@ -5,13 +5,13 @@
 
 use super::Remains;
 use crate::bank::Bank;
-use crate::config::Topology;
-use crate::exit::CommandError;
+use crate::base::config::Topology;
+use crate::base::exit::CommandError;
+use crate::base::types::Slot;
 use crate::operate::backup::GivenBackup;
 use crate::operate::backup::copy::ShardLog;
 use crate::operate::backup::copy::cluster::{Cluster, JournalEnd};
 use crate::operate::backup::journal::Verified;
-use crate::types::Slot;
 use crate::wal::Disk;
 
 const REMEDY: &str = "leave out the source whose transactions you give up";

@@ -9,15 +9,16 @@ use std::collections::BTreeSet;
 
 use super::cluster::{Cluster, JournalEnd};
 use super::{ShardLog, Sorted, Source, check_origins, remembered, sort};
-use crate::bank::commit_list::WithName;
-use crate::bank::reconcile::Survivor;
-use crate::bank::{Anchor, Bank, Effects, commit_list};
-use crate::config::Topology;
-use crate::exit::CommandError;
+use crate::bank::numbered::commit_list;
+use crate::bank::numbered::commit_list::WithName;
+use crate::bank::{Anchor, Bank, Effects};
+use crate::base::config::Topology;
+use crate::base::exit::CommandError;
+use crate::base::print::layout::joined;
+use crate::base::types::{NodeId, ShardId, Slot, Value};
 use crate::operate::backup::GivenBackup;
-use crate::print::layout::joined;
+use crate::operate::reconcile::Survivor;
 use crate::shard::Piece;
-use crate::types::{NodeId, ShardId, Slot, Value};
 use crate::wal::{DecidedReader, Disk, Entry, Identity};
 
 /// The remains of one shard.

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::bank::begin_anew;
-use crate::config::limits;
+use crate::base::config::limits;
+use crate::base::types::{Ballot, NodeId, Origin, Record};
 use crate::shard::drive::Checked;
-use crate::types::{Ballot, NodeId, Origin, Record};
 use crate::wal::{MemDisk, Wal, survey};
 
 pub(super) const ONE_CLUSTER: Topology = Topology { clusters: 1, accounts: 4, ..TOPOLOGY };

@@ -9,8 +9,8 @@ mod traffic;
 use super::*;
 use crate::bank::Effects;
 use crate::bank::command::{self, Range};
-use crate::config::{Locks, Rules};
-use crate::types::{AccountId, Transfer, Value};
+use crate::base::config::{Locks, Rules};
+use crate::base::types::{AccountId, Transfer, Value};
 
 const TOPOLOGY: Topology = Topology { clusters: 2, servers_per_cluster: 3, accounts: 8, initial_balance: 10 };
 const BOTH: [ShardId; 2] = [ShardId(1), ShardId(2)];

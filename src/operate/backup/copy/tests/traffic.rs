@@ -7,7 +7,7 @@ use super::disks::{
     state_after, votes,
 };
 use super::*;
-use crate::admin::backup_log::{LogAnswer, OpenLog};
+use crate::net::admin::backup_log::{LogAnswer, OpenLog};
 use crate::wal::MemDisk;
 
 /// Reads the disks as those of servers. Also returns how many values and pieces they have sent.

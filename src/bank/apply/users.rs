@@ -1,0 +1,67 @@
+//! The users of the bank, as a part of a shard's state (U1). The shard does not read them.
+
+use std::sync::Arc;
+
+use crate::bank::apply::part::{Part, StateTable};
+use crate::bank::tables::digest::{Shares, USER, bytes_share, share};
+use crate::base::types::records::Records;
+
+/// Records together with their share of the digest, which every slot needs.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct UserRecords {
+    records: Arc<Records>,
+    share: u64,
+    image_bytes: u64,
+}
+
+pub(crate) fn records_share(records: &Records) -> u64 {
+    let shares = records.iter().map(|(key, record)| {
+        let stem = share(USER, record.version.0, record.version.1);
+        bytes_share(bytes_share(stem, key.as_bytes()), &record.value)
+    });
+    shares.collect::<Shares>().sum()
+}
+
+impl UserRecords {
+    pub(crate) fn records(&self) -> &Arc<Records> {
+        &self.records
+    }
+
+    /// Equal records have equal digests.
+    pub(crate) fn digest(&self) -> u64 {
+        self.share
+    }
+
+    /// Takes the newer ones of these records. Returns whether there were any.
+    pub(crate) fn merge(&mut self, records: &Records) -> bool {
+        let has_changed = Arc::make_mut(&mut self.records).merge(records);
+        if has_changed {
+            self.share = records_share(&self.records);
+            self.image_bytes = Part::Users(self.records.clone()).bytes();
+        }
+        has_changed
+    }
+}
+
+/// All records are one part, and a bank without any has none.
+impl StateTable for UserRecords {
+    fn share(&self) -> u64 {
+        self.share
+    }
+
+    fn image_bytes(&self, _: usize) -> u64 {
+        self.image_bytes
+    }
+
+    fn snapshot(&self) -> Box<dyn StateTable> {
+        Box::new(self.clone())
+    }
+
+    fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
+        (!self.records.is_empty()).then(|| write(Part::Users(std::mem::take(self).records)))
+    }
+
+    fn free_some(&mut self) -> Option<()> {
+        self.pop_parts(0, &mut drop)
+    }
+}

@@ -1,0 +1,72 @@
+//! The value that binds an id that a client chose to one transaction (T1).
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::bank::numbered::keys::hash_contents;
+use crate::bank::tables::digest::halves;
+use crate::base::types::{AccountId, Transfer};
+
+/// Tells apart the transactions that clients may submit under one id. Such a transaction is
+/// *named*, and its fingerprint is its *name*.
+///
+/// A fingerprint has the three numbers of a transfer, and a single transfer is its own fingerprint.
+/// That of several transfers begins with 0, which is no account, and a hash of them follows. The
+/// hash is a cryptographic one. If a client could make two lists with one fingerprint, D1 might
+/// vote YES for the first of them and D2 for the second.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+pub struct Fingerprint(pub(crate) [u64; 3]);
+
+impl Fingerprint {
+    pub(crate) fn of(transfers: &[Transfer]) -> Fingerprint {
+        if let [single] = *transfers {
+            return single.into();
+        }
+        let [low, high] = halves(hash_contents(transfers));
+        Fingerprint([0, low, high])
+    }
+
+    /// The transfer of a transaction that has only one.
+    pub(crate) fn transfer(self) -> Option<Transfer> {
+        let [from, to, amount] = self.0;
+        (from != 0).then_some(Transfer { from: AccountId(from), to: AccountId(to), amount: amount as i64 })
+    }
+}
+
+impl From<Transfer> for Fingerprint {
+    fn from(transfer: Transfer) -> Fingerprint {
+        Fingerprint([transfer.from.0, transfer.to.0, transfer.amount as u64])
+    }
+}
+
+impl fmt::Display for Fingerprint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.transfer() {
+            Some(transfer) => transfer.fmt(f),
+            None => write!(f, "#{:016x}{:016x}", self.0[2], self.0[1]),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::codec;
+
+    fn t(from: u64, to: u64, amount: i64) -> Transfer {
+        Transfer { from: AccountId(from), to: AccountId(to), amount }
+    }
+
+    #[test]
+    fn a_fingerprint_belongs_to_one_list() {
+        let (one, other) = (t(1, 2, 3), t(4, 5, 6));
+        let all = [&[one, other][..], &[other, one], &[one], &[one, one]].map(Fingerprint::of);
+        assert_eq!(all.map(Fingerprint::transfer), [None, None, Some(one), None]);
+        assert!((1..all.len()).all(|i| !all[..i].contains(&all[i])), "{all:?}");
+        // Banks have stored these bytes, so they never change.
+        let mut stored = Vec::new();
+        codec::encode(&t(0, 16_396_025_095_359_648_863, -673_083_928_214_714_683), &mut stored);
+        assert_eq!(codec::decode(&stored).ok(), Some(all[0]));
+    }
+}

@@ -1,0 +1,196 @@
+//! The block with transactions of named accounts.
+//!
+//! ```text
+//! block   header, wall time u64, searched position u64, participants u16 each, then one finding
+//!         and, behind all findings, one entry for each sequence number
+//! ```
+//!
+//! The coordinator leaves zeros for the wall time (L4) and for the search for old keys (J3), and
+//! the leader fills them in.
+
+use zerocopy::little_endian::{U16, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use super::entry::{LedgerEntry, entry_bytes};
+use crate::bank::Finding;
+use crate::bank::command::{HEADER, Header, LEDGER, Range, SPLIT, WALL_TIME, encode};
+use crate::base::types::ShardId;
+use crate::ledger::{Request, Stamp};
+
+/// The stamp of a commit in a block of outcomes.
+#[derive(
+    Clone, Copy, PartialEq, Eq, Hash, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct StampRecord {
+    nanos: U64,
+    shard: U16,
+}
+
+impl StampRecord {
+    pub fn get(&self) -> Stamp {
+        Stamp::new(self.nanos.get(), ShardId(self.shard.get()))
+    }
+}
+
+impl From<Stamp> for StampRecord {
+    fn from(stamp: Stamp) -> StampRecord {
+        StampRecord { nanos: U64::new(stamp.nanos()), shard: U16::new(stamp.shard().0) }
+    }
+}
+
+/// Consecutive transactions of named accounts that have the same participants.
+#[derive(Clone, Copy)]
+pub struct LedgerBlock<'a> {
+    pub range: Range,
+    /// Nanoseconds since 1970.
+    pub wall: u64,
+    /// The position in the journal up to which the leader has searched for the keys.
+    pub searched: u64,
+    /// The [range](crate::base::config::BucketMap::range_code) that the sender assumes for the
+    /// shard (G6).
+    pub range_code: u16,
+    /// In ascending order.
+    participants: &'a [U16],
+    pub(crate) findings: &'a [Finding],
+    entries: &'a [u8],
+}
+
+impl<'a> LedgerBlock<'a> {
+    /// Decodes the body of a block, but not its entries.
+    pub(crate) fn decode(
+        range: Range,
+        [shards, range_code]: [u16; 2],
+        body: &'a [u8],
+    ) -> Option<LedgerBlock<'a>> {
+        let (wall, rest) = take_wall_time(body)?;
+        let (searched, rest) = U64::read_from_prefix(rest).ok()?;
+        let (participants, rest) = <[U16]>::ref_from_prefix_with_elems(rest, shards.into()).ok()?;
+        let (findings, entries) = <[Finding]>::ref_from_prefix_with_elems(rest, range.count as usize).ok()?;
+        let ascends = participants.first()?.get() > 0 && participants.is_sorted_by(|one, next| one < next);
+        ascends.then_some(LedgerBlock {
+            range,
+            wall,
+            searched: searched.get(),
+            range_code,
+            participants,
+            findings,
+            entries,
+        })
+    }
+
+    /// Whether somebody has written the results of a search into the block.
+    pub(crate) fn has_findings(&self) -> bool {
+        self.searched > 0 || self.findings.as_bytes().iter().fold(0, |all, byte| all | byte) != 0
+    }
+
+    /// Whether the block has exactly one valid entry for each sequence number.
+    pub(crate) fn is_valid(&self) -> bool {
+        let (mut count, mut bytes) = (0, 0);
+        for entry in self.entries() {
+            if !entry.is_valid() || !self.is_local() && !entry.kind.pays() {
+                return false;
+            }
+            (count, bytes) = (count + 1, bytes + entry.bytes.len());
+        }
+        (count, bytes) == (self.range.count, self.entries.len())
+    }
+
+    pub fn participants(&self) -> impl Iterator<Item = ShardId> + 'a {
+        self.participants.iter().map(|shard| ShardId(shard.get()))
+    }
+
+    pub(crate) fn includes(&self, shard: ShardId) -> bool {
+        self.participants.binary_search_by_key(&shard.0, |participant| participant.get()).is_ok()
+    }
+
+    /// Whether only one shard takes part, so that it executes the transactions at once.
+    pub fn is_local(&self) -> bool {
+        self.participants.len() == 1
+    }
+
+    /// The entries in the order of their sequence numbers.
+    pub fn entries(&self) -> impl Iterator<Item = LedgerEntry<'a>> + Clone + use<'a> {
+        let mut rest = self.entries;
+        std::iter::from_fn(move || {
+            let entry = LedgerEntry::decode(rest)?;
+            rest = &rest[entry.bytes.len()..];
+            Some(entry)
+        })
+    }
+}
+
+pub(crate) fn take_wall_time(body: &[u8]) -> Option<(u64, &[u8])> {
+    let (wall, rest) = body.split_first_chunk()?;
+    Some((u64::from_le_bytes(*wall), rest)).filter(|(wall, _)| *wall <= Stamp::MAX_WALL_NANOS)
+}
+
+/// Writes the wall time into all checked blocks that have one.
+pub fn set_wall_time(mut blocks: &mut [u8], wall: u64) {
+    while let Ok((header, _)) = Header::read_from_prefix(blocks) {
+        if matches!(header.kind, LEDGER | WALL_TIME | SPLIT) {
+            blocks[HEADER..][..size_of::<u64>()].copy_from_slice(&wall.to_le_bytes());
+        }
+        blocks = &mut blocks[header.bytes.get() as usize..];
+    }
+}
+
+/// Writes the results of a search into checked blocks. Each finding has the number of its entry
+/// among those of all blocks, and they ascend.
+pub fn set_findings(mut blocks: &mut [u8], searched: u64, mut findings: &[(usize, Finding)]) {
+    let mut first = 0;
+    while let Ok((header, _)) = Header::read_from_prefix(blocks) {
+        if header.kind == LEDGER {
+            let (position, rest) = blocks[HEADER + size_of::<u64>()..].split_at_mut(size_of::<u64>());
+            position.copy_from_slice(&searched.to_le_bytes());
+            let places = &mut rest[usize::from(header.participants[0].get()) * size_of::<U16>()..];
+            let end = first + header.count.get() as usize;
+            let own = findings.split_off(..findings.partition_point(|(n, _)| *n < end)).unwrap_or_default();
+            for (n, finding) in own {
+                places[(n - first) * size_of::<Finding>()..][..size_of::<Finding>()]
+                    .copy_from_slice(finding.as_bytes());
+            }
+            first = end;
+        }
+        blocks = &mut blocks[header.bytes.get() as usize..];
+    }
+}
+
+/// An upper bound for the size of a block that has only this request.
+pub(crate) fn ledger_bytes(participants: usize, request: &Request, user: &str) -> usize {
+    let block = HEADER + 2 * size_of::<u64>() + participants * size_of::<U16>() + size_of::<Finding>();
+    block + entry_bytes(request, user)
+}
+
+/// Appends a block. `put_entries` appends one entry for each sequence number.
+pub fn put_ledger(
+    out: &mut Vec<u8>,
+    range: Range,
+    participants: &[ShardId],
+    put_entries: impl FnOnce(&mut Vec<u8>),
+) {
+    let start = out.len();
+    encode::put(
+        out,
+        LEDGER,
+        [ShardId(participants.len() as u16), ShardId(0)],
+        range,
+        &[0; 2 * size_of::<u64>()],
+    );
+    participants.iter().for_each(|shard| out.extend_from_slice(&shard.0.to_le_bytes()));
+    out.resize(out.len() + range.count as usize * size_of::<Finding>(), 0);
+    put_entries(out);
+    set_length(&mut out[start..]);
+}
+
+/// States the range of buckets that the sender of a block assumes for its shard (G6).
+pub fn set_range_code(block: &mut [u8], range_code: u16) {
+    let (header, _) = Header::mut_from_prefix(block).expect("the block was just encoded");
+    header.participants[1].set(range_code);
+}
+
+/// Completes a block or an entry, each of which begins with its length.
+pub(crate) fn set_length(bytes: &mut [u8]) {
+    let length = (bytes.len() as u32).to_le_bytes();
+    bytes[..length.len()].copy_from_slice(&length);
+}

@@ -1,0 +1,68 @@
+//! The blocks by which a shard splits. Only leaders propose them.
+//!
+//! ```text
+//! step   header, wall time u64, the encoded step
+//! copy   header with the position in place of the first sequence number, bytes of the journal
+//! ```
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::bank::command::encode::{NOBODY, NOTHING, put};
+use crate::bank::command::{COPY, HEADER, Range, SPLIT};
+use crate::base::codec;
+use crate::base::config::limits::VALUE_BYTES;
+use crate::base::types::ShardId;
+
+/// The most bytes of a journal that one block copies.
+pub const MAX_COPY_BYTES: usize = VALUE_BYTES - HEADER;
+
+/// A step of a split. Each may be repeated, or arrive late.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum SplitStep {
+    /// An added shard begins to copy the journal of its parent (G1).
+    Follow(Parent),
+    /// The bank has at least so many clusters, for good (G2).
+    Count(u16),
+    /// The parent gives the upper half of its buckets to the child, if it has no locks (G3).
+    Cut { child: ShardId, token: u64 },
+}
+
+impl fmt::Display for SplitStep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            SplitStep::Follow(parent) => write!(f, "follow {}", parent.shard),
+            SplitStep::Count(clusters) => write!(f, "{clusters} clusters"),
+            SplitStep::Cut { child, .. } => write!(f, "split into {child}"),
+        }
+    }
+}
+
+/// The shard that a child copies.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Parent {
+    pub shard: ShardId,
+    /// Its first bucket, which tells its side of each earlier cut in its journal.
+    pub first_bucket: u16,
+    /// A random number that the cut repeats. A child that was founded again has another (G4).
+    pub token: u64,
+    /// A position in its journal, and its checksum there. The child compares that before the cut
+    /// makes a wrong copy final.
+    pub position: u64,
+    pub checksum: u64,
+    /// A number that changes when it is restored or recovered, which may replace what was copied.
+    pub restoration: u64,
+}
+
+/// Appends a step, for [`set_wall_time`](super::set_wall_time) to complete.
+pub fn put_split(out: &mut Vec<u8>, step: SplitStep) {
+    let mut body = 0_u64.to_le_bytes().to_vec();
+    codec::encode(&step, &mut body);
+    put(out, SPLIT, NOBODY, NOTHING, &body);
+}
+
+/// Appends bytes of the parent's journal. They may begin and end inside an event.
+pub fn put_copy(out: &mut Vec<u8>, position: u64, bytes: &[u8]) {
+    put(out, COPY, NOBODY, Range { first: position, ..NOTHING }, bytes);
+}

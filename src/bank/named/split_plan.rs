@@ -1,0 +1,104 @@
+//! Chooses the next step of a split from the states of the shards.
+//!
+//! `bank split` and the simulator ask this again and again, and keep no state of their own. A split
+//! can therefore be stopped and continued at any point. An outdated state causes no harmful step,
+//! but may cause a false error, so the command asks leaders.
+
+use crate::bank::command::{Parent, SplitStep};
+use crate::bank::{CopyFault, SplitStatus};
+use crate::base::types::ShardId;
+
+/// The most bytes by which a child may lag when its parent cuts. Nobody serves the child's accounts
+/// until it has copied them.
+const MAX_LAG_BYTES: u64 = 1 << 20;
+
+/// What a split needs next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Next {
+    /// The leader of this shard has to propose a step.
+    Propose(ShardId, SplitStep),
+    /// The child has copied so many bytes of the parent's journal.
+    Copying {
+        copied: u64,
+        total: u64,
+    },
+    /// The parent has cut, and the servers finish alone.
+    Finishing,
+    Done,
+}
+
+/// Why a shard cannot split into a cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum SplitError {
+    #[error("C{} has named accounts of its own; `bank add` makes a cluster that can take some", .0.0)]
+    HasBuckets(ShardId),
+    #[error("C{} has no accounts yet, and clusters get theirs in order; split into that one first", .0.0)]
+    OutOfOrder(ShardId),
+    #[error("C{} has nothing to give away, because it owns fewer than two buckets", .0.0)]
+    TooSmall(ShardId),
+    #[error("C{} is a copy of C{}, and can take only that cluster's accounts", child.0, parent.0)]
+    OtherParent { child: ShardId, parent: ShardId },
+    #[error("C{} began its copy before the bank was restored; stop its servers, and give them the directories of the restore or new ones", .0.0)]
+    Outdated(ShardId),
+    #[error("C{} cannot go on: {fault}", child.0)]
+    Failed { child: ShardId, fault: CopyFault },
+}
+
+/// Returns what a split needs next. `shards` has the state of each shard from D1 to the child,
+/// which is the last one. `token` is a random number.
+///
+/// # Errors
+///
+/// The split can never end.
+pub fn next(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<Next, SplitError> {
+    let child = ShardId(shards.len() as u16);
+    let buckets =
+        |shard: ShardId| shards.get(shard.index()).map(|own| own.map.buckets(shard)).unwrap_or_default();
+    let young = &shards[child.index()];
+    if !buckets(child).is_empty() {
+        let is_done = young.map.cut_for(child).is_some_and(|cut| cut.parent == parent);
+        return if is_done { Ok(Next::Done) } else { Err(SplitError::HasBuckets(child)) };
+    }
+    if let Some(earlier) = (1..child.0).map(ShardId).find(|shard| buckets(*shard).is_empty()) {
+        return Err(SplitError::OutOfOrder(earlier));
+    }
+    let is_cut = shards.iter().any(|shard| shard.map.cut_for(child).is_some());
+    if !is_cut && buckets(parent).upper_half().is_empty() {
+        return Err(SplitError::TooSmall(parent));
+    }
+    let Some(copy) = young.copy else {
+        if is_cut {
+            return Err(SplitError::Failed { child, fault: CopyFault::FoundedAgain });
+        }
+        let SplitStatus { position, checksum, restoration, .. } = shards[parent.index()];
+        let parent = Parent {
+            shard: parent,
+            first_bucket: buckets(parent).first,
+            token,
+            position,
+            checksum,
+            restoration,
+        };
+        return Ok(Next::Propose(child, SplitStep::Follow(parent)));
+    };
+    if copy.parent.shard != parent {
+        return Err(SplitError::OtherParent { child, parent: copy.parent.shard });
+    }
+    if copy.parent.restoration != shards[parent.index()].restoration {
+        return Err(SplitError::Outdated(child));
+    }
+    copy.fault.map_or(Ok(()), |fault| Err(SplitError::Failed { child, fault }))?;
+    let total = shards[parent.index()].position;
+    // G2: the parent cuts only after every shard has counted the child.
+    let uncounted = (1..=child.0).map(ShardId).find(|shard| shards[shard.index()].clusters < child.0);
+    Ok(match uncounted {
+        _ if is_cut => Next::Finishing,
+        // Sessions cannot expire while the counts differ.
+        Some(shard) if shards[0].clusters >= child.0 => Next::Propose(shard, SplitStep::Count(child.0)),
+        _ if young.position < copy.parent.position.max(total.saturating_sub(MAX_LAG_BYTES)) => {
+            Next::Copying { copied: young.position, total }
+        }
+        Some(shard) => Next::Propose(shard, SplitStep::Count(child.0)),
+        None => Next::Propose(parent, SplitStep::Cut { child, token: copy.parent.token }),
+    })
+}

@@ -1,0 +1,237 @@
+//! The names of transactions whose ids clients chose, by sequence number, for one session.
+//!
+//! A session may have thousands of them, and the slots after a snapshot must not wait for copies.
+//! All clones therefore share one table. Each name is written there once and never changed, and
+//! each clone has one bit per sequence number for the names that belong to it.
+
+use std::collections::BTreeMap;
+use std::hash::{Hash, Hasher};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+
+use crate::bank::Fingerprint;
+
+/// The number of places in a table: one for each sequence number that a client may choose, unless a
+/// mark has moved.
+const PLACES: u64 = 4096;
+/// The number of places in the first row of a table. The second row has as many, and each further
+/// row twice as many as the one before.
+const FIRST_ROW: usize = 32;
+
+/// A map from sequence numbers to names. A clone costs little and is independent of the
+/// original.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Names {
+    len: usize,
+    /// `None` until the first name.
+    listed: Option<Box<Listed>>,
+}
+
+#[derive(Clone, Default, Debug)]
+struct Listed {
+    /// One bit for each place of the table whose name belongs to this clone.
+    own: Vec<u64>,
+    table: Arc<Table>,
+    /// Names whose sequence numbers have no place in a table.
+    beyond: BTreeMap<u64, Fingerprint>,
+}
+
+#[derive(Default, Debug)]
+struct Table([OnceLock<Box<[Place]>>; 8]);
+
+/// The clone that takes a place writes its name. Only that clone and its later clones read the
+/// place, so relaxed accesses are enough.
+#[derive(Default, Debug)]
+struct Place {
+    taken: AtomicBool,
+    numbers: [AtomicU64; 3],
+}
+
+impl Table {
+    fn row(at: u64) -> (usize, usize) {
+        let at = at as usize;
+        match at / FIRST_ROW {
+            0 => (0, at),
+            times => (1 + times.ilog2() as usize, at - (FIRST_ROW << times.ilog2())),
+        }
+    }
+
+    /// Returns `false` if another clone has taken the place.
+    fn write(&self, at: u64, name: Fingerprint) -> bool {
+        let (row, column) = Table::row(at);
+        let size = FIRST_ROW << row.saturating_sub(1);
+        let places = self.0[row].get_or_init(|| (0..size).map(|_| Place::default()).collect());
+        let place = &places[column];
+        if place.taken.swap(true, Relaxed) {
+            return false;
+        }
+        place.numbers.iter().zip(name.0).for_each(|(place, number)| place.store(number, Relaxed));
+        true
+    }
+
+    fn read(&self, at: u64) -> Fingerprint {
+        let (row, column) = Table::row(at);
+        let place = &self.0[row].get().expect("a row exists before its first name")[column];
+        Fingerprint(place.numbers.each_ref().map(|number| number.load(Relaxed)))
+    }
+}
+
+/// The place of a sequence number in a table, if it has one.
+fn place(seq: u64) -> Option<u64> {
+    seq.checked_sub(1).filter(|at| *at < PLACES)
+}
+
+impl Listed {
+    fn owns(&self, at: u64) -> bool {
+        self.own.get((at / 64) as usize).is_some_and(|bits| bits & (1 << (at % 64)) != 0)
+    }
+
+    fn places(&self) -> impl Iterator<Item = u64> + '_ {
+        let bits_of = |word: usize| (0..64).map(move |bit| word as u64 * 64 + bit);
+        (0..self.own.len()).flat_map(bits_of).filter(|at| self.owns(*at))
+    }
+
+    fn write(&mut self, at: u64, name: Fingerprint) {
+        if !self.table.write(at, name) {
+            // A clone has written another name here, or this sequence number had another one
+            // before. This clone needs a table of its own.
+            let table = Table::default();
+            self.places().filter(|own| *own != at).for_each(|own| _ = table.write(own, self.table.read(own)));
+            table.write(at, name);
+            self.table = Arc::new(table);
+        }
+        let word = (at / 64) as usize;
+        if word >= self.own.len() {
+            self.own.resize(word + 1, 0);
+        }
+        self.own[word] |= 1 << (at % 64);
+    }
+}
+
+impl Names {
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    pub(crate) fn get(&self, seq: u64) -> Option<Fingerprint> {
+        let listed = self.listed.as_ref()?;
+        match place(seq) {
+            Some(at) => listed.owns(at).then(|| listed.table.read(at)),
+            None => listed.beyond.get(&seq).copied(),
+        }
+    }
+
+    /// Replaces the name that the sequence had before.
+    pub(crate) fn insert(&mut self, seq: u64, name: Fingerprint) {
+        let listed = self.listed.get_or_insert_default();
+        let known = match place(seq) {
+            Some(at) => {
+                let known = listed.owns(at);
+                listed.write(at, name);
+                known
+            }
+            None => listed.beyond.insert(seq, name).is_some(),
+        };
+        self.len += usize::from(!known);
+    }
+
+    pub(crate) fn remove(&mut self, seq: u64) -> Option<Fingerprint> {
+        let name = self.get(seq)?;
+        let listed = self.listed.as_mut()?;
+        match place(seq) {
+            Some(at) => listed.own[(at / 64) as usize] &= !(1 << (at % 64)),
+            None => _ = listed.beyond.remove(&seq),
+        }
+        self.len -= 1;
+        Some(name)
+    }
+
+    /// All names, in order of sequence numbers.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, Fingerprint)> + '_ {
+        self.listed.iter().flat_map(|listed| {
+            let in_table = listed.places().map(|at| (at + 1, listed.table.read(at)));
+            in_table.chain(listed.beyond.iter().map(|(seq, name)| (*seq, *name)))
+        })
+    }
+}
+
+impl PartialEq for Names {
+    fn eq(&self, other: &Names) -> bool {
+        self.len == other.len && self.iter().eq(other.iter())
+    }
+}
+
+impl Eq for Names {}
+
+impl Hash for Names {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.len.hash(state);
+        self.iter().for_each(|name| name.hash(state));
+    }
+}
+
+impl FromIterator<(u64, Fingerprint)> for Names {
+    fn from_iter<I: IntoIterator<Item = (u64, Fingerprint)>>(names: I) -> Names {
+        let mut all = Names::default();
+        names.into_iter().for_each(|(seq, name)| all.insert(seq, name));
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Sequence numbers in the first rows of a table, and around its end.
+    fn seq() -> impl Strategy<Value = u64> {
+        prop_oneof![1u64..100, PLACES - 3..PLACES + 4, Just(u64::MAX)]
+    }
+
+    #[test]
+    fn every_place_is_in_a_row() {
+        let rows: Vec<(usize, usize)> = (0..PLACES).map(Table::row).collect();
+        assert_eq!(rows[31..33], [(0, 31), (1, 0)]);
+        assert!(rows.is_sorted() && rows.windows(2).all(|two| two[0] != two[1]));
+        assert_eq!(rows.last(), Some(&(7, 2047)));
+    }
+
+    proptest! {
+        /// The names behave like a map after any operations, and clones stay independent of each
+        /// other.
+        #[cfg_attr(feature = "full", test)]
+        fn names_are_a_map(
+            steps in prop::collection::vec((0usize..3, seq(), prop::option::weighted(0.7, 1u64..9)), 0..300),
+        ) {
+            let name = |amount| Fingerprint([1, 2, amount]);
+            let mut maps = vec![(Names::default(), BTreeMap::new())];
+            for (step, (which, seq, amount)) in steps.into_iter().enumerate() {
+                if step % 50 == 0 {
+                    maps.push(maps[which % maps.len()].clone());
+                }
+                let which = which % maps.len();
+                let (names, model) = &mut maps[which];
+                match amount.map(name) {
+                    Some(name) => {
+                        names.insert(seq, name);
+                        model.insert(seq, name);
+                    }
+                    None => prop_assert_eq!(names.remove(seq), model.remove(&seq)),
+                }
+                prop_assert_eq!((names.len(), names.is_empty()), (model.len(), model.is_empty()));
+                for (names, model) in &maps {
+                    prop_assert_eq!(names.get(seq), model.get(&seq).copied());
+                }
+            }
+            for (names, model) in maps {
+                prop_assert!(names.iter().eq(model.clone()));
+                prop_assert_eq!(model.into_iter().rev().collect::<Names>(), names);
+            }
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! The sessions of other shards that have expired (T7), as spans of consecutive numbers.
+//!
+//! Sessions expire in about the order in which they were opened, so most spans soon join. Two
+//! spans remain apart only while a session between them is alive, or was forgotten without a word
+//! to other shards. The next expiry above such a gap closes it.
+
+use std::collections::BTreeMap;
+
+use crate::bank::apply::part::{Part, StateTable};
+use crate::bank::tables::digest::Shares;
+use crate::base::types::{Session, ShardId};
+
+/// Consecutive numbers of sessions of one shard.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Span {
+    pub first: u64,
+    pub last: u64,
+}
+
+/// By their first sessions, the last sessions of all spans. No two spans touch, so equal contents
+/// have equal representations.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Expired {
+    spans: BTreeMap<Session, Session>,
+    shares: Shares,
+}
+
+impl Expired {
+    /// The number of spans.
+    pub(crate) fn len(&self) -> usize {
+        self.spans.len()
+    }
+
+    pub(crate) fn contains(&self, session: Session) -> bool {
+        self.spans.range(..=session).next_back().is_some_and(|(_, last)| *last >= session)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Session, Session)> + '_ {
+        self.spans.iter().map(|(first, last)| (*first, *last))
+    }
+
+    /// The last span that one with these ends would join.
+    pub(crate) fn touched(&self, first: Session, last: Session) -> Option<(Session, Session)> {
+        let before = self.spans.range(..=Session(last.0 + 1)).next_back();
+        before.map(|(start, end)| (*start, *end)).filter(|(_, end)| end.0 + 1 >= first.0)
+    }
+
+    /// Adds the sessions from `first` to `last`, and joins them with the spans that they touch.
+    pub(crate) fn insert(&mut self, mut first: Session, mut last: Session) {
+        // No session has the number 0, so spans of different shards never touch.
+        while let Some((start, end)) = self.touched(first, last) {
+            self.spans.remove(&start);
+            self.shares.remove(Part::Expired(start, end).share());
+            (first, last) = (first.min(start), last.max(end));
+        }
+        self.spans.insert(first, last);
+        self.shares.add(Part::Expired(first, last).share());
+    }
+
+    /// Removes all spans of one shard.
+    pub(crate) fn remove_all(&mut self, issuer: ShardId) {
+        for (first, last) in self.spans.extract_if(.., |first, _| first.shard() == issuer) {
+            self.shares.remove(Part::Expired(first, last).share());
+        }
+    }
+}
+
+impl StateTable for Expired {
+    fn share(&self) -> u64 {
+        self.shares.sum()
+    }
+
+    fn image_bytes(&self, _: usize) -> u64 {
+        self.len() as u64 * Part::Expired(Session(0), Session(0)).bytes()
+    }
+
+    fn snapshot(&self) -> Box<dyn StateTable> {
+        Box::new(self.clone())
+    }
+
+    fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
+        self.spans.pop_first().map(|(first, last)| write(Part::Expired(first, last)))
+    }
+
+    fn free_some(&mut self) -> Option<()> {
+        self.spans.pop_first().map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn spans_are_a_set(steps in prop::collection::vec((1u16..3, 1u64..40, 0u64..6), 1..40)) {
+            let (mut expired, mut model) = (Expired::default(), BTreeSet::new());
+            for (shard, first, more) in steps {
+                let session = |number| Session::new(ShardId(shard), number);
+                let touches = (first - 1..=first + more + 1).any(|number| model.contains(&session(number)));
+                model.extend((first..=first + more).map(session));
+                prop_assert_eq!(expired.touched(session(first), session(first + more)).is_some(), touches);
+                expired.insert(session(first), session(first + more));
+                let shares = expired.iter().map(|(first, last)| Part::Expired(first, last).share());
+                prop_assert_eq!(expired.shares, shares.collect());
+                for number in 1..50 {
+                    prop_assert_eq!(expired.contains(session(number)), model.contains(&session(number)));
+                }
+                let ends = model.iter().filter(|session| !model.contains(&Session(session.0 + 1))).count();
+                prop_assert_eq!(expired.len(), ends, "touching spans are one");
+            }
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! The notes beside the registers of transactions of named accounts.
+//!
+//! A register has one byte, and such a transaction needs more to answer a repetition or a fence:
+//! its stamp, or the cause of its refusal. A recoverer in particular must find the stamp with which
+//! another shard has committed (L3). A note is forgotten together with its register (T7).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::bank::ImageError;
+use crate::bank::apply::part::{Part, StateTable};
+use crate::bank::tables::digest::{NOTE, Shares, fold, share_of, stem};
+use crate::base::types::{Session, ShardId, TxnId};
+use crate::ledger::{Cause, Decline, Mention, Stamp};
+
+/// The detail of a [`Status`](super::Status).
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[serde(into = "Fields", try_from = "Fields")]
+pub enum Note {
+    /// The stamp of the vote while the transaction is undecided, and afterwards that of the
+    /// transaction. A repetition under a key has the stamp of the first request.
+    Stamp(Stamp),
+    Decline(Decline),
+}
+
+/// The encoding, which has one size for all notes.
+type Fields = (u64, u16, u8);
+
+impl From<Note> for Fields {
+    fn from(note: Note) -> Fields {
+        match note {
+            Note::Stamp(stamp) => (stamp.nanos(), stamp.shard().0, 0),
+            Note::Decline(Decline { cause, mention }) => (0, mention.0, cause as u8),
+        }
+    }
+}
+
+impl TryFrom<Fields> for Note {
+    type Error = &'static str;
+
+    fn try_from((nanos, number, code): Fields) -> Result<Note, &'static str> {
+        if code == 0 {
+            return Ok(Note::Stamp(Stamp::new(nanos, ShardId(number))));
+        }
+        let cause = Cause::ALL.into_iter().find(|cause| *cause as u8 == code).ok_or("no such cause")?;
+        Ok(Note::Decline(Decline { cause, mention: Mention(number) }))
+    }
+}
+
+impl Note {
+    /// Beside the NO of a dry run, it says that the shard has no objection (L7).
+    pub(crate) const CONSENT: Note = Note::Stamp(Stamp::ZERO);
+
+    pub fn stamp(self) -> Option<Stamp> {
+        if let Note::Stamp(stamp) = self { Some(stamp) } else { None }
+    }
+}
+
+/// The notes of one session, in order of sequence numbers.
+pub(crate) type SessionNotes = VecDeque<(u64, Note)>;
+
+#[inline]
+fn note_share(session: Session, (seq, note): (u64, Note)) -> u64 {
+    let (nanos, number, code) = note.into();
+    share_of(stem(NOTE, session.0), fold(fold(seq, nanos), u64::from(number) << 8 | u64::from(code)))
+}
+
+pub(crate) fn notes_share(session: Session, notes: &SessionNotes) -> u64 {
+    notes.iter().map(|note| note_share(session, *note)).collect::<Shares>().sum()
+}
+
+/// All notes of a shard. Snapshots share those of each session until they change.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Notes {
+    /// For the sessions that have any.
+    sessions: BTreeMap<Session, Arc<SessionNotes>>,
+    len: usize,
+    shares: Shares,
+}
+
+impl Notes {
+    pub(crate) fn has(&self, session: Session) -> bool {
+        self.sessions.contains_key(&session)
+    }
+
+    pub(crate) fn get(&self, id: TxnId) -> Option<Note> {
+        let notes = self.sessions.get(&id.session)?;
+        notes.binary_search_by_key(&id.seq, |(seq, _)| *seq).ok().map(|at| notes[at].1)
+    }
+
+    /// Sets the notes of transactions of a session, in place of any earlier ones.
+    #[inline]
+    pub(crate) fn set_all(&mut self, session: Session, new: impl Iterator<Item = (u64, Note)>) {
+        let mut new = new.peekable();
+        if new.peek().is_none() {
+            return;
+        }
+        let notes = Arc::make_mut(self.sessions.entry(session).or_default());
+        let mut next = 0;
+        for (seq, note) in new {
+            self.shares.add(note_share(session, (seq, note)));
+            // Most sequence numbers are used in ascending order.
+            if notes.back().is_none_or(|(last, _)| *last < seq) {
+                notes.push_back((seq, note));
+                self.len += 1;
+                continue;
+            }
+            let is_next = notes.get(next).is_some_and(|(other, _)| *other == seq);
+            match if is_next { Ok(next) } else { notes.binary_search_by_key(&seq, |(seq, _)| *seq) } {
+                Ok(at) => {
+                    next = at + 1;
+                    self.shares.remove(note_share(session, std::mem::replace(&mut notes[at], (seq, note))))
+                }
+                Err(at) => {
+                    notes.insert(at, (seq, note));
+                    self.len += 1;
+                }
+            }
+        }
+    }
+
+    /// Forgets the notes of a session below its mark, or all of them if it has expired.
+    pub(crate) fn forget(&mut self, session: Session, mark: Option<u64>) {
+        let Some(notes) = self.sessions.get_mut(&session).map(Arc::make_mut) else { return };
+        while let Some(note) = notes.pop_front_if(|(seq, _)| mark.is_none_or(|mark| *seq < mark)) {
+            self.shares.remove(note_share(session, note));
+            self.len -= 1;
+        }
+        if notes.is_empty() {
+            self.sessions.remove(&session);
+        }
+    }
+
+    pub(crate) fn sessions(&self) -> impl Iterator<Item = Session> + '_ {
+        self.sessions.keys().copied()
+    }
+
+    /// Reads a part of an image, if it has notes.
+    pub(crate) fn restore(&mut self, part: &Part) -> Result<(), ImageError> {
+        let Part::Notes(session, notes) = part else { return Ok(()) };
+        if !notes.iter().is_sorted_by(|one, next| one.0 < next.0) {
+            return Err(ImageError::Impossible("its stamps are out of order"));
+        }
+        self.set_all(*session, notes.iter().copied());
+        Ok(())
+    }
+}
+
+impl StateTable for Notes {
+    fn share(&self) -> u64 {
+        self.shares.sum()
+    }
+
+    fn image_bytes(&self, _: usize) -> u64 {
+        let part = |notes: &[(u64, Note)]| Part::Notes(Session(0), Arc::new(notes.to_vec().into())).bytes();
+        let note = part(&[(0, Note::Stamp(Stamp::ZERO))]) - part(&[]);
+        self.sessions.len() as u64 * part(&[]) + self.len as u64 * note
+    }
+
+    fn snapshot(&self) -> Box<dyn StateTable> {
+        Box::new(self.clone())
+    }
+
+    fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
+        self.sessions.pop_first().map(|(session, notes)| write(Part::Notes(session, notes)))
+    }
+
+    fn free_some(&mut self) -> Option<()> {
+        self.sessions.pop_first().map(drop)
+    }
+}

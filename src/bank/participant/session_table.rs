@@ -1,0 +1,356 @@
+//! The sessions that a shard knows, in chunks that a snapshot shares with the living state until
+//! they change.
+//!
+//! A shard may know some hundred thousand sessions. A snapshot increments one reference count for
+//! each chunk. One for each session would be a cache miss each, and clients would notice the pause.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::session::{Register, SessionState};
+use crate::bank::Fingerprint;
+use crate::bank::apply::part::{Part, StateTable};
+use crate::bank::tables::digest::{
+    CLOSED, MARK, NAMING, Shares, name_share, register_stem, run_share, share, share_of,
+};
+use crate::base::types::{Session, ShardId, TxnId};
+
+/// Sessions whose numbers differ in their last bits only are in one chunk.
+const CHUNK_BITS: u32 = 4;
+
+/// At least one session, in order.
+type Chunk = Vec<(Session, Arc<SessionState>)>;
+
+/// The size of all known sessions that one shard issued.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Totals {
+    pub sessions: usize,
+    /// The bytes that an image needs for their registers.
+    pub bytes: usize,
+}
+
+/// All known sessions, in order. Equal contents have equal representations in memory.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct SessionTable {
+    chunks: BTreeMap<u64, Arc<Chunk>>,
+    /// By issuer, for those of which a session is known.
+    totals: BTreeMap<ShardId, Totals>,
+    shares: Shares,
+}
+
+fn chunk_of(session: Session) -> u64 {
+    session.0 >> CHUNK_BITS
+}
+
+fn position(chunk: &Chunk, session: Session) -> Result<usize, usize> {
+    chunk.binary_search_by_key(&session, |(session, _)| *session)
+}
+
+impl SessionTable {
+    pub(crate) fn len(&self) -> usize {
+        self.totals.values().map(|totals| totals.sessions).sum()
+    }
+
+    pub(crate) fn totals(&self, issuer: ShardId) -> Totals {
+        self.totals.get(&issuer).copied().unwrap_or_default()
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, session: Session) -> Option<&SessionState> {
+        let chunk = self.chunks.get(&chunk_of(session))?;
+        Some(&chunk[position(chunk, session).ok()?].1)
+    }
+
+    #[inline]
+    pub(crate) fn contains(&self, session: Session) -> bool {
+        self.get(session).is_some()
+    }
+
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = (Session, &Arc<SessionState>)> {
+        self.chunks.values().flat_map(|chunk| chunk.iter()).map(|(session, state)| (*session, state))
+    }
+
+    /// The known sessions with these numbers of one shard, in order.
+    pub(crate) fn range(
+        &self,
+        first: Session,
+        last: Session,
+    ) -> impl DoubleEndedIterator<Item = (Session, &Arc<SessionState>)> {
+        let chunks = self.chunks.range(chunk_of(first)..=chunk_of(last)).flat_map(|(_, chunk)| chunk.iter());
+        chunks.map(|(session, state)| (*session, state)).filter(move |(s, _)| (first..=last).contains(s))
+    }
+
+    /// Adds a session. One that is known stays as it is.
+    pub(crate) fn insert(&mut self, session: Session, state: Arc<SessionState>) {
+        let chunk = Arc::make_mut(self.chunks.entry(chunk_of(session)).or_default());
+        let Err(at) = position(chunk, session) else { return };
+        let totals = self.totals.entry(session.shard()).or_default();
+        totals.sessions += 1;
+        totals.bytes += state.image_bytes();
+        self.shares.add(session_share(session, &state));
+        chunk.insert(at, (session, state));
+    }
+
+    pub(crate) fn remove(&mut self, session: Session) -> Option<Arc<SessionState>> {
+        self.detach(session).inspect(|state| self.shares.remove(session_share(session, state)))
+    }
+
+    /// Removes a session, but not its share.
+    fn detach(&mut self, session: Session) -> Option<Arc<SessionState>> {
+        let chunk = self.chunks.get_mut(&chunk_of(session))?;
+        let at = position(chunk, session).ok()?;
+        let (_, state) = if chunk.len() == 1 {
+            let chunk = self.chunks.remove(&chunk_of(session))?;
+            Arc::unwrap_or_clone(chunk).remove(at)
+        } else {
+            Arc::make_mut(chunk).remove(at)
+        };
+        let totals = self.totals.get_mut(&session.shard())?;
+        totals.sessions -= 1;
+        totals.bytes -= state.image_bytes();
+        if totals.sessions == 0 {
+            self.totals.remove(&session.shard());
+        }
+        Some(state)
+    }
+
+    fn pop_first(&mut self) -> Option<(Session, Arc<SessionState>)> {
+        let first = self.chunks.first_key_value()?.1[0].0;
+        self.detach(first).map(|state| (first, state))
+    }
+
+    /// Changes a known session and its share.
+    fn edit(&mut self, session: Session, change: impl FnOnce(&mut ActiveSession)) {
+        let mut active = self.take(session);
+        change(&mut active);
+        self.put_back(active);
+    }
+
+    /// Sets the window of all sessions.
+    pub(crate) fn set_window(&mut self, window: u64) {
+        for session in self.iter().map(|(session, _)| session).collect::<Vec<_>>() {
+            self.edit(session, |active| active.state.set_window(window));
+        }
+    }
+
+    /// Closes a known session that is open.
+    pub(crate) fn close(&mut self, session: Session) {
+        self.edit(session, |active| active.state.close());
+        self.shares.add(share(CLOSED, session.0, 0));
+    }
+
+    /// Moves the mark of a known session: see [`SessionState::advance`].
+    pub(crate) fn advance(&mut self, session: Session, mark: u64) {
+        self.edit(session, |ActiveSession { state, stems, change, .. }| {
+            let before = state.mark();
+            state.advance(mark, |seqs, register, name| {
+                if register != Register::Empty {
+                    change
+                        .remove(name.map_or(0, |name| name_share(TxnId { session, seq: seqs.start }, name)));
+                    change.remove(run_share(stems.of(session, register), seqs));
+                }
+            });
+            change.remove(share(MARK, session.0, before));
+            change.add(share(MARK, session.0, state.mark()));
+        });
+    }
+
+    /// Takes out the state of a known session, so that it can change without any search.
+    /// [`SessionTable::put_back`] ends this.
+    pub(crate) fn take(&mut self, id: Session) -> ActiveSession {
+        let state = self.state(id).expect("B3: the session was admitted");
+        let state = std::mem::replace(state, SessionState::new(0));
+        let (stems, change) = (Stems::new(id), Shares::default());
+        ActiveSession { id, image_bytes: state.image_bytes(), state, stems, change }
+    }
+
+    pub(crate) fn put_back(&mut self, ActiveSession { id, state, image_bytes, change, .. }: ActiveSession) {
+        if let Some(totals) = self.totals.get_mut(&id.shard()) {
+            totals.bytes = totals.bytes - image_bytes + state.image_bytes();
+        }
+        self.shares.add(change.sum());
+        *self.state(id).expect("B3: the session was taken out before") = state;
+    }
+
+    fn state(&mut self, session: Session) -> Option<&mut SessionState> {
+        let chunk = Arc::make_mut(self.chunks.get_mut(&chunk_of(session))?);
+        let at = position(chunk, session).ok()?;
+        Some(Arc::make_mut(&mut chunk[at].1))
+    }
+}
+
+impl StateTable for SessionTable {
+    fn share(&self) -> u64 {
+        self.shares.sum()
+    }
+
+    fn image_bytes(&self, _: usize) -> u64 {
+        let registers: usize = self.totals.values().map(|totals| totals.bytes).sum();
+        let empty = Part::Session(Session(0), Arc::new(SessionState::new(0)));
+        self.len() as u64 * empty.bytes() + registers as u64
+    }
+
+    fn snapshot(&self) -> Box<dyn StateTable> {
+        Box::new(self.clone())
+    }
+
+    fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
+        self.pop_first().map(|(session, state)| write(Part::Session(session, state)))
+    }
+
+    fn free_some(&mut self) -> Option<()> {
+        self.pop_first().map(drop)
+    }
+}
+
+/// The share of everything that a shard remembers of a session, except its locks.
+pub(crate) fn session_share(session: Session, state: &SessionState) -> u64 {
+    let (stems, id) = (Stems::new(session), |seq| TxnId { session, seq });
+    let flags = [(CLOSED, state.is_closed()), (NAMING, state.is_naming())];
+    let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(tag, _)| share(tag, session.0, 0));
+    let registers = state.registers().map(|(seq, register)| stems.register_share(id(seq), register));
+    let names = state.names().map(|(seq, name)| name_share(id(seq), name));
+    flags
+        .chain([share(MARK, session.0, state.mark())])
+        .chain(registers)
+        .chain(names)
+        .collect::<Shares>()
+        .sum()
+}
+
+/// A session that is taken out of the table while its blocks are applied.
+pub(crate) struct ActiveSession {
+    id: Session,
+    state: SessionState,
+    /// The bytes that an image needed for its registers when it was taken out.
+    image_bytes: usize,
+    stems: Stems,
+    /// The change of its share since then.
+    change: Shares,
+}
+
+impl ActiveSession {
+    pub(crate) fn id(&self) -> Session {
+        self.id
+    }
+
+    #[inline]
+    pub(crate) fn state(&self) -> &SessionState {
+        &self.state
+    }
+
+    /// Sets an empty register, or turns an undecided YES into its outcome. Nothing else is ever
+    /// written (T1).
+    #[inline(always)]
+    pub(crate) fn record(&mut self, id: TxnId, name: Option<Fingerprint>, register: Register) {
+        let before = self.state.set(id.seq, register);
+        match (before, register) {
+            (Register::Empty, _) => {
+                if let Some(name) = name {
+                    self.state.set_name(id.seq, name);
+                    self.change.add(name_share(id, name));
+                }
+            }
+            (Register::Yes, Register::YesCommitted | Register::YesAborted) => {
+                self.change.remove(self.stems.register_share(id, before));
+            }
+            _ => panic!("T1: the register of {id} is {before:?} and would become {register:?}"),
+        }
+        self.change.add(self.stems.register_share(id, register));
+    }
+
+    /// Sets [unused](SessionState::is_unused) registers, if there are any.
+    #[inline]
+    pub(crate) fn record_all(&mut self, seqs: Range<u64>, register: Register) {
+        if !seqs.is_empty() {
+            self.state.append(&seqs, register);
+            self.change.add(run_share(self.stems.of(self.id, register), seqs));
+        }
+    }
+}
+
+/// The registers that nearly all transactions have.
+const FREQUENT: [Register; 3] = [Register::Committed, Register::Yes, Register::YesCommitted];
+
+/// The stems of the frequent registers of one session, computed once for many transactions.
+struct Stems([u64; FREQUENT.len()]);
+
+impl Stems {
+    fn new(session: Session) -> Stems {
+        Stems(FREQUENT.map(|register| register_stem(session, register)))
+    }
+
+    #[inline]
+    fn of(&self, session: Session, register: Register) -> u64 {
+        match FREQUENT.iter().position(|frequent| *frequent == register) {
+            Some(i) => self.0[i],
+            None => register_stem(session, register),
+        }
+    }
+
+    #[inline]
+    fn register_share(&self, id: TxnId, register: Register) -> u64 {
+        share_of(self.of(id.session, register), id.seq)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        /// Opening a session, and taking a snapshot, must not look at every session. So the table
+        /// keeps the totals, and they have to be right after every change, with a snapshot or
+        /// without one.
+        #[cfg_attr(feature = "full", test)]
+        fn totals_are_those_of_all_sessions(
+            steps in prop::collection::vec((0u8..5, 1u16..3, 1u64..40, 1u64..9), 1..100)
+        ) {
+            let (mut table, mut model) = (SessionTable::default(), BTreeMap::new());
+            let mut snapshot = (table.clone(), model.clone());
+            for (kind, shard, number, seq) in steps {
+                let session = Session::new(ShardId(shard), number);
+                let mut known = model.contains_key(&session);
+                match kind {
+                    0 | 1 => {
+                        table.insert(session, Arc::new(SessionState::new(4)));
+                        model.entry(session).or_insert_with(|| SessionState::new(4));
+                        known = true;
+                    }
+                    2 => {
+                        prop_assert_eq!(table.remove(session).map(Arc::unwrap_or_clone), model.remove(&session));
+                        known = false;
+                    }
+                    3 if table.get(session).is_some_and(|state| state.get(seq) == Register::Empty) => {
+                        table.edit(session, |active| active.record(TxnId { session, seq }, None, Register::Committed));
+                        model.entry(session).and_modify(|state| _ = state.set(seq, Register::Committed));
+                    }
+                    _ => snapshot = (table.clone(), model.clone()),
+                }
+                prop_assert_eq!(table.contains(session), known);
+                for (table, model) in [(&table, &model), (&snapshot.0, &snapshot.1)] {
+                    prop_assert!(table.iter().map(|(s, state)| (s, &**state)).eq(model.iter().map(|(s, state)| (*s, state))));
+                    prop_assert_eq!(table.len(), model.len());
+                    prop_assert_eq!(table.shares, model.iter().map(|(s, state)| session_share(*s, state)).collect());
+                    for shard in [ShardId(1), ShardId(2)] {
+                        let of = |(s, _): &(&Session, &SessionState)| s.shard() == shard;
+                        let all: Vec<_> = model.iter().filter(of).collect();
+                        let bytes = all.iter().map(|(_, state)| state.image_bytes()).sum();
+                        prop_assert_eq!(table.totals(shard), Totals { sessions: all.len(), bytes });
+                        let (first, last) = (Session::new(shard, 5), Session::new(shard, 20));
+                        let range = all.iter().map(|(s, _)| **s).filter(|s| (first..=last).contains(s));
+                        prop_assert!(table.range(first, last).map(|(s, _)| s).eq(range));
+                    }
+                }
+            }
+            let mut rest = Vec::new();
+            while let Some((session, _)) = table.pop_first() {
+                rest.push(session);
+            }
+            prop_assert!(rest.iter().eq(model.keys()) && table.chunks.is_empty() && table.totals.is_empty());
+        }
+    }
+}

@@ -1,0 +1,439 @@
+//! The sessions that a shard knows: how they are opened, used, closed and expired (B3, T7), and
+//! their registers (T1).
+//!
+//! A shard knows its own sessions from `open` until they expire, and it never issues a number
+//! twice. A session of another shard becomes known when a block first refers to it, unless it has
+//! expired. Shards remember that in one of two ways:
+//!
+//! * With rules of level 0, an unknown session below the *floor* of its issuer has expired. Every
+//!   expiry raises the floor. It also lists the older sessions that are still alive, so that these
+//!   become known first.
+//! * With rules of level 1, an expiry may add a *span* of numbers to those that have expired: the
+//!   session itself, and its neighbours up to the next ones that are alive. An issuer uses this
+//!   form once all shards have such rules. It may then have so many sessions that a list of them
+//!   would not fit into a slot.
+//!
+//! Three conditions protect the spans:
+//!
+//! * A span reaches no living session. Otherwise, a shard that has not heard of such a session yet
+//!   answers *expired* to all of its transfers, and their clients hear that the outcomes are lost.
+//!   A list of all living sessions, as at level 0, would not fit into an entry, and parts of it
+//!   would count only once all of them had arrived, from one leader.
+//! * All shards have rules of level 1. Otherwise, D2 has no room for the 1025th session of D1. It
+//!   can neither vote on its transactions nor close it, so the session never expires.
+//! * A session takes another place for each 2 KiB that its own shard remembers of it. Otherwise,
+//!   clients that use up all their ids fill the memory of every server with sixty times as many
+//!   transfers as at level 0.
+//!
+//! The issuer lets a session expire after all other shards have. So each shard knows only sessions
+//! of an issuer that the issuer knows itself, which are at most
+//! [`Limits::sessions`](crate::base::config::Limits::sessions) or
+//! [`Limits::more_sessions`](crate::base::config::Limits::more_sessions).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::expired_sessions::{Expired, Span};
+use super::session::SessionState;
+use super::session_table::{ActiveSession, SessionTable, Totals};
+use crate::bank::apply::part::{Part, StateTable};
+use crate::bank::{Fingerprint, ImageError, LockTable, Status};
+use crate::base::config::Limits;
+use crate::base::config::limits::{MORE_SESSIONS, SESSION_PLACE_BYTES, SESSION_WINDOW, SESSIONS};
+use crate::base::types::{Session, ShardId, TxnId};
+
+/// More sessions than any shard opens in a second.
+const IN_A_SECOND: u64 = 1 << 14;
+
+/// The highest number that a clock can cause. The upper half of all numbers remains for copies of
+/// copies.
+const BY_THE_CLOCK: u64 = 1 << 47;
+
+/// A number above those of all sessions that were opened before this second since 1970.
+pub(crate) fn first_number_of(seconds: u64) -> u64 {
+    seconds.saturating_mul(IN_A_SECOND).min(BY_THE_CLOCK)
+}
+
+/// Everything that one shard remembers of sessions, except their locks. Methods with a `level` get
+/// that of the shard's rules.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Sessions {
+    shard: ShardId,
+    /// The number of founding shards.
+    founders: u16,
+    known: SessionTable,
+    /// By issuing shard: an unknown session with a number below this one has expired (T7). This
+    /// shard has a floor for itself only in a restored bank, whose own session numbers begin there.
+    floors: BTreeMap<ShardId, u64>,
+    /// Other sessions that have expired. Shards with rules of level 0 have floors only.
+    expired: Expired,
+    /// The number of the next session that this shard issues.
+    next_number: u64,
+    /// Whether this shard has `more_places` for its sessions, not `first_places`.
+    issues_more: bool,
+    first_places: usize,
+    more_places: usize,
+    window: u64,
+}
+
+/// Questions.
+impl Sessions {
+    /// The number of known sessions of all shards.
+    pub fn count(&self) -> usize {
+        self.known.len()
+    }
+
+    /// The known sessions of all shards.
+    pub(crate) fn known(&self) -> impl Iterator<Item = Session> + '_ {
+        self.known.iter().map(|(session, _)| session)
+    }
+
+    /// The sessions that this shard issued and that have not expired, in order, and whether each is
+    /// closed.
+    pub(crate) fn issued(&self) -> impl Iterator<Item = (Session, bool)> + '_ {
+        self.known_of(self.shard).map(|(session, state)| (session, state.is_closed()))
+    }
+
+    fn known_of(&self, issuer: ShardId) -> impl Iterator<Item = (Session, &Arc<SessionState>)> {
+        self.known.range(Session::new(issuer, 0), Session::new(issuer, Session::MAX_NUMBER))
+    }
+
+    /// The sessions that this shard issued in the copied bank from which this one was restored.
+    pub(crate) fn restored(&self) -> impl Iterator<Item = Session> + '_ {
+        self.issued().map(|(session, _)| session).take_while(|session| self.is_restored(*session))
+    }
+
+    /// Whether this shard issued a session in the copied bank from which this one was restored.
+    pub(crate) fn is_restored(&self, session: Session) -> bool {
+        session.shard() == self.shard && session.number() < self.floor(self.shard)
+    }
+
+    /// The number below which this shard admits no new session of `issuer`. It never falls. For the
+    /// shard itself it is 0 unless the bank was restored, and stays as the restoration set it.
+    pub(crate) fn floor(&self, issuer: ShardId) -> u64 {
+        self.floors.get(&issuer).copied().unwrap_or(0)
+    }
+
+    /// The sequence number below which a known session has no registers.
+    pub(crate) fn mark(&self, session: Session) -> Option<u64> {
+        self.known.get(session).map(SessionState::mark)
+    }
+
+    /// Whether this shard knows that a session was closed.
+    pub(crate) fn is_closed(&self, session: Session) -> bool {
+        self.known.get(session).is_some_and(SessionState::is_closed)
+    }
+
+    /// Whether this shard does not know a session and never will.
+    pub(crate) fn is_expired(&self, session: Session) -> bool {
+        let issuer = session.shard();
+        let floor = match self.floors.get(&issuer) {
+            Some(floor) => *floor,
+            // G11: the copied bank may have added this issuer after the copy.
+            None if issuer.0 > self.founders => self.floor(self.shard),
+            None => 0,
+        };
+        let is_past = || issuer == self.shard || session.number() < floor || self.expired.contains(session);
+        !self.known.contains(session) && is_past()
+    }
+
+    /// Whether this shard has ever opened a session. Only its issuer can tell.
+    pub(crate) fn has_opened(&self, session: Session) -> bool {
+        session.shard() == self.shard && session.number() < self.next_number
+    }
+
+    /// Whether this shard opened a session for named transactions and still knows it. In a session
+    /// of the other kind, marks pass its transactions, so one shard could forget a named
+    /// transaction that another shard still remembers.
+    pub(crate) fn is_naming(&self, session: Session) -> bool {
+        session.shard() == self.shard && self.known.get(session).is_some_and(|state| state.is_naming())
+    }
+
+    /// The status of a transaction, if this shard remembers one. Unlike a block, this question
+    /// never makes a session known.
+    pub fn status(&self, id: TxnId) -> Option<Status> {
+        let Some(state) = self.known.get(id.session) else {
+            return self.is_expired(id.session).then_some(Status::Expired);
+        };
+        if id.seq < state.mark() { Some(Status::Finished) } else { state.get(id.seq).status() }
+    }
+
+    /// Answers a client that asks how a transaction ended. In contrast to [`Sessions::status`], a
+    /// transaction without a register in a closed session is *closed*, because it never takes
+    /// effect, and a session that was not opened yet has not expired.
+    ///
+    /// In a restored bank, the issuer of a session of the copied bank does not answer *closed*. The
+    /// copied bank may have executed the transfer after the copy, and *aborted* would contradict
+    /// what its client was told.
+    pub(crate) fn lookup(&self, id: TxnId) -> Option<Status> {
+        if id.session.shard() == self.shard && !self.has_opened(id.session) {
+            return None;
+        }
+        let closed = self.is_closed(id.session);
+        self.status(id).or((closed && !self.is_restored(id.session)).then_some(Status::Closed))
+    }
+
+    /// The fingerprint of a transaction, if a client chose its id and this shard remembers it.
+    pub fn name(&self, id: TxnId) -> Option<Fingerprint> {
+        self.known.get(id.session).and_then(|state| state.name(id.seq))
+    }
+
+    /// Whether this shard has voted YES on the transaction with this id and name, and knows no
+    /// outcome.
+    pub(crate) fn is_undecided(&self, id: TxnId, name: Option<Fingerprint>) -> bool {
+        self.status(id) == Some(Status::Yes) && self.name(id) == name
+    }
+
+    /// Whether this shard may issue more sessions than at first. It then uses spans for expiries.
+    pub(crate) fn issues_more(&self) -> bool {
+        self.issues_more
+    }
+
+    /// The number of sessions for which this shard has places.
+    pub(crate) fn places(&self) -> usize {
+        if self.issues_more { self.more_places } else { self.first_places }
+    }
+
+    /// How many of these places are taken.
+    pub(crate) fn taken_places(&self) -> usize {
+        let Totals { sessions, bytes } = self.known.totals(self.shard);
+        sessions + if self.issues_more { bytes / SESSION_PLACE_BYTES } else { 0 }
+    }
+
+    /// How many places become free when a session expires.
+    pub(crate) fn places_of(&self, session: Session) -> usize {
+        let bytes = self.known.get(session).map_or(0, SessionState::image_bytes);
+        1 + if self.issues_more { bytes / SESSION_PLACE_BYTES } else { 0 }
+    }
+
+    /// The span around a session of this shard in which all others have expired. They never come
+    /// back, so this stays true.
+    pub(crate) fn expired_around(&self, session: Session) -> Span {
+        let [first, last] = [0, Session::MAX_NUMBER].map(|number| Session::new(self.shard, number));
+        let before = self.known.range(first, Session(session.0 - 1)).next_back();
+        let after = self.known.range(Session(session.0 + 1), last).next();
+        Span {
+            first: before.map_or(1, |(before, _)| before.number() + 1),
+            last: after.map_or(self.next_number, |(after, _)| after.number()) - 1,
+        }
+    }
+}
+
+/// The commands of the log.
+impl Sessions {
+    pub(crate) fn new(shard: ShardId, founders: u16) -> Sessions {
+        Sessions {
+            shard,
+            founders,
+            known: SessionTable::default(),
+            floors: BTreeMap::new(),
+            expired: Expired::default(),
+            next_number: 1,
+            issues_more: false,
+            first_places: SESSIONS,
+            more_places: MORE_SESSIONS,
+            window: SESSION_WINDOW,
+        }
+    }
+
+    pub(crate) fn set_limits(&mut self, limits: &Limits) {
+        (self.first_places, self.more_places) = (limits.sessions, limits.more_sessions);
+        if std::mem::replace(&mut self.window, limits.session_window) != self.window {
+            self.known.set_window(self.window);
+        }
+    }
+
+    /// Lets this shard issue more sessions. All other shards have rules of level 1 for good.
+    pub(crate) fn issue_more(&mut self) -> Status {
+        self.issues_more = true;
+        Status::Done
+    }
+
+    /// Issues a new session, or returns `None` if this shard has no room for one more.
+    pub(crate) fn open(&mut self, naming: bool) -> Option<Session> {
+        // The registers of clients' sessions must not take the places of coordinators.
+        let taken = if naming { self.taken_places() } else { self.known.totals(self.shard).sessions };
+        if taken >= self.places() {
+            return None;
+        }
+        let session = Session::new(self.shard, self.next_number);
+        self.next_number += 1;
+        let mut state = SessionState::new(self.window);
+        if naming {
+            state.set_naming();
+        }
+        self.known.insert(session, Arc::new(state));
+        Some(session)
+    }
+
+    /// Skips the numbers that belong to earlier seconds than this one, if there are any left.
+    pub(crate) fn skip_to_second(&mut self, seconds: u64) {
+        self.next_number = self.next_number.max(first_number_of(seconds));
+    }
+
+    /// Makes a session known if it may be. A session of another shard becomes known by its first
+    /// use. One of this shard becomes known only through `open`, because its number would otherwise
+    /// be issued twice.
+    fn admit(&mut self, session: Session, level: u32) -> Result<(), Status> {
+        if self.known.contains(session) {
+            return Ok(());
+        }
+        if self.is_expired(session) {
+            return Err(Status::Expired);
+        }
+        // Only clients that invent session numbers reach this limit.
+        let max = if level == 0 { self.first_places } else { self.more_places };
+        if self.known.totals(session.shard()).sessions >= max {
+            return Err(Status::Busy);
+        }
+        self.known.insert(session, Arc::new(SessionState::new(self.window)));
+        Ok(())
+    }
+
+    /// Takes the state of a session out while its blocks are applied. [`Sessions::put_back`] ends
+    /// this.
+    pub(crate) fn take(&mut self, session: Session, level: u32) -> Result<ActiveSession, Status> {
+        self.admit(session, level).map(|()| self.known.take(session))
+    }
+
+    pub(crate) fn put_back(&mut self, session: ActiveSession) {
+        self.known.put_back(session);
+    }
+
+    pub(crate) fn advance_mark(&mut self, session: Session, mark: u64, level: u32) -> Status {
+        if let Err(status) = self.admit(session, level) {
+            return status;
+        }
+        self.known.advance(session, mark);
+        Status::Done
+    }
+
+    /// Closes a session. `Done` means that nothing of it is in doubt here, now or later; `Yes` that
+    /// something still is.
+    pub(crate) fn close(&mut self, session: Session, locks: &LockTable, level: u32) -> Status {
+        if let Err(status) = self.admit(session, level) {
+            return status;
+        }
+        if !self.is_closed(session) {
+            self.known.close(session);
+        }
+        if locks.has(session) { Status::Yes } else { Status::Done }
+    }
+
+    /// Forgets a closed session without undecided transactions, and answers `Done` if it is gone,
+    /// now or earlier. Any other session stays as it is. All other sessions of `span` have expired
+    /// earlier. Without a span, all older sessions have, except those with the `live` numbers.
+    pub(crate) fn expire(
+        &mut self,
+        session: Session,
+        span: Option<Span>,
+        live: impl Iterator<Item = u64>,
+        locks: &LockTable,
+        level: u32,
+        issuers: u16,
+    ) -> Status {
+        if self.is_expired(session) {
+            return Status::Done;
+        }
+        let closed = self.is_closed(session);
+        if !closed || locks.has(session) {
+            return if closed { Status::Yes } else { Status::Invalid };
+        }
+        let issuer = session.shard();
+        match span {
+            _ if issuer == self.shard => {}
+            None => {
+                // A session that expired here in the meantime stays expired.
+                live.for_each(|number| _ = self.admit(Session::new(issuer, number), level));
+                self.floors.insert(issuer, self.floor(issuer).max(session.number() + 1));
+            }
+            Some(span) => {
+                let [first, last] = [span.first, span.last].map(|number| Session::new(issuer, number));
+                // A span that joins others is always accepted, because it makes room.
+                if self.expired.len() >= self.max_spans(issuers)
+                    && self.expired.touched(first, last).is_none()
+                {
+                    return Status::Busy;
+                }
+                self.expired.insert(first, last);
+            }
+        }
+        self.known.remove(session);
+        Status::Done
+    }
+
+    /// Only clients that invent expiries reach this limit. There are fewer spans than sessions,
+    /// because two of them remain apart only while a session between them is alive, or soon after
+    /// it was forgotten.
+    fn max_spans(&self, issuers: u16) -> usize {
+        usize::from(issuers) * (2 * self.more_places + 64)
+    }
+}
+
+/// Images, and banks that are restored from a copy.
+impl Sessions {
+    /// The spans of expired sessions, and the known sessions.
+    pub(crate) fn tables(&self) -> [&dyn StateTable; 2] {
+        [&self.expired, &self.known]
+    }
+
+    pub(crate) fn floor_parts(&self) -> impl Iterator<Item = Part> + '_ {
+        self.floors.iter().map(|(issuer, floor)| Part::Floor(*issuer, *floor))
+    }
+
+    /// Reads a part of an image, if it concerns the sessions.
+    pub(crate) fn restore(&mut self, part: &Part) -> Result<(), ImageError> {
+        match *part {
+            Part::NextSession(0) => return Err(ImageError::Impossible("no session has the number 0")),
+            Part::NextSession(number) => self.next_number = number,
+            Part::MoreSessions => self.issues_more = true,
+            Part::Floor(issuer, floor) => _ = self.floors.insert(issuer, floor),
+            Part::Expired(first, last) => self.expired.insert(first, last),
+            Part::Session(session, ref state) => self.known.insert(session, state.clone()),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// The number of the next session that this shard issues.
+    pub(crate) fn next_number(&self) -> u64 {
+        self.next_number
+    }
+
+    pub(crate) fn forget(&mut self, session: Session) {
+        if self.known.contains(session) {
+            self.known.remove(session);
+        }
+    }
+
+    pub(crate) fn skip_to(&mut self, next_number: u64) {
+        self.next_number = next_number;
+    }
+
+    /// Keeps the sessions that their issuer keeps, and takes all others of the copied bank for
+    /// expired. In the issuer itself, the floor only marks which sessions are those of the copied
+    /// bank. Otherwise, a leader would take them for closed sessions whose expiry has begun, and
+    /// their outcomes would be forgotten after 75 s.
+    pub(crate) fn follow(&mut self, issuer: &Sessions, level: u32) {
+        // This shard was copied before it heard that these sessions expired, and nobody would tell
+        // it again.
+        let known = self.known_of(issuer.shard).map(|(session, _)| session);
+        let forgotten: Vec<Session> = known.filter(|session| !issuer.known.contains(*session)).collect();
+        forgotten.into_iter().for_each(|session| _ = self.known.remove(session));
+        // A session that has expired here stays expired.
+        issuer.issued().for_each(|(session, _)| _ = self.admit(session, level));
+        self.floors.insert(issuer.shard, issuer.next_number);
+        self.expired.remove_all(issuer.shard);
+    }
+}
+
+#[cfg(test)]
+impl Sessions {
+    pub(crate) fn table(&self) -> &SessionTable {
+        &self.known
+    }
+
+    pub(crate) fn expired(&self) -> &Expired {
+        &self.expired
+    }
+}

@@ -1,0 +1,166 @@
+//! The digest of a bank (P4).
+//!
+//! The digest is the wrapping sum of one *share* for each element of the state: a balance, a
+//! register, a lock and so on. Replacing an element therefore costs one subtraction and one
+//! addition, and a snapshot can be digested from scratch (an additive multiset hash). A share is a
+//! hash of a tag, a key and a value. The part that depends only on tag and key is its *stem*;
+//! elements that differ only in their value share one.
+//!
+//! The balances and each table keep the sum of their own shares. The shares of the few other
+//! elements are computed whenever the digest is needed.
+
+use std::ops::Range;
+
+use crate::bank::Fingerprint;
+use crate::bank::participant::session::Register;
+use crate::base::types::{Incarnation, NodeId, Rejoined, Session, TxnId};
+
+pub(crate) const BALANCE: u64 = 1;
+/// An undecided YES to a plain transfer.
+pub(crate) const LOCK: u64 = 2;
+pub(crate) const REGISTER: u64 = 3;
+pub(crate) const MARK: u64 = 4;
+pub(crate) const ISSUED: u64 = 5;
+pub(crate) const FLOOR: u64 = 6;
+pub(crate) const CLOSED: u64 = 7;
+pub(crate) const MEMBER: u64 = 8;
+pub(crate) const TRAIL: u64 = 9;
+pub(crate) const NAME: u64 = 10;
+/// A session for named transactions only.
+pub(crate) const NAMING: u64 = 11;
+pub(crate) const RULES: u64 = 12;
+/// A span of expired sessions of another shard.
+pub(crate) const EXPIRED: u64 = 13;
+pub(crate) const MORE_SESSIONS: u64 = 14;
+/// An undecided YES to any other transaction.
+pub(crate) const GENERAL_LOCK: u64 = 15;
+pub(crate) const KEY: u64 = 16;
+pub(crate) const CLOCK: u64 = 17;
+pub(crate) const RESERVATION: u64 = 18;
+/// The number of accounts of a bank that has grown.
+pub(crate) const TOTAL: u64 = 19;
+pub(crate) const LEDGER_HEAD: u64 = 20;
+/// A named account without its balance.
+pub(crate) const NAMED_ACCOUNT: u64 = 21;
+pub(crate) const NAMED_BALANCE: u64 = 22;
+pub(crate) const NAMED_RESERVATION: u64 = 23;
+pub(crate) const LASTING_KEY: u64 = 24;
+/// An undecided YES to a transaction of named accounts.
+pub(crate) const LEDGER_LOCK: u64 = 25;
+pub(crate) const NOTE: u64 = 26;
+pub(crate) const USER: u64 = 27;
+pub(crate) const GROWTH: u64 = 28;
+
+#[inline]
+pub(crate) fn share(tag: u64, key: u64, value: u64) -> u64 {
+    share_of(stem(tag, key), value)
+}
+
+#[inline]
+pub(crate) fn stem(tag: u64, key: u64) -> u64 {
+    mix(mix(tag.wrapping_mul(0x9e37_79b9_7f4a_7c15)).wrapping_add(key))
+}
+
+#[inline]
+pub(crate) fn share_of(stem: u64, value: u64) -> u64 {
+    mix(stem.wrapping_add(value))
+}
+
+/// Like [`share_of`], for a value of any length.
+pub(crate) fn bytes_share(stem: u64, bytes: &[u8]) -> u64 {
+    let (words, rest) = bytes.as_chunks();
+    let last = rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
+    let words = words.iter().map(|word| u64::from_le_bytes(*word));
+    words.chain([last, bytes.len() as u64]).fold(stem, share_of)
+}
+
+/// The finaliser of SplitMix64: every input bit affects every output bit.
+#[inline]
+fn mix(mut x: u64) -> u64 {
+    x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    x ^ (x >> 31)
+}
+
+/// Combines two numbers by XORing both halves of their product (the step of wyhash). The constants
+/// move small numbers away from 0 and 1, whose products carry no information. This is cheaper than
+/// [`mix`], and [`mix`] follows.
+#[inline]
+pub(crate) fn fold(a: u64, b: u64) -> u64 {
+    let product = u128::from(a ^ 0xa076_1d64_78bd_642f) * u128::from(b ^ 0xe703_7ed1_a0b4_28db);
+    product as u64 ^ (product >> 64) as u64
+}
+
+/// Runs a loop over many shares with vector instructions that multiply 64 bits, if the processor
+/// has them.
+#[inline(always)]
+pub(crate) fn vectorised(sum: impl FnOnce() -> u64) -> u64 {
+    #[cfg(target_arch = "x86_64")]
+    if std::arch::is_x86_feature_detected!("avx512dq") {
+        #[target_feature(enable = "avx512dq")]
+        fn with_avx512(sum: impl FnOnce() -> u64) -> u64 {
+            sum()
+        }
+        // SAFETY: the processor has these instructions.
+        return unsafe { with_avx512(sum) };
+    }
+    sum()
+}
+
+/// The sum of the shares of consecutive values under one stem.
+#[inline]
+pub(crate) fn run_share(stem: u64, values: Range<u64>) -> u64 {
+    vectorised(|| values.fold(0, |sum, value| sum.wrapping_add(share_of(stem, value))))
+}
+
+/// The shares of consecutive accounts, beginning with `first`.
+pub(crate) fn digest_balances(first: u64, balances: impl Iterator<Item = u64>) -> u64 {
+    let shares = (first..).zip(balances).map(|(account, balance)| share(BALANCE, account, balance));
+    shares.fold(0, u64::wrapping_add)
+}
+
+/// The two halves of a hash, for the fields of a share.
+pub(crate) fn halves(number: u128) -> [u64; 2] {
+    [number as u64, (number >> 64) as u64]
+}
+
+pub(crate) fn member_share(server: NodeId, member: &Rejoined) -> u64 {
+    let Rejoined { incarnation: Incarnation(i), ballot } = member;
+    let whose = share(MEMBER, u64::from(server.0), (i >> 64) as u64);
+    share(whose, *i as u64, share(MEMBER, ballot.round, u64::from(ballot.server)))
+}
+
+pub(crate) fn register_stem(session: Session, register: Register) -> u64 {
+    stem(REGISTER | u64::from(register.code()) << 8, session.0)
+}
+
+pub(crate) fn name_share(id: TxnId, Fingerprint([a, b, c]): Fingerprint) -> u64 {
+    let whose = share(NAME, id.session.0, id.seq);
+    share(whose, share(NAME, a, b), c)
+}
+
+/// The wrapping sum of some shares.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Shares(u64);
+
+impl Shares {
+    #[inline]
+    pub(crate) fn add(&mut self, share: u64) {
+        self.0 = self.0.wrapping_add(share);
+    }
+
+    #[inline]
+    pub(crate) fn remove(&mut self, share: u64) {
+        self.0 = self.0.wrapping_sub(share);
+    }
+
+    pub(crate) fn sum(self) -> u64 {
+        self.0
+    }
+}
+
+impl FromIterator<u64> for Shares {
+    fn from_iter<I: IntoIterator<Item = u64>>(shares: I) -> Shares {
+        Shares(shares.into_iter().fold(0, u64::wrapping_add))
+    }
+}

@@ -1,0 +1,493 @@
+//! A table of small entries, which finds them by a hash.
+//!
+//! A snapshot shares its buckets with the living state until they change. Their number is fixed, so
+//! a snapshot takes the same time for any number of entries.
+//!
+//! The hash is no secret, so a client can choose keys that all fall into one bucket. A large bucket
+//! therefore consists of chunks, and a change moves or copies the entries of one chunk only.
+
+use std::fmt::Debug;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use crate::bank::apply::part::{Part, StateTable};
+use crate::bank::tables::digest::Shares;
+use crate::bank::tables::prefetch::{CACHE_LINE, prefetch};
+
+const MAX_CHUNK_ENTRIES: usize = 1024;
+/// A full chunk makes room for at least so many entries.
+const MIN_GROWTH: usize = 16;
+
+pub trait Entry: Clone + Debug + Send + Sync + 'static {
+    /// The number of buckets. A snapshot increments one reference count for each.
+    const BUCKETS: usize = 1 << 14;
+
+    /// A hash that no other entry of the table has.
+    fn key(&self) -> u128;
+
+    /// The entry's share of the digest.
+    fn share(&self) -> u64;
+
+    /// The bytes by which its encoding exceeds that of [`Stored::sample`].
+    fn tail_bytes(&self) -> u64 {
+        0
+    }
+}
+
+/// An entry of a table that is part of the image.
+pub trait Stored: Entry {
+    const MAX_TAIL_BYTES: u64 = 0;
+
+    /// An entry with the shortest encoding.
+    fn sample() -> Self;
+
+    /// The part of an image with these entries.
+    fn part(entries: Vec<Self>) -> Part;
+}
+
+/// Some entries of one bucket. They stay where they were appended, and a small index keeps their
+/// order. A search therefore reads few cache lines, and an insertion moves no entry.
+#[derive(Clone, Debug)]
+struct Chunk<E> {
+    entries: Vec<E>,
+    /// One place for each entry, in order of keys.
+    index: Vec<Place>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Place {
+    /// The highest bits of the key. They decide nearly all comparisons.
+    prefix: u16,
+    entry: u16,
+}
+
+fn prefix_of(key: u128) -> u16 {
+    (key >> (u128::BITS - u16::BITS)) as u16
+}
+
+impl<E: Entry> Chunk<E> {
+    /// The entries come in order of their keys.
+    fn new(entries: Vec<E>) -> Chunk<E> {
+        let index = (0..).zip(&entries).map(|(entry, e)| Place { prefix: prefix_of(e.key()), entry });
+        Chunk { index: index.collect(), entries }
+    }
+
+    fn len(&self) -> usize {
+        self.index.len()
+    }
+
+    /// The entry with this rank in the order of keys.
+    fn get(&self, rank: usize) -> &E {
+        &self.entries[usize::from(self.index[rank].entry)]
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &E> {
+        (0..self.len()).map(|rank| self.get(rank))
+    }
+
+    /// The rank that a key has or would get.
+    fn find(&self, key: u128) -> Result<usize, usize> {
+        // This search has no branch to mispredict, and it rules out nearly every new key.
+        let first = self.index.partition_point(|place| place.prefix < prefix_of(key));
+        let rest = &self.index[first..];
+        let alike = &rest[..rest.iter().take_while(|place| place.prefix == prefix_of(key)).count()];
+        let found = alike.binary_search_by_key(&key, |place| self.entries[usize::from(place.entry)].key());
+        found.map(|rank| first + rank).map_err(|rank| first + rank)
+    }
+
+    fn replace(&mut self, rank: usize, entry: E) -> E {
+        std::mem::replace(&mut self.entries[usize::from(self.index[rank].entry)], entry)
+    }
+
+    fn insert(&mut self, rank: usize, entry: E) {
+        if self.len() == self.entries.capacity() {
+            // Doubling the memory would leave half of it unused, and small steps copy it too often.
+            let more = MIN_GROWTH.max(self.len() / 4);
+            self.entries.reserve_exact(more);
+            self.index.reserve(more);
+        }
+        self.index.insert(rank, Place { prefix: prefix_of(entry.key()), entry: self.len() as u16 });
+        self.entries.push(entry);
+    }
+
+    /// Keeps the entries for which `keeps` holds. Their memory stays for new ones, unless most of
+    /// it would be unused for long.
+    fn retain(&mut self, mut keeps: impl FnMut(&E) -> bool) {
+        let (mut numbers, mut kept) = (Vec::with_capacity(self.len()), 0..);
+        self.entries
+            .retain(|entry| numbers.push_mut(if keeps(entry) { kept.next() } else { None }).is_some());
+        self.index
+            .retain_mut(|place| numbers[usize::from(place.entry)].map(|entry| place.entry = entry).is_some());
+        if self.entries.capacity() > 2 * (numbers.len() + MIN_GROWTH) {
+            self.entries.shrink_to_fit();
+            self.index.shrink_to_fit();
+        }
+    }
+
+    /// Removes an entry, and moves the last one into its gap.
+    fn remove(&mut self, rank: usize) -> E {
+        let gap = self.index[rank].entry;
+        let last = self.find(self.entries[self.len() - 1].key()).expect("every entry has a place");
+        self.index[last].entry = gap;
+        self.index.remove(rank);
+        self.entries.swap_remove(gap.into())
+    }
+}
+
+#[derive(Clone, Debug)]
+enum Bucket<E> {
+    /// The chunk may be empty.
+    Small(Arc<Chunk<E>>),
+    /// At least two chunks, in order. None of them is empty.
+    Large(Arc<[Arc<Chunk<E>>]>),
+}
+
+impl<E: Entry> Bucket<E> {
+    /// The chunks come in order. Empty ones are dropped.
+    fn new(mut chunks: Vec<Arc<Chunk<E>>>) -> Bucket<E> {
+        chunks.retain(|chunk| chunk.len() > 0);
+        match chunks.len() {
+            0 | 1 => Bucket::Small(chunks.pop().unwrap_or_else(|| Arc::new(Chunk::new(Vec::new())))),
+            _ => Bucket::Large(chunks.into()),
+        }
+    }
+
+    fn chunks(&self) -> &[Arc<Chunk<E>>] {
+        match self {
+            Bucket::Small(chunk) => std::slice::from_ref(chunk),
+            Bucket::Large(chunks) => chunks,
+        }
+    }
+
+    fn len(&self) -> usize {
+        self.chunks().iter().map(|chunk| chunk.len()).sum()
+    }
+
+    /// The number of the chunk to which a key belongs, and the rank in it that the key has or would
+    /// get.
+    fn find(&self, key: u128) -> (usize, Result<usize, usize>) {
+        let chunks = self.chunks();
+        let n = chunks[1..].partition_point(|chunk| chunk.get(0).key() <= key);
+        (n, chunks[n].find(key))
+    }
+
+    /// Returns a chunk that no snapshot shares from now on.
+    fn chunk_mut(&mut self, n: usize) -> &mut Chunk<E> {
+        Arc::make_mut(match self {
+            Bucket::Small(chunk) => chunk,
+            Bucket::Large(chunks) => &mut Arc::make_mut(chunks)[n],
+        })
+    }
+
+    /// Replaces a chunk by one for each of these lists of entries that is not empty.
+    fn replace<const N: usize>(&mut self, n: usize, lists: [Vec<E>; N]) {
+        let mut chunks = self.chunks().to_vec();
+        chunks.splice(n..=n, lists.map(|entries| Arc::new(Chunk::new(entries))));
+        *self = Bucket::new(chunks);
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Table<E> {
+    /// Empty while there are no entries.
+    buckets: Vec<Bucket<E>>,
+    len: usize,
+    totals: Totals,
+}
+
+/// The sums over all entries of a table.
+#[derive(Clone, Copy, Default, Debug)]
+struct Totals {
+    shares: Shares,
+    tail_bytes: u64,
+}
+
+impl Totals {
+    fn add(&mut self, entry: &impl Entry) {
+        self.shares.add(entry.share());
+        self.tail_bytes += entry.tail_bytes();
+    }
+
+    fn remove(&mut self, entry: &impl Entry) {
+        self.shares.remove(entry.share());
+        self.tail_bytes -= entry.tail_bytes();
+    }
+}
+
+impl<E> Default for Table<E> {
+    fn default() -> Table<E> {
+        Table { buckets: Vec::new(), len: 0, totals: Totals::default() }
+    }
+}
+
+/// Where chunks end depends on the order of changes, and does not count.
+impl<E: Entry + PartialEq> PartialEq for Table<E> {
+    fn eq(&self, other: &Table<E>) -> bool {
+        self.iter().eq(other.iter())
+    }
+}
+
+impl<E: Entry + Eq> Eq for Table<E> {}
+
+impl<E: Entry + Hash> Hash for Table<E> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.len.hash(state);
+        self.iter().for_each(|entry| entry.hash(state));
+    }
+}
+
+pub(crate) fn bucket_of<E: Entry>(key: u128) -> usize {
+    (key >> 64) as usize % E::BUCKETS
+}
+
+impl<E: Entry> Table<E> {
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    pub fn get(&self, key: u128) -> Option<&E> {
+        let bucket = self.buckets.get(bucket_of::<E>(key))?;
+        let (n, rank) = bucket.find(key);
+        Some(bucket.chunks()[n].get(rank.ok()?))
+    }
+
+    /// Requests the memory that looking these keys up will need, so that the cache misses of all
+    /// keys overlap. A bucket leads to a chunk and that to its index, so there are three rounds.
+    pub(crate) fn prefetch(&self, keys: &[u128]) {
+        let buckets = || keys.iter().filter_map(|key| self.buckets.get(bucket_of::<E>(*key)));
+        let chunks = || buckets().filter_map(|bucket| bucket.chunks().first());
+        buckets().for_each(|bucket| prefetch(bucket));
+        for chunk in chunks().map(Arc::as_ptr) {
+            // The reference counts lie in front of the chunk.
+            prefetch(chunk.wrapping_byte_sub(2 * size_of::<usize>()));
+            prefetch(chunk.wrapping_add(1).wrapping_byte_sub(1));
+        }
+        for chunk in chunks() {
+            let (index, free) = (chunk.index.as_ptr_range(), chunk.entries.as_ptr_range().end);
+            let lines = (0..chunk.len()).step_by(CACHE_LINE / size_of::<Place>());
+            lines.map(|rank| index.start.wrapping_add(rank)).chain([index.end]).for_each(prefetch);
+            [free, free.wrapping_add(1)].into_iter().for_each(prefetch);
+        }
+    }
+
+    /// Adds an entry, and returns the one that it replaces.
+    pub fn insert(&mut self, entry: E) -> Option<E> {
+        if self.buckets.is_empty() {
+            self.buckets = vec![Bucket::new(Vec::new()); E::BUCKETS];
+        }
+        let bucket = &mut self.buckets[bucket_of::<E>(entry.key())];
+        let (n, rank) = bucket.find(entry.key());
+        let chunk = bucket.chunk_mut(n);
+        self.totals.add(&entry);
+        match rank {
+            Ok(rank) => {
+                return Some(chunk.replace(rank, entry)).inspect(|old| self.totals.remove(old));
+            }
+            Err(rank) => chunk.insert(rank, entry),
+        }
+        self.len += 1;
+        if chunk.len() > MAX_CHUNK_ENTRIES {
+            let half = chunk.len() / 2;
+            let halves =
+                [0..half, half..chunk.len()].map(|ranks| ranks.map(|rank| chunk.get(rank).clone()).collect());
+            bucket.replace(n, halves);
+        }
+        None
+    }
+
+    pub fn remove(&mut self, key: u128) -> Option<E> {
+        let bucket = self.buckets.get_mut(bucket_of::<E>(key))?;
+        let (n, Ok(rank)) = bucket.find(key) else { return None };
+        let entry = bucket.chunk_mut(n).remove(rank);
+        if bucket.chunks()[n].len() == 0 {
+            bucket.replace(n, []);
+        }
+        self.totals.remove(&entry);
+        self.removed(1);
+        Some(entry)
+    }
+
+    fn removed(&mut self, count: usize) {
+        self.len -= count;
+        if self.len == 0 {
+            self.buckets = Vec::new();
+        }
+    }
+
+    /// Removes the entries for which `is_old` holds from every `step`-th bucket, beginning with
+    /// `first`.
+    pub(crate) fn sweep(&mut self, first: usize, step: usize, is_old: impl Fn(&E) -> bool) {
+        let mut count = 0;
+        for bucket in self.buckets.iter_mut().skip(first).step_by(step) {
+            // A chunk that becomes empty is dropped, which changes the numbers of later ones.
+            for n in (0..bucket.chunks().len()).rev() {
+                if !bucket.chunks()[n].entries.iter().any(&is_old) {
+                    continue;
+                }
+                let chunk = bucket.chunk_mut(n);
+                chunk.retain(|entry| {
+                    let is_old = is_old(entry);
+                    if is_old {
+                        self.totals.remove(entry);
+                        count += 1;
+                    }
+                    !is_old
+                });
+                if chunk.len() == 0 && bucket.chunks().len() > 1 {
+                    bucket.replace(n, []);
+                }
+            }
+        }
+        self.removed(count);
+    }
+
+    /// All entries, in order of buckets and then of keys.
+    pub fn iter(&self) -> impl Iterator<Item = &E> {
+        self.buckets.iter().flat_map(Bucket::chunks).flat_map(|chunk| chunk.iter())
+    }
+
+    /// Like [`Table::iter`], from the place that this key has or would get.
+    pub(crate) fn iter_from(&self, key: u128) -> impl Iterator<Item = &E> {
+        let first = bucket_of::<E>(key);
+        let entries = self.buckets.iter().skip(first).flat_map(Bucket::chunks).flat_map(|chunk| chunk.iter());
+        entries.skip_while(move |entry| bucket_of::<E>(entry.key()) == first && entry.key() < key)
+    }
+
+    /// How often `pop_part` returns entries.
+    fn parts(&self, max: usize) -> usize {
+        self.buckets.iter().map(|bucket| bucket.len().div_ceil(max)).sum()
+    }
+
+    /// Takes out the entries of the last bucket that has any, but only the first `max` of them.
+    /// Afterwards the table serves only to take out more.
+    fn pop_part(&mut self, max: usize) -> Option<Vec<E>> {
+        while self.buckets.last()?.len() == 0 {
+            self.buckets.pop();
+        }
+        let bucket = self.buckets.pop()?;
+        let (mut part, mut left) = (Vec::with_capacity(bucket.len().min(max)), Vec::new());
+        for chunk in bucket.chunks() {
+            let taken = chunk.len().min(max - part.len());
+            part.extend(chunk.iter().take(taken).cloned());
+            if taken == 0 {
+                left.push(chunk.clone());
+            } else if taken < chunk.len() {
+                left.push(Arc::new(Chunk::new(chunk.iter().skip(taken).cloned().collect())));
+            }
+        }
+        if !left.is_empty() {
+            self.buckets.push(Bucket::new(left));
+        }
+        self.len -= part.len();
+        Some(part)
+    }
+}
+
+impl<E: Stored> Table<E> {
+    /// The encoded size of one entry without its tail.
+    pub(crate) fn entry_bytes() -> u64 {
+        E::part(vec![E::sample()]).bytes() - E::part(Vec::new()).bytes()
+    }
+
+    /// The number of entries that fit into one part. Clients can choose keys that all fall into one
+    /// bucket, which then takes several parts. A bucket that fits is never split, so every release
+    /// makes the same image of it.
+    fn part_capacity(max_part_bytes: usize) -> usize {
+        let room = (Part::LENGTH_BYTES + max_part_bytes) as u64 - E::part(Vec::new()).bytes();
+        (room / (Self::entry_bytes() + E::MAX_TAIL_BYTES)) as usize
+    }
+}
+
+impl<E: Stored> StateTable for Table<E> {
+    fn share(&self) -> u64 {
+        self.totals.shares.sum()
+    }
+
+    fn image_bytes(&self, max_part_bytes: usize) -> u64 {
+        let parts = self.parts(Self::part_capacity(max_part_bytes)) as u64;
+        parts * E::part(Vec::new()).bytes() + self.len as u64 * Self::entry_bytes() + self.totals.tail_bytes
+    }
+
+    fn snapshot(&self) -> Box<dyn StateTable> {
+        Box::new(self.clone())
+    }
+
+    fn pop_parts(&mut self, max_part_bytes: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
+        if self.is_empty() {
+            return None;
+        }
+        self.pop_part(Self::part_capacity(max_part_bytes)).map(|entries| write(E::part(entries)))
+    }
+
+    fn free_some(&mut self) -> Option<()> {
+        if let Bucket::Large(chunks) = self.buckets.pop()? {
+            self.buckets.push(Bucket::new(chunks[1..].to_vec()));
+        }
+        Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    impl Entry for u128 {
+        fn share(&self) -> u64 {
+            *self as u64
+        }
+
+        fn key(&self) -> u128 {
+            *self
+        }
+    }
+
+    /// Distinct keys of the first bucket, in no order. Many of them have the same prefix.
+    fn chosen_keys() -> impl DoubleEndedIterator<Item = u128> {
+        let key = |n: u64| u128::from(n % 7) << 120 | u128::from(n.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        (0..10 * MAX_CHUNK_ENTRIES as u64).map(key)
+    }
+
+    fn table_of(keys: impl Iterator<Item = u128>) -> Table<u128> {
+        let mut table = Table::default();
+        keys.for_each(|key| assert_eq!(table.insert(key), None));
+        table
+    }
+
+    #[test]
+    fn a_change_of_a_crowded_bucket_copies_few_entries() {
+        let mut table = table_of(chosen_keys());
+        let snapshot = table.clone();
+        table.insert(1);
+        let copied = table.buckets[0].chunks().iter().filter(|chunk| Arc::strong_count(chunk) == 1);
+        assert!(copied.map(|chunk| chunk.len()).sum::<usize>() <= MAX_CHUNK_ENTRIES + 1);
+        assert_eq!((table.get(1), snapshot.get(1)), (Some(&1), None));
+    }
+
+    #[test]
+    fn a_crowded_bucket_is_a_set() {
+        let (mut table, mut model) = (table_of(chosen_keys()), chosen_keys().collect::<BTreeSet<_>>());
+        assert_eq!(table, table_of(chosen_keys().rev()));
+        // Both ways of removing keys empty whole chunks.
+        for key in model.extract_if(..2 << 120, |_| true) {
+            assert_eq!((table.insert(key), table.remove(key)), (Some(key), Some(key)));
+        }
+        let is_old = |key: &u128| key >> 120 == 4 || key.is_multiple_of(3);
+        table.sweep(0, 64, is_old);
+        model.retain(|key| !is_old(key));
+        assert!(table.iter().eq(&model));
+        assert_eq!(table.totals.shares, model.iter().map(Entry::share).collect());
+        assert!(chosen_keys().all(|key| table.get(key) == model.get(&key)));
+        assert_eq!(table.len(), model.len());
+
+        let count = table.parts(700);
+        let parts: Vec<Vec<u128>> = std::iter::from_fn(|| table.pop_part(700)).collect();
+        assert!(parts.len() == count && parts.iter().all(|part| part.len() <= 700));
+        assert!(parts.iter().flat_map(|part| part.iter()).eq(&model) && table.is_empty());
+    }
+}

@@ -1,0 +1,108 @@
+//! Numbers that take seven bits to a byte, lowest bits first.
+
+/// The size of the largest number of 64 bits, and of 128.
+pub(crate) const MAX_BYTES: usize = 10;
+pub(crate) const MAX_WIDE_BYTES: usize = 19;
+
+/// Writes to the end of a vector, within room that was made once.
+pub(crate) struct Writer<'a> {
+    room: &'a mut [u8],
+    used: usize,
+}
+
+impl Writer<'_> {
+    /// Lets `write` append at most so many bytes.
+    #[inline]
+    pub(crate) fn append(out: &mut Vec<u8>, most: usize, write: impl FnOnce(&mut Writer<'_>)) {
+        let start = out.len();
+        out.resize(start + most, 0);
+        let mut writer = Writer { room: &mut out[start..], used: 0 };
+        write(&mut writer);
+        let end = start + writer.used;
+        out.truncate(end);
+    }
+
+    #[inline]
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) {
+        self.room[self.used..][..bytes.len()].copy_from_slice(bytes);
+        self.used += bytes.len();
+    }
+
+    #[inline]
+    pub(crate) fn number(&mut self, number: impl Into<u128>) {
+        let mut number = number.into();
+        while number >= 0x80 {
+            self.bytes(&[number as u8 | 0x80]);
+            number >>= 7;
+        }
+        self.bytes(&[number as u8]);
+    }
+
+    /// Gives small numbers of either sign a short encoding.
+    #[inline]
+    pub(crate) fn signed(&mut self, number: i128) {
+        self.number(((number << 1) ^ (number >> 127)) as u128);
+    }
+}
+
+/// Removes a number from the front of `rest`. `None` if there is none of this type.
+#[inline(always)]
+pub(crate) fn take<T: TryFrom<u128>>(rest: &mut &[u8]) -> Option<T> {
+    // Nearly every number has few bytes.
+    if let Some(word) =
+        rest.first_chunk().map(|word| u32::from_le_bytes(*word)).filter(|word| !word & 0x8080_8080 != 0)
+    {
+        let bytes = (!word & 0x8080_8080).trailing_zeros() / 8 + 1;
+        let number = (0..4).fold(0, |number, n| number | (word >> n & 0x7f << (7 * n)));
+        *rest = &rest[bytes as usize..];
+        return u128::from(number & ((1 << (7 * bytes)) - 1)).try_into().ok();
+    }
+    let mut number = 0;
+    for shift in (0..u128::BITS).step_by(7) {
+        let byte = *rest.split_off_first()?;
+        number |= u128::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return number.try_into().ok();
+        }
+    }
+    None
+}
+
+/// Removes so many numbers from the front of `rest`, if it has them.
+#[inline]
+pub(crate) fn skip(rest: &mut &[u8], count: usize) -> Option<()> {
+    (0..count).try_for_each(|_| rest.split_off(..=rest.iter().position(|byte| *byte < 0x80)?).map(drop))
+}
+
+#[inline]
+pub(crate) fn take_signed(rest: &mut &[u8]) -> Option<i128> {
+    take(rest).map(|number: u128| (number >> 1) as i128 ^ -((number & 1) as i128))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_of_every_length_come_back() {
+        let numbers =
+            (0..64).flat_map(|bits| [(1 << bits) - 1, 1 << bits, 0x9e37_79b9_7f4a_7c15_u64 >> bits]);
+        let mut bytes = Vec::new();
+        numbers.clone().for_each(|number| Writer::append(&mut bytes, MAX_BYTES, |out| out.number(number)));
+        let rest = &mut &bytes[..];
+        assert!(std::iter::from_fn(|| take::<u64>(rest)).eq(numbers));
+    }
+
+    #[test]
+    fn the_largest_numbers_fit_their_room_and_come_back() {
+        let mut bytes = vec![7];
+        Writer::append(&mut bytes, MAX_BYTES + 3 * MAX_WIDE_BYTES, |out| {
+            out.number(u64::MAX);
+            [i128::MIN, i128::MAX, -1].into_iter().for_each(|number| out.signed(number));
+        });
+        assert_eq!(take::<u32>(&mut &bytes[1..]), None);
+        let rest = &mut &bytes[1..];
+        assert_eq!(take(rest), Some(u64::MAX));
+        assert_eq!([0; 4].map(|_| take_signed(rest)), [Some(i128::MIN), Some(i128::MAX), Some(-1), None]);
+    }
+}

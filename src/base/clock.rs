@@ -1,0 +1,42 @@
+//! The monotonic clock of one thread, in the core's [`Time`]. It goes on while the machine sleeps:
+//! otherwise a coordinator would not notice that the bank has forgotten a key meanwhile (B4).
+
+use std::time::{Duration, SystemTime};
+
+use crate::base::os::machine_uptime;
+use crate::base::types::Time;
+
+/// Starts at one second, so that times shortly before the start can be expressed.
+#[derive(Clone, Copy, Debug)]
+pub struct Clock {
+    /// Since the machine started.
+    origin: Duration,
+}
+
+const HEAD_START: Duration = Duration::from_secs(1);
+
+impl Clock {
+    pub fn start() -> Clock {
+        Clock { origin: machine_uptime() }
+    }
+
+    pub fn now(&self) -> Time {
+        Time::default() + HEAD_START + (machine_uptime() - self.origin)
+    }
+}
+
+/// How long the clock had been running at `now`.
+pub(crate) fn uptime(now: Time) -> Duration {
+    now.since(Time::default() + HEAD_START)
+}
+
+/// The time from `now` until `deadline`.
+pub(crate) fn until(now: Time, deadline: Time) -> Duration {
+    deadline.since(now)
+}
+
+/// The nanoseconds since 1970 by this machine's wall clock, which may jump either way.
+pub(crate) fn wall_time() -> u64 {
+    let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,297 @@
+//! Encodes and decodes messages. No other file names bincode, so this one alone decides the wire
+//! format.
+//!
+//! Integers are little-endian with a fixed width. Decoding has a size limit and accepts no trailing
+//! bytes. Bulk records in a [`crate::base::types::Value`] keep the layout of
+//! [`crate::bank::command`] and pass through as opaque bytes.
+
+use bincode::config::{Configuration, Fixint, Limit, LittleEndian};
+use bincode::enc::write::SizeWriter;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::base::config::{Timeouts, Topology, limits};
+use crate::base::types::NodeId;
+
+/// The first bytes of the first frame on every connection.
+pub(crate) const MAGIC: u64 = u64::from_le_bytes(*b"SHPXBANK");
+/// The newest version of the wire format that this release speaks.
+pub(crate) const VERSION: u32 = 15;
+/// The oldest one. A connection begins in this version, so that servers of both releases of a
+/// rolling upgrade understand it.
+pub(crate) const OLDEST_VERSION: u32 = 11;
+/// The last version of release 0.1.0, whose hellos name no capabilities.
+const LAST_WITHOUT_CAPABILITIES: u32 = 10;
+/// This release, for messages.
+const RELEASE: &str = env!("CARGO_PKG_VERSION");
+
+/// Frame kinds. The opener of a connection sends a hello and its capabilities, then messages.
+pub mod kind {
+    pub const HELLO: u8 = 1;
+    /// A [`crate::paxos::Message`].
+    pub const PEER: u8 = 2;
+    /// A [`crate::two_phase::message::Request`].
+    pub const REQUEST: u8 = 3;
+    /// A [`crate::two_phase::message::Response`].
+    pub const RESPONSE: u8 = 4;
+    /// The reason for which the acceptor closes the connection, as text.
+    pub const REJECT: u8 = 5;
+    /// An admin command.
+    pub const ADMIN: u8 = 6;
+    /// The report that answers a command.
+    pub(crate) const REPORT: u8 = 7;
+    /// The [`Capabilities`](super::Capabilities) of the opener, directly behind its hello. A
+    /// server repeats them with a testimony or a note on users appended, and a program with its
+    /// [failures](crate::net::admin::failures). Release 0.2.0 skips all three.
+    pub const CAPABILITIES: u8 = 8;
+    /// An operation for the gateway of a server, as a [`crate::net::call::Call`].
+    pub(crate) const CALL: u8 = 9;
+    /// A [`crate::net::call::CallAnswer`].
+    pub(crate) const CALL_ANSWER: u8 = 10;
+    /// A [`crate::net::admin::users::UsersRequest`].
+    pub(crate) const USERS: u8 = 11;
+    /// A [`crate::net::admin::users::UsersAnswer`].
+    pub(crate) const USERS_ANSWER: u8 = 12;
+    /// [Calls](crate::net::call::named) for transactions of named accounts.
+    pub(crate) const NAMED_CALLS: u8 = 13;
+    /// The answers to such calls that have taken effect.
+    pub(crate) const STAMPS: u8 = 14;
+}
+
+/// The party that opens a connection.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum Opener {
+    /// A server of the same cluster, which only sends on this connection. `process` is random at
+    /// each start.
+    Peer { server: NodeId, incarnation: u128, process: u64 },
+    /// A coordinator, or a server of another cluster that recovers a transaction.
+    Client,
+    /// An operator's tool.
+    Admin,
+}
+
+/// The first frame of a connection. The acceptor refuses a hello that does not match, and says why.
+///
+/// Every release can decode the hellos of all others, and so refuse them by name. This layout
+/// therefore never changes: anything new belongs into [`Capabilities`].
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Hello {
+    pub magic: u64,
+    /// The version in which the opener speaks on this connection.
+    pub version: u32,
+    pub cluster_id: u128,
+    pub topology: Topology,
+    /// They may differ from the acceptor's, unless that runs release 0.2.0.
+    pub timeouts: Timeouts,
+    /// The server that the opener wants to reach.
+    pub to: NodeId,
+    pub opener: Opener,
+}
+
+/// How a hello differs from what its acceptor expects.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub enum Mismatch {
+    #[error("it does not speak this protocol")]
+    Magic,
+    #[error("it speaks wire version {0}, this is {VERSION}; {remedy}", remedy = remedy(*.0))]
+    Version(u32),
+    #[error("it belongs to the bank {theirs:032x}, this is {ours:032x}")]
+    Bank { theirs: u128, ours: u128 },
+    #[error("its topology is {theirs:?}, here it is {ours:?}")]
+    Topology { theirs: Topology, ours: Topology },
+    #[error("it looks for {wanted}, this is {me}")]
+    Server { wanted: NodeId, me: NodeId },
+    #[error("{server} is no peer of {me}")]
+    NoPeer { server: NodeId, me: NodeId },
+}
+
+/// Why bytes are not a message.
+#[derive(Debug, Error)]
+pub enum DecodeError {
+    #[error(transparent)]
+    Malformed(#[from] bincode::error::DecodeError),
+    #[error("{0} bytes follow the message")]
+    TrailingBytes(usize),
+}
+
+impl Hello {
+    pub fn new(
+        cluster_id: u128,
+        (topology, timeouts): (Topology, Timeouts),
+        to: NodeId,
+        opener: Opener,
+    ) -> Hello {
+        Hello { magic: MAGIC, version: OLDEST_VERSION, cluster_id, topology, timeouts, to, opener }
+    }
+
+    /// Checks this hello against one that the acceptor would send to itself.
+    pub fn check(&self, own: &Hello) -> Result<(), Mismatch> {
+        let (me, roster) = (own.to, own.topology.roster());
+        Err(match self.opener {
+            _ if self.magic != MAGIC => Mismatch::Magic,
+            _ if !(OLDEST_VERSION..=VERSION).contains(&self.version) => Mismatch::Version(self.version),
+            _ if self.cluster_id != own.cluster_id => {
+                Mismatch::Bank { theirs: self.cluster_id, ours: own.cluster_id }
+            }
+            _ if self.topology != own.topology => {
+                Mismatch::Topology { theirs: self.topology, ours: own.topology }
+            }
+            _ if self.to != me => Mismatch::Server { wanted: self.to, me },
+            Opener::Peer { server, .. } if !roster.peers_of(me).any(|peer| peer == server) => {
+                Mismatch::NoPeer { server, me }
+            }
+            _ => return Ok(()),
+        })
+    }
+}
+
+/// What to do about a program that speaks another wire version.
+fn remedy(version: u32) -> String {
+    if version <= LAST_WITHOUT_CAPABILITIES {
+        format!(
+            "release 0.1.0 cannot work with release {RELEASE}: stop all servers and clients of the bank, and start \
+             them with release {RELEASE}"
+        )
+    } else {
+        format!(
+            "this is release {RELEASE}, and the two have no version in common: run a release between them first"
+        )
+    }
+}
+
+/// What the opener's program can do. This frame can grow: later releases append fields, and earlier
+/// ones skip them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Capabilities {
+    pub oldest_version: u32,
+    pub newest_version: u32,
+    /// The highest level of rules that the program supports; see [`crate::base::config::rules`].
+    pub highest_level: u32,
+}
+
+impl Capabilities {
+    /// The capabilities of this release, whose rules end at `highest_level`.
+    pub fn up_to_level(highest_level: u32) -> Capabilities {
+        Capabilities { oldest_version: OLDEST_VERSION, newest_version: VERSION, highest_level }
+    }
+}
+
+/// Decodes the reason for a refusal. Release 0.1.0 names only wire versions, and release 0.2.0 only
+/// the time-out that differs, so this adds what to do.
+pub(crate) fn decode_rejection(payload: &[u8]) -> Result<String, DecodeError> {
+    let reason: String = decode(payload)?;
+    let version = reason.rsplit_once(", this is ").and_then(|(said, version)| {
+        let is_about_versions = said.contains("it speaks wire version");
+        version.parse().ok().filter(|_| is_about_versions)
+    });
+    Ok(match version {
+        Some(version) => format!("{reason}; {}", remedy(version)),
+        None if reason.contains("its configuration differs: [timeouts]") => format!(
+            "{reason}; that server runs release 0.2.0, which needs equal time-outs: change them only when \
+             all servers are upgraded"
+        ),
+        None => reason,
+    })
+}
+
+fn format() -> Configuration<LittleEndian, Fixint, Limit<{ limits::PEER_FRAME_BYTES }>> {
+    bincode::config::standard()
+        .with_little_endian()
+        .with_fixed_int_encoding()
+        .with_limit::<{ limits::PEER_FRAME_BYTES }>()
+}
+
+/// Appends a message to `out`.
+pub fn encode<T: Serialize>(message: &T, out: &mut Vec<u8>) {
+    bincode::serde::encode_into_std_write(message, out, format())
+        .expect("own messages are plain data, and a Vec takes any number of bytes");
+}
+
+/// The number of bytes that [`encode`] appends.
+pub(crate) fn encoded_len<T: Serialize>(message: &T) -> usize {
+    let mut size = SizeWriter::default();
+    bincode::serde::encode_into_writer(message, &mut size, format()).expect("own messages are plain data");
+    size.bytes_written
+}
+
+/// Decodes a message to which later releases may append fields. Returns the bytes behind it, too.
+pub fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), DecodeError> {
+    let (message, read) = bincode::serde::decode_from_slice(bytes, format())?;
+    Ok((message, &bytes[read..]))
+}
+
+/// Decodes a message that fills `bytes` exactly.
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    let (message, rest) = decode_prefix(bytes)?;
+    if rest.is_empty() { Ok(message) } else { Err(DecodeError::TrailingBytes(rest.len())) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hello(version: u32) -> Hello {
+        let opener = Opener::Peer { server: NodeId(2), incarnation: 5, process: 6 };
+        Hello { version, ..Hello::new(7, (Topology::default(), Timeouts::default()), NodeId(1), opener) }
+    }
+
+    fn refusal(version: u32) -> String {
+        hello(version).check(&hello(VERSION)).expect_err("another version").to_string()
+    }
+
+    /// Release 0.1.0 decodes this layout, compares the version, and refuses the connection by name.
+    #[test]
+    fn hellos_keep_their_layout() {
+        let mut expected = [&b"SHPXBANK"[..], &11u32.to_le_bytes(), &7u128.to_le_bytes()].concat();
+        [3u16, 3].iter().for_each(|number| expected.extend(number.to_le_bytes()));
+        let numbers = [3000u64, 10, 50, 300, 1000, 5000, 1500, 600_000];
+        numbers.iter().for_each(|number| expected.extend(number.to_le_bytes()));
+        expected.extend([&1u16.to_le_bytes()[..], &0u32.to_le_bytes(), &2u16.to_le_bytes()].concat());
+        expected.extend([&5u128.to_le_bytes()[..], &6u64.to_le_bytes()].concat());
+        let mut bytes = Vec::new();
+        encode(&hello(OLDEST_VERSION), &mut bytes);
+        assert_eq!(bytes, expected);
+    }
+
+    #[test]
+    fn programs_without_a_common_version_are_refused_with_a_remedy() {
+        let old = refusal(8);
+        assert!(
+            old.starts_with("it speaks wire version 8, this is 15; release 0.1.0 cannot work with"),
+            "{old}"
+        );
+        assert!(old.contains("stop all servers and clients"), "{old}");
+        let later = refusal(99);
+        assert!(later.starts_with("it speaks wire version 99, this is 15; this is release"), "{later}");
+
+        let explained = |reason: &str| {
+            let mut payload = Vec::new();
+            encode(&reason, &mut payload);
+            decode_rejection(&payload).expect("a text")
+        };
+        let said = explained("S1 turned it away: it speaks wire version 11, this is 8");
+        assert!(said.contains("this is 8; release 0.1.0 cannot work with release"), "{said}");
+        let said = explained(
+            "S1 turned it away: its configuration differs: [timeouts] read_timeout_ms is 9, here it is 5000",
+        );
+        assert!(
+            said.contains("here it is 5000; that server runs release 0.2.0, which needs equal"),
+            "{said}"
+        );
+        for reason in ["S1 turned it away: it looks for S2, this is S1", &later] {
+            assert_eq!(explained(reason), reason);
+        }
+    }
+
+    #[test]
+    fn capabilities_can_grow() {
+        let capabilities = Capabilities::up_to_level(3);
+        let mut bytes = Vec::new();
+        encode(&capabilities, &mut bytes);
+        assert_eq!(decode_prefix(&bytes).ok(), Some((capabilities, &[][..])));
+        encode(&7u8, &mut bytes);
+        assert_eq!(decode_prefix(&bytes).ok(), Some((capabilities, &[7][..])));
+        assert!(decode_prefix::<Capabilities>(&bytes[..11]).is_err());
+    }
+}

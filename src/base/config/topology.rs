@@ -1,0 +1,139 @@
+//! The numbers with which a bank is founded.
+
+use std::ops::RangeInclusive;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Placement, Roster};
+use crate::base::types::{AccountId, NodeId, ShardId};
+
+/// Numbers of clusters, servers and accounts. Two servers work together only if their topologies
+/// are equal.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Topology {
+    /// Number of clusters and thus of shards, 1 to 1,000.
+    pub clusters: u16,
+    /// Number of servers in each cluster, odd, 1 to 9.
+    pub servers_per_cluster: u16,
+    /// Number of accounts with which the bank begins. Each shard holds a range of 1…N, with at
+    /// least one account. Later accounts have higher numbers ([`Placement`]).
+    pub accounts: u64,
+    /// Balance with which every account is opened.
+    pub initial_balance: u64,
+}
+
+impl Default for Topology {
+    fn default() -> Self {
+        Topology { clusters: 3, servers_per_cluster: 3, accounts: 3000, initial_balance: 10 }
+    }
+}
+
+impl Topology {
+    /// Maximum number of accounts. Their balances are dense arrays in memory.
+    pub const MAX_ACCOUNTS: u64 = 1 << 32;
+
+    /// Maximum number of clusters, added ones included.
+    pub const MAX_CLUSTERS: u16 = 1000;
+
+    /// Checks the topology. The error names the command-line flag and the accepted values.
+    pub fn validate(&self) -> Result<(), String> {
+        if !(1..=Self::MAX_CLUSTERS).contains(&self.clusters) {
+            return Err(format!("--clusters {}: must be 1 to 1000", self.clusters));
+        }
+        if !(1..=9).contains(&self.servers_per_cluster) || self.servers_per_cluster.is_multiple_of(2) {
+            return Err(format!(
+                "--servers {}: must be odd, 1 to 9 (servers per cluster)",
+                self.servers_per_cluster
+            ));
+        }
+        if self.accounts < u64::from(self.clusters) || self.accounts > Self::MAX_ACCOUNTS {
+            return Err(format!(
+                "--accounts {}: must be {} (one per cluster) to {}",
+                self.accounts,
+                self.clusters,
+                Self::MAX_ACCOUNTS
+            ));
+        }
+        match self.accounts.checked_mul(self.initial_balance) {
+            Some(total) if total <= i64::MAX as u64 => Ok(()),
+            _ => Err(format!(
+                "--balance {}: times {} accounts must stay below 2^63",
+                self.initial_balance, self.accounts
+            )),
+        }
+    }
+
+    /// The clusters with which the bank was founded, without any that were added.
+    #[inline]
+    pub fn roster(&self) -> Roster {
+        Roster::new(self.clusters, self.servers_per_cluster)
+    }
+
+    #[inline]
+    pub fn placement(&self) -> Placement {
+        Placement::new(self.clusters, self.accounts)
+    }
+}
+
+/// Programs for earlier releases call these methods. `.clippy.toml` keeps this crate from doing so.
+#[doc(hidden)]
+impl Topology {
+    pub fn shards(&self) -> impl DoubleEndedIterator<Item = ShardId> + use<> {
+        self.roster().shards()
+    }
+
+    pub fn servers(&self) -> impl DoubleEndedIterator<Item = NodeId> + use<> {
+        self.roster().servers()
+    }
+
+    pub fn server_count(&self) -> usize {
+        self.roster().server_count()
+    }
+
+    pub fn contains_server(&self, server: NodeId) -> bool {
+        self.roster().has_server(server)
+    }
+
+    pub fn servers_of(&self, shard: ShardId) -> impl DoubleEndedIterator<Item = NodeId> + use<> {
+        self.roster().servers_of(shard)
+    }
+
+    pub fn shard_of_server(&self, server: NodeId) -> ShardId {
+        self.roster().shard_of(server)
+    }
+
+    pub fn majority(&self) -> usize {
+        self.roster().majority()
+    }
+
+    pub fn shard_of(&self, account: AccountId) -> Option<ShardId> {
+        self.placement().first_home_of(account)
+    }
+
+    pub fn shards_of(&self, one: AccountId, other: AccountId) -> Option<(ShardId, ShardId)> {
+        self.placement().first_homes_of(one, other)
+    }
+
+    pub fn home_of(&self, account: AccountId) -> Option<ShardId> {
+        self.placement().home_of(account)
+    }
+
+    pub fn accounts_of(&self, shard: ShardId) -> RangeInclusive<u64> {
+        self.placement().first_accounts(shard)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn impossible_topologies_name_the_flag() {
+        let even = Topology { servers_per_cluster: 2, ..Topology::default() };
+        assert!(even.validate().unwrap_err().starts_with("--servers 2"));
+        let rich = Topology { initial_balance: u64::MAX, ..Topology::default() };
+        assert!(rich.validate().unwrap_err().starts_with("--balance"));
+        let few = Topology { accounts: 2, ..Topology::default() };
+        assert!(few.validate().unwrap_err().starts_with("--accounts 2"));
+    }
+}

@@ -1,0 +1,206 @@
+//! Cuts the bytes of a connection into requests. A size beyond the limits is refused as soon as it
+//! is announced.
+
+use crate::gateway::api::PREFIX;
+use crate::gateway::api::head::{self, Head, MAX_HEADERS};
+use crate::gateway::api::problem::Problem;
+use crate::gateway::api::response::Status;
+use crate::gateway::resp::codec::{MAX_INLINE_BYTES, is_page};
+use crate::ledger::grammar::word::is_word;
+
+/// It has room for the largest transaction, even if each byte of its names is written as `\u0041`.
+pub(crate) const MAX_BODY_BYTES: usize = 1536 * 1024;
+/// The size of a line that announces a chunk, at most.
+const MAX_CHUNK_LINE_BYTES: usize = 128;
+const METHODS: [&str; 9] = ["GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH"];
+
+/// Whether a connection that begins with these bytes speaks HTTP. `None` if more are needed.
+///
+/// An inline command of RESP may have a word that looks like a URL, so only the path of the API
+/// decides before the end of the line.
+pub(crate) fn is_http(first: &[u8]) -> Option<bool> {
+    let start = &first[..first.len().min(MAX_INLINE_BYTES)];
+    let text = start.trim_ascii_start();
+    let end = text.iter().position(|byte| *byte == b'\n');
+    let line = &text[..end.unwrap_or(text.len())];
+    let words: Vec<&[u8]> = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).collect();
+    let is_for_api = |target: &[u8]| match target.strip_prefix(PREFIX.as_bytes()) {
+        Some([]) => words.len() > 2 || line.ends_with(b" "),
+        Some([next, ..]) => b"/?".contains(next),
+        None => false,
+    };
+    let is_version = |word: &[u8]| word.get(..5).is_some_and(|start| is_word(start, "HTTP/"));
+    match words[..] {
+        [method, ..] if !method.iter().all(|byte| byte.is_ascii_alphabetic() || *byte == b'-') => Some(false),
+        [_, target, ..] if is_for_api(target) => Some(true),
+        _ if end.is_none() && start.len() < MAX_INLINE_BYTES => None,
+        [_, target, ..] if end.is_none() => Some(is_page(target)),
+        [method, _, version] if is_version(version) && METHODS.iter().any(|own| is_word(method, own)) => {
+            Some(true)
+        }
+        [_, target, .., version] => Some(is_version(version) && is_page(target)),
+        _ => Some(false),
+    }
+}
+
+/// A complete request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Message {
+    pub head: Head,
+    pub(super) body: Vec<u8>,
+}
+
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) enum Decoded {
+    Incomplete,
+    /// The client waits for `100 Continue` before it sends the body.
+    AwaitsContinue,
+    Complete(Box<Message>),
+}
+
+/// The next part of a body.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Expected {
+    /// So many bytes of the body, or of one chunk.
+    Data(usize),
+    ChunkSize,
+    ChunkEnd,
+    Trailers,
+    Nothing,
+}
+
+#[derive(Default)]
+pub(crate) struct Decoder {
+    /// The request whose body is arriving.
+    begun: Option<(Box<Message>, Expected)>,
+}
+
+impl Decoder {
+    /// Takes the bytes of at most one request from `rest`. The caller keeps what is left, which is
+    /// less than [`head::MAX_HEAD_BYTES`] if the request is incomplete.
+    ///
+    /// # Errors
+    ///
+    /// The end of the request is unknown, so the connection cannot continue.
+    pub(crate) fn decode(&mut self, rest: &mut &[u8]) -> Result<Decoded, Problem> {
+        let is_new = self.begun.is_none();
+        let begun = if is_new { take_head(rest)? } else { self.begun.take() };
+        let Some((mut message, mut expected)) = begun else { return Ok(Decoded::Incomplete) };
+        while let Some(next) = message.take_part(expected, rest)? {
+            expected = next;
+        }
+        if expected == Expected::Nothing {
+            return Ok(Decoded::Complete(message));
+        }
+        let awaits_continue = is_new && message.head.expects_continue;
+        self.begun = Some((message, expected));
+        Ok(if awaits_continue { Decoded::AwaitsContinue } else { Decoded::Incomplete })
+    }
+
+    pub(crate) fn awaits_body(&self) -> bool {
+        self.begun.is_some()
+    }
+
+    /// The head of the request whose body is arriving.
+    pub(crate) fn head(&self) -> Option<&Head> {
+        self.begun.as_ref().map(|(message, _)| &message.head)
+    }
+
+    /// Whether that request has announced the size of its whole body.
+    pub(crate) fn knows_length(&self) -> bool {
+        self.head().is_some_and(|head| head.length.is_some())
+    }
+
+    /// The size of that request, with the data that it has announced.
+    pub(crate) fn announced_bytes(&self) -> usize {
+        match &self.begun {
+            Some((message, Expected::Data(missing))) => message.bytes() + missing,
+            Some((message, _)) => message.bytes(),
+            None => 0,
+        }
+    }
+}
+
+fn take_head(rest: &mut &[u8]) -> Result<Option<(Box<Message>, Expected)>, Problem> {
+    // Some clients send an empty line after a body.
+    while let [b'\r' | b'\n', behind @ ..] = rest {
+        *rest = behind;
+    }
+    if rest.is_empty() {
+        return Ok(None);
+    }
+    let Some((head, size)) = Head::parse(rest)? else { return Ok(None) };
+    *rest = &rest[size..];
+    let message = Box::new(Message { head, body: Vec::new() });
+    let expected =
+        message.head.length.map_or(Ok(Expected::ChunkSize), |length| message.expect_data(length))?;
+    Ok(Some((message, expected)))
+}
+
+impl Message {
+    /// An upper bound for the bytes that it holds.
+    pub(crate) fn bytes(&self) -> usize {
+        self.head.bytes + self.body.len()
+    }
+
+    /// Takes one part of the body. Returns what follows it, or `None` if there is nothing to take.
+    fn take_part(&mut self, expected: Expected, rest: &mut &[u8]) -> Result<Option<Expected>, Problem> {
+        let (size, next) = match (expected, *rest) {
+            (Expected::Data(0), _) if self.head.length.is_some() => (0, Expected::Nothing),
+            (Expected::Data(0), _) => (0, Expected::ChunkEnd),
+            (Expected::Nothing, _) | (_, []) | (Expected::ChunkEnd, [b'\r']) => return Ok(None),
+            (Expected::Data(missing), bytes) => {
+                let size = missing.min(bytes.len());
+                if self.body.capacity() - self.body.len() < size {
+                    // The usual doubling could go far beyond the limit (Q5).
+                    let rest =
+                        if self.head.length.is_some() { missing } else { MAX_BODY_BYTES - self.body.len() };
+                    self.body.reserve_exact(size.max(self.body.len()).min(rest));
+                }
+                self.body.extend_from_slice(&bytes[..size]);
+                (size, Expected::Data(missing - size))
+            }
+            (Expected::ChunkEnd, [b'\r', b'\n', ..]) => (2, Expected::ChunkSize),
+            (Expected::ChunkEnd, _) => return Err(malformed_chunk()),
+            (Expected::ChunkSize, bytes) => match chunk_size(bytes)? {
+                None => return Ok(None),
+                Some((line, 0)) => (line, Expected::Trailers),
+                Some((line, length)) => (line, self.expect_data(length)?),
+            },
+            (Expected::Trailers, bytes) => {
+                let headers = &mut [httparse::EMPTY_HEADER; MAX_HEADERS];
+                let trailers = head::within_limits(bytes, |bytes| httparse::parse_headers(bytes, headers))?;
+                let Some((size, _)) = trailers else { return Ok(None) };
+                (size, Expected::Nothing)
+            }
+        };
+        *rest = &rest[size..];
+        Ok(Some(next))
+    }
+
+    fn expect_data(&self, length: u64) -> Result<Expected, Problem> {
+        if length > (MAX_BODY_BYTES - self.body.len()) as u64 {
+            let detail = format!("a body has at most {MAX_BODY_BYTES} bytes; split the transaction");
+            return Err(Problem::new(Status::BodyTooLarge, detail));
+        }
+        Ok(Expected::Data(length as usize))
+    }
+}
+
+/// The size of the line before a chunk, and that of the chunk. `httparse` alone would accept a line
+/// without digits, and a line feed inside one (A1).
+fn chunk_size(arrived: &[u8]) -> Result<Option<(usize, u64)>, Problem> {
+    let Some(end) = arrived.iter().take(MAX_CHUNK_LINE_BYTES).position(|byte| *byte == b'\n') else {
+        return if arrived.len() < MAX_CHUNK_LINE_BYTES { Ok(None) } else { Err(malformed_chunk()) };
+    };
+    match httparse::parse_chunk_size(&arrived[..=end]) {
+        Ok(httparse::Status::Complete(sizes)) if arrived[0].is_ascii_hexdigit() => Ok(Some(sizes)),
+        _ => Err(malformed_chunk()),
+    }
+}
+
+fn malformed_chunk() -> Problem {
+    Problem::malformed(
+        "a chunk of the body is malformed; send its size in hexadecimal, CRLF, its bytes, and CRLF",
+    )
+}

@@ -1,0 +1,44 @@
+//! The journal as server-sent events. A stream is a series of reads, each of which begins behind
+//! the last entry that was sent. A client that connects again continues in the same way.
+
+use std::time::Duration;
+
+use crate::base::types::text::json_line;
+use crate::gateway::api::list::MAX_LIMIT;
+use crate::ledger::read::Read;
+use crate::ledger::{Entry, Query, Selection, Stamp};
+
+/// An idle stream gets a comment this often, so that proxies keep it open.
+const HEARTBEAT: Duration = Duration::from_secs(15);
+
+pub(super) struct EventStream {
+    /// The lowest stamp that the next event may have.
+    from: Stamp,
+    has_begun: bool,
+}
+
+impl EventStream {
+    pub(super) fn new(from: Stamp) -> EventStream {
+        EventStream { from, has_begun: false }
+    }
+
+    /// Whether the client has got the head of the response.
+    pub(super) fn has_begun(&self) -> bool {
+        self.has_begun
+    }
+
+    /// The first read does not wait, so the client learns at once whether it is served.
+    pub(super) fn next_read(&self) -> Read {
+        let selection = Selection::ALL.from(self.from).count(MAX_LIMIT);
+        Read::unlimited(Query::Stream { selection, wait_ms: 0 }, self.has_begun.then_some(HEARTBEAT))
+    }
+
+    /// Moves behind these entries, and returns their events.
+    pub(super) fn advance(&mut self, entries: &[Entry]) -> String {
+        self.has_begun = true;
+        let Some(last) = entries.last() else { return ":\n\n".into() };
+        self.from = last.stamp.next();
+        let event = |entry: &Entry| format!("id: {}\ndata: {}\n\n", entry.stamp, json_line(&entry.to_json()));
+        entries.iter().map(event).collect()
+    }
+}

@@ -1,0 +1,274 @@
+//! The course of one request, from its message to its response. The gateway carries out each
+//! [`Step`], and reports the result.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use crate::base::types::text::json_line;
+use crate::gateway::api::decoder::Message;
+use crate::gateway::api::events::EventStream;
+use crate::gateway::api::list::EntryPage;
+use crate::gateway::api::problem::Problem;
+use crate::gateway::api::response::{Encoder, Status};
+use crate::gateway::api::routes::{self, Plan};
+use crate::gateway::api::{DESCRIPTION, posting};
+use crate::ledger::read::Read;
+use crate::ledger::{
+    Account, AccountInfo, Amount, Cause, Entry, EntryKind, Page, Query, Reading, Request, Stamp, Subject,
+    json, reversal,
+};
+
+/// The next thing that the gateway has to do for a request.
+#[derive(Debug)]
+pub(crate) enum Step {
+    Write(Arc<Request>),
+    Account(Account),
+    Read(Box<Read>),
+    /// Read with the rights of the server. The user gets no more of the answer than it may know.
+    ReadAsServer(Box<Read>),
+    /// Send this piece of an event stream, and read on when the socket has taken it.
+    Stream(Vec<u8>, Box<Read>),
+    /// Send the response, or the rest of it.
+    Respond(Vec<u8>),
+    Refuse(Problem),
+}
+
+/// Determines how the result of a step becomes a response.
+#[derive(Default)]
+pub(super) enum View {
+    /// The result alone decides the response.
+    #[default]
+    Plain,
+    Account(Account),
+    Entry(Stamp),
+    /// The user may see this much of a payment. The whole entry is being read, because the key of
+    /// its reversal covers all transfers (L8).
+    Payment(Box<Entry>),
+    /// The lines under that key are being read.
+    ReversalOf(Box<Entry>),
+    Page(EntryPage),
+    Events(EventStream),
+    /// The lines under a key name the reservation that this request spends. Until they are read,
+    /// its first transfer is a placeholder.
+    Posting(Box<Request>, Option<Amount>),
+    /// This post has an idempotency key, and is under way.
+    KeyedPost(Arc<Request>),
+    /// The shard has taken this post for a repetition, and the line of the first one is being read.
+    RepeatedPost(Arc<Request>),
+}
+
+#[derive(Default)]
+pub(crate) struct Exchange {
+    encoder: Encoder,
+    view: View,
+    /// Whether success is 201.
+    creates: bool,
+    /// Whether an unknown account can only be that of the path.
+    is_about_path: bool,
+}
+
+impl Exchange {
+    pub(crate) fn new(message: &Message) -> Exchange {
+        Exchange { encoder: Encoder::new(&message.head), ..Exchange::default() }
+    }
+
+    /// Routes the request. Nothing can be wrong with its form after this step (A3).
+    pub(crate) fn begin(&mut self, message: &Message) -> Step {
+        let (route, plan) = match routes::plan(message) {
+            Ok(planned) => planned,
+            Err(problem) => return Step::Refuse(problem),
+        };
+        self.creates = route.creates;
+        self.is_about_path = route.names_account();
+        match plan {
+            Plan::Describe => self.respond(DESCRIPTION.trim_end()),
+            Plan::Write(request) => self.write(request),
+            Plan::Account(account) => {
+                self.view = View::Account(account.clone());
+                Step::Account(account)
+            }
+            Plan::Read(read, view) => {
+                self.view = view;
+                Step::Read(read)
+            }
+        }
+    }
+
+    fn write(&mut self, request: Arc<Request>) -> Step {
+        let is_keyed_post = request.labels.post_key().is_some();
+        self.view = if is_keyed_post { View::KeyedPost(request.clone()) } else { View::Plain };
+        Step::Write(request)
+    }
+
+    /// The write to send in place of one that needs newer rules than its shards have, if there is
+    /// one. Below level 6, a post goes without its idempotency key.
+    pub(crate) fn write_for_older_rules(&mut self) -> Option<Step> {
+        let View::KeyedPost(request) = &self.view else { return None };
+        let mut request = Request::clone(request);
+        request.labels.set_post_key(None);
+        Some(self.write(request.into()))
+    }
+
+    /// A request with the rights of the write that will follow the present read, if one will.
+    pub(crate) fn later_write(&self) -> Option<&Request> {
+        if let View::Posting(request, _) = &self.view { Some(request) } else { None }
+    }
+
+    /// Makes this the last exchange of its connection.
+    pub(crate) fn close(&mut self) {
+        self.encoder.close();
+    }
+
+    /// Whether the connection ends after the response.
+    pub(crate) fn is_last(&self) -> bool {
+        self.encoder.is_last() || self.is_streaming()
+    }
+
+    /// Whether the request is for an event stream, which may not have begun yet.
+    pub(crate) fn is_for_events(&self) -> bool {
+        matches!(self.view, View::Events(_))
+    }
+
+    /// Whether the client has got the head of an event stream.
+    pub(crate) fn is_streaming(&self) -> bool {
+        matches!(&self.view, View::Events(stream) if stream.has_begun())
+    }
+
+    /// The size of the entries that wait for the rest of their page.
+    pub(crate) fn bytes(&self) -> usize {
+        if let View::Page(page) = &self.view { page.bytes() } else { 0 }
+    }
+
+    pub(crate) fn take_stamp(&mut self, stamp: Stamp, is_repeated: bool) -> Step {
+        if is_repeated && let View::KeyedPost(request) = &self.view {
+            let read = posting::read_first(request, stamp);
+            self.view = View::RepeatedPost(request.clone());
+            return Step::ReadAsServer(read.into());
+        }
+        self.respond_with_stamp(stamp, is_repeated)
+    }
+
+    fn respond_with_stamp(&self, stamp: Stamp, is_repeated: bool) -> Step {
+        let status = if self.creates { Status::Created } else { Status::Ok };
+        let body = [r#"{"stamp":""#, &stamp.to_text(), r#""}"#].concat();
+        Step::Respond(self.encoder.json(
+            status,
+            is_repeated.then_some(("Idempotent-Replayed", "true")),
+            &body,
+        ))
+    }
+
+    pub(crate) fn take_account(&self, info: &AccountInfo) -> Step {
+        let View::Account(account) = &self.view else { unreachable!("only one route reads an account") };
+        let object: Value = [("account", account.to_string())].into_iter().chain(info.fields()).collect();
+        self.respond(&object.to_string())
+    }
+
+    /// Handles the answer to a question of `read`. Returns `None` if that has to ask again.
+    pub(crate) fn take_reading(&mut self, read: &mut Read, reading: Reading) -> Option<Step> {
+        let object = match reading {
+            Reading::Page(page) => return self.take_page(read, &page),
+            Reading::List(part) => json::list(&read.collect(part)?),
+            Reading::Balances(all) => json::balances(read.query().accounts().unwrap_or_default(), &all),
+            Reading::Books(books) if read.query().is_sum() => json::sums(&books),
+            Reading::Books(books) => json::books(&books),
+            Reading::Accounts { .. } | Reading::Hidden | Reading::Partial(..) => {
+                unreachable!("no such question was asked")
+            }
+        };
+        Some(self.respond(&object.to_string()))
+    }
+
+    fn take_page(&mut self, read: &mut Read, page: &Page) -> Option<Step> {
+        let goes_on = read.advance(page) == Ok(true);
+        Some(match &mut self.view {
+            View::Page(gathered) => {
+                if gathered.add(&page.entries) && goes_on {
+                    return None;
+                }
+                Step::Respond(self.encoder.json(Status::Ok, None, &gathered.to_json()))
+            }
+            View::Events(_) if goes_on && page.entries.is_empty() => return None,
+            View::Events(stream) => {
+                let head = if stream.has_begun() { String::new() } else { self.encoder.begin_stream() };
+                let piece = head + &self.encoder.chunk(&stream.advance(&page.entries));
+                Step::Stream(piece.into(), stream.next_read().into())
+            }
+            View::Entry(stamp) => match page.entries.first() {
+                Some(entry) if entry.kind.moves_money() => {
+                    self.view = View::Payment(entry.clone().into());
+                    read_as_server(Subject::Entry(entry.stamp).into())
+                }
+                Some(entry) => self.respond(&entry.to_json().to_string()),
+                None => Step::Refuse(Problem::coded(
+                    "NOENTRY",
+                    format!("no entry that you may read has the stamp {stamp}"),
+                )),
+            },
+            View::Payment(visible) => match page.entries.first().and_then(reversal::key_of) {
+                Some((account, key)) => {
+                    self.view = View::ReversalOf(visible.clone());
+                    read_as_server(Query::Lookup { account, key })
+                }
+                None => {
+                    let object = visible.to_json();
+                    self.respond(&object.to_string())
+                }
+            },
+            View::ReversalOf(visible) => {
+                let mut object = visible.to_json();
+                // A reversal has the same accounts as its payment, so this user may read it.
+                if let Some(line) = page.entries.iter().find(|line| line.kind == EntryKind::Transfer) {
+                    object["reversed_by"] = line.stamp.to_text().into();
+                }
+                self.respond(&object.to_string())
+            }
+            View::Posting(request, amount) => {
+                self.is_about_path = false;
+                match posting::complete((**request).clone(), *amount, &page.entries) {
+                    Ok(request) => self.write(request),
+                    Err(problem) => Step::Refuse(problem),
+                }
+            }
+            View::RepeatedPost(request) => {
+                let Some(first) = page.entries.first() else {
+                    return Some(Step::Refuse(posting::unknown_key()));
+                };
+                let checked = posting::check_repeats(request, first);
+                self.view = View::Plain;
+                checked.map_or_else(Step::Refuse, |()| self.respond_with_stamp(first.stamp, true))
+            }
+            View::Plain | View::Account(_) | View::KeyedPost(_) => unreachable!("no entries were asked for"),
+        })
+    }
+
+    /// The response for a problem. An event stream has its status already, and ends with a comment.
+    pub(crate) fn refuse(&self, problem: Problem) -> Vec<u8> {
+        if self.is_streaming() {
+            (self.encoder.chunk(&format!(": {}\n\n", json_line(&problem.to_json())))
+                + &self.encoder.chunk(""))
+                .into()
+        } else if matches!(self.view, View::RepeatedPost(_)) {
+            self.encoder.problem(&posting::unknown_key())
+        } else if self.is_about_path && problem.code() == Cause::UnknownAccount.word() {
+            self.encoder.problem(&problem.with_status(Status::NotFound))
+        } else {
+            self.encoder.problem(&problem)
+        }
+    }
+
+    /// Completes an event stream behind this piece.
+    pub(crate) fn end_stream(&self, mut piece: Vec<u8>) -> Step {
+        piece.extend(self.encoder.chunk("").bytes());
+        Step::Respond(piece)
+    }
+
+    fn respond(&self, body: &str) -> Step {
+        Step::Respond(self.encoder.json(Status::Ok, None, body))
+    }
+}
+
+fn read_as_server(query: Query) -> Step {
+    Step::ReadAsServer(Read::unlimited(query, None).into())
+}

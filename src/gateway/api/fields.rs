@@ -1,0 +1,209 @@
+//! Reads the fields of a JSON object, and the parameters of a URL. Nothing is ignored: a name that
+//! is unknown or comes twice is an error, and each error names its place.
+
+use std::borrow::Cow;
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+
+use crate::base::types::digits;
+use crate::gateway::api::json::{Json, Member};
+use crate::gateway::api::problem::Problem;
+use crate::ledger::Moment;
+use crate::ledger::grammar::word::show;
+
+/// The part of a request that has the fields.
+#[derive(Clone, Copy)]
+pub(super) enum Place {
+    Query,
+    Body,
+    /// An object in a list of the body.
+    Item(&'static str, usize),
+}
+
+pub(super) struct Fields<'a> {
+    place: Place,
+    members: &'a [Member<'a>],
+}
+
+impl<'a> Fields<'a> {
+    /// Checks that each name is in one of the `known` lists.
+    pub(super) fn new(
+        place: Place,
+        members: &'a [Member<'a>],
+        known: &[&[&str]],
+    ) -> Result<Fields<'a>, Problem> {
+        let fields = Fields { place, members };
+        let is_known = |name: &str| known.iter().any(|names| names.contains(&name));
+        let Some((name, _)) = members.iter().find(|(name, _)| !is_known(name)) else { return Ok(fields) };
+        let known = known.concat().join(", ");
+        let remedy =
+            if known.is_empty() { "this request takes none".into() } else { format!("choose from {known}") };
+        Err(fields.wrong(&show(name.as_bytes()), format!("it is unknown; {remedy}")))
+    }
+
+    pub(super) fn wrong(&self, name: &str, why: impl Display) -> Problem {
+        Problem::malformed(format!("{}: {why}", self.place_of(name)))
+    }
+
+    pub(super) fn place_of(&self, name: &str) -> String {
+        match self.place {
+            Place::Query => format!("parameter {name}"),
+            Place::Body => format!("field {name}"),
+            Place::Item(list, index) => format!("field {list}[{index}].{name}"),
+        }
+    }
+
+    /// Reads a field that must be there, with one of the methods below.
+    pub(super) fn require<T>(
+        &self,
+        name: &str,
+        read: impl FnOnce(&Self, &str) -> Result<Option<T>, Problem>,
+    ) -> Result<T, Problem> {
+        read(self, name)?.ok_or_else(|| self.wrong(name, "it is missing; add it"))
+    }
+
+    fn values(&self, name: &str) -> impl Iterator<Item = &'a Json<'a>> {
+        self.members.iter().filter(move |(own, _)| own == name).map(|(_, value)| value)
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.values(name).next().is_some()
+    }
+
+    fn value(&self, name: &str) -> Result<Option<&'a Json<'a>>, Problem> {
+        let mut values = self.values(name);
+        match (values.next(), values.next()) {
+            (value, None) => Ok(value),
+            _ => Err(self.wrong(name, "it comes twice; give it once")),
+        }
+    }
+
+    fn parse<T: FromStr<Err: Display>>(&self, name: &str, text: &str) -> Result<T, Problem> {
+        text.parse().map_err(|why| self.wrong(name, why))
+    }
+
+    /// A string. Many serializers write null for a text that is not set.
+    pub(super) fn text(&self, name: &str) -> Result<Option<&'a str>, Problem> {
+        match self.value(name)? {
+            None | Some(Json::Null) => Ok(None),
+            Some(Json::Text(text)) => Ok(Some(text)),
+            Some(_) => Err(self.wrong(name, "it must be a string; put it in quotes")),
+        }
+    }
+
+    /// A value that is written as a string, such as an account.
+    pub(super) fn get<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, Problem> {
+        self.text(name)?.map(|text| self.parse(name, text)).transpose()
+    }
+
+    /// All values of a parameter that may be repeated.
+    pub(super) fn repeated<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Vec<T>, Problem> {
+        let texts = self
+            .values(name)
+            .filter_map(|value| if let Json::Text(text) = value { Some(text) } else { None });
+        texts.map(|text| self.parse(name, text)).collect()
+    }
+
+    /// A value that is written as a string or an integer. Null is an error, because JavaScript
+    /// writes it for the result of a failed calculation.
+    pub(super) fn number<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, Problem> {
+        match self.value(name)? {
+            None => Ok(None),
+            Some(Json::Text(text)) => self.parse(name, text).map(Some),
+            Some(Json::Integer(number)) => self.parse(name, itoa::Buffer::new().format(*number)).map(Some),
+            Some(_) => Err(self.wrong(
+                name,
+                r#"it must be a whole number within 64 bits; write "1050" for an amount of 10.50"#,
+            )),
+        }
+    }
+
+    pub(super) fn within(
+        &self,
+        name: &str,
+        range: RangeInclusive<u64>,
+        unit: &str,
+    ) -> Result<Option<u64>, Problem> {
+        let Some(text) = self.number::<String>(name)? else { return Ok(None) };
+        match digits(&text) {
+            Some(number) if range.contains(&number) => Ok(Some(number)),
+            _ => Err(self.wrong(
+                name,
+                format!("write {} to {} {unit}, not '{}'", range.start(), range.end(), show(text.as_bytes())),
+            )),
+        }
+    }
+
+    pub(super) fn flag(&self, name: &str) -> Result<bool, Problem> {
+        match self.value(name)? {
+            None | Some(Json::Null) => Ok(false),
+            Some(Json::Bool(is_set)) => Ok(*is_set),
+            Some(_) => Err(self.wrong(name, "it must be true or false, without quotes")),
+        }
+    }
+
+    /// One of some words, in any letter case.
+    pub(super) fn choice<T: Copy + Display>(&self, name: &str, all: &[T]) -> Result<Option<T>, Problem> {
+        let Some(text) = self.text(name)? else { return Ok(None) };
+        let words: Vec<String> = all.iter().map(T::to_string).collect();
+        match words.iter().position(|word| word.eq_ignore_ascii_case(text)) {
+            Some(index) => Ok(Some(all[index])),
+            None => {
+                Err(self
+                    .wrong(name, format!("write {}, not '{}'", words.join(" or "), show(text.as_bytes()))))
+            }
+        }
+    }
+
+    /// A time. The plus of `+01:00` arrives as a space unless it was percent-encoded.
+    pub(super) fn time(&self, name: &str) -> Result<Option<Moment>, Problem> {
+        let halves = self.text(name)?.and_then(|text| text.rsplit_once(' '));
+        let repaired = halves.and_then(|(time, zone)| format!("{time}+{zone}").parse().ok());
+        if repaired.is_some() { Ok(repaired) } else { self.get(name) }
+    }
+
+    /// The objects of a list, each with fields of the `known` names.
+    pub(super) fn objects(&self, name: &'static str, known: &[&str]) -> Result<Vec<Fields<'a>>, Problem> {
+        let wrong = || self.wrong(name, format!("it must be a list of objects with {}", known.join(", ")));
+        let fields = |(index, item): (usize, &'a Json<'a>)| match item {
+            Json::Object(members) => Fields::new(Place::Item(name, index), members, &[known]),
+            _ => Err(wrong()),
+        };
+        match self.value(name)? {
+            None | Some(Json::Null) => Ok(Vec::new()),
+            Some(Json::List(items)) => items.iter().enumerate().map(fields).collect(),
+            Some(_) => Err(wrong()),
+        }
+    }
+}
+
+/// Decodes the parameters of a URL.
+pub(super) fn parse_query(query: &str) -> Result<Vec<Member<'static>>, Problem> {
+    let decode = |text: &str| percent_decode(&text.replace('+', " ")).map(Cow::Owned);
+    let pairs = query
+        .split('&')
+        .filter(|pair| !pair.is_empty())
+        .map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+    pairs.map(|(name, value)| Ok((decode(name)?, Json::Text(decode(value)?)))).collect()
+}
+
+/// Decodes a part of a URL. A stray `%` is an error, since a guess could name another account.
+pub(super) fn percent_decode(text: &str) -> Result<String, Problem> {
+    let decode = || {
+        let mut pieces = text.split('%');
+        let mut bytes = pieces.next()?.as_bytes().to_vec();
+        for piece in pieces {
+            let (hex, rest) = piece.split_at_checked(2).filter(|(hex, _)| !hex.starts_with('+'))?;
+            bytes.push(u8::from_str_radix(hex, 16).ok()?);
+            bytes.extend_from_slice(rest.as_bytes());
+        }
+        String::from_utf8(bytes).ok()
+    };
+    decode().ok_or_else(|| {
+        Problem::malformed(format!(
+            "'{}' in the URL is not percent-encoded UTF-8; write % itself as %25",
+            show(text.as_bytes())
+        ))
+    })
+}

@@ -1,0 +1,217 @@
+//! Parses the first line and the headers of a request.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use httparse::Header;
+use smol_str::SmolStr;
+
+use crate::gateway::api::problem::Problem;
+use crate::gateway::api::response::{EVENTS, JSON, Status};
+use crate::gateway::resp::command::Credentials;
+use crate::ledger::grammar::word::{is_word, number};
+
+/// It has room for a URL with 1000 names of the largest size, all percent-encoded.
+pub(crate) const MAX_HEAD_BYTES: usize = 416 * 1024;
+pub(super) const MAX_HEADERS: usize = 100;
+/// More than any user and password take in base64. A connection keeps its last login (Q5).
+const MAX_LOGIN_BYTES: usize = 1024;
+
+/// The parts of a head that matter.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Head {
+    pub(super) method: SmolStr,
+    /// The path, and the query behind a question mark.
+    pub(super) target: SmolStr,
+    pub(super) is_http_1_0: bool,
+    /// `None` if the body comes in chunks.
+    pub(super) length: Option<u64>,
+    pub(super) expects_continue: bool,
+    /// Whether the body is declared as JSON without compression.
+    pub(super) is_json: bool,
+    /// Whether `Accept` lists an event stream before any JSON.
+    pub(super) accepts_events: bool,
+    pub(super) host: Option<SmolStr>,
+    pub(super) origin: Option<SmolStr>,
+    pub(super) key: Option<SmolStr>,
+    pub(super) last_event_id: Option<SmolStr>,
+    /// Whether the connection ends after this request.
+    pub(super) is_last: bool,
+    authorization: Authorization,
+    /// Its size as it has arrived.
+    pub(super) bytes: usize,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Authorization {
+    Absent,
+    Basic(Credentials),
+    Unreadable,
+}
+
+impl Head {
+    /// Returns the head and its size, or `None` if it is incomplete.
+    pub(super) fn parse(arrived: &[u8]) -> Result<Option<(Head, usize)>, Problem> {
+        let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
+        let mut request = httparse::Request::new(&mut headers);
+        let Some(size) = within_limits(arrived, |bytes| request.parse(bytes))? else { return Ok(None) };
+        let headers = Headers(request.headers);
+        let is_http_1_0 = request.version == Some(0);
+        let is_plain = headers.items("Content-Encoding").all(|coding| is_word(coding, "identity"));
+        let (authority, target) = split_target(request.path.unwrap_or_default());
+        let head = Head {
+            method: request.method.unwrap_or_default().into(),
+            target: target.into(),
+            is_http_1_0,
+            length: headers.length(is_http_1_0)?,
+            expects_continue: !is_http_1_0 && headers.lists("Expect", "100-continue"),
+            is_json: is_plain && headers.one("Content-Type")?.is_some_and(|value| is_word(bare(value), JSON)),
+            accepts_events: headers
+                .items("Accept")
+                .find(|item| is_word(item, JSON) || is_word(item, EVENTS))
+                .is_some_and(|first| is_word(first, EVENTS)),
+            host: authority.or(headers.text("Host")?).map(Into::into),
+            origin: headers.text("Origin")?.map(Into::into),
+            key: headers.text("Idempotency-Key")?.map(unquoted),
+            last_event_id: headers.text("Last-Event-ID")?.filter(|id| !id.is_empty()).map(Into::into),
+            is_last: headers.lists("Connection", "close")
+                || is_http_1_0 && !headers.lists("Connection", "keep-alive"),
+            authorization: match headers.one("Authorization")? {
+                Some(value) => basic(value).map_or(Authorization::Unreadable, Authorization::Basic),
+                None => Authorization::Absent,
+            },
+            bytes: size,
+        };
+        if head.host.is_none() && !is_http_1_0 {
+            return Err(Problem::malformed("the header Host is missing; give it the address of the server"));
+        }
+        Ok(Some((head, size)))
+    }
+
+    pub(crate) fn authorization(&self) -> &Authorization {
+        &self.authorization
+    }
+
+    pub(crate) fn host(&self) -> Option<&str> {
+        self.host.as_deref()
+    }
+}
+
+/// Divides a target in absolute form into its host and the rest. That host replaces the header
+/// `Host`; see RFC 9112. Any other target has none.
+pub(crate) fn split_target(target: &str) -> (Option<&str>, &str) {
+    match target.split_once("://") {
+        Some((scheme, rest)) if is_word(scheme.as_bytes(), "http") || is_word(scheme.as_bytes(), "https") => {
+            let (host, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+            (Some(host), if path.is_empty() { "/" } else { path })
+        }
+        _ => (None, target),
+    }
+}
+
+/// Runs a parser of headers on as many bytes as they may have. Returns `None` if it needs more.
+pub(super) fn within_limits<'a, T>(
+    arrived: &'a [u8],
+    parse: impl FnOnce(&'a [u8]) -> httparse::Result<T>,
+) -> Result<Option<T>, Problem> {
+    match parse(&arrived[..arrived.len().min(MAX_HEAD_BYTES)]) {
+        Ok(httparse::Status::Complete(parsed)) => Ok(Some(parsed)),
+        Ok(httparse::Status::Partial) if arrived.len() < MAX_HEAD_BYTES => Ok(None),
+        Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => Err(Problem::new(
+            Status::HeadTooLarge,
+            format!(
+                "a request has at most {MAX_HEADERS} headers, and {MAX_HEAD_BYTES} bytes of URL and headers"
+            ),
+        )),
+        Err(e @ (httparse::Error::Version | httparse::Error::Token)) => Err(Problem::malformed(format!(
+            "the first line has an {e}; use HTTP/1.1, and percent-encode the URL"
+        ))),
+        Err(e) => Err(Problem::malformed(format!("the request has an {e}; write headers as Name: value"))),
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Headers<'a>(&'a [Header<'a>]);
+
+impl<'a> Headers<'a> {
+    fn all(self, name: &str) -> impl Iterator<Item = &'a [u8]> {
+        self.0.iter().filter(|header| header.name.eq_ignore_ascii_case(name)).map(|header| header.value)
+    }
+
+    /// The value of a header that cannot have two.
+    fn one(self, name: &str) -> Result<Option<&'a [u8]>, Problem> {
+        let mut values = self.all(name);
+        let first = values.next();
+        match values.all(|value| Some(value) == first) {
+            true => Ok(first),
+            false => Err(Problem::malformed(format!("the header {name} has two values; give it once"))),
+        }
+    }
+
+    fn text(self, name: &str) -> Result<Option<&'a str>, Problem> {
+        let text = self.one(name)?.map(str::from_utf8).transpose();
+        text.map_err(|_| Problem::malformed(format!("the header {name} is not in UTF-8; convert it")))
+    }
+
+    /// The items of a header that is a list, without their parameters.
+    fn items(self, name: &str) -> impl Iterator<Item = &'a [u8]> {
+        self.all(name).flat_map(|value| value.split(|byte| *byte == b',')).map(bare)
+    }
+
+    fn lists(self, name: &str, word: &str) -> bool {
+        self.items(name).any(|item| is_word(item, word))
+    }
+
+    /// The length of the body. A proxy must not be able to read it in another way (A1).
+    fn length(self, is_http_1_0: bool) -> Result<Option<u64>, Problem> {
+        let mut codings = self.all("Transfer-Encoding");
+        match (self.one("Content-Length")?, codings.next(), codings.next()) {
+            (None, None, _) => Ok(Some(0)),
+            (Some(length), None, _) if let Some(length) = number(length) => Ok(Some(length)),
+            (None, Some(coding), None) if is_word(coding, "chunked") && !is_http_1_0 => Ok(None),
+            _ => Err(Problem::malformed(
+                "the length of the body is unclear; send either a number as Content-Length, or Transfer-Encoding: chunked",
+            )),
+        }
+    }
+}
+
+/// A value without parameters such as `; charset=utf-8`.
+fn bare(value: &[u8]) -> &[u8] {
+    value.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii()
+}
+
+/// The IETF's draft puts a key in quotes, and most clients do not. Both mean the same key.
+fn unquoted(key: &str) -> SmolStr {
+    key.starts_with('"').then(|| serde_json::from_str(key).ok()).flatten().unwrap_or_else(|| key.into())
+}
+
+/// Decodes `Basic` and the base64 of `user:password`; see RFC 7617.
+pub(crate) fn basic(value: &[u8]) -> Option<Credentials> {
+    let (scheme, encoded) = std::str::from_utf8(value).ok()?.trim().split_once(' ')?;
+    if !scheme.eq_ignore_ascii_case("basic") || encoded.len() > MAX_LOGIN_BYTES {
+        return None;
+    }
+    let decoded = STANDARD_NO_PAD.decode(encoded.trim().trim_end_matches('=')).ok()?;
+    let colon = decoded.iter().position(|byte| *byte == b':')?;
+    let user = String::from_utf8(decoded[..colon].to_vec()).ok()?;
+    Some(Credentials { user, password: decoded[colon + 1..].to_vec() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_login_is_read_as_browsers_send_it() {
+        let login = |value: &str| basic(value.as_bytes()).map(|c| (c.user, c.password));
+        let good = Some(("Aladdin".to_string(), b"open sesame".to_vec()));
+        for value in ["Basic QWxhZGRpbjpvcGVuIHNlc2FtZQ==", "basic  QWxhZGRpbjpvcGVuIHNlc2FtZQ"] {
+            assert_eq!(login(value), good, "{value}");
+        }
+        assert_eq!(login("Basic YTpiOmPDqQ=="), Some(("a".into(), "b:cé".into())));
+        let endless = format!("Basic YTpi{}", "YmJi".repeat(1000));
+        for value in ["Bearer QWxhZGRpbg==", "Basic", "Basic !", "Basic QWxhZGRpbg==", "", &endless] {
+            assert_eq!(login(value), None, "{value}");
+        }
+    }
+}

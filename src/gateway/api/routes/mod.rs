@@ -1,0 +1,191 @@
+//! The table of routes. The handler of each turns a message into a [`Plan`].
+
+mod reads;
+mod writes;
+
+use std::sync::Arc;
+
+use crate::base::types::MAX_KEY_BYTES;
+use crate::gateway::api::decoder::Message;
+use crate::gateway::api::exchange::View;
+use crate::gateway::api::fields::{Fields, Place, parse_query, percent_decode};
+use crate::gateway::api::head::Head;
+use crate::gateway::api::problem::Problem;
+use crate::gateway::api::response::Status;
+use crate::gateway::api::{PREFIX, guards, json};
+use crate::ledger::grammar::word::show;
+use crate::ledger::read::Read;
+use crate::ledger::{Account, Invalid, Query, Request, Stamp};
+
+/// The fields that every write takes besides its own.
+pub(super) const NOTES: &[&str] = &["memo", "date", "ref"];
+
+pub(super) static ROUTES: [Route; 23] = [
+    post("/transactions", &["transfers", "account", "force"], writes::transact).creating(),
+    get("/transactions", &["ref", "from", "limit", "cursor"], reads::find),
+    get("/transactions/{stamp}", &[], reads::entry),
+    post("/transactions/{stamp}/reverse", &["force"], writes::reverse).creating(),
+    post("/holds", &["from", "to", "amount", "ttl"], writes::hold).creating(),
+    get("/holds", &["account", "limit", "cursor"], reads::holds),
+    get("/accounts", &["prefix", "currency", "at", "limit", "cursor"], reads::accounts),
+    put("/accounts/{name}/{currency}", &["limit"], writes::open).creating(),
+    get("/accounts/{name}/{currency}", &[], |input| input.account().map(Plan::Account)),
+    post("/accounts/{name}/{currency}/limit", &["limit"], writes::limit),
+    post("/accounts/{name}/{currency}/freeze", &["direction"], writes::freeze),
+    post("/accounts/{name}/{currency}/unfreeze", &[], writes::unfreeze),
+    post("/accounts/{name}/{currency}/close", &[], writes::close),
+    post(
+        "/accounts/{name}/{currency}/holds/{key}/post",
+        &["from", "to", "amount", "transfers"],
+        writes::post,
+    ),
+    post("/accounts/{name}/{currency}/holds/{key}/void", &[], writes::void),
+    get("/accounts/{name}/{currency}/keys/{key}", &[], reads::lookup),
+    post("/accounts/{name}/{currency}/keys/{key}/cancel", &[], writes::cancel),
+    get(
+        "/accounts/{name}/{currency}/statement",
+        &["from", "to", "order", "limit", "cursor"],
+        reads::statement,
+    ),
+    get("/balances", &["account", "at"], reads::balances),
+    get("/books", &["at", "currency"], reads::books),
+    get("/sum", &["prefix", "at"], reads::sum),
+    get("/journal", &["after", "to", "order", "wait", "limit", "cursor"], reads::journal),
+    get("/openapi.json", &[], |_| Ok(Plan::Describe)),
+];
+
+/// A valid request, in the terms of the bank.
+pub(super) enum Plan {
+    Describe,
+    Write(Arc<Request>),
+    Account(Account),
+    Read(Box<Read>, View),
+}
+
+impl Plan {
+    fn query(query: Query, view: View) -> Plan {
+        Plan::Read(Read::unlimited(query, None).into(), view)
+    }
+}
+
+type Planned = Result<Plan, Problem>;
+type Handler = fn(&Input<'_>) -> Planned;
+
+pub(super) struct Route {
+    pub method: &'static str,
+    /// A segment in braces stands for any text.
+    pub path: &'static str,
+    /// The names that the query of a read may have, or the body of a write.
+    pub names: &'static [&'static str],
+    pub creates: bool,
+    handler: Handler,
+}
+
+const fn get(path: &'static str, names: &'static [&'static str], handler: Handler) -> Route {
+    Route { method: "GET", path, names, creates: false, handler }
+}
+
+const fn post(path: &'static str, names: &'static [&'static str], handler: Handler) -> Route {
+    Route { method: "POST", ..get(path, names, handler) }
+}
+
+const fn put(path: &'static str, names: &'static [&'static str], handler: Handler) -> Route {
+    Route { method: "PUT", ..get(path, names, handler) }
+}
+
+impl Route {
+    const fn creating(self) -> Route {
+        Route { creates: true, ..self }
+    }
+
+    pub(super) fn names_account(&self) -> bool {
+        self.path.starts_with("/accounts/")
+    }
+
+    fn matches(&self, path: &str) -> bool {
+        let mut given = path.split('/');
+        let fits = |own: &str| {
+            given.next().is_some_and(|text| text == own || own.starts_with('{') && !text.is_empty())
+        };
+        self.path.split('/').all(fits) && given.next().is_none()
+    }
+}
+
+/// Finds the route of a message, and checks all that does not depend on the state of the bank.
+pub(super) fn plan(Message { head, body }: &Message) -> Result<(&'static Route, Plan), Problem> {
+    let (path, query) = head.target.split_once('?').unwrap_or((&head.target, ""));
+    let path = path.strip_prefix(PREFIX).unwrap_or_default().trim_end_matches('/');
+    let route = find_route(head, path)?;
+    let parameters = parse_query(query)?;
+    let members;
+    let fields = if route.method == "GET" {
+        if !json::parse_object(body).is_ok_and(|members| members.is_empty()) {
+            return Err(Problem::malformed("a GET takes no body; put its parameters into the URL"));
+        }
+        Fields::new(Place::Query, &parameters, &[route.names])?
+    } else {
+        guards::check_media_type(head)?;
+        Fields::new(Place::Query, &parameters, &[])?;
+        members = json::parse_object(body)?;
+        Fields::new(Place::Body, &members, &[route.names, NOTES])?
+    };
+    Ok((route, (route.handler)(&Input { head, route, path, fields })?))
+}
+
+fn find_route(head: &Head, path: &str) -> Result<&'static Route, Problem> {
+    let method = if head.method == "HEAD" { "GET" } else { &head.method };
+    let of_path = || ROUTES.iter().filter(|route| route.matches(path));
+    if let Some(route) = of_path().find(|route| route.method == method) {
+        return Ok(route);
+    }
+    let allowed: Vec<&str> =
+        of_path().map(|route| if route.method == "GET" { "GET, HEAD" } else { route.method }).collect();
+    if !allowed.is_empty() {
+        return Err(Problem::wrong_method(allowed.join(", ")));
+    }
+    let detail = format!(
+        "no route matches '{}'; {PREFIX}/openapi.json lists the routes, and a / inside a name or key is written %2F",
+        show(head.target.as_bytes())
+    );
+    Err(Problem::new(Status::NotFound, detail))
+}
+
+/// A message as a handler sees it.
+struct Input<'a> {
+    head: &'a Head,
+    route: &'a Route,
+    path: &'a str,
+    fields: Fields<'a>,
+}
+
+impl Input<'_> {
+    fn segment(&self, placeholder: &str) -> Result<String, Problem> {
+        let found = self.route.path.split('/').zip(self.path.split('/')).find(|(own, _)| *own == placeholder);
+        percent_decode(found.expect("a handler reads only the placeholders of its route").1)
+    }
+
+    fn account(&self) -> Result<Account, Problem> {
+        let currency = self.segment("{currency}")?;
+        let account: Account = format!("{}/{currency}", self.segment("{name}")?).parse()?;
+        if account.currency() == currency {
+            Ok(account)
+        } else {
+            Err(Invalid::Currency(account.to_string()).into())
+        }
+    }
+
+    /// The account of the path, which has to have lines and keys.
+    fn owner(&self) -> Result<Account, Problem> {
+        let account = self.account()?;
+        if account.is_world() { Err(Invalid::World(account).into()) } else { Ok(account) }
+    }
+
+    fn key(&self) -> Result<String, Problem> {
+        let key = self.segment("{key}")?;
+        if key.len() > MAX_KEY_BYTES { Err(Invalid::KeyLength { bytes: key.len() }.into()) } else { Ok(key) }
+    }
+
+    fn stamp(&self) -> Result<Stamp, Problem> {
+        Ok(self.segment("{stamp}")?.parse()?)
+    }
+}

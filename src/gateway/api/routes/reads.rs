@@ -1,0 +1,152 @@
+//! The handlers of the routes that only read.
+
+use std::time::Duration;
+
+use super::{Input, Plan, Planned};
+use crate::base::hash::crc32c::crc32c;
+use crate::gateway::api::events::EventStream;
+use crate::gateway::api::exchange::View;
+use crate::gateway::api::fields::Fields;
+use crate::gateway::api::list::{Cursor, DEFAULT_LIMIT, EntryPage, MAX_LIMIT};
+use crate::gateway::api::problem::Problem;
+use crate::ledger::read::Read;
+use crate::ledger::{AccountCursor, Filter, HoldCursor, Moment, Query, Selection, Stamp, Subject};
+
+const MAX_WAIT_MS: u64 = 300_000;
+
+pub(super) fn statement(input: &Input<'_>) -> Planned {
+    let page = entry_page(&input.fields, input.owner()?.as_str())?;
+    Ok(Plan::query(
+        Query::Statement { account: input.owner()?, selection: page.selection() },
+        View::Page(page),
+    ))
+}
+
+pub(super) fn lookup(input: &Input<'_>) -> Planned {
+    let page = EntryPage::new(Cursor(Selection::ALL, 0), MAX_LIMIT);
+    Ok(Plan::query(Query::Lookup { account: input.owner()?, key: input.key()? }, View::Page(page)))
+}
+
+pub(super) fn find(Input { fields, .. }: &Input<'_>) -> Planned {
+    let text = fields.require("ref", Fields::get)?;
+    let page = entry_page(fields, &format!("ref={text}"))?;
+    search(Subject::Reference { text, selection: page.selection() }, View::Page(page))
+}
+
+pub(super) fn entry(input: &Input<'_>) -> Planned {
+    let stamp = input.stamp()?;
+    search(Subject::Entry(stamp), View::Entry(stamp))
+}
+
+pub(super) fn journal(input: &Input<'_>) -> Planned {
+    if input.head.accepts_events && input.head.method == "GET" {
+        return events(input);
+    }
+    if input.head.last_event_id.is_some() {
+        return Err(Problem::malformed(
+            "header Last-Event-ID: only an event stream takes it; use after, or send Accept: text/event-stream",
+        ));
+    }
+    let page = entry_page(&input.fields, "")?;
+    let wait = input.fields.within("wait", 0..=MAX_WAIT_MS, "milliseconds")?.filter(|ms| *ms > 0);
+    if wait.is_some() && page.selection().is_reversed {
+        return Err(input
+            .fields
+            .wrong("wait", "only a list in the order asc can wait; leave wait or order out"));
+    }
+    let read = Read::unlimited(
+        Query::Stream { selection: page.selection(), wait_ms: 0 },
+        wait.map(Duration::from_millis),
+    );
+    Ok(Plan::Read(read.into(), View::Page(page)))
+}
+
+fn events(Input { head, route, fields, .. }: &Input<'_>) -> Planned {
+    if let Some(name) = route.names.iter().find(|name| **name != "after" && fields.has(name)) {
+        return Err(fields.wrong(name, "an event stream takes only after; leave it out, or ask for JSON"));
+    }
+    let last = head.last_event_id.as_deref().map(str::parse::<Stamp>).transpose();
+    let last = last.map_err(|why| Problem::malformed(format!("header Last-Event-ID: {why}")))?;
+    // A client that connects again keeps its first URL, so the header counts.
+    let stream = EventStream::new(last.map_or(start(fields)?, |last| last.min(Stamp::MAX).next()));
+    Ok(Plan::Read(stream.next_read().into(), View::Events(stream)))
+}
+
+pub(super) fn balances(Input { fields, .. }: &Input<'_>) -> Planned {
+    let query =
+        Query::Balances { accounts: fields.repeated("account")?, at: fields.time("at")?.map(Moment::end) };
+    if !query.is_valid() {
+        let remedy =
+            format!("give it 1 to {} times, as in account=alice/EUR&account=bob/EUR", Query::MAX_ACCOUNTS);
+        return Err(fields.wrong("account", remedy));
+    }
+    Ok(Plan::query(query, View::Plain))
+}
+
+pub(super) fn books(Input { fields, .. }: &Input<'_>) -> Planned {
+    match filter(fields)? {
+        filter if filter == Filter::default() => Ok(Plan::query(Query::Books, View::Plain)),
+        filter => search(Subject::Books(filter), View::Plain),
+    }
+}
+
+pub(super) fn sum(Input { fields, .. }: &Input<'_>) -> Planned {
+    fields.require("prefix", Fields::text)?;
+    search(Subject::Sum(filter(fields)?), View::Plain)
+}
+
+pub(super) fn accounts(Input { fields, .. }: &Input<'_>) -> Planned {
+    let cursor = AccountCursor::resume(fields.text("cursor")?, filter(fields)?)?;
+    search(Subject::Accounts { cursor, count: limit(fields)? }, View::Plain)
+}
+
+pub(super) fn holds(Input { fields, .. }: &Input<'_>) -> Planned {
+    let cursor = HoldCursor::resume(fields.text("cursor")?, fields.get("account")?)?;
+    search(Subject::Holds { cursor, count: limit(fields)? }, View::Plain)
+}
+
+fn search(subject: Subject, view: View) -> Planned {
+    Ok(Plan::Read(Read::search(subject)?.into(), view))
+}
+
+fn filter(fields: &Fields<'_>) -> Result<Filter, Problem> {
+    Ok(Filter {
+        prefix: fields.get("prefix")?.unwrap_or_default(),
+        currency: fields.get("currency")?,
+        at: fields.time("at")?.map(Moment::end),
+    })
+}
+
+fn limit(fields: &Fields<'_>) -> Result<usize, Problem> {
+    Ok(fields.within("limit", 1..=MAX_LIMIT as u64, "items")?.map_or(DEFAULT_LIMIT, |limit| limit as usize))
+}
+
+/// The lowest stamp of a range. A route has either `from` or `after`.
+fn start(fields: &Fields<'_>) -> Result<Stamp, Problem> {
+    let behind = fields.time("after")?.map(|after| after.end().next());
+    Ok(fields.time("from")?.map(Moment::start).or(behind).unwrap_or(Stamp::ZERO))
+}
+
+/// An empty page for the entries that lie both in the range of the parameters and in the cursor's.
+/// `subject` tells this list from others.
+fn entry_page(fields: &Fields<'_>, subject: &str) -> Result<EntryPage, Problem> {
+    let is_reversed = fields.choice("order", &["asc", "desc"])?.map(|order| order == "desc");
+    let all = Selection { is_reversed: is_reversed.unwrap_or(false), ..Selection::ALL };
+    let list = crc32c(subject.as_bytes());
+    let Cursor(rest, continued) = fields.get("cursor")?.unwrap_or(Cursor(all, list));
+    if continued != list {
+        return Err(
+            fields.wrong("cursor", "it continues another list; keep the path and ref of the first page")
+        );
+    }
+    if is_reversed.is_some_and(|is_reversed| is_reversed != rest.is_reversed) {
+        return Err(
+            fields.wrong("order", "the cursor continues a list in the other order; leave one of the two out")
+        );
+    }
+    let end = fields.time("to")?.map_or(Stamp::MAX, Moment::end);
+    Ok(EntryPage::new(
+        Cursor(rest.from(rest.from.max(start(fields)?)).to(rest.to.min(end)), list),
+        limit(fields)?,
+    ))
+}

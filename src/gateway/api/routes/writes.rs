@@ -1,0 +1,129 @@
+//! The handlers of the routes that change the bank.
+
+use super::{Input, Plan, Planned};
+use crate::base::types::MAX_RESERVATION_SECONDS;
+use crate::gateway::api::exchange::View;
+use crate::gateway::api::fields::Fields;
+use crate::gateway::api::problem::Problem;
+use crate::ledger::read::Read;
+use crate::ledger::reversal::Reversal;
+use crate::ledger::{Amount, Direction, Invalid, Kind, Limit, NamedTransfer, PostKey, Query, Request};
+
+pub(super) fn transact(input: &Input<'_>) -> Planned {
+    let fields = &input.fields;
+    let transfers = transfers(fields)?;
+    let first = transfers
+        .first()
+        .ok_or_else(|| fields.wrong("transfers", "it is missing or empty; list at least one"))?;
+    let account = fields.get("account")?.unwrap_or_else(|| first.owner().clone());
+    let is_forced = fields.flag("force")?;
+    keyed(input, Request { transfers: transfers.into(), is_forced, ..Request::new(Kind::Transfer, &account) })
+}
+
+pub(super) fn hold(input: &Input<'_>) -> Planned {
+    let seconds = input
+        .fields
+        .require("ttl", |fields, name| fields.within(name, 1..=MAX_RESERVATION_SECONDS, "seconds"))?;
+    keyed(input, Request::single(Kind::Hold { seconds }, transfer(&input.fields)?))
+}
+
+/// Unless the body names both accounts, the request begins with a look-up of its key.
+pub(super) fn post(input: &Input<'_>) -> Planned {
+    let account = input.owner()?;
+    let key = input.key()?;
+    let post_key = input.head.key.as_deref().filter(|key| !key.is_empty()).map(PostKey::of);
+    if input.fields.has("from") || input.fields.has("to") {
+        let mut request = Request::single(Kind::Post, transfer(&input.fields)?).key(&key);
+        if request.account != account {
+            return Err(input.fields.wrong(
+                "from",
+                format!("such a hold belongs to {}; name that account in the path", request.account),
+            ));
+        }
+        request.transfers.extend(transfers(&input.fields)?);
+        request.labels.set_post_key(post_key);
+        return write(input, request);
+    }
+    let amount = input.fields.number("amount")?;
+    let mut request = Request::post(&key, &account, &account.world(), amount.unwrap_or(Amount(1)));
+    request.transfers.extend(transfers(&input.fields)?);
+    request.labels.set_post_key(post_key);
+    let view = View::Posting(complete(input, request)?.into(), amount);
+    Ok(Plan::query(Query::Lookup { account, key }, view))
+}
+
+pub(super) fn reverse(input: &Input<'_>) -> Planned {
+    let fields = &input.fields;
+    let read = Read::reversing(Reversal {
+        stamp: input.stamp()?,
+        is_forced: fields.flag("force")?,
+        memo: fields.get("memo")?.unwrap_or_default(),
+        date: fields.get("date")?,
+        reference: fields.get("ref")?.unwrap_or_default(),
+    })?;
+    Ok(Plan::Read(read.into(), View::Plain))
+}
+
+pub(super) fn open(input: &Input<'_>) -> Planned {
+    write(input, Request::open(&input.account()?, input.fields.number("limit")?.unwrap_or(Limit::ZERO)))
+}
+
+pub(super) fn limit(input: &Input<'_>) -> Planned {
+    keyed(input, Request::limit(&input.account()?, input.fields.require("limit", Fields::number)?))
+}
+
+pub(super) fn freeze(input: &Input<'_>) -> Planned {
+    let direction = input.fields.choice("direction", &Direction::ALL)?.unwrap_or(Direction::Both);
+    keyed(input, Request::freeze(&input.account()?, direction))
+}
+
+pub(super) fn unfreeze(input: &Input<'_>) -> Planned {
+    keyed(input, Request::unfreeze(&input.account()?))
+}
+
+pub(super) fn close(input: &Input<'_>) -> Planned {
+    keyed(input, Request::close(&input.account()?))
+}
+
+pub(super) fn void(input: &Input<'_>) -> Planned {
+    write(input, Request::void(&input.key()?, &input.account()?))
+}
+
+pub(super) fn cancel(input: &Input<'_>) -> Planned {
+    write(input, Request::cancel(&input.key()?, &input.account()?))
+}
+
+/// A write whose key is in the header `Idempotency-Key`.
+fn keyed(input: &Input<'_>, request: Request) -> Planned {
+    write(input, Request { key: input.head.key.clone(), ..request })
+}
+
+fn write(input: &Input<'_>, request: Request) -> Planned {
+    Ok(Plan::Write(complete(input, request)?.into()))
+}
+
+/// Adds the fields that every write takes, and checks the whole request.
+fn complete(Input { fields, .. }: &Input<'_>, request: Request) -> Result<Request, Problem> {
+    let request = Request { date: fields.get("date")?, ..request }
+        .memo(fields.text("memo")?.unwrap_or_default())
+        .reference(fields.text("ref")?.unwrap_or_default());
+    request.check()?;
+    Ok(request)
+}
+
+fn transfers(fields: &Fields<'_>) -> Result<Vec<NamedTransfer>, Problem> {
+    fields.objects("transfers", &["from", "to", "amount"])?.iter().map(transfer).collect()
+}
+
+fn transfer(fields: &Fields<'_>) -> Result<NamedTransfer, Problem> {
+    let from = fields.require("from", Fields::get)?;
+    let to = fields.require("to", Fields::get)?;
+    match fields.require("amount", Fields::number)? {
+        // The other mistakes of a transfer name its accounts, but this one needs its place.
+        Amount(0) => {
+            let mistake = Invalid::ZeroAmount;
+            Err(Problem::coded(mistake.word(), format!("{}: {mistake}", fields.place_of("amount"))))
+        }
+        amount => Ok(NamedTransfer { from, to, amount }),
+    }
+}

@@ -1,0 +1,8 @@
+//! The door for applications. [`resp`] and [`api`] are the codecs of Redis' protocol and of HTTP.
+//! [`server`] carries their requests out, with a coordinator of its own, inside a server's event
+//! loop.
+
+pub(crate) mod api;
+pub(crate) mod passwords;
+pub(crate) mod resp;
+pub(crate) mod server;

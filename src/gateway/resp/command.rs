@@ -1,0 +1,271 @@
+//! Parses arguments into commands. Names and keywords may be in either letter case.
+//! [`catalog`] lists the requests and their forms. The [`grammar`] parses those about accounts.
+//!
+//! Numbers are decimal, with leading zeros allowed. A session is written as the bank shows it
+//! (`D1-2`) or as a plain number.
+
+use std::fmt;
+
+use crate::base::types::TxnId;
+use crate::gateway::resp::catalog::{self, Query, REQUESTS};
+use crate::gateway::resp::codec::{MAX_WORD_BYTES, Protocol, Reply};
+use crate::gateway::resp::outcome;
+use crate::ledger::grammar::numbered::{self, Numbered, SyntaxError};
+use crate::ledger::grammar::word::{SHOWN_BYTES, is_word, number, show};
+use crate::ledger::grammar::{self, Verb};
+
+/// The user whom Redis means if a login names none.
+const DEFAULT_USER: &[u8] = b"default";
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub enum Command {
+    /// Open a session.
+    Session,
+    /// A request that numbered accounts have in a form of their own.
+    Numbered(Numbered),
+    /// A request for named accounts, or `TRANSACT` or `CANCEL` for numbered ones.
+    Ledger(grammar::Command),
+    /// Return the outcome of a transfer.
+    Txn(TxnId),
+    Ping(Option<Vec<u8>>),
+    Hello {
+        /// `None` keeps the present version.
+        protocol: Option<Protocol>,
+        credentials: Option<Credentials>,
+        /// See [`Client::SetName`].
+        name: Option<String>,
+    },
+    Auth(Credentials),
+    /// The requested sections, in lower case.
+    Info(Vec<String>),
+    /// Describe the requests.
+    Command(Query),
+    Quit,
+    Echo(Vec<u8>),
+    /// Select the only database, number 0.
+    Select,
+    Client(Client),
+    /// Return the parameters whose names match any of these patterns, which are in lower case.
+    ConfigGet(Vec<String>),
+    /// Reset the state of the connection.
+    Reset,
+    Multi,
+    Exec,
+    Discard,
+    /// Stop watching keys. Nothing is ever watched.
+    Unwatch,
+}
+
+/// A login.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub struct Credentials {
+    pub user: String,
+    pub password: Vec<u8>,
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} with a password", self.user)
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub enum Client {
+    Id,
+    GetName,
+    /// A name of printable ASCII without spaces. An empty one removes the name.
+    SetName(String),
+    /// The client's library and its version, which are discarded.
+    SetInfo,
+}
+
+/// Parses a request. After an error reply, the connection continues.
+///
+/// The parser checks only the form of an ID. The caller knows whether the shard exists, whether the
+/// session was opened, and which sequences it may use.
+pub fn parse(args: &[&[u8]]) -> Result<Command, Reply> {
+    let Some((&name, rest)) = args.split_first() else { return Err(unknown_command(b"", &[])) };
+    if let Some(command) = grammar::parse(args) {
+        let checked = command.and_then(|command| command.check().map(|()| command));
+        return checked.map(Command::Ledger).map_err(|mistake| outcome::invalid(&mistake));
+    }
+    if let Some(remedy) = absent_stream_request(name) {
+        return Err(error(&format!("the bank has no {}; {remedy}", show(name).to_uppercase())));
+    }
+    if let Some(long) = rest.iter().find(|arg| arg.len() > MAX_WORD_BYTES) {
+        return Err(error(&format!("an argument has at most {MAX_WORD_BYTES} bytes, not {}", long.len())));
+    }
+    if let Some(verb) = Verb::of(name) {
+        return numbered::parse(verb, rest).map(Command::Numbered).map_err(|e| syntax_error(verb.name(), e));
+    }
+    match (lower(name).as_str(), rest) {
+        ("session", []) => Ok(Command::Session),
+        ("txn", [id]) => {
+            numbered::parse_id(id).map(Command::Txn).map_err(|mistake| outcome::invalid(&mistake))
+        }
+        ("ping", []) => Ok(Command::Ping(None)),
+        ("ping", [message]) => Ok(Command::Ping(Some(message.to_vec()))),
+        ("hello", []) => Ok(Command::Hello { protocol: None, credentials: None, name: None }),
+        ("auth", [password]) => Ok(Command::Auth(credentials(DEFAULT_USER, password))),
+        ("auth", [user, password]) => Ok(Command::Auth(credentials(user, password))),
+        ("hello", [version, options @ ..]) => hello(version, options),
+        ("info", sections) => Ok(Command::Info(sections.iter().map(|section| lower(section)).collect())),
+        ("command", asked) => query(asked).map(Command::Command),
+        ("quit", _) => Ok(Command::Quit),
+        ("echo", [message]) => Ok(Command::Echo(message.to_vec())),
+        ("select", [database]) => match number(database) {
+            Some(0) => Ok(Command::Select),
+            Some(_) => Err(error("DB index is out of range, there is 0 only")),
+            None => Err(error("invalid DB index")),
+        },
+        ("client", [what, rest @ ..]) => client(what, rest),
+        ("config", [what, rest @ ..]) => match (lower(what).as_str(), rest) {
+            ("get", []) => Err(wrong_count("config|get")),
+            ("get", patterns) => Ok(Command::ConfigGet(patterns.iter().map(|name| lower(name)).collect())),
+            _ => Err(unknown_subcommand(what, "CONFIG", "GET")),
+        },
+        ("reset", []) => Ok(Command::Reset),
+        // Ignores arguments, because the requests that follow are meant to be part of a
+        // transaction.
+        ("multi", _) => Ok(Command::Multi),
+        ("exec", []) => Ok(Command::Exec),
+        ("discard", []) => Ok(Command::Discard),
+        ("unwatch", []) => Ok(Command::Unwatch),
+        ("watch", _) => {
+            Err(error("nothing can be watched; a transfer refuses by itself what the balance does not allow"))
+        }
+        (name, _) if REQUESTS.iter().any(|request| request.name == name) => Err(wrong_count(name)),
+        _ => Err(unknown_command(name, rest)),
+    }
+}
+
+/// The remedy for a request of Redis streams that the journal does not have.
+fn absent_stream_request(name: &[u8]) -> Option<&'static str> {
+    let is_among = |names: &[&str]| names.iter().any(|known| is_word(name, known));
+    if !name.first().is_some_and(|first| first.eq_ignore_ascii_case(&b'x')) {
+        None
+    } else if is_among(&["XADD", "XDEL", "XDELEX", "XTRIM", "XSETID"]) {
+        Some("only requests such as TRANSFER add entries to the journal, and nothing removes one")
+    } else if is_among(&["XREADGROUP", "XGROUP", "XACK", "XACKDEL", "XPENDING", "XCLAIM", "XAUTOCLAIM"]) {
+        Some(
+            "the journal has no consumer groups: store the last stamp with your own data, and pass it to XREAD",
+        )
+    } else {
+        is_among(&["XLEN", "XINFO"])
+            .then_some("XRANGE journal - + COUNT 1 gives the first entry, and XREVRANGE the last")
+    }
+}
+
+fn hello(version: &[u8], options: &[&[u8]]) -> Result<Command, Reply> {
+    let protocol = match number(version) {
+        Some(2) => Protocol::Resp2,
+        Some(3) => Protocol::Resp3,
+        // Libraries look for this code and then use RESP2.
+        Some(_) => return Err(Reply::Error("NOPROTO unsupported protocol version".into())),
+        None => return Err(error("Protocol version is not an integer or out of range")),
+    };
+    let (mut login, mut name) = (None, None);
+    let mut options = options;
+    loop {
+        options = match options {
+            [] => return Ok(Command::Hello { protocol: Some(protocol), credentials: login, name }),
+            [option, user, password, rest @ ..] if is_word(option, "AUTH") => {
+                login = Some(credentials(user, password));
+                rest
+            }
+            [option, new, rest @ ..] if is_word(option, "SETNAME") => {
+                name = Some(parse_name(new)?);
+                rest
+            }
+            [option, ..] => {
+                return Err(error(&format!("Syntax error in HELLO option '{}'", show(option))));
+            }
+        };
+    }
+}
+
+fn credentials(user: &[u8], password: &[u8]) -> Credentials {
+    Credentials { user: String::from_utf8_lossy(user).into(), password: password.to_vec() }
+}
+
+fn client(what: &[u8], rest: &[&[u8]]) -> Result<Command, Reply> {
+    let client = match (lower(what).as_str(), rest) {
+        ("id", []) => Client::Id,
+        ("getname", []) => Client::GetName,
+        ("setname", [name]) => Client::SetName(parse_name(name)?),
+        ("setinfo", [_attribute, _value]) => Client::SetInfo,
+        (what @ ("id" | "getname" | "setname" | "setinfo"), _) => {
+            return Err(wrong_count(&format!("client|{what}")));
+        }
+        _ => return Err(unknown_subcommand(what, "CLIENT", "ID, GETNAME, SETNAME, SETINFO")),
+    };
+    Ok(Command::Client(client))
+}
+
+fn query(asked: &[&[u8]]) -> Result<Query, Reply> {
+    let Some((what, names)) = asked.split_first() else { return Ok(Query::Info(Vec::new())) };
+    let names: Vec<String> = names.iter().map(|name| lower(name)).collect();
+    match lower(what).as_str() {
+        "info" => Ok(Query::Info(names)),
+        "docs" => Ok(Query::Docs(names)),
+        what @ ("count" | "list") if !names.is_empty() => Err(wrong_count(&format!("command|{what}"))),
+        "count" => Ok(Query::Count),
+        "list" => Ok(Query::List),
+        _ => Err(unknown_subcommand(what, "COMMAND", "COUNT, DOCS, INFO, LIST")),
+    }
+}
+
+// ---- Arguments --------------------------------------------------------------------------------
+
+/// Checks a name by the rule of Redis: lists show one client per line with its name.
+fn parse_name(word: &[u8]) -> Result<String, Reply> {
+    let name = String::from_utf8(word.to_vec()).ok();
+    name.filter(|name| name.bytes().all(|byte| byte.is_ascii_graphic()))
+        .ok_or_else(|| error("Client names cannot contain spaces, newlines or special characters."))
+}
+
+fn lower(word: &[u8]) -> String {
+    String::from_utf8_lossy(word).to_ascii_lowercase()
+}
+
+// ---- Errors --------------------------------------------------------------------------------
+
+fn error(text: &str) -> Reply {
+    Reply::Error(format!("ERR {text}"))
+}
+
+/// The whole form of a request for money, as part of an error.
+fn form(name: &str) -> String {
+    catalog::form(name).map_or(String::new(), |form| format!("; the form is {form}"))
+}
+
+fn syntax_error(name: &str, mistake: SyntaxError) -> Reply {
+    match mistake {
+        SyntaxError::ArgumentCount => wrong_count(name),
+        SyntaxError::Keyword { expected, found } => {
+            error(&format!("syntax error: expected {expected}, not '{found}'{}", form(name)))
+        }
+        SyntaxError::Value(invalid) => outcome::invalid(&invalid),
+    }
+}
+
+fn wrong_count(name: &str) -> Reply {
+    error(&format!("wrong number of arguments for '{name}' command{}", form(name)))
+}
+
+fn unknown_subcommand(word: &[u8], command: &str, known: &str) -> Reply {
+    error(&format!("unknown subcommand '{}' of {command}, which has {known}", show(word)))
+}
+
+/// Uses the words of Redis, up to the final space, because libraries look for them.
+fn unknown_command(name: &[u8], args: &[&[u8]]) -> Reply {
+    let mut shown = String::new();
+    for arg in args {
+        let room = SHOWN_BYTES.saturating_sub(shown.len());
+        if room == 0 {
+            break;
+        }
+        shown += &format!("'{}' ", show(&arg[..arg.len().min(room)]));
+    }
+    error(&format!("unknown command '{}', with args beginning with: {shown}", show(name)))
+}

@@ -1,0 +1,36 @@
+//! Answers `CONFIG GET`.
+
+use crate::gateway::resp::codec::Reply;
+
+/// Returns those of `parameters` whose names match any of `patterns`, as `CONFIG GET` does. Names
+/// are in lower case. An unknown name is no error.
+pub(crate) fn matching(patterns: &[String], parameters: &[(&str, String)]) -> Reply {
+    let asked = |name: &str| patterns.iter().any(|pattern| matches(pattern.as_bytes(), name.as_bytes()));
+    let bulk = |text: &str| Reply::Bulk(text.as_bytes().to_vec());
+    let found = parameters.iter().filter(|(name, _)| asked(name));
+    Reply::Map(found.map(|(name, value)| (bulk(name), bulk(value))).collect())
+}
+
+/// Whether a name matches a pattern, where `*` stands for any characters and `?` for one.
+fn matches(pattern: &[u8], name: &[u8]) -> bool {
+    let (mut at, mut read) = (0, 0);
+    // Position to resume from if the text after the last star does not match: the star then takes
+    // one more character. An earlier star never needs more, so the effort is at most the product of
+    // both lengths.
+    let mut retry = None;
+    while read < name.len() {
+        match pattern.get(at) {
+            Some(b'*') => {
+                retry = Some((at + 1, read + 1));
+                at += 1;
+            }
+            Some(expected) if *expected == b'?' || *expected == name[read] => (at, read) = (at + 1, read + 1),
+            _ => {
+                let Some((after_star, next)) = retry else { return false };
+                retry = Some((after_star, next + 1));
+                (at, read) = (after_star, next);
+            }
+        }
+    }
+    pattern[at..].iter().all(|byte| *byte == b'*')
+}

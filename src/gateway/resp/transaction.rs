@@ -1,0 +1,142 @@
+//! Gathers the transfers between `MULTI` and `EXEC`, which take effect together or not at all.
+//!
+//! Libraries send `MULTI`, the requests and `EXEC` together, and know the replies of Redis:
+//! `QUEUED` for each transfer, then one array with the results. Anything but a transfer is refused
+//! while it is queued, and `EXEC` then does nothing and says `EXECABORT`. A balance is refused,
+//! too: it would have to be read at the very moment at which the transfers take effect.
+
+use crate::base::types::{KeyText, Transfer, TxnId};
+use crate::gateway::resp::codec::Reply;
+use crate::gateway::resp::command::Command;
+use crate::ledger::grammar;
+use crate::ledger::grammar::numbered::Numbered;
+
+const NOT_QUEUED: &str =
+    "this request cannot stand between MULTI and EXEC; TRANSACT makes several transfers together";
+const ONLY_TRANSFER: &str =
+    "only TRANSFER can stand between MULTI and EXEC; send this request before or after them";
+const ONE_KEY: &str =
+    "the ID or KEY of the first transfer stands for the whole transaction; leave it out here";
+
+/// What to do with a request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Step {
+    /// Carry it out, because it stands outside of a transaction.
+    Single,
+    Answer(Reply),
+    /// Carry out these transfers together.
+    Transaction {
+        id: Option<TxnId>,
+        key: Option<KeyText>,
+        transfers: Vec<Transfer>,
+    },
+}
+
+/// The state of `MULTI` on one connection.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Transaction {
+    /// `None` outside of a transaction.
+    queue: Option<Queue>,
+}
+
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+struct Queue {
+    transfers: Vec<Transfer>,
+    /// The id or key of the first transfer, which stands for all of them.
+    id: Option<TxnId>,
+    key: Option<KeyText>,
+    /// A request was refused, so nothing will be done.
+    is_spoilt: bool,
+}
+
+fn refuse(text: &str) -> Step {
+    Step::Answer(Reply::Error(text.into()))
+}
+
+/// Refuses a request behind `MULTI`, which its client may have sent without knowing it.
+fn misplaced(why: &str) -> Reply {
+    Reply::Error(format!("ERR {why}; for a plain pipeline in redis-py, use pipeline(transaction=False)"))
+}
+
+/// Answers the end of a transaction that did not begin on this connection. A library may have
+/// reconnected in the middle of it, and sent the remaining requests again. Then an earlier `EXEC`
+/// may have arrived, or some transfers were carried out alone, so the reply must not claim that
+/// nothing was done.
+fn stray(name: &str) -> Step {
+    refuse(&format!(
+        "UNKNOWN {name} without MULTI; if the connection broke after MULTI, all or some of the transfers may have taken \
+         effect: look at HISTORY before you send them again, and then keep their KEY or ID"
+    ))
+}
+
+impl Transaction {
+    /// Decides what happens to a request. An error is the reply that refuses a malformed one.
+    pub(crate) fn step(&mut self, request: &Result<Command, Reply>) -> Step {
+        let Some(queue) = &mut self.queue else {
+            return match request {
+                Ok(Command::Multi) => {
+                    self.queue = Some(Queue::default());
+                    Step::Answer(Reply::OK)
+                }
+                Ok(Command::Exec) => stray("EXEC"),
+                Ok(Command::Discard) => stray("DISCARD"),
+                _ => Step::Single,
+            };
+        };
+        match request {
+            Ok(Command::Quit) => Step::Single,
+            Ok(Command::Reset) => {
+                self.queue = None;
+                Step::Single
+            }
+            // Redis continues the transaction after this error.
+            Ok(Command::Multi) => refuse("ERR MULTI calls can not be nested"),
+            Ok(Command::Discard) => {
+                self.queue = None;
+                Step::Answer(Reply::OK)
+            }
+            Ok(Command::Exec) => self.queue.take().map_or(Step::Single, Queue::finish),
+            Ok(Command::Numbered(Numbered::Transfer { transfer, id, key })) => {
+                Step::Answer(queue.add(*transfer, *id, key))
+            }
+            Ok(Command::Ledger(command)) if !matches!(command, grammar::Command::Read(_)) => {
+                Step::Answer(queue.spoil(misplaced(NOT_QUEUED)))
+            }
+            Ok(_) => Step::Answer(queue.spoil(misplaced(ONLY_TRANSFER))),
+            Err(reply) => Step::Answer(queue.spoil(reply.clone())),
+        }
+    }
+}
+
+impl Queue {
+    fn add(&mut self, transfer: Transfer, id: Option<TxnId>, key: &Option<KeyText>) -> Reply {
+        if (id.is_some() || key.is_some()) && !self.transfers.is_empty() {
+            return self.spoil(misplaced(ONE_KEY));
+        }
+        if self.transfers.len() == Transfer::MAX_PER_TRANSACTION {
+            return self.spoil(Reply::Error(format!(
+                "ERR a transaction has at most {} transfers",
+                Transfer::MAX_PER_TRANSACTION
+            )));
+        }
+        if self.transfers.is_empty() {
+            (self.id, self.key) = (id, key.clone());
+        }
+        self.transfers.push(transfer);
+        Reply::Simple("QUEUED".into())
+    }
+
+    fn spoil(&mut self, reply: Reply) -> Reply {
+        self.is_spoilt = true;
+        reply
+    }
+
+    fn finish(self) -> Step {
+        let Queue { transfers, id, key, is_spoilt } = self;
+        match is_spoilt {
+            true => refuse("EXECABORT Transaction discarded because of previous errors; nothing was done"),
+            false if transfers.is_empty() => Step::Answer(Reply::Array(Vec::new())),
+            false => Step::Transaction { id, key, transfers },
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Logins of clients, and what they may do.
+//!
+//! While a password is checked, further requests of its connection wait: libraries send them
+//! together with the login.
+
+use crate::base::types::Time;
+use crate::gateway::passwords::{UNCHECKED, Verdict};
+use crate::gateway::resp::codec::MAX_WORD_BYTES;
+use crate::gateway::resp::command::Credentials;
+use crate::gateway::resp::outcome;
+use crate::gateway::resp::{Command, Reply};
+use crate::gateway::server::{Gateway, RequestId};
+use crate::net::connections::Conns;
+use crate::net::connections::login::{Denied, Login};
+use crate::net::connections::refusals;
+use crate::net::security::users::PASSWORD_BYTES;
+use crate::shard::Shard;
+use crate::two_phase::Op;
+
+const _: () = assert!(PASSWORD_BYTES <= MAX_WORD_BYTES, "AUTH must be able to carry every password");
+
+/// A login whose password is being checked.
+pub(super) struct LoggingIn {
+    /// The request that waits for the result.
+    number: u64,
+    user: String,
+    /// What the password has to fit.
+    hash: Option<String>,
+    /// The `HELLO` that came with the password.
+    hello: Option<Command>,
+}
+
+impl Gateway {
+    /// Returns the reply to a request that needs a login, if there was none.
+    pub(super) fn bar(login: &Login, request: &Result<Command, Reply>) -> Option<Reply> {
+        use Command::{Auth, Hello, Quit, Reset};
+        let needs_none = matches!(request, Ok(Auth(_) | Hello { credentials: Some(_), .. } | Quit | Reset));
+        (*login == Login::Missing && !needs_none).then(outcome::no_login)
+    }
+
+    /// Checks a password. Returns the reply if it is known at once.
+    pub(super) fn log_in(
+        &mut self,
+        from: RequestId,
+        credentials: Credentials,
+        hello: Option<Command>,
+    ) -> Option<Reply> {
+        let Some(security) = &self.security else { return Some(outcome::no_users()) };
+        let users = match security.users() {
+            Ok(users) => users,
+            Err(e) => {
+                log::error!("nobody can log in: {e}");
+                return Some(outcome::wrong_password());
+            }
+        };
+        let client = self.clients.entry(from.token).or_default();
+        let remote = client.remote?;
+        let user = credentials.user.clone();
+        let hash = users.by_name.get(&user).and_then(|user| user.password.clone());
+        client.logging_in = Some(LoggingIn { number: from.number, user, hash: hash.clone(), hello });
+        match self.passwords.check(from.token, remote.ip(), credentials, hash) {
+            Ok(()) => None,
+            Err(e) => {
+                log::error!("no thread for passwords: {e}");
+                client.logging_in = None;
+                Some(outcome::overloaded(None))
+            }
+        }
+    }
+
+    /// Answers the logins whose passwords are checked, and continues with the requests behind them.
+    pub(super) fn finish_logins(&mut self, now: Time, conns: &mut Conns, shard: &Shard) {
+        for (token, verdict) in self.passwords.results() {
+            let Some(client) = self.clients.get_mut(&token) else { continue };
+            let Some(LoggingIn { number, user, hash, hello }) = client.logging_in.take() else { continue };
+            conns.release_request(token);
+            let users = self.security.as_ref().and_then(|security| security.users().ok());
+            // The password may have changed meanwhile.
+            let found = users.as_ref().and_then(|users| users.by_name.get(&user));
+            let found = found.filter(|user| verdict == Verdict::Right && user.password == hash);
+            if let (None, Some(security)) = (found, &self.security) {
+                security.count_failed_login();
+            }
+            let reply = match (found, hello) {
+                (Some(rights), hello) => {
+                    client.logged_in = Some(Login::User(user.as_str().into(), rights.clone().into()));
+                    conns.admit(token);
+                    if client.http.is_some() {
+                        self.resume_http(now, RequestId { token, number });
+                        continue;
+                    }
+                    let reply = hello.map_or(Reply::OK, |hello| client.answer_locally(token, hello));
+                    client.answer_in_new_form(number);
+                    reply
+                }
+                (None, _) if verdict == Verdict::Unchecked => outcome::unchecked_password(UNCHECKED),
+                (None, _) => outcome::wrong_password(),
+            };
+            self.answer(token, number, reply);
+            while let Some(client) = self.clients.get_mut(&token)
+                && client.logging_in.is_none()
+                && let Some(request) = client.held.pop_front()
+            {
+                self.request(now, conns.visitor(token), request, shard);
+            }
+        }
+    }
+
+    /// The reply to an operation that the client may not submit.
+    pub(super) fn forbid(&mut self, token: usize, op: &Op) -> Option<Reply> {
+        let client = self.clients.get(&token)?;
+        let Err(denied) = client.login.check(op) else {
+            return self.security.as_ref()?.is_unconfirmed().then(outcome::unconfirmed_users);
+        };
+        let remote = client.remote.map_or(String::new(), |remote| format!(" at {remote}"));
+        let who = format!("{}{remote}", client.login.name());
+        refusals::LOGINS.log(format_args!("refused {who}: {denied}"));
+        Some(match denied {
+            Denied::NotLoggedIn => outcome::no_login(),
+            denied => outcome::no_permission(&denied.to_string()),
+        })
+    }
+}

@@ -1,0 +1,229 @@
+//! Carries out the calls of programs, and sends their answers.
+
+use std::sync::Arc;
+
+use zerocopy::IntoBytes;
+
+use crate::bank::numbered::reservations::{Intent, Ttl};
+use crate::base::codec::{VERSION, kind};
+use crate::base::types::{MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Time, Transfer};
+use crate::gateway::server::{Form, Gateway, Requester};
+use crate::ledger::read::MAX_WAIT_MS;
+use crate::ledger::{Query, grammar};
+use crate::net::call::named::{MAX_STAMPS, NamedCall, Stamped};
+use crate::net::call::{Call, CallAnswer, CallResult};
+use crate::net::connections::login::{Login, LoginError};
+use crate::net::connections::{Conns, refusals};
+use crate::two_phase::{Input, Op, Outcome};
+
+/// The stamps that wait for a frame to one program.
+#[derive(Default)]
+pub(super) struct Stamps {
+    token: usize,
+    all: Vec<Stamped>,
+}
+
+impl Stamps {
+    #[inline]
+    fn push(&mut self, conns: &mut Conns, token: usize, stamped: Stamped) {
+        if self.token != token || self.all.len() == MAX_STAMPS {
+            self.send(conns);
+            self.token = token;
+        }
+        self.all.push(stamped);
+    }
+
+    pub(super) fn send(&mut self, conns: &mut Conns) {
+        let write = |out: &mut Vec<u8>| out.extend_from_slice(self.all.as_bytes());
+        if !self.all.is_empty() && !conns.send_with(self.token, kind::STAMPS, write) {
+            hang_up(conns, self.token);
+        }
+        self.all.clear();
+    }
+}
+
+/// Closes the connection of a program, which then knows that an answer is lost.
+pub(super) fn hang_up(conns: &mut Conns, token: usize) {
+    conns.close(token, "it does not read its answers", &mut Vec::new());
+}
+
+impl Gateway {
+    /// Carries out an operation for a program.
+    pub(crate) fn call(&mut self, now: Time, conns: &mut Conns, token: usize, call: Call) {
+        let login = conns.login(token).cloned();
+        match call.op {
+            Op::Sequence { calls, stops_at_refusal } => {
+                self.call_sequence(now, conns, (token, call.tag), &calls.0, stops_at_refusal)
+            }
+            _ => self.call_as(now, conns, (token, &login), call),
+        }
+    }
+
+    /// Carries out transactions of named accounts for a program.
+    pub(crate) fn call_named(&mut self, now: Time, conns: &mut Conns, token: usize, calls: Vec<NamedCall>) {
+        let login = conns.login(token).cloned();
+        for (tag, request) in calls {
+            self.call_as(now, conns, (token, &login), Call { tag, op: Op::ledger(request) });
+        }
+    }
+
+    #[inline(always)]
+    fn call_as(
+        &mut self,
+        now: Time,
+        conns: &mut Conns,
+        (token, login): (usize, &Result<Login, LoginError>),
+        call: Call,
+    ) {
+        let tag = call.tag;
+        if let Some(result) =
+            self.begin_call(now, conns, (token, login), call, Requester::Program { token, tag })
+        {
+            conns.send(token, kind::CALL_ANSWER, &CallAnswer { tag, result });
+        }
+    }
+
+    /// Passes an operation to the coordinator, or returns the answer that needs none.
+    #[inline(always)]
+    pub(super) fn begin_call(
+        &mut self,
+        now: Time,
+        conns: &mut Conns,
+        (token, login): (usize, &Result<Login, LoginError>),
+        Call { tag, mut op }: Call,
+        from: Requester,
+    ) -> Option<CallResult> {
+        Some(match login {
+            Err(why) => CallResult::Denied(why.to_string()),
+            // RESP and the library check this themselves, and the coordinator relies on it.
+            Ok(_) if !is_well_formed(&op) => CallResult::Denied("no such operation exists".into()),
+            Ok(login) => match login.check(&op) {
+                Err(denied) => {
+                    refusals::LOGINS.log(format_args!("refused {}: {denied}", conns.name(token)));
+                    CallResult::Denied(denied.to_string())
+                }
+                Ok(()) if tag == Call::PING.tag => CallResult::Version(VERSION, self.settings.timeouts),
+                Ok(()) if tag == Call::ROLE.tag && !self.is_dismissed && !conns.is_unconfirmed(token) => {
+                    CallResult::Leads(self.leads, self.io.coordinator.map().cuts().to_vec())
+                }
+                // Programs send these two only to learn that this server serves them. A search for
+                // all leaders would hold up the transfers of others.
+                Ok(()) if matches!(op, Op::Confirm { .. } | Op::Settle) => {
+                    CallResult::Done(Outcome::Settled, None)
+                }
+                Ok(()) if conns.is_unconfirmed(token) => CallResult::Busy,
+                Ok(()) if self.is_dismissed || !self.has_room(token, &op) => CallResult::Busy,
+                Ok(()) => {
+                    shorten_wait(&mut op);
+                    self.programs.begun(token, &op);
+                    login.sign(&mut op);
+                    self.begin(now, from, op, Form::One);
+                    return None;
+                }
+            },
+        })
+    }
+
+    fn has_room(&self, token: usize, op: &Op) -> bool {
+        self.programs.may_begin(token, op, self.pending.len(), self.statements)
+            && self.has_room_for_names(op)
+            && self.questions.have_room_for(op)
+    }
+
+    /// Sends the outcome of an operation to the program that wants it.
+    #[inline(always)]
+    pub(super) fn answer_call(
+        &mut self,
+        now: Time,
+        conns: &mut Conns,
+        (token, tag): (usize, u64),
+        (op, mut outcome): (&Op, Outcome),
+    ) {
+        self.programs.ended(token, op);
+        if let Outcome::Stamped(stamp) = outcome {
+            return self.stamps.push(conns, token, Stamped::new(tag, stamp));
+        }
+        if let Outcome::Opened(session) = outcome {
+            self.io.coordinator.step(now, Input::Claim(session), &mut self.out);
+        }
+        // Without a login, the connection has closed.
+        if let Ok(login) = conns.login(token) {
+            login.redact(&mut outcome);
+        }
+        let is_unknown = outcome == Outcome::Unknown;
+        let trouble = is_unknown.then(|| self.io.coordinator.trouble(now, op)).flatten();
+        let result = CallResult::Done(outcome, trouble);
+        if !conns.send(token, kind::CALL_ANSWER, &CallAnswer { tag, result }) {
+            hang_up(conns, token);
+        }
+    }
+}
+
+/// Keeps a question from holding its place for long after its program has gone.
+fn shorten_wait(op: &mut Op) {
+    if let Op::Query(query) = op
+        && let Query::Stream { wait_ms, .. } = Arc::make_mut(query)
+    {
+        *wait_ms = MAX_WAIT_MS.min(*wait_ms);
+    }
+}
+
+/// Whether an operation has a form that the coordinator can carry out.
+fn is_well_formed(op: &Op) -> bool {
+    match op {
+        Op::Transaction { transfers, .. } => (1..=Transfer::MAX_PER_TRANSACTION).contains(&transfers.len()),
+        Op::Keyed { key, transfers, intent } => {
+            let most = if *intent == Intent::Pay { Transfer::MAX_PER_TRANSACTION } else { 1 };
+            let lasts = match intent {
+                Intent::Hold(Ttl(ms)) => (1..=MAX_RESERVATION_SECONDS * 1000).contains(ms),
+                _ => true,
+            };
+            lasts && (1..=MAX_KEY_BYTES).contains(&key.len()) && (1..=most).contains(&transfers.len())
+        }
+        Op::KeyedBy { account, key, transfers, intent } => {
+            matches!(intent, Intent::Pay | Intent::Post)
+                && (1..=MAX_KEY_BYTES).contains(&key.len())
+                && grammar::check_numbered(*account, transfers, *intent == Intent::Post).is_ok()
+        }
+        Op::Ledger { request, .. } => request.check().is_ok(),
+        Op::Query(query) => query.is_valid(),
+        Op::Statement(_, count) => *count <= MAX_HISTORY,
+        _ => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::types::AccountId;
+
+    /// A program that is not the library could send anything, and the coordinator would panic.
+    #[test]
+    fn operations_without_a_sound_form_are_told_apart() {
+        let transfers =
+            |count: usize| vec![Transfer { from: AccountId(1), to: AccountId(2), amount: 1 }; count];
+        let transaction = |count| Op::Transaction { id: None, transfers: transfers(count).into() };
+        let keyed = |bytes: usize, count, intent| Op::Keyed {
+            key: vec![b'k'; bytes].into(),
+            transfers: transfers(count).into(),
+            intent,
+        };
+        let hold = |ms| Intent::Hold(Ttl(ms));
+        for op in [transaction(1), transaction(1000), keyed(128, 1000, Intent::Pay), keyed(1, 1, hold(5))] {
+            assert!(is_well_formed(&op), "{op:?}");
+        }
+        for op in [
+            transaction(0),
+            transaction(1001),
+            keyed(0, 1, Intent::Pay),
+            keyed(129, 1, Intent::Pay),
+            keyed(1, 0, Intent::Void),
+            keyed(1, 2, Intent::Post),
+            keyed(1, 1, hold(0)),
+            keyed(1, 1, hold(u64::MAX)),
+            Op::Statement(AccountId(1), MAX_HISTORY + 1),
+        ] {
+            assert!(!is_well_formed(&op), "{op:?}");
+        }
+    }
+}

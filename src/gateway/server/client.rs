@@ -1,0 +1,308 @@
+//! The state of one connection with RESP or HTTP: its protocol version, and its replies in the
+//! order of its requests.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+
+use crate::base::types::Time;
+use crate::gateway::resp::{self, Command, Protocol, Reply, Transaction};
+use crate::gateway::server::GRANTED;
+use crate::gateway::server::access::LoggingIn;
+use crate::gateway::server::http::HttpState;
+use crate::gateway::server::info::REDIS_ROLE;
+use crate::gateway::server::reads::Reads;
+use crate::net::connections::Conns;
+use crate::net::connections::login::{Login, LoginError};
+use crate::net::security::Security;
+
+/// The size from which replies are passed on before the next one is encoded.
+const PART: usize = 128 * 1024;
+/// Lines of statements that a connection may have asked for and not received.
+const MAX_STATEMENT_LINES: u32 = 65_536;
+/// A connection that once had more pending replies than this frees their memory afterwards.
+const BURST: usize = 256;
+
+#[derive(Default)]
+pub(super) struct Client {
+    protocol: Protocol,
+    name: String,
+    pub transaction: Transaction,
+    /// `None` if the client speaks RESP.
+    pub http: Option<Box<HttpState>>,
+    /// The address of the client, once it has sent a request.
+    pub remote: Option<SocketAddr>,
+    /// The rights under which the latest request runs.
+    pub login: Login,
+    /// The user of the last password, until `RESET`.
+    pub logged_in: Option<Login>,
+    pub logging_in: Option<LoggingIn>,
+    /// Requests behind a login whose password is being checked.
+    pub held: VecDeque<resp::Request>,
+    /// One entry for each unanswered request, oldest first. A reply uses the protocol version that
+    /// was in force when its request arrived.
+    replies: VecDeque<(Protocol, Option<Reply>)>,
+    /// Requests answered before these.
+    answered: u64,
+    /// When the last of those replies left.
+    pub last_reply: Time,
+    /// The requests for statements among them, with the most lines that each may get.
+    statements: VecDeque<(u64, u32)>,
+    pub statement_lines: u32,
+    /// The reads of the past among them.
+    pub reads: Reads,
+    /// The unsent rest of the oldest reply, if that has come in parts.
+    parts: VecDeque<Vec<u8>>,
+    /// Whether that reply will get further parts.
+    awaits_parts: bool,
+    /// Requests that the coordinator is executing, without those reads.
+    pub under_way: usize,
+    /// The connection closes after the last reply.
+    pub is_closing: bool,
+}
+
+impl Client {
+    pub(crate) fn at(remote: Option<SocketAddr>) -> Client {
+        Client { remote, ..Client::default() }
+    }
+
+    /// The rights of the client: those of its password, or else of its certificate.
+    pub(crate) fn present_login(
+        &self,
+        security: Option<&Security>,
+        certified: Result<Login, LoginError>,
+    ) -> Result<Login, LoginError> {
+        let Some(own) = &self.logged_in else { return certified };
+        let users = security.and_then(|security| security.users().ok());
+        match users.is_some_and(|users| own.is_outdated(&users)) {
+            true => Err(LoginError::Outdated),
+            false => Ok(own.clone()),
+        }
+    }
+
+    /// Whether the client follows an event stream that has begun.
+    pub(crate) fn is_streaming(&self) -> bool {
+        self.http.as_ref().is_some_and(|http| http.exchange.is_streaming())
+    }
+
+    /// The number of the next request.
+    pub(crate) fn next_number(&self) -> u64 {
+        self.answered + self.replies.len() as u64
+    }
+
+    /// Gives the reply to this request the version that is in force now.
+    pub(crate) fn answer_in_new_form(&mut self, number: u64) {
+        let place = number.checked_sub(self.answered).and_then(|n| self.replies.get_mut(n as usize));
+        if let Some((protocol, _)) = place {
+            *protocol = self.protocol;
+        }
+    }
+
+    /// Reserves the place of the reply to the latest request, or fills it if the reply is known.
+    pub(crate) fn queue(&mut self, reply: Option<Reply>) {
+        self.replies.push_back((self.protocol, reply));
+    }
+
+    /// Puts a reply into its place. Returns whether that place exists.
+    pub(crate) fn answer(&mut self, number: u64, reply: Reply) -> bool {
+        let place = number.checked_sub(self.answered).and_then(|n| self.replies.get_mut(n as usize));
+        place.map(|(_, place)| *place = Some(reply)).is_some()
+    }
+
+    /// Gives the oldest request a reply that is encoded already, and leaves part by part.
+    pub(crate) fn answer_in_parts(&mut self, encode: impl FnOnce(Protocol) -> VecDeque<Vec<u8>>) {
+        self.parts = self.replies.front().map(|(protocol, _)| encode(*protocol)).unwrap_or_default();
+    }
+
+    /// Adds an encoded part to the reply to the oldest request.
+    pub(crate) fn add_part(&mut self, part: Vec<u8>, is_last: bool) {
+        self.parts.push_back(part);
+        self.awaits_parts = !is_last;
+    }
+
+    /// Accepts no more requests.
+    pub(crate) fn close(&mut self) {
+        self.is_closing = true;
+        self.http.iter_mut().for_each(|http| http.exchange.close());
+    }
+
+    /// The size of the parts that have yet to leave.
+    pub(crate) fn unsent_bytes(&self) -> usize {
+        self.parts.iter().map(Vec::len).chain(self.http.as_ref().map(|http| http.exchange.bytes())).sum()
+    }
+
+    /// Whether the oldest request is a read of the past that is ready for its next question.
+    pub(crate) fn has_due_read(&self) -> bool {
+        self.reads.is_due(self.answered) && self.parts.is_empty()
+    }
+
+    /// Whether the connection may ask for a statement of so many lines. Together, they would take
+    /// too much memory if the client did not read them. If many are in progress, only clients with
+    /// few of them may.
+    pub(crate) fn expects(&mut self, lines: u32, are_many: bool) -> bool {
+        let may = self.statement_lines + lines <= MAX_STATEMENT_LINES
+            && (!are_many || self.statements.len() < GRANTED);
+        if may {
+            self.statements.push_back((self.next_number(), lines));
+            self.statement_lines += lines;
+        }
+        may
+    }
+
+    /// Whether the next reply is known.
+    pub(crate) fn has_reply(&self) -> bool {
+        !self.parts.is_empty() || matches!(self.replies.front(), Some((_, Some(_))))
+    }
+
+    /// Whether the next reply is known, and the connection has room for it. Long replies stay here
+    /// until the socket takes them, so that they count against their limits (Q4).
+    pub(crate) fn may_send(&self, conns: &Conns, token: usize) -> bool {
+        let is_long = !self.parts.is_empty() || self.statement_lines > 0;
+        self.has_reply() && conns.takes_replies(token) && (!is_long || conns.unread_bytes(token) == 0)
+    }
+
+    /// Appends replies that have no missing reply before them to `bytes`, until these are many.
+    /// Returns the number of replies.
+    pub(crate) fn take_replies(&mut self, bytes: &mut Vec<u8>) -> usize {
+        let mut count = 0;
+        while let Some(part) = self.parts.pop_front_if(|_| bytes.len() < PART) {
+            bytes.extend(part);
+            if self.parts.is_empty() && !self.awaits_parts {
+                self.replies.pop_front();
+                count += 1;
+            }
+        }
+        while let Some((protocol, Some(reply))) = self.replies.front()
+            && bytes.len() < PART
+        {
+            reply.encode(*protocol, bytes);
+            self.replies.pop_front();
+            count += 1;
+        }
+        self.answered += count as u64;
+        while let Some((_, lines)) = self.statements.pop_front_if(|(number, _)| *number < self.answered) {
+            self.statement_lines -= lines;
+        }
+        if self.replies.is_empty() && self.replies.capacity() > BURST {
+            self.replies.shrink_to_fit();
+        }
+        count
+    }
+
+    /// Whether the connection is to close and has received all replies.
+    pub(crate) fn is_finished(&self) -> bool {
+        self.is_closing && self.replies.is_empty() && self.logging_in.is_none()
+    }
+
+    /// Executes a command that needs neither the coordinator nor the gateway.
+    pub(crate) fn answer_locally(&mut self, token: usize, command: Command) -> Reply {
+        let bulk = |text: &str| Reply::Bulk(text.as_bytes().to_vec());
+        match command {
+            Command::Ping(None) => Reply::Simple("PONG".into()),
+            Command::Ping(Some(message)) | Command::Echo(message) => Reply::Bulk(message),
+            Command::Select | Command::Unwatch | Command::Client(resp::Client::SetInfo) => Reply::OK,
+            Command::Quit => {
+                self.is_closing = true;
+                Reply::OK
+            }
+            Command::Reset => {
+                (self.protocol, self.name) = (Protocol::default(), String::new());
+                self.logged_in = None;
+                Reply::Simple("RESET".into())
+            }
+            Command::Hello { protocol, name, .. } => {
+                self.protocol = protocol.unwrap_or(self.protocol);
+                self.name = name.unwrap_or_else(|| std::mem::take(&mut self.name));
+                let proto = if self.protocol == Protocol::Resp3 { 3 } else { 2 };
+                Reply::Map(vec![
+                    (bulk("server"), bulk("shardpaxosbank")),
+                    (bulk("version"), bulk(env!("CARGO_PKG_VERSION"))),
+                    (bulk("proto"), Reply::Integer(proto)),
+                    (bulk("id"), Reply::Integer(token as i64)),
+                    (bulk("mode"), bulk("standalone")),
+                    (bulk("role"), bulk(REDIS_ROLE)),
+                    (bulk("modules"), Reply::Array(Vec::new())),
+                ])
+            }
+            Command::Client(resp::Client::Id) => Reply::Integer(token as i64),
+            Command::Client(resp::Client::GetName) if self.name.is_empty() => Reply::Null,
+            Command::Client(resp::Client::GetName) => bulk(&self.name),
+            Command::Client(resp::Client::SetName(name)) => {
+                self.name = name;
+                Reply::OK
+            }
+            Command::Command(query) => resp::catalog::answer(&query),
+            Command::Session
+            | Command::Txn(_)
+            | Command::Numbered(_)
+            | Command::Ledger(_)
+            | Command::Info(_)
+            | Command::Auth(_)
+            | Command::ConfigGet(_) => unreachable!("the gateway answers these"),
+            Command::Multi | Command::Exec | Command::Discard => {
+                unreachable!("the transaction answers these")
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A client that reads late gets all of its replies, but the server limits how many it keeps.
+    #[test]
+    fn long_replies_leave_in_parts() {
+        let mut client = Client::default();
+        client.queue(Some(Reply::OK));
+        for _ in 0..4 {
+            assert!(client.expects(MAX_STATEMENT_LINES / 4, false));
+            client.queue(Some(Reply::Bulk(vec![b'-'; PART / 2])));
+        }
+        assert!(!client.expects(1, false));
+        let mut counts = Vec::new();
+        while client.has_reply() {
+            counts.push(client.take_replies(&mut Vec::new()));
+        }
+        assert_eq!((counts, client.expects(MAX_STATEMENT_LINES, false)), (vec![3, 2], true));
+    }
+
+    #[test]
+    fn a_reply_in_parts_counts_when_its_last_part_leaves() {
+        let mut client = Client::default();
+        client.queue(None);
+        client.queue(Some(Reply::OK));
+        client.answer_in_parts(|_| vec![vec![b'-'; PART / 2]; 3].into());
+        let (mut first, mut second) = (Vec::new(), Vec::new());
+        assert_eq!((client.take_replies(&mut first), client.unsent_bytes()), (0, PART / 2));
+        assert_eq!((client.has_reply(), client.take_replies(&mut second)), (true, 2));
+        assert!(first.len() == PART && second.ends_with(b"-+OK\r\n") && !client.has_reply());
+    }
+
+    /// Requests for short statements take few lines, but as much time as any.
+    #[test]
+    fn one_client_leaves_places_for_the_statements_of_others() {
+        let mut client = Client::default();
+        assert!((0..GRANTED).all(|_| client.expects(1, true)));
+        assert!(!client.expects(1, true) && client.expects(1, false));
+    }
+
+    /// Replies to requests before `HELLO 3` keep the old version, even if they are sent later.
+    #[test]
+    fn a_reply_has_the_form_that_was_agreed_when_it_was_asked_for() {
+        let mut client = Client::default();
+        client.queue(None);
+        let hello = Command::Hello { protocol: Some(Protocol::Resp3), credentials: None, name: None };
+        for command in [hello, Command::Client(resp::Client::GetName), Command::Reset] {
+            let reply = client.answer_locally(7, command);
+            client.queue(Some(reply));
+        }
+        client.queue(Some(Reply::Null));
+        let mut bytes = Vec::new();
+        assert_eq!(client.take_replies(&mut bytes), 0);
+        assert!(client.answer(0, Reply::Null) && !client.answer(5, Reply::Null));
+        assert_eq!(client.take_replies(&mut bytes), 5);
+        let text = String::from_utf8(bytes).expect("text");
+        assert!(text.starts_with("$-1\r\n%7\r\n") && text.ends_with("_\r\n+RESET\r\n$-1\r\n"), "{text}");
+        assert_eq!(client.next_number(), 5);
+    }
+}

@@ -1,0 +1,85 @@
+//! Answers every admitted request in time, whatever holds its coordinator up, and reports a gateway
+//! that makes no progress (Q2).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::base::types::{Reason, Time};
+use crate::gateway::server::{Gateway, Requester};
+use crate::net::admin::findings::{Finding, Kind};
+use crate::net::connections::Conns;
+use crate::two_phase::{Input, Op, Outcome};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+#[derive(Default)]
+pub(super) struct Progress {
+    /// When the coordinator last answered a request in time.
+    pub last: Time,
+    next_check: Time,
+    is_stalled: bool,
+}
+
+/// The answer to an operation whose time is over.
+fn timed_out(op: &Op) -> Outcome {
+    match op {
+        Op::Lookup(_) => Outcome::NoAnswer,
+        Op::Ledger { .. } => Outcome::Unknown,
+        _ if op.transfers().is_empty() => Outcome::Aborted(Reason::NoQuorum),
+        _ => Outcome::Unknown,
+    }
+}
+
+impl Gateway {
+    /// Answers the requests whose time is over. They keep their places until the coordinator is
+    /// done with them.
+    pub(super) fn answer_overdue(&mut self, now: Time, conns: &mut Conns) {
+        if now < self.progress.next_check {
+            return;
+        }
+        self.progress.next_check = now + CHECK_INTERVAL;
+        let limit = self.settings.timeouts.answer();
+        let mut overdue = Vec::new();
+        let mut tags = BTreeSet::new();
+        let mut oldest = now;
+        for (tag, pending) in self.pending.iter_mut() {
+            // A client that does not read its statement holds its own requests up.
+            if pending.since < oldest && !self.io.coordinator.is_behind_others(tag) {
+                oldest = pending.since;
+            }
+            // A long pipeline may take a round for each request (O1).
+            let is_stuck = || match pending.from {
+                Requester::Resp(request) => self
+                    .clients
+                    .get(&request.token)
+                    .is_none_or(|client| now.since(client.last_reply) >= limit),
+                from => !matches!(from, Requester::Nobody),
+            };
+            if now.since(pending.since) >= limit && is_stuck() {
+                tags.insert(tag);
+                overdue.push((
+                    std::mem::replace(&mut pending.from, Requester::Nobody),
+                    pending.op.clone(),
+                    pending.form,
+                ));
+            }
+        }
+        self.progress.is_stalled = now.since(oldest.max(self.progress.last)) >= limit / 2;
+        if tags.is_empty() {
+            return;
+        }
+        log::warn!("gateway: gives up {} requests that have had no answer for {limit:?}", overdue.len());
+        self.io.coordinator.step(now, Input::GiveUp(tags), &mut self.out);
+        for (from, op, form) in overdue {
+            self.deliver(now, conns, from, (&op, form), timed_out(&op));
+        }
+    }
+
+    pub(crate) fn finding(&self) -> Option<Finding> {
+        self.progress.is_stalled.then(|| {
+            let text = "its gateway has requests, and has long completed none; check the leaders and the connections to \
+                        them, and restart this server if the others work";
+            Finding::new(Kind::GatewayStalled, text).unready()
+        })
+    }
+}

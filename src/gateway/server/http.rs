@@ -1,0 +1,233 @@
+//! Serves the clients of the HTTP API. Their requests pass the same logins, rights, limits and
+//! deadlines as those of Redis clients, and an error reply becomes a problem on its way out.
+
+use crate::base::types::Time;
+use crate::gateway::api::decoder::Message;
+use crate::gateway::api::exchange::{Exchange, Step};
+use crate::gateway::api::head::{Authorization, Head};
+use crate::gateway::api::problem::Problem;
+use crate::gateway::api::response::Status;
+use crate::gateway::api::{self, guards};
+use crate::gateway::resp::command::Credentials;
+use crate::gateway::resp::{Reply, outcome};
+use crate::gateway::server::client::Client;
+use crate::gateway::server::{Form, Gateway, RequestId};
+use crate::net::connections::login::{Login, LoginError, Visitor};
+use crate::net::connections::{Conns, refusals};
+use crate::two_phase::{Op, Outcome};
+
+/// Further event streams are refused before they begin. One that has begun keeps its place.
+const MAX_EVENT_STREAMS: usize = 1024;
+
+/// The state that only a connection with HTTP has.
+#[derive(Default)]
+pub(super) struct HttpState {
+    pub exchange: Exchange,
+    /// The request that waits for the check of its password.
+    waiting: Option<Box<Message>>,
+    /// The credentials of the latest request. [`Client::logged_in`] has their user if they were
+    /// right.
+    credentials: Option<Credentials>,
+}
+
+impl HttpState {
+    /// The step for an outcome, unless its error reply says all that there is to say.
+    pub(super) fn conclude(&mut self, outcome: &Outcome) -> Option<Step> {
+        Some(match outcome {
+            Outcome::Stamped(stamp) => self.exchange.take_stamp(*stamp, false),
+            Outcome::Repeated(stamp) => self.exchange.take_stamp(*stamp, true),
+            Outcome::Account(info) => self.exchange.take_account(info),
+            Outcome::Unsupported if let Some(step) = self.exchange.write_for_older_rules() => step,
+            // Its code is that of a mistake, but it passes with the upgrade.
+            Outcome::Unsupported => {
+                Step::Refuse(problem_of(&outcome::unsupported()).with_status(Status::Unavailable))
+            }
+            _ => return None,
+        })
+    }
+}
+
+/// Translates a reply that the shared path has given in place of a result.
+pub(super) fn problem_of(reply: &Reply) -> Problem {
+    let Reply::Error(text) = reply else {
+        unreachable!("an exchange encodes its own results, and got {reply:?}")
+    };
+    Problem::from_reply(text)
+}
+
+impl Client {
+    fn http_state(&mut self) -> &mut HttpState {
+        self.http.get_or_insert_default()
+    }
+
+    /// Keeps the login of the last request only for the same credentials, because a proxy sends the
+    /// requests of many users over one connection (A4).
+    fn present_credentials(&mut self, credentials: Option<&Credentials>) {
+        if self.http_state().credentials.as_ref() != credentials {
+            self.http_state().credentials = credentials.cloned();
+            self.logged_in = None;
+        }
+    }
+}
+
+impl Gateway {
+    /// Handles a request, or the problem that ends its connection.
+    pub(crate) fn http_request(&mut self, now: Time, conns: &mut Conns, token: usize, request: api::Request) {
+        let Visitor { remote, login, .. } = conns.visitor(token);
+        let client = self.clients.entry(token).or_insert_with(|| {
+            self.connected += 1;
+            Client::at(remote)
+        });
+        if client.is_closing {
+            return conns.release_request(token);
+        }
+        self.requests += 1;
+        let from = RequestId { token, number: client.next_number() };
+        client.queue(None);
+        client.http_state().exchange = request.as_deref().map(Exchange::new).unwrap_or_default();
+        let admitted = request.and_then(|message| Ok((admit(conns, token, &message.head, login)?, message)));
+        match admitted {
+            Ok((certified, message)) => self.authenticate(now, from, certified, message),
+            Err(problem) => {
+                refusals::CONNECTIONS
+                    .log(format_args!("closing the connection with {}: {problem}", conns.name(token)));
+                client.close();
+                self.refuse_http(token, problem);
+            }
+        }
+        if self.clients.get(&token).is_none_or(|client| client.logging_in.is_none()) {
+            conns.release_request(token);
+        }
+    }
+
+    /// Runs a request as the user of its password, or else of its connection's certificate.
+    fn authenticate(&mut self, now: Time, from: RequestId, certified: Login, message: Box<Message>) {
+        let credentials = match message.head.authorization() {
+            _ if self.security.is_none() => None,
+            Authorization::Basic(credentials) => Some(credentials),
+            Authorization::Absent if certified != Login::Missing => None,
+            _ => return self.refuse_http(from.token, Problem::no_login()),
+        };
+        let client = self.clients.entry(from.token).or_default();
+        client.present_credentials(credentials);
+        let Some(credentials) = credentials else {
+            return self.begin_exchange(now, from, certified, &message);
+        };
+        match client.present_login(self.security.as_deref(), Ok(Login::Missing)) {
+            Ok(login @ Login::User(..)) => self.begin_exchange(now, from, login, &message),
+            // The password is new on this connection, or its user has changed.
+            _ => {
+                let credentials = credentials.clone();
+                client.logged_in = None;
+                client.http_state().waiting = Some(message);
+                if let Some(refusal) = self.log_in(from, credentials, None) {
+                    self.refuse_http(from.token, problem_of(&refusal));
+                }
+            }
+        }
+    }
+
+    /// Continues with the request whose password was right.
+    pub(super) fn resume_http(&mut self, now: Time, from: RequestId) {
+        let client = self.clients.entry(from.token).or_default();
+        if let (Some(message), Some(login)) = (client.http_state().waiting.take(), client.logged_in.clone()) {
+            self.begin_exchange(now, from, login, &message);
+        }
+    }
+
+    fn begin_exchange(&mut self, now: Time, from: RequestId, login: Login, message: &Message) {
+        let client = self.clients.entry(from.token).or_default();
+        client.login = login;
+        let exchange = &mut client.http_state().exchange;
+        let step = exchange.begin(message);
+        let later = exchange.later_write().cloned();
+        if exchange.is_for_events() && self.count_event_streams() > MAX_EVENT_STREAMS {
+            self.served.refused += 1;
+            let detail = format!(
+                "this server has {MAX_EVENT_STREAMS} event streams; use another one, or try again later"
+            );
+            return self.refuse_http(from.token, Problem::busy(detail));
+        }
+        match later.and_then(|request| self.forbid(from.token, &Op::ledger(request))) {
+            Some(refusal) => self.refuse_http(from.token, problem_of(&refusal)),
+            None => self.take_step(now, from, step),
+        }
+    }
+
+    fn count_event_streams(&self) -> usize {
+        let states = self.clients.values().filter_map(|client| client.http.as_ref());
+        states.filter(|state| state.exchange.is_for_events()).count()
+    }
+
+    pub(super) fn take_step(&mut self, now: Time, from: RequestId, step: Step) {
+        let refusal = match step {
+            Step::Write(request) => self.submit(now, from, Op::ledger(request), Form::One),
+            Step::Account(account) => self.submit(now, from, Op::Account(account), Form::Each),
+            Step::Read(read) => self.queue_read(from, *read),
+            Step::ReadAsServer(read) => self.queue_read_as(from, *read, Login::Open),
+            Step::Stream(piece, read) => {
+                self.clients.entry(from.token).or_default().add_part(piece, false);
+                self.ready.push(from.token);
+                self.queue_read(from, *read)
+            }
+            Step::Respond(response) => return self.respond(from.token, response),
+            Step::Refuse(problem) => return self.refuse_http(from.token, problem),
+        };
+        if let Some(refusal) = refusal {
+            self.refuse_http(from.token, problem_of(&refusal));
+        }
+    }
+
+    pub(super) fn refuse_http(&mut self, token: usize, problem: Problem) {
+        self.errors.count_word(problem.code());
+        let client = self.clients.entry(token).or_default();
+
+        let response = client.http_state().exchange.refuse(problem);
+        self.respond(token, response);
+    }
+
+    fn respond(&mut self, token: usize, response: Vec<u8>) {
+        let client = self.clients.entry(token).or_default();
+        let state = client.http_state();
+        state.waiting = None;
+        client.is_closing |= std::mem::take(&mut state.exchange).is_last();
+        client.add_part(response, true);
+        self.ready.push(token);
+    }
+}
+
+/// Returns the login of the connection itself, unless the request may not reach the bank at all.
+fn admit(
+    conns: &Conns,
+    token: usize,
+    head: &Head,
+    login: Result<Login, LoginError>,
+) -> Result<Login, Problem> {
+    let login = login.map_err(Problem::forbidden)?;
+    guards::check_origin(head)?;
+    if !conns.is_encrypted(token) {
+        guards::check_host(head.host(), conns.context.host_names())?;
+    }
+    Ok(login)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::types::NodeId;
+
+    #[test]
+    fn a_login_lasts_only_while_the_credentials_stay_the_same() {
+        let of =
+            |user: &str, password: &str| Some(Credentials { user: user.into(), password: password.into() });
+        for (next, lasts) in
+            [(of("a", "x"), true), (of("a", "y"), false), (of("b", "x"), false), (None, false)]
+        {
+            let mut client = Client::default();
+            client.present_credentials(of("a", "x").as_ref());
+            client.logged_in = Some(Login::Server(NodeId(1)));
+            client.present_credentials(next.as_ref());
+            assert_eq!(client.logged_in.is_some(), lasts, "{next:?}");
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! The answers to `INFO` and `CONFIG GET`. Besides the bank's own fields, they contain the fields
+//! of Redis that tools, client libraries and monitoring agents read, as far as they apply to the
+//! bank.
+
+use std::time::Duration;
+
+use crate::base::config::Settings;
+use crate::base::usage;
+use crate::net::admin::status::JournalStatus;
+use crate::shard::Shard;
+
+/// Client libraries choose their commands by this version. The bank answers the commands with which
+/// libraries for this version set up connections.
+const REDIS_VERSION: &str = "7.2.0";
+
+/// Every server takes every request, and libraries send writes only to a master.
+pub(super) const REDIS_ROLE: &str = "master";
+
+/// Counters of the gateway.
+pub(super) struct Load {
+    pub uptime: Duration,
+    /// Connections: now, at most, and since the start.
+    pub clients: usize,
+    pub max_clients: u32,
+    pub connected: u64,
+    pub requests: u64,
+}
+
+type Fields = Vec<(&'static str, String)>;
+
+/// The text of these sections, or of all sections if none is named. Unknown sections are left out.
+pub(super) fn text(sections: &[String], shard: &Shard, load: &Load) -> String {
+    let all = sections.is_empty()
+        || sections.iter().any(|name| matches!(name.as_str(), "all" | "default" | "everything"));
+    let known: [(&str, &dyn Fn() -> Fields); 8] = [
+        ("Server", &|| server(shard, load)),
+        ("Clients", &|| clients(load)),
+        ("Memory", &memory),
+        ("Persistence", &persistence),
+        ("Stats", &|| stats(load)),
+        ("Replication", &|| replication(shard)),
+        ("CPU", &cpu),
+        ("Keyspace", &|| keyspace(shard)),
+    ];
+    let wanted = known
+        .into_iter()
+        .filter(|(name, _)| all || sections.iter().any(|section| name.eq_ignore_ascii_case(section)));
+    let texts: Vec<String> = wanted
+        .map(|(name, fields)| {
+            let lines = fields().into_iter().map(|(field, value)| format!("{field}:{value}\r\n"));
+            format!("# {name}\r\n{}", lines.collect::<String>())
+        })
+        .collect();
+    texts.join("\r\n")
+}
+
+fn server(shard: &Shard, load: &Load) -> Fields {
+    let (topology, ledger, journal) = (shard.topology(), shard.bank().ledger(), JournalStatus::of(shard));
+    vec![
+        ("redis_version", REDIS_VERSION.into()),
+        ("redis_mode", "standalone".into()),
+        ("os", std::env::consts::OS.into()),
+        ("process_id", std::process::id().to_string()),
+        ("uptime_in_seconds", load.uptime.as_secs().to_string()),
+        ("uptime_in_days", (load.uptime.as_secs() / 86_400).to_string()),
+        ("shardpaxosbank_version", env!("CARGO_PKG_VERSION").into()),
+        ("server", shard.id().to_string()),
+        ("cluster", format!("C{}", shard.shard().0)),
+        ("clusters", ledger.counted_clusters().to_string()),
+        ("servers_per_cluster", topology.servers_per_cluster.to_string()),
+        ("accounts", shard.bank().total_accounts().to_string()),
+        ("shard_named_accounts", ledger.opened_accounts().to_string()),
+        ("shard_named_keys", ledger.remembered_keys().to_string()),
+        ("shard_named_reservations", ledger.open_reservations().to_string()),
+        ("journal_bytes", journal.length.to_string()),
+        ("journal_unwritten_bytes", journal.unwritten.to_string()),
+        ("journal_unindexed_bytes", journal.unindexed.to_string()),
+        ("journal_lacking_bytes", journal.lacking.to_string()),
+    ]
+}
+
+fn clients(load: &Load) -> Fields {
+    vec![
+        ("connected_clients", load.clients.to_string()),
+        ("maxclients", load.max_clients.to_string()),
+        ("blocked_clients", "0".into()),
+    ]
+}
+
+/// The memory of the whole process, which may run several servers.
+fn memory() -> Fields {
+    let resident = usage::memory_bytes().map_or(0, |(_, resident)| resident).to_string();
+    vec![
+        ("used_memory", resident.clone()),
+        ("used_memory_rss", resident),
+        ("maxmemory", "0".into()),
+        ("maxmemory_policy", "noeviction".into()),
+    ]
+}
+
+/// A server accepts requests only after it has read its log, and snapshots do not interrupt it.
+fn persistence() -> Fields {
+    vec![
+        ("loading", "0".into()),
+        ("rdb_bgsave_in_progress", "0".into()),
+        ("aof_enabled", "1".into()),
+        ("aof_rewrite_in_progress", "0".into()),
+    ]
+}
+
+fn stats(load: &Load) -> Fields {
+    vec![
+        ("total_connections_received", load.connected.to_string()),
+        ("total_commands_processed", load.requests.to_string()),
+    ]
+}
+
+fn replication(shard: &Shard) -> Fields {
+    let (replica, bank) = (shard.replica(), shard.bank());
+    vec![
+        ("role", REDIS_ROLE.into()),
+        ("connected_slaves", "0".into()),
+        ("paxos_role", if replica.is_leader() { "leader" } else { "follower" }.into()),
+        ("ballot", replica.promised().to_string()),
+        ("decided", replica.decided().to_string()),
+        ("applied", bank.applied().to_string()),
+        ("digest", format!("{:016x}", bank.digest())),
+        ("disputed", u8::from(shard.is_silent()).to_string()),
+        ("in_doubt", bank.locks().len().to_string()),
+    ]
+}
+
+fn cpu() -> Fields {
+    let (user, system) = usage::processor_time();
+    vec![
+        ("used_cpu_sys", format!("{:.6}", system.as_secs_f64())),
+        ("used_cpu_user", format!("{:.6}", user.as_secs_f64())),
+    ]
+}
+
+/// The numbered and named accounts of this server's shard.
+fn keyspace(shard: &Shard) -> Fields {
+    let accounts = shard.bank().own_accounts() + shard.bank().ledger().opened_accounts();
+    vec![("db0", format!("keys={accounts},expires=0,avg_ttl=0"))]
+}
+
+/// The parameters that `CONFIG GET` knows, under their names in Redis.
+pub(super) fn parameters(settings: &Settings) -> [(&'static str, String); 9] {
+    [
+        ("appendfsync", "always".into()),
+        ("appendonly", "yes".into()),
+        ("databases", "1".into()),
+        ("maxclients", settings.connections.to_string()),
+        ("maxmemory", "0".into()),
+        ("maxmemory-policy", "noeviction".into()),
+        ("save", String::new()),
+        // The bank keeps no log of slow requests.
+        ("slowlog-max-len", "0".into()),
+        ("timeout", "0".into()),
+    ]
+}

@@ -1,0 +1,51 @@
+//! Decides in which statistics the duration of a request counts.
+
+use crate::bank::validate;
+use crate::base::config::{BucketMap, Scope, Topology};
+use crate::base::metrics::{Durations, Served};
+use crate::gateway::server::reads;
+use crate::two_phase::{Op, spans_shards};
+
+#[derive(Clone, Copy)]
+pub(super) enum Timing {
+    Within,
+    Across,
+    Read,
+}
+
+impl Timing {
+    /// `None` if there are no statistics for such an operation.
+    pub(super) fn of(topology: &Topology, map: &BucketMap, op: &Op) -> Option<Timing> {
+        let is_within = match op {
+            Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => {
+                Scope::of(transfer, topology)? == Scope::IntraShard
+            }
+            Op::Transaction { transfers, .. }
+            | Op::Keyed { transfers, .. }
+            | Op::KeyedBy { transfers, .. } => {
+                let (home, mut is_within) = (topology.placement().home_of(transfers.first()?.from)?, true);
+                for transfer in transfers.iter() {
+                    is_within &= validate(topology, transfer).ok()? == (home, home);
+                }
+                is_within
+            }
+            Op::Ledger { request, .. } if !request.kind().pays() => return None,
+            Op::Ledger { request, .. } => !spans_shards(map, request),
+            // The time of a wait says nothing about the bank.
+            Op::Query(_) if reads::waits(op) => return None,
+            Op::Read(_) | Op::ReadFull(_) | Op::Statement(..) | Op::Account(_) | Op::Query(_) => {
+                return Some(Timing::Read);
+            }
+            Op::Open | Op::Lookup(_) | Op::Confirm { .. } | Op::Sequence { .. } | Op::Settle => return None,
+        };
+        Some(if is_within { Timing::Within } else { Timing::Across })
+    }
+
+    pub(super) fn durations(self, served: &mut Served) -> &mut Durations {
+        match self {
+            Timing::Within => &mut served.within,
+            Timing::Across => &mut served.across,
+            Timing::Read => &mut served.reads,
+        }
+    }
+}

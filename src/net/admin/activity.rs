@@ -1,0 +1,133 @@
+//! What a server did in the last minutes, for the console: samples of its counters, and the
+//! transfers that are in doubt at it.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::metrics::{Counts, Durations};
+use crate::base::types::{Transfer, TxnId};
+use crate::net::admin::failures::Failures;
+use crate::net::admin::status::Status;
+
+/// The time between two samples of the last minute.
+const SAMPLE_EVERY: Duration = Duration::from_secs(1);
+const RECENT_SAMPLES: usize = 61;
+/// The time between two older samples.
+const OLD_SAMPLE_EVERY: Duration = Duration::from_secs(5);
+/// The time that the console shows. Samples reach back a little further, because a rate needs two.
+pub(crate) const WINDOW: Duration = Duration::from_secs(300);
+/// The maximum number of transfers in doubt that a server lists.
+pub(crate) const LISTED_IN_DOUBT: usize = 200;
+
+/// The counters of one server at one time.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Sample {
+    /// How long the server's process had been running.
+    pub uptime: Duration,
+    pub counts: Counts,
+    /// Times in which the server carried out transfers of its RESP clients.
+    pub transfers: Durations,
+    /// Times from proposing a slot to applying its decision.
+    pub decisions: Durations,
+    /// It travels beside the sample, whose layout release 0.2.0 has fixed. That release has none.
+    #[serde(skip)]
+    pub tally: Option<Tally>,
+}
+
+/// The counters of one server that only the console shows.
+#[derive(Clone, Copy, Default, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Tally {
+    /// This shard's part in the committed transactions. Over all shards, these add up to two for
+    /// each transaction.
+    pub half_commits: u64,
+    /// The failures of this server's gateway, and those that programs reported to it.
+    pub failures: Failures,
+    /// Times to make one turn's records durable.
+    pub syncs: Durations,
+}
+
+/// A server's answer to
+/// [`AdminCommand::Activity`](crate::net::admin::command::AdminCommand::Activity).
+#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Activity {
+    /// Oldest first. The last one shows the present, except in release 0.2.0.
+    pub samples: Vec<Sample>,
+    /// Some transfers with an undecided YES vote of the server's shard.
+    pub in_doubt: Vec<(TxnId, Transfer)>,
+    /// Some such transactions of named accounts. They travel beside the rest, and without their
+    /// names, which not every user may read.
+    #[serde(skip)]
+    pub named_in_doubt: Vec<TxnId>,
+}
+
+/// The last samples of one server.
+#[derive(Default)]
+pub(crate) struct Samples {
+    ring: VecDeque<Sample>,
+}
+
+impl Sample {
+    pub fn of(status: &Status, tally: Option<Tally>) -> Sample {
+        let metrics = &status.metrics;
+        let mut transfers = metrics.served.within;
+        transfers.add(&metrics.served.across);
+        let (uptime, decisions) = (status.uptime, metrics.led_durations);
+        Sample { uptime, counts: metrics.counts, transfers, decisions, tally }
+    }
+
+    /// This shard's part in the committed transactions, in halves. Release 0.2.0 counts a
+    /// transaction across shards as a whole one in each of them.
+    pub(crate) fn half_commits(&self) -> u64 {
+        self.tally.map_or(2 * self.counts.committed, |tally| tally.half_commits)
+    }
+}
+
+impl Samples {
+    /// Takes a sample if one is due at this uptime, and thins out the older ones.
+    pub(crate) fn observe(&mut self, uptime: Duration, sample: impl FnOnce() -> Sample) {
+        let ring = &mut self.ring;
+        if ring.back().is_some_and(|last| uptime < last.uptime + SAMPLE_EVERY) {
+            return;
+        }
+        ring.push_back(sample());
+        if let Some(old @ 1..) = ring.len().checked_sub(RECENT_SAMPLES + 1)
+            && ring[old].uptime < ring[old - 1].uptime + OLD_SAMPLE_EVERY
+        {
+            ring.remove(old);
+        }
+        while ring.get(2).is_some_and(|third| third.uptime + WINDOW <= uptime) {
+            ring.pop_front();
+        }
+    }
+
+    /// The samples that were taken after this uptime.
+    pub(crate) fn after(&self, uptime: Option<Duration>) -> Vec<Sample> {
+        let is_new = |sample: &&Sample| uptime.is_none_or(|uptime| sample.uptime > uptime);
+        self.ring.iter().filter(is_new).copied().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::types::NodeId;
+
+    #[test]
+    fn samples_cover_the_last_minutes() {
+        let (mut samples, mut status) = (Samples::default(), Status::new(NodeId(1)));
+        for second in 0..1000 {
+            status.uptime = Duration::from_secs(second);
+            status.metrics.counts.committed = second;
+            samples.observe(status.uptime, || Sample::of(&status, None));
+        }
+        let seconds = |after: Option<u64>| -> Vec<u64> {
+            let taken = samples.after(after.map(Duration::from_secs));
+            taken.iter().map(|sample| sample.counts.committed).collect()
+        };
+        assert_eq!(seconds(None), (690..939).step_by(5).chain(939..1000).collect::<Vec<_>>());
+        assert_eq!(seconds(Some(997)), [998, 999]);
+        assert!(seconds(Some(999)).is_empty());
+    }
+}

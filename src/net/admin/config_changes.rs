@@ -1,0 +1,43 @@
+//! The changes that a running server finds in its configuration file.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::base::types::NodeId;
+use crate::net::admin::findings::{Finding, Kind};
+use crate::net::context::Endpoints;
+
+/// The outcome of the last look at the file.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ConfigNews {
+    /// The addresses in force. The server's own ones are those with which it started.
+    pub(crate) addresses: BTreeMap<NodeId, Endpoints>,
+    /// Why the file, or a part of it, is not in force.
+    pub(crate) findings: Vec<Finding>,
+    /// The number of clusters in the file.
+    pub(crate) listed_clusters: u16,
+    /// How often a changed file was refused.
+    pub(crate) failed_reloads: u64,
+}
+
+impl ConfigNews {
+    /// The findings of a server that counts so many clusters. It could not start with a file that
+    /// lists fewer (G2), so its status advises no restart then.
+    pub(crate) fn findings(&self, counted_clusters: u16) -> Vec<Finding> {
+        let mut findings = self.findings.clone();
+        if counted_clusters > self.listed_clusters {
+            findings.retain(|finding| !finding.is(Kind::RestartNeeded));
+            findings.push(Finding::new(Kind::FileRefused, format!(
+                "the configuration lacks C{}, so the server could not start again; put back the file that the \
+                 last `bank add` wrote",
+                self.listed_clusters + 1
+            )));
+        }
+        findings
+    }
+}
+
+/// The latest news for other threads, once there are any.
+pub(crate) type LatestNews = Arc<Mutex<Option<Arc<ConfigNews>>>>;

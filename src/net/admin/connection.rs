@@ -1,0 +1,290 @@
+//! Sends admin commands to servers that run as processes, over blocking connections.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::{self, Read, Write};
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::base::codec::{self, Capabilities, Opener, kind};
+use crate::base::config::limits;
+use crate::base::config::rules::HIGHEST_LEVEL;
+use crate::base::types::NodeId;
+use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::context::Context;
+use crate::net::{Address, FrameReader, Line, encode};
+
+/// How long a server may take to answer. `AwaitApplied` includes the time to catch up.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+/// The limit for a status, which servers have ready. The caller wants to know at once whether a
+/// server is up.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// A connection is used again only for so long after its last report. If a host has vanished
+/// meanwhile, a new connection finds that out much sooner.
+const REUSE: Duration = Duration::from_secs(1);
+
+/// Why a command failed. A command to an unreachable server may still have been carried out.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum AskError {
+    /// No server answers, or the connection broke. The server may be down.
+    #[error("{0}")]
+    Unreachable(String),
+    /// The server answered and refused.
+    #[error("{0}")]
+    Refused(String),
+}
+
+/// The setting that a server names when it takes no admin commands. A rejection travels as text, so
+/// this name serves as its code in all releases.
+pub(crate) const ALLOW_ADMIN: &str = "allow_admin";
+
+impl AskError {
+    /// Whether the server takes no admin commands. It checks that only after the configurations
+    /// agree.
+    pub(crate) fn is_admin_disabled(&self) -> bool {
+        matches!(self, AskError::Refused(why) if why.contains(ALLOW_ADMIN))
+    }
+}
+
+/// The message of a server that has no room for another connection, if `said` is that.
+fn turned_away(said: &[u8]) -> Option<String> {
+    let line = said.strip_prefix(b"-ERR ")?.split(|byte| *byte == b'\r').next()?;
+    Some(String::from_utf8_lossy(line).into())
+}
+
+/// Sends one command to one server, and waits for its report.
+pub fn ask(context: &Context, server: NodeId, command: &AdminCommand) -> Result<Report, AskError> {
+    AdminConnection::open(context, server, patience(command))?.ask(command)
+}
+
+fn patience(command: &AdminCommand) -> Duration {
+    if matches!(command, AdminCommand::Status | AdminCommand::Split(_)) {
+        STATUS_TIMEOUT
+    } else {
+        ANSWER_TIMEOUT
+    }
+}
+
+/// The connections of a program that sends many commands in quick succession. In a secured bank,
+/// opening one takes far longer than a command.
+#[derive(Default)]
+pub(crate) struct AdminConnections(BTreeMap<NodeId, AdminConnection>);
+
+impl AdminConnections {
+    /// Like [`ask`], for commands that are safe to repeat.
+    pub(crate) fn ask(
+        &mut self,
+        context: &Context,
+        server: NodeId,
+        command: &AdminCommand,
+    ) -> Result<Report, AskError> {
+        self.0.retain(|_, connection| connection.begun.elapsed() < REUSE);
+        let patience = patience(command);
+        if let Some(mut kept) = self.0.remove(&server) {
+            match kept.ask_within(command, patience) {
+                Ok(report) => {
+                    self.0.insert(server, kept);
+                    return Ok(report);
+                }
+                Err(e) if kept.begun.elapsed() >= patience => return Err(e),
+                // The server may have restarted.
+                Err(_) => {}
+            }
+        }
+        let mut connection = AdminConnection::open(context, server, patience)?;
+        connection.ask(command).inspect(|_| _ = self.0.insert(server, connection))
+    }
+}
+
+/// A connection that carries commands to one server, one after the other.
+pub(crate) struct AdminConnection {
+    server: NodeId,
+    address: Address,
+    stream: Line,
+    reader: FrameReader,
+    /// How long each report may take.
+    patience: Duration,
+    /// When the caller began to wait for the next report. The first one includes the connection.
+    begun: Instant,
+    /// The frames that open the connection. They leave together with the first command, because a
+    /// server that refuses them closes the connection at once.
+    greeting: Vec<u8>,
+}
+
+impl AdminConnection {
+    /// Connects to a server whose reports may take this long each.
+    pub(crate) fn open(
+        context: &Context,
+        server: NodeId,
+        patience: Duration,
+    ) -> Result<AdminConnection, AskError> {
+        AdminConnection::open_as(context, server, Opener::Admin, patience)
+    }
+
+    /// Like [`AdminConnection::open`], in any role.
+    pub(crate) fn open_as(
+        context: &Context,
+        server: NodeId,
+        opener: Opener,
+        patience: Duration,
+    ) -> Result<AdminConnection, AskError> {
+        let address = context
+            .address(server, &opener)
+            .cloned()
+            .ok_or_else(|| AskError::Refused(format!("{server} has no address in the configuration")))?;
+        let begun = Instant::now();
+        let stream = Line::open(&address, server, CONNECT_TIMEOUT.min(patience));
+        let stream = stream.map_err(|e| failed(server, &address, begun, patience, e))?;
+        let mut greeting = Vec::new();
+        let hello = context.hello(server, opener);
+        encode(kind::HELLO, &mut greeting, |out| codec::encode(&hello, out));
+        let capabilities = Capabilities::up_to_level(HIGHEST_LEVEL);
+        encode(kind::CAPABILITIES, &mut greeting, |out| codec::encode(&capabilities, out));
+        let reader = FrameReader::new();
+        Ok(AdminConnection { server, address, stream, reader, patience, begun, greeting })
+    }
+
+    /// Sends a command, and waits for its report. After an error, the connection is of no use.
+    pub(crate) fn ask(&mut self, command: &AdminCommand) -> Result<Report, AskError> {
+        self.exchange(kind::ADMIN, command, kind::REPORT).map(Report::unpacked)
+    }
+
+    /// Like [`AdminConnection::ask`], with a timeout that begins now and not at the last report.
+    pub(crate) fn ask_within(
+        &mut self,
+        command: &AdminCommand,
+        timeout: Duration,
+    ) -> Result<Report, AskError> {
+        (self.patience, self.begun) = (timeout, Instant::now());
+        self.ask(command)
+    }
+
+    /// Sends a frame of one kind, and waits for the answer in a frame of another.
+    pub(crate) fn exchange<T: DeserializeOwned>(
+        &mut self,
+        kind: u8,
+        message: &impl Serialize,
+        answer_kind: u8,
+    ) -> Result<T, AskError> {
+        let mut frames = std::mem::take(&mut self.greeting);
+        encode(kind, &mut frames, |out| codec::encode(message, out));
+        self.stream.write_all(&frames).map_err(|e| self.broken(e))?;
+        let report = self.report(answer_kind)?;
+        self.begun = Instant::now();
+        Ok(report)
+    }
+
+    fn report<T: DeserializeOwned>(&mut self, expected: u8) -> Result<T, AskError> {
+        use AskError::{Refused, Unreachable};
+        let limit = limits::PEER_FRAME_BYTES;
+        let place = format!("{} at {}", self.server, self.address);
+        let garbled = |e: &dyn fmt::Display| Refused(format!("{place} answers with garbage: {e}"));
+        loop {
+            if let Some(why) = turned_away(self.reader.pending()) {
+                return Err(Unreachable(format!("{place} turns this connection away: {why}")));
+            }
+            let frame = self.reader.next_frame(limit).map_err(|e| garbled(&e))?;
+            match frame.map(|f| (f.kind, f.payload)) {
+                Some((kind, payload)) if kind == expected => {
+                    return codec::decode(payload).map_err(|e| garbled(&e));
+                }
+                Some((kind::REJECT, payload)) => {
+                    return Err(Refused(codec::decode_rejection(payload).map_err(|e| garbled(&e))?));
+                }
+                Some((kind, _)) => return Err(garbled(&format!("a frame of kind {kind}"))),
+                None => {}
+            }
+            let left = self.patience.saturating_sub(self.begun.elapsed());
+            if left.is_zero() {
+                return Err(self.broken(io::ErrorKind::TimedOut.into()));
+            }
+            self.stream.set_read_timeout(left).map_err(|e| self.broken(e))?;
+            let count = self.stream.read(self.reader.space(limit)).map_err(|e| self.broken(e))?;
+            if count == 0 {
+                return Err(Unreachable(format!("{place} closed the connection")));
+            }
+            self.reader.filled(count);
+        }
+    }
+
+    fn broken(&self, error: io::Error) -> AskError {
+        failed(self.server, &self.address, self.begun, self.patience, error)
+    }
+}
+
+/// Names a server that could not be reached, did not answer in time, or refused the connection.
+fn failed(
+    server: NodeId,
+    address: &Address,
+    begun: Instant,
+    patience: Duration,
+    error: io::Error,
+) -> AskError {
+    if error.kind() == io::ErrorKind::PermissionDenied {
+        return AskError::Refused(format!("{server} at {address}: {error}"));
+    }
+    let is_time_out = matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut);
+    AskError::Unreachable(match is_time_out && begun.elapsed() >= patience {
+        true => format!("{server} at {address}: no answer within {} s", patience.as_secs()),
+        false => format!("{server} at {address} does not answer: {error}"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+    use crate::base::config::{Timeouts, Topology};
+    use crate::net::Address;
+
+    /// The server closes its first connection after one report, and answers twice on the second.
+    #[test]
+    fn a_connection_is_kept_and_replaced_when_it_has_ended() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = Address::from(listener.local_addr().expect("an address"));
+        let addresses = [(NodeId(1), address.into())].into();
+        let (topology, timeouts) = (Topology::default(), Timeouts::default());
+        let context = Context { cluster_id: 1, topology, timeouts, addresses };
+        let server = std::thread::spawn(move || {
+            [&[1][..], &[2, 3]].map(|numbers| {
+                let (mut stream, mut frames) = (listener.accept().expect("a connection").0, Vec::new());
+                for number in numbers {
+                    encode(kind::REPORT, &mut frames, |out| codec::encode(&Report::Accounts(*number), out));
+                }
+                stream.write_all(&frames).expect("room for the reports");
+                stream.shutdown(std::net::Shutdown::Write).expect("an open connection");
+                stream
+            })
+        });
+        let mut connections = AdminConnections::default();
+        for expected in 1..=3 {
+            let report = connections.ask(&context, NodeId(1), &AdminCommand::Accounts { at_least: 0 });
+            assert!(matches!(report, Ok(Report::Accounts(number)) if number == expected), "{report:?}");
+            // However slow the machine is, the connection counts as just used.
+            connections.0.values_mut().for_each(|connection| connection.begun += ANSWER_TIMEOUT);
+        }
+        server.join().expect("the server has answered");
+    }
+
+    /// Status requests have a short time-out of their own, so that a stopped process is reported
+    /// soon.
+    #[test]
+    fn a_server_that_is_silent_is_named_in_time() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = Address::from(listener.local_addr().expect("an address"));
+        let addresses = [(NodeId(1), address.into())].into();
+        let (topology, timeouts) = (Topology::default(), Timeouts::default());
+        let context = Context { cluster_id: 1, topology, timeouts, addresses };
+        assert_eq!(patience(&AdminCommand::Status), Duration::from_secs(5));
+        let within = Duration::from_secs(1);
+        let asked =
+            AdminConnection::open(&context, NodeId(1), within).and_then(|mut c| c.ask(&AdminCommand::Status));
+        let error = asked.expect_err("nobody accepts");
+        assert!(matches!(error, AskError::Unreachable(_)), "{error}");
+        assert!(error.to_string().ends_with("no answer within 1 s"), "{error}");
+    }
+}

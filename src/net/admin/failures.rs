@@ -1,0 +1,127 @@
+//! Counts the transactions that did not commit, as their clients saw them.
+//!
+//! Logs cannot tell that. A transaction without a quorum reaches no log, and one that a coordinator
+//! repeats stands there several times. So each coordinator counts its own answers. A gateway keeps
+//! the counts in its server, and `bank run` passes them to a server.
+
+use serde::{Deserialize, Serialize};
+
+use crate::bank::numbered::reservations::Intent;
+use crate::base::types::Reason;
+use crate::ledger::Cause;
+use crate::two_phase::{Op, Outcome};
+
+/// The reasons for which a transaction aborts, besides those of [`Reason`].
+const OTHER_REASONS: [&str; 11] = [
+    "not-reserved",
+    "keys-full",
+    "older-rules",
+    "session-closed",
+    "session-full",
+    "cancelled",
+    "exists",
+    "closed",
+    "frozen",
+    "not-empty",
+    "overflow",
+];
+
+/// The number of counters on the wire. A further reason needs a new version of the wire format.
+const REASONS: usize = 20;
+const _: () = assert!(REASONS == Reason::ALL.len() + OTHER_REASONS.len());
+
+/// Numbers of transactions that aborted, or whose first answer was *unknown*.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Failures {
+    /// In the order of [`Reason::ALL`] and [`OTHER_REASONS`].
+    aborted: [u64; REASONS],
+    pub unknown: u64,
+}
+
+impl Failures {
+    /// Counts the first answer to an operation, if that is a transaction and did not commit.
+    #[inline]
+    pub fn count(&mut self, op: &Op, outcome: &Outcome) {
+        let other = |place: usize| Reason::ALL.len() + place;
+        let counter = match outcome {
+            Outcome::Committed | Outcome::Stamped(_) | Outcome::Repeated(_) | Outcome::Skipped => return,
+            _ if !op.is_transaction() => return,
+            Outcome::Declined(decline) => &mut self.aborted[place_of(decline.cause)],
+            Outcome::NotReserved if op.intent().is_some_and(Intent::takes_key) => {
+                &mut self.aborted[place_of(Cause::Cancelled)]
+            }
+            Outcome::Aborted(reason) => &mut self.aborted[*reason as usize - 1],
+            Outcome::NotReserved => &mut self.aborted[other(0)],
+            Outcome::KeysFull => &mut self.aborted[other(1)],
+            Outcome::Unsupported => &mut self.aborted[other(2)],
+            Outcome::Closed => &mut self.aborted[other(3)],
+            Outcome::SessionFull => &mut self.aborted[other(4)],
+            _ => &mut self.unknown,
+        };
+        *counter = counter.saturating_add(1);
+    }
+
+    /// Adds the counts of `other`, which may come from another program.
+    pub fn add(&mut self, other: &Failures) {
+        let mine = self.aborted.iter_mut().chain([&mut self.unknown]);
+        let theirs = other.aborted.into_iter().chain([other.unknown]);
+        mine.zip(theirs).for_each(|(mine, theirs)| *mine = mine.saturating_add(theirs));
+    }
+
+    /// Returns the counts that were added after `earlier`, or `None` if one of them has fallen.
+    pub(crate) fn since(mut self, earlier: &Failures) -> Option<Failures> {
+        for (now, then) in self.aborted.iter_mut().zip(earlier.aborted) {
+            *now = now.checked_sub(then)?;
+        }
+        self.unknown = self.unknown.checked_sub(earlier.unknown)?;
+        Some(self)
+    }
+
+    /// Returns each reason that occurred, with its number of transactions.
+    pub(crate) fn aborted(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
+        reasons().zip(self.aborted).filter(|(_, count)| *count > 0)
+    }
+}
+
+/// The names of all counters, in their order.
+fn reasons() -> impl Iterator<Item = &'static str> {
+    Reason::ALL.into_iter().map(Reason::name).chain(OTHER_REASONS)
+}
+
+fn place_of(cause: Cause) -> usize {
+    reasons().position(|name| name == cause.name()).expect("every cause has a counter")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::types::{AccountId, Transfer};
+
+    #[test]
+    fn only_transactions_that_do_not_commit_count() {
+        let transfer = Op::Transfer(Transfer { from: AccountId(1), to: AccountId(2), amount: 3 });
+        let (no_quorum, mut failures) = (Outcome::Aborted(Reason::NoQuorum), Failures::default());
+        failures.count(&Op::Read(AccountId(1)), &no_quorum);
+        failures.count(&transfer, &Outcome::Committed);
+        assert_eq!(failures, Failures::default());
+
+        for outcome in [no_quorum, Outcome::KeysFull, Outcome::KeysFull, Outcome::Unknown] {
+            failures.count(&transfer, &outcome);
+        }
+        assert_eq!(failures.aborted().collect::<Vec<_>>(), [("no-quorum", 1), ("keys-full", 2)]);
+        assert_eq!(failures.unknown, 1);
+
+        let mut later = failures;
+        later.add(&failures);
+        assert_eq!((later.since(&failures), failures.since(&later)), (Some(failures), None));
+    }
+
+    #[test]
+    fn a_repetition_and_a_skipped_request_are_no_failures() {
+        let op = Op::ledger(crate::ledger::Request::close(&"a/EUR".parse().expect("a name")));
+        let mut failures = Failures::default();
+        failures.count(&op, &Outcome::Repeated(crate::ledger::Stamp::ZERO));
+        failures.count(&op, &Outcome::Skipped);
+        assert_eq!(failures, Failures::default());
+    }
+}

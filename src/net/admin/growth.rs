@@ -1,0 +1,75 @@
+//! The reports of servers about added clusters and splits.
+
+use serde::{Deserialize, Serialize};
+
+use crate::bank::{CopyFault, SplitStatus};
+use crate::base::config::{Placement, Roster};
+use crate::base::types::ShardId;
+use crate::net::admin::findings::{Finding, Kind};
+use crate::net::admin::status::Status;
+use crate::wal::DiskSpace;
+
+/// A server's view of its shard's buckets, and of the clusters of the bank.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct GrowthStatus {
+    pub split: SplitStatus,
+    /// The number of clusters in the configuration with which the server started.
+    pub listed_clusters: u16,
+}
+
+/// The answer to [`AdminCommand::Split`](super::command::AdminCommand::Split).
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SplitReport {
+    /// The state before the step. `None` unless the server leads and is up to date.
+    pub status: Option<SplitStatus>,
+    /// The space in its data directory, if its shard has no buckets yet.
+    pub space: Option<DiskSpace>,
+}
+
+impl GrowthStatus {
+    /// Reports a copy that has stopped for good.
+    pub(crate) fn finding(&self) -> Option<Finding> {
+        let copy = self.split.copy?;
+        let (parent, fault) = (copy.parent.shard.0, copy.fault?);
+        let text = format!("its copy of C{parent} has stopped: {fault}; {}", remedy(fault));
+        Some(Finding::new(Kind::CopyFailed, text))
+    }
+}
+
+/// The part of all buckets that a shard owns, from 0 to 1.
+pub(crate) fn share(status: &SplitStatus, shard: ShardId) -> f64 {
+    f64::from(status.map.buckets(shard).len()) / f64::from(Placement::BUCKETS)
+}
+
+/// A share such as `12.5 %`.
+pub(crate) fn percent(share: f64) -> String {
+    format!("{} %", (share * 1000.0).round() / 10.0)
+}
+
+/// The remedy for a failed copy.
+pub(crate) fn remedy(fault: CopyFault) -> &'static str {
+    match fault {
+        CopyFault::Differs => "run `bank audit`, and see docs/operating/growing.md",
+        CopyFault::FoundedAgain => "start it on its earlier disks, or use `bank recover`",
+    }
+}
+
+/// The most clusters that one of these servers counts (G2), or 0 if none tells.
+pub(crate) fn counted_clusters<'a>(statuses: impl IntoIterator<Item = &'a Status>) -> u16 {
+    let counts = statuses.into_iter().filter_map(|status| Some(status.growth.as_ref()?.split.clusters));
+    counts.max().unwrap_or(0)
+}
+
+/// Says that a configuration with this roster lacks a cluster that counts, if it does.
+pub(crate) fn outdated_file<'a>(
+    roster: Roster,
+    statuses: impl IntoIterator<Item = &'a Status>,
+) -> Option<String> {
+    let (counted, listed) = (counted_clusters(statuses), roster.clusters());
+    (counted > listed).then(|| {
+        format!(
+            "C{} is missing from this configuration; use the file that the last `bank add` wrote",
+            listed + 1
+        )
+    })
+}

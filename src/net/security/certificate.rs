@@ -1,0 +1,162 @@
+//! Certificates in files, and what they say.
+
+use std::fmt;
+use std::fs;
+use std::net::IpAddr;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+
+use super::error::{SecurityError, invalid, io_error};
+use super::files::OTHERS;
+use crate::base::types::NodeId;
+
+/// The certificate of the bank's authority.
+pub(crate) const AUTHORITY: &str = "ca.crt";
+
+/// What precedes the generation of a user in the organizational unit of its certificate.
+pub(super) const GENERATION: &str = "generation ";
+
+/// The authority issues serial numbers of 20 bytes.
+const SERIAL_DIGITS: usize = 40;
+
+/// Whom a certificate names.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum Subject {
+    Server(NodeId),
+    User(String),
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Subject::Server(server) => write!(f, "{server}"),
+            Subject::User(name) => f.write_str(name),
+        }
+    }
+}
+
+/// The name by which other programs verify a server, whatever its address is.
+pub(crate) fn dns_name(server: NodeId) -> String {
+    server.to_string().to_lowercase()
+}
+
+/// The files with the certificate and the key of a server or user.
+pub(crate) fn files(dir: &Path, subject: &Subject) -> [PathBuf; 2] {
+    ["crt", "key"].map(|kind| dir.join(format!("{subject}.{kind}")))
+}
+
+/// Fails if a file is known not to exist. One in a directory that cannot be read may exist.
+pub(super) fn require(path: &Path, remedy: &'static str) -> Result<(), SecurityError> {
+    if let Ok(false) = path.try_exists() {
+        Err(SecurityError::Missing { path: path.into(), remedy })
+    } else {
+        Ok(())
+    }
+}
+
+/// Reads the certificates in a file.
+///
+/// # Errors
+///
+/// The file cannot be read, or holds no certificate.
+pub(crate) fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, SecurityError> {
+    let text = fs::read(path).map_err(io_error(path, "read"))?;
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
+    let chain = chain.map_err(|e| invalid(path, format!("is no certificate: {e}")))?;
+    if chain.is_empty() { Err(invalid(path, "holds no certificate")) } else { Ok(chain) }
+}
+
+/// Reads a private key.
+///
+/// # Errors
+///
+/// The file cannot be read or holds no key, or other users of the machine can read it.
+pub(crate) fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, SecurityError> {
+    let text = read_secret(path)?;
+    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|e| invalid(path, format!("is no key: {e}")))
+}
+
+/// Reads a file that only its owner and its group may read.
+///
+/// # Errors
+///
+/// The file cannot be read, or others can read it as well.
+pub(crate) fn read_secret(path: &Path) -> Result<String, SecurityError> {
+    if fs::metadata(path).map_err(io_error(path, "read"))?.mode() & OTHERS != 0 {
+        return Err(SecurityError::Exposed(path.into()));
+    }
+    fs::read_to_string(path).map_err(io_error(path, "read"))
+}
+
+/// What a certificate says.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Certificate {
+    pub subject: Subject,
+    /// The names and IP addresses by which a server can be reached.
+    pub hosts: Vec<String>,
+    /// The [generation](super::users::User::generation) of a user.
+    pub generation: Option<String>,
+    /// When it expires, in seconds since 1970.
+    pub expires: i64,
+    /// In the form of [`parse_serial`]. The authority derives it from the key, so it is empty in
+    /// a certificate that has yet to be issued.
+    pub serial: String,
+}
+
+/// Parses a certificate that the bank's authority has signed.
+///
+/// # Errors
+///
+/// It names nobody, or is no certificate.
+pub fn parse(der: &[u8]) -> Result<Certificate, SecurityError> {
+    let (_, parsed) = X509Certificate::from_der(der)?;
+    let name = parsed.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
+    let name = name.ok_or(SecurityError::Nameless)?.to_string();
+    let is_for_servers =
+        parsed.extended_key_usage().ok().flatten().is_some_and(|usage| usage.value.server_auth);
+    let number = name.strip_prefix('S').and_then(|digits| digits.parse().ok());
+    let subject = match number.filter(|_| is_for_servers) {
+        Some(number) => Subject::Server(NodeId(number)),
+        None => Subject::User(name),
+    };
+    let names = parsed.subject_alternative_name().ok().flatten();
+    let hosts = names.iter().flat_map(|names| &names.value.general_names).filter_map(host).collect();
+    let unit = parsed.subject().iter_organizational_unit().next().and_then(|unit| unit.as_str().ok());
+    let generation = unit.and_then(|unit| unit.strip_prefix(GENERATION)).map(String::from);
+    let (expires, serial) =
+        (parsed.validity().not_after.timestamp(), format!("{:0SERIAL_DIGITS$x}", parsed.serial));
+    Ok(Certificate { subject, hosts, generation, expires, serial })
+}
+
+/// Reads a serial number as `bank cert` or OpenSSL shows it, and returns it in the first form.
+/// OpenSSL leaves out leading zeros.
+pub(crate) fn parse_serial(text: &str) -> Option<String> {
+    let digits = text.replace(':', "").to_ascii_lowercase();
+    let fits = [SERIAL_DIGITS - 4, SERIAL_DIGITS - 2, SERIAL_DIGITS].contains(&digits.len());
+    (fits && digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        .then(|| format!("{digits:0>SERIAL_DIGITS$}"))
+}
+
+/// Reads the first certificate in a file.
+///
+/// # Errors
+///
+/// The file cannot be read, or holds no certificate that names somebody.
+pub fn read(path: &Path) -> Result<Certificate, SecurityError> {
+    parse(&read_chain(path)?[0]).map_err(|e| invalid(path, e))
+}
+
+fn host(name: &GeneralName) -> Option<String> {
+    match *name {
+        GeneralName::DNSName(name) => Some(name.into()),
+        GeneralName::IPAddress(bytes) => {
+            let short = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+            Some(short.or(<[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()?.to_string())
+        }
+        _ => None,
+    }
+}

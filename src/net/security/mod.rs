@@ -1,0 +1,307 @@
+//! Encryption of connections, and users with roles.
+//!
+//! A secured bank has a directory of certificates and keys, which every program of the bank reads:
+//!
+//! * `ca.crt` and `ca.key`: the authority. Only `bank cert` and `bank user` need its key.
+//! * `S1.crt` and `S1.key`: a server's certificate. It names the server, and its hosts in the
+//!   configuration, so that other programs can verify it as well.
+//! * `alice.crt` and `alice.key`: a user's certificate.
+//! * `users.toml`: what each user may do, hashes of passwords, and the [`history`] of changes.
+//!
+//! All of them are read again when they change. [`authority`] issues certificates, [`users`] has
+//! the roles, and [`session`] encrypts the bytes of one connection.
+//!
+//! Once the bank holds its users, a server puts those in force instead of the file's.
+//!
+//! Deliberately absent: revocation lists of X.509. Servers know the serial numbers of revoked
+//! certificates together with the users. A removed user has no rights, whatever certificate it
+//! shows, and a new user of the same name has another [generation](users::User::generation).
+
+pub mod authority;
+pub mod certificate;
+mod credentials;
+mod error;
+mod files;
+mod history;
+pub mod names;
+pub(crate) mod reloaded;
+pub(crate) mod rights;
+pub(crate) mod session;
+pub mod users;
+mod verifier;
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use rustls::pki_types::ServerName;
+use rustls::{ClientConnection, ServerConnection};
+
+use crate::base::types::{NodeId, named_enum};
+
+use certificate::Subject;
+use credentials::Credentials;
+use reloaded::Reloaded;
+use users::Users;
+
+pub use error::SecurityError;
+pub(crate) use files::{Lock, keep_private, lock};
+
+/// The user whose certificate a program shows if the environment names no other.
+pub(crate) const OPERATOR: &str = "operator";
+
+/// What to do if a bank has no certificates.
+const CREATE: &str = "`bank cert create` makes the certificates of a bank, and its first user";
+
+named_enum! {
+    /// Whether connections are encrypted.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+    pub(crate) enum Tls {
+        #[default]
+        Off => "off",
+        /// Programs of the bank encrypt their connections if the other end can. Others are served
+        /// without encryption and without a login.
+        Optional => "optional",
+        Required => "required",
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{0:?}: must be \"off\", \"optional\" or \"required\"")]
+pub(crate) struct UnknownTls(String);
+
+impl FromStr for Tls {
+    type Err = UnknownTls;
+
+    fn from_str(text: &str) -> Result<Tls, UnknownTls> {
+        Tls::from_name(text).ok_or_else(|| UnknownTls(text.into()))
+    }
+}
+
+/// What one program of a secured bank shows to others, and what it expects of them.
+pub struct Security {
+    is_required: bool,
+    dir: PathBuf,
+    me: Subject,
+    credentials: Reloaded<Credentials>,
+    users: Reloaded<Users>,
+    /// The users that the bank holds, which replace those of the file.
+    users_of_bank: Mutex<Option<Arc<Users>>>,
+    is_unconfirmed: AtomicBool,
+    failed_logins: AtomicU64,
+}
+
+/// The state of a server's secrets, for monitoring.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(crate) struct Condition {
+    /// The files that are not in force, each with the reason.
+    pub refused: Vec<String>,
+    /// How often changed files were refused.
+    pub failed_reloads: u64,
+    /// Passwords that were wrong or not checked, and certificates of removed users.
+    pub failed_logins: u64,
+    /// When the certificate in force expires, and the first of the trusted authorities, in seconds
+    /// since 1970.
+    pub expires: Option<i64>,
+    pub authority_expires: Option<i64>,
+}
+
+impl Security {
+    /// The secrets are read when they are needed first.
+    pub fn new(dir: PathBuf, is_required: bool, me: Subject) -> Security {
+        let [certificate, key] = certificate::files(&dir, &me);
+        let credentials = Reloaded::new(vec![dir.join(certificate::AUTHORITY), certificate, key]);
+        let users = Reloaded::new(vec![dir.join(users::FILE)]);
+        Security {
+            is_required,
+            dir,
+            me,
+            credentials,
+            users,
+            users_of_bank: Mutex::new(None),
+            is_unconfirmed: AtomicBool::new(false),
+            failed_logins: AtomicU64::new(0),
+        }
+    }
+
+    /// The same bank from the view of another of its servers or users.
+    pub(crate) fn acting_as(&self, me: Subject) -> Security {
+        Security::new(self.dir.clone(), self.is_required, me)
+    }
+
+    /// Whether connections without encryption are refused.
+    pub fn is_required(&self) -> bool {
+        self.is_required
+    }
+
+    /// The user as whom servers know this program, if they ask for logins.
+    pub(crate) fn user(&self) -> Option<&str> {
+        if let (Subject::User(name), true) = (&self.me, self.is_required) { Some(name) } else { None }
+    }
+
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// What the users may do at present.
+    ///
+    /// # Errors
+    ///
+    /// See [`Security::users_of_file`].
+    pub(crate) fn users(&self) -> Result<Arc<Users>, SecurityError> {
+        let held = self.users_of_bank.lock().clone();
+        held.map_or_else(|| self.users_of_file(), Ok)
+    }
+
+    /// # Errors
+    ///
+    /// The file cannot be read or is invalid, or others can read it.
+    pub(crate) fn users_of_file(&self) -> Result<Arc<Users>, SecurityError> {
+        self.users.get(|_| Users::load(&self.dir))
+    }
+
+    /// Puts the users that the bank holds in force.
+    pub(crate) fn follow_the_bank(&self, users: Arc<Users>) {
+        *self.users_of_bank.lock() = Some(users);
+    }
+
+    /// Whether the users in force may lack removals, so that none of them is served (U2).
+    pub(crate) fn is_unconfirmed(&self) -> bool {
+        self.is_unconfirmed.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_unconfirmed(&self, is_unconfirmed: bool) {
+        self.is_unconfirmed.store(is_unconfirmed, Ordering::Relaxed);
+    }
+
+    /// The serial number of the certificate that this program shows.
+    pub(crate) fn own_serial(&self) -> Option<String> {
+        self.credentials().ok().map(|credentials| credentials.own.serial.clone())
+    }
+
+    /// Checks that the secrets of this program can be used.
+    ///
+    /// # Errors
+    ///
+    /// A file is missing or invalid, or others can read it. The text names the file and the remedy.
+    pub fn check(&self) -> Result<(), SecurityError> {
+        self.credentials().map(drop)
+    }
+
+    /// Looks at the files of a server, unless it did so within the last second.
+    pub(crate) fn condition(&self) -> Condition {
+        let (credentials, users) = (self.credentials(), self.users_of_file());
+        let (certificates, rights) = (self.credentials.refusal(), self.users.refusal());
+        let in_force = credentials.as_ref().ok();
+        let [no_credentials, no_users] =
+            [credentials.as_ref().err(), users.as_ref().err()].map(|e| e.map(ToString::to_string));
+        let refused = [no_credentials, certificates.0, no_users, rights.0];
+        Condition {
+            failed_reloads: certificates.1 + rights.1,
+            failed_logins: self.failed_logins.load(Ordering::Relaxed),
+            expires: in_force.map(|credentials| credentials.own.expires),
+            authority_expires: in_force.and_then(|credentials| credentials.authority_expires),
+            refused: refused.into_iter().flatten().collect(),
+        }
+    }
+
+    /// Adds one to [`Condition::failed_logins`].
+    pub(crate) fn count_failed_login(&self) {
+        self.failed_logins.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn credentials(&self) -> Result<Arc<Credentials>, SecurityError> {
+        self.credentials.get(|in_force| Credentials::load(&self.dir, &self.me, in_force))
+    }
+
+    /// Begins the handshake of a connection that was accepted.
+    ///
+    /// # Errors
+    ///
+    /// See [`Security::check`].
+    pub fn accept(&self) -> Result<rustls::Connection, SecurityError> {
+        Ok(ServerConnection::new(self.credentials()?.acceptor.clone())?.into())
+    }
+
+    /// Begins the handshake with a server, which must prove its name.
+    ///
+    /// # Errors
+    ///
+    /// See [`Security::check`].
+    pub(crate) fn dial(&self, server: NodeId) -> Result<ClientConnection, SecurityError> {
+        let name = ServerName::try_from(certificate::dns_name(server)).expect("a letter and digits");
+        Ok(ClientConnection::new(self.credentials()?.dialler.clone(), name)?)
+    }
+}
+
+impl fmt::Debug for Security {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} with {}", self.me, self.dir.display())
+    }
+}
+
+/// Whether the other end refuses the certificate of this program. It may say so after this end has
+/// completed the handshake.
+fn refuses_certificate(error: &rustls::Error) -> bool {
+    use rustls::AlertDescription as Alert;
+    matches!(
+        error,
+        rustls::Error::AlertReceived(
+            Alert::BadCertificate
+                | Alert::UnsupportedCertificate
+                | Alert::CertificateRevoked
+                | Alert::CertificateExpired
+                | Alert::CertificateUnknown
+                | Alert::CertificateRequired
+                | Alert::UnknownCA
+                | Alert::AccessDenied
+                | Alert::DecryptError
+        )
+    )
+}
+
+/// Says in plain words why a handshake failed.
+pub(crate) fn explain(error: &rustls::Error) -> String {
+    use rustls::{AlertDescription as Alert, CertificateError as Fault, Error};
+    match error {
+        Error::InvalidCertificate(fault) => match fault {
+            Fault::UnknownIssuer | Fault::BadSignature => {
+                "its certificate does not come from this bank's authority".into()
+            }
+            Fault::Expired | Fault::ExpiredContext { .. } => {
+                "its certificate has expired; `bank cert renew` makes a new one".into()
+            }
+            Fault::NotValidYet | Fault::NotValidYetContext { .. } => {
+                "its certificate is not valid yet; compare the clocks of the machines".into()
+            }
+            Fault::NotValidForName => "its certificate names another server".into(),
+            Fault::NotValidForNameContext { expected, presented } => {
+                // The server's name comes first, as in `DnsName("s2")`.
+                let found = presented.first().and_then(|name| name.split('"').nth(1));
+                let found = found.map_or("a user".into(), str::to_uppercase);
+                format!("its certificate is for {found}, not for {}", expected.to_str().to_uppercase())
+            }
+            Fault::InvalidPurpose | Fault::InvalidPurposeContext { .. } => {
+                "its certificate is for a user, not for a server".into()
+            }
+            other => format!("its certificate is refused: {other:?}"),
+        },
+        Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError | Alert::BadCertificate) => {
+            "it refuses the certificate of this program, which does not come from its bank's authority".into()
+        }
+        Error::AlertReceived(Alert::CertificateExpired) => {
+            "it refuses the certificate of this program, which has expired; `bank cert renew` makes a new one"
+                .into()
+        }
+        Error::AlertReceived(alert) => format!("it refuses the connection: {alert:?}"),
+        Error::InvalidMessage(_) => "it does not speak TLS".into(),
+        Error::InconsistentKeys(_) => "the certificate and the key do not belong together".into(),
+        other => other.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

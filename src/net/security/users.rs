@@ -1,0 +1,429 @@
+//! The users of a bank, and what each may do.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::path::Path;
+use std::str::FromStr;
+
+use argon2::Argon2;
+use argon2::password_hash::{PasswordHash, PasswordHasher, PasswordVerifier, SaltString};
+use serde::{Deserialize, Serialize};
+
+use super::CREATE;
+use super::certificate::{read_secret, require};
+use super::error::{SecurityError, invalid};
+use super::files::{SECRET, write};
+use super::history::{self, History};
+use super::names::Names;
+use crate::base::types::{AccountId, named_enum};
+use crate::ledger::Account;
+
+pub(crate) const FILE: &str = "users.toml";
+
+/// Begins a line that servers of release 0.2.0 would refuse or misunderstand. They take it for a
+/// comment, and later ones read it like any other line.
+const NEWER: &str = "#: ";
+
+/// The maximum length of a user's name.
+const NAME_BYTES: usize = 64;
+/// The maximum length of a password, which is that of any argument of a RESP request.
+pub(crate) const PASSWORD_BYTES: usize = 256;
+
+/// Why a user, or a part of one, is invalid.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum UserError {
+    #[error("{0:?} is no name for a user: it has 1 to {NAME_BYTES} small letters, digits, - and _")]
+    Name(String),
+    #[error("a user cannot be called \"ca\", because the authority's files have this name")]
+    ReservedName,
+    #[error("{0:?} is no role; there are read, transfer and operator")]
+    Role(String),
+    #[error("{0:?} is no account or range; a list of accounts looks like \"1-1000, 2001\"")]
+    Accounts(String),
+    #[error(
+        "{0:?} matches no named account, whose name ends with a currency such as /EUR; a list of patterns looks like \"customer:42:*, shop/EUR\""
+    )]
+    Names(String),
+    #[error("an operator may debit all accounts, so it cannot have a list of them")]
+    LimitedOperator,
+    #[error(
+        "release 0.2.0 would see this user without its names, and allow it all accounts; begin all its lines with {NEWER:?}, or none"
+    )]
+    HiddenNames,
+    #[error("a password stands here as its hash, which `bank user add --password` writes")]
+    PlainPassword,
+}
+
+named_enum! {
+    /// What a user may do. Each role includes those before it.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+    #[serde(try_from = "String", rename_all = "lowercase")]
+    pub enum UserRole {
+        /// See balances, transfers, and the state of the servers.
+        Read => "read",
+        /// Move money.
+        Transfer => "transfer",
+        /// Send admin commands to servers, and write to their logs as a coordinator.
+        Operator => "operator",
+    }
+}
+
+impl FromStr for UserRole {
+    type Err = UserError;
+
+    fn from_str(text: &str) -> Result<UserRole, UserError> {
+        UserRole::from_name(text).ok_or_else(|| UserError::Role(text.into()))
+    }
+}
+
+impl TryFrom<String> for UserRole {
+    type Error = UserError;
+
+    fn try_from(text: String) -> Result<UserRole, UserError> {
+        text.parse()
+    }
+}
+
+/// Accounts, as a list of numbers and ranges such as `1-1000, 2001`.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Accounts(Vec<RangeInclusive<u64>>);
+
+impl Accounts {
+    pub(crate) fn all() -> Accounts {
+        Accounts(vec![1..=u64::MAX])
+    }
+}
+
+impl FromStr for Accounts {
+    type Err = UserError;
+
+    fn from_str(text: &str) -> Result<Accounts, UserError> {
+        let wrong = |part: &str| UserError::Accounts(part.into());
+        let number = |part: &str| part.trim().parse::<u64>().ok().filter(|number| *number > 0);
+        let range = |part: &str| {
+            let (first, last) = part.split_once('-').unwrap_or((part, part));
+            let range = number(first).zip(number(last)).map(|(first, last)| first..=last);
+            range.filter(|range| !range.is_empty()).ok_or_else(|| wrong(part.trim()))
+        };
+        if text.trim().eq_ignore_ascii_case("all") {
+            return Ok(Accounts::all());
+        }
+        let parts = text.split([',', ';']).filter(|part| !part.trim().is_empty());
+        let ranges: Vec<_> = parts.map(range).collect::<Result<_, _>>()?;
+        if ranges.is_empty() { Err(wrong(text)) } else { Ok(Accounts(ranges)) }
+    }
+}
+
+impl TryFrom<String> for Accounts {
+    type Error = UserError;
+
+    fn try_from(text: String) -> Result<Accounts, UserError> {
+        text.parse()
+    }
+}
+
+impl fmt::Display for Accounts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if *self == Accounts::all() {
+            return f.write_str("all");
+        }
+        for (index, range) in self.0.iter().enumerate() {
+            let (first, last) = (range.start(), range.end());
+            f.write_str(if index > 0 { ", " } else { "" })?;
+            if first == last { write!(f, "{first}")? } else { write!(f, "{first}-{last}")? }
+        }
+        Ok(())
+    }
+}
+
+impl From<Accounts> for String {
+    fn from(accounts: Accounts) -> String {
+        accounts.to_string()
+    }
+}
+
+/// A user with neither `accounts` nor `names` has all accounts of both kinds. One with only one of
+/// the two lists has no account of the other kind.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct User {
+    pub role: UserRole,
+    /// The numbered accounts that the user may debit; it reads all of them. A user who may only
+    /// read keeps the list for a later change of its role.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub accounts: Option<Accounts>,
+    /// The named accounts that the user may read, and with the role `transfer` debit and change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub names: Option<Names>,
+    /// The right to create money and to freeze or close accounts: see [`User::has_treasury`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub treasury: bool,
+    /// The salted hash of the password, in the form of the PHC. `None` if the user logs in with a
+    /// certificate only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub password: Option<String>,
+    /// Tells this user from earlier ones of the same name, whose certificates have another
+    /// generation. The first operator and users that release 0.2.0 added have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub generation: Option<String>,
+}
+
+impl User {
+    /// A user who is bound to no accounts, and has no password and no generation.
+    pub(crate) fn new(role: UserRole) -> User {
+        User { role, accounts: None, names: None, treasury: false, password: None, generation: None }
+    }
+
+    /// A generation that no user has had.
+    pub(crate) fn new_generation() -> String {
+        format!("{:016x}", rand::random::<u64>())
+    }
+
+    /// Checks that the parts fit together.
+    ///
+    /// # Errors
+    ///
+    /// An operator is bound to accounts, or the password is no hash.
+    pub fn check(&self) -> Result<(), UserError> {
+        match self.password.as_deref().map(PasswordHash::new) {
+            _ if self.is_bound() && self.role == UserRole::Operator => Err(UserError::LimitedOperator),
+            Some(Err(_)) => Err(UserError::PlainPassword),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the user may take money from this account.
+    pub(crate) fn may_debit(&self, account: AccountId) -> bool {
+        let is_listed = |listed: &Accounts| listed.0.iter().any(|range| range.contains(&account.0));
+        self.role >= UserRole::Transfer && self.accounts.as_ref().map_or(!self.is_bound(), is_listed)
+    }
+
+    pub(crate) fn is_bound(&self) -> bool {
+        self.accounts.is_some() || self.names.is_some()
+    }
+
+    /// Whether the user may read numbered accounts.
+    pub(crate) fn has_numbers(&self) -> bool {
+        self.accounts.is_some() || !self.is_bound()
+    }
+
+    /// Whether the user may read any named account.
+    pub(crate) fn has_names(&self) -> bool {
+        self.names.is_some() || !self.is_bound()
+    }
+
+    /// Whether the user may read this account, and do with it what its role allows.
+    pub(crate) fn has_name(&self, account: &Account) -> bool {
+        self.names.as_ref().map_or(!self.is_bound(), |names| names.contain(account))
+    }
+
+    /// Whether the right `treasury` is in force. Operators always have it, and a user who may only
+    /// read keeps it for a later change of its role.
+    pub fn has_treasury(&self) -> bool {
+        self.role == UserRole::Operator || self.role == UserRole::Transfer && self.treasury
+    }
+
+    /// Whether release 0.2.0, which knows no names, would take this bound user for an unbound one.
+    /// It must then not see the user at all.
+    fn depends_on_names(&self) -> bool {
+        let has_list = self.accounts.as_ref().is_some_and(|accounts| *accounts != Accounts::all());
+        self.names.is_some() && !(has_list && self.role == UserRole::Transfer)
+    }
+}
+
+/// All users, and the history of their changes.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct Users {
+    pub by_name: BTreeMap<String, User>,
+    pub(super) history: History,
+}
+
+impl From<BTreeMap<String, User>> for Users {
+    fn from(by_name: BTreeMap<String, User>) -> Users {
+        Users { by_name, history: History::default() }
+    }
+}
+
+impl Users {
+    /// Reads the users of the bank whose secrets are in `dir`.
+    ///
+    /// # Errors
+    ///
+    /// The file cannot be read or is invalid, or others can read it.
+    pub fn load(dir: &Path) -> Result<Users, SecurityError> {
+        let path = dir.join(FILE);
+        require(&path, CREATE)?;
+        let text = read_secret(&path)?;
+        let text = text.trim_start_matches('\u{feff}');
+        // The file as release 0.2.0 sees it.
+        let older: toml::Table = text.parse().unwrap_or_default();
+        let lines = text.split_inclusive('\n');
+        let text: String = lines.map(|line| line.trim_start().strip_prefix(NEWER).unwrap_or(line)).collect();
+        let by_name: BTreeMap<String, User> = toml::from_str(&text).map_err(|e| {
+            let line =
+                e.span().map_or(1, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);
+            SecurityError::Syntax { path: path.clone(), line, message: e.message().replace('\n', " ") }
+        })?;
+        for (name, user) in &by_name {
+            let hides_names = older.get(name).is_some_and(|seen| seen.get("names").is_none());
+            let checked = match hides_names && user.depends_on_names() {
+                true => Err(UserError::HiddenNames),
+                false => check_name(name).and_then(|()| user.check()),
+            };
+            checked.map_err(|e| invalid(&path, format!("[{name}]: {e}")))?;
+        }
+        let mut users = Users::from(by_name);
+        for (line, text) in (1..).zip(text.lines()) {
+            if text.strip_prefix(history::LINE).is_some_and(|text| users.history.read_line(text).is_none()) {
+                let message = "this line of the history is damaged; take it from another copy".into();
+                return Err(SecurityError::Syntax { path, line, message });
+            }
+        }
+        Ok(users)
+    }
+
+    /// Writes the users.
+    ///
+    /// # Errors
+    ///
+    /// The file cannot be written.
+    pub fn store(&self, dir: &Path) -> Result<(), SecurityError> {
+        write(&dir.join(FILE), &self.to_text(), SECRET)
+    }
+
+    /// The content of the file.
+    pub(crate) fn to_text(&self) -> String {
+        let mut text = format!(
+            "# The users of this bank; see `bank user --help`. Once the bank holds them, it ignores edits by hand.\n\
+             # Keep the lines that begin with {:?}. They are in force, and only release 0.2.0 skips them.\n",
+            NEWER.trim()
+        );
+        for (name, user) in &self.by_name {
+            text.push('\n');
+            let fields = toml::to_string(user).expect("a table of texts");
+            for line in format!("[{name}]\n{fields}").lines() {
+                let is_newer = user.depends_on_names()
+                    || ["generation ", "names ", "treasury "].iter().any(|field| line.starts_with(field))
+                    || line.starts_with("accounts ") && user.role == UserRole::Read;
+                text += &format!("{}{line}\n", if is_newer { NEWER } else { "" });
+            }
+        }
+        let lines: String = self.history.lines().map(|line| format!("{}{line}\n", history::LINE)).collect();
+        if !lines.is_empty() {
+            text += &format!(
+                "\n# The history of changes, by which the bank tells new ones from old ones. Keep it.\n{lines}"
+            );
+        }
+        text
+    }
+}
+
+/// Checks the name of a new user, which also names files.
+///
+/// # Errors
+///
+/// The name is empty, too long, has other characters than allowed, or could be taken for a server.
+pub(crate) fn check_name(name: &str) -> Result<(), UserError> {
+    let is_plain =
+        |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'_');
+    if name.is_empty() || name.len() > NAME_BYTES || !name.bytes().all(is_plain) {
+        return Err(UserError::Name(name.into()));
+    }
+    if name == "ca" { Err(UserError::ReservedName) } else { Ok(()) }
+}
+
+/// Hashes a password with a new salt.
+pub(crate) fn hash_password(password: &str) -> String {
+    let salt = SaltString::encode_b64(&rand::random::<[u8; 16]>()).expect("the usual size of a salt");
+    Argon2::default().hash_password(password.as_bytes(), &salt).expect("a password below 4 GiB").to_string()
+}
+
+/// Whether a password fits a hash. This takes a while on purpose.
+pub(crate) fn verify_password(password: &[u8], hash: &str) -> bool {
+    let parsed = PasswordHash::new(hash);
+    parsed.is_ok_and(|hash| Argon2::default().verify_password(password, &hash).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn accounts_are_read_as_people_write_them() {
+        for (text, shown) in [("1-1000, 2001", "1-1000, 2001"), (" 5 ; 7 - 9 ", "5, 7-9"), ("3-3,", "3")] {
+            let accounts: Accounts = text.parse().expect(text);
+            assert_eq!(accounts.to_string(), shown);
+        }
+        for (text, wrong) in [("", ""), ("9-7", "9-7"), ("0", "0"), ("1, all", "all"), ("1-2-3", "1-2-3")] {
+            assert_eq!(text.parse::<Accounts>(), Err(UserError::Accounts(wrong.into())));
+        }
+    }
+
+    #[test]
+    fn a_role_includes_the_lower_ones_and_accounts_limit_it() {
+        let user = |role, accounts: Option<&str>| {
+            let accounts = accounts.map(|text| text.parse().expect("accounts"));
+            User { accounts, ..User::new(role) }
+        };
+        assert!(!user(UserRole::Read, None).may_debit(AccountId(1)));
+        assert!(user(UserRole::Transfer, None).may_debit(AccountId(1)));
+        assert!(user(UserRole::Operator, Some("2-4")).check().is_err());
+        let bound = user(UserRole::Transfer, Some("2-4"));
+        assert!(bound.check().is_ok() && !user(UserRole::Read, Some("2-4")).may_debit(AccountId(2)));
+        let typed = User { password: Some("abc123".into()), ..user(UserRole::Read, None) };
+        assert_eq!(typed.check(), Err(UserError::PlainPassword));
+        assert_eq!([1, 2, 4, 5].map(|a| bound.may_debit(AccountId(a))), [false, true, true, false]);
+    }
+
+    /// Release 0.2.0 refuses a file with an unknown field, or with accounts for a reader.
+    #[test]
+    fn fields_that_older_servers_would_refuse_are_comments_for_them() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (accounts, generation) = ("2-4".parse().ok(), Some(User::new_generation()));
+        let shop = User { accounts, generation, treasury: true, ..User::new(UserRole::Transfer) };
+        let paused = User { role: UserRole::Read, ..shop.clone() };
+        let users = Users::from(BTreeMap::from([("shop".into(), shop), ("7".into(), paused)]));
+        users.store(dir.path()).expect("a file");
+        assert_eq!(Users::load(dir.path()).ok(), Some(users));
+        let text = std::fs::read_to_string(dir.path().join(FILE)).expect("the file");
+        let older = "[7]\nrole = 'read'\n[shop]\nrole = 'transfer'\naccounts = '2-4'";
+        assert_eq!(text.parse::<toml::Table>(), older.parse::<toml::Table>());
+    }
+
+    #[test]
+    fn older_servers_never_take_a_user_with_names_for_an_unbound_one() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let names = r#"o'b"r\ien#*, shop/EUR"#.parse().ok();
+        let app = User { names, password: Some(hash_password("x")), ..User::new(UserRole::Transfer) };
+        let both = User { accounts: "2-4".parse().ok(), password: None, ..app.clone() };
+        let wide = User { accounts: Some(Accounts::all()), ..both.clone() };
+        let viewer = User { role: UserRole::Read, ..both.clone() };
+        let users = [("app", app), ("both", both), ("viewer", viewer), ("wide", wide)];
+        let users = Users::from(BTreeMap::from(users.map(|(name, user)| (name.into(), user))));
+        users.store(dir.path()).expect("a file");
+        assert_eq!(Users::load(dir.path()).ok(), Some(users));
+        let file = dir.path().join(FILE);
+        let older = "[both]\nrole = 'transfer'\naccounts = '2-4'".parse::<toml::Table>();
+        assert_eq!(std::fs::read_to_string(&file).expect("the file").parse(), older);
+
+        // Release 0.2.0 refuses the first of these files, and would misunderstand the second.
+        let edited = |text: &str| {
+            write(&file, text, SECRET).expect("a file");
+            Users::load(dir.path()).map(drop).map_err(|e| e.to_string())
+        };
+        assert_eq!(edited("[app]\nrole = 'read'\nnames = 'a*'"), Ok(()));
+        let refusal = edited("[app]\nrole = 'read'\n#: names = 'a*'").expect_err("a refusal");
+        assert!(refusal.contains("[app]: release 0.2.0 would see this user without its names"), "{refusal}");
+        assert!(edited("[app]\nrole = 'operator'\nnames = 'a*'").is_err());
+    }
+
+    #[test]
+    fn names_that_could_be_files_of_others_are_refused() {
+        for name in ["", "S1", "../x", "a b", "ca", "é", &"a".repeat(65)] {
+            assert!(check_name(name).is_err(), "{name}");
+        }
+        assert!(check_name("shop-1_a").is_ok());
+    }
+}

@@ -1,0 +1,198 @@
+//! Makes the shards of a stopped bank fit together after some have lost decided slots.
+//!
+//! `bank recover` and the simulator show a [`Reconciliation`] the last state, the journal and the
+//! log of each shard. `named` and `numbered` find the transactions that only some participants
+//! have, and complete or undo them (R2 to R4). The result begins like a restored bank (R1).
+//! Before all that, `relatives` gives both sides of each split their cut (G10).
+
+mod item;
+mod named;
+mod numbered;
+mod relatives;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::bank::numbered::commit_list::WithName;
+use crate::bank::{self, Bank, CannotBegin, Event, Status, StoppedShards};
+use crate::base::config::Topology;
+use crate::base::config::rules::{RECOVERABLE, REPLAYS};
+use crate::base::types::{AccountId, ShardId, Value};
+use crate::ledger::{Account, Stamp};
+
+pub(crate) use item::{Item, SETTLES, settling_advice};
+pub(crate) use relatives::{Extension, Journals, extend, extend_in_memory};
+
+/// The last state of a shard that is left.
+pub(crate) struct Survivor {
+    /// Its last slots may be votes for values that were never decided.
+    pub bank: Bank,
+    /// Whether it has every decided slot, as far as anybody knows.
+    pub is_whole: bool,
+}
+
+/// The shards of a new bank, in order.
+pub(crate) struct Reconciled {
+    pub banks: Vec<Bank>,
+    /// The events that follow each journal.
+    pub events: Vec<Vec<u8>>,
+    pub are_whole: Vec<bool>,
+    pub items: Vec<Item>,
+    /// The units that the numbered accounts have too many (B2).
+    pub surplus: i128,
+}
+
+/// Why the shards cannot be made to fit. Another attempt without the last votes may succeed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Irreconcilable {
+    #[error("the accounts in {0} add up to {1} instead of 0, so these sources contradict each other")]
+    Imbalance(String, i128),
+    #[error("the state of {0} contradicts {1}, which another shard has committed")]
+    Contradicted(ShardId, String),
+    #[error("{0} has run on without its side of the transaction {1}, which another shard has committed")]
+    Diverged(ShardId, Stamp),
+    #[error("{0} would have a balance beyond 64 bits without its lost transactions")]
+    Overflow(Account),
+    /// The shard's journal is not the beginning of the donor's, or its time is beyond this one of
+    /// the next event.
+    #[error("{shard} has run on without a split that the journal of {donor} has")]
+    Forked { shard: ShardId, donor: ShardId, time: u64 },
+    #[error("the journal of {donor} continues that of {shard}, but does not fit its accounts")]
+    Unreplayable { shard: ShardId, donor: ShardId },
+    #[error(
+        "the split into {0} contradicts another one, so a cluster has split again after it was started on old copies"
+    )]
+    RivalCuts(ShardId),
+    #[error("no source has the split into {child}, which came before that into {later}")]
+    LostCut { child: ShardId, later: ShardId },
+    #[error("{0}")]
+    Unreadable(String),
+    #[error(transparent)]
+    CannotBegin(#[from] CannotBegin),
+}
+
+/// Collects the evidence for a recovery.
+pub(crate) struct Reconciliation {
+    topology: Topology,
+    banks: Vec<Bank>,
+    are_whole: Vec<bool>,
+    named: named::Evidence,
+    numbered: numbered::Evidence,
+}
+
+impl Reconciliation {
+    /// Takes the shards in order, after [`extend`].
+    pub(crate) fn new(topology: Topology, survivors: Vec<Survivor>) -> Reconciliation {
+        let (banks, are_whole): (Vec<_>, _) =
+            survivors.into_iter().map(|shard| (shard.bank, shard.is_whole)).unzip();
+        let named = named::Evidence::new(topology.placement().founding_map(), &banks);
+        Reconciliation {
+            topology,
+            banks,
+            are_whole,
+            named,
+            numbered: numbered::Evidence::new(topology.placement()),
+        }
+    }
+
+    /// Looks at a part of a shard's journal, and returns the shard's time at its end. A side stays
+    /// in memory until the others are seen, so the journal that is furthest behind should be next.
+    pub(crate) fn add_events(&mut self, shard: ShardId, events: &[u8]) -> u64 {
+        let mut time = 0;
+        for event in Event::all(events) {
+            self.named.add(shard, &event);
+            time = event.shard_time;
+        }
+        time
+    }
+
+    /// Looks at consecutive slots of a shard's log, and at the transactions that commit in them.
+    pub(crate) fn add_slots(&mut self, shard: ShardId, values: &[Value], committed: &[WithName]) {
+        self.numbered.add(&self.banks, shard, values, committed);
+    }
+
+    /// Whether a state, or a slot that was added, shows any use of numbered accounts.
+    pub(crate) fn uses_numbered_accounts(&self) -> bool {
+        self.numbered.has_commits || self.banks.iter().any(|bank| numbered::are_used(&self.topology, bank))
+    }
+
+    /// Makes the new bank at `seconds` since 1970. The accounts of `difference_to` take a surplus
+    /// in turn.
+    pub(crate) fn finish(
+        self,
+        seconds: u64,
+        difference_to: &[AccountId],
+    ) -> Result<Reconciled, Irreconcilable> {
+        let Reconciliation { topology, mut banks, mut are_whole, named, numbered } = self;
+        let opened = i128::from(topology.accounts) * i128::from(topology.initial_balance);
+        let mut items = Vec::new();
+        let changes = numbered.judge(&banks, &mut items);
+        let repairs = named.judge(&banks, &mut items)?;
+        // Old copies pass for whole ones if no witness remembers more.
+        for shard in repairs.lacking_shards().chain(items.iter().filter_map(Item::lacking_shard)) {
+            are_whole[shard.index()] = false;
+        }
+        let mend = |shards: &mut StoppedShards<'_>| -> Result<i128, Irreconcilable> {
+            let level = if shards.banks().iter().any(|bank| bank.ledger().open_reservations() > 0) {
+                REPLAYS
+            } else if repairs.add_events() {
+                RECOVERABLE
+            } else {
+                0
+            };
+            shards.align(level);
+            repairs.commit_locks(shards, &mut items);
+            changes.end_locks(shards);
+            items.extend(doubts(&are_whole, shards.banks()));
+            shards.finish_doubts();
+            repairs.adopt(shards, &mut items)?;
+            changes.make(shards, &mut items);
+            let mut surplus = shards.banks().iter().map(|bank| bank.total() as i128).sum::<i128>() - opened;
+            for account in difference_to {
+                let change = shards.change_balance(*account, -surplus);
+                items.extend((change != 0).then_some(Item::Absorbs(*account, change)));
+                surplus += change;
+            }
+            Ok(surplus)
+        };
+        let (events, surplus) = bank::begin_mended(&mut banks, seconds, mend)?;
+        let surplus = surplus?;
+        check_currencies(&banks)?;
+        Ok(Reconciled { banks, events, are_whole, items, surplus })
+    }
+}
+
+fn check_currencies(banks: &[Bank]) -> Result<(), Irreconcilable> {
+    let mut sums = BTreeMap::<&str, i128>::new();
+    for (currency, sum) in banks.iter().flat_map(|bank| bank.ledger().sums()) {
+        *sums.entry(currency).or_default() += sum;
+    }
+    let wrong = sums.into_iter().find(|(_, sum)| *sum != 0);
+    wrong.map_or(Ok(()), |(currency, sum)| Err(Irreconcilable::Imbalance(currency.into(), sum)))
+}
+
+/// The transactions in doubt that abort only because shards that are not whole have no vote.
+fn doubts(are_whole: &[bool], banks: &[Bank]) -> Vec<Item> {
+    let (mut items, mut seen) = (Vec::new(), BTreeSet::new());
+    for (id, lock) in banks.iter().flat_map(|bank| bank.locks().iter()).filter(|(id, _)| seen.insert(*id)) {
+        let status = |shard: &ShardId| banks.get(shard.index())?.sessions().status(id);
+        let silent: Vec<_> = lock
+            .participants()
+            .iter()
+            .filter(|shard| !matches!(status(shard), Some(Status::Yes | Status::YesCommitted)))
+            .collect();
+        let may_have_lost = |shard: &&ShardId| {
+            are_whole.get(shard.index()) == Some(&false)
+                && matches!(status(shard), None | Some(Status::Expired))
+        };
+        if let Some(first) = silent.first().filter(|_| silent.iter().all(may_have_lost)) {
+            let text = lock.ledger().map_or_else(
+                || item::describe(id, lock.transfers()),
+                |lock| lock.entry().to_request().to_string(),
+            );
+            items.push(Item::Aborted(**first, text));
+        }
+    }
+    items
+}

@@ -1,0 +1,243 @@
+//! Finds the sides of transactions of named accounts that a shard lacks, and adds them (R2).
+//!
+//! The sides are matched across the whole journals. A shard's time proves nothing, because old
+//! directories that have run again are settled beyond the transactions that they lack. Below level
+//! 6, a journal has only the transfers that concern its shard, so some may be lost for good (R4).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Irreconcilable, Item};
+use crate::bank::command::{self, LedgerEntry};
+use crate::bank::{Bank, Event, Status, StoppedShards, Unadoptable};
+use crate::base::config::BucketMap;
+use crate::base::types::{ShardId, TxnId, Value};
+use crate::ledger::{Account, Stamp, bucket_of, is_world};
+
+/// Lost accounts are opened this long before the first lost transaction.
+const OPENING_LEAD_NANOS: u64 = 1_000_000_000;
+
+/// The shards that had the accounts in the transfers of an entry at its stamp (G9). `world` has a
+/// part in each of them.
+fn homes<'a>(
+    map: &'a BucketMap,
+    stamp: Stamp,
+    entry: &LedgerEntry<'a>,
+) -> impl Iterator<Item = ShardId> + use<'a> {
+    let names = entry.transfers().flat_map(|one| [one.from, one.to]).filter(|name| !is_world(name));
+    names.map(move |name| map.home_at(stamp.nanos(), || bucket_of(name)))
+}
+
+fn decode(side: &Value) -> LedgerEntry<'_> {
+    LedgerEntry::decode(&side.0).expect("J1: the entry of a verified event")
+}
+
+/// An entry with all transfers that these sides have.
+fn join(sides: &[LedgerEntry<'_>]) -> Value {
+    let mut bytes = Vec::new();
+    command::put_joined_entry(&mut bytes, sides);
+    Value(bytes.into())
+}
+
+/// The entries that the journals have of one transaction.
+type Sides = BTreeMap<ShardId, Value>;
+
+/// The transactions that some shard may lack.
+pub(super) struct Evidence {
+    map: BucketMap,
+    /// The time of the last restore or recovery, with which all shards began.
+    restored: u64,
+    /// The locks of each [request](LedgerEntry::identity), with their votes.
+    locks: BTreeMap<u128, Vec<(ShardId, Stamp, TxnId)>>,
+    /// The transactions that are not whole so far, by stamp and request.
+    sides: BTreeMap<(Stamp, u128), Sides>,
+}
+
+/// A transaction that some participants have not applied.
+struct Unfinished {
+    stamp: Stamp,
+    /// It has all transfers that any shard knows.
+    entry: Value,
+    /// The locks that wait for its outcome.
+    locks: BTreeMap<ShardId, TxnId>,
+    /// The shards that have not even a lock.
+    lacking: BTreeSet<ShardId>,
+    /// The shard of the key, if some transfers are lost.
+    blocked_in: Option<ShardId>,
+}
+
+impl Unfinished {
+    fn describe(&self) -> String {
+        format!("{} {}", self.stamp, decode(&self.entry).to_request())
+    }
+}
+
+impl Evidence {
+    pub(super) fn new(mut map: BucketMap, banks: &[Bank]) -> Evidence {
+        banks.iter().for_each(|bank| _ = map.learn(bank.ledger().map().cuts()));
+        let mut locks: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (shard, bank) in (1..).map(ShardId).zip(banks) {
+            for (id, lock) in bank.locks().iter().filter_map(|(id, lock)| Some((id, lock.ledger()?))) {
+                locks.entry(lock.entry().identity()).or_default().push((shard, lock.vote, id));
+            }
+        }
+        Evidence { map, restored: 0, locks, sides: BTreeMap::new() }
+    }
+
+    /// Looks at an event in the journal of a shard, and forgets its transaction once that is whole.
+    pub(super) fn add(&mut self, shard: ShardId, event: &Event<'_>) {
+        // G9: a copied event counts in the journal of the shard that wrote it.
+        if self.map.cut_for(shard).is_some_and(|cut| event.shard_time <= cut.nanos) {
+            return;
+        }
+        if event.details.backup.is_some() {
+            self.restored = self.restored.max(event.stamp.nanos());
+        }
+        let Some(entry) = event.entry.filter(|entry| entry.kind.pays()) else { return };
+        // Any shard may take part in a list of which this is only a part.
+        if homes(&self.map, event.stamp, &entry).all(|home| home == shard) && entry.is_whole() {
+            return;
+        }
+        let key = (event.stamp, entry.identity());
+        let sides = self.sides.entry(key).or_default();
+        sides.insert(shard, Value::from_slice(entry.bytes));
+        let joined = join(&sides.values().map(decode).collect::<Vec<_>>());
+        let joined = decode(&joined);
+        if homes(&self.map, event.stamp, &joined).all(|home| sides.contains_key(&home)) && joined.is_whole() {
+            self.sides.remove(&key);
+        }
+    }
+
+    /// Decides about each transaction, in the order of their stamps.
+    pub(super) fn judge(self, banks: &[Bank], items: &mut Vec<Item>) -> Result<Repairs, Irreconcilable> {
+        let mut repairs = Repairs { unfinished: Vec::new(), stamps: BTreeSet::new() };
+        for (&(stamp, _), sides) in &self.sides {
+            let txn = self.unfinished(banks, stamp, sides);
+            // No log reaches back there, and an earlier recovery has reported its partial ones.
+            if stamp.nanos() <= self.restored {
+                items.extend(txn.lacking.iter().map(|shard| Item::Unmatched(*shard, txn.describe())));
+                continue;
+            }
+            let has_passed =
+                |shard: &&ShardId| banks[shard.index()].ledger().complete_until() >= stamp.nanos();
+            if let Some(shard) = txn.lacking.iter().find(has_passed) {
+                return Err(Irreconcilable::Diverged(*shard, stamp));
+            }
+            // A shard from the past may have issued a stamp again.
+            if !repairs.stamps.insert(stamp) {
+                return Err(Irreconcilable::Contradicted(stamp.shard(), txn.describe()));
+            }
+            repairs.unfinished.push(txn);
+        }
+        Ok(repairs)
+    }
+
+    fn unfinished(&self, banks: &[Bank], stamp: Stamp, sides: &Sides) -> Unfinished {
+        let mut entries: Vec<LedgerEntry<'_>> = sides.values().map(decode).collect();
+        let first = entries[0];
+        let lacks = |shard: &ShardId| !sides.contains_key(shard);
+        let lock_entry =
+            |shard: &ShardId, id: &TxnId| Some(banks[shard.index()].locks().get(id)?.ledger()?.entry());
+        // Repetitions may differ in these fields, and the sides of a transaction do not.
+        let is_same = |other: LedgerEntry<'_>| {
+            (other.memo, other.date, other.user) == (first.memo, first.date, first.user)
+                && other.is_replayed == first.is_replayed
+        };
+        let mut locks = self.locks.get(&first.identity()).cloned().unwrap_or_default();
+        locks.retain(|(shard, vote, id)| {
+            lacks(shard) && *vote <= stamp && lock_entry(shard, id).is_some_and(is_same)
+        });
+        // A shard may hold locks of several attempts, and the last one in this order counts. If
+        // the others have forgotten which one committed, any will do, and the rest abort.
+        let has_committed =
+            |id| banks.iter().any(|bank| bank.sessions().status(id) == Some(Status::YesCommitted));
+        locks.sort_unstable_by_key(|(_, vote, id)| (has_committed(*id), *vote));
+        let locks: BTreeMap<ShardId, TxnId> = locks.into_iter().map(|(shard, _, id)| (shard, id)).collect();
+        entries.extend(locks.iter().filter_map(|(shard, id)| lock_entry(shard, id)));
+        let entry = join(&entries);
+        let joined = decode(&entry);
+        let lacking: BTreeSet<ShardId> = homes(&self.map, stamp, &joined)
+            .filter(|shard| lacks(shard) && !locks.contains_key(shard))
+            .collect();
+        // A repetition goes to the present owner of the key.
+        let blocked_in = (!joined.is_whole()).then(|| self.map.home(|| bucket_of(joined.account)));
+        Unfinished { stamp, entry, locks, lacking, blocked_in }
+    }
+}
+
+/// The changes that make the shards fit.
+pub(super) struct Repairs {
+    unfinished: Vec<Unfinished>,
+    /// Stamps that a shard may have issued in its lost slots.
+    stamps: BTreeSet<Stamp>,
+}
+
+impl Repairs {
+    pub(super) fn lacking_shards(&self) -> impl Iterator<Item = ShardId> + '_ {
+        self.unfinished.iter().flat_map(|txn| &txn.lacking).copied()
+    }
+
+    /// Whether a shard gets events that follow from no lock.
+    pub(super) fn add_events(&self) -> bool {
+        self.unfinished.iter().any(|txn| !txn.lacking.is_empty() || txn.blocked_in.is_some())
+    }
+
+    /// Commits the locks whose transactions another shard has committed.
+    pub(super) fn commit_locks(&self, shards: &mut StoppedShards<'_>, items: &mut Vec<Item>) {
+        shards.await_lost(true);
+        // The openings come first, shortly before all these stamps.
+        let time =
+            self.unfinished.first().map_or(0, |first| first.stamp.nanos().saturating_sub(OPENING_LEAD_NANOS));
+        for Unfinished { entry, lacking, blocked_in, .. } in &self.unfinished {
+            for shard in lacking.iter().chain(blocked_in) {
+                let opened =
+                    shards.open_lost(*shard, &decode(entry), time, |stamp| self.stamps.contains(&stamp));
+                items.extend(opened.iter().map(|account| Item::Opened(account.to_string())));
+            }
+        }
+        for Unfinished { stamp, locks, .. } in &self.unfinished {
+            locks.iter().for_each(|(shard, id)| shards.end_lock(*shard, *id, true, Some(*stamp)));
+        }
+    }
+
+    /// Adds the lost sides once no lock is left, and names the accounts that are beyond their
+    /// limits afterwards.
+    pub(super) fn adopt(
+        self,
+        shards: &mut StoppedShards<'_>,
+        items: &mut Vec<Item>,
+    ) -> Result<(), Irreconcilable> {
+        let mut payers: BTreeSet<(ShardId, Account)> = BTreeSet::new();
+        for Unfinished { stamp, entry, lacking, blocked_in, .. } in &self.unfinished {
+            let entry = decode(entry);
+            let request = entry.to_request();
+            for &shard in lacking {
+                let lacks_hold = shards.adopt(shard, *stamp, &entry).map_err(|why| match why {
+                    Unadoptable::Contradicted => {
+                        Irreconcilable::Contradicted(shard, format!("{stamp} {request}"))
+                    }
+                    Unadoptable::Overflow(account) => Irreconcilable::Overflow(account),
+                })?;
+                items.extend(
+                    blocked_in.is_none().then(|| Item::Completed(shard, format!("{stamp} {request}"))),
+                );
+                if lacks_hold && entry.reference.is_empty() {
+                    items.push(Item::WithoutReference(format!("{stamp} {request}")));
+                }
+                payers.extend(request.transfers().iter().map(|one| (shard, one.from.clone())));
+            }
+        }
+        shards.await_lost(false);
+        for (shard, payer) in payers {
+            let info = shards.banks()[shard.index()].ledger().account(&payer);
+            let beyond = info
+                .filter(|info| info.limit.amount().is_some_and(|limit| info.balance < -i128::from(limit.0)));
+            items.extend(beyond.map(|info| Item::Overdrawn(payer.to_string(), info.balance)));
+        }
+        for Unfinished { stamp, entry, blocked_in, .. } in &self.unfinished {
+            let Some(home) = blocked_in else { continue };
+            shards.block_key(*home, &decode(entry), &format!("{stamp} was recovered in part"));
+            items.push(Item::Partial(*stamp, decode(entry).to_request().into()));
+        }
+        Ok(())
+    }
+}

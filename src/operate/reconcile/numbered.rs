@@ -1,0 +1,253 @@
+//! Finds the transactions of numbered accounts that a shard lacks, and settles them (R3).
+//!
+//! Only the paying shard knows the key of such a transaction. If that shard lacks it, a client that
+//! repeats the request would pay again. So it is completed if all payers have paid, and otherwise
+//! undone, which frees its key. A shard has only the transfers that concern it, so a list is also
+//! undone unless its hash shows that none of them is lost.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::item::{Item, describe};
+use crate::bank::command::{self, Command};
+use crate::bank::numbered::commit_list::WithName;
+use crate::bank::numbered::keys::{hash_contents, hash_key};
+use crate::bank::numbered::reservations::Intent;
+use crate::bank::{Bank, Fingerprint, Lock, Status, StoppedShards};
+use crate::base::config::{Placement, Topology};
+use crate::base::types::{AccountId, Session, ShardId, Transfer, TxnId, Value};
+
+/// A client may have given one id to several transactions, whose names then differ.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Identity {
+    id: TxnId,
+    name: Option<Fingerprint>,
+}
+
+/// How far a shard has got with a transaction that another one has committed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    Applied,
+    Locked,
+    Lost,
+}
+
+fn side(bank: &Bank, shard: ShardId, Identity { id, name }: Identity) -> Side {
+    // An issuer takes a session that it has never opened for an expired one.
+    let is_unopened = id.session.shard() == shard && !bank.sessions().has_opened(id.session);
+    match bank.sessions().status(id).filter(|_| !is_unopened) {
+        // A vote that was never decided may be for a rival with the same id.
+        Some(Status::Yes | Status::YesCommitted) if bank.sessions().name(id) != name => Side::Lost,
+        Some(Status::YesCommitted | Status::Finished | Status::Expired) => Side::Applied,
+        Some(Status::Yes) => Side::Locked,
+        _ => Side::Lost,
+    }
+}
+
+fn have_applied(banks: &[Bank], txn: Identity, mut shards: impl Iterator<Item = ShardId>) -> bool {
+    shards.all(|shard| side(&banks[shard.index()], shard, txn) == Side::Applied)
+}
+
+/// The transfers that each shard knows of one transaction.
+type Known = BTreeMap<ShardId, Vec<Transfer>>;
+
+/// Whether the numbered accounts of a shard are no longer as they were founded. The clock of its
+/// keys runs only while it has some, so it shows those that are forgotten.
+pub(super) fn are_used(topology: &Topology, bank: &Bank) -> bool {
+    !bank.keys().table.is_empty()
+        || bank.keys().clock().ticks > 0
+        || bank.balances().accounts().iter().any(|account| account.available() != topology.initial_balance)
+}
+
+/// The request for one shard's vote on a transaction that has a key or several transfers.
+#[derive(PartialEq, Eq)]
+struct Prepare {
+    shard: ShardId,
+    transfers: Vec<Transfer>,
+    participants: Vec<ShardId>,
+    /// The hash of the key, if the shard remembers that.
+    key: Option<u128>,
+    /// Whether it spends a reservation under that key.
+    is_post: bool,
+    /// Whether these are certainly all transfers of the transaction.
+    is_whole: bool,
+}
+
+/// The transactions that some shard has not applied, with the transfers that each shard knows.
+pub(super) struct Evidence {
+    placement: Placement,
+    transactions: BTreeMap<Identity, Known>,
+    prepares: BTreeMap<Identity, Vec<Prepare>>,
+    /// Whether any log has a committed transaction.
+    pub has_commits: bool,
+}
+
+/// The changes that make the shards fit.
+#[derive(Default)]
+pub(super) struct Changes {
+    /// Each with whether it commits.
+    locks: Vec<(ShardId, TxnId, bool)>,
+    balances: BTreeMap<AccountId, i128>,
+    /// The sessions whose registers no longer tell the outcome of some transaction.
+    sessions: BTreeSet<Session>,
+    /// The keys of the transactions that are undone.
+    keys: Vec<(ShardId, u128)>,
+}
+
+impl Evidence {
+    pub(super) fn new(placement: Placement) -> Evidence {
+        Evidence { placement, transactions: BTreeMap::new(), prepares: BTreeMap::new(), has_commits: false }
+    }
+
+    /// Looks at a slot in the log of a shard, before the transactions that commit in it.
+    fn add_prepares(&mut self, banks: &[Bank], shard: ShardId, value: &Value) {
+        for block in command::blocks(&value.0).flatten() {
+            let Command::Transaction { id, transaction, name } = block else { continue };
+            let txn = Identity { id, name };
+            if have_applied(banks, txn, transaction.participants().filter(|other| *other != shard)) {
+                continue;
+            }
+            let transfers: Vec<Transfer> = transaction.transfers().collect();
+            let is_whole = name == Some(Fingerprint::of(&transfers))
+                || transaction.key.is_some_and(|key| key.contents == hash_contents(&transfers));
+            let key = transaction.key.map(|key| hash_key(key.account, key.text));
+            let prepare = Prepare {
+                shard,
+                transfers,
+                participants: transaction.participants().collect(),
+                key,
+                is_post: transaction.key.is_some_and(|key| key.intent == Intent::Post),
+                is_whole,
+            };
+            let known = self.prepares.entry(txn).or_default();
+            if !known.contains(&prepare) {
+                known.push(prepare);
+            }
+        }
+    }
+
+    /// The request with which a shard got these transfers.
+    fn prepare(&self, txn: Identity, shard: ShardId, transfers: &[Transfer]) -> Option<&Prepare> {
+        self.prepares
+            .get(&txn)?
+            .iter()
+            .find(|prepare| prepare.shard == shard && prepare.transfers == transfers)
+    }
+
+    /// The participants that a shard with these transfers knows of.
+    fn participants(&self, txn: Identity, shard: ShardId, transfers: &[Transfer]) -> Vec<ShardId> {
+        match self.prepare(txn, shard, transfers) {
+            Some(prepare) => prepare.participants.clone(),
+            None => transfers
+                .iter()
+                .flat_map(|one| [one.from, one.to])
+                .filter_map(|account| self.placement.home_of(account))
+                .collect(),
+        }
+    }
+
+    /// Looks at consecutive slots in the log of a shard, and the transactions that commit in them.
+    pub(super) fn add(&mut self, banks: &[Bank], shard: ShardId, values: &[Value], committed: &[WithName]) {
+        values.iter().for_each(|value| self.add_prepares(banks, shard, value));
+        self.has_commits |= !committed.is_empty();
+        for own in committed.chunk_by(|(one, _), (next, _)| one.id == next.id) {
+            let (first, name) = own[0];
+            let txn = Identity { id: first.id, name };
+            let transfers: Vec<Transfer> = own.iter().map(|(one, _)| one.transfer).collect();
+            let others =
+                self.participants(txn, shard, &transfers).into_iter().filter(|other| *other != shard);
+            if !have_applied(banks, txn, others) {
+                self.transactions.entry(txn).or_default().insert(shard, transfers);
+            }
+        }
+    }
+
+    /// Decides about each transaction. The banks must not have begun anew, which would hide the
+    /// sessions that they never opened.
+    pub(super) fn judge(mut self, banks: &[Bank], items: &mut Vec<Item>) -> Changes {
+        let mut changes = Changes::default();
+        for (txn, mut known) in std::mem::take(&mut self.transactions) {
+            let sides = self.follow_locks(banks, txn, &mut known);
+            let side_of = |account| self.placement.home_of(account).map(|home| sides[&home]);
+            // Both shards of a transfer may list it.
+            let listed =
+                known.iter().flat_map(|(shard, transfers)| transfers.iter().map(move |one| (*shard, *one)));
+            let is_first = |(shard, one): &(ShardId, Transfer)| {
+                self.placement
+                    .home_of(one.from)
+                    .is_some_and(|payer| payer == *shard || !known.contains_key(&payer))
+            };
+            let transfers: Vec<Transfer> = listed.filter(is_first).map(|(_, one)| one).collect();
+            let prepares = || known.iter().filter_map(|(shard, own)| self.prepare(txn, *shard, own));
+            let is_lost = sides.values().any(|side| *side == Side::Lost);
+            let is_whole = prepares().next().is_none() || prepares().any(|prepare| prepare.is_whole);
+            let have_paid = transfers.iter().all(|one| side_of(one.from) != Some(Side::Lost));
+            let completes = !is_lost || is_whole && have_paid;
+            let undone = || prepares().filter(|prepare| !completes && sides[&prepare.shard] == Side::Applied);
+            let needs_hold = undone().any(|prepare| prepare.is_post);
+            changes.keys.extend(undone().filter_map(|prepare| Some((prepare.shard, prepare.key?))));
+            let (changed, sign) = if completes { (Side::Lost, 1) } else { (Side::Applied, -1) };
+            for one in &transfers {
+                for (account, change) in [(one.from, -one.amount), (one.to, one.amount)] {
+                    if side_of(account) == Some(changed) {
+                        *changes.balances.entry(account).or_default() += sign * i128::from(change);
+                    }
+                }
+            }
+            changes.sessions.extend(is_lost.then_some(txn.id.session));
+            for (shard, side) in sides {
+                let text = || describe(txn.id, &transfers);
+                match side {
+                    Side::Locked => changes.locks.push((shard, txn.id, completes)),
+                    Side::Lost if completes => items.push(Item::Completed(shard, text())),
+                    Side::Lost => items.push(Item::Undone { shard, what: text(), needs_hold }),
+                    Side::Applied => {}
+                }
+            }
+        }
+        changes
+    }
+
+    /// Adds the transfers in the locks of a transaction, which may name further shards. Returns the
+    /// sides of all shards that are named.
+    fn follow_locks(&self, banks: &[Bank], txn: Identity, known: &mut Known) -> BTreeMap<ShardId, Side> {
+        let mut sides: BTreeMap<_, _> = known.keys().map(|shard| (*shard, Side::Applied)).collect();
+        for (shard, bank) in (1..).map(ShardId).zip(banks) {
+            let is_same = |lock: &&Lock| {
+                let has_applied = |other: &ShardId| sides.get(other) == Some(&Side::Applied);
+                lock.name() == txn.name && lock.participants().iter().any(has_applied)
+            };
+            if let Some(lock) = bank.locks().get(&txn.id).filter(is_same) {
+                sides.insert(shard, Side::Locked);
+                known.insert(shard, lock.transfers().to_vec());
+            }
+        }
+        while let Some(shard) = known
+            .iter()
+            .flat_map(|(shard, own)| self.participants(txn, *shard, own))
+            .find(|home| !sides.contains_key(home))
+        {
+            let bank = &banks[shard.index()];
+            sides.insert(shard, side(bank, shard, txn));
+            let lock = bank.locks().get(&txn.id).filter(|lock| lock.name() == txn.name);
+            known.extend(lock.map(|lock| (shard, lock.transfers().to_vec())));
+        }
+        sides
+    }
+}
+
+impl Changes {
+    pub(super) fn end_locks(&self, shards: &mut StoppedShards<'_>) {
+        self.locks.iter().for_each(|(shard, id, commits)| shards.end_lock(*shard, *id, *commits, None));
+    }
+
+    /// Makes the changes, and names the accounts that have spent the money which they should
+    /// return.
+    pub(super) fn make(self, shards: &mut StoppedShards<'_>, items: &mut Vec<Item>) {
+        self.sessions.into_iter().for_each(|session| shards.expire(session));
+        self.keys.into_iter().for_each(|(shard, key)| shards.free_key(shard, key));
+        for (account, change) in self.balances {
+            let owed = shards.change_balance(account, change) - change;
+            items.extend((owed > 0).then_some(Item::Owes(account, owed)));
+        }
+    }
+}

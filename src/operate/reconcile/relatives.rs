@@ -1,0 +1,188 @@
+//! Gives each shard the events that it has lost and a relative has kept, its cuts included (G10).
+//!
+//! The journal of a shard is the history of whoever owned its first bucket. So two journals are
+//! equal up to the cut that parts their first buckets, and that of a child before its cut is the
+//! beginning of its parent's.
+
+use std::cmp::Reverse;
+
+use super::{Irreconcilable, Survivor};
+use crate::bank::{Anchor, Bank, Event, Ledger};
+use crate::base::config::{BucketMap, Cut};
+use crate::base::types::ShardId;
+
+/// The journals of all survivors.
+pub(crate) trait Journals {
+    /// Whether the journal of a shard begins with the one that ends at this place.
+    fn continues(&mut self, shard: ShardId, place: Anchor) -> Result<bool, Irreconcilable>;
+
+    /// Passes the journal from the event at a position on to `take`, in runs of whole events.
+    fn read(&mut self, shard: ShardId, from: u64, take: impl FnMut(&[u8])) -> Result<(), Irreconcilable>;
+}
+
+/// The journal of a shard has become the beginning of a relative's.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Extension {
+    pub shard: ShardId,
+    pub donor: ShardId,
+}
+
+/// A shard as it has survived.
+struct Donor {
+    shard: ShardId,
+    /// The bucket whose history its journal is.
+    bucket: u16,
+    cuts: Vec<Cut>,
+    length: u64,
+    forgotten: u64,
+}
+
+impl Donor {
+    fn of(shard: ShardId, ledger: &Ledger) -> Donor {
+        let bucket =
+            ledger.copy_status().map_or(ledger.map().buckets(shard).first, |copy| copy.parent.first_bucket);
+        Donor {
+            shard,
+            bucket,
+            cuts: ledger.map().cuts().into(),
+            length: ledger.head().position,
+            forgotten: ledger.forgotten(),
+        }
+    }
+
+    /// The cuts that the owner of a related bucket must have, too.
+    fn shared_cuts(&self, bucket: u16) -> &[Cut] {
+        let parting = self.cuts.iter().position(|cut| self.parts_from(bucket, cut));
+        parting.map_or(&self.cuts[..], |last| &self.cuts[..=last])
+    }
+
+    fn parts_from(&self, bucket: u16, cut: &Cut) -> bool {
+        cut.buckets.contains(bucket) != cut.buckets.contains(self.bucket)
+    }
+
+    /// Applies the shared events that a shard with this first bucket lacks. Returns whether there
+    /// are any.
+    fn give(
+        &self,
+        (shard, bucket): (ShardId, u16),
+        bank: &mut Bank,
+        journals: &mut (impl Journals + ?Sized),
+    ) -> Result<bool, Irreconcilable> {
+        let (head, time, own) = (bank.ledger().head(), bank.ledger().time(), bank.ledger().map().cuts());
+        let has_parted =
+            |bank: &Bank| bank.ledger().map().cuts().iter().any(|cut| self.parts_from(bucket, cut));
+        // Unless a cut depends on the relative's history, the shard keeps its own.
+        let lacks_cut = !own.starts_with(self.shared_cuts(bucket));
+        let forked = |time| {
+            if lacks_cut { Err(Irreconcilable::Forked { shard, donor: self.shard, time }) } else { Ok(false) }
+        };
+        if has_parted(bank) || self.length <= head.position || !journals.continues(self.shard, head)? {
+            return forked(u64::MAX);
+        }
+        let mut result = Ok(true);
+        journals.read(self.shard, head.position, |mut events| {
+            while let Some(first) = Event::decode(events)
+                && matches!(result, Ok(true))
+                && !has_parted(bank)
+            {
+                let run;
+                (run, events) = events.split_at(length_through_cut(events));
+                if first.shard_time < time {
+                    result = forked(first.shard_time);
+                } else if bank.extend(run, bucket, self.forgotten).is_err() {
+                    result = Err(Irreconcilable::Unreplayable { shard, donor: self.shard });
+                }
+            }
+        })?;
+        result
+    }
+}
+
+/// The number of bytes up to the end of the first cut, or else of all events.
+fn length_through_cut(events: &[u8]) -> usize {
+    let before: usize =
+        Event::all(events).take_while(|event| event.cut().is_none()).map(|event| event.bytes.len()).sum();
+    before + Event::length(&events[before..]).unwrap_or(0)
+}
+
+/// Joins the cuts in all journals, and checks that one bank can have made them.
+fn join_cuts(mut map: BucketMap, donors: &[Donor]) -> Result<BucketMap, Irreconcilable> {
+    donors.iter().for_each(|donor| _ = map.learn(&donor.cuts));
+    for cut in donors.iter().flat_map(|donor| &donor.cuts) {
+        if map.cut_for(cut.child) != Some(cut)
+            || map.buckets_at(cut.nanos, cut.parent).upper_half() != cut.buckets
+        {
+            return Err(Irreconcilable::RivalCuts(cut.child));
+        }
+    }
+    match (1..).map(ShardId).zip(map.owners()).find(|(next, owner)| next != owner) {
+        Some((child, later)) => Err(Irreconcilable::LostCut { child, later }),
+        None => Ok(map),
+    }
+}
+
+/// Extends the ledgers of all shards in order, and empties those of children whose cut nobody has.
+///
+/// # Errors
+///
+/// The journals are of different histories, or cannot be read.
+pub(crate) fn extend(
+    survivors: &mut [Survivor],
+    journals: &mut (impl Journals + ?Sized),
+) -> Result<Vec<Extension>, Irreconcilable> {
+    let shards = (1..).map(ShardId);
+    let donors: Vec<Donor> =
+        shards.clone().zip(&*survivors).map(|(shard, own)| Donor::of(shard, own.bank.ledger())).collect();
+    let map = join_cuts(survivors[0].bank.ledger().map().clone(), &donors)?;
+    let founder = |bucket| map.home_at(0, || bucket);
+    let mut extensions = Vec::new();
+    for (shard, Survivor { bank, is_whole }) in shards.zip(survivors) {
+        // A child that merely had not finished its copy has lost nothing.
+        let was_copying = bank.ledger().copy_status().is_some_and(|copy| copy.fault.is_none());
+        bank.drop_copy();
+        if map.buckets(shard).is_empty() {
+            continue;
+        }
+        let bucket = map.buckets(shard).first;
+        let mut relatives: Vec<&Donor> = donors
+            .iter()
+            .filter(|donor| donor.shard != shard && founder(donor.bucket) == founder(bucket))
+            .collect();
+        relatives.sort_by_key(|donor| Reverse(donor.shared_cuts(bucket).len()));
+        let mut last = None;
+        for donor in relatives {
+            if donor.give((shard, bucket), bank, journals)? {
+                last = Some(Extension { shard, donor: donor.shard });
+                *is_whole &= was_copying;
+            }
+        }
+        extensions.extend(last);
+    }
+    Ok(extensions)
+}
+
+impl Journals for [Vec<u8>] {
+    fn continues(&mut self, shard: ShardId, place: Anchor) -> Result<bool, Irreconcilable> {
+        Ok(Anchor::default().follow(&self[shard.index()], place.position) == place)
+    }
+
+    fn read(&mut self, shard: ShardId, from: u64, mut take: impl FnMut(&[u8])) -> Result<(), Irreconcilable> {
+        take(&self[shard.index()][from as usize..]);
+        Ok(())
+    }
+}
+
+/// Like [`extend`], for whole journals in memory, which become those of the new ledgers.
+pub(crate) fn extend_in_memory(
+    survivors: &mut [Survivor],
+    journals: &mut [Vec<u8>],
+) -> Result<(), Irreconcilable> {
+    let before = journals.to_vec();
+    for Extension { shard, donor } in extend(survivors, journals)? {
+        journals[shard.index()].clone_from(&before[donor.index()]);
+    }
+    for (journal, survivor) in journals.iter_mut().zip(survivors) {
+        journal.truncate(survivor.bank.ledger().head().position as usize);
+    }
+    Ok(())
+}

@@ -1,0 +1,83 @@
+//! Finds rows that meet at a lock if they run at once under exclusive locks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::model::{self, Outcome};
+use super::{Command, Row, Set, SetFile};
+use crate::base::config::Topology;
+use crate::base::types::{AccountId, Reason};
+
+/// Two transfers across shards that share an account, with no failure between them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Conflict {
+    pub set: u64,
+    /// The positions of the rows in their set, from 1.
+    pub rows: [usize; 2],
+    pub account: AccountId,
+}
+
+impl SetFile {
+    /// Returns the first conflict among rows that start together, up to `in_flight` at a time. The
+    /// earlier row commits in the [`model`], so it takes its locks, and the later one reaches the
+    /// shards.
+    pub fn first_conflict(
+        &self,
+        topology: &Topology,
+        reset_each_set: bool,
+        in_flight: usize,
+    ) -> Option<Conflict> {
+        let outcomes = model::run(topology, self, reset_each_set);
+        let mut sets = self.sets.iter().zip(outcomes);
+        sets.find_map(|(set, outcome)| self.conflict_in(set, &outcome.rows, topology, in_flight))
+    }
+
+    fn conflict_in(
+        &self,
+        set: &Set,
+        outcomes: &[Outcome],
+        topology: &Topology,
+        in_flight: usize,
+    ) -> Option<Conflict> {
+        // The index of the last row that locks each account.
+        let mut locked_by: BTreeMap<AccountId, usize> = BTreeMap::new();
+        let mut next = 0;
+        while let Some(row) = set.rows.get(next) {
+            let at = next;
+            next += 1;
+            let coordinator_dies = self.coordinator_failures.contains(&row.line);
+            if coordinator_dies {
+                // These rows meet locks without any flag.
+                next += self.rows_meeting_locks(&set.rows[next..]);
+            }
+            if coordinator_dies || matches!(row.command, Command::Fail(_) | Command::Recover(_)) {
+                locked_by.clear();
+                continue;
+            }
+            let is_sent =
+                matches!(outcomes[at], Outcome::Committed | Outcome::Aborted(Reason::InsufficientBalance));
+            // A repeated key or a reservation may need no lock.
+            if !is_sent || self.keyed.contains_key(&row.line) || !self.crosses_shards(row, topology) {
+                continue;
+            }
+            let accounts = self.accounts(row);
+            for account in &accounts {
+                if let Some(earlier) = locked_by.get(account).filter(|earlier| at - **earlier < in_flight) {
+                    return Some(Conflict {
+                        set: set.number,
+                        rows: [earlier + 1, at + 1],
+                        account: *account,
+                    });
+                }
+            }
+            if outcomes[at] == Outcome::Committed {
+                locked_by.extend(accounts.into_iter().map(|account| (account, at)));
+            }
+        }
+        None
+    }
+
+    fn crosses_shards(&self, row: &Row, topology: &Topology) -> bool {
+        let homes = self.accounts(row).into_iter().map(|account| topology.placement().first_home_of(account));
+        homes.collect::<BTreeSet<_>>().len() > 1
+    }
+}

@@ -1,0 +1,267 @@
+//! Finds the rows with transactions among titles, headers, comments and blank rows, and detects the
+//! field separator.
+//!
+//! Only the start of the first set ends the titles. A row that could be data never counts as a
+//! title, because dropping it would make every later balance wrong without a hint.
+
+use std::borrow::Cow;
+
+use super::cell::{excerpt, is_formula_error, looks_like_data, looks_like_number, set_number, transaction};
+use super::cell_rows::{self, begins_row};
+use super::columns::Columns;
+use super::rows::{Row, Rows, is_comment};
+use super::triples::{self, Order};
+use super::{Commas, Fault, Kind, Warnings, invalid, spaced};
+use crate::base::config::Topology;
+
+const SEPARATORS: [char; 3] = [',', ';', '\t'];
+/// What stands before the text of a comment.
+pub(super) const MARKS: [char; 3] = ['#', '/', ' '];
+/// Number of rows in which the separator must show. Otherwise the file has another problem anyway.
+const ROWS_TO_LOOK_AT: usize = 100;
+
+/// Reads the rows of the sets in file order.
+pub(super) struct Layout<'a> {
+    rows: Rows<'a>,
+    /// All rows from the start of the file.
+    all_rows: Rows<'a>,
+    topology: &'a Topology,
+    /// The header, if there is one. Rows above it are titles.
+    header: Option<Row<'a>>,
+    /// How the rows are laid out, once the first one is read.
+    form: Option<Form>,
+}
+
+struct Form {
+    /// Whether the rows begin with their transactions. The file is then one set.
+    is_bare: bool,
+    /// The order of three numbers in a row of such a file.
+    order: Order,
+    columns: Columns,
+}
+
+impl Form {
+    fn new(
+        all_rows: Rows<'_>,
+        mut header: Option<Row<'_>>,
+        first: &Row<'_>,
+        warnings: &mut Warnings,
+    ) -> Result<Form, Fault> {
+        if all_rows.is_spaced() {
+            warnings.add(Kind::Spaces, first.line, || {
+                "spaces separate the columns: each line is one row, and without a number belongs to the set above".into()
+            });
+            let columns = Columns::from_words(header.map_or("", |header| header.text));
+            return Ok(Form { is_bare: false, order: Order::USUAL, columns });
+        }
+        let is_triple = triples::find(&first.fields).is_some();
+        let is_bare = is_triple || begins_row(&first.fields[0]);
+        let order = match &mut header {
+            // Triples may also follow a failure or a read in the first row.
+            Some(header) if is_triple || is_bare && triples::are_named_by(header) => {
+                Order::from_header(header)?
+            }
+            _ => Order::USUAL,
+        };
+        if is_triple {
+            let mut above = all_rows.map_while(Result::ok).take_while(|row| row.line < first.line);
+            above.try_for_each(|row| order.check(&row))?;
+        }
+        if is_bare {
+            warnings.add(Kind::NoNumbers, first.line, || {
+                let columns =
+                    if is_triple { format!("; three numbers are read as {order}") } else { String::new() };
+                format!("the rows have no set numbers: they are set 1, and without a list all servers are live{columns}")
+            });
+        }
+        let names = header.iter().flat_map(|header| &header.fields).map(|name| &**name);
+        Ok(Form { is_bare, order, columns: Columns::new(is_bare.then_some("").into_iter().chain(names)) })
+    }
+}
+
+/// A row of a set.
+pub(super) struct DataRow<'a> {
+    pub line: usize,
+    fields: Vec<Cow<'a, str>>,
+    /// Line and set number of a set's first row that is commented out between the previous row and
+    /// this one.
+    pub commented_out: Option<(usize, u64)>,
+    /// The comments since the previous row, without those above a blank row that others follow.
+    pub comment: String,
+}
+
+impl DataRow<'_> {
+    /// Returns the text of a column, from 0, or an empty text if the row is shorter.
+    pub(crate) fn field(&self, column: usize) -> &str {
+        self.fields.get(column).map_or("", |field| field)
+    }
+
+    /// Returns the non-empty fields from a column on.
+    pub(crate) fn fields_from(&self, column: usize) -> impl Iterator<Item = &str> {
+        self.fields.iter().skip(column).map(|field| &**field).filter(|field| !field.is_empty())
+    }
+}
+
+impl<'a> Layout<'a> {
+    pub(crate) fn new(text: &'a str, topology: &'a Topology) -> Layout<'a> {
+        let separator = find_separator(text, topology);
+        let rows = Rows::new(text, separator);
+        Layout { all_rows: rows.clone(), rows, topology, header: None, form: None }
+    }
+
+    /// Whether only spaces stand between the columns.
+    pub(super) fn is_spaced(&self) -> bool {
+        self.rows.is_spaced()
+    }
+
+    pub(crate) fn next_row(&mut self, warnings: &mut Warnings) -> Result<Option<DataRow<'a>>, Fault> {
+        let mut commented_out = None;
+        let mut comment = Comment::default();
+        while let Some(row) = self.rows.next() {
+            let row = row?;
+            let first = row.fields.first().map_or("", |field| field);
+            if row.fields.iter().all(|field| field.is_empty()) || is_separator_hint(&row) {
+                comment.is_closed = true;
+                continue;
+            }
+            let others_filled = row.fields.iter().skip(1).any(|field| !field.is_empty());
+            if (row.comment || is_comment(first)) && !(is_formula_error(first) && others_filled) {
+                check_lines(&row)?;
+                commented_out = self.start_of_set(&row).map(|number| (row.line, number)).or(commented_out);
+                if !self.is_disabled(&row) {
+                    comment.add(&row);
+                }
+                continue;
+            }
+            let has_data = || {
+                row.fields.iter().any(|field| looks_like_data(field))
+                    || triples::find(&row.fields).is_some() && !self.has_set_numbers()
+            };
+            if self.form.is_some() || looks_like_number(first) || begins_row(first) || has_data() {
+                let (line, fields) = (row.line, self.arrange(row, warnings)?);
+                return Ok(Some(DataRow { line, fields, commented_out, comment: comment.text }));
+            }
+            check_lines(&row)?;
+            if let Some(title) = self.header.replace(row) {
+                warnings.add(Kind::Title, title.line, || {
+                    let text = title.fields.iter().find(|field| !field.is_empty()).map_or("", |field| field);
+                    format!("{} stands above the header and is passed over", excerpt(text))
+                });
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the fields of a row in the usual order. The first row decides how.
+    fn arrange(&mut self, mut row: Row<'a>, warnings: &mut Warnings) -> Result<Vec<Cow<'a, str>>, Fault> {
+        let form = match &mut self.form {
+            Some(form) => form,
+            none => none.insert(Form::new(self.all_rows.clone(), self.header.take(), &row, warnings)?),
+        };
+        if form.is_bare {
+            form.order.join(&mut row.fields).map_err(|mistake| (row.line, mistake))?;
+            row.fields.insert(0, Cow::Borrowed("1"));
+        }
+        Ok(form.columns.arrange(row.fields, row.line, warnings))
+    }
+
+    /// Whether the first set still follows. Three numbers above it are then a title.
+    fn has_set_numbers(&self) -> bool {
+        let mut rows = self.rows.clone().map_while(Result::ok).take(ROWS_TO_LOOK_AT);
+        rows.any(|row| matches!(&row.fields[..], [number, cell, ..] if looks_like_number(number) && begins_row(cell)))
+    }
+
+    /// Whether a comment is a row of a set that its author disabled.
+    fn is_disabled(&self, comment: &Row<'_>) -> bool {
+        let [number, command, ..] = &comment.fields[..] else { return false };
+        let number = number.trim_start_matches(MARKS);
+        are_transactions(command, self.topology) && (number.is_empty() || looks_like_number(number))
+    }
+
+    /// Returns the number of the set that begins in this comment, if the comment is a disabled row.
+    fn start_of_set(&self, comment: &Row<'_>) -> Option<u64> {
+        let (number, command) = (comment.fields.first()?, comment.fields.get(1)?);
+        let (number, _) = set_number(number.trim_start_matches(MARKS)).ok()?;
+        are_transactions(command, self.topology).then_some(number)
+    }
+}
+
+/// Adjacent lines of comments, for readers of the set below them.
+#[derive(Default)]
+struct Comment {
+    text: String,
+    /// A blank row follows, so that another comment replaces this one.
+    is_closed: bool,
+}
+
+impl Comment {
+    /// Adds a line. The fence of a code block is none.
+    fn add(&mut self, row: &Row<'_>) {
+        let line = match row.fields.first() {
+            Some(first) if !row.comment => first,
+            // A spreadsheet adds a separator for each column.
+            _ => row.text.trim().trim_end_matches(SEPARATORS),
+        };
+        if !is_comment(line) {
+            return;
+        }
+        if std::mem::take(&mut self.is_closed) {
+            self.text.clear();
+        }
+        if !self.text.is_empty() {
+            self.text.push('\n');
+        }
+        self.text += line.trim_start_matches(['#', '/']).trim();
+    }
+}
+
+fn are_transactions(cell: &str, topology: &Topology) -> bool {
+    let are_valid =
+        |commas| cell_rows::split(cell, commas).into_iter().all(|text| transaction(text, topology).is_ok());
+    are_valid(Commas::Join) || are_valid(Commas::Split)
+}
+
+/// Refuses an unclosed quote in a header or comment, because it would swallow the rows behind it.
+fn check_lines(row: &Row<'_>) -> Result<(), Fault> {
+    let holds_rows =
+        |field: &&Cow<'_, str>| field.contains('\n') && field.contains(|c: char| c.is_ascii_digit());
+    let Some(field) = row.fields.iter().find(holds_rows) else { return Ok(()) };
+    let what = format!("a quote in a header or comment is not closed on its line: {}", excerpt(field));
+    Err((row.line, invalid(what, "a header or comment of one line")))
+}
+
+/// Whether the row is `sep=;`, which tells Excel the separator.
+fn is_separator_hint(row: &Row<'_>) -> bool {
+    row.line == 1 && row.fields[0].get(..4).is_some_and(|start| start.eq_ignore_ascii_case("sep="))
+}
+
+/// Returns the separator that first puts a transaction into the second column, or else a set number
+/// into the first one, or else a list behind a transaction. Spaces count only between a set number
+/// and a transaction.
+fn find_separator(text: &str, topology: &Topology) -> char {
+    let first = |separators: &[char], fits: &dyn Fn(&Row<'_>) -> bool| {
+        let found = separators.iter().filter_map(|separator| {
+            let rows = Rows::new(text, *separator).map_while(Result::ok).filter(|row| !row.comment);
+            let row = rows.take(ROWS_TO_LOOK_AT).find(|row| row.fields.len() > 1 && fits(row))?;
+            Some((row.line, *separator))
+        });
+        found.min()
+    };
+    let has_transaction = |row: &Row<'_>| {
+        !row.fields[0].contains('(')
+            && !begins_row(&row.fields[0])
+            && are_transactions(&row.fields[1], topology)
+    };
+    let has_number = |row: &Row<'_>| looks_like_number(&row.fields[0]);
+    let has_list =
+        |row: &Row<'_>| are_transactions(&row.fields[0], topology) && row.fields[1].starts_with('[');
+    // A malformed transaction counts too, so that the error names it, unless its line has tabs.
+    let is_spaced = |row: &Row<'_>| {
+        has_number(row) && begins_row(&row.fields[1]) && (has_transaction(row) || !row.text.contains('\t'))
+    };
+    first(&SEPARATORS, &has_transaction)
+        .or_else(|| first(&[spaced::SEPARATOR], &is_spaced))
+        .or_else(|| first(&SEPARATORS, &has_number))
+        .or_else(|| first(&SEPARATORS, &has_list))
+        .map_or(',', |(_, separator)| separator)
+}

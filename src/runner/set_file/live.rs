@@ -1,0 +1,44 @@
+//! Follows the live servers through the rows of a set, to check the lists on later rows. Such a
+//! list changes nothing: only `F`, `R` and `LF` do.
+
+use std::collections::BTreeSet;
+
+use super::{Command, Row};
+use crate::base::types::NodeId;
+
+/// The servers that are up at some row of a set, as far as the file tells.
+#[derive(Default)]
+pub(super) struct LiveServers {
+    up: BTreeSet<NodeId>,
+    /// The number of `LF` rows so far. Each may have taken down one server that `up` still has.
+    failed_leaders: usize,
+}
+
+impl LiveServers {
+    pub(super) fn new(at_start: &[NodeId]) -> LiveServers {
+        LiveServers { up: at_start.iter().copied().collect(), failed_leaders: 0 }
+    }
+
+    /// Applies some rows. `leader_lines` has the lines of the rows that fail a leader.
+    pub(super) fn follow(&mut self, rows: &[Row], leader_lines: &BTreeSet<usize>) {
+        for row in rows {
+            match row.command {
+                _ if leader_lines.contains(&row.line) => self.failed_leaders += 1,
+                Command::Fail(server) => _ = self.up.remove(&server),
+                Command::Recover(server) => _ = self.up.insert(server),
+                Command::Transfer(_) | Command::Balance(_) => {}
+            }
+        }
+    }
+
+    /// Whether a list without repetitions may name exactly the servers that are up.
+    pub(super) fn may_be(&self, list: &[NodeId]) -> bool {
+        list.iter().all(|server| self.up.contains(server))
+            && self.up.len() - list.len() <= self.failed_leaders
+    }
+
+    /// Whether a list leaves out servers that no `F` has named.
+    pub(super) fn has_more_than(&self, list: &[NodeId]) -> bool {
+        self.failed_leaders > 0 && self.up.len() > list.len()
+    }
+}

@@ -1,0 +1,49 @@
+//! The shared locks that a dead coordinator leaves behind, in the sequential model (T5).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::model::{Model, Outcome, net_changes};
+use super::{Command, Row};
+use crate::base::types::{AccountId, Reason, Transfer};
+
+impl Model {
+    /// Runs transfers whose coordinator dies, and the rows that meet their locks. Returns the
+    /// outcomes of both.
+    pub(super) fn run_in_doubt(&mut self, transfers: &[Transfer], meeting: &[Row]) -> Vec<Outcome> {
+        let locks = self.locks_of(transfers);
+        let first = self.clone().run_transfers(transfers);
+        let debit = |account| locks.get(&account).map_or(0, |change| (-change).max(0));
+        let credit = |account| locks.get(&account).map_or(0, |change| *change.max(&0));
+        let mut outcomes = vec![first];
+        for row in meeting {
+            let Command::Transfer(transfer @ Transfer { from, amount, .. }) = row.command else {
+                unreachable!("only transfers meet locks")
+            };
+            let (balance, amount) = (i128::from(self.balance(from)), i128::from(amount));
+            let depends_on_locks = balance - debit(from) < amount && amount <= balance + credit(from);
+            outcomes.push(match depends_on_locks && self.is_sent(&[transfer]) {
+                true => Outcome::Aborted(Reason::LockContention),
+                false => self.run_transfers(&[transfer]),
+            });
+        }
+        if first == Outcome::Committed {
+            self.transfer(transfers).expect("the locks have kept the money");
+        }
+        outcomes
+    }
+
+    /// The change of each account in the shards that vote YES.
+    fn locks_of(&self, transfers: &[Transfer]) -> BTreeMap<AccountId, i128> {
+        let mut changes = if self.is_sent(transfers) { net_changes(transfers) } else { BTreeMap::new() };
+        let is_short =
+            |(account, change): &(&AccountId, &i128)| i128::from(self.balance(**account)) + **change < 0;
+        let refusing: BTreeSet<_> = changes.iter().filter(is_short).map(|(a, _)| self.home_of(*a)).collect();
+        changes.retain(|account, _| !refusing.contains(&self.home_of(*account)));
+        changes
+    }
+
+    /// Whether the coordinator asks the shards, instead of refusing the transfers itself.
+    fn is_sent(&self, transfers: &[Transfer]) -> bool {
+        self.check(transfers).is_ok_and(|accounts| self.reaches(&accounts))
+    }
+}

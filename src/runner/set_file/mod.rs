@@ -1,0 +1,211 @@
+//! Set files: the transactions that `bank run` executes, and their expected outcomes.
+//!
+//! A file consists of *sets*. Each lists the servers that are up when it starts and the rows to
+//! run. The parts use no sockets or clocks:
+//!
+//! * [`parse`] turns bytes into a [`SetFile`], or into a one-line error with a position. It accepts
+//!   the variants that spreadsheets, editors and other banks produce: `text` handles encodings,
+//!   `rows` fields, `spaced` tables with spaces between their columns, `layout` headers and
+//!   comments, `columns` what a header names, `cell_rows` cells with several rows, `triples`
+//!   transfers without parentheses, `cell` transactions and servers, `numbers` numbers with a
+//!   point, `live` lists on later rows, `leaders` rows that fail a leader, `coordinator` rows whose
+//!   coordinator dies, and `notes` requests for reports.
+//! * [`shape`] guesses the bank for which a file was written.
+//! * [`model`] runs the file row by row on a map of balances. End-to-end tests compare the real
+//!   servers with it, and `conflicts` uses it to find rows that would meet at a lock.
+//!
+//! Deliberately absent: judgement of transactions. A transfer with a negative amount or between
+//! unknown accounts is a valid row; the servers abort it.
+
+pub(crate) mod cell;
+mod cell_rows;
+mod columns;
+mod conflicts;
+pub(crate) mod coordinator;
+pub(crate) mod keyed;
+mod keys;
+mod layout;
+mod leaders;
+mod letters;
+mod live;
+mod locks;
+mod mistake;
+pub mod model;
+mod notes;
+mod numbers;
+pub mod parse;
+mod rows;
+pub mod shape;
+mod spaced;
+pub(crate) mod text;
+pub(crate) mod transaction;
+mod triples;
+mod warnings;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+pub use cell_rows::Commas;
+pub use conflicts::Conflict;
+pub use keyed::{Action, Keyed};
+pub(crate) use leaders::cluster_of;
+pub use letters::Letters;
+pub(crate) use mistake::Fault;
+pub use mistake::Mistake;
+use mistake::{invalid, malformed};
+pub use notes::Note;
+pub(crate) use parse::parse_sets;
+pub use parse::{ParseError, parse, parse_with};
+pub use text::read;
+pub use transaction::transfer;
+pub(crate) use warnings::Warning;
+use warnings::{Kind, Warnings};
+
+use crate::base::config::Topology;
+use crate::base::types::{AccountId, NodeId, ShardId, Transfer};
+
+/// A parsed file: at least one set, in file order.
+///
+/// A [`Command`] cannot express every row. The maps say more about such rows, by their lines, and
+/// the command is the nearest equivalent, for programs that do not know the maps.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct SetFile {
+    pub sets: Vec<Set>,
+    /// The clusters of the rows that fail a leader. Their commands name the expected leaders.
+    pub leader_failures: BTreeMap<usize, ShardId>,
+    /// Rows whose coordinator dies between the phases. Their commands are the transfers.
+    pub coordinator_failures: BTreeSet<usize>,
+    /// The transfers of the rows that have several. Their commands are the first ones.
+    pub transactions: BTreeMap<usize, Arc<[Transfer]>>,
+    /// Rows with keys, among them all reservations. Their commands are transfers.
+    pub keyed: BTreeMap<usize, Keyed>,
+    /// What the parser repaired, skipped or assumed, for the author of the file.
+    pub warnings: Vec<Warning>,
+    /// The comments above the sets, by the line of each set's first row.
+    pub comments: BTreeMap<usize, String>,
+    /// The reports that the file asks for after each set, by the line of the set's first row.
+    pub notes: BTreeMap<usize, BTreeSet<Note>>,
+    pub letters: Letters,
+}
+
+/// Adjacent rows with one set number. They finish before the next set begins.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Set {
+    /// The number in the file. It need not be unique: a number that returns later is another set.
+    pub number: u64,
+    /// Line of the first row, from 1.
+    pub line: usize,
+    /// Servers that are up at the start, ascending and unique. Empty if all are down.
+    pub live: Vec<NodeId>,
+    /// Servers that the client should ask first, ascending, at most one per cluster. This is a
+    /// hint: a server that is not in `live` is down.
+    pub contacts: Vec<NodeId>,
+    /// The rows, at least one. A row's number in the set (`n` in JSON) is its index plus one,
+    /// whatever its command.
+    pub rows: Vec<Row>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Row {
+    /// Line of the file, from 1. It identifies the row, so rows that share a line get the next
+    /// numbers, as if each had its own.
+    pub line: usize,
+    pub command: Command,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Command {
+    /// `(100, 501, 8)`: a transfer, not validated yet, see [`Transfer`].
+    Transfer(Transfer),
+    /// `(100)`: read a balance.
+    Balance(AccountId),
+    /// `F(S2)`: disconnect this server. Has no effect if it is down already.
+    Fail(NodeId),
+    /// `R(S2)`: reconnect this server. Has no effect if it is up.
+    Recover(NodeId),
+}
+
+impl Command {
+    /// Returns the accounts of the command as written: at most two, which may be equal or unknown.
+    pub fn accounts(&self) -> impl Iterator<Item = AccountId> + use<> {
+        let (first, second) = match *self {
+            Command::Transfer(t) => (Some(t.from), Some(t.to)),
+            Command::Balance(account) => (Some(account), None),
+            Command::Fail(_) | Command::Recover(_) => (None, None),
+        };
+        first.into_iter().chain(second)
+    }
+}
+
+impl Set {
+    /// Returns the accounts of this topology that occur in transfers, whatever their outcomes.
+    pub fn transfer_accounts(&self, topology: &Topology) -> BTreeSet<AccountId> {
+        SetFile::default().transfer_accounts(self, topology)
+    }
+}
+
+/// The accounts of several transfers.
+pub(crate) fn accounts_of(transfers: &[Transfer]) -> impl Iterator<Item = AccountId> {
+    transfers.iter().flat_map(|transfer| [transfer.from, transfer.to])
+}
+
+impl SetFile {
+    /// All accounts of a row as written.
+    pub fn accounts(&self, row: &Row) -> Vec<AccountId> {
+        match self.transactions.get(&row.line) {
+            Some(transfers) => accounts_of(transfers).collect(),
+            None => row.command.accounts().collect(),
+        }
+    }
+
+    /// The accounts that occur anywhere in the file, whether the bank has them or not.
+    pub(crate) fn all_accounts(&self) -> BTreeSet<AccountId> {
+        self.sets.iter().flat_map(|set| &set.rows).flat_map(|row| self.accounts(row)).collect()
+    }
+
+    /// The accounts that occur in transfers of a set, whether the bank has them or not.
+    pub(crate) fn all_transfer_accounts(&self, set: &Set) -> BTreeSet<AccountId> {
+        let transfers = set.rows.iter().filter(|row| matches!(row.command, Command::Transfer(_)));
+        transfers.flat_map(|row| self.accounts(row)).collect()
+    }
+
+    /// Like [`Set::transfer_accounts`], with the accounts of rows that have several transfers.
+    pub fn transfer_accounts(&self, set: &Set, topology: &Topology) -> BTreeSet<AccountId> {
+        let mut accounts = self.all_transfer_accounts(set);
+        accounts.retain(|account| topology.placement().first_home_of(*account).is_some());
+        accounts
+    }
+
+    /// The clusters that some rows need, although no set and no row brings any of their servers up.
+    pub fn clusters_never_live(&self, topology: &Topology) -> BTreeSet<ShardId> {
+        let homes =
+            self.all_accounts().into_iter().filter_map(|account| topology.placement().first_home_of(account));
+        let mut needed: BTreeSet<ShardId> = homes.collect();
+        for set in &self.sets {
+            let recovered = set.rows.iter().filter_map(|row| match row.command {
+                Command::Recover(server) => Some(server),
+                _ => None,
+            });
+            for server in set.live.iter().copied().chain(recovered) {
+                needed.remove(&topology.roster().shard_of(server));
+            }
+        }
+        needed
+    }
+
+    /// Returns the comment above a set, or an empty text.
+    pub fn comment(&self, set: &Set) -> &str {
+        self.comments.get(&set.line).map_or("", String::as_str)
+    }
+
+    /// Returns the reports that the file asks for after a set.
+    pub fn notes(&self, set: &Set) -> impl Iterator<Item = Note> {
+        self.notes.get(&set.line).into_iter().flatten().copied()
+    }
+
+    /// Returns the accounts in the file that the bank does not have, ascending and unique. They
+    /// deserve a warning at the start, because the file was usually written for a larger bank.
+    pub fn unknown_accounts(&self, topology: &Topology) -> Vec<AccountId> {
+        self.all_accounts().into_iter().filter(|a| topology.placement().first_home_of(*a).is_none()).collect()
+    }
+}

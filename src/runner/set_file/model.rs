@@ -1,0 +1,237 @@
+//! The sequential model: runs a set file row by row on a map of balances.
+//!
+//! Tests compare the real servers with this model, so it must be obviously correct. It has no log
+//! and no concurrency, and uses shards only for the arithmetic of the topology. Unlike any server,
+//! it knows which servers are up: a cluster can decide exactly if more than half of its servers
+//! are.
+//!
+//! The only locks in the model are the shared ones of a dead coordinator. It therefore does not
+//! cover runs with conflicting rows (`--race`) or with servers that fail under load. For a row that
+//! fails a leader it uses the expected leader, which gives the same outcomes unless later rows name
+//! servers, too.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::keys::Keys;
+use super::{Action, Command, Row, Set, SetFile, accounts_of};
+use crate::base::config::Topology;
+use crate::base::types::{AccountId, NodeId, Reason, ShardId, Transfer};
+
+/// Expected outcome of a row.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Outcome {
+    /// A committed transfer.
+    Committed,
+    /// An aborted transfer or read.
+    Aborted(Reason),
+    /// A read with its balance.
+    Balance(u64),
+    /// A `POST` or `VOID` that finds no reserved money.
+    NotReserved,
+    /// A row with a key whose shards have no majority. An earlier attempt might still take effect.
+    Unknown,
+    /// A failure or recovery. It always succeeds.
+    Done,
+}
+
+/// Expected outcome of a set.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SetOutcome {
+    pub number: u64,
+    /// One outcome per row, in file order.
+    pub rows: Vec<Outcome>,
+    /// Final balances of all accounts of the bank that occur in the set's transfers, whatever their
+    /// outcomes.
+    pub balances: BTreeMap<AccountId, u64>,
+}
+
+/// The whole bank as a single machine.
+#[derive(Clone, Debug)]
+pub struct Model {
+    topology: Topology,
+    up: BTreeSet<NodeId>,
+    /// Balances of the accounts that differ from the initial balance.
+    changed: BTreeMap<AccountId, u64>,
+    pub(super) keys: Keys,
+}
+
+/// Runs a whole file on a new bank, or each set on a bank of its own.
+pub fn run(topology: &Topology, file: &SetFile, reset_each_set: bool) -> Vec<SetOutcome> {
+    let mut model = Model::new(*topology);
+    let run_set = |set| {
+        if reset_each_set {
+            model = Model::new(*topology);
+        }
+        model.run_set_of(file, set)
+    };
+    file.sets.iter().map(run_set).collect()
+}
+
+impl Model {
+    /// Creates a bank with all servers up.
+    pub fn new(topology: Topology) -> Model {
+        let up = topology.roster().servers().collect();
+        Model { topology, up, changed: BTreeMap::new(), keys: Keys::default() }
+    }
+
+    pub fn run_set(&mut self, set: &Set) -> SetOutcome {
+        self.run_set_of(&SetFile::default(), set)
+    }
+
+    /// Runs a set of a file, some of whose rows may have several transfers.
+    pub fn run_set_of(&mut self, file: &SetFile, set: &Set) -> SetOutcome {
+        self.up = set.live.iter().copied().collect();
+        let mut rows = Vec::new();
+        while let Some((row, below)) = set.rows[rows.len()..].split_first() {
+            let Command::Transfer(first) = &row.command else {
+                rows.push(self.run_command(&row.command));
+                continue;
+            };
+            let transfers = file.transactions.get(&row.line).map_or(std::slice::from_ref(first), |all| all);
+            match file.keyed.get(&row.line) {
+                Some(keyed) => rows.push(self.run_keyed(keyed, transfers)),
+                None if file.coordinator_failures.contains(&row.line) => {
+                    rows.extend(self.run_in_doubt(transfers, &below[..file.rows_meeting_locks(below)]));
+                }
+                None => rows.push(self.run_transfers(transfers)),
+            }
+        }
+        let accounts = file.transfer_accounts(set, &self.topology);
+        let balances = accounts.into_iter().map(|a| (a, self.balance(a))).collect();
+        SetOutcome { number: set.number, rows, balances }
+    }
+
+    pub fn run_command(&mut self, command: &Command) -> Outcome {
+        match *command {
+            Command::Transfer(transfer) => self.run_transfers(&[transfer]),
+            Command::Balance(account) => match self.home_of(account) {
+                None => Outcome::Aborted(Reason::UnknownAccount),
+                Some(shard) if !self.has_quorum(shard) => Outcome::Aborted(Reason::NoQuorum),
+                Some(_) => Outcome::Balance(self.balance(account)),
+            },
+            Command::Fail(server) => {
+                self.up.remove(&server);
+                Outcome::Done
+            }
+            Command::Recover(server) => {
+                self.up.insert(server);
+                Outcome::Done
+            }
+        }
+    }
+
+    /// Returns the balance of an account, with or without a quorum.
+    pub fn balance(&self, account: AccountId) -> u64 {
+        self.changed.get(&account).copied().unwrap_or(self.topology.initial_balance)
+    }
+
+    /// Returns the servers that are up.
+    pub fn up(&self) -> &BTreeSet<NodeId> {
+        &self.up
+    }
+
+    pub fn has_quorum(&self, shard: ShardId) -> bool {
+        let up = self.topology.roster().servers_of(shard).filter(|s| self.up.contains(s)).count();
+        up >= self.topology.roster().majority()
+    }
+
+    pub(super) fn run_transfers(&mut self, transfers: &[Transfer]) -> Outcome {
+        self.transfer(transfers).map_or_else(Outcome::Aborted, |()| Outcome::Committed)
+    }
+
+    /// The accounts of some transfers, unless one of these is invalid whatever the balances are.
+    /// The checks follow the order of [`Reason`].
+    pub(super) fn check(&self, transfers: &[Transfer]) -> Result<Vec<AccountId>, Reason> {
+        if transfers.iter().any(|transfer| transfer.amount <= 0) {
+            return Err(Reason::InvalidAmount);
+        }
+        if transfers.iter().any(|transfer| transfer.from == transfer.to) {
+            return Err(Reason::SameAccount);
+        }
+        let accounts: Vec<AccountId> = accounts_of(transfers).collect();
+        let is_known = accounts.iter().all(|account| self.home_of(*account).is_some());
+        if is_known { Ok(accounts) } else { Err(Reason::UnknownAccount) }
+    }
+
+    /// The shard of an account, or `None` if the bank has no such account.
+    pub(super) fn home_of(&self, account: AccountId) -> Option<ShardId> {
+        self.topology.placement().first_home_of(account)
+    }
+
+    /// Whether the shards of these accounts have a majority.
+    pub(super) fn reaches(&self, accounts: &[AccountId]) -> bool {
+        accounts.iter().filter_map(|account| self.home_of(*account)).all(|shard| self.has_quorum(shard))
+    }
+
+    pub(super) fn add(&mut self, account: AccountId, amount: i64) {
+        let balance = self.balance(account).checked_add_signed(amount).expect("the money is there");
+        self.changed.insert(account, balance);
+    }
+
+    /// Runs transfers that take effect at one moment.
+    pub(super) fn transfer(&mut self, transfers: &[Transfer]) -> Result<(), Reason> {
+        if !self.reaches(&self.check(transfers)?) {
+            return Err(Reason::NoQuorum);
+        }
+        let changes = net_changes(transfers);
+        let after = |(account, change): (&AccountId, &i128)| {
+            let balance = u64::try_from(i128::from(self.balance(*account)) + change);
+            balance.map(|balance| (*account, balance)).map_err(|_| Reason::InsufficientBalance)
+        };
+        let after: Vec<(AccountId, u64)> = changes.iter().map(after).collect::<Result<_, _>>()?;
+        self.changed.extend(after);
+        Ok(())
+    }
+}
+
+/// The amount by which some transfers change each of their accounts.
+pub(super) fn net_changes(transfers: &[Transfer]) -> BTreeMap<AccountId, i128> {
+    let mut changes = BTreeMap::new();
+    for Transfer { from, to, amount } in transfers {
+        *changes.entry(*from).or_default() -= i128::from(*amount);
+        *changes.entry(*to).or_default() += i128::from(*amount);
+    }
+    changes
+}
+
+/// Returns the outcomes in the form of the `.expected.json` files: for each set its number, the
+/// result of each row, and the balances.
+pub fn to_json(file: &SetFile, outcomes: &[SetOutcome]) -> Value {
+    assert_eq!(file.sets.len(), outcomes.len(), "outcomes of another file");
+    let sets = file.sets.iter().zip(outcomes).map(|(set, outcome)| {
+        let rows = set.rows.iter().zip(&outcome.rows).enumerate();
+        let results: Vec<Value> =
+            rows.map(|(i, (row, outcome))| row_json(i + 1, kind(file, row), outcome)).collect();
+        let balances: BTreeMap<String, u64> =
+            outcome.balances.iter().map(|(account, balance)| (account.to_string(), *balance)).collect();
+        json!({"set": outcome.number, "results": results, "balances": balances})
+    });
+    Value::Array(sets.collect())
+}
+
+fn kind(file: &SetFile, row: &Row) -> &'static str {
+    match (row.command, file.keyed.get(&row.line).map(|keyed| keyed.action)) {
+        (_, Some(Action::Hold { .. })) => "hold",
+        (_, Some(Action::Post)) => "post",
+        (_, Some(Action::Void)) => "void",
+        _ if file.transactions.contains_key(&row.line) => "transaction",
+        (Command::Transfer(_), _) => "transfer",
+        (Command::Balance(_), _) => "balance",
+        (Command::Fail(_), _) => "fail",
+        (Command::Recover(_), _) => "recover",
+    }
+}
+
+fn row_json(n: usize, kind: &str, outcome: &Outcome) -> Value {
+    let aborted = |reason: &str| json!({"n": n, "kind": kind, "outcome": "aborted", "reason": reason});
+    match outcome {
+        Outcome::Committed => json!({"n": n, "kind": kind, "outcome": "committed"}),
+        Outcome::Aborted(reason) => aborted(reason.name()),
+        Outcome::Balance(balance) => json!({"n": n, "kind": kind, "outcome": "ok", "balance": balance}),
+        Outcome::NotReserved => aborted("not-reserved"),
+        Outcome::Unknown => json!({"n": n, "kind": kind, "outcome": "unknown"}),
+        Outcome::Done => json!({"n": n, "kind": kind}),
+    }
+}

@@ -1,0 +1,369 @@
+//! Parses a set file.
+//!
+//! The columns are set number, transaction, live servers and contact servers. The last two are
+//! optional. A set's number and lists stand on its first row only, or on every row. Other modules
+//! handle the variants: `text` encodings, `rows` quotes, `layout` separators, headers and comments,
+//! and `cell` the spellings of a transaction.
+//!
+//! Every field is either understood or an error, because a dropped row would make every later
+//! balance wrong without a hint. The parser repairs unambiguous mistakes, with a warning.
+
+use std::collections::BTreeSet;
+
+use super::cell::{self, Said, excerpt};
+use super::layout::{DataRow, Layout};
+use super::live::LiveServers;
+use super::notes::{VIEW, is_note};
+use super::spaced;
+use super::{Command, Commas, Fault, Kind, Letters, Mistake, Note, Row, Set, SetFile, Warnings};
+use super::{cell_rows, coordinator, invalid, leaders, numbers, text};
+use crate::base::config::Topology;
+use crate::base::types::{NodeId, Transfer};
+
+/// An error in a file. Its text is one line: `FILE:LINE: what is wrong; what is accepted`.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+// A file name may contain a line break, which must not split the message.
+#[error("{}:{line}: {message}", file.replace(char::is_control, "?"))]
+pub struct ParseError {
+    pub file: String,
+    /// The line, from 1.
+    pub line: usize,
+    pub message: String,
+}
+
+impl ParseError {
+    pub(crate) fn new(file_name: &str, (line, mistake): Fault) -> ParseError {
+        ParseError { file: file_name.into(), line, message: mistake.to_string() }
+    }
+}
+
+/// Parses a whole file. Servers must belong to `topology`, but accounts need not (see
+/// [`SetFile::unknown_accounts`]).
+pub fn parse(file_name: &str, bytes: &[u8], topology: &Topology) -> Result<SetFile, ParseError> {
+    parse_with(file_name, bytes, topology, Commas::default())
+}
+
+/// Like [`parse`], with a choice of what commas between transactions mean.
+pub fn parse_with(
+    file_name: &str,
+    bytes: &[u8],
+    topology: &Topology,
+    commas: Commas,
+) -> Result<SetFile, ParseError> {
+    parse_sets(bytes, topology, commas).map_err(|fault| ParseError::new(file_name, fault))
+}
+
+/// Like [`parse_with`], for callers that need to know the kind of a mistake.
+pub(crate) fn parse_sets(bytes: &[u8], topology: &Topology, commas: Commas) -> Result<SetFile, Fault> {
+    let text = text::decode(bytes).map_err(|mistake| (1, mistake))?;
+    let mut layout = Layout::new(&text, topology);
+    let mut sets = Sets { topology: *topology, commas, is_spaced: layout.is_spaced(), ..Sets::default() };
+    while let Some(row) = layout.next_row(&mut sets.warnings)? {
+        sets.check_comments(&row)?;
+        let is_spaced = sets.is_spaced;
+        sets.add_row(&row)
+            .map_err(|mistake| (row.line, if is_spaced { spaced::explain(mistake) } else { mistake }))?;
+    }
+    sets.finish()
+}
+
+/// The sets so far. The last one is open: rows without a number, or with the same one, belong to
+/// it.
+#[derive(Default)]
+struct Sets {
+    topology: Topology,
+    commas: Commas,
+    /// Whether only spaces stand between the columns.
+    is_spaced: bool,
+    file: SetFile,
+    /// Indexes of the sets without a list of live servers.
+    without_list: BTreeSet<usize>,
+    /// Lines of the rows that fail a leader.
+    leaders: BTreeSet<usize>,
+    /// The servers that are up after the last row.
+    live: LiveServers,
+    warnings: Warnings,
+    /// [`Row::line`] of the last row.
+    last_line: usize,
+}
+
+impl Sets {
+    /// Refuses a comment that hides the first row of a set, because the set's other rows would join
+    /// the previous set.
+    fn check_comments(&self, row: &DataRow<'_>) -> Result<(), Fault> {
+        let Some((line, number)) = row.commented_out else { return Ok(()) };
+        if !row.field(0).is_empty() || self.file.sets.last().is_some_and(|set| set.number == number) {
+            return Ok(());
+        }
+        let what = format!(
+            "this comment holds the start of set {number}, and line {} has no set number of its own",
+            row.line
+        );
+        let accepted = "a number and a list of live servers there, or a # before every row of the set";
+        Err((line, invalid(what, accepted)))
+    }
+
+    fn add_row(&mut self, row: &DataRow<'_>) -> Result<(), Mistake> {
+        let number = self.number(row)?;
+        // If the file lists no contact servers, a note may stand in their column.
+        let has_list = row.field(3).starts_with(['[', '［']);
+        let notes = self.read_notes(row, if has_list { 4 } else { 3 })?;
+        if row.field(1).is_empty() {
+            return Err(invalid("the row has no transaction", cell::COMMANDS));
+        }
+        let rows = self.rows(row)?;
+        if cell_rows::begins_row(row.field(2)) && cell::transaction(row.field(2), &self.topology).is_ok() {
+            let what = format!("{} stands in the column of the live servers", excerpt(row.field(2)));
+            return Err(invalid(what, "one pair of quotes around all transactions of a line"));
+        }
+        let live = cell::servers(row.field(2), "live servers", &self.topology)?;
+        let contacts = if has_list { row.field(3) } else { "" };
+        let contacts = cell::servers(contacts, "contact servers", &self.topology)?;
+        self.check_contacts(contacts.as_deref().unwrap_or_default())?;
+        let open = self.file.sets.last().is_some_and(|set| number.is_none_or(|number| number == set.number));
+        match number {
+            _ if open => {
+                let live = live.filter(|list| !self.take_late_list(list));
+                self.follow_live(row.line, &rows, live.as_deref())?;
+                self.continue_set(row.line, number, live.is_some(), contacts)?;
+            }
+            Some(number) => {
+                if live.is_none() {
+                    self.without_list.insert(self.file.sets.len());
+                }
+                if !row.comment.is_empty() {
+                    self.file.comments.insert(row.line, row.comment.clone());
+                }
+                let live = live.unwrap_or_default();
+                let contacts = contacts.unwrap_or_default();
+                self.live = LiveServers::new(&live);
+                self.live.follow(&rows, &self.leaders);
+                self.file.sets.push(Set { number, line: row.line, live, contacts, rows: Vec::new() });
+            }
+            None => return Err(invalid("a row before the first set", "a set number in the first field")),
+        }
+        let set = self.file.sets.last_mut().expect("a set is open");
+        set.rows.extend(rows);
+        for note in notes {
+            self.file.notes.entry(set.line).or_default().insert(note);
+        }
+        Ok(())
+    }
+
+    /// Makes a list the first one of the open set, if that has none and the table is pasted. Text
+    /// from a PDF has the lists of a set behind any line of its transactions.
+    fn take_late_list(&mut self, list: &[NodeId]) -> bool {
+        if !self.is_spaced || !self.without_list.remove(&(self.file.sets.len() - 1)) {
+            return false;
+        }
+        let set = self.file.sets.last_mut().expect("a set is open");
+        set.live = list.to_vec();
+        self.live = LiveServers::new(list);
+        self.live.follow(&set.rows, &self.leaders);
+        true
+    }
+
+    /// Applies a further line of the open set to the live servers. A list in that line must repeat
+    /// those at the start of the set, before the line, or after it.
+    fn follow_live(&mut self, line: usize, rows: &[Row], list: Option<&[NodeId]>) -> Result<(), Mistake> {
+        let fits_before = list.is_some_and(|list| self.live.may_be(list));
+        self.live.follow(rows, &self.leaders);
+        let Some(list) = list else { return Ok(()) };
+        let set = self.file.sets.last().expect("a set is open");
+        let began_with_list = !self.without_list.contains(&(self.file.sets.len() - 1));
+        let fits = list == set.live || fits_before || self.live.may_be(list);
+        if !began_with_list || !fits {
+            let what = format!(
+                "set {} began with other live servers in line {}, and its rows do not lead to these",
+                set.number, set.line
+            );
+            let accepted =
+                "the same list, the servers that F and R have left up, an empty field, or another set number";
+            return Err(invalid(what, accepted));
+        }
+        if list != set.live && self.live.has_more_than(list) {
+            self.warnings.add(Kind::ListAfterLeader, line, || {
+                "LF fails the server that leads, whichever this list leaves out; F names a server".into()
+            });
+        }
+        Ok(())
+    }
+
+    /// Checks the number and the contact servers in a further line of the open set.
+    fn continue_set(
+        &mut self,
+        line: usize,
+        number: Option<u64>,
+        has_live_list: bool,
+        contacts: Option<Vec<NodeId>>,
+    ) -> Result<(), Mistake> {
+        let set = self.file.sets.last_mut().expect("a set is open");
+        if has_live_list && number.is_none() {
+            let what = "the row has a list of live servers but no set number, and belongs to set";
+            self.warnings.add(Kind::ListWithoutNumber, line, || format!("{what} {}", set.number));
+        }
+        match contacts {
+            Some(contacts) if set.contacts.is_empty() => set.contacts = contacts,
+            Some(contacts) if contacts != set.contacts => {
+                let what = format!("set {} has other contact servers above", set.number);
+                return Err(invalid(what, "the same list or an empty field"));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Returns the notes from a column on that have an effect.
+    fn read_notes(&mut self, row: &DataRow<'_>, from: usize) -> Result<Vec<Note>, Mistake> {
+        let mut notes = Vec::new();
+        for note in row.fields_from(from) {
+            if let Some(known) = Note::parse(note) {
+                notes.push(known);
+            } else if is_note(note) {
+                let why = "is passed over; the prompt and --json show what became of a set";
+                self.warnings.add(Kind::Note, row.line, || format!("the note {} {why}", excerpt(note)));
+            } else {
+                let accepted = format!(
+                    "set number, transaction, live servers, contact servers, and the notes {} and {VIEW}; a remark \
+                     stands on a line of its own that starts with #, or in a column that the header names",
+                    Note::ALL.map(Note::word).join(", ")
+                );
+                return Err(invalid(format!("unexpected field {}", excerpt(note)), accepted));
+            }
+        }
+        Ok(notes)
+    }
+
+    fn number(&mut self, row: &DataRow<'_>) -> Result<Option<u64>, Mistake> {
+        let text = row.field(0);
+        if text.is_empty() {
+            return Ok(None);
+        }
+        let (number, has_point) = cell::set_number(text)?;
+        if has_point {
+            self.warnings.add(Kind::SetNumberWithPoint, row.line, || {
+                format!("the set number {} is read as {number}", excerpt(text))
+            });
+        }
+        Ok(Some(number))
+    }
+
+    /// The rows in the cell of a transaction.
+    fn rows(&mut self, row: &DataRow<'_>) -> Result<Vec<Row>, Mistake> {
+        let texts = cell_rows::split(row.field(1), self.commas);
+        if texts.len() > 1 && self.commas == Commas::Join {
+            self.warnings.add(Kind::Semicolons, row.line, || {
+                let count = texts.len();
+                format!("semicolons separate {count} rows; transfers with only spaces between them take effect together")
+            });
+        }
+        let one = |text| {
+            self.last_line = row.line.max(self.last_line + 1);
+            let command = self.command(text, row)?;
+            if command.accounts().next().is_some() {
+                self.file.letters.extend(Letters::in_text(text));
+            }
+            if let Some((written, whole)) = numbers::first_with_point(text) {
+                self.warnings.add(Kind::NumberWithPoint, row.line, || {
+                    format!("the number {} is read as {whole}", excerpt(written))
+                });
+            }
+            Ok(Row { line: self.last_line, command })
+        };
+        texts.into_iter().map(one).collect()
+    }
+
+    /// Parses one transaction, and points out commas that may be meant to separate rows.
+    fn transaction(&mut self, text: &str, line: usize) -> Result<Said, Mistake> {
+        let said = cell::transaction(text, &self.topology);
+        let parts = cell_rows::split(text, Commas::Split);
+        let count = parts.len();
+        if count == 1 || parts.iter().any(|part| cell::transaction(part, &self.topology).is_err()) {
+            return said;
+        }
+        self.warnings.add(Kind::Commas, line, || {
+            format!(
+                "the transfers in this cell are read as one transaction, and take effect together or not at all; \
+                 --split-commas reads them as {count} rows"
+            )
+        });
+        let what = format!("{} has commas between rows", excerpt(text));
+        said.map_err(|_| invalid(what, "semicolons between them, or the flag --split-commas"))
+    }
+
+    fn command(&mut self, text: &str, row: &DataRow<'_>) -> Result<Command, Mistake> {
+        Ok(match self.transaction(text, row.line)? {
+            Said::Command(command) => command,
+            Said::Transaction(transfers) => self.transfers(transfers),
+            Said::Keyed(transfers, keyed) => {
+                self.file.keyed.insert(self.last_line, keyed);
+                self.transfers(transfers)
+            }
+            Said::CoordinatorFails(transfers) => {
+                coordinator::check(&transfers, &self.topology)?;
+                self.file.coordinator_failures.insert(self.last_line);
+                self.transfers(transfers)
+            }
+            Said::LeaderFails => {
+                self.leaders.insert(self.last_line);
+                // The leader depends on the other rows of the set, and is filled in at the end.
+                Command::Fail(NodeId(1))
+            }
+            Said::Negated(account) => {
+                let advice = "and it is read as that; format the column as text";
+                let warning = || format!("a spreadsheet made {text} of ({account}), {advice}");
+                self.warnings.add(Kind::NegatedRead, row.line, warning);
+                Command::Balance(account)
+            }
+            Said::Grouped(command) => {
+                let advice = "if it is one number, write it without commas";
+                let warning = || format!("{text} is read as a transfer with three numbers; {advice}");
+                self.warnings.add(Kind::GroupedNumber, row.line, warning);
+                command
+            }
+        })
+    }
+
+    /// Returns the command of the last row, which has these transfers.
+    fn transfers(&mut self, transfers: Vec<Transfer>) -> Command {
+        let first = transfers[0];
+        if transfers.len() > 1 {
+            self.file.transactions.insert(self.last_line, transfers.into());
+        }
+        Command::Transfer(first)
+    }
+
+    fn check_contacts(&self, contacts: &[NodeId]) -> Result<(), Mistake> {
+        // The list is sorted and clusters are ranges of numbers, so two servers of one cluster are
+        // neighbours.
+        let shard = |server: &NodeId| self.topology.roster().shard_of(*server);
+        let Some([one, other]) = contacts.array_windows().find(|[a, b]| shard(a) == shard(b)) else {
+            return Ok(());
+        };
+        let what = format!("the contact servers {one} and {other} are of one cluster");
+        Err(invalid(what, "at most one of each"))
+    }
+
+    fn finish(mut self) -> Result<SetFile, Fault> {
+        let Some(first) = self.file.sets.first() else {
+            let example = "rows such as 1,\"(100, 501, 8)\",\"[S1, S2, S3]\"";
+            return Err((1, invalid("no set in this file", example)));
+        };
+        if let Some(set) = self.without_list.first().map(|at| &self.file.sets[*at]) {
+            if self.without_list.len() < self.file.sets.len() {
+                let what = format!("set {} has no list of live servers, though others have one", set.number);
+                return Err((set.line, invalid(what, "one in the third field, such as \"[S1, S2, n3]\"")));
+            }
+            if !self.warnings.has(Kind::NoNumbers) {
+                self.warnings.add(Kind::NoLists, first.line, || {
+                    "no set has a list of live servers: all servers are live in each".to_string()
+                });
+            }
+            self.file.sets.iter_mut().for_each(|set| set.live = self.topology.roster().servers().collect());
+        }
+        for set in self.file.sets.iter_mut().filter(|_| !self.leaders.is_empty()) {
+            self.file.leader_failures.extend(leaders::resolve(set, &self.leaders, &self.topology));
+        }
+        Ok(SetFile { warnings: self.warnings.finish(), ..self.file })
+    }
+}

@@ -1,0 +1,122 @@
+//! Guesses the bank for which a set file was written, if nobody says.
+//!
+//! A wrong guess changes outcomes, so each takes clear evidence. A file that tests what happens to
+//! a few unknown accounts, or that has a typing error in a list, keeps the usual bank. Files that
+//! write their servers as `n1` are usually for the larger bank, so one account is enough there.
+
+use std::collections::BTreeSet;
+
+use super::cell::{self, Said};
+use super::layout::Layout;
+use super::text::{decode, plain};
+use super::{Command, Commas, Warnings, cell_rows};
+use crate::base::config::Topology;
+use crate::base::types::NodeId;
+
+/// The servers of the single cluster for which files with letters as accounts are written.
+const LETTER_SERVERS: u16 = 5;
+/// The accounts of the larger of the two usual banks.
+const MORE_ACCOUNTS: u64 = 9000;
+/// How many accounts directly behind the usual bank serve as tests of `unknown-account`.
+const JUST_BEYOND: u64 = 10;
+
+/// A bank that fits a file better than the usual one.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Guess {
+    pub topology: Topology,
+    /// What in the file speaks for it.
+    pub evidence: String,
+}
+
+impl Guess {
+    /// Whether files for this bank usually expect each set to begin with fresh balances.
+    pub(crate) fn expects_reset(&self) -> bool {
+        self.topology.accounts == MORE_ACCOUNTS
+    }
+}
+
+/// What the rows of a file name.
+#[derive(Default)]
+struct Named {
+    servers: BTreeSet<NodeId>,
+    /// Whether a list writes its servers as `n1`, `n2`, ….
+    has_n_names: bool,
+    /// The rows with accounts, those among them with letters, and those with an account that only
+    /// the larger bank has.
+    rows: usize,
+    with_letters: usize,
+    beyond: usize,
+    /// The highest account that only the larger bank has.
+    highest: u64,
+}
+
+/// Returns the bank for a file if it is another one than `usual`.
+pub fn guess(bytes: &[u8], usual: &Topology, commas: Commas) -> Option<Guess> {
+    let named = Named::read(&decode(bytes).ok()?, usual, commas);
+    let (mut topology, mut evidence) = (*usual, Vec::new());
+    let servers = named.servers.last().map_or(0, |server| server.0);
+    // Fifteen servers may as well be three clusters of five.
+    let has_one_division = servers.is_multiple_of(3) && [5, 7, 9].iter().all(|n| !servers.is_multiple_of(*n));
+    if 2 * named.with_letters > named.rows && servers <= LETTER_SERVERS {
+        (topology.clusters, topology.servers_per_cluster) = (1, LETTER_SERVERS);
+        evidence.push(format!("its accounts are letters and it names no server beyond S{LETTER_SERVERS}"));
+    } else if named.servers.len() == usize::from(servers)
+        && named.servers.len() > usual.roster().server_count()
+        && has_one_division
+    {
+        (topology.clusters, topology.servers_per_cluster) = (servers / 3, 3);
+        evidence.push(format!("it names {servers} servers"));
+    }
+    // The first account beyond the bank is the usual test of `unknown-account`.
+    if 2 * named.beyond > named.rows && named.highest > usual.accounts + 1 {
+        topology.accounts = MORE_ACCOUNTS;
+        evidence
+            .push(format!("most of its rows name accounts from {} to {MORE_ACCOUNTS}", usual.accounts + 1));
+    } else if named.has_n_names && named.highest > usual.accounts + JUST_BEYOND {
+        topology.accounts = MORE_ACCOUNTS;
+        evidence.push(format!("it names account {} and writes servers as n1", named.highest));
+    }
+    (topology != *usual).then(|| Guess { topology, evidence: evidence.join(", and ") })
+}
+
+impl Named {
+    /// Passes over whatever is malformed, which the parser reports later.
+    fn read(text: &str, usual: &Topology, commas: Commas) -> Named {
+        let any = Topology { clusters: 1000, servers_per_cluster: 3, ..*usual };
+        let (mut named, mut layout) = (Named::default(), Layout::new(text, &any));
+        while let Ok(Some(row)) = layout.next_row(&mut Warnings::default()) {
+            for list in [row.field(2), row.field(3)] {
+                let Ok(Some(servers)) = cell::servers(list, "servers", &any) else { continue };
+                named.servers.extend(servers);
+                named.has_n_names |= plain(list).contains(['n', 'N']);
+            }
+            for text in cell_rows::split(row.field(1), commas) {
+                let commands = match cell::transaction(text, &any) {
+                    Ok(Said::Command(command) | Said::Grouped(command)) => vec![command],
+                    Ok(Said::Transaction(all) | Said::Keyed(all, _) | Said::CoordinatorFails(all)) => {
+                        all.into_iter().map(Command::Transfer).collect()
+                    }
+                    Ok(Said::Negated(account)) => vec![Command::Balance(account)],
+                    Ok(Said::LeaderFails) | Err(_) => continue,
+                };
+                named.add(text, &commands, usual);
+            }
+        }
+        named
+    }
+
+    fn add(&mut self, text: &str, commands: &[Command], usual: &Topology) {
+        if let [Command::Fail(server) | Command::Recover(server)] = commands {
+            self.servers.insert(*server);
+            return;
+        }
+        let is_letter = |inside: &str| inside.trim_start().starts_with(|c: char| c.is_ascii_alphabetic());
+        let accounts = commands.iter().flat_map(Command::accounts).map(|account| account.0);
+        let beyond = accounts.filter(|account| (usual.accounts + 1..=MORE_ACCOUNTS).contains(account)).max();
+        self.rows += 1;
+        self.with_letters +=
+            usize::from(plain(text).split_once('(').is_some_and(|(_, inside)| is_letter(inside)));
+        self.beyond += usize::from(beyond.is_some());
+        self.highest = self.highest.max(beyond.unwrap_or(0));
+    }
+}

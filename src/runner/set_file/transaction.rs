@@ -1,0 +1,59 @@
+//! Cells with several transfers, which take effect together or not at all.
+
+use super::cell::{excerpt, separated};
+use super::{Command, Mistake, invalid};
+use crate::base::types::Transfer;
+
+const ACCEPTED: &str = "several transfers such as \"(100, 501, 8) (100, 1501, 3)\"";
+
+/// Splits `(100, 501, 8) (100, 1501, 3)` into the contents of its parentheses. Commas, semicolons
+/// and plus signs may stand between them. Returns `None` for any other text.
+fn split(text: &str) -> Option<Vec<&str>> {
+    let mut rest = text.strip_prefix('(')?;
+    let mut groups = Vec::new();
+    loop {
+        let (inside, behind) = rest.split_once(')')?;
+        groups.push(inside);
+        let behind = behind.trim_start_matches(|c: char| c.is_whitespace() || matches!(c, ',' | ';' | '+'));
+        if behind.is_empty() {
+            return (groups.len() > 1).then_some(groups);
+        }
+        rest = behind.strip_prefix('(')?;
+    }
+}
+
+/// Parses one transfer, `100,501,8` or `(100, 501, 8)`.
+///
+/// # Errors
+///
+/// The text is anything else.
+pub fn transfer(text: &str) -> Result<Transfer, Mistake> {
+    match separated(text.trim().trim_start_matches('(').trim_end_matches(')'))? {
+        Some(Command::Transfer(transfer)) => Ok(transfer),
+        _ => Err(Mistake::NoTransfer),
+    }
+}
+
+/// Parses a cell with several transfers. Returns `None` for a cell with anything else.
+pub(crate) fn parse(text: &str) -> Option<Result<Vec<Transfer>, Mistake>> {
+    let Some(groups) = split(text) else {
+        let inside = text.strip_prefix('(')?.strip_suffix(')')?;
+        let refused = || Err(invalid(format!("{} has more than transfers", excerpt(text)), ACCEPTED));
+        return inside.contains(')').then(refused);
+    };
+    let most = Transfer::MAX_PER_TRANSACTION;
+    if groups.len() > most {
+        return Some(Err(invalid(
+            format!("{} transfers in one cell", groups.len()),
+            format!("at most {most}"),
+        )));
+    }
+    let transfer = |inside: &&str| match separated(inside)? {
+        Some(Command::Transfer(transfer)) => Ok(transfer),
+        _ => {
+            let other = excerpt(&format!("({inside})"));
+            Err(invalid(format!("{other} stands beside other transactions"), ACCEPTED))
+        }
+    };
+    Some(groups.iter().map(transfer).collect())
+}

@@ -1,0 +1,145 @@
+//! The steps that carry no transaction, but explain the rows during which they happen: elections,
+//! failures, and the search for a leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::recorder::Place;
+use super::step::{Part, Role, Step};
+use crate::base::config::Roster;
+use crate::base::types::{NodeId, ShardId, Time};
+use crate::paxos::Message;
+use crate::two_phase::message::Response;
+
+/// A time in which a server was down.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Outage {
+    pub server: NodeId,
+    pub from: Time,
+    pub until: Option<Time>,
+}
+
+/// Collects the background of a recording, in the order of time.
+pub(crate) struct Background {
+    roster: Roster,
+    /// Elections, failures and returns.
+    changes: Vec<Part>,
+    outages: Vec<Outage>,
+    /// The last pre-vote or heartbeat that each server sent to each other one.
+    calls: BTreeMap<(NodeId, NodeId), Part>,
+    /// The searches that have found no leader yet, by who searches and which server is asked.
+    searches: BTreeMap<(Place, NodeId), Search>,
+}
+
+#[derive(Default)]
+struct Search {
+    /// The number and the step of the last probe.
+    probe: Option<(u64, usize)>,
+    /// The last probe that was refused, the refusal, and the calls that the server had made before.
+    refusal: Vec<Part>,
+}
+
+fn part(step: usize, role: Role) -> Part {
+    Part { step, role, act: None }
+}
+
+impl Background {
+    /// `down` are the servers that were down when the recording began.
+    pub(crate) fn new(roster: Roster, down: &[NodeId]) -> Background {
+        let outage = |server: &NodeId| Outage { server: *server, from: Time::default(), until: None };
+        let outages = down.iter().map(outage).collect();
+        Background { roster, changes: Vec::new(), outages, calls: BTreeMap::new(), searches: BTreeMap::new() }
+    }
+
+    pub(crate) fn into_outages(self) -> Vec<Outage> {
+        self.outages
+    }
+
+    pub(crate) fn add(&mut self, step: usize, role: Role) {
+        self.changes.push(part(step, role));
+    }
+
+    /// Notes that a server is down, or is back. Returns whether this is news: the crash of a
+    /// disconnected server changes nothing for the others.
+    pub(crate) fn set_down(&mut self, at: Time, server: NodeId, is_down: bool) -> bool {
+        let open = self.outages.iter_mut().find(|outage| outage.server == server && outage.until.is_none());
+        match (is_down, open) {
+            (true, None) => self.outages.push(Outage { server, from: at, until: None }),
+            (false, Some(outage)) => outage.until = Some(at),
+            _ => return false,
+        }
+        true
+    }
+
+    pub(crate) fn peer_sent(&mut self, from: NodeId, to: NodeId, step: usize, message: &Message) {
+        let role = match message {
+            Message::PreVote(_) => Role::PreVote,
+            Message::PreVoteReply(_) => Role::PreVoteReply,
+            Message::Prepare(_) => Role::Prepare,
+            Message::Promise(_) => Role::Promise,
+            Message::Refuse(_) => Role::Refuse,
+            Message::Resign { .. } => Role::Resign,
+            Message::Heartbeat(_) => Role::Heartbeat,
+            Message::Accept(m) if m.decided >= m.first => Role::CatchUp,
+            Message::Entries(_) | Message::Snapshot(_) => Role::CatchUp,
+            _ => return,
+        };
+        if matches!(role, Role::PreVote | Role::Heartbeat) {
+            self.calls.insert((from, to), part(step, role));
+        }
+        if role != Role::Heartbeat {
+            self.add(step, role);
+        }
+    }
+
+    pub(crate) fn probe_sent(&mut self, from: Place, server: NodeId, request: u64, step: usize) {
+        self.searches.entry((from, server)).or_default().probe = Some((request, step));
+    }
+
+    /// Notes a response if it answers a probe.
+    pub(crate) fn response_sent(&mut self, server: NodeId, to: Place, step: usize, response: &Response) {
+        let peers = self.roster.cluster_of(server);
+        if let Response::Leading { .. } | Response::LeadingWithCuts { .. } = response {
+            return peers.for_each(|peer| _ = self.searches.remove(&(to, peer)));
+        }
+        let Some(search) = self.searches.get_mut(&(to, server)) else { return };
+        let Some((_, probe)) = search.probe.filter(|(request, _)| *request == response.number()) else {
+            return;
+        };
+        let calls = peers.filter_map(|peer| self.calls.get(&(server, peer)).copied());
+        search.refusal = calls.chain([part(probe, Role::Probe), part(step, Role::of(response))]).collect();
+    }
+
+    /// The steps from which a coordinator has concluded by now that a shard has no majority: for
+    /// each server, its last refusal or else the probe that it has not answered.
+    pub(crate) fn failed_search(&self, coordinator: Place, shard: ShardId) -> Vec<Part> {
+        let searches = self.roster.servers_of(shard).filter_map(|s| self.searches.get(&(coordinator, s)));
+        let steps = |search: &Search| match search.probe {
+            Some((_, probe)) if search.refusal.is_empty() => vec![part(probe, Role::Probe)],
+            _ => search.refusal.clone(),
+        };
+        searches.flat_map(steps).collect()
+    }
+
+    /// All changes between two moments.
+    pub(crate) fn between(&self, steps: &[Step], from: Time, until: Time) -> &[Part] {
+        let first = self.changes.partition_point(|part| steps[part.step].at < from);
+        let count = self.changes[first..].partition_point(|part| steps[part.step].at <= until);
+        &self.changes[first..first + count]
+    }
+
+    /// Whether a change belongs to the story of a transaction with this coordinator and these
+    /// shards. Pre-votes change nothing, and a transaction has its own steps of catching up.
+    pub(crate) fn concerns(
+        &self,
+        step: &Step,
+        role: Role,
+        coordinator: Place,
+        shards: &BTreeSet<ShardId>,
+    ) -> bool {
+        match (step.from, role) {
+            (_, Role::PreVote | Role::PreVoteReply | Role::CatchUp) => false,
+            (Place::Server(server), _) => shards.contains(&self.roster.shard_of(server)),
+            (place, _) => place == coordinator && role == Role::Down,
+        }
+    }
+}

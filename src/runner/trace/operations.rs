@@ -1,0 +1,88 @@
+//! The operations of a recording without a set file, as rows for the page.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::recorder::{Record, What};
+use super::story::Subject;
+use crate::bank::numbered::reservations::Intent;
+use crate::base::config::{Scope, Topology};
+use crate::base::types::{ShardId, Time, Transfer};
+use crate::two_phase::{Op, Outcome};
+
+/// All transfers and reads in the order in which they began, in the form of `bank run --json`.
+pub fn operations(topology: &Topology, record: &Record) -> Vec<(Value, Subject)> {
+    let mut order = Vec::new();
+    let mut ends: BTreeMap<u64, (Time, &Outcome)> = BTreeMap::new();
+    for event in &record.events {
+        match &event.what {
+            What::Submitted { tag, op } => order.push((*tag, op, event.at)),
+            What::Answered { tag, outcome } => _ = ends.insert(*tag, (event.at, outcome)),
+            _ => {}
+        }
+    }
+    let mut rows = Vec::new();
+    for (tag, op, begun) in order {
+        let Some(mut row) = described(topology, op) else { continue };
+        row["n"] = json!(rows.len() + 1);
+        let (outcome, reason) = match ends.get(&tag) {
+            Some((_, Outcome::Committed)) => ("committed", None),
+            Some((_, Outcome::Aborted(reason))) => ("aborted", Some(reason.name())),
+            Some((_, Outcome::NotReserved)) => ("aborted", Some("not-reserved")),
+            Some((_, Outcome::Balance(balance) | Outcome::FullBalance { balance, .. })) => {
+                row["balance"] = json!(balance);
+                ("ok", None)
+            }
+            _ => ("unknown", None),
+        };
+        row["outcome"] = json!(outcome);
+        if let Some(reason) = reason {
+            row["reason"] = json!(reason);
+        }
+        if let Some((at, _)) = ends.get(&tag) {
+            row["latency_us"] = json!(at.since(begun).as_micros() as u64);
+        }
+        rows.push((row, Subject::Operation { tag }));
+    }
+    rows
+}
+
+/// An operation that moves or reads money.
+fn described(topology: &Topology, op: &Op) -> Option<Value> {
+    let transfers = op.transfers();
+    let key = match op {
+        Op::Transfer(_) | Op::WithClientId { .. } | Op::Transaction { .. } => None,
+        Op::Keyed { key, intent, .. } | Op::KeyedBy { key, intent, .. } => Some((key, intent)),
+        Op::Read(account) | Op::ReadFull(account) => {
+            return Some(json!({"kind": "balance", "account": account.0}));
+        }
+        Op::Open
+        | Op::Lookup(_)
+        | Op::Statement(..)
+        | Op::Confirm { .. }
+        | Op::Sequence { .. }
+        | Op::Settle => return None,
+        Op::Ledger { .. } | Op::Account(_) | Op::Query(_) => return None,
+    };
+    let fields = |t: &Transfer| json!({"from": t.from.0, "to": t.to.0, "amount": t.amount});
+    let (kind, mut row) = match (key, transfers) {
+        (Some((_, Intent::Void)), [one, ..]) => ("void", json!({"from": one.from.0})),
+        (Some((_, Intent::Hold(_))), [one, ..]) => ("hold", fields(one)),
+        (Some((_, Intent::Post)), [one, ..]) => ("post", fields(one)),
+        (_, [one]) => ("transfer", fields(one)),
+        _ => ("transaction", json!({"transfers": transfers.iter().map(fields).collect::<Vec<_>>()})),
+    };
+    row["kind"] = json!(kind);
+    if let Some((key, _)) = key {
+        row["key"] = json!(String::from_utf8_lossy(key));
+    }
+    let accounts = transfers.iter().flat_map(|t| [t.from, t.to]);
+    let homes: Option<BTreeSet<ShardId>> =
+        accounts.map(|account| topology.placement().home_of(account)).collect();
+    if let Some(homes) = homes {
+        let scope = if homes.len() == 1 { Scope::IntraShard } else { Scope::CrossShard };
+        row["scope"] = json!(scope.name());
+    }
+    Some(row)
+}

@@ -1,0 +1,194 @@
+//! Writes recordings as one page of HTML that needs nothing else.
+//!
+//! The page has the data as JSON, and its script draws and explains them. Each message is stored
+//! once, however many transactions it carries, and rows that took the same steps share one list of
+//! them.
+
+use std::collections::HashMap;
+
+use serde_json::{Value, json};
+
+use super::background::Outage;
+use super::recorder::{LIMIT, Place, Record};
+use super::replay::Effect;
+use super::step::{Part, Role, Step};
+use super::story::{self, Act, RowStory, Subject};
+use crate::bank::Status;
+use crate::bank::numbered::keys::KeyAnswer;
+use crate::base::config::{Placement, Timeouts, Topology};
+use crate::base::types::{NodeId, Time};
+
+const TEMPLATE: &str = include_str!("page.html");
+const STYLE: &str = include_str!("page.css");
+const SCRIPTS: [&str; 3] = [include_str!("words.js"), include_str!("diagram.js"), include_str!("page.js")];
+
+/// What the whole page is about.
+#[derive(Clone, Debug)]
+pub struct About {
+    /// Usually the name of the set file.
+    pub title: String,
+    pub topology: Topology,
+    pub timeouts: Timeouts,
+    /// Whether a simulation was recorded, where time is virtual.
+    pub is_simulated: bool,
+}
+
+/// One set, or one simulation.
+pub struct Set {
+    pub name: String,
+    /// What its author wrote about it.
+    pub comment: String,
+    /// The servers that were down at the beginning.
+    pub down: Vec<NodeId>,
+    /// Each row as `bank run --json` prints it.
+    pub rows: Vec<(Value, Subject)>,
+}
+
+/// The data of one set, for [`html`].
+pub fn data(about: &About, record: &Record, set: Set) -> String {
+    let start = record.events.first().map_or(Time::default(), |event| event.at);
+    let subjects: Vec<Subject> = set.rows.iter().map(|(_, subject)| *subject).collect();
+    let story = story::tell(&about.topology, record, &subjects, &set.down);
+    let mut paths = Paths::default();
+    let stories: Vec<Value> = story.rows.iter().map(|row| row_data(start, row, &mut paths)).collect();
+    let rows: Vec<Value> = set.rows.into_iter().map(|(row, _)| row).collect();
+    json!({
+        "name": set.name,
+        "comment": set.comment,
+        "cut": record.is_cut,
+        "rows": rows,
+        "stories": stories,
+        "paths": paths.all,
+        "steps": story.steps.iter().map(|step| step_data(start, step)).collect::<Vec<_>>(),
+        "outages": story.outages.iter().map(|outage| outage_data(start, outage)).collect::<Vec<_>>(),
+    })
+    .to_string()
+}
+
+/// The page with the data of these sets.
+pub(crate) fn html(about: &About, sets: &[String]) -> String {
+    let topology = about.topology;
+    let ranges =
+        topology.roster().shards().map(|shard| topology.placement().first_accounts(shard).into_inner());
+    let whole = json!({
+        "title": about.title,
+        "servers": topology.servers_per_cluster,
+        "ranges": ranges.collect::<Vec<_>>(),
+        "block": Placement::BLOCK,
+        "inDoubt": about.timeouts.in_doubt_timeout_ms,
+        "simulated": about.is_simulated,
+        "limit": LIMIT,
+        "roles": Role::ALL.map(Role::name),
+    });
+    let data = format!("{{\"about\":{whole},\"sets\":[{}]}}", sets.join(","));
+    // In a script, only this character could end it.
+    let data = data.replace('<', "\\u003c");
+    let mut page = String::with_capacity(data.len() + 100_000);
+    for part in TEMPLATE.split("<!-- ") {
+        let (name, rest) = part.split_once(" -->").unwrap_or(("", part));
+        match name {
+            "title" => page += &escaped(&about.title),
+            "style" => page += STYLE,
+            "data" => page += &data,
+            "scripts" => SCRIPTS.iter().for_each(|script| page += script),
+            _ => {}
+        }
+        page += rest;
+    }
+    page
+}
+
+pub(crate) fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+}
+
+/// Microseconds since the beginning of the recording.
+fn since(start: Time, at: Time) -> i64 {
+    at.0 as i64 - start.0 as i64
+}
+
+/// Servers are positive numbers, coordinators negative ones.
+fn place(place: Place) -> i64 {
+    match place {
+        Place::Server(NodeId(id)) => id.into(),
+        Place::Coordinator(id) => -i64::from(id),
+        Place::Connection(_) => 0,
+    }
+}
+
+/// A duration of -1 stands for a message that did not arrive.
+fn step_data(start: Time, step: &Step) -> Value {
+    let lasted = step.until.map_or(-1, |until| since(step.at, until).max(0));
+    let ballot = step.ballot.map_or(String::new(), |ballot| ballot.to_string());
+    json!([since(start, step.at), lasted, place(step.from), place(step.to), ballot])
+}
+
+fn outage_data(start: Time, outage: &Outage) -> Value {
+    let from = since(start, outage.from).max(0);
+    json!([outage.server.0, from, outage.until.map(|until| since(start, until))])
+}
+
+/// The different lists of steps.
+#[derive(Default)]
+struct Paths {
+    numbers: HashMap<Vec<Part>, usize>,
+    all: Vec<Value>,
+}
+
+impl Paths {
+    fn number(&mut self, parts: &[Part]) -> usize {
+        if let Some(number) = self.numbers.get(parts) {
+            return *number;
+        }
+        let act = |part: &Part| part.act.map_or(-1, |act| act as i64);
+        let flat = parts.iter().flat_map(|part| [part.step as i64, part.role as i64, act(part)]);
+        self.all.push(json!(flat.collect::<Vec<_>>()));
+        self.numbers.insert(parts.to_vec(), self.all.len() - 1);
+        self.all.len() - 1
+    }
+}
+
+fn row_data(start: Time, row: &RowStory, paths: &mut Paths) -> Value {
+    let acts: Vec<Value> = row.acts.iter().map(act_data).collect();
+    let times = [row.submitted, row.answered].map(|at| at.map(|at| since(start, at)));
+    json!([times[0], times[1], paths.number(&row.parts), acts])
+}
+
+fn act_data(act: &Act) -> Value {
+    let purpose = act.purpose.name();
+    let slot = act.slot.map_or(0, |slot| slot.0);
+    let id = act.id.map(|id| id.to_string());
+    match &act.effect {
+        None => json!([act.shard.0, slot, purpose, id]),
+        Some(Effect { status, is_repetition, changes }) => {
+            let changes: Vec<Value> = changes
+                .iter()
+                .map(|c| json!([c.account.0, c.before, c.after, u8::from(c.is_locked)]))
+                .collect();
+            json!([act.shard.0, slot, purpose, id, answer(*status), changes, u8::from(*is_repetition)])
+        }
+    }
+}
+
+/// The answer of a shard. A NO is followed by its reason.
+fn answer(status: Status) -> String {
+    match status {
+        Status::Committed => "committed".into(),
+        Status::Yes | Status::YesCommitted | Status::YesAborted => "yes".into(),
+        Status::Aborted(reason) => format!("no {}", reason.name()),
+        Status::Contended => "no lock-contention".into(),
+        Status::Keyed(KeyAnswer::Done) => "no done-before".into(),
+        Status::Keyed(KeyAnswer::Taken) => "no id-reused".into(),
+        Status::Keyed(KeyAnswer::Pending) => "no in-doubt".into(),
+        Status::Keyed(KeyAnswer::Gone) => "no not-reserved".into(),
+        Status::Keyed(KeyAnswer::Moved) => "no moved".into(),
+        Status::Keyed(KeyAnswer::Late) => "no too-late".into(),
+        Status::Declined => "no declined".into(),
+        Status::Done => "done".into(),
+        Status::Finished => "finished".into(),
+        Status::Closed => "closed".into(),
+        Status::Expired => "expired".into(),
+        Status::Busy => "busy".into(),
+        Status::Invalid => "invalid".into(),
+    }
+}

@@ -1,0 +1,314 @@
+//! Applies the recorded slots again, transaction by transaction, to learn what each of them did to
+//! its accounts.
+
+use std::collections::{BTreeMap, HashMap};
+
+use super::recorder::{Event, Packet, Place, What};
+use crate::bank::command::{self, Command, Range};
+use crate::bank::command::{Guard, GuardBlock};
+use crate::bank::numbered::keys::KeyAnswer;
+use crate::bank::{Bank, Effects, Status};
+use crate::base::config::Topology;
+use crate::base::types::{AccountId, Ballot, ShardId, Slot, Transfer, TxnId, Value, named_enum};
+use crate::paxos::Message;
+
+named_enum! {
+    /// What a block asks a shard to do with a transaction.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+    pub(crate) enum Purpose {
+        /// Execute a transfer inside the shard.
+        Execute => "execute",
+        /// Vote on a transfer across shards.
+        Prepare => "prepare",
+        Commit => "commit",
+        Abort => "abort",
+        /// Find out the vote, or write NO where there is none (T4).
+        Fence => "fence",
+        /// Read a balance. This is no block.
+        Read => "read",
+    }
+}
+
+/// What happened to an account.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Change {
+    pub account: AccountId,
+    pub before: u64,
+    pub after: u64,
+    /// Whether a transaction in progress locks the account afterwards.
+    pub is_locked: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Effect {
+    pub status: Status,
+    /// Whether the transaction had its answer before, so that nothing changed.
+    pub is_repetition: bool,
+    pub changes: Vec<Change>,
+}
+
+/// One transaction in a slot.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Entry {
+    pub id: TxnId,
+    pub purpose: Purpose,
+    /// `None` if the slot was not seen applied, or the recording lacks an earlier slot.
+    pub effect: Option<Effect>,
+}
+
+pub(crate) type Slots = BTreeMap<(ShardId, Slot), Vec<Entry>>;
+
+/// The transactions that a value refers to.
+pub(crate) fn entries(value: &[u8]) -> Vec<Entry> {
+    let mut all = Vec::new();
+    for command in command::blocks(value).flatten() {
+        let Some(range) = command.range() else { continue };
+        let entry = |(i, seq)| Entry { id: range.id(seq), purpose: purpose(&command, i), effect: None };
+        all.extend(range.seqs().enumerate().map(entry));
+    }
+    all
+}
+
+fn purpose(command: &Command<'_>, i: usize) -> Purpose {
+    match command {
+        Command::Prepare { .. } => Purpose::Prepare,
+        Command::Transaction { transaction, .. } if !transaction.is_local() => Purpose::Prepare,
+        Command::Ledger(block) if !block.is_local() => Purpose::Prepare,
+        Command::Outcome { commits, .. } if command::bit(commits, i) => Purpose::Commit,
+        Command::Outcome { .. } => Purpose::Abort,
+        Command::Fence { .. } => Purpose::Fence,
+        _ => Purpose::Execute,
+    }
+}
+
+/// Every slot of the recording with its transactions, and what they did.
+pub(crate) fn replay(topology: &Topology, events: &[Event]) -> Slots {
+    let mut states: BTreeMap<(ShardId, Slot), &Bank> = BTreeMap::new();
+    let mut values: BTreeMap<(ShardId, Slot), &Value> = BTreeMap::new();
+    let mut proposals: BTreeMap<(ShardId, Slot), (Ballot, &Value)> = BTreeMap::new();
+    for event in events {
+        let Place::Server(server) = event.place else { continue };
+        let shard = topology.roster().shard_of(server);
+        match &event.what {
+            What::State(bank) => _ = states.insert((shard, bank.applied()), bank),
+            What::Applied { slot, value: Some(value) } => _ = values.entry((shard, *slot)).or_insert(value),
+            What::Sent { packet: Packet::Peer(Message::Accept(accept)), .. } => {
+                for (slot, value) in (accept.first.0..).zip(&accept.values) {
+                    let latest = proposals.entry((shard, Slot(slot))).or_insert((accept.ballot, value));
+                    if accept.ballot > latest.0 {
+                        *latest = (accept.ballot, value);
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    // P2: of a decided slot, the proposal of the highest ballot has the value. Servers that restart
+    // apply such slots before they are recorded.
+    let decided = |(shard, slot): (ShardId, Slot)| {
+        values.range((shard, slot)..).next().is_some_and(|((later, _), _)| *later == shard)
+    };
+    let missing: Vec<_> =
+        proposals.iter().filter(|(key, _)| decided(**key)).map(|(key, (_, value))| (*key, *value)).collect();
+    missing.into_iter().for_each(|(key, value)| _ = values.entry(key).or_insert(value));
+    let known = proposals.into_iter().map(|(key, (_, value))| (key, value));
+    let mut slots: Slots = known.chain(values.clone()).map(|(key, value)| (key, entries(&value.0))).collect();
+    let clusters = states.keys().next_back().map_or(0, |(shard, _)| shard.0);
+    for shard in topology.roster().with_clusters(clusters).shards() {
+        apply_all(shard, &states, &values, &mut slots);
+    }
+    slots
+}
+
+/// Applies the slots of a shard. After a gap, it continues from the next known state.
+fn apply_all(
+    shard: ShardId,
+    states: &BTreeMap<(ShardId, Slot), &Bank>,
+    values: &BTreeMap<(ShardId, Slot), &Value>,
+    slots: &mut Slots,
+) {
+    let mut next = Slot::ZERO;
+    while let Some(((_, applied), bank)) = states.range((shard, next)..=(shard, Slot(u64::MAX))).next() {
+        let mut ledger = Ledger::new((*bank).clone().with_all_rules());
+        next = applied.next();
+        while let Some(entries) = values.get(&(shard, next)).and_then(|value| ledger.apply(&value.0)) {
+            slots.insert((shard, next), entries);
+            next = next.next();
+        }
+    }
+}
+
+/// A shard's state with the balances of the accounts that were used. The bank itself would look at
+/// all locks for the balance of an account that is locked.
+struct Ledger {
+    bank: Bank,
+    balances: HashMap<AccountId, u64>,
+    effects: Effects,
+}
+
+impl Ledger {
+    fn new(bank: Bank) -> Ledger {
+        Ledger { bank, balances: HashMap::new(), effects: Effects::default() }
+    }
+
+    /// Applies a value. Returns `None` if it needs a later release.
+    fn apply(&mut self, value: &[u8]) -> Option<Vec<Entry>> {
+        let mut all = Vec::new();
+        let mut guards = None;
+        for block in command::encoded_blocks(value) {
+            let command = command::blocks(block).next()?.ok()?;
+            if let Command::Guards(block) = command {
+                guards = Some(block);
+            }
+            let Some(range) = command.range() else {
+                self.apply_bytes(block)?;
+                if let Command::Clock { .. } = command {
+                    // Reserved money may have come back to any account.
+                    self.balances.clear();
+                }
+                continue;
+            };
+            if is_of_named_accounts(&command) {
+                // No row shows them, so they need not be applied one by one.
+                let mut guarded = Vec::new();
+                guards.take().into_iter().for_each(|guards| guards.put(&mut guarded));
+                guarded.extend_from_slice(block);
+                self.apply_bytes(&guarded)?;
+                all.extend(entries(block));
+                continue;
+            }
+            for (i, seq) in range.seqs().enumerate() {
+                let (id, purpose) = (range.id(seq), purpose(&command, i));
+                let mut transfers = transfers(&command, i);
+                let lock = self.bank.locks().get(&id);
+                let has_key = match &command {
+                    Command::Transaction { transaction, .. } => transaction.key.is_some(),
+                    _ => lock.is_some_and(|lock| lock.key().is_some()),
+                };
+                if transfers.is_empty() {
+                    transfers = lock.map_or(Vec::new(), |lock| lock.transfers().to_vec());
+                }
+                let alone = match command {
+                    Command::Transaction { .. } => block.to_vec(),
+                    _ => alone(&command, i, id),
+                };
+                let alone = [guards_of(&mut guards, id), alone].concat();
+                let effect = self.apply_one(&alone, purpose, &transfers, has_key)?;
+                all.push(Entry { id, purpose, effect: Some(effect) });
+            }
+        }
+        Some(all)
+    }
+
+    fn apply_bytes(&mut self, block: &[u8]) -> Option<()> {
+        let slot = self.bank.applied().next();
+        self.bank.apply(slot, &Value::from_slice(block), &mut self.effects);
+        self.effects.newer_rules.is_none().then_some(())
+    }
+
+    /// Applies one transaction. With a key, it may also reserve money or give it back, so only the
+    /// bank knows the new balances.
+    fn apply_one(
+        &mut self,
+        block: &[u8],
+        purpose: Purpose,
+        transfers: &[Transfer],
+        has_key: bool,
+    ) -> Option<Effect> {
+        let mut accounts: Vec<(AccountId, i64)> = Vec::new();
+        for (account, amount) in transfers.iter().flat_map(|t| [(t.from, -t.amount), (t.to, t.amount)]) {
+            match accounts.iter_mut().find(|(known, _)| *known == account) {
+                Some((_, sum)) => *sum = sum.saturating_add(amount),
+                None => accounts.push((account, amount)),
+            }
+        }
+        let mut own = Vec::new();
+        for (account, amount) in accounts {
+            let known = self.balances.get(&account).copied();
+            if let Some(before) = known.or_else(|| self.bank.balance(account)) {
+                own.push((account, amount, before));
+            }
+        }
+        self.apply_bytes(block)?;
+        let mut status = self.effects.results.last()?.unpack()?.first().copied()?;
+        let moves = self.effects.commits > 0;
+        let mut changes = Vec::new();
+        for (account, amount, before) in own {
+            let after = if has_key {
+                self.bank.balance(account)?
+            } else if moves {
+                before.checked_add_signed(amount).unwrap_or(before)
+            } else {
+                before
+            };
+            self.balances.insert(account, after);
+            changes.push(Change { account, before, after, is_locked: self.bank.is_locked(account) });
+        }
+        // A shard gives the same answer when it reserves or releases money and when it has done so
+        // before.
+        let is_done = status == Status::Keyed(KeyAnswer::Done) && changes.iter().any(|c| c.before != c.after);
+        if is_done {
+            status = Status::Committed;
+        }
+        let is_new = moves
+            || is_done
+            || !self.effects.prepared.is_empty()
+            || !self.effects.settled.is_empty()
+            || !self.effects.aborted.is_empty();
+        let is_repetition = !is_new && purpose != Purpose::Fence;
+        Some(Effect { status, is_repetition, changes })
+    }
+}
+
+/// Whether a block has transactions of named accounts, or outcomes with their stamps.
+fn is_of_named_accounts(command: &Command<'_>) -> bool {
+    matches!(command, Command::Ledger(_) | Command::Outcome { stamps: [_, ..], .. })
+}
+
+/// The transfers of transaction `i`, as far as the block has them. An outcome may have none, or
+/// only the name of several.
+fn transfers(command: &Command<'_>, i: usize) -> Vec<Transfer> {
+    match command {
+        Command::Transfers { records, .. } | Command::Prepare { records, .. } => {
+            (i < records.len()).then(|| records.get(i)).into_iter().collect()
+        }
+        Command::Transaction { transaction, .. } => transaction.transfers().collect(),
+        other => other.name(i).and_then(|name| name.transfer()).into_iter().collect(),
+    }
+}
+
+/// A block with transaction `i` of this one only.
+fn alone(command: &Command<'_>, i: usize, id: TxnId) -> Vec<u8> {
+    let (mut out, range) = (Vec::new(), Range::one(id));
+    let (name, transfers) = (command.name(i), transfers(command, i));
+    let commit = |commits| command::bits([command::bit(commits, i)]);
+    match (*command, name) {
+        (Command::Transfers { .. }, Some(_)) => {
+            command::with_client_id::put_transfers(&mut out, range, &transfers)
+        }
+        (Command::Transfers { .. }, None) => command::put_transfers(&mut out, range, &transfers),
+        (Command::Prepare { participants, .. }, Some(_)) => {
+            command::with_client_id::put_prepare(&mut out, range, participants, &transfers);
+        }
+        (Command::Prepare { participants, .. }, None) => {
+            command::put_prepare(&mut out, range, participants, &transfers);
+        }
+        (Command::Outcome { commits, .. }, Some(name)) => {
+            command::with_client_id::put_outcome(&mut out, range, &commit(commits), &[name]);
+        }
+        (Command::Outcome { commits, .. }, None) => command::put_outcome(&mut out, range, &commit(commits)),
+        (_, Some(name)) => command::with_client_id::put_fence(&mut out, range, &[name]),
+        (_, None) => command::put_fence(&mut out, range),
+    }
+    out
+}
+
+/// Takes out the guards of one transaction, as a block of their own.
+fn guards_of(all: &mut Option<GuardBlock<'_>>, id: TxnId) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    if let Some(all) = all {
+        let own: Vec<Guard> = all.take(id).iter().map(|guard| Guard::new(0, guard.distance())).collect();
+        GuardBlock { range: Range::one(id), guards: &own, ..*all }.put(&mut bytes);
+    }
+    bytes
+}

@@ -1,0 +1,212 @@
+//! Records the turns of one server.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use super::recorder::{Event, Packet, Place, Recorder, What};
+use crate::base::types::{Ballot, ClientId, NodeId, Slot, Time};
+use crate::paxos::{self, Message};
+use crate::shard::drive::{self, Ports};
+use crate::shard::witness::Testimony;
+use crate::shard::{self, Input, Shard};
+use crate::two_phase;
+use crate::two_phase::message::{Request, Response};
+use crate::wal::{CommitStats, StableLog};
+
+/// The recorder of one server, with what it already knows of the server's state.
+#[derive(Debug)]
+pub struct ServerTap {
+    me: NodeId,
+    recorder: Recorder,
+    /// The recording for which the fields below are valid.
+    run: u64,
+    applied: Slot,
+    /// The ballots of this server's votes for the slots after `applied`.
+    votes: BTreeMap<Slot, Ballot>,
+}
+
+impl ServerTap {
+    pub fn new(me: NodeId, recorder: Recorder) -> ServerTap {
+        ServerTap { me, recorder, run: 0, applied: Slot::ZERO, votes: BTreeMap::new() }
+    }
+
+    #[inline]
+    pub(crate) fn is_on(&self) -> bool {
+        self.recorder.is_on()
+    }
+
+    pub(crate) fn recorder(&self) -> &Recorder {
+        &self.recorder
+    }
+
+    /// The server has started again, from its disk.
+    pub(crate) fn restarted(&mut self) {
+        self.run = 0;
+    }
+
+    /// Records that the server is down, or is back.
+    pub(crate) fn changed(&self, at: Time, what: What) {
+        self.recorder.add_one(at, Place::Server(self.me), what);
+    }
+
+    /// Runs [`drive::turn`] and records it. `clock` tells the recorder's time.
+    pub fn turn<P: Ports>(
+        &mut self,
+        now: Time,
+        shard: &mut Shard,
+        wal: &mut impl StableLog,
+        inputs: Vec<Input>,
+        ports: &mut P,
+        clock: impl Fn(&P) -> Time,
+    ) -> io::Result<()> {
+        let at = clock(ports);
+        let mut tapped = Tapped { since: at, fresh: Vec::new(), events: Vec::new(), tap: self, ports, clock };
+        if tapped.tap.run != tapped.tap.recorder.run() {
+            tapped.begin(at, shard);
+        }
+        inputs.iter().for_each(|input| tapped.received(at, input));
+        let done = drive::turn(now, shard, wal, inputs, &mut tapped);
+        let events = tapped.events;
+        self.recorder.add(events);
+        done
+    }
+}
+
+/// Passes everything on to `ports`, and records it.
+struct Tapped<'a, P, C> {
+    tap: &'a mut ServerTap,
+    ports: &'a mut P,
+    clock: C,
+    events: Vec<Event>,
+    /// When the disk operation began, if there is one.
+    since: Time,
+    /// Slots for which this round has votes that are not on disk yet.
+    fresh: Vec<Slot>,
+}
+
+impl<P: Ports, C: Fn(&P) -> Time> Tapped<'_, P, C> {
+    fn push(&mut self, at: Time, what: What) {
+        self.events.push(Event { at, place: Place::Server(self.tap.me), what });
+    }
+
+    fn sent(&mut self, to: Place, packet: Packet) {
+        let at = (self.clock)(self.ports);
+        self.push(at, What::Sent { to, packet });
+    }
+
+    fn begin(&mut self, at: Time, shard: &Shard) {
+        self.tap.run = self.tap.recorder.run();
+        self.tap.applied = shard.bank().applied();
+        self.tap.votes.clear();
+        self.note_votes(shard);
+        self.fresh.clear();
+        self.push(at, What::State(Box::new(shard.bank().clone())));
+    }
+
+    fn received(&mut self, at: Time, input: &Input) {
+        let (from, packet) = match input {
+            Input::Peer { from, message } if is_shown(message) => {
+                (Place::Server(*from), Packet::Peer(message.clone()))
+            }
+            Input::Request { client, request } => {
+                (Place::Connection(*client), Packet::Request(request.clone()))
+            }
+            Input::Remote(two_phase::Input::Response { from, response }) => {
+                (Place::Server(*from), Packet::Response(response.clone()))
+            }
+            _ => return,
+        };
+        self.push(at, What::Received { from, packet });
+    }
+
+    /// Notes votes that are new, or of another ballot than before.
+    fn note_votes(&mut self, shard: &Shard) {
+        let mut slot = self.tap.applied.next();
+        while let Some((ballot, _)) = shard.replica().entry(slot) {
+            if self.tap.votes.insert(slot, *ballot) != Some(*ballot) {
+                self.fresh.push(slot);
+            }
+            slot = slot.next();
+        }
+    }
+}
+
+/// Whether the page can show a message of this kind. Digests and parts of snapshots would only fill
+/// the recording.
+fn is_shown(message: &Message) -> bool {
+    !matches!(
+        message,
+        Message::Digests(_)
+            | Message::WallTime(_)
+            | Message::Indexed(_)
+            | Message::IndexedWithoutColdFiles(_)
+            | Message::Journal(_)
+            | Message::Piece { .. }
+            | Message::GetPiece { .. }
+    )
+}
+
+impl<P: Ports, C: Fn(&P) -> Time> Ports for Tapped<'_, P, C> {
+    fn peer(&mut self, to: NodeId, message: &Message) {
+        if is_shown(message) {
+            self.sent(Place::Server(to), Packet::Peer(message.clone()));
+        }
+        self.ports.peer(to, message);
+    }
+
+    fn client(&mut self, to: ClientId, response: Response) {
+        self.sent(Place::Connection(to), Packet::Response(response.clone()));
+        self.ports.client(to, response);
+    }
+
+    fn remote(&mut self, to: NodeId, request: Request) {
+        self.sent(Place::Server(to), Packet::Request(request.clone()));
+        self.ports.remote(to, request);
+    }
+
+    fn testimony(&mut self, to: NodeId, testimony: Testimony) {
+        self.ports.testimony(to, testimony);
+    }
+
+    fn connect(&mut self, to: NodeId) {
+        self.ports.connect(to);
+    }
+
+    fn flush(&mut self) {
+        self.ports.flush();
+        self.since = (self.clock)(self.ports);
+    }
+
+    fn synced(&mut self, stats: &CommitStats) {
+        self.ports.synced(stats);
+        let (at, votes) = ((self.clock)(self.ports), std::mem::take(&mut self.fresh));
+        self.push(at, What::Synced { since: self.since, votes });
+    }
+
+    fn stepped(&mut self, shard: &Shard) {
+        let at = (self.clock)(self.ports);
+        self.note_votes(shard);
+        while self.tap.applied < shard.bank().applied() {
+            let slot = self.tap.applied.next();
+            self.tap.applied = slot;
+            self.tap.votes.remove(&slot);
+            let value = shard.replica().entry(slot).map(|(_, value)| value.clone());
+            self.push(at, What::Applied { slot, value });
+        }
+        self.ports.stepped(shard);
+    }
+
+    fn paxos_event(&mut self, event: paxos::Event) {
+        let at = (self.clock)(self.ports);
+        self.push(at, What::Paxos(event.clone()));
+        self.ports.paxos_event(event);
+    }
+
+    fn shard_event(&mut self, event: shard::Event) {
+        if !matches!(event, shard::Event::Led { .. } | shard::Event::Applied { .. }) {
+            let at = (self.clock)(self.ports);
+            self.push(at, What::Shard(event.clone()));
+        }
+        self.ports.shard_event(event);
+    }
+}

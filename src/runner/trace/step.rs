@@ -1,0 +1,90 @@
+//! The steps of a recording, and the roles that they play in a row.
+
+use super::recorder::Place;
+use crate::base::types::{Ballot, Time, named_enum};
+use crate::paxos::Message;
+use crate::two_phase::message::{Refusal, Response};
+
+/// A message, or work at one place.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Step {
+    pub at: Time,
+    /// When the message arrived or the work was done; `None` for messages that were lost.
+    pub until: Option<Time>,
+    pub from: Place,
+    pub to: Place,
+    /// The ballot of a message of Paxos, or the one in which a server begins to lead.
+    pub ballot: Option<Ballot>,
+}
+
+/// The ballot that a message belongs to.
+pub(crate) fn ballot_of(message: &Message) -> Option<Ballot> {
+    match message {
+        Message::Promise(m) => Some(m.ballot),
+        Message::Accepted(m) => Some(m.ballot),
+        Message::HeartbeatReply(m) => Some(m.ballot),
+        Message::Refuse(m) => Some(m.promised),
+        other => other.written_in(),
+    }
+}
+
+named_enum! {
+    /// The meaning of a step for a row. The page has a text for each.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+    pub(crate) enum Role {
+        Request,
+        Answer,
+        /// The server refused the request and proposed nothing of it.
+        NotLeader,
+        NoQuorum,
+        Refused,
+        Unsure,
+        Accept,
+        /// The same, and the slot is decided already.
+        AcceptDecided,
+        Accepted,
+        Disk,
+        Decided,
+        Applied,
+        Heartbeat,
+        HeartbeatReply,
+        /// A server begins to finish what another coordinator left behind (T4).
+        Recovering,
+        PreVote,
+        PreVoteReply,
+        Prepare,
+        Promise,
+        Refuse,
+        Resign,
+        Leads,
+        Down,
+        Up,
+        /// A coordinator asks a server whether it leads.
+        Probe,
+        /// A read waits for the outcome of a transaction that has locked its account (T6).
+        ReadWaits,
+        /// A server sends decided slots to one that lags.
+        CatchUp,
+    }
+}
+
+impl Role {
+    pub(crate) fn of(response: &Response) -> Role {
+        match response {
+            Response::Refused { why: Refusal::NotLeader(_), .. } => Role::NotLeader,
+            Response::Refused { why: Refusal::NoQuorum, .. } => Role::NoQuorum,
+            Response::Refused { .. } => Role::Refused,
+            Response::Unsure { .. } => Role::Unsure,
+            _ => Role::Answer,
+        }
+    }
+}
+
+/// A step of a row.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(crate) struct Part {
+    pub step: usize,
+    pub role: Role,
+    /// The position in the acts of the row, if the step serves one of them.
+    pub act: Option<usize>,
+}

@@ -1,0 +1,479 @@
+//! Turns recorded events into steps, and finds the steps that belong to each row.
+//!
+//! A *step* is a message, or work inside a server. The wire has no ids that name a message, so both
+//! ends are joined by its content, in the order of sending. Messages carry batches: a request, or a
+//! slot of a log, refers to many transactions. Such a *carrier* collects its steps once, and each
+//! row takes the steps of its carriers.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+
+use super::background::{Background, Outage};
+use super::callers::callers;
+use super::recorder::{Event, Packet, Place, Record, What};
+use super::replay::{self, Effect, Entry, Purpose};
+use super::step::{Part, Role, Step, ballot_of};
+use crate::base::config::Topology;
+use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Time, TxnId};
+use crate::paxos::{self, Message};
+use crate::shard;
+use crate::two_phase::message::Request;
+use crate::two_phase::{Op, Outcome};
+
+/// What a row of the page is about.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Subject {
+    /// The operation that the coordinator knows by this tag.
+    Operation { tag: u64 },
+    /// What happened between two moments, such as the failure of a server.
+    Between(Time, Time),
+    /// Nothing was recorded.
+    Nothing,
+}
+
+/// What one shard did with a transaction.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Act {
+    pub shard: ShardId,
+    /// `None` if no slot is known, for example because the request was refused.
+    pub slot: Option<Slot>,
+    pub id: Option<TxnId>,
+    pub purpose: Purpose,
+    pub effect: Option<Effect>,
+}
+
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(crate) struct RowStory {
+    pub submitted: Option<Time>,
+    pub answered: Option<Time>,
+    pub acts: Vec<Act>,
+    /// In the order of time.
+    pub parts: Vec<Part>,
+}
+
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Story {
+    pub steps: Vec<Step>,
+    /// One for each subject.
+    pub rows: Vec<RowStory>,
+    pub outages: Vec<Outage>,
+}
+
+/// Joins a recording to rows. `down` are the servers that were down when it began.
+pub(crate) fn tell(topology: &Topology, record: &Record, subjects: &[Subject], down: &[NodeId]) -> Story {
+    let mut joiner = Joiner {
+        topology: *topology,
+        carriers: Vec::new(),
+        slots: HashMap::new(),
+        steps: Vec::new(),
+        under_way: HashMap::new(),
+        requests: HashMap::new(),
+        readers: HashMap::new(),
+        unconfirmed: HashMap::new(),
+        rounds: HashMap::new(),
+        proposed: HashMap::new(),
+        decider: HashMap::new(),
+        reads: HashMap::new(),
+        operations: HashMap::new(),
+        background: Background::new(topology.roster(), down),
+    };
+    for ((shard, slot), entries) in replay::replay(topology, &record.events) {
+        let at = joiner.carrier(shard, Some(slot), entries);
+        joiner.slots.insert((shard, slot), at);
+    }
+    record.events.iter().zip(callers(&record.events)).for_each(|(event, caller)| joiner.take(event, caller));
+    joiner.finish(subjects)
+}
+
+/// What a carrier refers to.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+enum Key {
+    Txn(TxnId),
+    Tag(u64),
+}
+
+/// A request or a slot, with its steps.
+struct Carrier {
+    shard: ShardId,
+    slot: Option<Slot>,
+    refers: Vec<(Key, Purpose, Option<Effect>)>,
+    parts: Vec<(usize, Role)>,
+}
+
+struct Joiner<'a> {
+    topology: Topology,
+    carriers: Vec<Carrier>,
+    slots: HashMap<(ShardId, Slot), usize>,
+    steps: Vec<Step>,
+    /// Messages that have not arrived, by destination, in the order of sending.
+    under_way: HashMap<Place, VecDeque<(usize, &'a Packet)>>,
+    /// The carriers of requests, by sender, server and number.
+    requests: HashMap<(Place, Place, u64), usize>,
+    /// The tags of reads, in the same way.
+    readers: HashMap<(Place, Place, u64), u64>,
+    /// Reads that wait for the next heartbeat round of a server (P5), and those of known rounds.
+    unconfirmed: HashMap<Place, Vec<usize>>,
+    rounds: HashMap<(Place, Ballot, u64), Vec<usize>>,
+    /// Slots that a follower was asked to accept in a ballot and has not accepted yet.
+    proposed: HashMap<(Place, Ballot), BTreeSet<Slot>>,
+    /// The last message that told each server about a decided slot.
+    decider: HashMap<Place, (usize, Slot)>,
+    /// The carriers of the reads that each server has received, by account.
+    reads: HashMap<(Place, AccountId), Vec<usize>>,
+    /// The operations by their tags.
+    operations: HashMap<u64, Operation>,
+    background: Background,
+}
+
+#[derive(Clone, Default)]
+struct Operation {
+    /// When it was submitted, and to which coordinator.
+    submitted: Option<(Time, Place)>,
+    answered: Option<Time>,
+    shards: BTreeSet<ShardId>,
+    ids: Vec<TxnId>,
+    /// The search that ended with an abort for lack of a quorum.
+    failed_search: Vec<Part>,
+}
+
+impl<'a> Joiner<'a> {
+    fn carrier(&mut self, shard: ShardId, slot: Option<Slot>, entries: Vec<Entry>) -> usize {
+        let refers = entries.into_iter().map(|e| (Key::Txn(e.id), e.purpose, e.effect)).collect();
+        self.carriers.push(Carrier { shard, slot, refers, parts: Vec::new() });
+        self.carriers.len() - 1
+    }
+
+    fn step(&mut self, step: Step) -> usize {
+        self.steps.push(step);
+        self.steps.len() - 1
+    }
+
+    /// Adds a step that happens at one place and takes no time.
+    fn moment(&mut self, at: Time, place: Place) -> usize {
+        self.step(Step { at, until: Some(at), from: place, to: place, ballot: None })
+    }
+
+    fn shard_of(&self, place: Place) -> Option<ShardId> {
+        match place {
+            Place::Server(server) => Some(self.topology.roster().shard_of(server)),
+            _ => None,
+        }
+    }
+
+    /// Adds a step to a slot of the server's shard.
+    fn add_to_slot(&mut self, server: Place, slot: Slot, step: usize, role: Role) {
+        let Some(shard) = self.shard_of(server) else { return };
+        if let Some(carrier) = self.slots.get(&(shard, slot)) {
+            self.carriers[*carrier].parts.push((step, role));
+        }
+    }
+
+    /// `caller` is the other end of the event's connection, if that is known.
+    fn take(&mut self, event: &'a Event, caller: Option<Place>) {
+        let Event { at, place, what } = event;
+        let (at, place) = (*at, *place);
+        match what {
+            What::Sent { to, packet } => self.sent(at, place, caller.unwrap_or(*to), packet),
+            What::Received { from, packet } => self.received(at, place, caller.unwrap_or(*from), packet),
+            What::Synced { since, votes } => {
+                let step =
+                    self.step(Step { at: *since, until: Some(at), from: place, to: place, ballot: None });
+                votes.iter().for_each(|slot| self.add_to_slot(place, *slot, step, Role::Disk));
+            }
+            What::Applied { slot, .. } => self.applied(at, place, *slot),
+            What::Paxos(paxos::Event::Leading { ballot, .. }) => {
+                let step = self.moment(at, place);
+                self.steps[step].ballot = Some(*ballot);
+                self.background.add(step, Role::Leads);
+            }
+            What::Shard(shard::Event::Recovering { id }) => {
+                let Some(shard) = self.shard_of(place) else { return };
+                let step = self.moment(at, place);
+                let refers = vec![(Key::Txn(*id), Purpose::Fence, None)];
+                self.carriers.push(Carrier {
+                    shard,
+                    slot: None,
+                    refers,
+                    parts: vec![(step, Role::Recovering)],
+                });
+            }
+            What::Shard(shard::Event::ReadWaits { account }) => self.read_waits(at, place, *account),
+            What::State(_) | What::Paxos(_) | What::Shard(_) => {}
+            What::Down | What::Up => self.changed(at, place, matches!(what, What::Down)),
+            What::Submitted { tag, op } => self.submitted(at, place, *tag, op),
+            What::Answered { tag, outcome } => self.answered(at, place, *tag, outcome),
+            What::Named { range, tags } => {
+                for (seq, tag) in range.seqs().zip(tags) {
+                    let ids = &mut self.operations.entry(*tag).or_default().ids;
+                    if !ids.contains(&range.id(seq)) {
+                        ids.push(range.id(seq));
+                    }
+                }
+            }
+            What::Reads { to, request, tag } => {
+                self.readers.insert((place, Place::Server(*to), *request), *tag);
+            }
+        }
+    }
+
+    fn submitted(&mut self, at: Time, place: Place, tag: u64, op: &Op) {
+        let operation = self.operations.entry(tag).or_default();
+        operation.submitted.get_or_insert((at, place));
+        if let Op::WithClientId { id, .. } | Op::Transaction { id: Some(id), .. } = op {
+            operation.ids.push(*id);
+        }
+        let read = if let Op::Read(account) | Op::ReadFull(account) = op { Some(*account) } else { None };
+        let accounts = op.transfers().iter().flat_map(|t| [t.from, t.to]).chain(read);
+        operation.shards.extend(accounts.filter_map(|account| self.topology.placement().home_of(account)));
+    }
+
+    /// The last answer counts: an unknown outcome may become known.
+    fn answered(&mut self, at: Time, place: Place, tag: u64, outcome: &Outcome) {
+        let operation = self.operations.entry(tag).or_default();
+        operation.answered = Some(at);
+        if *outcome == Outcome::Aborted(Reason::NoQuorum) {
+            let search = |shard: &ShardId| self.background.failed_search(place, *shard);
+            operation.failed_search = operation.shards.iter().flat_map(search).collect();
+        }
+    }
+
+    fn sent(&mut self, at: Time, place: Place, to: Place, packet: &'a Packet) {
+        if let Place::Connection(_) = to {
+            // The request was sent before the recording began, or by somebody who is not recorded.
+            return;
+        }
+        let ballot = if let Packet::Peer(message) = packet { ballot_of(message) } else { None };
+        let step = self.step(Step { at, until: None, from: place, to, ballot });
+        self.under_way.entry(to).or_default().push_back((step, packet));
+        match packet {
+            Packet::Peer(message) => self.peer_sent(place, to, step, message),
+            Packet::Request(request) => self.request_sent(place, to, step, request),
+            Packet::Response(response) => {
+                if let Some(carrier) = self.requests.get(&(to, place, response.number())) {
+                    self.carriers[*carrier].parts.push((step, Role::of(response)));
+                } else if let Place::Server(server) = place {
+                    self.background.response_sent(server, to, step, response);
+                }
+            }
+        }
+    }
+
+    fn peer_sent(&mut self, place: Place, to: Place, step: usize, message: &Message) {
+        if let (Place::Server(from), Place::Server(to)) = (place, to) {
+            self.background.peer_sent(from, to, step, message);
+        }
+        match message {
+            Message::Accept(m) => {
+                for slot in (m.first.0..).map(Slot).take(m.values.len()) {
+                    let role = if m.decided >= slot { Role::AcceptDecided } else { Role::Accept };
+                    self.add_to_slot(place, slot, step, role);
+                    self.proposed.entry((to, m.ballot)).or_default().insert(slot);
+                }
+            }
+            Message::Accepted(m) => {
+                let Some(open) = self.proposed.get_mut(&(place, m.ballot)) else { return };
+                let later = open.split_off(&m.position.next());
+                let accepted = std::mem::replace(open, later);
+                accepted.into_iter().for_each(|slot| self.add_to_slot(place, slot, step, Role::Accepted));
+            }
+            Message::Heartbeat(m) => {
+                let key = (place, m.ballot, m.round);
+                let waiting = self.unconfirmed.remove(&place);
+                self.rounds.entry(key).or_default().extend(waiting.into_iter().flatten());
+                self.add_to_round(key, step, Role::Heartbeat);
+            }
+            Message::HeartbeatReply(m) => {
+                self.add_to_round((to, m.ballot, m.round), step, Role::HeartbeatReply)
+            }
+            _ => {}
+        }
+    }
+
+    fn add_to_round(&mut self, key: (Place, Ballot, u64), step: usize, role: Role) {
+        for carrier in self.rounds.get(&key).into_iter().flatten() {
+            let parts = &mut self.carriers[*carrier].parts;
+            // An idle leader repeats the number of its last round.
+            if !parts.iter().any(|(_, role)| *role == Role::Answer) {
+                parts.push((step, role));
+            }
+        }
+    }
+
+    fn request_sent(&mut self, place: Place, to: Place, step: usize, request: &Request) {
+        let Place::Server(server) = to else { return };
+        let shard = self.topology.roster().shard_of(server);
+        let key = (place, to, request.number());
+        let carrier = match request {
+            Request::Submit { blocks, .. } => self.carrier(shard, None, replay::entries(&blocks.0)),
+            Request::Read { .. } => {
+                let Some(tag) = self.readers.get(&key).copied() else { return };
+                let refers = vec![(Key::Tag(tag), Purpose::Read, None)];
+                self.carriers.push(Carrier { shard, slot: None, refers, parts: Vec::new() });
+                self.carriers.len() - 1
+            }
+            Request::Probe { request, .. } => {
+                return self.background.probe_sent(place, server, *request, step);
+            }
+            Request::Status { .. }
+            | Request::Inquire { .. }
+            | Request::Journal { .. }
+            | Request::Clock { .. }
+            | Request::ReadFull { .. }
+            | Request::Account { .. }
+            | Request::AccountIn { .. }
+            | Request::BooksIn { .. }
+            | Request::Books { .. }
+            | Request::Key { .. }
+            | Request::Statement { .. } => return,
+        };
+        self.carriers[carrier].parts.push((step, Role::Request));
+        self.requests.insert(key, carrier);
+    }
+
+    fn received(&mut self, at: Time, place: Place, from: Place, packet: &'a Packet) {
+        let Some(queue) = self.under_way.get_mut(&place) else { return };
+        let found = queue.iter().position(|(step, sent)| self.steps[*step].from == from && *sent == packet);
+        let Some((step, _)) = found.and_then(|found| queue.remove(found)) else { return };
+        self.steps[step].until = Some(at);
+        match packet {
+            Packet::Peer(message) => {
+                if let Some(decided) = message.decided() {
+                    self.decider.insert(place, (step, decided));
+                }
+            }
+            Packet::Request(Request::Read { request, account, .. }) => {
+                if let Some(carrier) = self.requests.get(&(from, place, *request)) {
+                    self.unconfirmed.entry(place).or_default().push(*carrier);
+                    self.reads.entry((place, *account)).or_default().push(*carrier);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn applied(&mut self, at: Time, place: Place, slot: Slot) {
+        if let Some((step, decided)) = self.decider.get(&place).copied()
+            && decided >= slot
+        {
+            let carrier = self.shard_of(place).and_then(|shard| self.slots.get(&(shard, slot)));
+            let is_there = carrier.is_some_and(|c| self.carriers[*c].parts.iter().any(|p| p.0 == step));
+            if !is_there {
+                self.add_to_slot(place, slot, step, Role::Decided);
+            }
+        }
+        let step = self.moment(at, place);
+        self.add_to_slot(place, slot, step, Role::Applied);
+    }
+
+    /// The event does not name the read. It is the oldest one of the account that is still open.
+    fn read_waits(&mut self, at: Time, place: Place, account: AccountId) {
+        let step = self.moment(at, place);
+        let Some(reads) = self.reads.get_mut(&(place, account)) else { return };
+        let is_open = |role| matches!(role, Role::Request | Role::Heartbeat | Role::HeartbeatReply);
+        reads.retain(|read| self.carriers[*read].parts.iter().all(|(_, role)| is_open(*role)));
+        if let Some(read) = reads.first() {
+            self.carriers[*read].parts.push((step, Role::ReadWaits));
+        }
+    }
+
+    fn changed(&mut self, at: Time, place: Place, is_down: bool) {
+        if let Place::Server(server) = place
+            && !self.background.set_down(at, server, is_down)
+        {
+            return;
+        }
+        let step = self.moment(at, place);
+        self.background.add(step, if is_down { Role::Down } else { Role::Up });
+    }
+
+    // ---- rows ----
+
+    fn finish(mut self, subjects: &[Subject]) -> Story {
+        // Where each transaction and read occurs: the carrier, and the position in it.
+        let mut places: BTreeMap<Key, Vec<(usize, usize)>> = BTreeMap::new();
+        for (at, carrier) in self.carriers.iter().enumerate() {
+            for (i, (key, ..)) in carrier.refers.iter().enumerate() {
+                places.entry(*key).or_default().push((at, i));
+            }
+        }
+        let rows = subjects.iter().map(|subject| match subject {
+            Subject::Operation { tag } => self.row(*tag, &places),
+            Subject::Between(from, until) => RowStory {
+                submitted: Some(*from),
+                answered: Some(*until),
+                acts: Vec::new(),
+                parts: self.background.between(&self.steps, *from, *until).to_vec(),
+            },
+            Subject::Nothing => RowStory::default(),
+        });
+        let mut rows: Vec<RowStory> = rows.collect();
+        let steps = keep_used(std::mem::take(&mut self.steps), &mut rows);
+        Story { steps, rows, outages: self.background.into_outages() }
+    }
+
+    fn row(&self, tag: u64, places: &BTreeMap<Key, Vec<(usize, usize)>>) -> RowStory {
+        let Some(operation) = self.operations.get(&tag) else { return RowStory::default() };
+        let submitted = operation.submitted.map(|(at, _)| at);
+        let mut row = RowStory { submitted, answered: operation.answered, ..RowStory::default() };
+        let keys = operation.ids.iter().map(|id| Key::Txn(*id)).chain([Key::Tag(tag)]);
+        // Slots come first in the list of carriers, so requests find the acts that they led to.
+        for (key, at, i) in
+            keys.flat_map(|key| places.get(&key).into_iter().flatten().map(move |(at, i)| (key, *at, *i)))
+        {
+            let Carrier { shard, slot, refers, parts } = &self.carriers[at];
+            let (_, purpose, effect) = &refers[i];
+            let id = if let Key::Txn(id) = key { Some(id) } else { None };
+            let act = Act { shard: *shard, slot: *slot, id, purpose: *purpose, effect: effect.clone() };
+            let same =
+                |other: &Act| (other.shard, other.id, other.purpose) == (act.shard, act.id, act.purpose);
+            let found = row.acts.iter().position(same).filter(|_| slot.is_none());
+            let index = found.unwrap_or_else(|| {
+                row.acts.push(act);
+                row.acts.len() - 1
+            });
+            row.parts.extend(parts.iter().map(|(step, role)| Part {
+                step: *step,
+                role: *role,
+                act: Some(index),
+            }));
+        }
+        self.add_background(operation, &mut row);
+        row.parts.sort_by_key(|part| (self.steps[part.step].at, part.step, part.act));
+        row
+    }
+
+    /// Adds the elections and failures that happened while an operation was under way, and the
+    /// search that made it abort.
+    fn add_background(&self, operation: &Operation, row: &mut RowStory) {
+        let Some((from, coordinator)) = operation.submitted else { return };
+        let at = |part: &Part| self.steps[part.step].at;
+        let asked = row.parts.iter().filter(|part| matches!(part.role, Role::Request | Role::Answer));
+        let ended = asked.map(at).chain(row.answered).max().unwrap_or(from);
+        // A server that was down gets the slots long after the end. Only its return explains that.
+        let caught_up = row.parts.iter().map(at).fold(ended, Time::max);
+        row.parts.extend(self.background.between(&self.steps, from, caught_up).iter().filter(|part| {
+            (at(part) <= ended || part.role == Role::Up)
+                && self.background.concerns(&self.steps[part.step], part.role, coordinator, &operation.shards)
+        }));
+        // Only the calls that were lost say why a server has no majority.
+        row.parts.extend(operation.failed_search.iter().filter(|part| {
+            !matches!(part.role, Role::PreVote | Role::Heartbeat) || self.steps[part.step].until.is_none()
+        }));
+    }
+}
+
+/// Drops the steps that belong to no row.
+fn keep_used(steps: Vec<Step>, rows: &mut [RowStory]) -> Vec<Step> {
+    let mut numbers = vec![None; steps.len()];
+    rows.iter().flat_map(|row| &row.parts).for_each(|part| numbers[part.step] = Some(0));
+    let mut kept = Vec::new();
+    for (step, number) in steps.into_iter().zip(&mut numbers) {
+        if number.is_some() {
+            *number = Some(kept.len());
+            kept.push(step);
+        }
+    }
+    for part in rows.iter_mut().flat_map(|row| &mut row.parts) {
+        part.step = numbers[part.step].expect("it was marked as used");
+    }
+    kept
+}

@@ -1,0 +1,387 @@
+//! Recordings of simulated banks, joined to the operations of their clients.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::page::{self, About};
+use super::replay::Purpose::{Commit, Execute, Prepare, Read};
+use super::step::Role;
+use super::story::{self, RowStory, Story, Subject};
+use super::{Event, LIMIT, Packet, Place, Record, Recorder, What, operations};
+use crate::bank::Status;
+use crate::bank::numbered::keys::KeyAnswer;
+use crate::bank::numbered::reservations::{Intent, Ttl};
+use crate::base::config::{Limits, Locks, Timeouts, Topology};
+use crate::base::types::{AccountId, ClientId, NodeId, Reason, ShardId, Time, Transfer};
+use crate::ledger::{Account, Amount, Limit, Request};
+use crate::sim::releases::Releases;
+use crate::sim::{self, Options, Trace, Weather, World};
+use crate::two_phase::message::{self, Response};
+use crate::two_phase::{Op, Outcome};
+use crate::wal::Retention;
+
+/// D1 has the accounts 1 to 4, and D2 the accounts 5 to 8.
+const TOPOLOGY: Topology = Topology { clusters: 2, servers_per_cluster: 3, accounts: 8, initial_balance: 10 };
+
+fn transfer(from: u64, to: u64, amount: i64) -> Op {
+    Op::Transfer(Transfer { from: AccountId(from), to: AccountId(to), amount })
+}
+
+/// A bank whose client has used every shard, so that both have leaders and the client a session.
+fn world(topology: Topology) -> (World, u32) {
+    let mut world = World::new(Options {
+        topology,
+        added_clusters: 0,
+        timeouts: Timeouts::default(),
+        limits: Limits::default(),
+        seed: 1,
+        weather: Weather::CALM,
+        sync_us: (100, 100),
+        segment_bytes: 1 << 20,
+        retention: Retention::default(),
+        lines: false,
+        odd_clocks: true,
+        provisional: BTreeSet::new(),
+        releases: Releases::newest(Locks::Shared),
+        trace: Trace::Off,
+    });
+    let client = world.add_client();
+    run(&mut world, client, &[transfer(4, 8, 1)]);
+    (world, client)
+}
+
+/// Submits operations together, and runs the world until all are answered and finished. Returns
+/// their tags.
+fn run(world: &mut World, client: u32, ops: &[Op]) -> Vec<u64> {
+    let tags: Vec<u64> = ops.iter().map(|op| world.submit(client, op.clone())).collect();
+    while !tags.iter().all(|tag| world.clients[&client].asked[tag].is_answered()) {
+        assert!(world.step(), "every operation is answered");
+    }
+    let later = world.now + Duration::from_millis(200);
+    world.run_until(later);
+    tags
+}
+
+fn record(world: &mut World) -> Recorder {
+    let recorder = Recorder::default();
+    recorder.begin(LIMIT);
+    world.record(&recorder);
+    recorder
+}
+
+/// Records operations, and tells their story.
+fn recorded(world: &mut World, client: u32, ops: &[Op]) -> (Record, Story) {
+    let recorder = record(world);
+    let tags = run(world, client, ops);
+    let record = recorder.end();
+    let subjects: Vec<Subject> = tags.into_iter().map(|tag| Subject::Operation { tag }).collect();
+    let story = story::tell(&world.options.topology, &record, &subjects, &[]);
+    (record, story)
+}
+
+/// The places from which a row has steps in a role.
+fn places(story: &Story, row: &RowStory, role: Role) -> Vec<Place> {
+    let parts = row.parts.iter().filter(|part| part.role == role);
+    let all: BTreeSet<Place> = parts.map(|part| story.steps[part.step].from).collect();
+    all.into_iter().collect()
+}
+
+fn servers(numbers: impl IntoIterator<Item = u16>) -> Vec<Place> {
+    numbers.into_iter().map(|n| Place::Server(NodeId(n))).collect()
+}
+
+#[test]
+fn a_transfer_across_shards_shows_votes_balances_and_every_server() {
+    let (mut world, client) = world(TOPOLOGY);
+    let (_, story) = recorded(&mut world, client, &[transfer(1, 5, 3)]);
+    let row = &story.rows[0];
+    let acts: Vec<_> = row.acts.iter().map(|act| (act.shard.0, act.purpose)).collect();
+    assert_eq!(acts, [(1, Prepare), (1, Commit), (2, Prepare), (2, Commit)]);
+    let changed = |i: usize| {
+        let effect = row.acts[i].effect.as_ref().expect("the slot was applied");
+        let changes = effect.changes.iter().map(|c| (c.account.0, c.before, c.after, c.is_locked));
+        (effect.status, changes.collect::<Vec<_>>())
+    };
+    assert_eq!(changed(0), (Status::Yes, vec![(1, 10, 10, true)]));
+    assert_eq!(changed(1), (Status::Done, vec![(1, 10, 7, false)]));
+    assert_eq!(changed(2), (Status::Yes, vec![(5, 10, 10, true)]));
+    assert_eq!(changed(3), (Status::Done, vec![(5, 10, 13, false)]));
+
+    assert_eq!(places(&story, row, Role::Disk), servers(1..=6));
+    assert_eq!(places(&story, row, Role::Applied), servers(1..=6));
+    assert_eq!(places(&story, row, Role::Request), [Place::Coordinator(client)]);
+    let leaders = places(&story, row, Role::Answer);
+    assert_eq!((leaders.len(), places(&story, row, Role::Accepted).len()), (2, 4));
+    assert!(story.steps.iter().all(|step| step.until >= Some(step.at)), "every message has arrived");
+    let (submitted, answered) = (row.submitted.expect("a time"), row.answered.expect("a time"));
+    let first = |role| row.parts.iter().find(|part| part.role == role).map(|part| story.steps[part.step].at);
+    assert!(
+        submitted <= first(Role::Request).expect("a step") && first(Role::Answer).expect("a step") < answered
+    );
+}
+
+/// When a bank starts, its coordinator and the leaders of other shards send equal probes at once.
+#[test]
+fn equal_probes_that_overtake_each_other_confuse_no_connections() {
+    let (mut world, client) = world(TOPOLOGY);
+    let recorder = record(&mut world);
+    let subjects = [Subject::Operation { tag: run(&mut world, client, &[transfer(1, 2, 3)])[0] }];
+    let mut record = recorder.end();
+    let plain = story::tell(&TOPOLOGY, &record, &subjects, &[]);
+    assert_eq!(places(&plain, &plain.rows[0], Role::Answer).len(), 1);
+
+    let answer = |event: &Event| match event.what {
+        What::Sent { to, packet: Packet::Response(Response::Done { .. }) } => Some((event.place, to)),
+        _ => None,
+    };
+    let (leader, own) = record.events.iter().find_map(answer).expect("an answer");
+    let probe = || Packet::Request(message::Request::Probe { request: 1, campaign: true });
+    let sent = |place| (place, What::Sent { to: leader, packet: probe() });
+    let received = |from| (leader, What::Received { from, packet: probe() });
+    let (other, others_connection) = (Place::Server(NodeId(4)), Place::Connection(ClientId(999)));
+    let probes = [sent(other), sent(Place::Coordinator(client)), received(own), received(others_connection)];
+    record.events.splice(..0, probes.map(|(place, what)| Event { at: Time::default(), place, what }));
+    let probed = story::tell(&TOPOLOGY, &record, &subjects, &[]);
+    assert_eq!((probed.steps, probed.rows), (plain.steps, plain.rows));
+}
+
+#[test]
+fn transactions_that_share_messages_share_the_steps_and_have_their_own_effects() {
+    let (mut world, client) = world(TOPOLOGY);
+    let (record, story) =
+        recorded(&mut world, client, &[transfer(1, 2, 3), transfer(2, 3, 4), transfer(3, 4, 100)]);
+    assert!(story.rows.iter().all(|row| row.parts == story.rows[0].parts && row.acts.len() == 1));
+    let effects: Vec<_> = story.rows.iter().map(|row| row.acts[0].effect.clone().expect("applied")).collect();
+    let ends: Vec<_> = effects.iter().map(|effect| effect.status).collect();
+    assert_eq!(ends, [Status::Committed, Status::Committed, Status::Aborted(Reason::InsufficientBalance)]);
+    // The second transfer begins with what the first one has left, though one slot has both.
+    let steps = effects.iter().flat_map(|effect| effect.changes.iter().map(|c| (c.before, c.after)));
+    assert_eq!(steps.collect::<Vec<_>>(), [(10, 7), (10, 13), (13, 9), (10, 14), (14, 14), (9, 9)]);
+
+    let about = About {
+        title: "</script>".into(),
+        topology: TOPOLOGY,
+        timeouts: Timeouts::default(),
+        is_simulated: true,
+    };
+    let rows = operations(&TOPOLOGY, &record);
+    assert_eq!(rows.len(), 3);
+    let data = page::data(
+        &about,
+        &record,
+        page::Set { name: "one".into(), comment: "</script>".into(), down: vec![], rows },
+    );
+    let data: Value = serde_json::from_str(&data).expect("JSON");
+    assert_eq!(data["paths"].as_array().map(Vec::len), Some(1), "the steps are there once");
+    assert_eq!(data["rows"][2]["reason"], json!("insufficient-balance"));
+    let page = page::html(&about, &[data.to_string()]);
+    assert_eq!(page.matches("</script>").count(), 2, "neither a title nor a comment ends a script");
+}
+
+/// Reserved money leaves the balance without a transfer, and comes back without one.
+#[test]
+fn balances_follow_reserved_money_until_its_time_is_over() {
+    let (mut world, client) = world(TOPOLOGY);
+    let recorder = record(&mut world);
+    let keyed = |key: &str, (from, to, amount), intent| {
+        let transfers = [Transfer { from: AccountId(from), to: AccountId(to), amount }].into();
+        Op::Keyed { key: key.as_bytes().into(), transfers, intent }
+    };
+    let hold = |key, transfer| keyed(key, transfer, Intent::Hold(Ttl(60_000)));
+    let ops = [
+        hold("a", (1, 2, 5)),
+        transfer(1, 3, 7),
+        hold("a", (1, 2, 5)),
+        keyed("a", (1, 2, 3), Intent::Post),
+        hold("b", (1, 5, 6)),
+        keyed("b", (1, 5, 4), Intent::Post),
+        hold("c", (1, 2, 2)),
+        keyed("c", (1, 1, 0), Intent::Void),
+        keyed("d", (1, 2, 1), Intent::Hold(Ttl(1000))),
+    ];
+    let mut tags: Vec<u64> =
+        ops.iter().flat_map(|op| run(&mut world, client, std::slice::from_ref(op))).collect();
+    let later = world.now + Duration::from_secs(5);
+    world.run_until(later);
+    tags.extend(run(&mut world, client, &[transfer(1, 2, 1)]));
+    let record = recorder.end();
+    let subjects: Vec<Subject> = tags.into_iter().map(|tag| Subject::Operation { tag }).collect();
+    let story = story::tell(&TOPOLOGY, &record, &subjects, &[]);
+    // For each row, how the first shard changed account 1.
+    let told = story.rows.iter().map(|row| {
+        let acts = row.acts.iter().filter(|act| act.shard == ShardId(1));
+        let effects = acts.map(|act| act.effect.as_ref().expect("the slot was applied"));
+        effects.map(|effect| (effect.status, effect.changes[0].before, effect.changes[0].after)).collect()
+    });
+    let done = Status::Committed;
+    let expected: [Vec<(Status, u64, u64)>; 10] = [
+        vec![(done, 10, 5)],
+        vec![(Status::Aborted(Reason::InsufficientBalance), 5, 5)],
+        vec![(Status::Keyed(KeyAnswer::Done), 5, 5)],
+        vec![(done, 5, 7)],
+        vec![(done, 7, 1)],
+        vec![(Status::Yes, 1, 1), (Status::Done, 1, 3)],
+        vec![(done, 3, 1)],
+        vec![(done, 1, 3)],
+        vec![(done, 3, 2)],
+        vec![(done, 3, 2)],
+    ];
+    assert_eq!(told.collect::<Vec<Vec<_>>>(), expected);
+
+    let rows = operations(&TOPOLOGY, &record);
+    let kinds: Vec<&str> = rows.iter().filter_map(|(row, _)| row["kind"].as_str()).collect();
+    assert_eq!(
+        kinds,
+        ["hold", "transfer", "hold", "post", "hold", "post", "hold", "void", "hold", "transfer"]
+    );
+    assert_eq!(rows[7].0["from"], json!(1));
+    assert_eq!((&rows[7].0["to"], &rows[7].0["scope"]), (&Value::Null, &json!("intra-shard")));
+}
+
+#[test]
+fn a_read_shows_the_round_that_confirmed_its_leader() {
+    let (mut world, client) = world(TOPOLOGY);
+    let (_, story) = recorded(&mut world, client, &[Op::Read(AccountId(8))]);
+    let row = &story.rows[0];
+    assert_eq!(row.acts.iter().map(|act| (act.shard.0, act.purpose)).collect::<Vec<_>>(), [(2, Read)]);
+    let followers = places(&story, row, Role::HeartbeatReply);
+    assert!(!followers.is_empty() && places(&story, row, Role::Heartbeat).len() == 1);
+    let last = row.parts.last().map(|part| part.role);
+    assert_eq!(last, Some(Role::Answer), "later rounds do not belong to it");
+}
+
+#[test]
+fn a_server_alone_in_its_shard_shows_its_disk() {
+    let alone = Topology { clusters: 1, servers_per_cluster: 1, accounts: 8, initial_balance: 10 };
+    let (mut world, client) = world(alone);
+    let (_, story) = recorded(&mut world, client, &[transfer(1, 2, 3)]);
+    let row = &story.rows[0];
+    assert_eq!((row.acts[0].shard, row.acts[0].purpose), (ShardId(1), Execute));
+    let roles: Vec<Role> = row.parts.iter().map(|part| part.role).collect();
+    assert_eq!(roles, [Role::Request, Role::Disk, Role::Applied, Role::Answer]);
+}
+
+/// The leader of D1.
+fn leader(world: &World) -> NodeId {
+    world.servers.values().find(|server| server.leads()).expect("a leader").id
+}
+
+#[test]
+fn an_election_shows_phase_1_in_the_rows_that_waited_for_it() {
+    let (mut world, client) = world(TOPOLOGY);
+    let recorder = record(&mut world);
+    let (old, begun) = (leader(&world), world.now);
+    world.fail(old);
+    let tags = run(&mut world, client, &[transfer(1, 2, 1), transfer(5, 6, 1)]);
+    let record = recorder.end();
+    let [waited, other] = [0, 1].map(|i| Subject::Operation { tag: tags[i] });
+    let story = story::tell(&TOPOLOGY, &record, &[Subject::Between(begun, world.now), waited, other], &[]);
+    assert_eq!(story.outages.iter().map(|o| (o.server, o.until)).collect::<Vec<_>>(), [(old, None)]);
+    assert_eq!(places(&story, &story.rows[0], Role::Down), [Place::Server(old)]);
+    let last = |row: &RowStory, role| {
+        let part = row.parts.iter().rfind(|part| part.role == role);
+        story.steps[part.unwrap_or_else(|| panic!("no {role:?}")).step]
+    };
+    let ballot = last(&story.rows[1], Role::Accept).ballot.expect("a ballot");
+    assert_ne!(ballot.server, old.0);
+    for row in &story.rows[..2] {
+        let ballots = [Role::Prepare, Role::Promise, Role::Leads].map(|role| last(row, role).ballot);
+        assert_eq!(ballots, [Some(ballot); 3]);
+    }
+    assert_eq!(places(&story, &story.rows[2], Role::Prepare), [], "D2 had no election");
+    assert!(story.steps.iter().any(|step| step.until.is_none()), "nothing reaches {old}");
+}
+
+#[test]
+fn an_abort_for_lack_of_a_quorum_shows_the_search_that_failed() {
+    let (mut world, client) = world(TOPOLOGY);
+    let recorder = record(&mut world);
+    [5, 6].into_iter().for_each(|server| world.fail(NodeId(server)));
+    run(&mut world, client, &[Op::Read(AccountId(5))]);
+    // The coordinator knows of the outage by now, and sends nothing for this transfer.
+    let tags = run(&mut world, client, &[transfer(1, 5, 1)]);
+    let story = story::tell(&TOPOLOGY, &recorder.end(), &[Subject::Operation { tag: tags[0] }], &[]);
+    let row = &story.rows[0];
+    assert_eq!(places(&story, row, Role::Request), []);
+    assert_eq!(places(&story, row, Role::Probe), [Place::Coordinator(client)]);
+    assert_eq!(places(&story, row, Role::NoQuorum), servers([4]));
+    let steps = || row.parts.iter().map(|part| story.steps[part.step]);
+    let lost = steps().filter(|step| step.until.is_none() && step.from == Place::Server(NodeId(4)));
+    assert_eq!(lost.map(|step| step.to).collect::<Vec<_>>(), servers([5, 6]));
+    assert!(steps().all(|step| !servers(1..=3).contains(&step.to)), "D1 has a leader");
+}
+
+#[test]
+fn the_shards_finish_the_transfer_of_a_dead_coordinator_while_a_read_waits() {
+    let (mut world, dying) = world(TOPOLOGY);
+    let recorder = record(&mut world);
+    // The votes never arrive, so the coordinator sends no outcome.
+    TOPOLOGY
+        .roster()
+        .servers()
+        .for_each(|server| world.hold(sim::Place::Server(server), sim::Place::Client(dying)));
+    let mut tags = vec![world.submit(dying, transfer(1, 5, 3))];
+    world.run_until(world.now + Duration::from_millis(20));
+    world.kill_client(dying);
+    let reader = world.add_client();
+    tags.extend(run(&mut world, reader, &[Op::Read(AccountId(5)), Op::Read(AccountId(6))]));
+    world.run_until(world.now + Duration::from_secs(5));
+    let subjects: Vec<Subject> = tags.into_iter().map(|tag| Subject::Operation { tag }).collect();
+    let story = story::tell(&TOPOLOGY, &recorder.end(), &subjects, &[]);
+    let counts = |role| story.rows.iter().map(|row| places(&story, row, role).len()).collect::<Vec<_>>();
+    assert_eq!((counts(Role::Down), counts(Role::ReadWaits)), (vec![1, 0, 0], vec![0, 1, 0]));
+    let row = &story.rows[0];
+    assert_eq!(places(&story, row, Role::Down), [Place::Coordinator(dying)]);
+    assert_ne!(places(&story, row, Role::Recovering), []);
+    let committed = row.acts.iter().filter(|act| act.purpose == Commit).map(|act| act.shard.0);
+    assert_eq!(committed.collect::<BTreeSet<_>>(), [1, 2].into());
+}
+
+#[test]
+fn a_recording_holds_so_many_events_and_says_if_there_were_more() {
+    let recorder = Recorder::default();
+    let add = |at| {
+        let what = What::Answered { tag: at, outcome: Outcome::Committed };
+        recorder.add_one(Time(at), Place::Coordinator(1), what);
+    };
+    add(1);
+    recorder.begin(2);
+    [4, 3].into_iter().for_each(add);
+    let record = recorder.end();
+    assert_eq!(
+        (record.events.iter().map(|e| e.at.0).collect::<Vec<_>>(), record.is_cut),
+        (vec![3, 4], false)
+    );
+    recorder.begin(2);
+    [5, 6, 7, 8].into_iter().for_each(add);
+    assert!(!recorder.is_on(), "a full recording costs nothing more");
+    let record = recorder.end();
+    assert_eq!((record.events.len(), record.is_cut), (2, true));
+}
+
+#[test]
+fn transactions_of_named_accounts_are_replayed_beside_the_rows() {
+    let (mut world, client) = world(TOPOLOGY);
+    TOPOLOGY.roster().servers().for_each(|server| world.set_wall_clock(server, 0));
+    world.run_until(world.now + Duration::from_secs(1));
+    let names = || ('a'..='z').map(|holder| format!("{holder}/EUR").parse::<Account>().expect("a name"));
+    let of_shard = |shard| names().find(|name| name.home(&TOPOLOGY.placement()) == Some(ShardId(shard)));
+    let [a, b] = [1, 2].map(|shard| of_shard(shard).expect("each shard has a letter"));
+    run(&mut world, client, &[&a, &b].map(|name| Op::ledger(Request::open(name, Limit::NONE))));
+    let recorder = record(&mut world);
+    run(&mut world, client, &[Op::ledger(Request::transfer("k", &a, &b, Amount(5)))]);
+    let tag = run(&mut world, client, &[transfer(1, 2, 3)])[0];
+    let record = recorder.end();
+
+    let slots = super::replay::replay(&TOPOLOGY, &record.events);
+    let entries = slots.iter().flat_map(|((shard, _), entries)| entries.iter().map(|e| (shard.0, e.purpose)));
+    assert_eq!(
+        entries.collect::<Vec<_>>(),
+        [(1, Prepare), (1, Commit), (1, Execute), (2, Prepare), (2, Commit)]
+    );
+    let story = story::tell(&TOPOLOGY, &record, &[Subject::Operation { tag }], &[]);
+    let effect = story.rows[0].acts[0].effect.as_ref().expect("the slot was applied");
+    assert_eq!(effect.changes.iter().map(|change| change.after).collect::<Vec<_>>(), [7, 13]);
+}

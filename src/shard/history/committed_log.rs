@@ -1,0 +1,262 @@
+//! Lists the committed transactions of one server from its disk, in log order, for `log S` and
+//! `bank log DIR`.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::bank::command::{self, Command};
+use crate::bank::numbered::commit_list;
+use crate::bank::numbered::reservations::Intent;
+use crate::bank::{Committed, ImageError, Verifier};
+use crate::base::types::{Ballot, Slot, SnapshotInfo, Transfer, TxnId, Value};
+use crate::ledger::NamedTransfer;
+use crate::shard::Shard;
+use crate::wal::{Ballots, DecidedReader, Disk, Entry, Identity, StorageError, Wal, snapshot_pieces};
+
+/// A part of the list.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Listing {
+    pub committed: Vec<Committed>,
+    /// Runs of slots whose transactions are no longer known, each with its first and last slot.
+    pub gaps: Vec<(Slot, Slot)>,
+    /// The keys of transactions that begin in these slots. They may be committed in later ones.
+    #[serde(skip)]
+    pub keys: BTreeMap<TxnId, Vec<u8>>,
+    /// Empty unless a [`Replay`] was asked for them.
+    #[serde(skip)]
+    pub phases: Vec<PhaseEntry>,
+}
+
+/// An entry of a two-phase commit. Coordinators resend requests, so a log may have it twice.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PhaseEntry {
+    pub slot: Slot,
+    pub id: TxnId,
+    pub phase: Phase,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Phase {
+    /// The request for the shard's vote, with the transfers that concern it.
+    Prepare(Vec<Transfer>),
+    PrepareNamed(Vec<NamedTransfer>),
+    Commit,
+    Abort,
+}
+
+/// One slot of the log, as one server has it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SlotState {
+    pub is_decided: bool,
+    pub is_applied: bool,
+    /// `None` if the server has accepted nothing yet, or if a snapshot has replaced the slot.
+    pub entry: Option<(Ballot, Value)>,
+}
+
+impl SlotState {
+    pub(crate) fn read<D: Disk>(slot: Slot, shard: &Shard, wal: &Wal<D>) -> std::io::Result<SlotState> {
+        let entry = match shard.replica().entry(slot) {
+            Some(entry) => Some(entry.clone()),
+            None => wal.read(slot, 0)?.into_iter().next().map(|(_, ballot, value)| (ballot, value)),
+        };
+        Ok(SlotState {
+            is_decided: slot <= shard.replica().decided(),
+            is_applied: slot <= shard.bank().applied(),
+            entry,
+        })
+    }
+}
+
+impl Listing {
+    /// Adds the next entries of the log.
+    ///
+    /// # Errors
+    ///
+    /// The history of some slots does not match their values.
+    pub fn extend(&mut self, entries: Vec<Entry>) -> Result<(), StorageError> {
+        for entry in entries {
+            match entry {
+                Entry::Gap { from, to } => self.gap(from, to),
+                Entry::History { from, values, bytes } => {
+                    let decoded = commit_list::decode(from, &values, &bytes);
+                    self.committed.extend(decoded.map_err(|e| damaged(from, e.to_string()))?);
+                    self.keys.extend(values.iter().flat_map(keys_in));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the next part of the list.
+    pub fn append(&mut self, mut part: Listing) {
+        self.committed.append(&mut part.committed);
+        self.keys.append(&mut part.keys);
+        self.phases.append(&mut part.phases);
+        part.gaps.into_iter().for_each(|(from, to)| self.gap(from, to));
+    }
+
+    /// Takes out the keys of the committed transactions.
+    pub(crate) fn take_keys(&mut self) -> BTreeMap<TxnId, Vec<u8>> {
+        let mut keys = std::mem::take(&mut self.keys);
+        self.committed.iter().filter_map(|committed| keys.remove_entry(&committed.id)).collect()
+    }
+
+    fn gap(&mut self, from: Slot, to: Slot) {
+        match self.gaps.last_mut() {
+            Some((_, last)) if last.next() == from => *last = to,
+            _ => self.gaps.push((from, to)),
+        }
+    }
+}
+
+/// The keys of the transactions that begin in a slot.
+fn keys_in(value: &Value) -> impl Iterator<Item = (TxnId, Vec<u8>)> + '_ {
+    command::blocks(&value.0).filter_map(|block| match block {
+        Ok(Command::Transaction { id, transaction, .. }) => Some((id, transaction.key?.text.to_vec())),
+        _ => None,
+    })
+}
+
+/// The prepares of payments in a slot, and all outcomes.
+fn phases_in(slot: Slot, value: &Value, phases: &mut Vec<PhaseEntry>) {
+    let mut add = |id, phase| phases.push(PhaseEntry { slot, id, phase });
+    for block in command::blocks(&value.0).flatten() {
+        match block {
+            Command::Prepare { range, records, .. } => {
+                for (seq, transfer) in range.seqs().zip(records.iter()) {
+                    add(range.id(seq), Phase::Prepare(vec![transfer]));
+                }
+            }
+            Command::Transaction { id, transaction, .. }
+                if !transaction.is_local()
+                    && transaction.key.is_none_or(|key| matches!(key.intent, Intent::Pay | Intent::Post)) =>
+            {
+                add(id, Phase::Prepare(transaction.transfers().collect()));
+            }
+            Command::Ledger(block) if !block.is_local() => {
+                for (seq, entry) in block.range.seqs().zip(block.entries()) {
+                    if let Some(request) = entry.read_request().filter(|_| entry.kind.pays()) {
+                        add(block.range.id(seq), Phase::PrepareNamed(request.transfers().to_vec()));
+                    }
+                }
+            }
+            Command::Outcome { range, commits, .. } => {
+                for (i, seq) in range.seqs().enumerate() {
+                    add(range.id(seq), if command::bit(commits, i) { Phase::Commit } else { Phase::Abort });
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+fn damaged(from: Slot, what: String) -> StorageError {
+    let file = format!("the history of slot {from} and later ones");
+    StorageError::Damaged { file, offset: None, what }
+}
+
+/// Recomputes the digest of a snapshot on disk.
+///
+/// # Errors
+///
+/// The snapshot cannot be read, or its content does not match its digest (P4).
+pub(crate) fn check_snapshot<D: Disk>(
+    disk: &D,
+    identity: &Identity,
+    info: SnapshotInfo,
+) -> Result<(), StorageError> {
+    let file = || format!("the snapshot of slot {}", info.slot);
+    let shard = identity.topology.roster().shard_of(identity.server);
+    let mut verifier = Verifier::new(info, &identity.topology, shard);
+    for piece in snapshot_pieces(disk, identity, info.slot)? {
+        let io = |source| StorageError::Io { file: file(), doing: "read it", source };
+        verifier.push(&piece.map_err(io)?).map_err(|e| match e {
+            ImageError::NewerRules(_) => StorageError::Unusable(e.to_string()),
+            _ => StorageError::Damaged { file: file(), offset: None, what: e.to_string() },
+        })?;
+    }
+    Ok(())
+}
+
+/// Lists the transactions of a running server up to a slot, one segment of its log at a time.
+pub struct Replay {
+    log_cursor: DecidedReader,
+    to: Slot,
+    with_phases: bool,
+}
+
+impl Replay {
+    pub fn new<D: Disk>(wal: &Wal<D>, to: Slot) -> Replay {
+        Replay { log_cursor: wal.audit(), to, with_phases: false }
+    }
+
+    /// Chooses whether the list has the entries of two-phase commits, too.
+    pub(crate) fn with_phases(self, with_phases: bool) -> Replay {
+        Replay { with_phases, ..self }
+    }
+
+    /// Describes the first damage in the log so far. It may have caused a gap.
+    pub(crate) fn damage(&self) -> Option<&str> {
+        self.log_cursor.damage()
+    }
+
+    /// The ballots of the slots that were listed so far.
+    pub(crate) fn ballots(&self) -> &Ballots {
+        self.log_cursor.ballots()
+    }
+
+    /// Returns the next part of the list, and whether it is the last one.
+    ///
+    /// # Errors
+    ///
+    /// The disk cannot be read, or is damaged.
+    pub fn advance<D: Disk>(&mut self, wal: &Wal<D>, shard: &Shard) -> Result<(Listing, bool), StorageError> {
+        let mut listing = Listing::default();
+        let on_disk =
+            if self.log_cursor.covered() < self.to { wal.audit_on(&mut self.log_cursor)? } else { None };
+        let last = on_disk.is_none();
+        match on_disk {
+            Some(entries) => self.extend(&mut listing, entries)?,
+            // The remaining transactions are not in the log yet.
+            None => self.unwritten(shard, &mut listing)?,
+        }
+        listing.committed.retain(|committed| committed.slot <= self.to);
+        Ok((listing, last))
+    }
+
+    fn extend(&self, listing: &mut Listing, entries: Vec<Entry>) -> Result<(), StorageError> {
+        for entry in entries.iter().filter(|_| self.with_phases) {
+            if let Entry::History { from, values, .. } = entry {
+                for (slot, value) in (from.0..=self.to.0).map(Slot).zip(values) {
+                    phases_in(slot, value, &mut listing.phases);
+                }
+            }
+        }
+        listing.extend(entries)
+    }
+
+    fn unwritten(&mut self, shard: &Shard, listing: &mut Listing) -> Result<(), StorageError> {
+        for run in shard.unwritten_commits() {
+            let covered = self.log_cursor.covered();
+            // Above the requested slot, values in memory may be newer than those read from the log.
+            if run.from <= covered || covered >= self.to {
+                continue;
+            }
+            if covered.next() < run.from {
+                listing.gap(covered.next(), Slot(run.from.0 - 1));
+            }
+            match self.log_cursor.take_values(run.from, run.to) {
+                Some(values) => {
+                    self.extend(listing, vec![Entry::History { from: run.from, values, bytes: run.bytes }])?;
+                }
+                // The values went with the log that another server's snapshot replaced.
+                None => listing.gap(run.from, run.to),
+            }
+        }
+        if self.log_cursor.covered() < self.to {
+            listing.gap(self.log_cursor.covered().next(), self.to);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,297 @@
+//! The statement of an account: its last transfers, with the balance after each.
+//!
+//! The log lists committed transactions, but no balances. So a statement begins with the balance
+//! after some slot, and undoes one transaction after the other. It reads the log backwards, one
+//! segment at a time, each together with what later segments say about its last slots.
+//!
+//! The money of an account includes what is reserved on it. Only committed transactions change that
+//! sum.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::bank::Committed;
+use crate::bank::command::{self, Command};
+use crate::bank::numbered::commit_list;
+use crate::bank::numbered::statement::{End, Movement, Statement};
+use crate::base::types::{AccountId, Slot, TxnId, Value};
+use crate::shard::Run;
+use crate::wal::{Disk, Entry, LogReader, StorageError};
+
+/// Segments that are read together, at most. The list of committed transactions is written soon
+/// after them.
+const TOGETHER: u32 = 20;
+/// The number of segments whose accounts a reader remembers, and the most bits for each of them.
+const SUMMARIES: usize = 512;
+const SUMMARY_BITS: usize = 1 << 19;
+
+/// A request for a statement, and the state from which it leads back.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Wanted {
+    pub account: AccountId,
+    /// The most transfers to list.
+    pub count: usize,
+    /// The money of the account after `slot`.
+    pub money: u64,
+    pub slot: Slot,
+    /// Transactions whose list is not in the log yet.
+    pub unwritten: Vec<Run>,
+}
+
+/// Reads statements, and remembers which segments concern which accounts.
+#[derive(Default)]
+pub(crate) struct Reader {
+    summaries: BTreeMap<u32, Summary>,
+}
+
+impl Reader {
+    /// Reads a statement as long as `goes_on` says so.
+    ///
+    /// # Errors
+    ///
+    /// The log cannot be read, or contradicts the balance.
+    pub(crate) fn read<D: Disk>(
+        &mut self,
+        log: &LogReader<D>,
+        wanted: &Wanted,
+        goes_on: impl Fn() -> bool,
+    ) -> Result<Statement, StorageError> {
+        let (oldest, mut segment) = log.segments();
+        let mut lines = Lines::new(wanted);
+        let (mut last, mut together) = (wanted.slot, 0);
+        let mut end = End::LogEnds;
+        while last > Slot::ZERO && !lines.is_complete() {
+            let is_full = lines.is_full();
+            let summary = self.summaries.get(&segment).filter(|summary| summary.to == last);
+            if let Some(summary) = summary.filter(|summary| !is_full && !summary.may_have(wanted.account)) {
+                (last, together) = (Slot(summary.from.0 - 1), 0);
+            } else {
+                let before = last;
+                let mut accounts = BTreeSet::new();
+                let goes_back = match lines.add(log, segment, &mut last, &mut accounts) {
+                    // Only keys were missing.
+                    Err(_) if is_full => break,
+                    result => result?,
+                };
+                together = if last < before { 0 } else { together + 1 };
+                if !goes_back || together > TOGETHER {
+                    break;
+                }
+                if last < before && !lines.is_full() {
+                    self.remember(segment, Summary::new(last.next(), before, &accounts));
+                }
+            }
+            // A transaction rarely begins more than a segment before it ends.
+            if segment == oldest || is_full {
+                break;
+            }
+            if !goes_on() {
+                end = End::TimeUp;
+                break;
+            }
+            segment -= 1;
+        }
+        if last == Slot::ZERO || lines.is_full() {
+            end = End::Complete;
+        }
+        Ok(Statement { movements: lines.finish(), end })
+    }
+
+    fn remember(&mut self, segment: u32, summary: Summary) {
+        self.summaries.insert(segment, summary);
+        while self.summaries.len() > SUMMARIES {
+            self.summaries.pop_first();
+        }
+    }
+}
+
+/// The lines of a statement so far.
+struct Lines<'a> {
+    wanted: &'a Wanted,
+    /// The money of the account before the last line.
+    money: i128,
+    movements: Vec<Movement>,
+    /// Transactions whose beginning was not found yet, and the keys of others.
+    unnamed: BTreeSet<TxnId>,
+    keys: BTreeMap<TxnId, Vec<u8>>,
+}
+
+impl Lines<'_> {
+    fn new(wanted: &Wanted) -> Lines<'_> {
+        let (movements, unnamed, keys) = (Vec::new(), BTreeSet::new(), BTreeMap::new());
+        Lines { wanted, money: wanted.money.into(), movements, unnamed, keys }
+    }
+
+    fn is_full(&self) -> bool {
+        self.movements.len() >= self.wanted.count
+    }
+
+    /// Whether no key is missing either.
+    fn is_complete(&self) -> bool {
+        self.is_full() && self.unnamed.is_empty()
+    }
+
+    /// Adds the transactions up to the slot `last` whose values begin in this segment, and moves
+    /// `last` before them. Returns `false` if nothing is known of the slots before.
+    fn add<D: Disk>(
+        &mut self,
+        log: &LogReader<D>,
+        segment: u32,
+        last: &mut Slot,
+        accounts: &mut BTreeSet<AccountId>,
+    ) -> Result<bool, StorageError> {
+        let Some(mut entries) = self.entries(log, segment, *last)? else { return Ok(true) };
+        while let Some(entry) = entries.pop() {
+            let Entry::History { from, values, bytes } = entry else {
+                // The slots before the first complete run are those of an earlier segment.
+                return Ok(entries.iter().all(|entry| matches!(entry, Entry::Gap { .. })));
+            };
+            if from > *last {
+                continue;
+            }
+            if from.0 + (values.len() as u64) <= last.0 {
+                return Ok(false);
+            }
+            let committed =
+                commit_list::decode(from, &values, &bytes).map_err(|e| damaged(from, e.to_string()))?;
+            let committed: Vec<Committed> = committed.into_iter().filter(|c| c.slot <= *last).collect();
+            accounts.extend(committed.iter().flat_map(|c| [c.transfer.from, c.transfer.to]));
+            self.undo(&committed).map_err(|what| damaged(from, what))?;
+            self.find_keys(&values, accounts);
+            *last = Slot(from.0 - 1);
+            if self.is_complete() {
+                break;
+            }
+        }
+        Ok(true)
+    }
+
+    /// What the log lists from this segment up to the slot `last`. `None` if the values of its last
+    /// transactions begin earlier.
+    fn entries<D: Disk>(
+        &self,
+        log: &LogReader<D>,
+        segment: u32,
+        last: Slot,
+    ) -> Result<Option<Vec<Entry>>, StorageError> {
+        let (mut entries, mut log_cursor) = log.read_from(segment, last)?;
+        for run in &self.wanted.unwritten {
+            let covered = log_cursor.covered();
+            if run.from <= covered || covered >= last {
+                continue;
+            }
+            if covered.next() < run.from {
+                entries.push(Entry::Gap { from: covered.next(), to: Slot(run.from.0 - 1) });
+            }
+            let Some(values) = log_cursor.take_values(run.from, run.to) else { return Ok(None) };
+            entries.push(Entry::History { from: run.from, values, bytes: run.bytes.clone() });
+        }
+        Ok(Some(entries))
+    }
+
+    /// Adds the transactions of the account, the last one first.
+    fn undo(&mut self, committed: &[Committed]) -> Result<(), String> {
+        let account = self.wanted.account;
+        let transactions = committed.chunk_by(|one, next| (one.slot, one.id) == (next.slot, next.id));
+        for transaction in transactions.rev() {
+            let own = transaction.iter().map(|committed| committed.transfer);
+            let own = own.filter(|transfer| [transfer.from, transfer.to].contains(&account));
+            let balance = u64::try_from(self.money).map_err(|_| "it does not lead to the balance")?;
+            for transfer in own {
+                let pays = transfer.from == account;
+                let (amount, other) =
+                    if pays { (-transfer.amount, transfer.to) } else { (transfer.amount, transfer.from) };
+                self.money -= i128::from(amount);
+                if !self.is_full() {
+                    let id = transaction[0].id;
+                    self.movements.push(Movement { amount, other, balance, id, key: None });
+                    self.unnamed.insert(id);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Looks for the keys of transactions in the values that began them. Their accounts are added
+    /// to `accounts`, because the transfers may be listed later.
+    fn find_keys(&mut self, values: &[Value], accounts: &mut BTreeSet<AccountId>) {
+        for block in values.iter().flat_map(|value| command::blocks(&value.0)).flatten() {
+            match block {
+                Command::Transaction { id, transaction, .. } => {
+                    if transaction.key.is_some() {
+                        accounts.extend(transaction.transfers().flat_map(|t| [t.from, t.to]));
+                    }
+                    if self.unnamed.remove(&id)
+                        && let Some(key) = transaction.key
+                    {
+                        self.keys.insert(id, key.text.to_vec());
+                    }
+                }
+                Command::Transfers { range, .. } | Command::Prepare { range, .. } => {
+                    let id = |seq| TxnId { session: range.session, seq };
+                    let ids = id(range.first)..id(range.first + u64::from(range.count));
+                    while let Some(id) = self.unnamed.range(ids.clone()).next().copied() {
+                        self.unnamed.remove(&id);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn finish(mut self) -> Vec<Movement> {
+        self.movements.iter_mut().for_each(|movement| movement.key = self.keys.get(&movement.id).cloned());
+        self.movements
+    }
+}
+
+fn damaged(from: Slot, what: String) -> StorageError {
+    let file = format!("the history of slot {from} and later ones");
+    StorageError::Damaged { file, offset: None, what }
+}
+
+/// The accounts that some slots concern, as far as a few bits can tell (a Bloom filter).
+struct Summary {
+    from: Slot,
+    to: Slot,
+    bits: Vec<u64>,
+}
+
+impl Summary {
+    fn new(from: Slot, to: Slot, accounts: &BTreeSet<AccountId>) -> Summary {
+        let bits = (accounts.len() * 8).next_power_of_two().clamp(64, SUMMARY_BITS);
+        let mut summary = Summary { from, to, bits: vec![0; bits / 64] };
+        for account in accounts {
+            summary
+                .places(*account)
+                .into_iter()
+                .for_each(|place| summary.bits[place / 64] |= 1 << (place % 64));
+        }
+        summary
+    }
+
+    fn places(&self, account: AccountId) -> [usize; 2] {
+        let hash = account.0.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        [hash >> 40, (hash ^ (hash >> 29)).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 40]
+            .map(|number| number as usize % (self.bits.len() * 64))
+    }
+
+    fn may_have(&self, account: AccountId) -> bool {
+        self.places(account).into_iter().all(|place| self.bits[place / 64] & (1 << (place % 64)) != 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_summary_forgets_no_account() {
+        let accounts: BTreeSet<AccountId> = (1..=30_000).map(|n| AccountId(n * 7)).collect();
+        let summary = Summary::new(Slot(1), Slot(2), &accounts);
+        assert!(accounts.iter().all(|account| summary.may_have(*account)));
+        let others = (1..=30_000).map(|n| AccountId(n * 7 + 1)).filter(|account| summary.may_have(*account));
+        let wrong = others.count();
+        assert!(wrong < 3_000, "{wrong} of 30000 others");
+        assert!(!Summary::new(Slot(1), Slot(2), &BTreeSet::new()).may_have(AccountId(1)));
+    }
+}

@@ -1,0 +1,183 @@
+//! How a shard follows changes of leadership, and when its leader transfers leadership to another
+//! server.
+
+pub(crate) mod learners;
+pub(crate) mod peer_timeouts;
+pub(crate) mod rule_upgrade;
+pub(crate) mod slow_leader;
+
+use crate::bank::command::Range;
+use crate::base::types::{NodeId, Time};
+use crate::paxos::Standing;
+use crate::paxos::leadership_transfer::{
+    STEP_DOWN_FOR_INDEX, STEP_DOWN_FOR_SHUTDOWN, STEP_DOWN_FOR_SLOWNESS, STEP_DOWN_ON_REQUEST,
+};
+use crate::shard::leadership::learners::Readmissions;
+use crate::shard::numbered::key_clock::KeyClock;
+use crate::shard::recovery::session_expiry::SessionExpiry;
+use crate::shard::{Event, Output, Shard};
+use crate::two_phase;
+use crate::two_phase::message::{Refusal, Response};
+
+/// How far a server leads at one moment, for the parts that propose blocks of their own.
+#[derive(Clone, Copy)]
+pub(crate) struct Role {
+    pub leads: bool,
+    /// Whether it leads, and the slots that its election found are decided.
+    pub is_established: bool,
+    /// Whether it accepts no requests and transfers any leadership.
+    pub is_stepping_down: bool,
+}
+
+/// A transfer of leadership that an operator has asked for.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Handover {
+    to: NodeId,
+    /// If the peer is not able to lead by this time, the leader stays and takes requests again.
+    pub until: Time,
+}
+
+impl Shard {
+    /// Starts to transfer leadership to a peer, if this server leads.
+    pub(super) fn begin_handover(&mut self, now: Time, to: NodeId) {
+        let is_peer = self.settings.roster.peers_of(self.settings.me).any(|peer| peer == to);
+        if self.leading.is_some() && is_peer {
+            self.key_clock.log_present_time(now, &self.bank, &self.settings.limits);
+            self.handover = Some(Handover { to, until: now + self.settings.timeouts.election() * 2 });
+        }
+    }
+
+    /// Whether a requested transfer has neither led to a new leader nor timed out yet.
+    pub(crate) fn is_handing_over(&self) -> bool {
+        self.handover.is_some()
+    }
+
+    pub(super) fn role(&self, now: Time) -> Role {
+        Role {
+            leads: self.leading.is_some(),
+            is_established: self.is_established_leader(),
+            is_stepping_down: self.step_down_reason(now).is_some(),
+        }
+    }
+
+    /// See [`Role::is_established`].
+    pub(super) fn is_established_leader(&self) -> bool {
+        self.leading.is_some() && self.replica.phase1_decided()
+    }
+
+    /// Whether a server that is about to stop may do so now. As far as it knows, its cluster then
+    /// still has a leader.
+    pub(crate) fn has_left(&self, now: Time) -> bool {
+        let alone = self.settings.topology.roster().cluster_size() == 1;
+        let followed = matches!(self.replica.standing(now), Standing::Following(_));
+        let is_idle = self.requests.is_empty() && !self.requests.has_open_slots();
+        self.leaving && (followed || alone && is_idle || self.rollback.stands_aside())
+    }
+
+    /// Starts to transfer leadership if this leader is too slow and another server could take over.
+    pub(super) fn check_own_speed(&mut self, now: Time, out: &mut Output) {
+        if self.slow_leader.is_too_slow(now, &self.settings.timeouts)
+            && self.replica.successor(now, |_| true).is_some()
+        {
+            self.slow_leader.leave(now, &self.settings.timeouts);
+            self.key_clock.log_present_time(now, &self.bank, &self.settings.limits);
+            out.events.push(Event::TooSlow);
+        }
+    }
+
+    /// Why this server accepts no requests and transfers any leadership, if it does.
+    pub(super) fn step_down_reason(&self, now: Time) -> Option<&'static str> {
+        if self.leaving {
+            Some(STEP_DOWN_FOR_SHUTDOWN)
+        } else if self.handover.is_some() {
+            Some(STEP_DOWN_ON_REQUEST)
+        } else if self.journal.0.should_step_down(
+            now,
+            &self.replica,
+            self.bank.ledger(),
+            &self.settings.timeouts,
+        ) {
+            Some(STEP_DOWN_FOR_INDEX)
+        } else {
+            self.slow_leader.leaves(now).then_some(STEP_DOWN_FOR_SLOWNESS)
+        }
+    }
+
+    /// Transfers leadership if this leader should, and no request waits for a slot any more. A slow
+    /// leader remains if no other server can take over: a slow leader is better than none.
+    pub(super) fn transfer_leadership(&mut self, now: Time, out: &mut Output) {
+        let is_following = matches!(self.replica.standing(now), Standing::Following(_));
+        self.handover = self.handover.filter(|handover| now < handover.until && !is_following);
+        let Some(why) = self.step_down_reason(now).filter(|_| self.requests.is_empty()) else { return };
+        let has_index =
+            |peer| self.journal.0.has_reported_index(now, peer, self.bank.ledger(), &self.settings.timeouts);
+        let successor = match self.handover {
+            Some(handover) if !self.leaving => self.replica.successor(now, |peer| peer == handover.to),
+            _ => self.replica.successor(now, has_index).or_else(|| self.replica.successor(now, |_| true)),
+        };
+        if self.leaving || successor.is_some() {
+            self.replica.resign(now, successor, why, &mut out.paxos);
+        }
+    }
+
+    /// After a change of leadership: answers everybody who waits for the leader that this server
+    /// was, and sets up the state of the leader that it now is.
+    pub(super) fn follow_leadership(&mut self, now: Time, out: &mut Output) {
+        let leading = self.replica.is_leader().then(|| self.replica.promised());
+        if leading == self.leading {
+            return;
+        }
+        let led = std::mem::replace(&mut self.leading, leading).is_some();
+        if led {
+            let why = match self.replica.standing(now) {
+                Standing::NoQuorum => Refusal::NoQuorum,
+                Standing::Following(leader) => Refusal::NotLeader(Some(leader)),
+                _ => Refusal::NotLeader(None),
+            };
+            self.answer_waiting(now, &why, out);
+        }
+        self.slow_leader.begin(now, &self.settings.timeouts);
+        self.readmissions = Readmissions::default();
+        self.recovery_timers.clear();
+        self.key_clock = KeyClock::default();
+        let kept = self.reads.reset_drain();
+        self.send_kept(now, kept, out);
+        self.session_expiry = SessionExpiry::default();
+        self.recovery_step(now, two_phase::Input::Abandon, out);
+        if leading.is_some() {
+            self.session_expiry = SessionExpiry::begin(now, self.settings.pace.session_idle, &self.bank);
+            for (id, _) in self.bank.locks().iter() {
+                self.recovery_timers.watch(now, Range::one(id), &self.settings, &mut self.jitter);
+            }
+        }
+    }
+
+    /// Takes this server out of its cluster, and ends any leadership, if its witness demands that.
+    pub(super) fn step_aside(&mut self, now: Time, out: &mut Output) {
+        if self.rollback.step_aside(now, &mut self.replica, out) {
+            self.follow_leadership(now, out);
+        }
+    }
+
+    /// Keeps a leader that is behind the mark of its shard from proposing or answering anything
+    /// (W4).
+    pub(super) fn refuse_if_rolled_back(&mut self, now: Time, out: &mut Output) {
+        if self.rollback.leads_behind(&self.replica) {
+            self.answer_waiting(now, &Refusal::NoQuorum, out);
+            self.rollback.verify_leadership(&mut self.replica, out);
+        }
+    }
+
+    /// Answers everybody who waits for this server, because it no longer leads.
+    fn answer_waiting(&mut self, now: Time, why: &Refusal, out: &mut Output) {
+        let (queued, proposed) = std::mem::take(&mut self.requests).abandon();
+        let queued = queued.map(|queued| (queued.requester, queued.request));
+        for (requester, request) in queued.chain(self.reads.abandon()) {
+            self.reply(now, requester, Response::Refused { request, why: why.clone() }, out);
+        }
+        // T8: these were proposed, so the next leader may still decide them.
+        for request in proposed {
+            self.reply(now, request.requester, Response::Unsure { request: request.request }, out);
+        }
+    }
+}

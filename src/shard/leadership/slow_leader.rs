@@ -1,0 +1,182 @@
+//! Detects a leader that is alive but too slow to lead, because other programs use most of its
+//! processor or disk.
+//!
+//! Its heartbeats still arrive within an election time-out, so no other server takes over, and the
+//! whole cluster is as slow as its leader. A leader therefore judges itself. While one of its
+//! proposals is open, it repeatedly sets itself a near deadline, and measures how late it meets
+//! each. If it is too slow, it transfers its leadership. If the next leader is no faster, it does
+//! not do so again for a while. Safety does not depend on this.
+//!
+//! Source of the problem: P. Huang et al., "Gray Failure: The Achilles' Heel of Cloud-Scale
+//! Systems" (HotOS 2017).
+
+use std::time::Duration;
+
+use crate::base::config::Timeouts;
+use crate::base::types::Time;
+
+/// The length of a measurement, in election time-outs. A leader is too slow if its delays in one
+/// measurement add up to one election time-out.
+const STRETCH: u32 = 3;
+/// After a failed attempt to transfer leadership, the detector pauses for this many election
+/// time-outs. Meanwhile the leader accepts requests.
+const RETRY: u32 = 10;
+/// The same pause after a successful transfer.
+const PAUSE: u32 = 100;
+
+/// The number of deadlines in a heartbeat interval.
+const PART: u32 = 10;
+
+/// Measures how late a leader meets its own deadlines.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct SlowLeaderDetector {
+    /// When the present measurement started.
+    since: Time,
+    /// The sum of the delays since then.
+    late: Duration,
+    due: Option<Time>,
+    /// Until when it tries to transfer its leadership.
+    leaves_until: Option<Time>,
+    /// Until when the detector pauses.
+    not_before: Time,
+}
+
+impl SlowLeaderDetector {
+    /// Restarts the detector when this server becomes leader or stops being one.
+    pub(crate) fn begin(&mut self, now: Time, timeouts: &Timeouts) {
+        let pause = if self.leaves(now) { now + timeouts.election() * PAUSE } else { self.not_before };
+        *self = SlowLeaderDetector { since: now, not_before: pause, ..SlowLeaderDetector::default() };
+    }
+
+    /// Sets the next deadline at the end of a turn, or none if the leader is not `busy`.
+    pub(crate) fn watch(&mut self, now: Time, busy: bool, timeouts: &Timeouts) {
+        let next = now + timeouts.heartbeat() / PART;
+        self.due = busy.then(|| self.due.unwrap_or(next));
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
+        self.due
+    }
+
+    /// If the deadline has passed, adds the delay. Returns `true` once when the leader turns out to
+    /// be too slow.
+    ///
+    /// Delays of up to half a heartbeat interval do not count: a turn with much work takes as long.
+    /// Nor is a single pause enough, however long it is. One pause does not make a slow server, and
+    /// after a very long one, others lead anyway.
+    pub(crate) fn is_too_slow(&mut self, now: Time, timeouts: &Timeouts) -> bool {
+        let Some(due) = self.due.take_if(|due| *due <= now) else { return false };
+        if due.since(self.since) >= timeouts.election() * STRETCH {
+            (self.since, self.late) = (due, Duration::ZERO);
+        }
+        let late = now.since(due).saturating_sub(timeouts.heartbeat() / 2);
+        self.late += late.min(timeouts.election() / 2);
+        let slow = self.late >= timeouts.election() && now >= self.not_before;
+        if slow {
+            (self.since, self.late) = (now, Duration::ZERO);
+        }
+        slow
+    }
+
+    /// Starts a transfer. For two election time-outs the leader accepts no new requests, so that
+    /// its open proposals can be decided.
+    pub(crate) fn leave(&mut self, now: Time, timeouts: &Timeouts) {
+        self.leaves_until = Some(now + timeouts.election() * 2);
+        self.not_before = now + timeouts.election() * RETRY;
+    }
+
+    /// Whether this leader is about to transfer its leadership.
+    pub(crate) fn leaves(&self, now: Time) -> bool {
+        self.leaves_until.is_some_and(|until| now < until)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ms(n: u64) -> Duration {
+        Duration::from_millis(n)
+    }
+
+    /// Runs a busy leader for five seconds, with consecutive turns of these lengths in
+    /// milliseconds. Returns when it turns out to be too slow.
+    fn found(length: impl Fn(u64) -> u64) -> Vec<u64> {
+        let timeouts = Timeouts::default();
+        let mut slow_leader = SlowLeaderDetector::default();
+        slow_leader.begin(Time(0), &timeouts);
+        let (mut now, mut found, mut n) = (Time(0), Vec::new(), 0);
+        while now < Time(5_000_000) {
+            if slow_leader.is_too_slow(now, &timeouts) {
+                slow_leader.leave(now, &timeouts);
+                assert!(slow_leader.leaves(now + ms(599)) && !slow_leader.leaves(now + ms(600)));
+                slow_leader.begin(now, &timeouts);
+                found.push(now.0 / 1000);
+            }
+            slow_leader.watch(now, true, &timeouts);
+            now = now + ms(length(n));
+            n += 1;
+        }
+        found
+    }
+
+    #[test]
+    fn who_runs_a_twentieth_of_the_time_is_too_slow_and_told_so_once() {
+        assert_eq!(found(|n| if n % 4 == 0 { 57 } else { 1 }), [657]);
+        assert_eq!(found(|n| if n % 6 == 0 { 95 } else { 1 }), [495]);
+    }
+
+    #[test]
+    fn turns_with_much_to_do_are_not_too_slow_nor_is_one_pause() {
+        assert!(found(|_| 1).is_empty());
+        assert!(found(|_| 40).is_empty());
+        assert!(found(|n| if n % 4000 == 3 { 2_000 } else { 1 }).is_empty());
+        // Pauses far apart do not add up, even if few deadlines were met between them.
+        let (timeouts, mut slow_leader) = (Timeouts::default(), SlowLeaderDetector::default());
+        for pause in 1..5 {
+            let begins = Time(pause * 60_000_000);
+            slow_leader.watch(begins, true, &timeouts);
+            assert!(!slow_leader.is_too_slow(begins + ms(290), &timeouts));
+        }
+    }
+
+    #[test]
+    fn who_has_nothing_to_do_has_no_deadline() {
+        let timeouts = Timeouts::default();
+        let mut slow_leader = SlowLeaderDetector::default();
+        slow_leader.watch(Time(0), true, &timeouts);
+        assert_eq!(slow_leader.next_deadline(), Some(Time(5_000)));
+        slow_leader.watch(Time(1_000), true, &timeouts);
+        assert_eq!(slow_leader.next_deadline(), Some(Time(5_000)));
+        slow_leader.watch(Time(2_000), false, &timeouts);
+        assert_eq!(
+            (slow_leader.next_deadline(), slow_leader.is_too_slow(Time(9_000_000), &timeouts)),
+            (None, false)
+        );
+    }
+
+    #[test]
+    fn what_was_in_an_earlier_lead_does_not_count() {
+        let timeouts = Timeouts::default();
+        let mut slow_leader = SlowLeaderDetector::default();
+        let comes = |slow_leader: &mut SlowLeaderDetector, from: u64, to: u64| {
+            slow_leader.watch(Time(from), true, &timeouts);
+            slow_leader.is_too_slow(Time(to), &timeouts)
+        };
+        let pauses = |slow_leader: &mut SlowLeaderDetector, from: u64| {
+            [from, from + 200_000].map(|from| comes(slow_leader, from, from + 190_000))
+        };
+        assert!(!comes(&mut slow_leader, 0, 190_000));
+        slow_leader.begin(Time(200_000), &timeouts);
+        assert_eq!(pauses(&mut slow_leader, 200_000), [false, true]);
+        slow_leader.leave(Time(590_000), &timeouts);
+        // The transfer failed because a proposal stayed undecided, so this server still leads.
+        assert_eq!(pauses(&mut slow_leader, 1_600_000), [false, false], "meanwhile it takes requests");
+        assert_eq!(pauses(&mut slow_leader, 3_600_000), [false, true]);
+        slow_leader.leave(Time(3_990_000), &timeouts);
+        slow_leader.begin(Time(4_000_000), &timeouts);
+        assert!(!slow_leader.leaves(Time(4_000_000)));
+        assert_eq!(pauses(&mut slow_leader, 33_500_000), [false, false], "not again so soon");
+        assert_eq!(pauses(&mut slow_leader, 34_500_000), [false, true]);
+    }
+}

@@ -1,0 +1,215 @@
+//! How the leader of a child fetches its parent's journal, and proposes it to its own log (G1).
+//!
+//! Confirmed bytes are the same on all servers of the parent (J1), so any of them may answer, and a
+//! late answer is as good as a new one. The leader stays with a server until that is silent, or has
+//! nothing more and does not lead. Nothing here is stored: a new leader continues from its state.
+
+use std::collections::BTreeSet;
+
+use crate::bank::CopyStatus;
+use crate::bank::command::{self, MAX_COPY_BYTES};
+use crate::base::config::Limits;
+use crate::base::types::{NodeId, Time, Value};
+use crate::shard::Output;
+use crate::shard::proposing::requests::ProposalQueue;
+use crate::shard::settings::Settings;
+use crate::two_phase::Input;
+use crate::two_phase::message::{Request, Response};
+
+/// The number of all its requests. Those of the recoverer, which shares the connections, begin at
+/// 1.
+const REQUEST: u64 = 0;
+
+/// The most bytes that are proposed and not applied when the leader asks for more.
+const WINDOW_BYTES: u64 = 4 * MAX_COPY_BYTES as u64;
+
+/// A block may have so many bytes, however small batches are.
+const MIN_COPY_BYTES: usize = 64;
+/// A child that has caught up asks so often in a heartbeat interval.
+const POLLS_PER_HEARTBEAT: u32 = 4;
+
+/// The most bytes of the journal in one block.
+pub(crate) fn chunk_bytes(limits: &Limits) -> usize {
+    limits.batch_bytes.clamp(MIN_COPY_BYTES, MAX_COPY_BYTES)
+}
+
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Copier {
+    connected: BTreeSet<NodeId>,
+    /// The number of times that it has turned to the next server.
+    changes: usize,
+    /// The server whose answer it awaits.
+    asked: Option<NodeId>,
+    received: Option<(u64, Value)>,
+    /// The end of the bytes that it has queued.
+    proposed: u64,
+    /// The end of the last whole event that it has received.
+    boundary: u64,
+    /// How far its proposals have taken effect, and since when.
+    progress: (u64, Time),
+    /// When it asks next, or gives up on an answer. `None` while it has nothing to copy.
+    due: Option<Time>,
+}
+
+impl Copier {
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
+        self.due
+    }
+
+    /// Takes an input from another cluster, or returns it if the recoverer needs it.
+    pub(crate) fn receive(&mut self, now: Time, input: Input, settings: &Settings) -> Option<Input> {
+        let soon = now + settings.timeouts.heartbeat() / POLLS_PER_HEARTBEAT;
+        match input {
+            Input::Connected(server) => _ = self.connected.insert(server),
+            Input::Disconnected(server) => {
+                self.connected.remove(&server);
+                self.leave(server, soon);
+            }
+            Input::Unsent { request: REQUEST, .. } => return None,
+            Input::Response { from, response: Response::Journal { position, bytes, boundary, .. } } => {
+                self.boundary = boundary;
+                if self.asked.take_if(|asked| *asked == from).is_some() {
+                    self.due = Some(if bytes.len() < MAX_COPY_BYTES / 2 { soon } else { now });
+                }
+                self.received = Some((position, bytes));
+                return None;
+            }
+            Input::Response { from, response: Response::Refused { request: REQUEST, .. } } => {
+                self.leave(from, soon);
+                return None;
+            }
+            _ => {}
+        }
+        Some(input)
+    }
+
+    /// Gives up on the answer of a server.
+    fn leave(&mut self, server: NodeId, due: Time) {
+        if self.asked == Some(server) {
+            self.due = Some(due);
+        }
+    }
+
+    /// Proposes what has arrived, and asks for more. `copy` is `None` unless this server leads a
+    /// child before its cut.
+    pub(crate) fn end_turn(
+        &mut self,
+        now: Time,
+        copy: Option<CopyStatus>,
+        index_keeps_up: bool,
+        settings: &Settings,
+        queue: &mut ProposalQueue,
+        out: &mut Output,
+    ) {
+        let received = self.received.take();
+        let Some(copy) = copy.filter(|copy| copy.fault.is_none()) else {
+            (self.asked, self.due, self.proposed) = (None, None, 0);
+            return;
+        };
+        // Proposals are lost if the disks are full, and the later ones are then void.
+        let (reached, since) = self.progress;
+        if self.proposed <= copy.next || reached < copy.next {
+            self.progress = (copy.next, now);
+            self.proposed = self.proposed.max(copy.next);
+        } else if now.since(since) >= settings.timeouts.election() {
+            self.progress = (copy.next, now);
+            self.proposed = copy.next;
+        }
+        if let Some((_, bytes)) = received.filter(|(position, _)| *position == self.proposed) {
+            for chunk in bytes.0.chunks(chunk_bytes(&settings.limits)) {
+                let mut block = Vec::new();
+                command::put_copy(&mut block, self.proposed, chunk);
+                queue.push_for_journal(block);
+                self.proposed += chunk.len() as u64;
+            }
+        }
+        if self.due.is_some_and(|due| now < due) {
+            return;
+        }
+        self.due = Some(now + settings.timeouts.heartbeat() / POLLS_PER_HEARTBEAT);
+        self.changes += usize::from(self.asked.take().is_some());
+        if self.proposed - copy.next > WINDOW_BYTES || !index_keeps_up {
+            return;
+        }
+        let (connected, others): (Vec<NodeId>, Vec<NodeId>) =
+            settings.roster.servers_of(copy.parent.shard).partition(|server| self.connected.contains(server));
+        out.connect.extend(others);
+        if let Some(place) = self.changes.checked_rem(connected.len()) {
+            let event =
+                if self.boundary <= self.proposed { self.boundary.max(copy.copied) } else { copy.copied };
+            out.remote.push((
+                connected[place],
+                Request::Journal { request: REQUEST, event, position: self.proposed },
+            ));
+            self.asked = Some(connected[place]);
+            self.due = Some(now + settings.timeouts.election());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bank::command::Parent;
+    use crate::base::config::{Timeouts, Topology};
+    use crate::base::types::ShardId;
+    use crate::paxos::disk_space::record_bytes;
+    use crate::shard::leadership::peer_timeouts::Pace;
+
+    fn child() -> (Settings, CopyStatus) {
+        let topology = Topology { clusters: 1, ..Topology::default() };
+        let timeouts = Timeouts::default();
+        let settings = Settings {
+            me: NodeId(4),
+            shard: ShardId(2),
+            topology,
+            roster: topology.roster().with_clusters(2),
+            limits: Limits::default(),
+            timeouts,
+            pace: Pace::new(&timeouts, &[]),
+        };
+        let parent =
+            Parent { shard: ShardId(1), first_bucket: 0, token: 0, position: 0, checksum: 0, restoration: 0 };
+        (settings, CopyStatus { parent, copied: 0, next: 0, fault: None })
+    }
+
+    #[test]
+    fn space_is_secured_for_the_bytes_that_arrive() {
+        let (mut settings, copy) = child();
+        settings.limits.batch_bytes = 1500;
+        let bytes = Value::from_slice(&[1; 18_020]);
+        let response = Response::Journal { request: REQUEST, position: 0, bytes, boundary: 0 };
+        let input = Input::Response { from: NodeId(1), response };
+        let demand = crate::shard::Input::Remote(input.clone()).demand(&settings.limits);
+        let (mut copier, mut queue) = (Copier::default(), ProposalQueue::default());
+        copier.receive(Time(0), input, &settings);
+        copier.end_turn(Time(0), Some(copy), true, &settings, &mut queue, &mut Output::default());
+        assert_eq!((queue.len(), queue.blocks().map(record_bytes).sum::<u64>()), (13, demand), "W1");
+    }
+
+    #[test]
+    fn a_lost_proposal_is_fetched_again_and_a_silent_server_is_left() {
+        let (settings, copy) = child();
+        let mut copier = Copier::default();
+        // The queue never gets empty, as under load.
+        let mut queue = ProposalQueue::default();
+        let mut turn = |input| {
+            let now = copier.next_deadline().unwrap_or_default();
+            let mut out = Output::default();
+            copier.receive(now, input, &settings);
+            copier.end_turn(now, Some(copy), true, &settings, &mut queue, &mut out);
+            let (to, Request::Journal { position, .. }) = out.remote.pop()? else { return None };
+            Some((to.0, position))
+        };
+        assert_eq!(turn(Input::Connected(NodeId(1))), Some((1, 0)));
+        let response = Response::Journal {
+            request: REQUEST,
+            position: 0,
+            bytes: Value::from_slice(&[1; 9]),
+            boundary: 9,
+        };
+        assert_eq!(turn(Input::Response { from: NodeId(1), response }), None);
+        assert_eq!(turn(Input::Connected(NodeId(2))), Some((1, 9)));
+        assert_eq!(turn(Input::TurnEnd), Some((2, 0)));
+    }
+}

@@ -1,0 +1,39 @@
+//! Lets the bank get more accounts (B5) and more shards (G1 to G3).
+
+use crate::bank::command::SplitStep;
+use crate::bank::{Bank, command};
+use crate::base::config::Roster;
+use crate::base::config::rules::{EXTENDED, RECOVERABLE};
+use crate::shard::proposing::requests::ProposalQueue;
+
+/// The most accounts that one slot adds to the bank. Applying it takes a few milliseconds.
+const MAX_NEW_ACCOUNTS_PER_SLOT: u64 = 1 << 20;
+
+/// Queues a leader's proposal for more accounts. It does not matter if the proposal gets lost,
+/// because operators repeat their order until the bank has grown.
+pub(crate) fn propose_growth(total: u64, bank: &Bank, queue: &mut ProposalQueue) {
+    let known = bank.total_accounts();
+    if total > known && bank.rules().level >= EXTENDED {
+        let mut bytes = Vec::new();
+        command::put_grow(&mut bytes, total.min(known + MAX_NEW_ACCOUNTS_PER_SLOT));
+        queue.push_own(bytes);
+    }
+}
+
+/// Queues a step of a split, which operators repeat in the same way.
+pub(crate) fn propose_split(step: SplitStep, bank: &Bank, roster: Roster, queue: &mut ProposalQueue) {
+    let is_unknown = matches!(step, SplitStep::Count(clusters) if clusters > roster.clusters());
+    if bank.rules().level >= RECOVERABLE && !is_unknown {
+        let mut bytes = Vec::new();
+        command::put_split(&mut bytes, step);
+        queue.push_for_journal(bytes);
+    }
+}
+
+/// Why a server stops: it could neither close sessions nor finish transactions in this cluster
+/// (G2).
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
+#[error(
+    "the bank has grown to {0} clusters, but this server's cluster.toml lacks C{0}; start it with the file that `bank add` wrote"
+)]
+pub struct UnlistedCluster(pub u16);

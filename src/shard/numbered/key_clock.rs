@@ -1,0 +1,183 @@
+//! Advances the time of a shard, so that it can forget old keys and give reserved money back.
+//!
+//! The clocks of two leaders cannot be compared. A leader therefore continues from the time in the
+//! log, and adds what it has measured since, but never much at once: a server that was suspended,
+//! or whose clock jumped, does not know how long it led. Time may therefore pass too slowly or
+//! stand still, which only makes keys live longer (B4). A shard without keys has no need of a
+//! clock.
+//!
+//! An entry with a later time is a *tick*. What a leader has measured since the last one is lost
+//! with that leader, and prolongs every reservation. It therefore proposes a tick
+//!
+//! * twice a second while money is reserved, and otherwise once a minute;
+//! * before it tells a coordinator a time that is further ahead of the log than half a second,
+//!   because a reservation may be counted from that time;
+//! * before it hands over its leadership;
+//! * before a request that would spend a reservation whose time is over;
+//! * as long as the log has passed the end of a reservation, because one tick ends only some.
+
+use std::time::Duration;
+
+use crate::bank::numbered::keys::{ShardTime, hash_key};
+use crate::bank::numbered::reservations::Intent;
+use crate::bank::{Bank, command};
+use crate::base::config::Limits;
+use crate::base::types::{Time, Value};
+use crate::shard::leadership::Role;
+use crate::shard::numbered::key_limit::keys_in_use;
+use crate::shard::proposing::requests::ProposalQueue;
+use crate::shard::settings::Settings;
+use crate::two_phase::message::Response;
+
+/// The longest time between two ticks is the time limit of an attempt divided by this number.
+const TICKS_PER_ATTEMPT: u64 = 10;
+/// While the time matters to reservations, ticks are this many times as frequent.
+const SHORT_INTERVALS_PER_LONG: u32 = 120;
+
+/// What a leader knows about the time of its shard.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct KeyClock {
+    /// The moment for which the time in the log stands. `None` while the time stands still.
+    logged_at: Option<Time>,
+    /// The same for the tick that is under way, if there is one.
+    proposed_at: Option<Time>,
+    /// When the last tick was applied or refused.
+    last_tick: Time,
+    /// Whether it was refused, because the disks are full.
+    is_stalled: bool,
+    /// A time that this leader has measured, and that somebody waits to see in the log.
+    wanted: ShardTime,
+}
+
+impl KeyClock {
+    /// Handles the response to the tick that was under way.
+    pub(crate) fn answered(&mut self, now: Time, response: &Response) {
+        let proposed_at = self.proposed_at.take();
+        self.last_tick = now;
+        self.is_stalled = !matches!(response, Response::Done { .. });
+        if !self.is_stalled {
+            // The time that the tick took counts, too.
+            self.logged_at = proposed_at;
+        }
+    }
+
+    /// What this leader has measured since the time in the log.
+    fn unlogged(&self, now: Time, limits: &Limits) -> Duration {
+        self.logged_at.map_or(Duration::ZERO, |at| now.since(at).min(2 * long_interval(limits)))
+    }
+
+    /// The time in the log, and what a leader has measured since.
+    pub(crate) fn shard_time(&self, now: Time, bank: &Bank, limits: &Limits) -> ShardTime {
+        logged_time(bank) + self.unlogged(now, limits).as_millis() as ShardTime
+    }
+
+    /// Requests an immediate tick with the present time.
+    pub(crate) fn log_present_time(&mut self, now: Time, bank: &Bank, limits: &Limits) {
+        self.wanted = self.wanted.max(self.shard_time(now, bank, limits));
+    }
+
+    /// Prepares the answer to a question for the time. Returns the time that the log needs first.
+    pub(crate) fn log_recent_time(&mut self, now: Time, bank: &Bank, limits: &Limits) -> ShardTime {
+        let recent = self
+            .shard_time(now, bank, limits)
+            .saturating_sub(short_interval(limits).as_millis() as ShardTime);
+        self.wanted = self.wanted.max(recent);
+        recent
+    }
+
+    /// Whether the log has the time that a question waits for, or will not get it soon.
+    pub(crate) fn may_tell_time(&self, logged: ShardTime, bank: &Bank) -> bool {
+        logged_time(bank) >= logged || self.is_stalled || self.logged_at.is_none()
+    }
+
+    /// Has the reservations ended that these blocks would spend although their time is over.
+    /// Returns the last of their ends, for which the blocks have to wait.
+    pub(crate) fn end_overdue(
+        &mut self,
+        now: Time,
+        blocks: &Value,
+        bank: &Bank,
+        limits: &Limits,
+    ) -> Option<ShardTime> {
+        let attempts = command::blocks(&blocks.0).flatten().filter_map(|block| block.attempt());
+        let posts = attempts.filter(|attempt| attempt.intent == Intent::Post);
+        let spent = posts.filter_map(|post| bank.reservations().get(hash_key(post.account, post.text)));
+        let time = self.shard_time(now, bank, limits);
+        let last = spent.map(|reservation| reservation.until).filter(|until| *until <= time).max()?;
+        self.wanted = self.wanted.max(last);
+        Some(last)
+    }
+
+    /// When the next regular tick is due.
+    pub(crate) fn next_deadline(&self, bank: &Bank, settings: &Settings) -> Option<Time> {
+        self.logged_at.filter(|_| self.proposed_at.is_none())?;
+        let limits = &settings.limits;
+        let is_short = self.is_stalled || !bank.reservations().table().is_empty();
+        let interval = if is_short { short_interval(limits) } else { long_interval(limits) };
+        Some(self.last_tick + interval.max(settings.timeouts.heartbeat()))
+    }
+
+    /// Whether a tick is needed before the next regular one.
+    fn is_tick_urgent(&self, hands_over: bool, bank: &Bank) -> bool {
+        let is_overdue = !hands_over && !have_reservations_ended(bank, logged_time(bank));
+        !self.is_stalled && (is_overdue || logged_time(bank) < self.wanted)
+    }
+
+    /// Proposes a tick if one is due.
+    pub(crate) fn propose_tick(
+        &mut self,
+        now: Time,
+        role: Role,
+        bank: &Bank,
+        settings: &Settings,
+        queue: &mut ProposalQueue,
+    ) {
+        if self.proposed_at.is_some() {
+            return;
+        }
+        if keys_in_use(bank) == 0 || !role.is_established {
+            *self = KeyClock::default();
+            return;
+        }
+        if self.logged_at.is_none() {
+            (self.logged_at, self.last_tick) = (Some(now), now);
+        }
+        // A leader can hand over only while no slot is open.
+        let hands_over = role.is_stepping_down && queue.is_empty();
+        if !self.is_tick_urgent(hands_over, bank)
+            && self.next_deadline(bank, settings).is_none_or(|due| due > now)
+        {
+            return;
+        }
+        let limits = &settings.limits;
+        // The log has whole milliseconds, and the rest counts for the next tick.
+        let rest = self.unlogged(now, limits).subsec_micros() % 1000;
+        self.proposed_at = Some(Time(now.0 - u64::from(rest)));
+        let later = self.shard_time(now, bank, limits).max(self.wanted);
+        // A client that asks just before its key may be forgotten has one attempt's time to learn
+        // the shard's time, and another one to reach the shard.
+        let kept = limits.key_ms + 2 * limits.attempt_ms;
+        let mut bytes = Vec::new();
+        command::put_clock(&mut bytes, later, later.saturating_sub(kept));
+        queue.push_tick(bytes);
+    }
+}
+
+fn long_interval(limits: &Limits) -> Duration {
+    Duration::from_millis(limits.attempt_ms / TICKS_PER_ATTEMPT)
+}
+
+fn short_interval(limits: &Limits) -> Duration {
+    long_interval(limits) / SHORT_INTERVALS_PER_LONG
+}
+
+fn logged_time(bank: &Bank) -> ShardTime {
+    bank.keys().clock().now
+}
+
+/// Whether nothing new can spend a reservation that ends by this time. One that a transaction
+/// in doubt spends ends with an abort, once the log has passed its end.
+pub(crate) fn have_reservations_ended(bank: &Bank, time: ShardTime) -> bool {
+    let reservations = bank.reservations();
+    reservations.table().is_empty() || logged_time(bank) >= time && reservations.ended(time).is_none()
+}

@@ -1,0 +1,207 @@
+//! Checks what clients ask for: their blocks must be well formed, belong to this shard, and be
+//! theirs to propose, and there must be a place for each new session.
+
+use crate::shard::settings::Settings;
+use std::fmt::Display;
+
+use crate::bank::command::{self, Command, LedgerBlock, Transaction, TransferRecords};
+use crate::bank::{Bank, validate};
+use crate::base::config::limits::VALUE_BYTES;
+use crate::base::config::rules::{ADDED_ISSUERS, EXTENDED, LEDGER, RECOVERABLE, REPLAYS};
+use crate::base::config::{Roster, Topology};
+use crate::base::types::{ShardId, Transfer, Value};
+use crate::shard::proposing::requests::ProposalQueue;
+use crate::shard::recovery::session_expiry::kept_for_coordinators;
+use crate::two_phase::message::Refusal;
+
+/// Refuses a request that no coordinator sends.
+pub(crate) fn malformed<T>(what: impl Display) -> Result<T, Refusal> {
+    Err(Refusal::Malformed(what.to_string()))
+}
+
+/// Describes the effect of a block, if clients may not send it.
+fn leader_only_action(block: &Command<'_>) -> Option<&'static str> {
+    Some(match block {
+        Command::Rejoin { .. } => "readmit servers",
+        Command::Level { .. } => "change the rules of a shard",
+        Command::Forget(_) => "let a shard forget keys",
+        Command::Clock { .. } | Command::WallTime(_) | Command::Raise(_) => "advance the time of a shard",
+        Command::Grow { .. } => "add accounts",
+        Command::Split { .. } | Command::Copy { .. } => "split a shard",
+        Command::Users(_) => "store users",
+        Command::MoreSessions => "let a shard issue more sessions",
+        _ => return None,
+    })
+}
+
+/// How many more sessions clients may open, apart from those in open slots. The remaining ones
+/// are reserved for coordinators, because no client is served without one.
+pub(crate) fn free_client_sessions(bank: &Bank, queue: &ProposalQueue) -> usize {
+    let places = bank.sessions().places();
+    let most = places - kept_for_coordinators(places);
+    most.saturating_sub(bank.sessions().taken_places() + queue.opens())
+}
+
+/// The checks of one shard for the blocks of a request.
+pub(crate) struct Admission<'a> {
+    shard: ShardId,
+    topology: &'a Topology,
+    roster: Roster,
+    /// The level of the rules that are in force.
+    level: u32,
+}
+
+impl<'a> Admission<'a> {
+    pub(crate) fn new(settings: &'a Settings, level: u32) -> Admission<'a> {
+        Admission { shard: settings.shard, topology: &settings.topology, roster: settings.roster, level }
+    }
+
+    /// Returns the size of these blocks if they are well formed and belong to this shard.
+    pub(crate) fn check(&self, blocks: &Value) -> Result<command::Size, Refusal> {
+        if blocks.len() > VALUE_BYTES {
+            return malformed(format!("{} bytes of blocks, a slot holds {VALUE_BYTES}", blocks.len()));
+        }
+        let size = command::check(&blocks.0).or_else(malformed)?;
+        if size.blocks == 0 {
+            return malformed("no blocks");
+        }
+        let issuers =
+            if self.level < ADDED_ISSUERS { self.topology.clusters } else { self.roster.clusters() };
+        for block in command::blocks(&blocks.0).flatten() {
+            if let Some(session) = block.session().filter(|s| s.shard().0 > issuers) {
+                return malformed(format!("session {session} belongs to no shard of this bank"));
+            }
+            let (records, is_prepare) = match block {
+                Command::Transfers { records, .. } => (records, false),
+                Command::Prepare { records, participants, .. } => {
+                    if !participants.contains(&self.shard) || participants[1].0 > self.topology.clusters {
+                        return malformed(format!("a prepare for {participants:?} came to {}", self.shard));
+                    }
+                    (records, true)
+                }
+                // The lock of a `POST` keeps no name, so no image could be read while it exists.
+                Command::Transaction { transaction, name: Some(_), .. } if transaction.key.is_some() => {
+                    return malformed("a transaction has an id of its client or a key, but not both");
+                }
+                Command::Transaction { transaction, .. } => {
+                    self.check_transaction(&transaction)?;
+                    continue;
+                }
+                Command::Ledger(block) if block.has_findings() => {
+                    return malformed("only leaders search for keys");
+                }
+                Command::Ledger(block)
+                    if self.level < RECOVERABLE && block.entries().any(|entry| entry.is_dry_run()) =>
+                {
+                    return malformed(format!("{} has rules without dry runs", self.shard));
+                }
+                Command::Ledger(block)
+                    if self.level < RECOVERABLE && block.entries().any(|entry| entry.has_labels()) =>
+                {
+                    return malformed(format!("{} has rules without references and reversals", self.shard));
+                }
+                Command::Ledger(block)
+                    if self.level < REPLAYS && block.entries().any(|entry| entry.is_replayed) =>
+                {
+                    return malformed(format!("{} has rules without replays", self.shard));
+                }
+                Command::Ledger(LedgerBlock { range_code: 1.., .. }) | Command::Close { added: 1.., .. }
+                    if self.level < RECOVERABLE =>
+                {
+                    return malformed(format!("{} has rules without splits", self.shard));
+                }
+                Command::Guards(_) if self.level < RECOVERABLE => {
+                    return malformed(format!("{} has rules without guards", self.shard));
+                }
+                // `apply` looks at the shard of each name.
+                Command::Ledger(block) => {
+                    self.check_participants(LEDGER, block.participants())?;
+                    continue;
+                }
+                // A server of an older release could not apply this block.
+                Command::Outcome { stamps: [_, ..], .. } if self.level < LEDGER => {
+                    return malformed(format!("{} has rules without stamps", self.shard));
+                }
+                _ if let Some(act) = leader_only_action(&block) => {
+                    return malformed(format!("only leaders {act}"));
+                }
+                Command::Expire { expired: Some(_), .. } if self.level == 0 => {
+                    return malformed(format!("{} has rules of level 0", self.shard));
+                }
+                _ => continue,
+            };
+            self.check_transfers(records, is_prepare)?;
+        }
+        Ok(size)
+    }
+
+    /// Checks that this shard can take these transfers, as local ones or as prepares.
+    fn check_transfers(&self, records: TransferRecords<'_>, is_prepare: bool) -> Result<(), Refusal> {
+        // A server of an older release could not decode this block.
+        if records.is_narrow() && self.level < LEDGER {
+            return malformed(format!("{} has rules without narrow blocks", self.shard));
+        }
+        let own = self.topology.placement().first_accounts(self.shard);
+        for transfer in records.iter() {
+            // The usual case needs none of the divisions that find the shard of an account.
+            let [from, to] = [transfer.from.0, transfer.to.0];
+            let is_usual = match is_prepare {
+                false => own.contains(&from) & own.contains(&to),
+                true => (own.contains(&from) ^ own.contains(&to)) & (from.max(to) <= self.topology.accounts),
+            };
+            if is_usual {
+                continue;
+            }
+            // An invalid transfer aborts in every shard with the same reason, so it may be here.
+            let Ok((from, to)) = validate(self.topology, &transfer) else { continue };
+            if (from != self.shard && to != self.shard) || (from != to) != is_prepare {
+                return malformed(format!("{transfer} came to {} as the wrong kind", self.shard));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that this shard has the level of a transaction, and is one of its participants.
+    fn check_participants(&self, level: u32, shards: impl Iterator<Item = ShardId>) -> Result<(), Refusal> {
+        if self.level < level {
+            return malformed(format!("{} has rules of level {}", self.shard, self.level));
+        }
+        let mut takes_part = false;
+        let mut are_known = true;
+        for shard in shards {
+            takes_part |= shard == self.shard;
+            are_known &= self.roster.has_shard(shard);
+        }
+        match takes_part && are_known {
+            true => Ok(()),
+            false => malformed(format!("a transaction of other shards came to {}", self.shard)),
+        }
+    }
+
+    /// Checks that the transfers of one transaction belong to its participants, each at least
+    /// partly to this shard.
+    fn check_transaction(&self, transaction: &Transaction<'_>) -> Result<(), Refusal> {
+        let level = transaction.key.map_or(EXTENDED, |key| key.intent.level(transaction.transfers().len()));
+        self.check_participants(level, transaction.participants())?;
+        if transaction
+            .key
+            .is_some_and(|key| self.topology.placement().home_of(key.account) != Some(self.shard))
+        {
+            return malformed(format!("a key of another shard came to {}", self.shard));
+        }
+        if transaction.key.is_some_and(|key| key.intent.is_local()) {
+            let is_own =
+                |transfer: Transfer| self.topology.placement().home_of(transfer.from) == Some(self.shard);
+            let fits = transaction.is_local() && transaction.transfers().all(is_own);
+            return if fits { Ok(()) } else { malformed("a reservation has its payer's shard only") };
+        }
+        for transfer in transaction.transfers() {
+            let Ok((from, to)) = validate(self.topology, &transfer) else { continue };
+            let takes_part = [from, to].into_iter().all(|shard| transaction.includes(shard));
+            if !takes_part || ![from, to].contains(&self.shard) {
+                return malformed(format!("{transfer} came to {} in the wrong transaction", self.shard));
+            }
+        }
+        Ok(())
+    }
+}

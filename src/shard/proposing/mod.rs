@@ -1,0 +1,84 @@
+//! The path of a write through a leader: admission, the queue, and the proposal of a slot.
+
+pub(crate) mod admission;
+pub(crate) mod requests;
+pub(crate) mod space;
+pub(crate) mod users;
+
+use crate::base::types::{Time, Value};
+use crate::shard::proposing::admission::{Admission, free_client_sessions};
+use crate::shard::proposing::requests::{Batch, BatchBuilder, KeySearch, Queued, Requester};
+use crate::shard::{Output, Shard};
+use crate::two_phase::message::{Refusal, Response};
+
+impl Shard {
+    /// Queues blocks for a slot, unless they are malformed or the queue is full.
+    pub(super) fn enqueue(
+        &mut self,
+        now: Time,
+        requester: Requester,
+        request: u64,
+        blocks: Value,
+    ) -> Result<(), Refusal> {
+        let admission = Admission::new(&self.settings, self.bank.rules().level);
+        let size = admission.check(&blocks)?;
+        // T3: the size of this request does not matter. A small one would otherwise overtake the
+        // outcomes in a large one that was refused just before.
+        if self.requests.bytes() >= self.settings.limits.queue_bytes {
+            return Err(Refusal::Busy);
+        }
+        let overdue = if size.posts > 0 {
+            self.key_clock.end_overdue(now, &blocks, &self.bank, &self.settings.limits)
+        } else {
+            None
+        };
+        let search = (size.entries > 0 && self.journal.0.progress().indexed > 0).then(KeySearch::default);
+        self.requests.push(Queued { requester, request, blocks, size, overdue, search });
+        Ok(())
+    }
+
+    /// The first queued request, if it may be in the next slot.
+    pub(super) fn next_request(&self) -> Option<&Queued> {
+        self.requests.next_ready(&self.bank, &self.replica, self.wall_clocks.agreed())
+    }
+
+    /// Proposes the waiting requests in as few slots as possible, and in no more than the window
+    /// allows.
+    pub(super) fn propose_queue(&mut self, now: Time, out: &mut Output) {
+        // Computed when the first request opens a session for a client.
+        let mut free_sessions = None;
+        while self.has_backlog() {
+            let Some((batch, value)) = self.next_batch(now, &mut free_sessions, out) else { continue };
+            let slot = self.replica.propose(value, &mut out.paxos);
+            self.requests.proposed(slot, batch);
+        }
+    }
+
+    /// Takes as many requests as fit into one slot. `None` if all of them had to be refused.
+    fn next_batch(
+        &mut self,
+        now: Time,
+        free_sessions: &mut Option<usize>,
+        out: &mut Output,
+    ) -> Option<(Batch, Value)> {
+        let mut batch = BatchBuilder::new(now);
+        while self.next_request().is_some_and(|next| batch.reserve(next, &self.settings.limits)) {
+            let next = self.requests.pop().expect("the front was just read");
+            let opens = next.size.opens;
+            if opens > 0 {
+                let free =
+                    free_sessions.get_or_insert_with(|| free_client_sessions(&self.bank, &self.requests));
+                // `apply` decides about opens in one request with other blocks.
+                if opens == next.size.blocks && opens > *free {
+                    self.session_expiry.crowded(now, self.settings.pace.session_idle);
+                    let refused = Response::Refused { request: next.request, why: Refusal::Busy };
+                    self.reply(now, next.requester, refused, out);
+                    continue;
+                }
+                *free = free.saturating_sub(opens);
+            }
+            batch.add(next, self.wall_clocks.agreed(), &self.requests, &self.bank, &self.settings.limits);
+        }
+        batch.finish(self.reads.drain().needs_outcomes())
+    }
+}

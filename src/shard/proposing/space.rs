@@ -1,0 +1,103 @@
+//! Refuses requests that the cluster has no disk space for, before they are proposed.
+
+use crate::bank::command::{self, Command};
+use crate::base::config::Limits;
+use crate::base::config::limits::RECORD_BYTES;
+use crate::base::types::{Time, Value};
+use crate::ledger::Kind;
+use crate::paxos::Replica;
+use crate::paxos::disk_space::record_bytes;
+use crate::shard::named::copying;
+use crate::shard::proposing::requests::{ProposalQueue, Requester};
+use crate::shard::{Input, Output};
+use crate::two_phase;
+use crate::two_phase::message::{Refusal, Request, Response};
+
+impl Input {
+    /// The most bytes that this input can make a server write.
+    pub(crate) fn demand(&self, limits: &Limits) -> u64 {
+        let all = |values: &mut dyn Iterator<Item = &Value>| values.map(record_bytes).sum();
+        match self {
+            Input::Peer { message, .. } => all(&mut message.values()),
+            Input::Request { request: Request::Submit { blocks, .. }, .. } => record_bytes(blocks),
+            Input::Remote(two_phase::Input::Response {
+                response: Response::Journal { bytes, .. }, ..
+            }) => own_blocks(bytes.len(), bytes.len().div_ceil(copying::chunk_bytes(limits))),
+            Input::Users(records) => own_blocks(size_of::<u64>() + records.bytes(), 1),
+            _ => 0,
+        }
+    }
+}
+
+/// The most bytes of log for so many blocks of the leader's own, whose bodies have this total size.
+fn own_blocks(bytes: usize, blocks: usize) -> u64 {
+    (bytes + blocks * command::HEADER) as u64 + blocks as u64 * RECORD_BYTES
+}
+
+/// How urgently a request needs space. The reserve of a full log runs out for one after the other.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Urgency {
+    /// It starts transactions, or only lets time pass.
+    NewWork,
+    /// It raises the shard's time, so that the books can be read.
+    Reading,
+    /// It freezes an account or changes its limit.
+    Restriction,
+    /// It frees locks or space.
+    Release,
+}
+
+fn urgency(blocks: &Value) -> Urgency {
+    let of_block = |block| match block {
+        Command::Ledger(block)
+            if block.entries().all(|entry| matches!(entry.kind, Kind::Freeze(_) | Kind::Limit(_))) =>
+        {
+            Urgency::Restriction
+        }
+        Command::Raise(_) => Urgency::Reading,
+        Command::Transfers { .. }
+        | Command::Prepare { .. }
+        | Command::Transaction { .. }
+        | Command::Ledger(_)
+        | Command::WallTime(_)
+        | Command::Forget(_)
+        | Command::Clock { .. }
+        | Command::Split { .. }
+        | Command::Copy { .. }
+        | Command::Grow { .. } => Urgency::NewWork,
+        _ => Urgency::Release,
+    };
+    command::blocks(&blocks.0).flatten().map(of_block).min().unwrap_or(Urgency::Release)
+}
+
+/// Removes the requests for which there is no space, and returns their refusals. Such a request
+/// is
+/// never proposed, so the client may be told that it has no effect (T8).
+pub(crate) fn refuse_for_space(
+    now: Time,
+    queue: &mut ProposalQueue,
+    replica: &Replica,
+    reserve: u64,
+    out: &Output,
+) -> Vec<(Requester, Response)> {
+    let Some(space) = replica.space_to_propose(now, &out.paxos) else { return Vec::new() };
+    let mut spent = 0;
+    queue.refuse(|queued| {
+        let cost = record_bytes(&queued.blocks);
+        // The last request that finds space may use part of the reserve.
+        let may = spent < space.new_work
+            || match urgency(&queued.blocks) {
+                Urgency::NewWork => false,
+                Urgency::Reading => spent + cost + reserve / 4 <= space.shared,
+                Urgency::Restriction => spent + cost + reserve / 6 <= space.shared,
+                Urgency::Release => true,
+            };
+        if may && spent + cost <= space.total {
+            spent += cost;
+            return None;
+        }
+        // A server with space will lead soon.
+        let busy = space.transfers_leadership && spent >= space.new_work;
+        Some(if busy { Refusal::Busy } else { Refusal::StorageFull })
+    })
+}

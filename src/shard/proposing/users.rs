@@ -1,0 +1,41 @@
+//! Stores changes of the bank's users in the log (U1).
+
+use crate::bank::{Bank, command};
+use crate::base::config::rules::LEDGER;
+use crate::base::types::records::Records;
+use crate::shard::proposing::requests::ProposalQueue;
+
+/// Proposes the records that a leader's state lacks. It does not matter if the proposal gets lost,
+/// because drivers repeat the input until the state has them.
+pub(crate) fn propose_users(records: &Records, bank: &Bank, queue: &mut ProposalQueue) {
+    let newer = records.newer_than(bank.users().records());
+    if bank.rules().level >= LEDGER && !newer.is_empty() {
+        let mut bytes = Vec::new();
+        command::put_users(&mut bytes, &newer);
+        queue.push_own(bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bank::Effects;
+    use crate::base::config::{Limits, Locks, Rules, Topology};
+    use crate::base::types::records::tests::records;
+    use crate::base::types::{ShardId, Value};
+    use crate::paxos::disk_space::record_bytes;
+    use crate::shard::Input;
+
+    #[test]
+    fn space_is_secured_for_the_records_that_arrive() {
+        let mut bank = Bank::new(Topology::default(), ShardId(1));
+        let mut level = Vec::new();
+        command::put_level(&mut level, Rules { level: LEDGER, locks: Locks::Shared }, "");
+        bank.apply(bank.applied().next(), &Value::from_slice(&level), &mut Effects::default());
+        let records = records(&[("alice", 1, 9000), ("bob", 2, 0)]);
+        let mut queue = ProposalQueue::default();
+        propose_users(&records, &bank, &mut queue);
+        let written: u64 = queue.blocks().map(record_bytes).sum();
+        assert_eq!(Input::Users(records.into()).demand(&Limits::default()), written, "W1");
+    }
+}

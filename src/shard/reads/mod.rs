@@ -1,0 +1,496 @@
+//! Questions that a leader answers from its state without writing anything: balances, the status of
+//! a transaction, the time of the shard, and whether it leads. Each waits for a heartbeat round
+//! that starts after its arrival (P5).
+
+pub(crate) mod drain;
+pub(crate) mod lock_barrier;
+
+use std::collections::BTreeSet;
+
+use crate::bank::command::Command;
+use crate::bank::numbered::keys::ShardTime;
+use crate::bank::{AccountRef, Bank, Effects, Status};
+use crate::base::types::{AccountId, ClientId, Reason, ShardId, Slot, Time, TxnId, Value};
+use crate::ledger::{Account, AccountInfo, Stamp, Unread};
+use crate::paxos::Replica;
+use crate::shard::jitter::Jitter;
+use crate::shard::named::books::{BooksQuery, Step, TimeRaises};
+use crate::shard::named::journal::JournalState;
+use crate::shard::numbered::key_clock::KeyClock;
+use crate::shard::numbered::key_limit::keys_in_use;
+use crate::shard::proposing::admission::malformed;
+use crate::shard::proposing::requests::{ProposalQueue, Requester};
+use crate::shard::reads::drain::{Drain, DrainConditions, ReadAccounts};
+use crate::shard::settings::Settings;
+use crate::shard::{Event, Input, Output};
+use crate::two_phase::message::{Refusal, Request, Response};
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) enum Question {
+    /// Whether this server leads, for a probe.
+    Leading,
+    /// The time of the shard, once the log has at least this one.
+    Time { logged: ShardTime },
+    Balance {
+        account: AccountId,
+        /// The client also wants to know what is reserved.
+        in_full: bool,
+    },
+    /// The state of a named account. With a stamp, the answer waits until the account is settled up
+    /// to there (L6). A drain does not help with that, because the votes that it conceals still
+    /// count.
+    Account { account: Account, settled: Option<Stamp>, range_code: u16 },
+    /// What this shard knows of a transaction, with any number of participants if the client can
+    /// read them.
+    Status { id: TxnId, in_full: bool },
+    /// A question about the past of named accounts.
+    Books { query: BooksQuery, range_code: u16 },
+    /// See [`Request::Key`].
+    Key { key: u128, ends_reservation: bool },
+}
+
+/// A question that waits for its heartbeat round (P5), or for the outcomes of transactions (T6).
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct Pending {
+    requester: Requester,
+    request: u64,
+    question: Question,
+    /// The round that must be confirmed. `None` until the end of the turn in which the question
+    /// arrived.
+    round: Option<u64>,
+    /// The decided slot at arrival, which must be applied first.
+    slot: Slot,
+    deadline: Time,
+    /// Whether this question waits for the outcomes of transactions.
+    waits: bool,
+}
+
+impl Question {
+    /// Whether it is about named accounts, and assumes a range that this state does not have (G7).
+    fn is_misrouted(&self, bank: &Bank) -> bool {
+        match self {
+            Question::Account { range_code, .. } | Question::Books { range_code, .. } => {
+                !bank.ledger().has_range(*range_code)
+            }
+            _ => false,
+        }
+    }
+
+    /// The account whose balance is asked for.
+    fn account_to_read(&self, bank: &Bank) -> Option<AccountRef> {
+        match self {
+            Question::Balance { account, .. } => Some((*account).into()),
+            Question::Account { account, settled: None, .. } => {
+                bank.ledger().position(account).map(AccountRef::Named)
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Input {
+    /// The account whose balance this input asks a leader for.
+    fn account_to_read(&self, bank: &Bank) -> Option<AccountRef> {
+        let Input::Request { request, .. } = self else { return None };
+        match request {
+            Request::Read { account, local: false, .. }
+            | Request::ReadFull { account, .. }
+            | Request::Statement { account, .. } => Some((*account).into()),
+            Request::Account { account, settled: None, .. }
+            | Request::AccountIn { account, settled: None, .. } => {
+                bank.ledger().position(account).map(AccountRef::Named)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The state from which questions are answered.
+pub(crate) struct ReadView<'a> {
+    pub bank: &'a Bank,
+    pub replica: &'a Replica,
+    pub key_clock: &'a KeyClock,
+    pub settings: &'a Settings,
+    /// The wall time of this turn, if the leader knows it.
+    pub wall_time: Option<u64>,
+    pub is_stepping_down: bool,
+}
+
+/// One pass over the pending questions. It yields one response at a time, because a response to the
+/// server's own recoverer can cause new questions.
+pub(super) struct ReadPass {
+    remaining: std::vec::IntoIter<Pending>,
+    accounts: ReadAccounts,
+    may_drain: bool,
+    confirmed_round: u64,
+    applied: Slot,
+    is_phase1_decided: bool,
+    /// Whether other servers contradict this one's state (P4).
+    is_silent: bool,
+}
+
+impl ReadPass {
+    pub(super) fn accounts(&self) -> &ReadAccounts {
+        &self.accounts
+    }
+
+    /// Whether the state has everything that was decided when this question arrived (P5).
+    fn may_answer(&self, read: &Pending) -> bool {
+        let is_confirmed = read.round.is_some_and(|round| round <= self.confirmed_round);
+        let is_current = self.is_phase1_decided && is_confirmed && read.slot <= self.applied;
+        is_current && (read.question == Question::Leading || !self.is_silent)
+    }
+}
+
+/// The questions that wait at a leader, and the means by which it ends their wait.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Reads {
+    pending: Vec<Pending>,
+    drain: Drain,
+    time_raises: TimeRaises,
+}
+
+impl Reads {
+    pub(super) fn next_deadline(&self) -> Option<Time> {
+        self.pending.iter().map(|read| read.deadline).chain(self.drain.next_deadline()).min()
+    }
+
+    /// Forgets a client that is gone.
+    pub(super) fn forget(&mut self, client: ClientId) {
+        self.pending.retain(|read| read.requester != Requester::Client(client));
+        self.drain.forget(client);
+    }
+
+    /// Removes all pending questions, and returns the requester and request number of each.
+    pub(super) fn abandon(&mut self) -> impl Iterator<Item = (Requester, u64)> + use<> {
+        std::mem::take(&mut self.pending).into_iter().map(|read| (read.requester, read.request))
+    }
+
+    pub(super) fn drain(&self) -> &Drain {
+        &self.drain
+    }
+
+    /// Follows the slot that the bank has just applied.
+    pub(super) fn applied(&mut self, bank: &Bank, value: &Value, effects: &Effects) {
+        self.drain.applied(bank, value, effects);
+    }
+
+    /// Returns the response to these blocks, unless it has a vote that the drain keeps back (T6).
+    pub(super) fn pass_or_keep<'a>(
+        &mut self,
+        requester: Requester,
+        response: Response,
+        blocks: impl Iterator<Item = Command<'a>>,
+    ) -> Option<Response> {
+        let secret = self.drain.is_active() && self.drain.conceals_any(blocks);
+        if secret {
+            self.drain.keep(requester, response);
+            return None;
+        }
+        Some(response)
+    }
+
+    /// See [`Drain::advance`].
+    pub(super) fn advance_drain(
+        &mut self,
+        now: Time,
+        accounts: &ReadAccounts,
+        bank: &Bank,
+        conditions: &DrainConditions,
+        jitter: &mut Jitter,
+        out: &mut Output,
+    ) -> Vec<(Requester, Response)> {
+        self.drain.advance(now, accounts, bank, conditions, jitter, out)
+    }
+
+    /// Forgets all drains when the leadership changes. Returns the responses that were kept back.
+    pub(super) fn reset_drain(&mut self) -> Vec<(Requester, Response)> {
+        std::mem::take(&mut self.drain).take_kept()
+    }
+
+    /// The accounts to drain for the reads among these inputs, before any of them is handled.
+    /// Another
+    /// input may decide a slot, and the reads would have to wait for each vote that leaves then.
+    pub(super) fn accounts_to_drain(&self, inputs: &[Input], bank: &Bank) -> Option<ReadAccounts> {
+        if self.drain.is_active() || bank.locks().is_empty() {
+            return None;
+        }
+        let asked = inputs.iter().filter_map(|input| input.account_to_read(bank));
+        let mut accounts: BTreeSet<AccountRef> = asked.filter(|account| bank.is_locked(*account)).collect();
+        if accounts.is_empty() {
+            return None;
+        }
+        // Earlier reads must not lose their turn to these.
+        accounts.extend(self.pending.iter().filter_map(|read| read.question.account_to_read(bank)));
+        Some(ReadAccounts { waiting: accounts, served: BTreeSet::new() })
+    }
+
+    /// Accepts a question, unless too many wait.
+    pub(super) fn accept(
+        &mut self,
+        now: Time,
+        requester: Requester,
+        request: u64,
+        question: Question,
+        decided: Slot,
+        settings: &Settings,
+    ) -> Result<(), Refusal> {
+        match question {
+            // If the account is not there yet, the answer is for this shard to give (B5).
+            Question::Balance { account, .. }
+                if settings.topology.placement().home_of(account) != Some(settings.shard) =>
+            {
+                return malformed(format!("account {account} is not in {}", settings.shard));
+            }
+            Question::Account { ref account, range_code: 0, .. }
+                if account
+                    .home_in(&settings.topology.placement().founding_map())
+                    .is_some_and(|home| home != settings.shard) =>
+            {
+                return malformed(format!("account {account} is not in {}", settings.shard));
+            }
+            Question::Status { id, .. } if id.session.shard().0 > settings.topology.clusters => {
+                return malformed(format!("session {} belongs to no shard of this bank", id.session));
+            }
+            _ => {}
+        }
+        // Reads may wait long for a lock. Meanwhile the coordinator that can free it must be able
+        // to find this leader (T6).
+        let max_pending = match question {
+            Question::Leading | Question::Time { .. } => 2 * settings.limits.waiting_reads,
+            _ => settings.limits.waiting_reads,
+        };
+        if self.pending.len() >= max_pending {
+            return Err(Refusal::Busy);
+        }
+        let deadline = now + settings.timeouts.read();
+        self.pending.push(Pending {
+            requester,
+            request,
+            question,
+            round: None,
+            slot: decided,
+            deadline,
+            waits: false,
+        });
+        Ok(())
+    }
+
+    /// Starts one heartbeat round for all questions of this turn (P5).
+    pub(super) fn begin_round(&mut self, replica: &mut Replica, out: &mut Output) {
+        if replica.is_leader() && self.pending.iter().any(|r| r.round.is_none()) {
+            let round = replica.begin_round(&mut out.paxos);
+            self.pending.iter_mut().for_each(|r| _ = r.round.get_or_insert(round));
+        }
+    }
+
+    /// Ends the oldest reads that wait for a transaction in doubt, so that they take no more than
+    /// half of all places (Q3).
+    fn limit_stuck_reads(&mut self, now: Time, replica: &Replica, settings: &Settings) {
+        let excess = self.pending.len().saturating_sub(settings.limits.waiting_reads / 2);
+        let confirmed = replica.confirmed_round();
+        let is_stuck = |read: &&mut Pending| {
+            read.round.is_some_and(|round| round <= confirmed)
+                && read.deadline + settings.timeouts.in_doubt() <= now + settings.timeouts.read()
+        };
+        self.pending
+            .iter_mut()
+            .take(excess)
+            .filter(is_stuck)
+            .for_each(|read| read.deadline = read.deadline.min(now));
+    }
+
+    /// Starts a pass over the pending questions, unless there is nothing to do. The caller must
+    /// complete it with [`Reads::next_response`].
+    pub(super) fn begin_pass(
+        &mut self,
+        now: Time,
+        bank: &Bank,
+        replica: &Replica,
+        settings: &Settings,
+        is_silent: bool,
+    ) -> Option<ReadPass> {
+        if self.pending.is_empty() && !self.drain.is_active() {
+            return None;
+        }
+        self.limit_stuck_reads(now, replica, settings);
+        Some(ReadPass {
+            remaining: std::mem::take(&mut self.pending).into_iter(),
+            accounts: ReadAccounts::default(),
+            // Thousands of reads may wait for their round while nothing is locked anywhere.
+            may_drain: self.drain.is_active() || !bank.locks().is_empty(),
+            confirmed_round: replica.confirmed_round(),
+            applied: bank.applied(),
+            is_phase1_decided: replica.phase1_decided(),
+            is_silent,
+        })
+    }
+
+    /// Continues a pass up to the next response. Questions that have to wait stay pending.
+    pub(super) fn next_response(
+        &mut self,
+        now: Time,
+        pass: &mut ReadPass,
+        view: &ReadView<'_>,
+        journal: &mut JournalState,
+        queue: &mut ProposalQueue,
+        out: &mut Output,
+    ) -> Option<(Requester, Response)> {
+        while let Some(mut read) = pass.remaining.next() {
+            let response = if !pass.may_answer(&read) {
+                let why = Refusal::NotLeader(None);
+                (read.deadline <= now).then_some(Response::Refused { request: read.request, why })
+            } else if read.question.is_misrouted(view.bank) {
+                // Coordinators hear of a cut from the parent, just before the child has it.
+                let ledger = view.bank.ledger();
+                (ledger.has_buckets() || read.deadline <= now)
+                    .then(|| Response::Moved { request: read.request, cuts: ledger.map().cuts().to_vec() })
+            } else if let (Question::Books { query, .. }, Requester::Client(client)) =
+                (&mut read.question, read.requester)
+            {
+                let timed_out = (read.deadline <= now).then_some(Err(Unread::Unsettled(view.settings.shard)));
+                let told = match query.advance(now, (client, read.request), view, journal) {
+                    Step::Reading => continue,
+                    Step::Tell(told) => Some(told),
+                    Step::Wait => timed_out,
+                    Step::RaiseTime(time) => {
+                        self.time_raises.propose(now, time, view, queue);
+                        timed_out
+                    }
+                    Step::WaitUntil(until) => {
+                        read.deadline = until;
+                        None
+                    }
+                };
+                told.map(|told| Response::Books { request: read.request, told: Box::new(told) })
+            } else {
+                self.answer_to(now, &mut read, view, out)
+            };
+            let account = if pass.may_drain { read.question.account_to_read(view.bank) } else { None };
+            match (response, &read.question) {
+                (Some(response), Question::Status { id, .. }) if self.drain.conceals(*id) => {
+                    self.drain.keep(read.requester, response);
+                }
+                (Some(response), _) => {
+                    pass.accounts.served.extend(account.filter(|_| !has_failed(&response)));
+                    return Some((read.requester, response));
+                }
+                (None, _) => {
+                    pass.accounts.waiting.extend(account);
+                    self.pending.push(read);
+                }
+            }
+        }
+        None
+    }
+
+    /// Whether somebody may know that a transaction committed whose outcome the balance of this
+    /// account lacks (T6).
+    fn may_lack_outcomes(&self, account: AccountRef, bank: &Bank) -> bool {
+        bank.is_locked(account) && !self.drain.is_drained(account, bank)
+    }
+
+    /// The state of a named account, or `None` while outcomes are missing (T6, L6).
+    fn account_info(
+        &self,
+        account: &Account,
+        settled: Option<Stamp>,
+        bank: &Bank,
+    ) -> Option<Result<AccountInfo, Reason>> {
+        let ledger = bank.ledger();
+        let Some(position) = ledger.position(account) else { return Some(Err(Reason::UnknownAccount)) };
+        let waits = match settled {
+            Some(stamp) => ledger.settled(position) < stamp.nanos(),
+            None => self.may_lack_outcomes(AccountRef::Named(position), bank),
+        };
+        (!waits).then(|| Ok(ledger.info(position)))
+    }
+
+    /// The answer to a question whose round is confirmed, or `None` if it has to wait for the
+    /// outcomes of transactions.
+    fn answer_to(
+        &self,
+        now: Time,
+        read: &mut Pending,
+        view: &ReadView<'_>,
+        out: &mut Output,
+    ) -> Option<Response> {
+        let ReadView { bank, replica, key_clock, settings, .. } = *view;
+        let request = read.request;
+        match read.question {
+            Question::Leading => {
+                let (ballot, decided) = (replica.promised(), replica.decided());
+                // Others may contradict this state (P4). To hide the level would be worse: a
+                // coordinator would take new accounts for unknown ones.
+                let level = bank.rules().level;
+                Some(Response::leading(request, ballot, decided, level, bank.ledger().map().cuts()))
+            }
+            Question::Time { logged } if read.deadline <= now && !key_clock.may_tell_time(logged, bank) => {
+                Some(Response::Refused { request, why: Refusal::Busy })
+            }
+            Question::Time { logged } => key_clock.may_tell_time(logged, bank).then(|| {
+                let is_full = keys_in_use(bank) >= settings.limits.keys;
+                Response::Clock { request, now: key_clock.shard_time(now, bank, &settings.limits), is_full }
+            }),
+            Question::Status { id, in_full } => Some(transaction_status(request, id, in_full, bank)),
+            Question::Key { key, ends_reservation } => {
+                let is_reserved =
+                    bank.reservations().get(key).is_some_and(|held| held.is_posting || !ends_reservation);
+                Some(Response::Key { request, is_used: is_reserved || bank.keys().get(key).is_some() })
+            }
+            Question::Books { .. } => unreachable!("only clients ask about the past"),
+            Question::Account { ref account, settled, .. } => {
+                let info = self.account_info(account, settled, bank);
+                let info = info.or((read.deadline <= now).then_some(Err(Reason::LockContention)))?;
+                Some(Response::Account { request, info: info.map(Box::new) })
+            }
+            Question::Balance { account, in_full } => match self.may_lack_outcomes(account.into(), bank) {
+                false => {
+                    let balance = bank.balance(account);
+                    Some(match balance {
+                        Some(balance) if in_full => {
+                            let reserved = bank.reservations().of(account);
+                            Response::FullBalance { request, balance, reserved }
+                        }
+                        _ => Response::Balance { request, balance: balance.ok_or(Reason::UnknownAccount) },
+                    })
+                }
+                // T6: two readers could see two undecided transactions in different orders.
+                true if read.deadline <= now => {
+                    Some(Response::Balance { request, balance: Err(Reason::LockContention) })
+                }
+                true => {
+                    if !std::mem::replace(&mut read.waits, true) {
+                        out.events.push(Event::ReadWaits { account });
+                    }
+                    None
+                }
+            },
+        }
+    }
+}
+
+/// The answer to a [`Question::Status`].
+fn transaction_status(request: u64, id: TxnId, in_full: bool, bank: &Bank) -> Response {
+    let status = bank.sessions().lookup(id).map(Status::code);
+    let name = bank.sessions().name(id);
+    let participants = bank.locks().get(&id).map(|lock| lock.participants());
+    if in_full {
+        let participants = participants.map(<[ShardId]>::to_vec);
+        Response::Found { request, status, name, participants }
+    } else {
+        let participants = participants.and_then(|all| all.try_into().ok());
+        Response::Status { request, status, name, participants }
+    }
+}
+
+/// Whether the response to a read has no balance.
+fn has_failed(response: &Response) -> bool {
+    matches!(
+        response,
+        Response::Balance { balance: Err(_), .. }
+            | Response::Account { info: Err(_), .. }
+            | Response::Moved { .. }
+            | Response::Refused { .. }
+    )
+}

@@ -1,0 +1,89 @@
+//! Recovery (T4): how a leader finishes transactions that stay in doubt. Its recoverer is the same
+//! coordinator that clients use.
+
+pub(crate) mod in_doubt;
+pub(crate) mod session_expiry;
+pub(crate) mod timers;
+
+use crate::base::config::rules::RECOVERABLE;
+use crate::base::types::{NodeId, Time};
+use crate::shard::proposing::requests::Requester;
+use crate::shard::recovery::session_expiry::blocks_to_forget;
+use crate::shard::{Event, Output, Shard};
+use crate::two_phase;
+
+impl Shard {
+    /// While recovery is paused, a time-out only starts again. Set files use this, so that the rows
+    /// behind a dead coordinator meet its locks however slow the machine is.
+    pub(crate) fn pause_recovery(&mut self, is_paused: bool) {
+        self.recovery_timers.set_paused(is_paused);
+    }
+
+    /// Hands the transactions whose timers have run out to the recoverer.
+    pub(super) fn recover_in_doubt(&mut self, now: Time, out: &mut Output) {
+        for range in self.recovery_timers.take_due(now) {
+            let input = self.recovery_timers.on_timeout(
+                now,
+                range,
+                &self.bank,
+                &self.settings,
+                &mut self.jitter,
+                out,
+            );
+            if let Some(recover) = input {
+                self.recovery_step(now, recover, out);
+            }
+        }
+    }
+
+    /// Starts the expiry of idle sessions (T7).
+    pub(super) fn retire_sessions(&mut self, now: Time, out: &mut Output) {
+        let after = self.settings.pace.session_idle;
+        let due = self.session_expiry.poll(now, after, &self.bank, &self.replica, &self.requests);
+        for (session, live) in due.retire {
+            // A list of live sessions could name one that expires without a child, which would keep
+            // it.
+            let uses_spans = self.bank.sessions().issues_more() || self.bank.ledger().added_clusters() > 0;
+            let expired = uses_spans.then(|| self.bank.sessions().expired_around(session));
+            let clusters = self.bank.ledger().counted_clusters();
+            self.recovery_step(now, two_phase::Input::Retire { session, live, expired, clusters }, out);
+        }
+        // No other cluster knows these sessions, so the close also holds for one that is about to
+        // count.
+        let listed = self.settings.roster.clusters() - self.settings.topology.clusters;
+        let added = if self.bank.rules().level >= RECOVERABLE { listed } else { 0 };
+        for blocks in blocks_to_forget(&due.forget, added, self.settings.limits.batch_bytes) {
+            // If the queue is full, the next check tries again.
+            let _ = self.enqueue(now, Requester::Nobody, 0, blocks);
+        }
+    }
+
+    /// Handles news of the connections to other clusters, which the copier and the recoverer share.
+    pub(super) fn remote_input(&mut self, now: Time, input: two_phase::Input, out: &mut Output) {
+        if let Some(input) = self.copier.0.receive(now, input, &self.settings) {
+            self.recovery_step(now, input, out);
+        }
+    }
+
+    /// Steps the recoverer, and handles its requests to this server itself.
+    pub(super) fn recovery_step(&mut self, now: Time, input: two_phase::Input, out: &mut Output) {
+        let mut asked = two_phase::Output::default();
+        self.recoverer.step(now, input, &mut asked);
+        out.events.extend(asked.events.into_iter().map(Event::Recovery));
+        // Its own server speaks for this shard. Peers expect no client at their connections.
+        let is_peer =
+            |server: &NodeId| self.settings.topology.roster().shard_of(*server) == self.settings.shard;
+        out.connect.extend(asked.connect.into_iter().filter(|server| !is_peer(server)));
+        let mut answers = Vec::new();
+        for (to, request) in asked.send {
+            if to == self.settings.me {
+                answers.extend(self.request(now, Requester::Recoverer, request, out));
+            } else {
+                out.remote.push((to, request));
+            }
+        }
+        for response in answers {
+            self.reply(now, Requester::Recoverer, response, out);
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Decides when a leader starts to recover a transaction that stays in doubt (T4).
+
+use std::time::Duration;
+
+use crate::bank::command::Range;
+use crate::bank::{Bank, Effects};
+use crate::base::types::Time;
+use crate::shard::jitter::Jitter;
+use crate::shard::recovery::in_doubt::InDoubt;
+use crate::shard::settings::Settings;
+use crate::shard::{Event, Output};
+use crate::two_phase;
+
+/// A timer for each undecided YES vote of a leader.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct RecoveryTimers {
+    in_doubt: InDoubt,
+    /// While this is set, a timer that runs out only starts again.
+    is_paused: bool,
+}
+
+impl RecoveryTimers {
+    pub(crate) fn set_paused(&mut self, is_paused: bool) {
+        self.is_paused = is_paused;
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.in_doubt.clear();
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
+        self.in_doubt.next_deadline()
+    }
+
+    /// The longest time for which a recent transaction was in doubt.
+    pub(crate) fn longest_recent(&self) -> Duration {
+        self.in_doubt.longest_recent()
+    }
+
+    /// Starts and stops timers for a slot that was just applied. No drain has prolonged a
+    /// transaction since `undisturbed`.
+    pub(crate) fn applied(
+        &mut self,
+        now: Time,
+        effects: &Effects,
+        undisturbed: Time,
+        settings: &Settings,
+        jitter: &mut Jitter,
+    ) {
+        effects.prepared.iter().for_each(|range| self.watch(now, *range, settings, jitter));
+        // This comes second, because one slot may hold both a prepare and its outcome.
+        effects.settled.iter().for_each(|range| self.in_doubt.settle(now, *range, undisturbed));
+    }
+
+    /// Removes the timers that have run out. Each is then passed to [`RecoveryTimers::on_timeout`].
+    pub(crate) fn take_due(&mut self, now: Time) -> Vec<Range> {
+        self.in_doubt.due(now)
+    }
+
+    /// Watches transactions that were prepared together. A single transaction gets a random time of
+    /// its own. A group has one time, and those that are still undecided then get their own.
+    pub(crate) fn watch(&mut self, now: Time, range: Range, settings: &Settings, jitter: &mut Jitter) {
+        let timeout = settings.timeouts.in_doubt();
+        match range.count {
+            1 => self.arm(now, now + timeout, range, settings, jitter),
+            _ => self.in_doubt.add(now, range, now + timeout),
+        }
+    }
+
+    fn arm(&mut self, now: Time, from: Time, range: Range, settings: &Settings, jitter: &mut Jitter) {
+        // Jitter keeps the leaders of the participants apart. Two recoverers at once are safe, but
+        // wasteful.
+        jitter.mix(range.first);
+        let share = jitter.fraction();
+        self.in_doubt.add(now, range, from + settings.timeouts.in_doubt().mul_f64(share));
+    }
+
+    /// Restarts a timer that has run out. For a single transaction, returns the input that makes
+    /// the
+    /// recoverer finish it.
+    pub(crate) fn on_timeout(
+        &mut self,
+        now: Time,
+        range: Range,
+        bank: &Bank,
+        settings: &Settings,
+        jitter: &mut Jitter,
+        out: &mut Output,
+    ) -> Option<two_phase::Input> {
+        if self.is_paused {
+            self.watch(now, range, settings, jitter);
+            return None;
+        }
+        let one = |seq| Range { first: seq, count: 1, ..range };
+        if range.count > 1 {
+            let is_locked = |seq: &u64| bank.locks().get(&range.id(*seq)).is_some();
+            let locked: Vec<u64> = range.seqs().filter(is_locked).collect();
+            locked.into_iter().for_each(|seq| self.arm(now, now, one(seq), settings, jitter));
+            return None;
+        }
+        let id = range.id(range.first);
+        let lock = bank.locks().get(&id).expect("T5: only undecided transactions are in doubt");
+        let (participants, name) = (lock.participants().to_vec(), lock.name());
+        out.events.push(Event::Recovering { id });
+        self.watch(now, range, settings, jitter);
+        Some(two_phase::Input::Recover { id, name, participants, home: settings.shard })
+    }
+}

@@ -1,0 +1,175 @@
+//! Decides when a server takes a snapshot of its own state.
+//!
+//! All servers take snapshots after the same slots: at the first agreed slot (P4) after a certain
+//! number of bytes of decided values. Most of them therefore have the same snapshots, and a
+//! transfer that one server began can continue at any other. That number depends on the
+//! configuration and on the size of the last snapshot: see [`LOG_BYTES_PER_SNAPSHOT_BYTE`]. Narrow
+//! records count at their full width, because a restart takes as long for them.
+
+use crate::bank::command;
+use crate::bank::{Bank, Image};
+use crate::base::config::Limits;
+use crate::base::types::{Slot, Value};
+use crate::paxos::disk_space::record_bytes;
+
+/// The least bytes of decided values between two snapshots, for each byte of the earlier one.
+/// Otherwise a server with ten million accounts, or with as many named transfers to remember, would
+/// write more snapshots than log.
+///
+/// The size of the last snapshot counts, not the present size of the state. Named transfers let the
+/// state grow as fast as the log, so by its present size no snapshot would ever be due.
+const LOG_BYTES_PER_SNAPSHOT_BYTE: u64 = 4;
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct SnapshotSchedule {
+    /// The bytes from the configuration. With `u64::MAX` there are no snapshots.
+    every: u64,
+    /// The bytes of decided values until the next snapshot.
+    due: u64,
+    digest_slots: u64,
+    piece_bytes: u32,
+    /// The bytes of decided values since the last snapshot.
+    bytes: u64,
+    /// A snapshot that no majority has confirmed yet, and the end of its journal.
+    waiting: Option<(Image, u64)>,
+}
+
+impl SnapshotSchedule {
+    /// Starts with a new bank, or with one from a snapshot.
+    pub(crate) fn new(limits: &Limits, bank: &Bank) -> SnapshotSchedule {
+        let Limits { snapshot_bytes: every, digest_slots, piece_bytes, .. } = *limits;
+        let mut snapshot_schedule =
+            SnapshotSchedule { every, due: every, digest_slots, piece_bytes, bytes: 0, waiting: None };
+        snapshot_schedule.begin(bank.image_bytes());
+        snapshot_schedule
+    }
+
+    /// Starts counting after a snapshot of this size.
+    fn begin(&mut self, last_bytes: u64) {
+        self.due = self.every.max(LOG_BYTES_PER_SNAPSHOT_BYTE * last_bytes);
+        self.bytes = 0;
+    }
+
+    /// Counts a slot that the bank has just applied, and takes a snapshot if one is due. A snapshot
+    /// that still waits for its confirmation is then obsolete.
+    pub(crate) fn applied(&mut self, bank: &Bank, value: &Value) {
+        if self.every == u64::MAX {
+            return;
+        }
+        // A restart takes its time for each transfer, however few bytes that has.
+        self.bytes += record_bytes(value) + command::saved_bytes(&value.0) as u64;
+        if self.bytes >= self.due && bank.applied().0.is_multiple_of(self.digest_slots) {
+            let image = bank.image(self.piece_bytes);
+            self.begin(image.info().bytes);
+            self.waiting = Some((image, bank.ledger().head().position));
+        }
+    }
+
+    /// Continues with the bank from another server's snapshot. That server started counting there
+    /// as well.
+    pub(crate) fn jumped(&mut self, bank: &Bank) {
+        self.begin(bank.image_bytes());
+        self.waiting = None;
+    }
+
+    /// Whether a snapshot waits to be written.
+    pub(crate) fn waits(&self) -> bool {
+        self.waiting.is_some()
+    }
+
+    /// Hands out the snapshot once a majority has confirmed the digest of its slot or of a later
+    /// one (P4). A later digest confirms the earlier state as well. Snapshots go to other servers
+    /// and replace log, so they must hold a state that a majority had.
+    ///
+    /// A majority has to have `synced` the journal up to the snapshot, because a server that starts
+    /// from the snapshot computes no earlier event (J2).
+    pub(crate) fn take_confirmed(&mut self, confirmed: Slot, synced: u64) -> Option<Image> {
+        self.needs_journal(confirmed).filter(|needed| *needed <= synced)?;
+        self.waiting.take().map(|(image, _)| image)
+    }
+
+    /// The end of the journal in the waiting snapshot, once that is confirmed.
+    pub(crate) fn needs_journal(&self, confirmed: Slot) -> Option<u64> {
+        self.waiting.as_ref().filter(|(image, _)| image.info().slot <= confirmed).map(|(_, end)| *end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bank::command::{self, Range};
+    use crate::bank::{Bank, Effects};
+    use crate::base::config::Topology;
+    use crate::base::types::{AccountId, Session, ShardId, Transfer};
+
+    /// Applies slots with these blocks until there is a snapshot. Returns the bytes of decided
+    /// values until then, and the size of the snapshot.
+    fn until_a_snapshot(
+        bank: &mut Bank,
+        snapshot_schedule: &mut SnapshotSchedule,
+        mut blocks: impl FnMut(&mut Vec<u8>),
+    ) -> (u64, u64) {
+        let (mut decided, mut effects) = (0, Effects::default());
+        loop {
+            let mut bytes = Vec::new();
+            blocks(&mut bytes);
+            let value = Value(bytes.into());
+            bank.apply(bank.applied().next(), &value, &mut effects);
+            snapshot_schedule.applied(bank, &value);
+            decided += record_bytes(&value);
+            if let Some(image) = snapshot_schedule.take_confirmed(bank.applied(), 0) {
+                return (decided, image.info().bytes);
+            }
+        }
+    }
+
+    fn shard(accounts: u64, snapshot_bytes: u64) -> (Bank, SnapshotSchedule, Limits) {
+        let topology = Topology { clusters: 1, servers_per_cluster: 3, accounts, initial_balance: 1 };
+        let limits = Limits { snapshot_bytes, digest_slots: 1, ..Limits::default() };
+        let bank = Bank::new(topology, ShardId(1));
+        let snapshot_schedule = SnapshotSchedule::new(&limits, &bank);
+        (bank, snapshot_schedule, limits)
+    }
+
+    #[test]
+    fn balances_are_not_written_more_often_than_transfers() {
+        for (accounts, snapshot_bytes, due) in
+            [(10, 5_000, 5_000), (1_000, 5_000, 32_000), (1_000, 40_000, 40_000)]
+        {
+            let (mut bank, mut snapshot_schedule, _) = shard(accounts, snapshot_bytes);
+            for _ in 0..2 {
+                let (decided, _) = until_a_snapshot(&mut bank, &mut snapshot_schedule, |_| ());
+                assert!((due..due + 500).contains(&decided), "{decided} bytes with {accounts} accounts");
+            }
+        }
+    }
+
+    /// The bank remembers named transfers as long as their session lives, so they count towards the
+    /// size of a snapshot. Without that, they take more space than the log between two snapshots.
+    /// If those that no snapshot holds yet counted as well, there would be no snapshot while their
+    /// number grows.
+    #[test]
+    fn what_is_remembered_counts_like_balances() {
+        let (mut bank, mut snapshot_schedule, limits) = shard(10, 5_000);
+        let session = Session::new(ShardId(1), 1);
+        until_a_snapshot(&mut bank, &mut snapshot_schedule, command::with_client_id::put_open);
+        let (mut next, mut last) = (1, 0);
+        for _ in 0..5 {
+            let (decided, bytes) = until_a_snapshot(&mut bank, &mut snapshot_schedule, |out| {
+                let transfers = [Transfer { from: AccountId(1), to: AccountId(2), amount: 0 }; 10];
+                let range = Range { session, first: next, count: 10 };
+                command::with_client_id::put_transfers(out, range, &transfers);
+                next += 10;
+            });
+            let due = 5_000.max(4 * last);
+            assert!(
+                (due..due + 500).contains(&decided) || last == 0,
+                "{decided} bytes after a snapshot of {last}"
+            );
+            // A server that starts from the snapshot continues to count from there.
+            assert_eq!(SnapshotSchedule::new(&limits, &bank), snapshot_schedule);
+            last = bytes;
+        }
+        assert!(last > 50_000, "{last}");
+    }
+}

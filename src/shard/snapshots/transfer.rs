@@ -1,0 +1,235 @@
+//! Catching up by snapshot, for a server that lags behind the oldest entry of the others.
+//!
+//! ```text
+//! S1 (leads, or was asked)            S3 (lags)
+//!  ├─ Snapshot(slot, digest, size) ────►│  replaces the entries that S3 lacks
+//!  │◄──────────────── GetPiece(0) ──────┤
+//!  ├─ Piece(0) ────────────────────────►│  one at a time, to leave room for other traffic
+//!  │        …                           │  digest recomputed, written, synced
+//!  │◄─ position: the snapshot's slot ───┤  entries follow
+//! ```
+//!
+//! Servers take snapshots after the same slots, and equal states have equal bytes. A transfer can
+//! therefore continue at any server with the same snapshot, after a change of leader or a broken
+//! connection. The sender keeps a snapshot until its transfer ends, and the receiver does not
+//! switch to a newer one. Transfers therefore end however often servers take snapshots.
+
+use std::time::Duration;
+
+use crate::bank::{Bank, Image, ImageError, Incoming};
+use crate::base::types::{NodeId, Slot, SnapshotInfo, Time, Value};
+use crate::paxos::{Message, Replica};
+use crate::shard::settings::Settings;
+use crate::shard::{Event, Output};
+
+/// The snapshots that a server has saved, receives and installs.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct SnapshotTransfer {
+    /// The newest durable snapshot on this server's disk.
+    saved: Option<SnapshotInfo>,
+    receiving: Option<Receiving>,
+    /// Until this time the server asks for no snapshot, because it had no space for the last one.
+    not_before: Time,
+    /// The bank of a snapshot that has arrived completely and is not durable yet.
+    installing: Option<Bank>,
+    /// The state that a snapshot has replaced, until all of its memory is freed.
+    replaced: Option<Image>,
+}
+
+/// A snapshot that another server is sending.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct Receiving {
+    incoming: Incoming,
+    /// The server that was asked last.
+    from: NodeId,
+    /// When this server last asked for a piece or received one.
+    active: Time,
+}
+
+/// A piece that another server asks for and that the driver reads from disk.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct ReadPiece {
+    pub to: NodeId,
+    pub slot: Slot,
+    pub n: u64,
+}
+
+/// After this many election time-outs without an answer, a newer snapshot replaces the one that is
+/// being received.
+const GIVE_UP_AFTER_ELECTIONS: u32 = 4;
+/// A request for a piece is resent after this many heartbeat intervals without an answer.
+const RETRY_AFTER_HEARTBEATS: u32 = 2;
+/// How long a server that had no space for a snapshot asks for no other.
+const NO_SPACE_BACKOFF: Duration = Duration::from_secs(5);
+
+impl SnapshotTransfer {
+    pub(crate) fn new(saved: Option<SnapshotInfo>) -> SnapshotTransfer {
+        SnapshotTransfer { saved, ..SnapshotTransfer::default() }
+    }
+
+    /// Frees a part of a replaced state. Freeing all of it would take too long for one turn.
+    pub(crate) fn free_replaced(&mut self) {
+        self.replaced.take_if(|image| !image.free_some());
+    }
+
+    /// Keeps the state that a snapshot has replaced, to free it over several turns.
+    pub(crate) fn free_later(&mut self, replaced: Image) {
+        self.replaced = Some(replaced);
+    }
+
+    pub(crate) fn set_saved(&mut self, saved: Option<SnapshotInfo>) {
+        self.saved = saved;
+    }
+
+    /// Takes the bank of a received snapshot, if the snapshot on disk for slot `durable` covers it.
+    pub(crate) fn take_received(&mut self, durable: Slot) -> Option<Bank> {
+        self.installing.take_if(|bank| bank.applied() <= durable)
+    }
+
+    /// The newest durable snapshot on this server's disk.
+    pub(crate) fn saved(&self) -> Option<SnapshotInfo> {
+        self.saved
+    }
+
+    /// The server that sends this one a snapshot.
+    pub(crate) fn receives_from(&self) -> Option<NodeId> {
+        self.receiving.as_ref().map(|transfer| transfer.from)
+    }
+
+    /// Whether a snapshot from another server has arrived completely and is not durable yet.
+    pub(crate) fn is_installing(&self) -> bool {
+        self.installing.is_some()
+    }
+
+    /// Offers the newest snapshot to the servers whose entries are gone.
+    pub(crate) fn offer(&self, out: &mut Output) {
+        for to in std::mem::take(&mut out.paxos.gone) {
+            if let Some(info) = self.saved {
+                out.paxos.now.push((to, Message::Snapshot(info)));
+            }
+        }
+    }
+
+    /// Handles a message about snapshots. Returns any other message, which is for the replica.
+    pub(crate) fn on_message(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        message: Message,
+        replica: &mut Replica,
+        settings: &Settings,
+        out: &mut Output,
+    ) -> Option<Message> {
+        match message {
+            Message::Snapshot(info) => self.on_offer(now, from, info, replica, settings, out),
+            Message::GetPiece { slot, n } => out.pieces.push(ReadPiece { to: from, slot, n }),
+            Message::Piece { slot, n, bytes } => {
+                self.on_piece(now, from, (slot, n, &bytes), replica, settings, out)
+            }
+            other => return Some(other),
+        }
+        None
+    }
+
+    /// Sends the piece that a [`ReadPiece`] asked for. `None` means that the snapshot no longer
+    /// exists.
+    pub(crate) fn send_piece(&self, read: ReadPiece, bytes: Option<Value>, out: &mut Output) {
+        let ReadPiece { to, slot, n } = read;
+        match bytes {
+            Some(bytes) => out.paxos.now.push((to, Message::Piece { slot, n, bytes })),
+            // The transfer began at another server, or long ago. There is a newer snapshot.
+            None => {
+                out.paxos.gone.push(to);
+                self.offer(out);
+            }
+        }
+    }
+
+    fn on_offer(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        info: SnapshotInfo,
+        replica: &Replica,
+        settings: &Settings,
+        out: &mut Output,
+    ) {
+        let early = now < self.not_before;
+        if info.slot <= replica.decided() || self.installing.is_some() || early {
+            return;
+        }
+        let retry = settings.timeouts.heartbeat() * RETRY_AFTER_HEARTBEATS;
+        let give_up = settings.timeouts.election() * GIVE_UP_AFTER_ELECTIONS;
+        if let Some(transfer) = &self.receiving {
+            let idle = now.since(transfer.active);
+            let same = transfer.incoming.info() == info;
+            // The last request or its answer may be lost, or no server may have the snapshot any
+            // more.
+            if same && idle < retry || !same && idle < give_up {
+                return;
+            }
+        }
+        if self.receiving.as_ref().is_none_or(|transfer| transfer.incoming.info() != info) {
+            match Incoming::new(info, &settings.topology, settings.shard) {
+                Ok(incoming) => self.receiving = Some(Receiving { incoming, from, active: now }),
+                Err(why) => return out.events.push(Event::SnapshotRefused { from, slot: info.slot, why }),
+            }
+            out.events.push(Event::SnapshotBegun { from, slot: info.slot });
+        }
+        self.request_piece(now, from, out);
+    }
+
+    fn request_piece(&mut self, now: Time, from: NodeId, out: &mut Output) {
+        let Some(transfer) = &mut self.receiving else { return };
+        let Some(n) = transfer.incoming.wanted() else { return };
+        transfer.active = now;
+        if std::mem::replace(&mut transfer.from, from) != from {
+            out.events.push(Event::SnapshotMoved { from, slot: transfer.incoming.info().slot });
+        }
+        out.paxos.now.push((from, Message::GetPiece { slot: transfer.incoming.info().slot, n }));
+    }
+
+    fn on_piece(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        (slot, n, bytes): (Slot, u64, &Value),
+        replica: &mut Replica,
+        settings: &Settings,
+        out: &mut Output,
+    ) {
+        // Entries may have arrived since, from a server that still had them.
+        let decided = replica.decided();
+        self.receiving.take_if(|transfer| transfer.incoming.info().slot <= decided);
+        let Some(transfer) = &mut self.receiving else { return };
+        let wanted = transfer.incoming.wanted();
+        if transfer.incoming.info().slot != slot || wanted != Some(n) || !transfer.incoming.push(&bytes.0) {
+            return;
+        }
+        // The campaign waits for this transfer, which makes progress.
+        replica.catching_up(now);
+        if transfer.incoming.wanted().is_some() {
+            return self.request_piece(now, from, out);
+        }
+        let Some(Receiving { incoming, .. }) = self.receiving.take() else { return };
+        let received = incoming.finish().and_then(|bank| {
+            let bank = bank.with_limits(&settings.limits);
+            bank.check_rules()?;
+            Ok(bank)
+        });
+        match received {
+            Ok(bank) => {
+                out.snapshot = Some((bank.image(settings.limits.piece_bytes), true));
+                self.installing = Some(bank);
+            }
+            Err(ImageError::NewerRules(newer_rules)) => out.newer_rules = Some(newer_rules),
+            Err(why) => out.events.push(Event::SnapshotRefused { from, slot, why }),
+        }
+    }
+
+    /// Gives up a snapshot for which there was no space. Entries may still arrive.
+    pub(crate) fn on_lost(&mut self, now: Time) {
+        self.installing = None;
+        self.not_before = now + NO_SPACE_BACKOFF;
+    }
+}

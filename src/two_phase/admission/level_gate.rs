@@ -1,0 +1,216 @@
+//! The wait for shards whose rules do not support an operation yet.
+//!
+//! A leader reports the level of its shard's rules, but the level may rise later: servers are
+//! upgraded, and a new bank leaves its first rules within moments. A coordinator therefore believes
+//! a low level only if a leader has reported it since the operation arrived, and keeps asking while
+//! the operation waits.
+//!
+//! Named accounts wait until all founders have their level, so that none of them is refused for its
+//! name alone. A shard without a majority does not keep them from the others. A request may thus
+//! take effect, and its repetition find older rules. `reads/key_checks.rs` lets that one through.
+
+use std::slice;
+
+use crate::base::config::Timeouts;
+use crate::base::config::rules::{EXTENDED, LEDGER, RECOVERABLE};
+use crate::base::types::{Reason, ShardId, Time};
+use crate::ledger::Unread;
+use crate::two_phase::admission::queue::{Stop, Unsent, Work};
+use crate::two_phase::io::{Outcome, Output};
+use crate::two_phase::links::Links;
+use crate::two_phase::links::link::{Question, ShardLink};
+use crate::two_phase::links::servers::Reach;
+use crate::two_phase::message::Request;
+use crate::two_phase::transaction::Txn;
+
+/// The level of one shard's rules, as far as its leaders have reported it.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct KnownLevel {
+    highest: u32,
+    /// The last probe to which a leader reported its level.
+    last_probe: u64,
+    /// When the leader was asked first, if it has not answered since.
+    waiting_since: Option<Time>,
+    /// The earliest time at which the leader may be asked again.
+    next_question: Time,
+    /// Whether the shard has lacked a majority, or kept an operation waiting in silence, since
+    /// its last report.
+    was_unreachable: bool,
+}
+
+impl KnownLevel {
+    pub(crate) fn reaches(&self, level: u32) -> bool {
+        self.highest >= level
+    }
+
+    pub(crate) fn raise(&mut self, level: u32) {
+        self.highest = self.highest.max(level);
+    }
+
+    /// A leader has answered the probe with this number.
+    pub(crate) fn reported(&mut self, probe: u64, level: u32) {
+        self.raise(level);
+        self.last_probe = self.last_probe.max(probe);
+        self.was_unreachable = false;
+        self.forget_question();
+    }
+
+    pub(crate) fn unreachable(&mut self) {
+        self.was_unreachable = true;
+    }
+
+    pub(crate) fn forget_question(&mut self) {
+        self.waiting_since = None;
+    }
+}
+
+/// The level that the next step of an operation needs.
+#[derive(Clone, Copy)]
+struct Requirement<'a> {
+    shards: &'a [ShardId],
+    level: u32,
+    /// Whether the operation goes on once it is certain that the level is lower.
+    is_optional: bool,
+    /// Whether all other shards need the level, too, unless they cannot be reached.
+    is_everywhere: bool,
+}
+
+impl Requirement<'_> {
+    fn of(unsent: &Unsent) -> Requirement<'_> {
+        let (shards, level, is_optional) = match (&unsent.check, &unsent.work) {
+            // A shard with older rules has no new accounts.
+            (Some(check), _) => (slice::from_ref(check.shard()), EXTENDED, true),
+            (None, Work::Txn(txn)) => (&txn.participants()[..], txn.level(), false),
+            (None, Work::Account { shards, .. }) => (&shards[..], LEDGER, false),
+            (None, Work::Query { shards, query }) => (&shards[..], query.level(), false),
+            (None, Work::Read { shard, question: Question::Statement(..), .. }) => {
+                (slice::from_ref(shard), EXTENDED, false)
+            }
+            // Where nothing can be reserved, an ordinary read tells the full balance.
+            (None, Work::Read { shard, .. }) => (slice::from_ref(shard), EXTENDED, true),
+        };
+        let is_everywhere = level >= LEDGER && unsent.work.txn().is_none_or(Txn::may_be_new_request);
+        Requirement { shards, level, is_optional, is_everywhere }
+    }
+}
+
+/// The level that an operation needs. Once all shards that matter have it, some operations find
+/// out whether they have level 6, too.
+fn requirement<'a>(unsent: &'a Unsent, links: &Links) -> Requirement<'a> {
+    let needed = Requirement::of(unsent);
+    let prefers_newer = match &unsent.work {
+        Work::Txn(txn) => txn.prefers_newer_rules(),
+        Work::Query { query, .. } => query.cursor().is_some(),
+        _ => false,
+    };
+    match prefers_newer && links_below(needed, links).next().is_none() {
+        true => Requirement { level: RECOVERABLE, is_optional: true, is_everywhere: false, ..needed },
+        false => needed,
+    }
+}
+
+/// Whether a transaction has only just asked its leaders for level 6.
+pub(crate) fn awaits_newer_rules(now: Time, unsent: &Unsent, links: &Links, timeouts: &Timeouts) -> bool {
+    unsent.work.txn().is_some()
+        && now.since(unsent.since) < timeouts.election()
+        && matches!(requirement(unsent, links), Requirement { level: RECOVERABLE, is_optional: true, .. })
+}
+
+/// The links to those shards that are not known to have the level that an operation needs.
+pub(crate) fn links_below_level<'a>(
+    unsent: &Unsent,
+    links: &'a Links,
+) -> impl Iterator<Item = &'a ShardLink> + Clone {
+    links_below(requirement(unsent, links), links)
+}
+
+fn links_below<'a>(
+    Requirement { shards, level, is_everywhere, .. }: Requirement<'_>,
+    links: &'a Links,
+) -> impl Iterator<Item = &'a ShardLink> + Clone {
+    let all = if is_everywhere { links.founders() } else { &[] };
+    let is_below = move |link: &&ShardLink| !link.level.reaches(level);
+    let others =
+        all.iter().filter(is_below).filter(|l| !l.level.was_unreachable && !shards.contains(&l.shard));
+    shards.iter().map(|shard| &links[shard.index()]).filter(is_below).chain(others)
+}
+
+/// Lets an operation go on if its shards have the level that it needs, or if it can do without.
+/// Otherwise asks their leaders again.
+pub(crate) fn await_level(
+    now: Time,
+    unsent: &Unsent,
+    links: &mut Links,
+    timeouts: &Timeouts,
+    out: &mut Output,
+) -> Result<(), Stop> {
+    let Requirement { level, is_optional, is_everywhere, .. } = requirement(unsent, links);
+    let is_overdue = now.since(unsent.since) >= timeouts.read();
+    if is_overdue && is_everywhere {
+        // The search may need longer to show that a shard has no majority, and it would begin
+        // anew with each operation.
+        let silent = links.iter_mut().filter(|link| link.level.last_probe < unsent.first_probe);
+        silent.for_each(|link| link.level.unreachable());
+    }
+    let below = || links_below_level(unsent, links);
+    let is_current = below().all(|link| link.level.last_probe >= unsent.first_probe);
+    if below().next().is_none() || is_current && is_optional {
+        return Ok(());
+    }
+    if is_current && is_overdue {
+        return Err(Stop::OlderRules);
+    }
+    let lost = below().find(|link| link.servers.reach == Reach::NoQuorum);
+    if let (Some(link), Work::Query { .. }) = (lost, &unsent.work) {
+        return Err(Stop::Answer(Outcome::Read(Box::new(Err(Unread::NoMajority(link.shard))))));
+    }
+    if lost.is_some() || is_overdue && unsent.routed_txn().is_some() {
+        return Err(Stop::Answer(unsent.work.unsent(Reason::NoQuorum)));
+    }
+    for shard in below().map(|link| link.shard).collect::<Vec<_>>() {
+        // Each such operation needs an answer of its own, so it does not wait for the next
+        // interval.
+        let known = &mut links[shard.index()].level;
+        if level == RECOVERABLE && known.waiting_since.is_none() && known.last_probe < unsent.first_probe {
+            known.next_question = now;
+        }
+        ask_for_level(now, shard, level, links, timeouts, out);
+    }
+    Err(Stop::NotYet)
+}
+
+/// Whether an operation cannot do without a level, and all shards that lack it have reported so to
+/// this probe or a later one.
+pub(crate) fn lacks_level_since(probe: u64, unsent: &Unsent, links: &Links) -> bool {
+    let needed = Requirement::of(unsent);
+    let oldest_report = links_below(needed, links).map(|link| link.level.last_probe).min();
+    !needed.is_optional && oldest_report.is_some_and(|oldest| oldest >= probe)
+}
+
+/// Asks the leader of a shard whose rules were below this level when it last reported them.
+pub(crate) fn ask_for_level(
+    now: Time,
+    shard: ShardId,
+    level: u32,
+    links: &mut Links,
+    timeouts: &Timeouts,
+    out: &mut Output,
+) {
+    let link = &mut links[shard.index()];
+    let is_due = !link.level.reaches(level) && link.level.next_question <= now;
+    let Some(leader) = link.leader().filter(|_| is_due) else { return };
+    // Another server may lead by now if this one hangs.
+    if *link.level.waiting_since.get_or_insert(now) + timeouts.unreachable() <= now {
+        return links.search(now, shard.index());
+    }
+    link.level.next_question = now + timeouts.heartbeat();
+    out.send.push((leader, Request::Probe { request: links.request_number(), campaign: false }));
+}
+
+/// When to ask again for the levels that an operation waits for.
+pub(crate) fn next_level_request(unsent: &Unsent, links: &Links) -> Option<Time> {
+    links_below_level(unsent, links)
+        .filter(|link| link.leader().is_some())
+        .map(|link| link.level.next_question)
+        .min()
+}

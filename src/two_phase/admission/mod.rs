@@ -1,0 +1,231 @@
+//! Admission: the checks that an operation passes before it is sent.
+//!
+//! An operation may need these things, in this order:
+//!
+//! 1. the knowledge that its accounts exist (`account_discovery.rs`),
+//! 2. if its client chose the id, the knowledge that the session exists (`client_sessions.rs`),
+//! 3. participants that have a majority and disk space (`unavailable.rs`),
+//! 4. participants whose rules have a sufficient level (`level_gate.rs`),
+//! 5. if it has the key of a numbered account, the time of the key's shard (`keyed.rs`),
+//! 6. a sequence number in the coordinator's session (`own_session.rs`).
+//!
+//! A transaction that is retried needs a pause (`retry.rs`), and then begins at step 3.
+
+pub(crate) mod batch;
+pub(crate) mod flow_control;
+pub(crate) mod level_gate;
+pub(crate) mod queue;
+
+use crate::base::types::{AccountId, Reason, ShardId, Time, TxnId};
+use crate::two_phase::admission::queue::{Stop, Unsent, Wait, Work};
+use crate::two_phase::coordinator::Coordinator;
+use crate::two_phase::io::{Outcome, Output};
+use crate::two_phase::links::link::Question;
+use crate::two_phase::numbered::account_discovery::AccountCheck;
+use crate::two_phase::numbered::keyed;
+use crate::two_phase::order::Held;
+use crate::two_phase::reads::Obstacle;
+use crate::two_phase::{prepare, reads};
+
+impl Coordinator {
+    /// Accepts an operation, as soon as its accounts are known to exist.
+    pub(super) fn check_accounts_exist(&mut self, now: Time, tag: u64, work: Work, out: &mut Output) {
+        match self.accounts.last_unknown(&self.topology, &work) {
+            Some(unknown) => self.await_account(now, Unsent::new(now, tag, work, &self.links), unknown),
+            None => self.accept(now, tag, work, out),
+        }
+    }
+
+    fn await_account(&mut self, now: Time, unsent: Unsent, (account, shard): (AccountId, ShardId)) {
+        self.find_leaders(now, &[shard]);
+        self.admission.push(AccountCheck::attach(unsent, account, shard, &self.links));
+    }
+
+    /// Asks whether an account exists, or lets the operation go on after the answer.
+    fn check_account(&mut self, now: Time, unsent: Unsent, check: AccountCheck, out: &mut Output) {
+        if !check.is_answered() {
+            let Coordinator { accounts, admission, reads, links, .. } = self;
+            return accounts.ask(unsent, check, admission, reads, links, out);
+        }
+        // The operation may have another unknown account in another shard.
+        let next = self.accounts.last_unknown(&self.topology, &unsent.work);
+        match next.filter(|(account, _)| *account != check.account()) {
+            Some(unknown) => self.await_account(now, unsent, unknown),
+            None => self.accept(now, unsent.tag, unsent.work, out),
+        }
+    }
+
+    /// Accepts an operation without asking whether its accounts exist.
+    pub(super) fn accept(&mut self, now: Time, tag: u64, mut work: Work, out: &mut Output) {
+        match &mut work {
+            Work::Read { shard, question: question @ Question::Balance(_), .. } => {
+                return reads::begin_numbered(now, tag, *shard, *question, &mut self.links, out);
+            }
+            Work::Read { shard, .. } => self.find_leaders(now, &[*shard]),
+            Work::Account { shards, .. } | Work::Query { shards, .. } => self.find_leaders(now, shards),
+            Work::Txn(txn) => {
+                if let Some(id) = txn.client_id() {
+                    let unsent = Unsent::new(now, tag, work, &self.links);
+                    return self.accept_with_client_id(now, id, unsent, out);
+                }
+                if let Some((key, _)) = txn.key_mut() {
+                    key.accepted(&self.links);
+                }
+                txn.reroute(self.links.map());
+                self.find_leaders(now, txn.participants());
+            }
+        }
+        let mut unsent = Unsent::new(now, tag, work, &self.links);
+        // Usually a transaction has all that it needs, and overtakes none if it skips the queue.
+        let may_skip = unsent.work.txn().is_some() && !self.admission.has_queue();
+        if may_skip && self.check_ready(now, &mut unsent, out).is_ok() {
+            return self.dispatch(now, unsent, out);
+        }
+        self.admission.push(unsent);
+    }
+
+    /// Accepts a transaction whose id the client chose, once its session is known to exist.
+    fn accept_with_client_id(&mut self, now: Time, id: TxnId, unsent: Unsent, out: &mut Output) {
+        let tag = unsent.tag;
+        if id.seq == 0 || id.seq > self.max_client_seq() {
+            return out.answer(tag, Outcome::SessionFull);
+        }
+        if !self.may_have_issued(id.session) {
+            return out.answer(tag, Outcome::Forgotten);
+        }
+        let session = id.session;
+        let Coordinator { client_sessions, admission, links, timeouts, .. } = self;
+        if !client_sessions.is_known(session) {
+            // A shard makes room for any session of another shard at its first use. If this one was
+            // never opened, nobody would ever close it, so its issuer is asked first.
+            admission.park(Wait::Issuer(session), unsent);
+            return client_sessions.keep_alive(now, session, admission, links, timeouts, out);
+        }
+        client_sessions.keep_alive(now, session, admission, links, timeouts, out);
+        self.execute_with_client_id(now, unsent, out);
+    }
+
+    /// Goes on with a transaction whose session is known to exist.
+    pub(super) fn execute_with_client_id(&mut self, now: Time, unsent: Unsent, out: &mut Output) {
+        let Unsent { tag, work: Work::Txn(txn), .. } = unsent else { unreachable!("reads have no ids") };
+        txn.participants().iter().for_each(|shard| self.links.search_unless_watched(now, *shard));
+        match txn.client_id() {
+            // Every shard supports a single transfer, so it needs nothing else.
+            Some(id) if txn.level() == 0 => {
+                let group_id = prepare::begin_with_client_id(tag, id, txn, &mut self.groups, &mut self.links);
+                if self.groups[&group_id].obstacle(now, &self.links).is_some() {
+                    self.evaluate(now, group_id, out);
+                }
+            }
+            _ => self.admission.push(Unsent::new(now, tag, Work::Txn(txn), &self.links)),
+        }
+    }
+
+    /// Looks at every waiting operation, and lets it go on as far as it can.
+    pub(super) fn admit(&mut self, now: Time, out: &mut Output) {
+        self.admission.end_pauses(now);
+        while let Some((tag, txn)) = self.reads.pop_repetition() {
+            self.accept(now, tag, Work::Txn(txn), out);
+        }
+        let mut staying = Vec::new();
+        // Transactions of named accounts do not overtake one that waits for a mere probe.
+        let mut keeps_order = false;
+        // An operation whose accounts turn out to exist is queued again, and goes on in this turn.
+        while let Some(mut unsent) = self.admission.pop() {
+            unsent.is_held = keeps_order && unsent.routed_txn().is_some_and(|txn| txn.request().is_some());
+            let result = match unsent.check {
+                Some(check) if check.is_answered() => {
+                    check.ensure_fresh(now, &unsent, &self.links, &self.limits)
+                }
+                Some(check) => {
+                    self.accounts.await_shard(now, &unsent, check, &mut self.links, &self.timeouts, out)
+                }
+                None if unsent.is_held => Err(Stop::NotYet),
+                None => self.check_ready(now, &mut unsent, out),
+            };
+            match result {
+                Ok(()) => self.dispatch(now, unsent, out),
+                Err(Stop::NotYet) => {
+                    keeps_order |= level_gate::awaits_newer_rules(now, &unsent, &self.links, &self.timeouts);
+                    staying.push(unsent);
+                }
+                Err(Stop::Refused(why)) => match unsent.work {
+                    Work::Txn(txn) => self.refuse(now, unsent.tag, txn, why, out),
+                    work => out.answer(unsent.tag, work.unsent(why)),
+                },
+                Err(Stop::OlderRules) => self.refuse_for_older_rules(now, unsent, out),
+                Err(Stop::Answer(outcome)) => out.answer(unsent.tag, outcome),
+            }
+        }
+        self.admission.put_back(staying);
+    }
+
+    /// Finds out whether an operation on known accounts has all that it needs from their shards,
+    /// and asks for the first thing that is missing.
+    fn check_ready(&mut self, now: Time, unsent: &mut Unsent, out: &mut Output) -> Result<(), Stop> {
+        let needs_session = unsent.needs_session();
+        if let Work::Txn(txn) = &mut unsent.work {
+            txn.reroute(self.links.map());
+            let obstacle = self.links.obstacle(now, txn.participants());
+            let obstacle = obstacle
+                .filter(|why| *why != Reason::StorageFull || !(txn.claim_reserve() || txn.uses_reserve()));
+            if let Some(why) =
+                obstacle.or(self.session.obstacle(now, self.timeouts.read()).filter(|_| needs_session))
+            {
+                return Err(Stop::Refused(why));
+            }
+        }
+        let awaited = level_gate::await_level(now, unsent, &mut self.links, &self.timeouts, out);
+        // The operations of a pipeline would otherwise wait for newer rules one after the other.
+        if let Err(Stop::NotYet) = awaited
+            && let Some(probe) = self.pipelines.0.first_probe_of_failed_wait(unsent.tag)
+            && level_gate::lacks_level_since(probe, unsent, &self.links)
+        {
+            return Err(Stop::OlderRules);
+        }
+        awaited?;
+        keyed::await_clock(now, unsent, &mut self.links, &self.timeouts, &self.limits, out)
+    }
+
+    /// Refuses an operation that needs newer rules, unless its key may have been used (T8).
+    fn refuse_for_older_rules(&mut self, now: Time, unsent: Unsent, out: &mut Output) {
+        self.pipelines.0.note_failed_wait(unsent.tag);
+        match unsent.work {
+            Work::Txn(txn) if txn.may_be_new_request() && reads::can_read_key(&txn, &self.links) => {
+                self.reads.queue_key_check(now, unsent.tag, txn, Obstacle::OlderRules)
+            }
+            _ => out.answer(unsent.tag, Outcome::Unsupported),
+        }
+    }
+
+    /// Starts the next step of an operation that is ready for it.
+    fn dispatch(&mut self, now: Time, unsent: Unsent, out: &mut Output) {
+        if let Some(check) = unsent.check {
+            return self.check_account(now, unsent, check, out);
+        }
+        match unsent.work {
+            Work::Read { shard, question: Question::Statement(account, count), .. }
+                if !self.links[shard.index()].has_spare_weight() =>
+            {
+                let question = Question::Unlocked(account, count);
+                reads::begin_numbered(now, unsent.tag, shard, question, &mut self.links, out)
+            }
+            Work::Read { shard, question, .. } => {
+                reads::begin_numbered(now, unsent.tag, shard, question, &mut self.links, out)
+            }
+            Work::Account { account, .. } => {
+                self.reads.begin_account(now, unsent.tag, (account, None), &mut self.links, out)
+            }
+            Work::Query { query, .. } => self.reads.begin_query(now, unsent.tag, query, &mut self.links, out),
+            Work::Txn(txn) => match txn.client_id() {
+                Some(id) => {
+                    _ = prepare::begin_with_client_id(unsent.tag, id, txn, &mut self.groups, &mut self.links)
+                }
+                None if self.pipelines.0.is_arriving(unsent.tag) => {
+                    self.pipelines.0.hold(unsent.tag, Held::Txn(txn))
+                }
+                None => self.admission.push_ready(unsent.tag, txn),
+            },
+        }
+    }
+}

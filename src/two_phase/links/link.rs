@@ -1,0 +1,522 @@
+//! One shard as a coordinator sees it: its leader, the tasks for it, and the requests on their way.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::bank::{BlockResult, Status};
+use crate::base::config::Timeouts;
+use crate::base::types::{AccountId, Incidental, NodeId, Session, ShardId, Time, TxnId};
+use crate::ledger::Stamp;
+use crate::ledger::cost::Cost;
+use crate::two_phase::admission::level_gate::KnownLevel;
+use crate::two_phase::group::Group;
+use crate::two_phase::links::servers::Servers;
+use crate::two_phase::numbered::clock::ShardClock;
+
+pub(crate) type TaskId = u64;
+
+/// A task that one shard has to answer.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Task {
+    pub kind: TaskKind,
+    /// How many copies were sent and not refused. While there is one, the task may take effect
+    /// (T8).
+    pub copies: u32,
+    pub in_flight: bool,
+}
+
+/// The kinds of tasks, in the order in which they are sent. Outcomes come first, because other
+/// tasks may meet their locks (T3).
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(crate) enum TaskKind {
+    Outcome {
+        group: u64,
+    },
+    Open,
+    /// Open a session for a client of this coordinator.
+    OpenFor {
+        tag: u64,
+    },
+    /// Tell the issuer of a client's session that it is in use.
+    Touch {
+        session: Session,
+    },
+    Fence {
+        group: u64,
+    },
+    Close {
+        session: Session,
+    },
+    Expire {
+        session: Session,
+    },
+    Execute {
+        group: u64,
+    },
+    Read {
+        tag: u64,
+        question: Question,
+    },
+}
+
+/// A question about a shard's state.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(crate) enum Question {
+    Balance(AccountId),
+    FullBalance(AccountId),
+    /// Whether there is such an account. A `local` read waits for nothing, but may be outdated.
+    Exists {
+        account: AccountId,
+        local: bool,
+    },
+    Status(TxnId),
+    /// The last transfers of an account, at most so many.
+    Statement(AccountId, u32),
+    /// A read that waits for the locks on an account before such a statement is asked for.
+    Unlocked(AccountId, u32),
+    /// Whether the key of a numbered account is used: see `reads/key_checks.rs`.
+    Key,
+    /// The state of a named account: see `reads/named_accounts.rs`.
+    Account,
+    /// A round of a question about the past: see `reads/queries.rs`.
+    Books {
+        /// The work of the shard's reader, if it has any. The answer may then fill a frame.
+        cost: Option<Cost>,
+    },
+}
+
+impl Question {
+    /// The most weight that a coordinator has at one leader. That leader reads one answer after the
+    /// other, and all of them have to fit into the buffer of the connection.
+    pub(crate) const MAX_WEIGHT: usize = 12;
+
+    /// How many lists, and how many sums, may be among that weight. The rest is kept for
+    /// statements, which would otherwise wait for each sum before them (Q3).
+    pub(crate) const MAX_LISTS: usize = 3;
+    pub(crate) const MAX_SUMS: usize = 6;
+
+    /// Zero for a question that the core answers alone.
+    pub(crate) fn weight(self) -> usize {
+        match self {
+            Question::Statement(..) => 3,
+            Question::Books { cost } => cost.is_some().into(),
+            _ => 0,
+        }
+    }
+}
+
+impl TaskKind {
+    pub(crate) fn weight(self) -> usize {
+        if let TaskKind::Read { question, .. } = self { question.weight() } else { 0 }
+    }
+
+    pub(crate) fn cost(self) -> Option<Cost> {
+        if let TaskKind::Read { question: Question::Books { cost }, .. } = self { cost } else { None }
+    }
+
+    pub(crate) fn group(self) -> Option<u64> {
+        match self {
+            TaskKind::Outcome { group } | TaskKind::Fence { group } | TaskKind::Execute { group } => {
+                Some(group)
+            }
+            TaskKind::Open
+            | TaskKind::OpenFor { .. }
+            | TaskKind::Touch { .. }
+            | TaskKind::Close { .. }
+            | TaskKind::Expire { .. }
+            | TaskKind::Read { .. } => None,
+        }
+    }
+}
+
+/// A request on its way to a server.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct SentRequest {
+    pub to: NodeId,
+    /// When the request counts as lost.
+    pub until: Time,
+    /// When to check that the server still leads. Only reads have this check, because they may take
+    /// long.
+    pub check: Option<Time>,
+    pub tasks: Vec<TaskId>,
+    /// How many blocks with marks precede those of the tasks.
+    pub marks: usize,
+    /// The number of blocks of each task. The task itself may be gone when the response arrives.
+    pub blocks: Vec<BlockCount>,
+}
+
+/// The blocks of one task. A block of guards comes first, and its result says nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct BlockCount {
+    pub guards: usize,
+    pub own: usize,
+}
+
+impl SentRequest {
+    /// The number of results that the response must have.
+    pub(crate) fn block_count(&self) -> usize {
+        self.marks + self.blocks.iter().map(|count| count.guards + count.own).sum::<usize>()
+    }
+
+    /// Pairs each task with its result. A task with one block for each of its transactions gets the
+    /// result that a single block for all of them would have.
+    pub(crate) fn results_by_task(
+        &self,
+        results: Vec<BlockResult>,
+    ) -> impl Iterator<Item = (TaskId, BlockResult)> {
+        let mut results = results.into_iter().skip(self.marks);
+        self.tasks.iter().zip(&self.blocks).map_while(move |(id, blocks)| {
+            results.by_ref().take(blocks.guards).for_each(drop);
+            if blocks.own == 1 {
+                return Some((*id, results.next()?));
+            }
+            let statuses: Vec<Status> = results.by_ref().take(blocks.own).map(|r| only_status(&r)).collect();
+            Some((*id, BlockResult::pack(*statuses.first()?, &statuses)))
+        })
+    }
+}
+
+/// The status in the result of a block with one transaction. Any other result is invalid.
+fn only_status(result: &BlockResult) -> Status {
+    let BlockResult::Statuses { count: 1, common, bits, rest } = result else { return Status::Invalid };
+    match (&bits[..], common, &rest[..]) {
+        ([1], code, []) | ([0], _, [code]) => Status::from_code(*code).unwrap_or(Status::Invalid),
+        _ => Status::Invalid,
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct ShardLink {
+    pub shard: ShardId,
+    pub servers: Servers,
+    pub level: KnownLevel,
+    pub clock: ShardClock,
+    /// The nanoseconds of the latest stamp that the shard has voted with, or that its next votes
+    /// have to pass (O3). Only pipelines read it.
+    pub latest_stamp: Incidental<u64>,
+    voted_stamp: Incidental<u64>,
+    /// Whether the shard is known to have buckets.
+    pub is_owner: bool,
+    /// The earliest time at which its leader may be asked for cuts again.
+    pub next_cut_question: Time,
+    /// How many connections to servers of this shard have ended.
+    pub losses: u64,
+    pub tasks: BTreeMap<TaskId, Task>,
+    /// Tasks that wait to be sent, ordered by kind and then by age.
+    pub ready: BTreeSet<(TaskKind, TaskId)>,
+    /// Task ids by group.
+    by_group: BTreeSet<(u64, TaskId)>,
+    /// The [weight](Question::weight) of all tasks.
+    weight: usize,
+    /// Requests on their way, by number. In each of the two maps, later requests expire later.
+    /// Reads may wait for a lock (T6), so they have more time than all others.
+    pub sent: BTreeMap<u64, SentRequest>,
+    pub sent_reads: BTreeMap<u64, SentRequest>,
+    /// Requests that count as lost, by number. A late answer to one of them still counts.
+    pub late: BTreeMap<u64, SentRequest>,
+    /// Nothing is sent before this time, because the server was busy.
+    pub pause: Time,
+    /// Until this time, the shard counts as having no disk space for new work.
+    pub full_until: Time,
+    /// When waiting outcomes are sent even without other tasks (T3).
+    pub outcomes_due: Option<Time>,
+    /// When the last turn ended, nobody needed this shard, so no server was asked who leads it.
+    pub was_idle: bool,
+    /// Groups that are not finished at this shard, by session and first sequence number.
+    pub unfinished: BTreeMap<(Session, u64), u64>,
+    /// The first register that the guards of each of them read, with the id of the group (O2).
+    guarded: BTreeSet<(Session, u64, u64)>,
+    /// The last mark that was sent for each session. An old session with unfinished transactions
+    /// still needs its window to move.
+    pub sent_marks: BTreeMap<Session, u64>,
+}
+
+/// The number of lost requests whose late answers still count.
+const LATE_MAX: usize = 1024;
+
+impl ShardLink {
+    pub(crate) fn new(shard: ShardId, servers: impl Iterator<Item = NodeId>, now: Time) -> ShardLink {
+        ShardLink {
+            shard,
+            servers: Servers::new(servers, now),
+            level: KnownLevel::default(),
+            clock: ShardClock::default(),
+            latest_stamp: Incidental(0),
+            voted_stamp: Incidental(0),
+            is_owner: true,
+            next_cut_question: Time::default(),
+            losses: 0,
+            tasks: BTreeMap::new(),
+            ready: BTreeSet::new(),
+            by_group: BTreeSet::new(),
+            weight: 0,
+            sent: BTreeMap::new(),
+            sent_reads: BTreeMap::new(),
+            late: BTreeMap::new(),
+            pause: Time::default(),
+            full_until: Time::default(),
+            outcomes_due: None,
+            was_idle: true,
+            unfinished: BTreeMap::new(),
+            guarded: BTreeSet::new(),
+            sent_marks: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn add(&mut self, id: TaskId, kind: TaskKind) {
+        self.tasks.insert(id, Task { kind, copies: 0, in_flight: false });
+        self.ready.insert((kind, id));
+        self.weight += kind.weight();
+        self.by_group.extend(kind.group().map(|group| (group, id)));
+    }
+
+    /// Sets the number of copies of a task that replaces another one.
+    pub(crate) fn set_copies(&mut self, id: TaskId, copies: u32) {
+        if let Some(task) = self.tasks.get_mut(&id) {
+            task.copies = copies;
+        }
+    }
+
+    /// Removes a task that was answered or that nobody waits for.
+    pub(crate) fn remove(&mut self, id: TaskId) -> Option<Task> {
+        let task = self.tasks.remove(&id)?;
+        self.weight -= task.kind.weight();
+        self.ready.remove(&(task.kind, id));
+        if let Some(group) = task.kind.group() {
+            self.by_group.remove(&(group, id));
+        }
+        Some(task)
+    }
+
+    /// Removes every task that `is_over` selects.
+    pub(crate) fn remove_all(&mut self, is_over: impl Fn(TaskKind) -> bool) {
+        let ids: Vec<TaskId> =
+            self.tasks.iter().filter(|(_, task)| is_over(task.kind)).map(|(id, _)| *id).collect();
+        ids.into_iter().for_each(|id| _ = self.remove(id));
+    }
+
+    /// Removes every task of a group.
+    pub(crate) fn remove_group(&mut self, group: u64) {
+        while let Some(id) = self.task_of(group, |_| true) {
+            self.remove(id);
+        }
+    }
+
+    pub(crate) fn raise_stamp(&mut self, stamp: Option<Stamp>) {
+        self.latest_stamp.0 = self.latest_stamp.0.max(stamp.map_or(0, |stamp| stamp.nanos()));
+    }
+
+    /// Whether the shard may have voted on an earlier group than this one, and has not told yet.
+    pub(crate) fn owes_votes_before(&self, group: u64) -> bool {
+        let mut earlier = self.by_group.range(..(group, 0)).map(|(_, id)| &self.tasks[id]);
+        earlier.any(|task| matches!(task.kind, TaskKind::Execute { .. }) && task.copies > 0)
+    }
+
+    /// Notes the latest stamp among some votes of the shard.
+    pub(crate) fn note_vote(&mut self, stamp: Option<Stamp>) {
+        self.voted_stamp.0 = self.voted_stamp.0.max(stamp.map_or(0, |stamp| stamp.nanos()));
+        self.raise_stamp(stamp);
+    }
+
+    /// Whether no vote has shown yet that the time of the shard has reached the latest stamp.
+    pub(crate) fn may_lag(&self) -> bool {
+        self.voted_stamp.0 < self.latest_stamp.0
+    }
+
+    /// The number of tasks that belong to groups.
+    pub(crate) fn group_tasks(&self) -> usize {
+        self.by_group.len()
+    }
+
+    /// Makes a sent task wait again. `refused` tells that this copy was not proposed.
+    pub(crate) fn requeue(&mut self, id: TaskId, refused: bool) {
+        if let Some(task) = self.tasks.get_mut(&id) {
+            task.in_flight = false;
+            task.copies -= u32::from(refused);
+            self.ready.insert((task.kind, id));
+        }
+    }
+
+    /// Keeps the mark from passing a group, and the registers that its guards read.
+    pub(crate) fn add_unfinished(&mut self, id: u64, group: &Group) {
+        self.unfinished.insert((group.range.session, group.range.first), id);
+        self.guarded.extend(self.first_guarded(id, group));
+    }
+
+    pub(crate) fn remove_unfinished(&mut self, id: u64, group: &Group) {
+        self.unfinished.remove(&(group.range.session, group.range.first));
+        if let Some(register) = self.first_guarded(id, group) {
+            self.guarded.remove(&register);
+        }
+    }
+
+    fn first_guarded(&self, id: u64, group: &Group) -> Option<(Session, u64, u64)> {
+        let seq = group.guards.as_ref()?.first_needed(group.index(self.shard));
+        (seq < group.range.first).then_some((group.range.session, seq, id))
+    }
+
+    /// The first sequence number of a session that an unfinished group needs at this shard, and the
+    /// id of that group. The sequence number is the session's mark (T7).
+    pub(crate) fn oldest(&self, session: Session) -> Option<(u64, u64)> {
+        let mut groups = self.unfinished.range((session, 0)..=(session, u64::MAX));
+        let own = groups.next().map(|((_, first), group)| (*first, *group))?;
+        let mut guarded = self.guarded.range((session, 0, 0)..(session, own.0, 0));
+        Some(guarded.next().map_or(own, |(_, seq, group)| (*seq, *group)))
+    }
+
+    /// Sessions with unfinished groups at this shard.
+    pub(crate) fn unfinished_sessions(&self) -> BTreeSet<Session> {
+        let mut sessions = BTreeSet::new();
+        let mut from = (Session(0), 0);
+        while let Some(((session, _), _)) = self.unfinished.range(from..).next() {
+            sessions.insert(*session);
+            from = (Session(session.0 + 1), 0);
+        }
+        sessions
+    }
+
+    /// The [weight](Question::weight) of the questions that are on their way.
+    pub(crate) fn weight_sent(&self) -> usize {
+        let tasks = self.sent_reads.values().flat_map(|sent| &sent.tasks).filter_map(|id| self.tasks.get(id));
+        tasks.map(|task| task.kind.weight()).sum()
+    }
+
+    /// The number of unanswered questions with this cost.
+    pub(crate) fn count_sent(&self, cost: Cost) -> usize {
+        let tasks = self.sent_reads.values().flat_map(|sent| &sent.tasks).filter_map(|id| self.tasks.get(id));
+        tasks.filter(|task| task.kind.cost() == Some(cost)).count()
+    }
+
+    /// Whether a question with a weight may wait for locks at the leader. Half of the weight is
+    /// kept for questions that have done their waiting in a round without one (Q3).
+    pub(crate) fn has_spare_weight(&self) -> bool {
+        self.weight < Question::MAX_WEIGHT / 2
+    }
+
+    /// Whether the shard has no known leader, or one that has left a request unanswered for an
+    /// election time-out.
+    pub(crate) fn has_stalled(&self, now: Time, timeouts: &Timeouts) -> bool {
+        let is_old = |sent: &SentRequest| sent.until + timeouts.election() <= now + timeouts.unreachable();
+        self.leader().is_none() || self.sent.values().next().is_some_and(is_old)
+    }
+
+    /// Takes out a request that was answered or given up.
+    pub(crate) fn take_sent(&mut self, request: u64) -> Option<SentRequest> {
+        self.sent.remove(&request).or_else(|| self.sent_reads.remove(&request))
+    }
+
+    /// Remembers a request that counts as lost. The oldest ones are forgotten first.
+    pub(crate) fn keep_late(&mut self, request: u64, sent: SentRequest) {
+        self.late.insert(request, sent);
+        while self.late.len() > LATE_MAX {
+            self.late.pop_first();
+        }
+    }
+
+    /// The numbers of the requests to `server`, or without one, of the requests that have expired.
+    pub(crate) fn lost(&self, now: Time, server: Option<NodeId>) -> Vec<u64> {
+        let over = |(request, s): (&u64, &SentRequest)| (s.until <= now).then_some(*request);
+        match server {
+            Some(server) => {
+                let all = self.sent.iter().chain(&self.sent_reads);
+                all.filter(|(_, s)| s.to == server).map(|(request, _)| *request).collect()
+            }
+            None => [&self.sent, &self.sent_reads]
+                .into_iter()
+                .flat_map(|sent| sent.iter().map_while(over))
+                .collect(),
+        }
+    }
+
+    /// Replaces a waiting task by another one of the same group.
+    pub(crate) fn replace(&mut self, id: TaskId, kind: TaskKind) {
+        if let Some(task) = self.tasks.get_mut(&id) {
+            self.ready.remove(&(task.kind, id));
+            *task = Task { kind, copies: 0, in_flight: false };
+            self.ready.insert((kind, id));
+        }
+    }
+
+    pub(crate) fn task_of(&self, group: u64, wanted: impl Fn(TaskKind) -> bool) -> Option<TaskId> {
+        let ids = self.by_group.range((group, 0)..=(group, TaskId::MAX)).map(|(_, id)| *id);
+        ids.into_iter().find(|id| wanted(self.tasks[id].kind))
+    }
+
+    /// Starts to look for the leader. `next_request` is the number of the next request.
+    pub(crate) fn search(&mut self, now: Time, next_request: u64) {
+        self.sent_marks.clear();
+        self.level.forget_question();
+        self.servers.search(now, next_request);
+    }
+
+    /// A connection to a server was opened or closed.
+    pub(crate) fn connected(&mut self, server: NodeId, connected: bool) {
+        if !connected {
+            self.late.retain(|_, sent| sent.to != server);
+            self.clock.forget(|_, _| true);
+            // A failed attempt to connect says nothing.
+            self.losses += u64::from(self.servers.is_connected(server));
+        }
+        self.servers.connected(server, connected);
+    }
+
+    pub(crate) fn leader(&self) -> Option<NodeId> {
+        self.servers.leader()
+    }
+
+    /// Whether there is no task for this shard and no request on its way.
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.tasks.is_empty()
+            && self.sent.is_empty()
+            && self.sent_reads.is_empty()
+            && self.outcomes_due.is_none()
+            && self.pause == Time::default()
+    }
+
+    /// When this link needs a turn even if nothing arrives. `idle` links do not probe.
+    pub(crate) fn next_deadline(&self, idle: bool) -> Option<Time> {
+        let lost = [&self.sent, &self.sent_reads]
+            .into_iter()
+            .filter_map(|s| s.values().next())
+            .map(|s| s.until)
+            .min();
+        let probe = if idle { None } else { self.servers.next_probe() };
+        let check = self.sent_reads.values().filter_map(|s| s.check).min();
+        let outcomes = self.outcomes_due.filter(|_| self.leader().is_some()).map(|due| due.max(self.pause));
+        let pause = (self.pause > Time::default()).then_some(self.pause);
+        [lost, check, probe, outcomes, pause].into_iter().flatten().min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The index by group has to find the same tasks as a search among all tasks, which would be
+    /// slow.
+    #[test]
+    fn the_tasks_of_a_group_are_found_without_looking_at_the_others() {
+        let mut link = ShardLink::new(ShardId(1), [NodeId(1)].into_iter(), Time(1_000_000));
+        for id in 0..300 {
+            let group = id % 100;
+            match id / 100 {
+                0 => link.add(id, TaskKind::Execute { group }),
+                1 => link.add(id, TaskKind::Outcome { group }),
+                _ => link.add(id, TaskKind::Read { tag: id, question: Question::Balance(AccountId(1)) }),
+            }
+        }
+        link.remove(1);
+        link.remove(250);
+        link.replace(2, TaskKind::Fence { group: 2 });
+        assert_eq!((link.tasks.len(), link.by_group.len()), (298, 199));
+        for (group, tasks) in [(0, vec![0, 100]), (1, vec![101]), (2, vec![2, 102]), (100, vec![])] {
+            let mut found = Vec::new();
+            while let Some(id) = link.task_of(group, |_| true) {
+                assert_eq!(link.remove(id).and_then(|task| task.kind.group()), Some(group));
+                found.push(id);
+            }
+            assert_eq!(found, tasks);
+        }
+        assert_eq!(link.task_of(3, |w| matches!(w, TaskKind::Outcome { .. })), Some(103));
+        assert_eq!(link.by_group.len(), 194);
+    }
+}

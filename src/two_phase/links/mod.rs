@@ -1,0 +1,258 @@
+//! The links to all shards. They share the numbers of tasks and of requests.
+
+pub(crate) mod link;
+pub(crate) mod servers;
+
+use std::ops::{Deref, DerefMut};
+
+use crate::base::config::rules::{ADDED_ISSUERS, RECOVERABLE};
+use crate::base::config::{BucketMap, Cut, Roster};
+use crate::base::types::{NodeId, Reason, Session, ShardId, Time};
+use crate::two_phase::links::link::{Question, SentRequest, ShardLink, TaskId, TaskKind};
+use crate::two_phase::links::servers::Reach;
+
+/// One link for each shard, by the index of the shard. Added clusters have one even while they
+/// idle.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Links {
+    all: Vec<ShardLink>,
+    /// The clusters whose addresses are known.
+    roster: Roster,
+    map: BucketMap,
+    /// Whether the map has changed since the last turn ended.
+    has_new_cuts: bool,
+    /// Whether the leader of a shard is searched for only while there is a task for it.
+    is_lazy: bool,
+    /// Whether shards without a majority are probed without a task, because pipelines wait.
+    watches_outages: bool,
+    next_task: TaskId,
+    next_request: u64,
+}
+
+impl Deref for Links {
+    type Target = [ShardLink];
+
+    fn deref(&self) -> &[ShardLink] {
+        &self.all
+    }
+}
+
+impl DerefMut for Links {
+    fn deref_mut(&mut self) -> &mut [ShardLink] {
+        &mut self.all
+    }
+}
+
+impl Links {
+    pub(super) fn new(roster: Roster, map: BucketMap, now: Time) -> Links {
+        let mut links = Links {
+            all: Vec::new(),
+            roster,
+            map,
+            has_new_cuts: false,
+            is_lazy: false,
+            watches_outages: false,
+            next_task: 1,
+            next_request: 1,
+        };
+        links.extend_to(ShardId(roster.clusters()), now);
+        links
+    }
+
+    /// Adds the missing links up to a shard. A cluster without addresses is like one that is down.
+    pub(super) fn extend_to(&mut self, last: ShardId, now: Time) {
+        for shard in (1..=last.0).skip(self.all.len()).map(ShardId) {
+            let mut link = ShardLink::new(shard, self.roster.servers_of(shard), now);
+            link.is_owner = shard.0 <= self.map.founders();
+            self.all.push(link);
+        }
+    }
+
+    pub(super) fn has_address(&self, server: NodeId) -> bool {
+        self.roster.has_server(server)
+    }
+
+    /// The links to the founding shards. Only these issue sessions to clients, and can be below
+    /// level 6 while they own buckets.
+    pub(super) fn founders(&self) -> &[ShardLink] {
+        &self.all[..self.map.founders().into()]
+    }
+
+    pub(super) fn is_added(&self, shard: ShardId) -> bool {
+        shard.0 > self.map.founders()
+    }
+
+    /// Whether a shard is known to accept the sessions of an issuer (G11).
+    pub(super) fn accepts(&self, shard: ShardId, issuer: ShardId) -> bool {
+        !self.is_added(issuer) || self.all[shard.index()].level.reaches(ADDED_ISSUERS)
+    }
+
+    /// Whether a coordinator may run transactions of this session in a shard. Founders never get
+    /// those of a child, because clients look up the ids of numbered accounts only there.
+    pub(super) fn may_use(&self, shard: ShardId, session: Session) -> bool {
+        self.accepts(shard, session.shard()) && (self.is_added(shard) || !self.is_added(session.shard()))
+    }
+
+    pub(super) fn into_lazy(self) -> Links {
+        Links { is_lazy: true, ..self }
+    }
+
+    pub(super) fn is_lazy(&self) -> bool {
+        self.is_lazy
+    }
+
+    pub(super) fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
+        (1..=self.all.len() as u16).map(ShardId)
+    }
+
+    /// The owners of the buckets, as far as the shards have told (G6).
+    pub(super) fn map(&self) -> &BucketMap {
+        &self.map
+    }
+
+    /// Adds the cuts that a shard knows. Returns whether one of them is new.
+    pub(super) fn learn(&mut self, cuts: &[Cut]) -> bool {
+        if !self.map.learn(cuts) {
+            return false;
+        }
+        for shard in self.map.owners() {
+            self.extend_to(shard, Time::default());
+            let link = &mut self.all[shard.index()];
+            // G2: all clusters count a child before its cut, which they can do only at this level.
+            link.level.raise(RECOVERABLE);
+            if !std::mem::replace(&mut link.is_owner, true) && link.leader().is_none() {
+                // It may have been stopped while it had no buckets, so the search begins again.
+                link.servers.reach = Reach::Searching;
+                link.was_idle = true;
+            }
+        }
+        self.has_new_cuts = true;
+        true
+    }
+
+    /// Whether a cut was learnt since the last call.
+    pub(super) fn take_new_cuts(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_cuts)
+    }
+
+    /// The index of the link to a server's shard.
+    pub(super) fn index_of(&self, server: NodeId) -> usize {
+        self.roster.shard_of(server).index()
+    }
+
+    pub(super) fn of_server(&mut self, server: NodeId) -> &mut ShardLink {
+        &mut self.all[self.roster.shard_of(server).index()]
+    }
+
+    /// Whether a shard is known to have no majority.
+    pub(super) fn lacks_quorum(&self, shard: ShardId) -> bool {
+        self.all[shard.index()].servers.reach == Reach::NoQuorum
+    }
+
+    /// Why these shards cannot execute anything at present, if they cannot.
+    pub(super) fn obstacle(&self, now: Time, shards: &[ShardId]) -> Option<Reason> {
+        if shards.iter().any(|shard| self.lacks_quorum(*shard)) {
+            return Some(Reason::NoQuorum);
+        }
+        shards.iter().any(|shard| self.all[shard.index()].full_until > now).then_some(Reason::StorageFull)
+    }
+
+    /// How many connections to servers have ended.
+    pub(super) fn losses(&self) -> u64 {
+        self.all.iter().map(|link| link.losses).sum()
+    }
+
+    /// The number that the next request will get.
+    pub(super) fn next_request(&self) -> u64 {
+        self.next_request
+    }
+
+    /// Takes the number for a request.
+    pub(super) fn request_number(&mut self) -> u64 {
+        self.next_request += 1;
+        self.next_request - 1
+    }
+
+    /// Starts to look for the leader of a shard. Answers to earlier requests do not count.
+    pub(super) fn search(&mut self, now: Time, index: usize) {
+        self.all[index].search(now, self.next_request);
+    }
+
+    /// Looks for the leader of a shard whose link was not used for a while.
+    pub(super) fn search_if_idle(&mut self, now: Time, shard: ShardId) {
+        let link = &self.all[shard.index()];
+        // A search that is under way goes on, however many ask for the leader.
+        let has_ended = link.was_idle || link.servers.reach == Reach::NoQuorum;
+        if has_ended && link.tasks.is_empty() && link.leader().is_none() {
+            self.search(now, shard.index());
+        }
+    }
+
+    /// Keeps probing the shards without a majority while operations wait in pipelines. Each of them
+    /// would otherwise begin a search of its own, one after the other (Q2).
+    pub(super) fn watch_outages(&mut self, pipelines_wait: impl FnOnce() -> bool) {
+        self.watches_outages =
+            self.all.iter().any(|link| link.is_owner && self.lacks_quorum(link.shard)) && pipelines_wait();
+    }
+
+    /// Whether a shard lacks a majority, and has been probed ever since.
+    pub(super) fn is_watched(&self, shard: ShardId) -> bool {
+        self.watches_outages && self.lacks_quorum(shard) && !self.all[shard.index()].was_idle
+    }
+
+    /// Like [`Links::search_if_idle`], for an operation that is refused if the shard lacks a
+    /// majority.
+    pub(super) fn search_unless_watched(&mut self, now: Time, shard: ShardId) {
+        if !self.is_watched(shard) {
+            self.search_if_idle(now, shard);
+        }
+    }
+
+    pub(super) fn add_task(&mut self, shard: ShardId, kind: TaskKind) -> TaskId {
+        let id = self.next_task;
+        self.next_task += 1;
+        self.all[shard.index()].add(id, kind);
+        id
+    }
+
+    /// Adds a task for a shard that nobody may have needed for a while.
+    pub(super) fn ask(&mut self, now: Time, shard: ShardId, kind: TaskKind) {
+        self.search_if_idle(now, shard);
+        self.add_task(shard, kind);
+    }
+
+    /// Removes the tasks that `is_over` selects, at all shards.
+    pub(super) fn cancel(&mut self, is_over: impl Fn(TaskKind) -> bool) {
+        self.all.iter_mut().for_each(|link| link.remove_all(&is_over));
+    }
+
+    /// Adds the task for a question. Returns `false` if the shard is known to lack a majority.
+    pub(super) fn add_read(&mut self, now: Time, tag: u64, shard: ShardId, question: Question) -> bool {
+        if self.is_lazy() && self.all[shard.index()].tasks.is_empty() && !self.is_watched(shard) {
+            self.search_if_idle(now, shard);
+        } else if self.lacks_quorum(shard) {
+            return false;
+        }
+        self.add_task(shard, TaskKind::Read { tag, question });
+        true
+    }
+
+    /// Whether a shard has an unanswered task of this group.
+    pub(super) fn has_task_of(&self, shard: ShardId, group_id: u64) -> bool {
+        self.all[shard.index()].task_of(group_id, |_| true).is_some()
+    }
+
+    /// Removes the tasks of a group at all shards.
+    pub(super) fn cancel_group(&mut self, group_id: u64) {
+        self.iter_mut().for_each(|link| link.remove_group(group_id));
+    }
+
+    /// Takes out the task of a refused request whose only task was to open a session for a client,
+    /// and returns the client's tag. The leader refuses such a request if it has no room.
+    pub(super) fn take_refused_open(&mut self, index: usize, sent: &SentRequest) -> Option<u64> {
+        let [id] = sent.tasks[..] else { return None };
+        let TaskKind::OpenFor { tag } = self.all[index].tasks.get(&id)?.kind else { return None };
+        self.all[index].remove(id);
+        Some(tag)
+    }
+}

@@ -1,0 +1,202 @@
+//! The servers of one shard as a coordinator sees them: which of them leads, and how to find out.
+//!
+//! While no leader is known, the coordinator probes all servers. A leader answers after a majority
+//! has confirmed it. The search ends as *no quorum* when it has shown that no server can lead (T8).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::config::Timeouts;
+use crate::base::types::{Ballot, NodeId, Slot, Time};
+use crate::two_phase::message::Refusal;
+
+/// Whether a shard can be reached at present.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum Reach {
+    /// Not known yet. The coordinator is asking the servers.
+    Searching,
+    /// A majority confirmed this leader when it was last asked.
+    Leader { server: NodeId, ballot: Ballot, decided: Slot },
+    /// Every server was silent or reported that it hears no majority.
+    NoQuorum,
+}
+
+/// A search ends as *no quorum* after this many time-outs for unreachable servers, even if the
+/// answers are inconclusive.
+const SEARCH_LIMIT: u32 = 6;
+
+/// The answers of one server in the present search for a leader.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+struct Server {
+    connected: bool,
+    probed: Option<Time>,
+    answered: Option<Time>,
+    no_quorum: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Servers {
+    pub reach: Reach,
+    /// The server to ask first. If there is no leader, this server campaigns.
+    pub hint: NodeId,
+    servers: BTreeMap<NodeId, Server>,
+    /// The servers that are said to be down.
+    absent: BTreeSet<NodeId>,
+    pub search_since: Time,
+    probe_due: Time,
+    /// The first request of the present search. Answers to older requests do not tell who leads
+    /// now.
+    first_current_probe: u64,
+}
+
+impl Servers {
+    pub(crate) fn new(servers: impl Iterator<Item = NodeId>, now: Time) -> Servers {
+        let servers: BTreeMap<NodeId, Server> = servers.map(|s| (s, Server::default())).collect();
+        Servers {
+            reach: Reach::Searching,
+            hint: *servers.keys().next().expect("a cluster has servers"),
+            servers,
+            absent: BTreeSet::new(),
+            search_since: now,
+            probe_due: now,
+            first_current_probe: 0,
+        }
+    }
+
+    pub(crate) fn leader(&self) -> Option<NodeId> {
+        match self.reach {
+            Reach::Leader { server, .. } => Some(server),
+            _ => None,
+        }
+    }
+
+    /// Starts to ask all servers who leads. Answers to requests before `next_request` do not count
+    /// any more.
+    pub(crate) fn search(&mut self, now: Time, next_request: u64) {
+        self.first_current_probe = next_request;
+        self.reach = Reach::Searching;
+        self.search_since = now;
+        self.probe_due = now;
+        for server in self.servers.values_mut() {
+            *server = Server { connected: server.connected, ..Server::default() };
+        }
+    }
+
+    fn contains(&self, server: NodeId) -> bool {
+        self.servers.contains_key(&server)
+    }
+
+    pub(crate) fn is_connected(&self, server: NodeId) -> bool {
+        self.servers.get(&server).is_some_and(|server| server.connected)
+    }
+
+    pub(crate) fn connected(&mut self, server: NodeId, connected: bool) {
+        if let Some(s) = self.servers.get_mut(&server) {
+            *s = Server { connected, ..Server::default() };
+            if connected {
+                self.probe_due = Time::default();
+            }
+        }
+    }
+
+    /// Notes which servers of the bank are said to be down.
+    pub(crate) fn note_absent(&mut self, all: &[NodeId]) {
+        self.absent = all.iter().copied().filter(|server| self.contains(*server)).collect();
+    }
+
+    /// Handles the report of a server that a majority confirmed as leader after `request` arrived.
+    /// Returns whether this is news.
+    pub(crate) fn found(&mut self, request: u64, server: NodeId, ballot: Ballot, decided: Slot) -> bool {
+        let newer = match self.reach {
+            Reach::Leader { ballot: known, .. } => ballot > known,
+            _ => true,
+        };
+        if request < self.first_current_probe || !self.contains(server) || !newer {
+            return false;
+        }
+        self.reach = Reach::Leader { server, ballot, decided };
+        true
+    }
+
+    /// A server that does not lead has answered a probe.
+    pub(crate) fn probe_refused(&mut self, now: Time, server: NodeId, why: &Refusal) {
+        if let Some(s) = self.servers.get_mut(&server) {
+            s.answered = Some(now);
+            s.no_quorum = *why == Refusal::NoQuorum;
+        }
+    }
+
+    /// The servers to probe now, and whether each is connected. The list is empty until the next
+    /// probe is due.
+    pub(crate) fn probes(&mut self, now: Time, timeouts: &Timeouts) -> Vec<(NodeId, bool)> {
+        if self.leader().is_some() || self.probe_due > now {
+            return Vec::new();
+        }
+        let interval = match self.reach {
+            Reach::NoQuorum => timeouts.heartbeat() * 2,
+            _ => timeouts.heartbeat() / 4,
+        };
+        self.probe_due = now + interval;
+        // A leader answers a probe after its confirmation. Asking again in the meantime has no use.
+        let timeout = timeouts.heartbeat() * 2;
+        let mut due = Vec::new();
+        for (id, server) in &mut self.servers {
+            let waiting = server.probed.is_some_and(|probed| {
+                server.answered.is_none_or(|a| a < probed) && now.since(probed) < timeout
+            });
+            if server.connected && !waiting {
+                server.probed = Some(now);
+                due.push((*id, true));
+            } else if !server.connected {
+                due.push((*id, false));
+            }
+        }
+        due
+    }
+
+    /// Whether a server without a leader should campaign when this probe reaches it. The preferred
+    /// server campaigns at once, the others only if that did not help.
+    pub(crate) fn may_campaign(&self, now: Time, server: NodeId, timeouts: &Timeouts) -> bool {
+        Some(server) == self.preferred() || now.since(self.search_since) >= timeouts.election()
+    }
+
+    /// The server to ask first. If that is down, this is the last of the others, whose ballot would
+    /// win if they all campaigned together.
+    fn preferred(&self) -> Option<NodeId> {
+        let mut choices = std::iter::once(&self.hint).chain(self.servers.keys().rev());
+        choices.find(|server| !self.absent.contains(server)).copied()
+    }
+
+    /// Whether a majority is said to be down, and the search bears that out: none of these servers
+    /// is connected, and all others have answered that they do not lead.
+    fn is_majority_absent(&self) -> bool {
+        let agrees = |(id, s): (&NodeId, &Server)| match self.absent.contains(id) {
+            true => !s.connected,
+            false => s.answered.is_some(),
+        };
+        self.servers.len() - self.absent.len() <= self.servers.len() / 2 && self.servers.iter().all(agrees)
+    }
+
+    /// Whether the search has shown that the shard cannot have a leader (T8).
+    pub(crate) fn lacks_quorum(&self, now: Time, timeouts: &Timeouts) -> bool {
+        if self.reach == Reach::Searching && self.is_majority_absent() {
+            return true;
+        }
+        let waited = now.since(self.search_since);
+        // Followers need this long to miss their leader and to ask each other.
+        if self.reach != Reach::Searching || waited < timeouts.election() * 2 {
+            return false;
+        }
+        let negative = |s: &Server| {
+            let silent = now.since(s.answered.unwrap_or(self.search_since)) >= timeouts.unreachable();
+            !s.connected || s.no_quorum || silent
+        };
+        self.servers.values().all(negative) || waited >= timeouts.unreachable() * SEARCH_LIMIT
+    }
+
+    /// When the next probe is due, `None` while a leader is known.
+    pub(crate) fn next_probe(&self) -> Option<Time> {
+        self.leader().is_none().then_some(self.probe_due)
+    }
+}

@@ -1,0 +1,119 @@
+//! Reads of one named account. The balance of `world` is the sum of its parts in all shards.
+
+use std::collections::BTreeMap;
+
+use crate::base::config::BucketMap;
+use crate::base::types::{Reason, ShardId, Time};
+use crate::ledger::{Account, AccountInfo, Stamp, bucket_of};
+use crate::two_phase::io::Outcome;
+use crate::two_phase::links::Links;
+use crate::two_phase::links::link::{Question, TaskKind};
+use crate::two_phase::message::Request;
+use crate::two_phase::transaction::Participants;
+
+/// A question about a named account that some shards have not answered yet.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct AccountRead {
+    account: Account,
+    /// The stamp of a change whose answer waits until the account is settled up to there (L6).
+    change: Option<Stamp>,
+    /// The map by which the shards were chosen (G7).
+    map: BucketMap,
+    missing: usize,
+    /// The sum of the parts of `world` so far.
+    world: AccountInfo,
+}
+
+impl AccountRead {
+    /// Withdraws the question from all shards but the one that has just answered.
+    fn cancel_others(&self, tag: u64, links: &mut Links) {
+        if self.missing > 1 {
+            links.cancel(|kind| kind == TaskKind::Read { tag, question: Question::Account });
+        }
+    }
+}
+
+/// The reads in progress, by tag. Each step returns the outcome if it has ended the read.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct AccountReads(BTreeMap<u64, AccountRead>);
+
+impl AccountReads {
+    pub(crate) fn request(&self, tag: u64, request: u64, shard: ShardId) -> Request {
+        let AccountRead { account, change, map, .. } = &self.0[&tag];
+        let account = account.clone();
+        match map.range_code(shard) {
+            0 => Request::Account { request, account, settled: *change },
+            range_code => Request::AccountIn { request, account, settled: *change, range_code },
+        }
+    }
+
+    pub(crate) fn begin(
+        &mut self,
+        now: Time,
+        tag: u64,
+        (account, change): (Account, Option<Stamp>),
+        links: &mut Links,
+    ) -> Option<Outcome> {
+        let map = links.map().clone();
+        if let Some(stamp) = change.filter(|stamp| is_settled_by_cut(&account, *stamp, &map)) {
+            return Some(Outcome::Stamped(stamp));
+        }
+        let shards = shards_of_account(&account, &map);
+        let read = AccountRead { account, change, map, missing: shards.len(), world: AccountInfo::WORLD };
+        self.0.insert(tag, read);
+        for shard in shards.iter() {
+            if !links.add_read(now, tag, *shard, Question::Account) {
+                return self.on_answer(now, tag, Err(Reason::NoQuorum), links);
+            }
+        }
+        None
+    }
+
+    /// Handles the answer of one shard, or the reason why there is none.
+    pub(crate) fn on_answer(
+        &mut self,
+        now: Time,
+        tag: u64,
+        answer: Result<AccountInfo, Reason>,
+        links: &mut Links,
+    ) -> Option<Outcome> {
+        let mut read = self.0.remove(&tag)?;
+        let outcome = match (answer, read.change) {
+            // G7: the account may have left that shard.
+            (Err(Reason::NoQuorum), _) if read.map != *links.map() => {
+                read.cancel_others(tag, links);
+                return self.begin(now, tag, (read.account, read.change), links);
+            }
+            (Ok(_), Some(stamp)) => Outcome::Stamped(stamp),
+            // The change has taken effect, so no other answer is true.
+            (Err(_), Some(_)) => Outcome::Unknown,
+            (Ok(info), None) if !read.account.is_world() => Outcome::Account(Box::new(info)),
+            // A shard has no part of `world` before its first account of that currency.
+            (answer @ (Ok(_) | Err(Reason::UnknownAccount)), None) if read.account.is_world() => {
+                let part = answer.unwrap_or(AccountInfo::WORLD);
+                read.world.balance += part.balance;
+                read.world.reserved += part.reserved;
+                read.missing -= 1;
+                if read.missing > 0 {
+                    self.0.insert(tag, read);
+                    return None;
+                }
+                return Some(Outcome::Account(Box::new(read.world)));
+            }
+            (answer, None) => Outcome::Aborted(answer.err().unwrap_or(Reason::UnknownAccount)),
+        };
+        read.cancel_others(tag, links);
+        Some(outcome)
+    }
+}
+
+/// The owner of an account, or all owners for `world`.
+pub(crate) fn shards_of_account(account: &Account, map: &BucketMap) -> Participants {
+    account.home_in(map).map_or_else(|| Participants::among(map.owners()), |home| Participants::of(&[home]))
+}
+
+/// Whether the shard that made a change has cut since, which it does only without locks (G3).
+fn is_settled_by_cut(account: &Account, change: Stamp, map: &BucketMap) -> bool {
+    let home = || map.home_at(change.nanos(), || bucket_of(account.as_bytes()));
+    map.cuts().iter().any(|cut| cut.nanos > change.nanos() && cut.parent == home())
+}

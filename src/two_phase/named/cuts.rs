@@ -1,0 +1,79 @@
+//! How a coordinator learns that a shard has split (G6).
+//!
+//! There is no central map. A leader tells the cuts in its journal whenever it answers a probe, so
+//! a coordinator probes again when it has a reason to doubt its map:
+//!
+//! * A shard votes *moved*, or has no space to vote at all.
+//! * An owner cannot be reached. A child may have some of its buckets by now, so the added clusters
+//!   are asked. At all other times they are left alone, and may be stopped.
+
+use std::time::Duration;
+
+use crate::bank::Status;
+use crate::bank::numbered::keys::KeyAnswer;
+use crate::base::config::Timeouts;
+use crate::base::types::{ShardId, Time};
+use crate::two_phase::group::Group;
+use crate::two_phase::io::Output;
+use crate::two_phase::links::Links;
+use crate::two_phase::links::link::ShardLink;
+use crate::two_phase::message::Request;
+
+/// The time between two questions to a shard that refuses transactions.
+const QUESTION_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Asks the participants that have voted *moved*. If a probe is lost, the next attempt causes
+/// another.
+pub(crate) fn ask_moved(now: Time, group: &Group, links: &mut Links, out: &mut Output) {
+    for (shard, votes) in group.participants.iter().zip(&group.votes) {
+        if votes.as_ref().is_some_and(|votes| votes.contains(&Status::Keyed(KeyAnswer::Moved))) {
+            ask(now, *shard, QUESTION_INTERVAL, links, out);
+        }
+    }
+}
+
+/// Asks a shard without disk space, if there is a cluster into which it may have split.
+pub(crate) fn ask_full(now: Time, shard: ShardId, links: &mut Links, out: &mut Output) {
+    if may_lack_cuts(links) {
+        ask(now, shard, QUESTION_INTERVAL, links, out);
+    }
+}
+
+/// Whether an owner that somebody needs has no leader, and may have a child that is not known yet.
+pub(crate) fn may_have_orphans(now: Time, links: &Links, timeouts: &Timeouts) -> bool {
+    let is_missed = |link: &ShardLink| {
+        link.is_owner
+            && !link.was_idle
+            && link.leader().is_none()
+            && now.since(link.servers.search_since) >= timeouts.heartbeat()
+    };
+    may_lack_cuts(links) && links.iter().any(is_missed)
+}
+
+/// Asks the clusters that had no buckets when their leaders last answered.
+pub(crate) fn ask_added(now: Time, links: &mut Links, timeouts: &Timeouts, out: &mut Output) {
+    for shard in links.shards() {
+        let link = &links[shard.index()];
+        if link.is_owner || link.leader().is_none() {
+            continue;
+        }
+        // Another server may lead by now if this one hangs.
+        if now.since(link.servers.search_since) >= timeouts.unreachable() {
+            links.search(now, shard.index());
+        }
+        ask(now, shard, timeouts.heartbeat(), links, out);
+    }
+}
+
+fn may_lack_cuts(links: &Links) -> bool {
+    links.len() > links.founders().len() + links.map().cuts().len()
+}
+
+/// Probes a known leader. The search for an unknown one sends probes anyway.
+fn ask(now: Time, shard: ShardId, interval: Duration, links: &mut Links, out: &mut Output) {
+    let link = &mut links[shard.index()];
+    if let Some(leader) = link.leader().filter(|_| link.next_cut_question <= now) {
+        link.next_cut_question = now + interval;
+        out.send.push((leader, Request::Probe { request: links.request_number(), campaign: false }));
+    }
+}

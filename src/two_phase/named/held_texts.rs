@@ -1,0 +1,141 @@
+//! Gives a payee's statement the reference and the memo that a `POST` inherits from its `HOLD`.
+//!
+//! Only the payer's shard has the `HOLD`, so the coordinator asks it once the statement is read. A
+//! statement does not fail because of another shard. If that cannot answer, the texts are missing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::base::config::BucketMap;
+use crate::base::config::rules::REPLAYS;
+use crate::base::types::{ShardId, Time};
+use crate::ledger::cost::Cost;
+use crate::ledger::{Account, Entry, EntryKind, Page, Query, Reading, Selection, Stamp, Subject, Unread};
+use crate::two_phase::io::Output;
+use crate::two_phase::links::Links;
+use crate::two_phase::links::link::{Question, ShardLink};
+use crate::two_phase::message::{Ask, Request, Told};
+
+/// A page of a statement that waits for texts.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct Waiting {
+    page: Page,
+    /// The shard of the statement's account.
+    home: ShardId,
+    map: BucketMap,
+    /// The accounts and keys of the posts, for each shard that has not answered.
+    keys: BTreeMap<ShardId, Vec<(Account, String)>>,
+}
+
+/// For this long after a shard has failed to answer, statements do not wait for another search
+/// for its leader.
+const PAUSE: Duration = Duration::from_secs(30);
+
+/// The waiting pages. Each step returns the page once it is as complete as it can be.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct HeldTexts {
+    by_tag: BTreeMap<u64, Waiting>,
+    failed_at: BTreeMap<ShardId, Time>,
+}
+
+/// Whether an entry is a line of a statement that may inherit a text. A replay has brought its
+/// texts along.
+fn may_inherit(entry: &Entry) -> bool {
+    entry.kind == EntryKind::Post
+        && entry.change.is_some()
+        && !entry.annex.is_replayed
+        && (entry.reference().is_empty() || entry.memo.is_empty())
+}
+
+impl HeldTexts {
+    pub(crate) fn awaits(&self, tag: u64) -> bool {
+        self.by_tag.contains_key(&tag)
+    }
+
+    /// Takes any page that the shard `home` has completed.
+    pub(crate) fn begin(
+        &mut self,
+        now: Time,
+        tag: u64,
+        page: Page,
+        home: ShardId,
+        links: &mut Links,
+        out: &mut Output,
+    ) -> Option<Page> {
+        let mut keys: BTreeMap<ShardId, Vec<_>> = BTreeMap::new();
+        for post in page.entries.iter().filter(|entry| may_inherit(entry)) {
+            if let Some(payer) = &post.account
+                && let Some(shard) = payer.home_in(links.map()).filter(|shard| *shard != home)
+            {
+                keys.entry(shard).or_default().push((payer.clone(), post.key.clone()));
+            }
+        }
+        let mut asked = BTreeMap::new();
+        for (shard, keys) in keys {
+            let link = &links[shard.index()];
+            let has_failed = self.failed_at.get(&shard).is_some_and(|at| now.since(*at) < PAUSE);
+            if has_failed && link.leader().is_none() {
+                continue;
+            }
+            if let Some(leader) = link.leader().filter(|_| !link.level.reaches(REPLAYS)) {
+                // The level may have risen since the leader reported it.
+                out.send.push((leader, Request::Probe { request: links.request_number(), campaign: false }));
+            } else if links.add_read(now, tag, shard, Question::Books { cost: Some(Cost::Page) }) {
+                asked.insert(shard, keys);
+            }
+        }
+        if asked.is_empty() {
+            return Some(page);
+        }
+        self.by_tag.insert(tag, Waiting { page, home, map: links.map().clone(), keys: asked });
+        None
+    }
+
+    pub(crate) fn request(&self, tag: u64, request: u64, link: &ShardLink) -> Request {
+        let Waiting { map, keys, .. } = &self.by_tag[&tag];
+        let query = match link.level.reaches(REPLAYS) {
+            true => Subject::HeldTexts(keys[&link.shard].clone()).into(),
+            // An older release cannot decode that question, so it gets one with an empty answer.
+            false => Query::Stream { selection: Selection::ALL.count(0), wait_ms: 0 },
+        };
+        // A `HOLD` precedes the vote on its `POST`, so the shard has nothing to wait for.
+        let ask = Ask::Read { query: Arc::new(query), at: Some(Stamp::ZERO) };
+        match map.range_code(link.shard) {
+            0 => Request::Books { request, ask },
+            range_code => Request::BooksIn { request, ask, range_code },
+        }
+    }
+
+    /// Handles the answer of one shard, or the reason why there is none.
+    pub(crate) fn on_answer(
+        &mut self,
+        now: Time,
+        tag: u64,
+        shard: ShardId,
+        told: Result<Told, Unread>,
+        links: &mut Links,
+        out: &mut Output,
+    ) -> Option<Page> {
+        let waiting = self.by_tag.get_mut(&tag)?;
+        waiting.keys.remove(&shard);
+        if told.is_err() {
+            self.failed_at.insert(shard, now);
+        }
+        if let Ok(Told::Reading(Reading::Page(holds))) = told {
+            let holds: BTreeMap<_, _> =
+                holds.entries.iter().map(|hold| ((hold.account.clone(), hold.key.clone()), hold)).collect();
+            for post in waiting.page.entries.iter_mut().filter(|entry| may_inherit(entry)) {
+                if let Some(hold) = holds.get(&(post.account.clone(), post.key.clone())) {
+                    post.inherit(hold);
+                }
+            }
+        }
+        if !waiting.keys.is_empty() {
+            return None;
+        }
+        let Waiting { page, home, map, .. } = self.by_tag.remove(&tag)?;
+        // G7: some payers may have left the shard that was asked.
+        if map == *links.map() { Some(page) } else { self.begin(now, tag, page, home, links, out) }
+    }
+}

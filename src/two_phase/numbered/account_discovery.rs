@@ -1,0 +1,201 @@
+//! Operations on accounts that this coordinator does not know.
+//!
+//! The bank may get more accounts at any time, and only an account's own shard can tell whether it
+//! exists (B5). The coordinator asks that shard before it does anything else. Otherwise, other
+//! participants without a majority would decide what a client hears about a mistyped number.
+//!
+//! The first question is a local read, which waits for no transaction that holds the account (T6).
+//! Accounts never disappear, so only the answer that there is none needs a confirmed read (P5).
+
+use std::collections::BTreeMap;
+
+use crate::base::config::{Limits, Timeouts, Topology};
+use crate::base::types::{AccountId, Reason, ShardId, Time};
+use crate::two_phase::admission::level_gate;
+use crate::two_phase::admission::queue::{AdmissionQueue, Stop, Unsent, Wait, Work};
+use crate::two_phase::io::{Outcome, Output};
+use crate::two_phase::links::Links;
+use crate::two_phase::links::link::{Question, TaskKind};
+use crate::two_phase::numbered::clock::ClockAges;
+use crate::two_phase::reads::Reads;
+use crate::two_phase::transaction::Txn;
+
+/// The question whether one account of an operation exists.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct AccountCheck {
+    account: AccountId,
+    shard: ShardId,
+    /// [`ShardLink::losses`](super::link::ShardLink::losses) of all shards when the operation was
+    /// submitted.
+    losses: u64,
+    /// The account exists, or it does not and the shards have to refuse the operation.
+    is_answered: bool,
+}
+
+impl AccountCheck {
+    /// Makes an operation wait for the check of this account.
+    pub(crate) fn attach(unsent: Unsent, account: AccountId, shard: ShardId, links: &Links) -> Unsent {
+        let losses = unsent.check.map_or(links.losses(), |earlier| earlier.losses);
+        let check = Some(AccountCheck { account, shard, losses, is_answered: false });
+        Unsent { first_probe: links.next_request(), check, ..unsent }
+    }
+
+    pub(crate) fn account(&self) -> AccountId {
+        self.account
+    }
+
+    pub(crate) fn shard(&self) -> &ShardId {
+        &self.shard
+    }
+
+    pub(crate) fn is_answered(&self) -> bool {
+        self.is_answered
+    }
+
+    /// Stops a transaction with an idempotency key if the check may have taken too long.
+    pub(crate) fn ensure_fresh(
+        &self,
+        now: Time,
+        unsent: &Unsent,
+        links: &Links,
+        limits: &Limits,
+    ) -> Result<(), Stop> {
+        // This machine may have slept until the bank forgot the key (B4).
+        let is_old =
+            links.losses() != self.losses || now.since(unsent.since) >= ClockAges::new(limits).usable;
+        let has_key = unsent.work.txn().is_some_and(|txn| txn.key().is_some());
+        if has_key && is_old { Err(Stop::Answer(Outcome::Unknown)) } else { Ok(()) }
+    }
+}
+
+/// A coordinator's knowledge of the accounts that the bank got after its founding.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct KnownAccounts {
+    /// The last known account of each shard that has got more. Shards get theirs at different
+    /// moments.
+    last: BTreeMap<ShardId, AccountId>,
+    /// The bank gets no more accounts while this coordinator runs.
+    is_fixed: bool,
+}
+
+impl KnownAccounts {
+    pub(crate) fn fixed() -> KnownAccounts {
+        KnownAccounts { is_fixed: true, ..KnownAccounts::default() }
+    }
+
+    /// The last account of an operation that is not known to exist, and its shard.
+    pub(crate) fn last_unknown(&self, topology: &Topology, work: &Work) -> Option<(AccountId, ShardId)> {
+        let unknown = |account| self.unknown(topology, account);
+        match work {
+            Work::Txn(txn) => txn.accounts().filter_map(unknown).max(),
+            Work::Read { account, .. } => unknown(*account),
+            Work::Account { .. } | Work::Query { .. } => None,
+        }
+    }
+
+    /// Whether all accounts of a transaction are known to exist.
+    pub(crate) fn has_all(&self, topology: &Topology, txn: &Txn) -> bool {
+        txn.accounts().all(|account| self.unknown(topology, account).is_none())
+    }
+
+    fn unknown(&self, topology: &Topology, account: AccountId) -> Option<(AccountId, ShardId)> {
+        let (shard, _) = topology.placement().later_place(account)?;
+        self.last.get(&shard).is_none_or(|last| account > *last).then_some((account, shard))
+    }
+
+    fn learn(&mut self, account: AccountId, shard: ShardId) {
+        let last = self.last.entry(shard).or_insert(account);
+        *last = account.max(*last);
+    }
+
+    /// The answer to an operation whose account cannot be asked for.
+    fn unreachable(&self, work: &Work) -> Outcome {
+        if self.is_fixed { Outcome::Aborted(Reason::UnknownAccount) } else { work.unsent(Reason::NoQuorum) }
+    }
+
+    /// Waits until the shard can be asked whether the account exists.
+    pub(crate) fn await_shard(
+        &self,
+        now: Time,
+        unsent: &Unsent,
+        check: AccountCheck,
+        links: &mut Links,
+        timeouts: &Timeouts,
+        out: &mut Output,
+    ) -> Result<(), Stop> {
+        if links.lacks_quorum(check.shard) {
+            return Err(Stop::Answer(self.unreachable(&unsent.work)));
+        }
+        level_gate::await_level(now, unsent, links, timeouts, out)
+    }
+
+    /// Asks whether an account exists. Operations on the same account share the first read.
+    pub(crate) fn ask(
+        &mut self,
+        unsent: Unsent,
+        check: AccountCheck,
+        admission: &mut AdmissionQueue,
+        reads: &mut Reads,
+        links: &mut Links,
+        out: &mut Output,
+    ) {
+        let tag = unsent.tag;
+        if level_gate::links_below_level(&unsent, links).next().is_some() {
+            // No shard with such rules has grown.
+            self.conclude_check(unsent, check, Some(false), admission, reads, out);
+        } else if admission.park(Wait::LocalRead(check.account), unsent) {
+            ask_existence(tag, check, true, links);
+        }
+    }
+
+    /// An account's shard has answered whether the account exists. `None`: it cannot answer.
+    pub(crate) fn on_answer(
+        &mut self,
+        wait: Wait,
+        exists: Option<bool>,
+        admission: &mut AdmissionQueue,
+        reads: &mut Reads,
+        links: &mut Links,
+        out: &mut Output,
+    ) {
+        let local = matches!(wait, Wait::LocalRead(_));
+        for unsent in admission.release(wait) {
+            let check = unsent.check.expect("only operations with an unknown account wait for reads");
+            if local && exists == Some(false) {
+                ask_existence(unsent.tag, check, false, links);
+                admission.park(Wait::ConfirmedRead(unsent.tag), unsent);
+            } else {
+                self.conclude_check(unsent, check, exists, admission, reads, out);
+            }
+        }
+    }
+
+    /// Continues or ends an operation after the final answer about its account.
+    fn conclude_check(
+        &mut self,
+        unsent: Unsent,
+        check: AccountCheck,
+        exists: Option<bool>,
+        admission: &mut AdmissionQueue,
+        reads: &mut Reads,
+        out: &mut Output,
+    ) {
+        let tag = unsent.tag;
+        // Nothing of the operation itself was sent.
+        reads.forget(tag);
+        match exists {
+            Some(true) => self.learn(check.account, check.shard),
+            // T8: the account may exist by the time that another copy arrives. The shards therefore
+            // decide, and remember that they refused this id.
+            Some(false) if unsent.work.txn().is_some_and(|txn| txn.client_id().is_some()) => {}
+            Some(false) => return out.answer(tag, Outcome::Aborted(Reason::UnknownAccount)),
+            None => return out.answer(tag, self.unreachable(&unsent.work)),
+        }
+        admission.push(Unsent { check: Some(AccountCheck { is_answered: true, ..check }), ..unsent });
+    }
+}
+
+fn ask_existence(tag: u64, check: AccountCheck, local: bool, links: &mut Links) {
+    let question = Question::Exists { account: check.account, local };
+    links.add_task(check.shard, TaskKind::Read { tag, question });
+}

@@ -1,0 +1,5 @@
+//! Transactions and reads of numbered accounts.
+
+pub(crate) mod account_discovery;
+pub(crate) mod clock;
+pub(crate) mod keyed;

@@ -1,0 +1,50 @@
+//! Clients that wait for a state of all shards: [`Op::Confirm`](super::Op::Confirm) and
+//! [`Op::Settle`](super::Op::Settle).
+
+use crate::base::types::Time;
+use crate::two_phase::io::{Outcome, Output};
+use crate::two_phase::links::Links;
+use crate::two_phase::links::link::ShardLink;
+use crate::two_phase::links::servers::Reach;
+
+/// The tags of the unanswered operations.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Waiters {
+    confirms: Vec<u64>,
+    settles: Vec<u64>,
+}
+
+impl Waiters {
+    pub(crate) fn confirm(&mut self, now: Time, tag: u64, anew: bool, links: &mut Links) {
+        for shard in links.shards() {
+            if anew || !links.lacks_quorum(shard) {
+                links.search(now, shard.index());
+            }
+        }
+        self.confirms.push(tag);
+    }
+
+    pub(crate) fn settle(&mut self, tag: u64) {
+        self.settles.push(tag);
+    }
+
+    pub(crate) fn need_leaders(&self) -> bool {
+        !self.confirms.is_empty()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.confirms.is_empty() && self.settles.is_empty()
+    }
+
+    /// Answers those whose wait is over. `all_sent` says that no operation waits for admission.
+    pub(crate) fn answer(&mut self, links: &Links, all_sent: bool, out: &mut Output) {
+        if !self.confirms.is_empty() && links.iter().all(|l| l.servers.reach != Reach::Searching) {
+            let reaches: Vec<Reach> = links.iter().map(|l| l.servers.reach).collect();
+            self.confirms.drain(..).for_each(|tag| out.answer(tag, Outcome::Confirmed(reaches.clone())));
+        }
+        let settled = |l: &ShardLink| l.tasks.is_empty() || l.servers.reach == Reach::NoQuorum;
+        if !self.settles.is_empty() && all_sent && links.iter().all(settled) {
+            self.settles.drain(..).for_each(|tag| out.answer(tag, Outcome::Settled));
+        }
+    }
+}

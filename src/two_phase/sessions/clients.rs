@@ -1,0 +1,220 @@
+//! The sessions of clients that choose the ids of their transactions.
+//!
+//! A client that knows an id may submit its transfer again at any server. The registers of T1
+//! belong to the id together with the transfer, so all coordinators that carry it out reach the
+//! same decision. Only the client knows how many copies there are. Therefore only a register proves
+//! a definite NO (T8), no transfer is repeated under another id, and no mark passes such a
+//! transaction. Shards remember it as long as its session.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::bank::{BlockResult, Status};
+use crate::base::config::Timeouts;
+use crate::base::types::{Reason, Session, ShardId, Time};
+use crate::two_phase::admission::queue::{AdmissionQueue, Unsent, Wait};
+use crate::two_phase::io::{Outcome, Output};
+use crate::two_phase::links::Links;
+use crate::two_phase::links::link::{ShardLink, TaskKind};
+use crate::two_phase::links::servers::Reach;
+
+/// How many times the issuer of a session hears that it is in use, within the time after which an
+/// idle session expires. Sessions that were idle for an eighth of that time may have to make room
+/// for others, so the issuer has to hear of a used one more often.
+pub(crate) const SIGNS_OF_LIFE: u32 = 16;
+
+/// The number of client sessions that a coordinator remembers to exist. It asks again for a session
+/// that it forgot.
+const MAX_KNOWN_SESSIONS: usize = 65_536;
+
+/// The sessions in which clients choose the ids. To *touch* a session is to tell the shard that
+/// issued it that it is in use. The answer confirms that the session exists.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct ClientSessions {
+    /// For each client that wants a session, by tag: the shards that could not open one.
+    opening: BTreeMap<u64, BTreeSet<ShardId>>,
+    /// Existing sessions of clients, and when this coordinator last told the issuer that they are
+    /// in use.
+    known: BTreeMap<Session, Time>,
+    /// Sessions whose issuers are being told.
+    touching: BTreeSet<Session>,
+}
+
+impl ClientSessions {
+    pub(crate) fn is_known(&self, session: Session) -> bool {
+        self.known.contains_key(&session)
+    }
+
+    /// Asks a shard to open a session for a client. Prefers a shard with a known leader, and skips
+    /// those that were asked before.
+    pub(crate) fn open(&mut self, now: Time, tag: u64, links: &mut Links, out: &mut Output) {
+        let tried = self.opening.entry(tag).or_default();
+        let untried = || links.founders().iter().filter(|link| !tried.contains(&link.shard));
+        let usable = |link: &&ShardLink| {
+            let looked_for_anew = links.is_lazy() && link.tasks.is_empty();
+            (link.servers.reach != Reach::NoQuorum || looked_for_anew) && link.full_until <= now
+        };
+        let shard = untried()
+            .find(|link| link.leader().is_some() && usable(link))
+            .or_else(|| untried().find(usable))
+            .map(|link| link.shard);
+        let Some(shard) = shard else {
+            let no_room = self.end_opening(tag);
+            let is_full = links.founders().iter().any(|link| link.full_until > now);
+            let why = match (is_full, no_room) {
+                (true, _) => Reason::StorageFull,
+                (false, true) => Reason::NoSession,
+                (false, false) => Reason::NoQuorum,
+            };
+            return out.answer(tag, Outcome::Aborted(why));
+        };
+        links.ask(now, shard, TaskKind::OpenFor { tag });
+    }
+
+    /// A shard has no room for a session, or cannot be reached. Another one is asked.
+    pub(crate) fn open_elsewhere(
+        &mut self,
+        now: Time,
+        tag: u64,
+        shard: ShardId,
+        links: &mut Links,
+        out: &mut Output,
+    ) {
+        self.opening.entry(tag).or_default().insert(shard);
+        self.open(now, tag, links, out);
+    }
+
+    /// A shard cannot open or confirm a session for a client. Another one may open it, or the
+    /// client may ask again.
+    pub(crate) fn on_unavailable(
+        &mut self,
+        now: Time,
+        shard: ShardId,
+        kind: TaskKind,
+        admission: &mut AdmissionQueue,
+        links: &mut Links,
+        out: &mut Output,
+    ) {
+        match kind {
+            TaskKind::OpenFor { tag } => self.open_elsewhere(now, tag, shard, links, out),
+            TaskKind::Touch { session } => self.drop_touch(session, admission, out),
+            _ => {}
+        }
+    }
+
+    /// A client gets its session. Its issuer considers the session unused until this coordinator
+    /// reports a use, which happens before any other shard hears of it (T7): at once, or before its
+    /// first transfer.
+    pub(crate) fn on_opened(
+        &mut self,
+        now: Time,
+        tag: u64,
+        session: Session,
+        admission: &mut AdmissionQueue,
+        links: &mut Links,
+        out: &mut Output,
+    ) {
+        self.end_opening(tag);
+        if self.touching.contains(&session) {
+            // A client used this number before it was issued, so the issuer may have answered that
+            // there is no such session.
+            self.touch_again(now, session, admission, links, out);
+        }
+        out.answer(tag, Outcome::Opened(session));
+    }
+
+    /// Touches a session that is unknown or was not touched for a while. Its issuer does not see
+    /// the transactions of other shards, and would let it expire.
+    pub(crate) fn keep_alive(
+        &mut self,
+        now: Time,
+        session: Session,
+        admission: &mut AdmissionQueue,
+        links: &mut Links,
+        timeouts: &Timeouts,
+        out: &mut Output,
+    ) {
+        let interval = timeouts.session_idle().map(|idle| idle / SIGNS_OF_LIFE);
+        let is_due = |touched: &Time| interval.is_some_and(|interval| now.since(*touched) >= interval);
+        if self.known.get(&session).is_none_or(is_due) && !self.touching.contains(&session) {
+            self.touch(now, session, admission, links, out);
+        }
+    }
+
+    /// Tells the issuer of a session that it is in use, and ignores the answers to earlier reports.
+    pub(crate) fn touch_again(
+        &mut self,
+        now: Time,
+        session: Session,
+        admission: &mut AdmissionQueue,
+        links: &mut Links,
+        out: &mut Output,
+    ) {
+        links[session.shard().index()].remove_all(|kind| kind == TaskKind::Touch { session });
+        self.touch(now, session, admission, links, out);
+    }
+
+    /// Tells the issuer of a session that it is in use, and asks whether it exists.
+    fn touch(
+        &mut self,
+        now: Time,
+        session: Session,
+        admission: &mut AdmissionQueue,
+        links: &mut Links,
+        out: &mut Output,
+    ) {
+        let shard = session.shard();
+        self.touching.insert(session);
+        links.search_if_idle(now, shard);
+        if links.lacks_quorum(shard) {
+            return self.drop_touch(session, admission, out);
+        }
+        links.add_task(shard, TaskKind::Touch { session });
+    }
+
+    /// Handles the issuer's answer. Returns the waiting transactions if the session exists, and
+    /// answers them otherwise.
+    pub(crate) fn on_touched(
+        &mut self,
+        now: Time,
+        session: Session,
+        result: &BlockResult,
+        admission: &mut AdmissionQueue,
+        out: &mut Output,
+    ) -> Vec<Unsent> {
+        let waiting = self.end_touch(session, admission);
+        let status = result.unpack().and_then(|statuses| statuses.first().copied());
+        if status == Some(Status::Done) {
+            self.remember(now, session);
+            return waiting;
+        }
+        self.known.remove(&session);
+        let outcome = if status == Some(Status::Expired) { Outcome::Forgotten } else { Outcome::Unknown };
+        waiting.into_iter().for_each(|unsent| out.answer(unsent.tag, outcome.clone()));
+        Vec::new()
+    }
+
+    /// The issuer of a session has no majority or no disk space, so nobody can tell whether the
+    /// session exists.
+    fn drop_touch(&mut self, session: Session, admission: &mut AdmissionQueue, out: &mut Output) {
+        let waiting = self.end_touch(session, admission);
+        waiting.into_iter().for_each(|unsent| out.answer(unsent.tag, Outcome::Unknown));
+    }
+
+    /// The issuer has answered, or cannot. Returns the transactions that waited for it.
+    fn end_touch(&mut self, session: Session, admission: &mut AdmissionQueue) -> Vec<Unsent> {
+        self.touching.remove(&session);
+        admission.release(Wait::Issuer(session))
+    }
+
+    /// Ends the search for a session. Returns whether any shard was tried.
+    fn end_opening(&mut self, tag: u64) -> bool {
+        self.opening.remove(&tag).is_some_and(|tried| !tried.is_empty())
+    }
+
+    fn remember(&mut self, now: Time, session: Session) {
+        if self.known.len() >= MAX_KNOWN_SESSIONS {
+            self.known.pop_first();
+        }
+        self.known.insert(session, now);
+    }
+}

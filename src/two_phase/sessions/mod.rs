@@ -1,0 +1,6 @@
+//! Sessions give transactions their ids: the coordinator's own one, those of clients, and their
+//! end.
+
+pub(crate) mod clients;
+pub(crate) mod expiry;
+pub(crate) mod own;

@@ -1,0 +1,252 @@
+//! The coordinator's own session, which gives its transactions their sequence numbers.
+//!
+//! The coordinator opens the session through the log of a founder, or of an added shard if no
+//! founder has a majority (G11). It replaces the session when a shard has closed it, when an
+//! unfinished transaction keeps its window from moving, after a split, and when it needs a shard
+//! in which it cannot use the session of an added one.
+
+use std::time::Duration;
+
+use crate::bank::command::Range;
+use crate::base::config::rules::ADDED_ISSUERS;
+use crate::base::config::{Limits, Timeouts};
+use crate::base::types::{Reason, Session, ShardId, Time};
+use crate::two_phase::groups::Groups;
+use crate::two_phase::io::{Event, Output};
+use crate::two_phase::links::Links;
+use crate::two_phase::links::link::{ShardLink, TaskKind};
+use crate::two_phase::links::servers::Reach;
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+enum State {
+    /// A recoverer has no transactions of its own.
+    NotNeeded,
+    Missing,
+    Requested(ShardId),
+    Open(Session),
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct OwnSession {
+    state: State,
+    /// The next unused sequence number of the own session.
+    next_seq: u64,
+    /// The index of the shard to ask first for a session, and the earliest time to ask.
+    ask_first: usize,
+    ask_after: Time,
+    /// Since when no shard has had room for a session that transfers wait for.
+    no_room_since: Option<Time>,
+}
+
+impl OwnSession {
+    pub(crate) fn new() -> OwnSession {
+        OwnSession {
+            state: State::Missing,
+            next_seq: 1,
+            ask_first: 0,
+            ask_after: Time::default(),
+            no_room_since: None,
+        }
+    }
+
+    pub(crate) fn for_recoverer() -> OwnSession {
+        OwnSession { state: State::NotNeeded, ..OwnSession::new() }
+    }
+
+    pub(crate) fn current(&self) -> Option<Session> {
+        match self.state {
+            State::Open(session) => Some(session),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn next_seq(&self) -> u64 {
+        self.next_seq
+    }
+
+    /// Assigns the next sequence numbers of the own session.
+    pub(crate) fn take_range(&mut self, session: Session, count: usize) -> Range {
+        let range = Range { session, first: self.next_seq, count: count as u32 };
+        self.next_seq += u64::from(range.count);
+        range
+    }
+
+    pub(crate) fn opened(&mut self, session: Session) {
+        self.state = State::Open(session);
+        self.no_room_since = None;
+    }
+
+    /// The request for a session was refused. Another shard may be asked at once.
+    pub(crate) fn request_failed(&mut self) {
+        self.state = State::Missing;
+    }
+
+    /// A shard cannot be reached. It may be the one that was asked for a session.
+    pub(crate) fn shard_lost(&mut self, shard: ShardId) {
+        if self.state == State::Requested(shard) {
+            self.state = State::Missing;
+        }
+    }
+
+    /// Asks a shard for a session, preferably one with disk space and a known leader.
+    pub(crate) fn open(&mut self, now: Time, links: &mut Links) {
+        if self.state != State::Missing || self.ask_after > now {
+            return;
+        }
+        let (behind, first) = links.split_at(self.ask_first);
+        let usable = first.iter().chain(behind).filter(|link| is_issuer(link, links));
+        // A full shard opens a session in its reserve.
+        let best = usable
+            .min_by_key(|link| (links.is_added(link.shard), link.full_until > now, link.leader().is_none()));
+        let Some(shard) = best.map(|link| link.shard) else { return };
+        self.state = State::Requested(shard);
+        links.ask(now, shard, TaskKind::Open);
+    }
+
+    /// The shard that was asked has no room for a session. The next one of all `shards` is asked
+    /// after a pause.
+    pub(crate) fn no_room(&mut self, now: Time, shards: usize, pause: Duration) {
+        if let State::Requested(shard) = self.state {
+            self.state = State::Missing;
+            self.ask_first = (shard.index() + 1) % shards;
+            self.ask_after = now + pause;
+            self.no_room_since.get_or_insert(now);
+        }
+    }
+
+    /// Replaces the own session, whose unfinished transactions keep its window from moving.
+    /// Transfers between healthy shards must not wait for those.
+    pub(crate) fn renew(&mut self, now: Time, links: &mut Links, out: &mut Output) {
+        out.events.push(Event::SessionRenewed);
+        self.reset();
+        self.open(now, links);
+    }
+
+    /// A shard has closed a session, or let it expire (T7). If it is the own one, this coordinator
+    /// needs another.
+    pub(crate) fn leave(&mut self, session: Session, expired: bool, out: &mut Output) {
+        if self.current() == Some(session) {
+            self.reset();
+            out.events.push(Event::SessionLost { session, expired });
+        }
+    }
+
+    /// Gives up a session that may be older than a cut, even one that is still on its way. It may
+    /// have expired before its issuer counted the child, which would then remember it for ever
+    /// (G2).
+    pub(crate) fn leave_at_cut(&mut self, links: &mut Links) {
+        if self.state != State::NotNeeded {
+            links.cancel(|kind| kind == TaskKind::Open);
+            self.reset();
+        }
+    }
+
+    /// Whether the own session, if there is one, can be used in all of these shards.
+    pub(crate) fn is_accepted(&self, shards: &[ShardId], links: &Links) -> bool {
+        self.current().is_none_or(|session| shards.iter().all(|shard| links.may_use(*shard, session)))
+    }
+
+    /// Whether no session can be had for a transaction of these shards, because no shard has a
+    /// majority that could issue one.
+    pub(crate) fn lacks_issuer(&self, shards: &[ShardId], links: &Links) -> bool {
+        if !links.founders().iter().all(|link| links.lacks_quorum(link.shard)) {
+            return false;
+        }
+        // A leader tells the level of its shard when it is found.
+        let has_older_rules =
+            |link: &ShardLink| link.leader().is_some() && !link.level.reaches(ADDED_ISSUERS);
+        match self.state {
+            State::Missing => links
+                .iter()
+                .all(|link| !link.is_owner || links.lacks_quorum(link.shard) || has_older_rules(link)),
+            State::Open(session) if links.is_added(session.shard()) => {
+                shards.iter().any(|shard| has_older_rules(&links[shard.index()]))
+            }
+            _ => false,
+        }
+    }
+
+    /// Gives up the session of an added shard, which some shard cannot take, once a founder can
+    /// issue another.
+    pub(crate) fn return_to_founder(&mut self, links: &Links) {
+        if links.founders().iter().any(|link| link.leader().is_some()) {
+            self.reset();
+        }
+    }
+
+    /// Whether the coordinator depends on sessions of added shards, or soon may.
+    pub(crate) fn needs_added_issuer(&self, links: &Links) -> bool {
+        self.current().is_none_or(|session| links.is_added(session.shard()))
+            || links.founders().iter().all(|link| links.lacks_quorum(link.shard))
+    }
+
+    /// Gives up the own session. The next one begins with sequence number 1.
+    fn reset(&mut self) {
+        self.state = State::Missing;
+        self.next_seq = 1;
+    }
+
+    /// The reason to refuse transactions, once no shard has had room for a session for `timeout`.
+    pub(crate) fn obstacle(&self, now: Time, timeout: Duration) -> Option<Reason> {
+        self.no_room_since.is_some_and(|since| since + timeout <= now).then_some(Reason::NoSession)
+    }
+
+    /// No transfer waits for a session any more.
+    pub(crate) fn not_wanted(&mut self) {
+        self.no_room_since = None;
+    }
+
+    /// While transfers wait: when to ask for a session, or to give up.
+    pub(crate) fn next_deadline(&self, links: &Links, timeout: Duration) -> Option<Time> {
+        let can_ask = self.state == State::Missing && links.iter().any(|link| is_issuer(link, links));
+        let ask = can_ask.then_some(self.ask_after);
+        ask.into_iter().chain(self.no_room_since.map(|since| since + timeout)).min()
+    }
+
+    /// The mark of a session at a shard: everything below it is finished as far as this shard takes
+    /// part (T7).
+    pub(crate) fn mark(&self, index: usize, session: Session, links: &Links) -> u64 {
+        links[index].oldest(session).map_or(self.next_seq(), |(first, _)| first)
+    }
+
+    /// How many sequence numbers all of these shards still accept (B3).
+    pub(crate) fn window_left(
+        &self,
+        session: Session,
+        participants: &[ShardId],
+        links: &Links,
+        limits: &Limits,
+    ) -> usize {
+        let end = |p: &ShardId| self.mark(p.index(), session, links) + limits.session_window;
+        let end = participants.iter().map(end).min().unwrap_or(0);
+        end.saturating_sub(self.next_seq()) as usize
+    }
+
+    /// Whether a transaction that waits for a shard without a majority, or for a stalled partner,
+    /// keeps a mark, and with it the window, from moving.
+    pub(crate) fn is_window_stuck(
+        &self,
+        now: Time,
+        session: Session,
+        groups: &Groups,
+        links: &Links,
+        timeouts: &Timeouts,
+        limits: &Limits,
+    ) -> bool {
+        let next_seq = self.next_seq();
+        let has_stalled = |shard: &ShardId| links[shard.index()].has_stalled(now, timeouts);
+        links.iter().any(|link| {
+            let (first, group_id) = link.oldest(session).unwrap_or((next_seq, 0));
+            first + limits.session_window <= next_seq
+                && groups.get(&group_id).is_some_and(|g| {
+                    g.lacks_quorum(links)
+                        || !has_stalled(&link.shard) && g.participants.iter().any(has_stalled)
+                })
+        })
+    }
+}
+
+/// Whether a shard is worth asking for a session.
+fn is_issuer(link: &ShardLink, links: &Links) -> bool {
+    link.is_owner && link.servers.reach != Reach::NoQuorum && links.accepts(link.shard, link.shard)
+}
