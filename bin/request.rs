@@ -122,7 +122,7 @@ impl Request {
                 Numbered::Transfer { transfer: transfer(from, to, amount), id, key }.into()
             }
             Request::Transaction { transfers, key: Some(key), .. } => {
-                Op::Keyed { key, transfers: transfers.into(), intent: Intent::Pay }
+                Op::Keyed { owner: None, key, transfers: transfers.into(), intent: Intent::Pay }
             }
             Request::Transaction { transfers, id, .. } => Op::Transaction { id, transfers: transfers.into() },
             Request::Hold { from, to, amount, key, ttl } => {

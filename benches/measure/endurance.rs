@@ -9,7 +9,8 @@ use std::time::Instant;
 use shardpaxosbank::config::{Keep, Limits, Topology};
 use shardpaxosbank::internal::bank::Bank;
 use shardpaxosbank::internal::bank::command::{self, Range};
-use shardpaxosbank::internal::paxos::{self, Message};
+use shardpaxosbank::internal::paxos::{self};
+use shardpaxosbank::internal::shard::PeerMessage;
 use shardpaxosbank::internal::shard::drive::{self, Ports, ServerConfig};
 use shardpaxosbank::internal::shard::{self, Input, Shard};
 use shardpaxosbank::internal::two_phase::message::{Request, Response};
@@ -31,7 +32,7 @@ struct Nobody {
 }
 
 impl Ports for Nobody {
-    fn peer(&mut self, _: NodeId, _: &Message) {}
+    fn peer(&mut self, _: NodeId, _: &PeerMessage) {}
     fn client(&mut self, _: ClientId, response: Response) {
         assert!(matches!(response, Response::Done { .. }), "{response:?}");
         self.answered += 1;

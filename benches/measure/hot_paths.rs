@@ -17,6 +17,7 @@ use shardpaxosbank::internal::metrics::quantile;
 use shardpaxosbank::internal::net;
 use shardpaxosbank::internal::paxos::message::{Accept, Accepted, PreVoteReply, Promise};
 use shardpaxosbank::internal::paxos::{DurableState, Message, Replica};
+use shardpaxosbank::internal::shard::PeerMessage;
 use shardpaxosbank::internal::shard::{Input, Output, Shard};
 use shardpaxosbank::internal::two_phase::message::Request;
 use shardpaxosbank::internal::wal::{FileDisk, Identity, Wal};
@@ -88,7 +89,7 @@ fn turn(shard: &mut Shard, now: Time, input: Input) {
         shard.step(now, input, &mut out);
         shard.step(now, Input::TurnEnd, &mut out);
         let own = out.paxos.after.into_iter().filter(|(to, _)| *to == S1);
-        inputs.extend(own.map(|(from, message)| Input::Peer { from, message }));
+        inputs.extend(own.map(|(from, message)| Input::Peer { from, message: message.into() }));
     }
 }
 
@@ -102,13 +103,13 @@ fn step() {
             let (decided, first) = (Slot(slot - 1), Slot(slot));
             Accept { ballot: Ballot::new(1, S2), decided, first, values: vec![values.next()] }
         },
-        |accept| turn(&mut shard, Time(1), Input::Peer { from: S2, message: Message::Accept(accept) }),
+        |accept| turn(&mut shard, Time(1), Input::Peer { from: S2, message: Message::Accept(accept).into() }),
     );
 
     let (mut values, mut shard) = (Values::new(), server());
     let now = shard.next_deadline();
     let ballot = Ballot::new(1, S1);
-    let from_s2 = |message| Input::Peer { from: S2, message };
+    let from_s2 = |message: Message| Input::Peer { from: S2, message: message.into() };
     turn(&mut shard, now, Input::Timer { random: 1 });
     let granted = PreVoteReply { attempt: 1, granted: true, promised: Ballot::ZERO, voter: true };
     turn(&mut shard, now, from_s2(Message::PreVoteReply(granted)));
@@ -143,7 +144,7 @@ fn frames() {
     values.next();
     let accept =
         Accept { ballot: Ballot::new(1, S1), decided: Slot(1), first: Slot(2), values: vec![values.next()] };
-    let message = Message::Accept(accept);
+    let message = PeerMessage::Paxos(Message::Accept(accept));
     let mut bytes = Vec::new();
 
     time(
@@ -170,7 +171,7 @@ fn frames() {
                 rest = &rest[count..];
             }
             let frame = reader.next_frame(limits::PEER_FRAME_BYTES).expect("sound").expect("whole");
-            codec::decode::<Message>(frame.payload).expect("a message")
+            codec::decode::<PeerMessage>(frame.payload).expect("a message")
         },
     );
 }

@@ -26,10 +26,71 @@ const LAST_WITHOUT_CAPABILITIES: u32 = 10;
 /// This release, for messages.
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
+/// Something that a program can ask of a server from a certain version of the wire format on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum WireFeature {
+    /// Calls for named accounts and their past.
+    NamedAccounts,
+    /// Calls that cancel the key of a numbered account, or choose the account that owns it.
+    KeyOperations,
+    /// Ordered calls.
+    Sequences,
+    /// Calls with a reference, and reversals.
+    Labels,
+    /// Calls for searches, lists and sums.
+    Searches,
+    /// Calls that an import marks as replayed.
+    Replays,
+    /// A status comes with its findings.
+    Findings,
+    /// The console's samples come with their tallies.
+    Tallies,
+    /// A status comes with the figures of named accounts.
+    LedgerFigures,
+    /// A server reads and changes the users for an operator.
+    Users,
+    /// A status names the newest version of its server, and the state of a split.
+    VersionInStatus,
+    /// A server shows single slots, and lists its log with phases and named payments.
+    FullLog,
+    /// An audit hears of the locks of a state.
+    LocksInAudit,
+    /// A backup can ask about a log that the server has opened for it.
+    OpenedLogs,
+    /// A listed log comes with its ballots.
+    Ballots,
+    /// A leader transfers its leadership on request.
+    HandOver,
+    /// A server lists its locks.
+    Locks,
+    /// A server shows the newest records of its write-ahead log.
+    WalRecords,
+    /// An audit can have a server verify its journal.
+    Verify,
+}
+
+impl WireFeature {
+    /// The first version that has this feature.
+    pub(crate) const fn version(self) -> u32 {
+        use WireFeature::*;
+        match self {
+            Findings => 12,
+            NamedAccounts | KeyOperations | Tallies | LedgerFigures | Users => 13,
+            Sequences | Labels | Searches | VersionInStatus | FullLog | LocksInAudit | OpenedLogs => 14,
+            Replays | Ballots | HandOver | Locks | WalRecords | Verify => 15,
+        }
+    }
+
+    /// Whether a program that speaks this version has the feature.
+    pub(crate) const fn is_in(self, version: u32) -> bool {
+        version >= self.version()
+    }
+}
+
 /// Frame kinds. The opener of a connection sends a hello and its capabilities, then messages.
 pub mod kind {
     pub const HELLO: u8 = 1;
-    /// A [`crate::paxos::Message`].
+    /// A [`crate::shard::PeerMessage`].
     pub const PEER: u8 = 2;
     /// A [`crate::two_phase::message::Request`].
     pub const REQUEST: u8 = 3;

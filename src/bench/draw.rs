@@ -17,6 +17,7 @@ use rand_distr::{Distribution, Zipf};
 
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, Transfer};
+use crate::two_phase::Detail;
 use crate::two_phase::Op;
 
 /// The largest amount; the smallest is 1.
@@ -96,7 +97,11 @@ impl Asked {
     }
 
     pub(crate) fn op(&self) -> Op {
-        if self.kind == Kind::Read { Op::Read(self.from) } else { Op::Transfer(self.transfer()) }
+        if self.kind == Kind::Read {
+            Op::Read(self.from, Detail::Balance)
+        } else {
+            Op::Transfer(self.transfer())
+        }
     }
 }
 

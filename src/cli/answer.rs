@@ -117,7 +117,7 @@ pub(super) fn next_step(op: &Op) -> String {
         Op::WithClientId { id, .. } | Op::Transaction { id: Some(id), .. } => {
             format!("send it again under the id {id}, or ask with txn {id}")
         }
-        Op::Keyed { key, .. } | Op::KeyedBy { key, .. } => with_key(key),
+        Op::Keyed { key, .. } => with_key(key),
         Op::Ledger { request, .. } => {
             let chosen = request.key.as_ref().filter(|_| request.labels.reverses().is_none());
             chosen.map_or("it is safe to send it again".into(), |key| with_key(key.as_bytes()))

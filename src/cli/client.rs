@@ -19,6 +19,7 @@ use crate::net::admin::connection;
 use crate::operate::configuration::{self, advise_start};
 use crate::operate::health::poll::is_down;
 use crate::runner::requests::took_effect;
+use crate::two_phase::Detail;
 use crate::two_phase::{Op, Outcome};
 
 /// Longer than the bank's own time-outs together.
@@ -98,17 +99,19 @@ fn ask<T>(
 fn explain(config: &ClusterConfig, op: &Op, outcome: &Outcome) -> Option<String> {
     let transfer = match op {
         Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => transfer,
-        Op::Keyed { transfers, .. } | Op::KeyedBy { transfers, .. } if transfers.len() == 1 => &transfers[0],
+        Op::Keyed { transfers, .. } if transfers.len() == 1 => &transfers[0],
         _ => return None,
     };
     match outcome {
-        Outcome::Aborted(Reason::InsufficientBalance) => match submit(config, Op::Read(transfer.from)) {
-            // Money may have arrived meanwhile.
-            Ok(Reply { outcome: Outcome::Balance(held), .. }) => {
-                (i128::from(held) < i128::from(transfer.amount)).then(|| lacks(transfer, held))
+        Outcome::Aborted(Reason::InsufficientBalance) => {
+            match submit(config, Op::Read(transfer.from, Detail::Balance)) {
+                // Money may have arrived meanwhile.
+                Ok(Reply { outcome: Outcome::Balance(held), .. }) => {
+                    (i128::from(held) < i128::from(transfer.amount)).then(|| lacks(transfer, held))
+                }
+                _ => None,
             }
-            _ => None,
-        },
+        }
         Outcome::Aborted(Reason::UnknownAccount) => Some(format!(
             "the bank began with the accounts 1 to {}, and `bank status` shows whether it has later ones",
             config.context.topology.accounts

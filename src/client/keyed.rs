@@ -125,11 +125,14 @@ impl Bank {
     ) -> Result<(), Error> {
         check_size(transfers)?;
         check_numbered(account, transfers, intent == Intent::Post)?;
-        self.ask_keyed(key, &Op::KeyedBy { account, key: key.into(), transfers: transfers.into(), intent })
+        self.ask_keyed(
+            key,
+            &Op::Keyed { owner: Some(account), key: key.into(), transfers: transfers.into(), intent },
+        )
     }
 
     fn ask_with_key(&self, key: &[u8], transfers: &[Transfer], intent: Intent) -> Result<(), Error> {
-        self.ask_keyed(key, &Op::Keyed { key: key.into(), transfers: transfers.into(), intent })
+        self.ask_keyed(key, &Op::Keyed { owner: None, key: key.into(), transfers: transfers.into(), intent })
     }
 
     fn ask_keyed(&self, key: &[u8], op: &Op) -> Result<(), Error> {

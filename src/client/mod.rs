@@ -122,6 +122,7 @@ use crate::client::call::ClientIdOp;
 use crate::client::config_reload::ReloadedConfig;
 use crate::client::lanes::Lanes;
 use crate::client::relay::{Relay, Reply};
+use crate::two_phase::Detail;
 use crate::two_phase::{Op, Outcome};
 
 pub use crate::bank::numbered::statement::{End as StatementEnd, Movement, Statement};
@@ -246,7 +247,7 @@ impl Bank {
     /// account's shard had no majority until the time-out, or an unfinished transfer kept the
     /// account locked; [`Error::Refused`]; [`Error::Broken`].
     pub fn balance(&self, account: AccountId) -> Result<u64, Error> {
-        match self.ask(Op::Read(account), self.deadline())? {
+        match self.ask(Op::Read(account, Detail::Balance), self.deadline())? {
             Outcome::Balance(balance) => Ok(balance),
             other => unreachable!("a gateway answers a read with {other:?}"),
         }
@@ -258,7 +259,7 @@ impl Bank {
     ///
     /// Those of [`Bank::balance`].
     pub fn full_balance(&self, account: AccountId) -> Result<FullBalance, Error> {
-        match self.ask(Op::ReadFull(account), self.deadline())? {
+        match self.ask(Op::Read(account, Detail::WithReserved), self.deadline())? {
             Outcome::FullBalance { balance, reserved } => Ok(FullBalance { balance, reserved }),
             other => unreachable!("a gateway answers a read with {other:?}"),
         }

@@ -58,7 +58,7 @@ use std::sync::Arc;
 use crossbeam::channel::{Receiver, Sender, bounded, unbounded};
 
 use crate::ledger::Unread;
-use crate::paxos::Message;
+use crate::shard::NamedMessage;
 use crate::shard::drive::Ports;
 use crate::shard::{Event, Excerpt, Progress, Shard, Task};
 use crate::two_phase::message::Response;
@@ -152,7 +152,7 @@ impl<D: Disk> Journal<D> {
         for news in self.news.try_iter() {
             match news {
                 News::View(view) => self.view = view,
-                News::Message(to, bytes) => ports.peer(to, &Message::Journal(bytes)),
+                News::Message(to, bytes) => ports.peer(to, &NamedMessage::Journal(bytes).into()),
                 News::Answer(client, response) => ports.client(client, response),
                 News::Notice(notice) => ports.shard_event(Event::Journal(notice)),
                 News::Failed(error) => return Err(error),

@@ -50,7 +50,7 @@ pub use cursor::{AccountCursor, HoldCursor};
 pub use decline::{Cause, Decline, Mention};
 pub use entry::{Entry, EntryKind};
 pub use invalid::Invalid;
-pub(crate) use labels::Labels;
+pub(crate) use labels::{Annex, Labels, Link};
 pub use moment::Moment;
 pub(crate) use post_key::PostKey;
 pub use query::{Balances, Books, ListedAccount, Selection, Totals, Unread};

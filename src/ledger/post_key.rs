@@ -1,9 +1,8 @@
 //! The idempotency key of a `POST` over HTTP (A5).
 //!
 //! A post already has the key of its reservation, so its header `Idempotency-Key` is only recorded,
-//! as a hash. A post reverses nothing, and the hash takes the place of the reversed stamp among its
-//! [labels](super::labels). It lies beyond [`Stamp::MAX`], so it is never taken for a stamp, and
-//! release 0.4.0 stores it without showing it.
+//! as a hash, among its [labels](super::labels). Its stored form is that of a stamp beyond
+//! [`Stamp::MAX`], which release 0.4.0 keeps without showing it.
 
 use crate::base::hash::sha256;
 use crate::base::types::ShardId;
@@ -13,7 +12,7 @@ use crate::ledger::Stamp;
 const HIGH_BITS: u64 = 0b11 << 62;
 
 /// The hash of the idempotency key under which a reservation is posted.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct PostKey(Stamp);
 
 impl PostKey {
@@ -75,12 +74,14 @@ mod tests {
     #[test]
     fn release_0_4_0_finds_only_the_reference_in_an_answer() {
         let annex = Annex { labels: post().labels, ..Annex::default() };
-        let sent = Vec::from(annex.clone());
+        let mut bytes = Vec::new();
+        crate::base::codec::encode(&annex, &mut bytes);
+        let sent: Vec<u16> = crate::base::codec::decode(&bytes).expect("a list of numbers");
         let text = String::from_utf16_lossy(&sent[1..]);
         let (first, reference) = text.split_once(' ').expect("two parts");
         assert!(first.parse::<Stamp>().is_err(), "{first}");
         assert_eq!(reference, "order 1");
         assert!(size_of_val(&sent[..]) <= Annex::label_bytes(reference.len()));
-        assert_eq!(Annex::from(sent), annex);
+        assert_eq!(crate::base::codec::decode::<Annex>(&bytes).ok(), Some(annex));
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::config::rules::{LEDGER, RECOVERABLE, REPLAYS};
+use crate::base::config::rules::Feature;
 use crate::base::types::{MAX_KEY_BYTES, ShardId};
 use crate::ledger::{Account, Entry, Limit, List, Scope, Stamp, State, Subject};
 
@@ -207,12 +207,12 @@ impl Query {
         }
     }
 
-    /// The level of the rules from which shards answer the question.
-    pub(crate) fn level(&self) -> u32 {
+    /// The feature that a shard needs to answer the question.
+    pub(crate) fn feature(&self) -> Feature {
         match self {
-            Query::Search(Subject::HeldTexts(_), _) => REPLAYS,
-            Query::Search(..) => RECOVERABLE,
-            _ => LEDGER,
+            Query::Search(Subject::HeldTexts(_), _) => Feature::HeldTexts,
+            Query::Search(..) => Feature::Searches,
+            _ => Feature::NamedAccounts,
         }
     }
 

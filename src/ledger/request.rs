@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use smol_str::SmolStr;
 
 use crate::base::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
-use crate::ledger::labels::{Labels, RequestLayout};
+use crate::ledger::labels::Labels;
 use crate::ledger::{Account, Amount, Date, Direction, Invalid, Limit, Mention, currency_of, reversal};
 
 /// A movement of money between two named accounts of one currency.
@@ -111,8 +111,7 @@ impl Kind {
 /// Whatever moves or reserves money has a *key* of 1 to 128 bytes, such as the number of an order.
 /// The key belongs to the request's first account other than `world`, and is remembered for ever.
 /// A request that repeats an earlier one under its key changes nothing and gets the first stamp.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-#[serde(try_from = "RequestLayout", into = "RequestLayout")]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[must_use = "a request does nothing until a bank executes it"]
 pub struct Request {
     pub(crate) kind: Kind,

@@ -9,6 +9,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use smol_str::SmolStr;
 
 use crate::base::hash::sha256;
+use crate::ledger::Link;
 use crate::ledger::{Account, Date, Entry, EntryKind, Kind, Labels, NamedTransfer, Reading, Request, Stamp};
 
 /// Banks store these keys, and other ones would refund again, so their form never changes.
@@ -91,7 +92,7 @@ impl Reversal {
         let entry = page.entries.first().ok_or(Irreversible::NoEntry(self.stamp))?;
         let request = undo(entry).ok_or(Irreversible::MovesNoMoney(entry.kind))?;
         let reference = if self.reference.is_empty() { entry.reference() } else { &self.reference };
-        let labels = Labels::new(reference, Some(self.stamp));
+        let labels = Labels::new(reference, Some(Link::Reverses(self.stamp)));
         Ok(Request { memo: self.memo.clone(), date: self.date, is_forced: self.is_forced, labels, ..request })
     }
 }

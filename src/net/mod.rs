@@ -34,6 +34,7 @@ pub(crate) mod context;
 pub(crate) mod frame;
 pub(crate) mod listen;
 pub(crate) mod security;
+pub(crate) mod wire;
 
 pub use address::Address;
 pub(crate) use address::Resolver;

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bank::SplitStatus;
+use crate::base::config::Rules;
 use crate::base::config::{Cut, Topology};
 use crate::base::types::{NodeId, ShardId};
 use crate::net::admin::findings::{Finding, Kind, Severity};
@@ -168,7 +169,7 @@ impl Cluster {
 
     /// Names the features that a working cluster lacks until all of its servers have been up.
     pub(crate) fn restriction(&self) -> Option<String> {
-        (self.works() && self.level == 0 && !self.absent().is_empty()).then(|| {
+        (self.works() && self.level == Rules::FIRST.level && !self.absent().is_empty()).then(|| {
             let name = format!("C{}", self.shard.0);
             format!("{name} has exclusive locks, no keys and no MULTI until all of its servers have been up")
         })

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::unbounded;
 
 use crate::base::config::Topology;
-use crate::base::config::rules::EXTENDED;
+use crate::base::config::rules::Feature;
 use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, ShardId};
 use crate::net::admin::command::{AdminCommand, Report};
@@ -90,7 +90,7 @@ fn check_rules(context: &Context, path: &Path) -> Result<u64, CommandError> {
                 }
             }
             let level = level.ok_or_else(|| CommandError::failure(advise_start(context, path)))?;
-            older = older.or((level < EXTENDED).then_some((shard, down)));
+            older = older.or((!Feature::Growth.is_in(level)).then_some((shard, down)));
         }
         match older {
             None => return Ok(max_accounts),

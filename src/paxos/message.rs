@@ -1,13 +1,11 @@
-//! The messages between the servers of one cluster.
-
-use std::collections::BTreeMap;
+//! The messages of Paxos.
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::{Ballot, Incarnation, Loss, NodeId, Slot, SnapshotInfo, Value};
+use crate::base::types::{Ballot, Incarnation, Loss, Slot, SnapshotInfo, Value};
 
 /// A message between two servers of a cluster. The connection identifies the sender.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Message {
     PreVote(PreVote),
     PreVoteReply(PreVoteReply),
@@ -33,7 +31,6 @@ pub enum Message {
         n: u64,
         bytes: Value,
     },
-    Digests(Digests),
     Learner(Learner),
     /// The leader of this ballot steps down because it is about to stop, or too slow. The receiver
     /// may campaign at once.
@@ -41,15 +38,6 @@ pub enum Message {
         ballot: Ballot,
     },
     Outdated(Outdated),
-    /// The sender's wall clock shows these nanoseconds since 1970 (L4). This is no part of Paxos,
-    /// and only shards with named accounts send it.
-    WallTime(u64),
-    /// The sender's index reaches this position of the journal (J3). It travels with the wall time.
-    Indexed(u64),
-    /// A message between the keepers of two journals, of which one lacks a part (J2).
-    Journal(Value),
-    /// Like `Indexed`, from a server that cannot read its cold files (J9). It needs level 7.
-    IndexedWithoutColdFiles(u64),
 }
 
 impl Message {
@@ -244,15 +232,4 @@ pub struct Fetch {
 pub struct Entries {
     pub first: Slot,
     pub entries: Vec<(Ballot, Value)>,
-}
-
-/// "As far as I know, these servers reported these digests of their states after this slot" (P4).
-/// This is no part of Paxos: a replica treats it as a sign of life, and the shard compares the
-/// digests.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub struct Digests {
-    pub slot: Slot,
-    pub reports: BTreeMap<NodeId, u64>,
-    /// Whether the sender asks for the receiver's reports.
-    pub asks: bool,
 }

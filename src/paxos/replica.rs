@@ -278,11 +278,13 @@ impl Replica {
                 self.note_decided(&m);
                 self.on_learner(now, from, &m, out);
             }
-            Message::Digests(_)
-            | Message::WallTime(_)
-            | Message::Indexed(_)
-            | Message::IndexedWithoutColdFiles(_)
-            | Message::Journal(_) => {}
+        }
+    }
+
+    /// Notes a message from a peer that is no part of Paxos, and still shows that the peer is up.
+    pub(crate) fn note_alive(&mut self, now: Time, from: NodeId) {
+        if from != self.me {
+            self.heard.insert(from, now);
         }
     }
 

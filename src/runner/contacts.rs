@@ -1,9 +1,10 @@
 //! Makes the contact servers of a set the leaders of their clusters.
 
 use super::Runner;
+use crate::base::codec::WireFeature;
 use crate::base::exit::CommandError;
 use crate::base::types::NodeId;
-use crate::net::admin::command::{AdminCommand, LOCKS_VERSION};
+use crate::net::admin::command::AdminCommand;
 use crate::runner::report::{ServerState, Takeover};
 
 /// A leader gives up a transfer after two election time-outs, which a busy machine may need.
@@ -29,7 +30,7 @@ impl Runner {
             if leader.server == contact {
                 return Ok(takeover);
             }
-            let obstacle = if !leader.speaks(LOCKS_VERSION) {
+            let obstacle = if !leader.speaks(WireFeature::HandOver) {
                 "it runs an earlier release, which cannot hand over on request"
             } else if attempts == ATTEMPTS {
                 "the contact server was not able to take over in time"

@@ -7,6 +7,7 @@ use super::{Ask, BARRIER_TIMEOUT, Runner, SetRun, start_client};
 use crate::base::exit::CommandError;
 use crate::base::types::{AccountId, Reason};
 use crate::runner::report::{CoordinatorFailure, Scope};
+use crate::two_phase::Detail;
 use crate::two_phase::{Op, Outcome};
 
 /// A transaction whose coordinator has died.
@@ -100,7 +101,7 @@ impl Runner {
     /// Reads an account, because a read waits until its locks have ended (T6).
     fn await_release(&mut self, account: AccountId) -> Result<(), CommandError> {
         let begun = Instant::now();
-        while self.op(Op::Read(account))? == Outcome::Aborted(Reason::LockContention) {
+        while self.op(Op::Read(account, Detail::Balance))? == Outcome::Aborted(Reason::LockContention) {
             if begun.elapsed() > BARRIER_TIMEOUT {
                 let seconds = BARRIER_TIMEOUT.as_secs();
                 let what =

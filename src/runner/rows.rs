@@ -4,6 +4,7 @@ use crate::bank::numbered::reservations::{Intent, Ttl};
 use crate::runner::coordinator_thread::{Row, Segment};
 use crate::runner::report::{Performance, Refusal, RowOutcome, RowReport};
 use crate::runner::set_file::{Action, Command, Keyed};
+use crate::two_phase::Detail;
 use crate::two_phase::{Op, Outcome};
 
 /// A transfer or a read, as the coordinator thread takes it.
@@ -20,11 +21,16 @@ fn op_of(row: &RowReport) -> Op {
             Action::Post => Intent::Post,
             Action::Void => Intent::Void,
         };
-        return Op::Keyed { key: key.as_bytes().into(), transfers: transfers[..].into(), intent };
+        return Op::Keyed {
+            owner: None,
+            key: key.as_bytes().into(),
+            transfers: transfers[..].into(),
+            intent,
+        };
     }
     match (&row.transaction, row.command) {
         (Some(transfers), _) => Op::Transaction { id: None, transfers: transfers[..].into() },
-        (None, Command::Balance(account)) => Op::Read(account),
+        (None, Command::Balance(account)) => Op::Read(account, Detail::Balance),
         (None, Command::Transfer(transfer)) => Op::Transfer(transfer),
         (None, Command::Fail(_) | Command::Recover(_)) => unreachable!("the runner changes servers itself"),
     }

@@ -4,15 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::bank::{Committed, Event, HeldLocks};
+use crate::base::codec::WireFeature;
 use crate::base::config::Topology;
-use crate::base::config::rules::EXTENDED;
+use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Roster};
 use crate::base::exit::CommandError;
 use crate::base::print::layout::{Tone, fold};
 use crate::base::types::{AccountId, NodeId, ShardId, Slot};
 use crate::ledger::bucket_of;
 use crate::net::admin::activity::Sample;
-use crate::net::admin::command::{AdminCommand, FullLog, LOCKS_VERSION, Report, SLOTS_VERSION};
+use crate::net::admin::command::{AdminCommand, LogDetail, Report, ServerLog};
 use crate::net::admin::status::Status;
 use crate::net::connections::Context;
 use crate::operate::health::poll::settled;
@@ -128,7 +129,7 @@ impl Servers {
     fn count_in(&mut self, statuses: &[(NodeId, Option<Status>)]) -> u64 {
         for status in statuses.iter().filter_map(|(_, status)| status.as_ref()) {
             // Only threads of this process tell it with their status.
-            let has_to_ask = status.accounts == 0 && status.level >= EXTENDED;
+            let has_to_ask = status.accounts == 0 && Feature::Growth.is_in(status.level);
             let question = AdminCommand::Accounts { at_least: 0 };
             let accounts = match has_to_ask.then(|| self.ask(status.server, question)) {
                 Some(Ok(Some(Report::Accounts(accounts)))) => accounts,
@@ -258,7 +259,7 @@ impl Servers {
         self.log_with(server, false, u64::MAX)
     }
 
-    /// Like [`Servers::log`], with the arguments of [`AdminCommand::FullLog`].
+    /// Like [`Servers::log`], with the arguments of [`LogDetail::Full`].
     pub(crate) fn log_with(
         &mut self,
         server: NodeId,
@@ -271,18 +272,23 @@ impl Servers {
             _ => self.topology.placement().founding_map(),
         };
         let command = match report {
-            Report::Status(status) if status.speaks(SLOTS_VERSION) => {
-                AdminCommand::FullLog { with_phases, journal_end }
+            Report::Status(status) if status.speaks(WireFeature::FullLog) => {
+                AdminCommand::Log(LogDetail::Full { with_phases, journal_end })
             }
-            Report::Status(status) if status.level >= EXTENDED => AdminCommand::KeyedLog,
-            _ => AdminCommand::Log,
+            Report::Status(status) if Feature::Transactions.is_in(status.level) => {
+                AdminCommand::Log(LogDetail::Keys)
+            }
+            _ => AdminCommand::Log(LogDetail::Transfers),
         };
         let older = Log { is_of_older_release: true, ..Log::default() };
         let (Listing { committed, gaps, .. }, rest) = match self.fleet.ask(server, command)? {
-            Report::Log(listing) => (listing, older),
-            Report::KeyedLog(listing, keys) => (listing, Log { keys, ..older }),
-            Report::FullLog(log) => {
-                let FullLog { listing, keys, phases, events, ballots } = *log;
+            Report::Log(log) if log.events.is_none() => {
+                (log.listing, Log { keys: log.keys.unwrap_or_default(), ..older })
+            }
+            Report::Log(log) => {
+                let ServerLog { listing, keys, phases, events, ballots } = *log;
+                let keys = keys.unwrap_or_default();
+                let events = events.expect("a log without events was handled above");
                 let payments =
                     events.iter().filter_map(|(position, event)| payment(position, event, &map)).collect();
                 (
@@ -309,7 +315,7 @@ impl Servers {
 
     /// One slot of a server's log.
     pub(crate) fn slot(&mut self, server: NodeId, slot: Slot) -> Result<SlotState, CommandError> {
-        self.require(server, SLOTS_VERSION, "slots")?;
+        self.require(server, WireFeature::FullLog, "slots")?;
         match self.fleet.ask(server, AdminCommand::Slot(slot))? {
             Report::Slot(state) => Ok(state),
             other => Err(unexpected(server, other)),
@@ -318,7 +324,7 @@ impl Servers {
 
     /// The locks that a server knows of.
     pub(crate) fn locks(&mut self, server: NodeId) -> Result<HeldLocks, CommandError> {
-        self.require(server, LOCKS_VERSION, "locks")?;
+        self.require(server, WireFeature::Locks, "locks")?;
         match self.fleet.ask(server, AdminCommand::Locks)? {
             Report::Locks(locks) => Ok(locks),
             other => Err(unexpected(server, other)),
@@ -327,20 +333,20 @@ impl Servers {
 
     /// The newest records in a server's write-ahead log.
     pub(crate) fn wal(&mut self, server: NodeId) -> Result<Vec<StoredRecord>, CommandError> {
-        self.require(server, LOCKS_VERSION, "records")?;
+        self.require(server, WireFeature::WalRecords, "records")?;
         match self.fleet.ask(server, AdminCommand::Wal)? {
             Report::Wal(records) => Ok(records),
             other => Err(unexpected(server, other)),
         }
     }
 
-    /// Fails if a server lacks the wire version in which it would show `what`.
-    fn require(&mut self, server: NodeId, version: u32, what: &str) -> Result<(), CommandError> {
+    /// Fails if a server lacks the feature with which it would show `what`.
+    fn require(&mut self, server: NodeId, feature: WireFeature, what: &str) -> Result<(), CommandError> {
         if self.are_threads() {
             return Ok(());
         }
         match self.fleet.ask(server, AdminCommand::Status)? {
-            Report::Status(status) if !status.speaks(version) => Err(CommandError::failure(format!(
+            Report::Status(status) if !status.speaks(feature) => Err(CommandError::failure(format!(
                 "{server} runs an earlier release, which does not show {what}"
             ))),
             _ => Ok(()),

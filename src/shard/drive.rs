@@ -17,6 +17,7 @@ use crate::base::config::{Limits, Timeouts, Topology, limits};
 use crate::base::types::{ClientId, NodeId, Origin, Record, ShardId, Slot, SnapshotInfo, Time, Value};
 use crate::paxos::disk_space::record_bytes;
 use crate::paxos::{self, DurableState, Membership, Message, ReadLog, RejoinCodec, Replica};
+use crate::shard::PeerMessage;
 use crate::shard::witness::{DiskMark, Memory, Start, Testimony};
 use crate::shard::{
     self, CommitList, Divergence, Event, Input, Output, ReadPiece, Replayed, Shard, SnapshotSchedule, Tail,
@@ -28,7 +29,7 @@ use crate::wal::{CommitStats, Disk, Pieces, Recovered, StableLog, StorageError, 
 /// message.
 pub trait Ports {
     /// Sends a message to another server of the cluster.
-    fn peer(&mut self, to: NodeId, message: &Message);
+    fn peer(&mut self, to: NodeId, message: &PeerMessage);
     fn client(&mut self, to: ClientId, response: Response);
     /// Sends a request to a server of another cluster, in the role of a client.
     fn remote(&mut self, to: NodeId, request: Request);
@@ -102,7 +103,12 @@ fn report_snapshot(now: Time, shard: &mut Shard, wal: &mut impl StableLog, out: 
 
 /// Sends everything that need not wait for the disk.
 fn send_now(round: &mut Output, ports: &mut impl Ports) {
-    round.paxos.now.iter().for_each(|(to, message)| ports.peer(*to, message));
+    for (to, message) in round.paxos.now.drain(..) {
+        ports.peer(to, &message.into());
+    }
+    for (to, message) in round.peers.drain(..) {
+        ports.peer(to, &message);
+    }
     round.replies.drain(..).for_each(|(to, response)| ports.client(to, response));
     round.remote.drain(..).for_each(|(to, request)| ports.remote(to, request));
     round.testimonies.drain(..).for_each(|(to, testimony)| ports.testimony(to, testimony));
@@ -162,6 +168,7 @@ fn release(
 ) -> bool {
     let mut stepped = false;
     for (to, message) in after {
+        let message = PeerMessage::Paxos(message);
         if to == shard.id() {
             shard.step(now, Input::Peer { from: to, message }, out);
             stepped = true;

@@ -8,7 +8,8 @@ use crate::bank::{Image, ImageError, NewerRules};
 use crate::base::config::{Rules, Timeouts};
 use crate::base::types::records::Records;
 use crate::base::types::{AccountId, Ballot, ClientId, NodeId, Reason, Slot, SnapshotInfo, TxnId, Value};
-use crate::paxos::{self, Message, Purpose};
+use crate::paxos::{self, Purpose};
+use crate::shard::PeerMessage;
 use crate::shard::witness::Testimony;
 use crate::shard::{Divergence, Notice, ReadPiece, UnlistedCluster};
 use crate::two_phase;
@@ -19,7 +20,7 @@ pub enum Input {
     /// A message from another server of the cluster, or from this server to itself.
     Peer {
         from: NodeId,
-        message: Message,
+        message: PeerMessage,
     },
     Request {
         client: ClientId,
@@ -91,6 +92,8 @@ pub enum Input {
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub struct Output {
     pub paxos: paxos::Output,
+    /// The other messages to servers of this cluster. They may leave at once.
+    pub peers: Vec<(NodeId, PeerMessage)>,
     /// Replies that may leave at once: they concern decided slots, or vouch for nothing.
     pub replies: Vec<(ClientId, Response)>,
     /// The recoverer's requests to servers of other clusters. `connect` has the servers to which it
@@ -103,7 +106,8 @@ pub struct Output {
     /// Pieces of snapshots that the driver reads from disk and passes back.
     pub pieces: Vec<ReadPiece>,
     pub events: Vec<Event>,
-    /// If set, the server must stop for good after `paxos.now` has left. Nothing else may leave.
+    /// If set, the server must stop for good after `paxos.now` and `peers` have left. Nothing else
+    /// may leave.
     pub stop: Option<Divergence>,
     /// If set, the server must stop at once, because the log needs a later release.
     pub newer_rules: Option<NewerRules>,

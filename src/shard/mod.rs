@@ -19,6 +19,7 @@ pub mod history;
 mod io;
 mod jitter;
 mod leadership;
+mod message;
 pub(crate) mod named;
 pub(crate) mod numbered;
 mod proposing;
@@ -69,8 +70,9 @@ pub(crate) use crate::shard::proposing::requests::KeySearch;
 pub(crate) use crate::shard::snapshots::schedule::SnapshotSchedule;
 pub(crate) use crate::shard::snapshots::transfer::ReadPiece;
 pub(crate) use crate::shard::witness::rollback_detection::Rollback;
-pub use digests::Divergence;
+pub use digests::{Digests, Divergence};
 pub use io::{Event, Input, Output};
+pub use message::{NamedMessage, PeerMessage};
 
 /// The core of one server. See the module documentation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -350,24 +352,36 @@ impl Shard {
         }
     }
 
-    fn peer_message(&mut self, now: Time, from: NodeId, message: Message, out: &mut Output) {
+    fn peer_message(&mut self, now: Time, from: NodeId, message: PeerMessage, out: &mut Output) {
         match message {
-            Message::WallTime(wall) => return self.wall_clocks.read_peer(now, from, wall, &self.settings),
-            Message::Indexed(indexed) | Message::IndexedWithoutColdFiles(indexed) => {
-                let has_cold_files = matches!(message, Message::Indexed(_));
-                return self.journal.0.reported(from, IndexReport { at: now, indexed, has_cold_files });
-            }
-            Message::Journal(bytes) => return self.journal.0.forward(from, bytes),
-            Message::Prepare(_) => self.wall_clocks.report_at_once(),
+            PeerMessage::Named(message) => return self.on_named_message(now, from, message),
+            PeerMessage::Paxos(Message::Prepare(_)) => self.wall_clocks.report_at_once(),
             _ => {}
         }
-        let Some(message) = self.rollback.pass_or_defer(from, message) else { return };
-        if let Message::Digests(digests) = &message {
-            self.comparison.hear(from, digests, out);
-            if self.comparison.awaits_report(digests.slot, self.bank.applied()) {
-                self.compare_digests();
+        match self.rollback.pass_or_defer(from, message) {
+            Some(PeerMessage::Paxos(message)) => self.on_paxos_message(now, from, message, out),
+            Some(PeerMessage::Digests(digests)) => {
+                self.comparison.hear(from, &digests, out);
+                if self.comparison.awaits_report(digests.slot, self.bank.applied()) {
+                    self.compare_digests();
+                }
+                self.replica.note_alive(now, from);
             }
+            _ => {}
         }
+    }
+
+    fn on_named_message(&mut self, now: Time, from: NodeId, message: NamedMessage) {
+        match message {
+            NamedMessage::WallTime(wall) => self.wall_clocks.read_peer(now, from, wall, &self.settings),
+            NamedMessage::Indexed { position, has_cold_files } => {
+                self.journal.0.reported(from, IndexReport { at: now, indexed: position, has_cold_files });
+            }
+            NamedMessage::Journal(bytes) => self.journal.0.forward(from, bytes),
+        }
+    }
+
+    fn on_paxos_message(&mut self, now: Time, from: NodeId, message: Message, out: &mut Output) {
         if let Message::Learner(learner) = &message {
             self.readmissions.on_learner(
                 now,
@@ -456,7 +470,7 @@ impl Shard {
         let Some(clock) = self.wall_clocks.take_report(now, &self.bank, &self.settings) else { return };
         for report in [clock].into_iter().chain(self.journal.0.index_report(&self.bank)) {
             let peers = self.settings.topology.roster().peers_of(self.settings.me);
-            out.paxos.now.extend(peers.map(|peer| (peer, report.clone())));
+            out.peers.extend(peers.map(|peer| (peer, report.clone().into())));
         }
     }
 

@@ -1,7 +1,7 @@
 //! Routes each request to the part that handles it, and each response to its requester.
 
 use crate::bank::command::MAX_COPY_BYTES;
-use crate::base::config::rules::LEDGER;
+use crate::base::config::rules::Feature;
 use crate::base::types::{ClientId, Reason, Time};
 use crate::paxos::Standing;
 use crate::shard::named::books::BooksQuery;
@@ -10,6 +10,7 @@ use crate::shard::reads::drain::{DrainConditions, ReadAccounts};
 use crate::shard::reads::{Question, ReadView};
 use crate::shard::{Event, Excerpt, Output, Shard};
 use crate::two_phase;
+use crate::two_phase::Detail;
 use crate::two_phase::message::{Refusal, Request, Response};
 
 impl Shard {
@@ -28,9 +29,9 @@ impl Shard {
         if self.comparison.is_silent() && !matches!(request, Request::Probe { .. }) {
             return refuse(Refusal::Busy);
         }
-        if let Request::Read { account, local: true, .. } = request {
+        if let Request::LocalRead { account, .. } = request {
             let balance = self.bank.balance(account).ok_or(Reason::UnknownAccount);
-            return Some(Response::Balance { request: number, balance });
+            return Some(Response::Balance { request: number, balance, reserved: None });
         }
         if let (Request::Journal { event, position, .. }, Requester::Client(client)) = (&request, from) {
             return self.serve_child(now, (client, number), *event, *position).and_then(refuse);
@@ -39,7 +40,6 @@ impl Shard {
         if let Some(why) = self.refusal(now, campaign, out) {
             return refuse(why);
         }
-        let range_code = request.range_code();
         let question = match request {
             // G12: its NO, or its close of a session, would contradict the real disks.
             Request::Submit { .. } if self.bank.may_replace_lost_shard() => return refuse(Refusal::Busy),
@@ -50,32 +50,31 @@ impl Shard {
                 }
                 return refuse(why);
             }
-            Request::Read { account, .. } => Question::Balance { account, in_full: false },
-            Request::ReadFull { account, .. } | Request::Statement { account, .. } => {
-                Question::Balance { account, in_full: true }
-            }
-            Request::Account { account, settled, .. } | Request::AccountIn { account, settled, .. } => {
+            Request::Read { account, detail, .. } => Question::Balance { account, detail },
+            Request::Statement { account, .. } => Question::Balance { account, detail: Detail::WithReserved },
+            Request::Account { account, settled, range_code, .. } => {
                 Question::Account { account, settled, range_code }
             }
-            Request::Books { ask, .. } | Request::BooksIn { ask, .. }
-                if self.bank.rules().level < LEDGER || !ask.is_valid() =>
+            Request::Books { ask, .. }
+                if !self.bank.rules().has(Feature::NamedAccounts) || !ask.is_valid() =>
             {
                 return refuse(Refusal::Malformed(format!(
                     "{} takes no such question about its journal",
                     self.settings.shard
                 )));
             }
-            Request::Books { ask, .. } | Request::BooksIn { ask, .. } => {
+            Request::Books { ask, range_code, .. } => {
                 Question::Books { query: BooksQuery::new(now, ask), range_code }
             }
             Request::Key { key, ends_reservation, .. } => Question::Key { key, ends_reservation },
-            Request::Status { id, .. } => Question::Status { id, in_full: false },
-            Request::Inquire { id, .. } => Question::Status { id, in_full: true },
+            Request::Status { id, .. } => Question::Status(id),
             Request::Clock { .. } => Question::Time {
                 logged: self.key_clock.log_recent_time(now, &self.bank, &self.settings.limits),
             },
             Request::Probe { .. } => Question::Leading,
-            Request::Journal { .. } => unreachable!("the recoverer copies nothing"),
+            Request::LocalRead { .. } | Request::Journal { .. } => {
+                unreachable!("any server has answered these")
+            }
         };
         let decided = self.replica.decided();
         self.reads.accept(now, from, number, question, decided, &self.settings).err().and_then(refuse)

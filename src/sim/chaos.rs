@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::base::config::Limits;
-use crate::base::config::rules::{ADDED_ISSUERS, RECOVERABLE};
+use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, NodeId, Reason, ShardId, Time, Transfer, TxnId, Value};
 use crate::runner::trace::Recorder;
 use crate::sim::coverage::{Coverage, Seen};
@@ -21,6 +21,7 @@ use crate::sim::serializability::ledger::Transcript;
 use crate::sim::splits::Operator;
 use crate::sim::trace::Trace;
 use crate::sim::world::{Options, World};
+use crate::two_phase::Detail;
 use crate::two_phase::{Op, Outcome};
 
 /// Virtual time within which everything must come to rest after the world has healed.
@@ -286,7 +287,14 @@ impl Run {
         if self.chance(self.plan.reads) {
             let account = self.any_account();
             let in_full = self.plan.swarm.keyed > 0 && self.world.rng.one_in(4);
-            self.world.submit(client, if in_full { Op::ReadFull(account) } else { Op::Read(account) });
+            self.world.submit(
+                client,
+                if in_full {
+                    Op::Read(account, Detail::WithReserved)
+                } else {
+                    Op::Read(account, Detail::Balance)
+                },
+            );
             return;
         }
         if self.chance(self.plan.swarm.transactions) {
@@ -534,7 +542,7 @@ impl Run {
         let mut end = Time(self.world.now.0 + 5_000_000);
         // A request with labels first waits for newer rules, while some shard lacks them.
         if matches!(&op, Op::Ledger { request, .. } if !request.labels.is_empty())
-            && self.world.checker.lowest_level() < RECOVERABLE
+            && !Feature::Splits.is_in(self.world.checker.lowest_level())
         {
             end = end + self.world.options.timeouts.read();
         }
@@ -552,7 +560,7 @@ impl Run {
         let topology = self.world.options.topology;
         for shard in topology.roster().shards() {
             let account = AccountId(*topology.placement().first_accounts(shard).start());
-            self.world.submit(client, Op::Read(account));
+            self.world.submit(client, Op::Read(account, Detail::Balance));
         }
         self.world.run_until(Time(self.world.now.0 + 2_000_000));
         let asked = self.world.clients[&client].asked.values();
@@ -570,7 +578,9 @@ impl Run {
         }
         // G11: the sessions of a child last until all shards accept them.
         let checker = &self.world.checker;
-        if checker.lowest_level() < ADDED_ISSUERS && checker.coverage.count(Seen::IssuedByChild) > 0 {
+        if !Feature::AddedIssuers.is_in(checker.lowest_level())
+            && checker.coverage.count(Seen::IssuedByChild) > 0
+        {
             return;
         }
         let end = Time(self.world.now.0 + REST_LIMIT_US);

@@ -14,6 +14,7 @@ use crate::sim::coverage::Seen;
 use crate::sim::network::{Packet, Place};
 use crate::sim::text;
 use crate::sim::world::{Options, SPIN_LIMIT, World};
+use crate::two_phase::Detail;
 use crate::two_phase::message::Request;
 use crate::two_phase::{self, Coordinator, Found, Op, Outcome, PipelineId, PipelineMode};
 
@@ -52,8 +53,10 @@ pub(crate) struct WithKey<'a> {
 impl WithKey<'_> {
     pub(crate) fn of(op: &Op) -> Option<WithKey<'_>> {
         let (account, key, transfers, intent) = match op {
-            Op::Keyed { key, transfers, intent } => (transaction::payer(transfers), key, transfers, *intent),
-            Op::KeyedBy { account, key, transfers, intent } => (*account, key, transfers, *intent),
+            Op::Keyed { owner: None, key, transfers, intent } => {
+                (transaction::payer(transfers), key, transfers, *intent)
+            }
+            Op::Keyed { owner: Some(account), key, transfers, intent } => (*account, key, transfers, *intent),
             _ => return None,
         };
         Some(WithKey { account, key, transfers, intent })
@@ -64,14 +67,11 @@ impl WithKey<'_> {
 pub(crate) fn name_of(op: &Op) -> Option<Fingerprint> {
     match op {
         Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => Some((*transfer).into()),
-        Op::Transaction { transfers, .. } | Op::Keyed { transfers, .. } | Op::KeyedBy { transfers, .. } => {
-            Some(Fingerprint::of(transfers))
-        }
+        Op::Transaction { transfers, .. } | Op::Keyed { transfers, .. } => Some(Fingerprint::of(transfers)),
         Op::Ledger { .. }
         | Op::Account(_)
         | Op::Query(_)
-        | Op::Read(_)
-        | Op::ReadFull(_)
+        | Op::Read(_, _)
         | Op::Statement(..)
         | Op::Open
         | Op::Lookup(_)
@@ -84,7 +84,7 @@ pub(crate) fn name_of(op: &Op) -> Option<Fingerprint> {
 /// The accounts that an operation names.
 pub(crate) fn accounts_of(op: &Op) -> Vec<AccountId> {
     match op {
-        Op::Read(account) | Op::ReadFull(account) | Op::Statement(account, _) => vec![*account],
+        Op::Read(account, _) | Op::Statement(account, _) => vec![*account],
         op => op.transfers().iter().flat_map(|transfer| [transfer.from, transfer.to]).collect(),
     }
 }
@@ -225,7 +225,7 @@ impl World {
 
     pub(super) fn submit_in(&mut self, id: u32, pipeline: Option<PipelineId>, op: Op) -> u64 {
         let since = match op {
-            Op::Read(account) | Op::ReadFull(account) => {
+            Op::Read(account, _) => {
                 self.options.topology.placement().home_of(account).map(|s| self.checker.decided(s))
             }
             _ => None,
@@ -404,12 +404,12 @@ impl World {
                 format!("K{id} {request} memo {} {}", request.memo, outcome_text(&outcome))
             }
             Op::Account(account) => format!("K{id} ({account}) {}", outcome_text(&outcome)),
-            Op::Keyed { key, transfers, intent } | Op::KeyedBy { key, transfers, intent, .. } => {
+            Op::Keyed { owner: None, key, transfers, intent } => {
                 let key = String::from_utf8_lossy(key);
                 format!("K{id} {intent:?} {key} {transfers:?} {}", outcome_text(&outcome))
             }
             Op::Query(query) => format!("K{id} {query:?} {}", outcome_text(&outcome)),
-            Op::Read(a) => format!("K{id} ({a}) {}", outcome_text(&outcome)),
+            Op::Read(a, Detail::Balance) => format!("K{id} ({a}) {}", outcome_text(&outcome)),
             Op::WithClientId { id: txn, transfer } => {
                 format!("K{id} {txn} {transfer} {}", outcome_text(&outcome))
             }
@@ -448,8 +448,8 @@ impl World {
             }
             (Op::Lookup(txn), Outcome::Found(found)) => self.found(*txn, committed, found),
             (Op::Open, Outcome::Opened(session)) => self.opened.push(session),
-            (Op::Read(account), Outcome::Balance(balance))
-            | (Op::ReadFull(account), Outcome::FullBalance { balance, .. }) => {
+            (Op::Read(account, Detail::Balance), Outcome::Balance(balance))
+            | (Op::Read(account, Detail::WithReserved), Outcome::FullBalance { balance, .. }) => {
                 self.checker.read(*account, balance, since);
             }
             _ => {}
@@ -463,7 +463,7 @@ impl World {
             (_, Reason::NoQuorum) => Seen::NoQuorum,
             (_, Reason::StorageFull) => Seen::StorageFull,
             (_, Reason::NoSession) => Seen::NoSession,
-            (Op::Read(_), Reason::LockContention) => Seen::ReadGaveUp,
+            (Op::Read(_, Detail::Balance), Reason::LockContention) => Seen::ReadGaveUp,
             (_, Reason::LockContention) => Seen::LockContention,
             (_, Reason::InsufficientBalance) => Seen::InsufficientBalance,
             _ => return,

@@ -30,8 +30,8 @@ pub(super) struct KeyedOp {
 /// The operation for transfers whose key belongs to this account.
 fn with_key(account: AccountId, key: KeyText, transfers: Transfers, intent: Intent) -> Op {
     match account == transaction::payer(&transfers) {
-        true => Op::Keyed { key, transfers, intent },
-        false => Op::KeyedBy { account, key, transfers, intent },
+        true => Op::Keyed { owner: None, key, transfers, intent },
+        false => Op::Keyed { owner: Some(account), key, transfers, intent },
     }
 }
 

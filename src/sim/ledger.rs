@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::base::config::rules::{RECOVERABLE, REPLAYS};
+use crate::base::config::rules::Feature;
 use crate::ledger::reversal::Reversal;
 use crate::ledger::{
     Account, Amount, Direction, Entry, EntryKind, Kind, Limit, NamedTransfer, Page, Reading, Request, State,
@@ -73,7 +73,7 @@ impl Run {
 
     fn submit_request(&mut self, client: u32, mut request: Request) {
         // Older rules refuse a reference, after a wait that would leave little time for other work.
-        let interval = if self.world.checker.lowest_level() >= RECOVERABLE { 3 } else { 61 };
+        let interval = if Feature::Searches.is_in(self.world.checker.lowest_level()) { 3 } else { 61 };
         if (self.ledger.submissions + 1).is_multiple_of(interval) {
             request = request.reference(self.ledger.reference());
         }
@@ -94,7 +94,7 @@ impl Run {
                 && (&other.account, &other.key) == (&request.account, &request.key)
         };
         let checker = &self.world.checker;
-        checker.lowest_level() >= REPLAYS
+        Feature::Replays.is_in(checker.lowest_level())
             && match request.kind {
                 Kind::Transfer | Kind::Hold { .. } => self.ledger.submissions.is_multiple_of(13),
                 Kind::Post => {
@@ -199,7 +199,7 @@ impl Run {
 
     /// The reversal of one of the latest payments that have taken effect.
     fn reversal(&mut self) -> Option<Request> {
-        if self.world.checker.lowest_level() < RECOVERABLE {
+        if !Feature::Labels.is_in(self.world.checker.lowest_level()) {
             return None;
         }
         let back = self.below(RECENT) as usize;

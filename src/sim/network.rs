@@ -13,7 +13,7 @@ use crate::base::codec::{self, kind};
 use crate::base::config::limits;
 use crate::base::types::{ClientId, NodeId, Time};
 use crate::net;
-use crate::paxos::Message;
+use crate::shard::PeerMessage;
 use crate::shard::witness::Testimony;
 use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::workload::SplitMix64;
@@ -40,7 +40,7 @@ impl fmt::Display for Place {
 /// numbered by [`ClientId`].
 #[derive(Clone, PartialEq, Hash, Debug)]
 pub enum Packet {
-    Peer(Message),
+    Peer(PeerMessage),
     Testimony(Box<Testimony>),
     Open(ClientId),
     Opened(ClientId),

@@ -1,8 +1,9 @@
 //! Collects the outputs of a turn. The model checker and tests use the same type.
 
 use crate::base::types::{ClientId, NodeId, Time};
-use crate::paxos::{self, Message};
+use crate::paxos::{self};
 use crate::shard;
+use crate::shard::PeerMessage;
 use crate::shard::drive::Ports;
 use crate::shard::witness::Testimony;
 use crate::two_phase::message::{Request, Response};
@@ -10,7 +11,7 @@ use crate::wal::CommitStats;
 
 #[derive(Debug)]
 pub enum Sent {
-    Peer(NodeId, Message),
+    Peer(NodeId, PeerMessage),
     Client(ClientId, Response),
     Remote(NodeId, Request),
     Testimony(NodeId, Box<Testimony>),
@@ -50,7 +51,7 @@ impl Outbox {
 }
 
 impl Ports for Outbox {
-    fn peer(&mut self, to: NodeId, message: &Message) {
+    fn peer(&mut self, to: NodeId, message: &PeerMessage) {
         self.push(Sent::Peer(to, message.clone()));
     }
 

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::base::config::limits::CLIENT_BUFFER_BYTES;
-use crate::base::config::rules::{EXTENDED, LEDGER};
+use crate::base::config::rules::LEVEL_OF_0_2;
+use crate::base::config::rules::LEVEL_OF_0_3;
 use crate::base::config::{Limits, Timeouts, Topology};
 use crate::base::types::AccountId;
 use crate::sim::network::Weather;
@@ -168,7 +169,7 @@ impl Plan {
             plan.swarm.image = on(rng, 100);
         }
         if rng.one_in(2) {
-            plan.options.releases = plan.options.releases.with_old_level(EXTENDED);
+            plan.options.releases = plan.options.releases.with_old_level(LEVEL_OF_0_2);
         }
         plan.wall_faults = WallFaults::draw(rng, topology.roster());
         if !plan.options.releases.keeps_first_rules() && rng.below(5) < 2 {
@@ -182,7 +183,7 @@ impl Plan {
             plan.shrink_buffers(rng);
         }
         if rng.one_in(3) {
-            plan.options.releases = plan.options.releases.with_old_level(LEDGER);
+            plan.options.releases = plan.options.releases.with_old_level(LEVEL_OF_0_3);
         }
         plan.choose_splits();
         plan

@@ -5,10 +5,15 @@ use std::collections::BTreeSet;
 
 use crate::bank::command::{self, Command};
 use crate::bank::numbered::reservations::Intent;
-use crate::base::config::rules::{ADDED_ISSUERS, EXTENDED, HIGHEST_LEVEL, LEDGER, RECOVERABLE, REPLAYS};
+use crate::base::config::rules::Feature;
+use crate::base::config::rules::HIGHEST_LEVEL;
+use crate::base::config::rules::LEVEL_OF_0_2;
+use crate::base::config::rules::LEVEL_OF_0_3;
+use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::base::config::{Limits, Locks, Timeouts};
 use crate::base::types::{NodeId, Time, Value};
 use crate::paxos::Message;
+use crate::shard::PeerMessage;
 use crate::sim::coverage::Seen;
 use crate::sim::network::Packet;
 use crate::sim::workload::SplitMix64;
@@ -144,7 +149,7 @@ impl World {
     pub(super) fn check_understood(&mut self, id: NodeId, packet: &Packet) {
         let level = self.servers[&id].highest_level;
         if let Packet::Request(_, Request::Submit { blocks, .. }) = packet
-            && level < ADDED_ISSUERS
+            && !Feature::AddedIssuers.is_in(level)
         {
             for session in command::blocks(&blocks.0).flatten().filter_map(|block| block.session()) {
                 let is_of_founder = session.shard().0 <= self.options.topology.clusters;
@@ -152,14 +157,14 @@ impl World {
             }
         }
         assert!(
-            level >= REPLAYS || !needs_replays(packet),
+            Feature::Replays.is_in(level) || !needs_replays(packet),
             "P4: {id} knows only level {level}, and gets {packet:?}"
         );
-        if level >= RECOVERABLE {
+        if level >= LEVEL_OF_0_4 {
             return;
         }
         assert!(!needs_level_6(packet), "P4: {id} knows only level {level}, and gets {packet:?}");
-        if level == LEDGER {
+        if level == LEVEL_OF_0_3 {
             return self.coverage.see(Seen::LedgerRelease);
         }
         let is_new = |value: &Value| {
@@ -173,15 +178,17 @@ impl World {
             })
         };
         let is_too_new = match packet {
-            Packet::Peer(Message::WallTime(_) | Message::Indexed(_) | Message::Journal(_)) => true,
+            Packet::Peer(PeerMessage::Named(_)) => true,
             Packet::Request(_, Request::Account { .. } | Request::Books { .. }) => true,
-            Packet::Peer(Message::Accept(accept)) => accept.values.iter().any(is_new),
-            Packet::Peer(Message::Entries(fetched)) => fetched.entries.iter().any(|(_, value)| is_new(value)),
+            Packet::Peer(PeerMessage::Paxos(Message::Accept(accept))) => accept.values.iter().any(is_new),
+            Packet::Peer(PeerMessage::Paxos(Message::Entries(fetched))) => {
+                fetched.entries.iter().any(|(_, value)| is_new(value))
+            }
             Packet::Request(_, Request::Submit { blocks, .. }) => is_new(blocks),
             _ => false,
         };
         assert!(!is_too_new, "P4: {id} knows only level {level}, and gets {packet:?}");
-        self.coverage.see_if(level == EXTENDED, Seen::ExtendedRelease);
+        self.coverage.see_if(level == LEVEL_OF_0_2, Seen::ExtendedRelease);
     }
 }
 
@@ -189,11 +196,9 @@ fn needs_replays(packet: &Packet) -> bool {
     let is_replay =
         |block| matches!(block, Command::Ledger(block) if block.entries().any(|entry| entry.is_replayed));
     match packet {
-        Packet::Request(
-            _,
-            Request::Books { ask: Ask::Read { query, .. }, .. }
-            | Request::BooksIn { ask: Ask::Read { query, .. }, .. },
-        ) => query.level() >= REPLAYS,
+        Packet::Request(_, Request::Books { ask: Ask::Read { query, .. }, .. }) => {
+            query.feature().level() > LEVEL_OF_0_4
+        }
         Packet::Request(_, Request::Submit { blocks, .. }) => {
             command::blocks(&blocks.0).flatten().any(is_replay)
         }
@@ -207,10 +212,13 @@ fn needs_level_6(packet: &Packet) -> bool {
         other => matches!(other, Command::Guards(_)),
     };
     match packet {
-        Packet::Request(_, Request::AccountIn { .. } | Request::BooksIn { .. }) => true,
+        Packet::Request(
+            _,
+            Request::Account { range_code: 1.., .. } | Request::Books { range_code: 1.., .. },
+        ) => true,
         Packet::Request(_, Request::Key { .. } | Request::Books { ask: Ask::Resume { .. }, .. }) => true,
         Packet::Request(_, Request::Books { ask: Ask::Time(query) | Ask::Read { query, .. }, .. }) => {
-            query.level() > LEDGER
+            query.feature().level() > LEVEL_OF_0_3
         }
         Packet::Request(_, Request::Submit { blocks, .. }) => {
             command::blocks(&blocks.0).flatten().any(is_new)

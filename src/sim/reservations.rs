@@ -41,7 +41,9 @@ impl Reservations {
         let sink = AccountId(later.last().map_or(topology.accounts, |last| last.0) + 1);
         let mut all: BTreeMap<(AccountId, KeyText), Reserved> = BTreeMap::new();
         for asked in asked {
-            let Op::Keyed { key, transfers, intent: Intent::Hold(_) } = &asked.op else { continue };
+            let Op::Keyed { owner: None, key, transfers, intent: Intent::Hold(_) } = &asked.op else {
+                continue;
+            };
             let account = AccountId(sink.0 + 1 + all.len() as u64);
             let new = Reserved { account, transfer: transfers[0], invoked: asked.invoked };
             let known = all.entry((transfers[0].from, key.clone())).or_insert(new);
@@ -80,7 +82,7 @@ impl Reservations {
     /// The moment since which the money may be back that this operation gives back. The bank may
     /// have done so by itself before the client asked, and then gives the same answer.
     pub(crate) fn released_since(&self, op: &Op) -> Option<u64> {
-        let Op::Keyed { key, transfers, intent: Intent::Void } = op else { return None };
+        let Op::Keyed { owner: None, key, transfers, intent: Intent::Void } = op else { return None };
         self.all.get(&(transfers[0].from, key.clone())).map(|reserved| reserved.invoked)
     }
 

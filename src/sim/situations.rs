@@ -10,6 +10,8 @@ use crate::paxos::membership::{LOST_DISK_PROMISED, LOST_DISK_VOUCHED};
 use crate::paxos::replica::{STEP_DOWN_FOR_FORGOTTEN_VOTES, STEP_DOWN_FOR_NO_QUORUM, STEP_DOWN_FOR_SPACE};
 use crate::paxos::{self, Message};
 use crate::shard;
+use crate::shard::NamedMessage;
+use crate::shard::PeerMessage;
 use crate::sim::coverage::Seen;
 use crate::sim::disk::SimDisk;
 use crate::sim::outbox::{Outbox, Sent};
@@ -90,10 +92,11 @@ impl World {
     }
 
     /// Examines a message that reaches a server.
-    pub(super) fn see_message(&mut self, to: NodeId, message: &Message) {
-        if let Message::Indexed(position) = message {
+    pub(super) fn see_message(&mut self, to: NodeId, message: &PeerMessage) {
+        if let PeerMessage::Named(NamedMessage::Indexed { position, has_cold_files: true }) = message {
             self.hear_of_index(to, *position);
         }
+        let PeerMessage::Paxos(message) = message else { return };
         if let Message::Snapshot(info) = message {
             self.max_pieces = self.max_pieces.max(info.pieces());
         }

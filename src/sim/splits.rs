@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use crate::bank::SplitStatus;
 use crate::bank::command::SplitStep;
 use crate::bank::named::split_plan::{self, Next};
-use crate::base::config::rules::{ADDED_ISSUERS, RECOVERABLE};
+use crate::base::config::rules::Feature;
+use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::base::config::{BucketMap, Cut};
 use crate::base::types::{NodeId, Reason, ShardId, Time};
 use crate::ledger::{Account, Limit, Request};
@@ -79,7 +80,7 @@ impl Plan {
             self.swarm.mend = self.swarm.mend.max(50);
         }
         if !rng.one_in(4) {
-            self.options.releases = self.options.releases.clone().with_old_level(RECOVERABLE);
+            self.options.releases = self.options.releases.clone().with_old_level(LEVEL_OF_0_4);
         }
     }
 
@@ -115,7 +116,7 @@ impl Run {
     /// The next split, unless the bank has older rules.
     fn pending_split(&self) -> Option<PlannedSplit> {
         let split = self.plan.splits.get(self.operator.finished).copied();
-        split.filter(|_| self.world.checker.lowest_level() >= RECOVERABLE)
+        split.filter(|_| Feature::Splits.is_in(self.world.checker.lowest_level()))
     }
 
     pub(super) fn go_on_splitting(&mut self) {
@@ -240,7 +241,7 @@ impl Run {
         for server in &founders {
             self.world.network.cut(Place::Client(client), Place::Server(*server));
         }
-        let was_upgraded = self.world.checker.lowest_level() >= ADDED_ISSUERS;
+        let was_upgraded = Feature::AddedIssuers.is_in(self.world.checker.lowest_level());
         let is_written = self.open_calmly(client, &map, child, was_upgraded);
         self.world.coverage.see_if(is_written, Seen::WrittenWithoutFounders);
         for server in &founders {

@@ -5,6 +5,9 @@ use crate::bank::{BlockResult, Fingerprint, Note, Span, Status};
 use crate::base::config::Rules;
 use crate::base::types::{ShardId, Slot, TxnId, Value, Vote};
 use crate::paxos::Message;
+use crate::shard::NamedMessage;
+use crate::shard::PeerMessage;
+use crate::two_phase::Detail;
 use crate::two_phase::message::{Refusal, Request, Response};
 
 /// Describes the blocks of a slot's value.
@@ -131,10 +134,6 @@ pub(crate) fn message(message: &Message) -> String {
         }
         Message::Outdated(m) => format!("Outdated disk {:x} decided={}", m.incarnation.0, m.decided),
         Message::Resign { ballot } => format!("Resign {ballot}"),
-        Message::Indexed(position) => format!("Indexed {position}"),
-        Message::IndexedWithoutColdFiles(position) => format!("Indexed {position}, without cold files"),
-        Message::Journal(bytes) => format!("Journal, {} bytes", bytes.len()),
-        Message::WallTime(wall) => format!("WallTime {wall}"),
         Message::Fetch(m) => format!("Fetch from {}", m.from),
         Message::Snapshot(cut) => format!("Snapshot(slot {}, {} pieces)", cut.slot, cut.pieces()),
         Message::GetPiece { slot, n } => format!("GetPiece({slot}, {n})"),
@@ -144,39 +143,50 @@ pub(crate) fn message(message: &Message) -> String {
             slots(m.first, m.entries.len()),
             entries(m.entries.iter().map(|(_, value)| value))
         ),
-        Message::Digests(m) => {
+    }
+}
+
+pub(crate) fn peer_message(peer_message: &PeerMessage) -> String {
+    match peer_message {
+        PeerMessage::Paxos(m) => message(m),
+        PeerMessage::Digests(m) => {
             let reports: Vec<String> = m.reports.iter().map(|(id, d)| format!(" {id} {d:016x}")).collect();
             format!("Digests slot {}{}", m.slot, reports.concat())
         }
+        PeerMessage::Named(NamedMessage::Indexed { position, has_cold_files }) => {
+            format!("Indexed {position}{}", if *has_cold_files { "" } else { ", without cold files" })
+        }
+        PeerMessage::Named(NamedMessage::Journal(bytes)) => format!("Journal, {} bytes", bytes.len()),
+        PeerMessage::Named(NamedMessage::WallTime(wall)) => format!("WallTime {wall}"),
     }
 }
 
 /// Whether messages of this kind are so frequent that a log is easier to read without them.
-pub(crate) fn is_chatter(message: &Message) -> bool {
+pub(crate) fn is_chatter(message: &PeerMessage) -> bool {
     matches!(
         message,
-        Message::Heartbeat(_) | Message::HeartbeatReply(_) | Message::WallTime(_) | Message::Indexed(_)
+        PeerMessage::Paxos(Message::Heartbeat(_) | Message::HeartbeatReply(_))
+            | PeerMessage::Named(
+                NamedMessage::WallTime(_) | NamedMessage::Indexed { has_cold_files: true, .. }
+            )
     )
 }
 
 pub(crate) fn request(request: &Request) -> String {
     match request {
         Request::Submit { blocks, .. } => format!("Submit [{}]", value(blocks)),
-        Request::Read { account, local, .. } => {
-            format!("Read {account}{}", if *local { " locally" } else { "" })
-        }
-        Request::Status { id, .. } | Request::Inquire { id, .. } => format!("Status {id}"),
+        Request::Read { account, detail: Detail::Balance, .. } => format!("Read {account}"),
+        Request::LocalRead { account, .. } => format!("Read {account} locally"),
+        Request::Status { id, .. } => format!("Status {id}"),
         Request::Journal { position, .. } => format!("Read the journal from {position}"),
         Request::Key { key, .. } => format!("Read the key {key:x}"),
-        Request::Books { ask, .. } | Request::BooksIn { ask, .. } => format!("{ask:?}"),
-        Request::Account { account, settled: None, .. }
-        | Request::AccountIn { account, settled: None, .. } => format!("Read {account}"),
-        Request::Account { account, settled: Some(stamp), .. }
-        | Request::AccountIn { account, settled: Some(stamp), .. } => {
+        Request::Books { ask, .. } => format!("{ask:?}"),
+        Request::Account { account, settled: None, .. } => format!("Read {account}"),
+        Request::Account { account, settled: Some(stamp), .. } => {
             format!("Settle {account} up to {stamp}")
         }
         Request::Clock { .. } => "Clock".into(),
-        Request::ReadFull { account, .. } => format!("Read {account} in full"),
+        Request::Read { account, .. } => format!("Read {account} in full"),
         Request::Statement { account, .. } => format!("Read the transfers of {account}"),
         Request::Probe { campaign, .. } => format!("Probe{}", if *campaign { " campaign" } else { "" }),
     }
@@ -220,16 +230,15 @@ pub(crate) fn response(response: &Response) -> String {
         Response::Done { results, .. } => {
             format!("Done [{}]", results.iter().map(result).collect::<Vec<_>>().join(", "))
         }
+        Response::Balance { balance: Ok(balance), reserved: Some(reserved), .. } => {
+            format!("Balance {balance}, reserved {reserved}")
+        }
         Response::Balance { balance: Ok(balance), .. } => format!("Balance {balance}"),
         Response::Balance { balance: Err(reason), .. } => format!("Balance refused: {reason}"),
         Response::Status { status: code, name, participants, .. } => {
-            found(*code, *name, participants.as_ref().map(|all| &all[..]))
-        }
-        Response::Found { status: code, name, participants, .. } => {
             found(*code, *name, participants.as_deref())
         }
         Response::Statement { statement, .. } => format!("{} transfers", statement.movements.len()),
-        Response::FullBalance { balance, reserved, .. } => format!("Balance {balance}, reserved {reserved}"),
         Response::Clock { now, is_full, .. } => {
             format!("Clock {now}{}", if *is_full { ", full" } else { "" })
         }
@@ -243,7 +252,7 @@ pub(crate) fn response(response: &Response) -> String {
         Response::Moved { cuts, .. } => format!("Moved by {cuts:?}"),
         Response::Books { told, .. } => format!("{told:?}"),
         Response::Account { info: Err(reason), .. } => format!("Account refused: {reason}"),
-        Response::Leading { ballot, decided, .. } | Response::LeadingWithCuts { ballot, decided, .. } => {
+        Response::Leading { ballot, decided, .. } => {
             format!("Leading {ballot} decided={decided}")
         }
         Response::Refused { why, .. } => match why {

@@ -4,6 +4,7 @@
 use std::io;
 
 use crate::base::types::{NodeId, Origin, Slot, Time};
+use crate::shard::PeerMessage;
 use crate::shard::drive;
 use crate::shard::{self, Input};
 use crate::sim::checker::Observed;
@@ -215,12 +216,14 @@ impl World {
         match sent {
             Sent::Peer(to, message) => {
                 if self.chatter || !text::is_chatter(&message) {
-                    self.note(|| format!("{id} → {to}  {}", text::message(&message)));
+                    self.note(|| format!("{id} → {to}  {}", text::peer_message(&message)));
                 }
                 let server = self.server(id);
                 let decided = server.running.as_ref().map_or(Slot::ZERO, |r| r.shard.replica().decided());
-                server.told.note(id, decided, &message);
-                self.checker.acceptances.acknowledged(id, &message);
+                if let PeerMessage::Paxos(message) = &message {
+                    server.told.note(id, decided, message);
+                    self.checker.acceptances.acknowledged(id, message);
+                }
                 self.send(at, me, Place::Server(to), Packet::Peer(message));
             }
             Sent::Client(client, response) => {

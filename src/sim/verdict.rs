@@ -29,16 +29,14 @@ fn operation(client: u32, asked: &Asked, reservations: &Reservations) -> Option<
     let call = match &asked.op {
         Op::Transfer(transfer) => Call::Transfer(*transfer),
         Op::Transaction { id: None, transfers } => Call::Transaction(transfers[..].into()),
-        Op::Read(account) | Op::ReadFull(account) => Call::Read(*account),
+        Op::Read(account, _) => Call::Read(*account),
         // A request with a key that did not take effect itself. `joint_operation` handles the
         // others.
-        Op::Keyed { key, transfers, intent } | Op::KeyedBy { key, transfers, intent, .. }
-            if asked.was_refused() =>
-        {
+        Op::Keyed { owner: None, key, transfers, intent } if asked.was_refused() => {
             reservations.call(key, transfers, *intent)?
         }
         // `joint_operation` handles transactions whose ids clients chose.
-        Op::WithClientId { .. } | Op::Transaction { .. } | Op::Keyed { .. } | Op::KeyedBy { .. } => {
+        Op::WithClientId { .. } | Op::Transaction { .. } | Op::Keyed { .. } => {
             return None;
         }
         Op::Ledger { .. } | Op::Account(_) | Op::Query(_) => return None,

@@ -3,7 +3,7 @@
 //! clocks of one cluster.
 
 use crate::base::config::Roster;
-use crate::base::config::rules::LEDGER;
+use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, ShardId, Time};
 use crate::shard::Input;
 use crate::sim::chaos::Run;
@@ -56,7 +56,8 @@ impl World {
 
     /// The reading for the turn of a server, unless its release takes none.
     pub(super) fn read_wall_clock(&mut self, id: NodeId) -> Option<Input> {
-        let wall = self.wall_time(id).filter(|_| self.servers[&id].highest_level >= LEDGER)?;
+        let wall =
+            self.wall_time(id).filter(|_| Feature::NamedAccounts.is_in(self.servers[&id].highest_level))?;
         self.checker.wall_clock_shows(id, self.now, wall);
         Some(Input::WallTime(wall))
     }

@@ -9,6 +9,7 @@ use crate::base::types::{AccountId, ClientId, NodeId, Origin, Session, Time, Txn
 use crate::paxos::Message;
 use crate::runner::trace::{Recorder, ServerTap};
 use crate::shard::Input;
+use crate::shard::PeerMessage;
 use crate::sim::acceptances::first_disk;
 use crate::sim::checker::Checker;
 use crate::sim::clients::{Asked, Client};
@@ -257,7 +258,9 @@ impl World {
 
     /// Like `release`, but of the messages between servers only heartbeats arrive.
     pub fn release_heartbeats(&mut self) {
-        self.network.parked.retain(|(.., packet)| matches!(packet, Packet::Peer(Message::Heartbeat(_))));
+        self.network
+            .parked
+            .retain(|(.., packet)| matches!(packet, Packet::Peer(PeerMessage::Paxos(Message::Heartbeat(_)))));
         self.release();
     }
 

@@ -6,7 +6,7 @@ use smol_str::SmolStr;
 
 use crate::bank::command::Range;
 use crate::bank::{check_form, client_id_window};
-use crate::base::config::rules::{ADDED_ISSUERS, LEDGER, RECOVERABLE};
+use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Cut, Limits, Placement, Roster, Timeouts, Topology};
 use crate::base::types::{AccountId, Incidental, NodeId, Reason, Session, ShardId, Time, Transfer};
 use crate::ledger::Request;
@@ -148,9 +148,9 @@ impl Coordinator {
         })
     }
 
-    /// Whether all founders but one are known to have rules of this level or a higher one.
-    pub(crate) fn others_have_level(&self, except: ShardId, level: u32) -> bool {
-        self.links.founders().iter().all(|link| link.shard == except || link.level.reaches(level))
+    /// Whether all founders but one are known to have a feature.
+    pub(crate) fn others_have(&self, except: ShardId, feature: Feature) -> bool {
+        self.links.founders().iter().all(|link| link.shard == except || link.level.has(feature))
     }
 
     /// An upper bound for the bytes that all present retirements may still send to any one shard.
@@ -267,7 +267,7 @@ impl Coordinator {
                         level_gate::ask_for_level(
                             now,
                             shard,
-                            ADDED_ISSUERS,
+                            Feature::AddedIssuers,
                             &mut self.links,
                             &self.timeouts,
                             out,
@@ -356,9 +356,10 @@ impl Coordinator {
     ) {
         self.dormant = false;
         let txn = Txn::ledger(self.links.map(), request, user);
-        let level = if txn.prefers_newer_rules() { RECOVERABLE } else { LEDGER };
-        let level = level.max(txn.level());
-        if self.admission.has_queue() || !self.links.founders().iter().all(|link| link.level.reaches(level)) {
+        let features =
+            txn.feature().into_iter().chain(txn.prefers_newer_rules().then_some(Feature::WholeEntries));
+        let is_supported = |link: &ShardLink| features.clone().all(|feature| link.level.has(feature));
+        if self.admission.has_queue() || !self.links.founders().iter().all(is_supported) {
             return self.accept(now, tag, Work::Txn(txn), out);
         }
         self.find_leaders(now, txn.participants());
@@ -376,19 +377,15 @@ impl Coordinator {
             Op::Transfer(transfer) => Txn::transfer(topology, None, transfer).map(Work::Txn),
             Op::WithClientId { id, transfer } => Txn::transfer(topology, Some(id), transfer).map(Work::Txn),
             Op::Transaction { id, transfers } => Txn::transfers(topology, id, transfers).map(Work::Txn),
-            Op::Keyed { key, transfers, intent } => {
-                Txn::keyed(topology, None, key, transfers, intent).map(Work::Txn)
-            }
-            Op::KeyedBy { account, key, transfers, intent } => {
-                Txn::keyed(topology, Some(account), key, transfers, intent).map(Work::Txn)
+            Op::Keyed { owner, key, transfers, intent } => {
+                Txn::keyed(topology, owner, key, transfers, intent).map(Work::Txn)
             }
             Op::Ledger { request, user } => return self.submit_request(now, tag, request, user, out),
             Op::Account(account) => {
                 Ok(Work::Account { shards: shards_of_account(&account, self.links.map()), account })
             }
             Op::Query(query) => Ok(Work::Query { shards: shards_of_query(&query, &self.links), query }),
-            Op::Read(account) => read(account, Question::Balance(account)),
-            Op::ReadFull(account) => read(account, Question::FullBalance(account)),
+            Op::Read(account, detail) => read(account, Question::Balance(account, detail)),
             Op::Statement(account, count) => read(account, Question::Statement(account, count)),
             Op::Open => return self.client_sessions.open(now, tag, &mut self.links, out),
             Op::Lookup(id) if id.seq == 0 || !self.may_have_issued(id.session) => {

@@ -16,15 +16,16 @@ use crate::base::types::{
 };
 use crate::ledger::grammar::numbered::Numbered;
 use crate::ledger::{self, Account, AccountInfo, Decline, Query, Reading, Stamp, Unread, grammar};
+use crate::two_phase::Detail;
 use crate::two_phase::links::servers::Reach;
 use crate::two_phase::message::{Request, Response};
 
 /// The operations that clients submit.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Op {
     Transfer(Transfer),
-    /// A linearizable read.
-    Read(AccountId),
+    /// A linearizable read of a numbered account.
+    Read(AccountId, Detail),
     /// Open a session for transfers whose ids the client chooses.
     Open,
     /// A transfer whose id the client chooses, so that it may submit the transfer again, here or
@@ -40,20 +41,17 @@ pub enum Op {
     /// stands for the whole list.
     Transaction {
         id: Option<TxnId>,
-        #[serde(deserialize_with = "crate::base::types::decode_small")]
         transfers: Transfers,
     },
     /// The same with a key of the client's own, of 1 to 128 bytes. The transfers take effect at
     /// most once, whoever asks for them with this key, and however often.
     Keyed {
-        #[serde(deserialize_with = "crate::base::types::decode_small")]
+        /// The account to which the key belongs, unless that is the lowest payer.
+        owner: Option<AccountId>,
         key: KeyText,
-        #[serde(deserialize_with = "crate::base::types::decode_small")]
         transfers: Transfers,
         intent: Intent,
     },
-    /// Read a balance and what is reserved beside it.
-    ReadFull(AccountId),
     /// List the last transfers of an account, at most so many.
     Statement(AccountId, u32),
     /// Ask how a transaction ended.
@@ -66,20 +64,10 @@ pub enum Op {
     /// Wait until all earlier operations are finished, outcomes included, in all shards that have a
     /// majority.
     Settle,
-    /// Like [`Op::Keyed`], for a key that belongs to this account instead of the lowest payer.
-    KeyedBy {
-        account: AccountId,
-        #[serde(deserialize_with = "crate::base::types::decode_small")]
-        key: KeyText,
-        #[serde(deserialize_with = "crate::base::types::decode_small")]
-        transfers: Transfers,
-        intent: Intent,
-    },
     /// A transaction of named accounts that has passed [`ledger::Request::check`].
     Ledger {
         request: Arc<ledger::Request>,
         /// The gateway names the user, whatever a program claims. It is empty in an open bank.
-        #[serde(skip)]
         user: SmolStr,
     },
     /// A linearizable read of a named account.
@@ -112,12 +100,17 @@ impl Op {
     /// The operation for a request that rules the key of a numbered account out, or voids its
     /// reservation. The log has a whole transfer, of which only the payer matters.
     pub fn on_key(account: AccountId, key: KeyText, intent: Intent) -> Op {
-        Op::Keyed { key, transfers: [Transfer { from: account, to: account, amount: 0 }].into(), intent }
+        Op::Keyed {
+            owner: None,
+            key,
+            transfers: [Transfer { from: account, to: account, amount: 0 }].into(),
+            intent,
+        }
     }
 
     /// The purpose of a transaction of numbered accounts that has a key.
     pub(crate) fn intent(&self) -> Option<Intent> {
-        if let Op::Keyed { intent, .. } | Op::KeyedBy { intent, .. } = self { Some(*intent) } else { None }
+        if let Op::Keyed { intent, .. } = self { Some(*intent) } else { None }
     }
 
     /// Whether the client has given it a key.
@@ -152,9 +145,7 @@ impl Op {
     pub fn transfers(&self) -> &[Transfer] {
         match self {
             Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => std::slice::from_ref(transfer),
-            Op::Transaction { transfers, .. }
-            | Op::Keyed { transfers, .. }
-            | Op::KeyedBy { transfers, .. } => transfers,
+            Op::Transaction { transfers, .. } | Op::Keyed { transfers, .. } => transfers,
             _ => &[],
         }
     }
@@ -165,7 +156,12 @@ impl Op {
 impl From<Numbered> for Op {
     #[inline]
     fn from(request: Numbered) -> Op {
-        let keyed = |key, transfer: Transfer, intent| Op::Keyed { key, transfers: [transfer].into(), intent };
+        let keyed = |key, transfer: Transfer, intent| Op::Keyed {
+            owner: None,
+            key,
+            transfers: [transfer].into(),
+            intent,
+        };
         match request {
             Numbered::Transfer { transfer, key: Some(key), .. } => keyed(key, transfer, Intent::Pay),
             Numbered::Transfer { transfer, id: Some(id), .. } => Op::WithClientId { id, transfer },
@@ -175,8 +171,8 @@ impl From<Numbered> for Op {
             }
             Numbered::Post { transfer, key } => keyed(key, transfer, Intent::Post),
             Numbered::Void { account, key } => Op::on_key(account, key, Intent::Void),
-            Numbered::FullBalance(account) => Op::ReadFull(account),
-            Numbered::Balance { account, .. } => Op::Read(account),
+            Numbered::FullBalance(account) => Op::Read(account, Detail::WithReserved),
+            Numbered::Balance { account, .. } => Op::Read(account, Detail::Balance),
             Numbered::History { account, count } => Op::Statement(account, count),
         }
     }
@@ -188,8 +184,8 @@ impl From<grammar::Command> for Op {
             grammar::Command::Write(request) => Op::ledger(request),
             grammar::Command::Balance(account) | grammar::Command::Account(account) => Op::Account(account),
             grammar::Command::Read(read) => Op::Query(Arc::new(read.query().clone())),
-            grammar::Command::Transact { account, key, transfers, posts } => Op::KeyedBy {
-                account,
+            grammar::Command::Transact { account, key, transfers, posts } => Op::Keyed {
+                owner: Some(account),
                 key,
                 transfers,
                 intent: if posts { Intent::Post } else { Intent::Pay },
@@ -303,7 +299,7 @@ pub enum Outcome {
     /// A shard without a majority could not be asked about an id. This does not tell how the
     /// transfer ended, and in particular not that it aborted (T8).
     NoAnswer,
-    /// The answer to [`Op::ReadFull`].
+    /// The answer to a read [with the reserved money](Detail::WithReserved).
     FullBalance {
         balance: u64,
         reserved: u64,

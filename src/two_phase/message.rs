@@ -13,46 +13,48 @@ use crate::ledger::{Account, AccountInfo, Query, Reading, Stamp, Unread};
 
 /// A message from a client to a server. The client numbers its requests, and each response repeats
 /// the number.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Request {
-    /// Blocks for the shard's log, see [`crate::bank::command`]. All of them get into one
-    /// slot, in this order.
+    /// Blocks for the shard's log, see [`crate::bank::command`]. All of them get into one slot, in
+    /// this order.
     Submit { request: u64, blocks: Value },
-    /// The balance of an account.
-    Read { request: u64, account: AccountId, local: bool },
-    /// Asks what this shard knows about a transaction. In contrast to a fence, this changes
-    /// nothing.
-    Status { request: u64, id: TxnId },
     /// Asks whether the server leads. The leader answers after a majority has confirmed it, as for
     /// a read (P5). If `campaign` is set, a server without a leader campaigns at once.
     Probe { request: u64, campaign: bool },
-    /// Like [`Request::Status`], for a shard whose transactions may have more than two
-    /// participants.
-    Inquire { request: u64, id: TxnId },
+    /// Asks what this shard knows about a transaction. In contrast to a fence, this changes
+    /// nothing.
+    Status { request: u64, id: TxnId },
+    /// Asks the leader for the balance of a numbered account.
+    Read { request: u64, account: AccountId, detail: Detail },
+    /// Asks any server for its own balance of a numbered account, which may be stale.
+    LocalRead { request: u64, account: AccountId },
+    /// Asks for the last transfers of an account. The core answers as to a read
+    /// [with the reserved money](Detail::WithReserved), and the server reads the transfers from its
+    /// log.
+    Statement { request: u64, account: AccountId, count: u32 },
     /// Asks for the time of the shard, which limits attempts with keys, and from which reservations
     /// are counted.
     Clock { request: u64 },
-    /// Like [`Request::Read`], for the reserved money too.
-    ReadFull { request: u64, account: AccountId },
-    /// Asks for the last transfers of an account. The core answers as to [`Request::ReadFull`], and
-    /// the server reads the transfers from its log.
-    Statement { request: u64, account: AccountId, count: u32 },
-    /// Like [`Request::Read`], for a named account or this shard's part of `world`. With a stamp,
-    /// the answer waits only until the account is settled up to there (L6).
-    Account { request: u64, account: Account, settled: Option<Stamp> },
-    /// One step of a question about the past of named accounts.
-    Books { request: u64, ask: Ask },
-    /// Asks a shard of level 6 whether an attempt has taken the key of a numbered account with this
-    /// hash. An open reservation does not count for a request that would end it.
+    /// Asks whether an attempt has taken the key of a numbered account with this hash. An open
+    /// reservation does not count for a request that would end it.
     Key { request: u64, key: u128, ends_reservation: bool },
+    /// Like [`Request::Read`], for a named account or this shard's part of `world`. With a stamp,
+    /// the answer waits only until the account is settled up to there (L6). The sender assumes
+    /// that the shard has this [range](crate::base::config::BucketMap::range_code) (G7).
+    Account { request: u64, account: Account, settled: Option<Stamp>, range_code: u16 },
+    /// One step of a question about the past of named accounts, with the same assumption.
+    Books { request: u64, ask: Ask, range_code: u16 },
     /// Asks any server for the confirmed bytes of its journal from a position on (G1). An `event`
     /// begins there, or shortly before.
     Journal { request: u64, event: u64, position: u64 },
-    /// Like [`Request::Account`], which assumes the founding range, for a shard on either side of a
-    /// cut (G7).
-    AccountIn { request: u64, account: Account, settled: Option<Stamp>, range_code: u16 },
-    /// The same for [`Request::Books`].
-    BooksIn { request: u64, ask: Ask, range_code: u16 },
+}
+
+/// How much a read of a numbered account tells.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum Detail {
+    Balance,
+    /// The balance, and the money that is reserved beside it.
+    WithReserved,
 }
 
 /// The steps of a question about the past (J4).
@@ -92,28 +94,16 @@ pub enum Told {
 }
 
 impl Request {
-    /// The [range](crate::base::config::BucketMap::range_code) that a question about named accounts
-    /// assumes.
-    pub(crate) fn range_code(&self) -> u16 {
-        match self {
-            Request::AccountIn { range_code, .. } | Request::BooksIn { range_code, .. } => *range_code,
-            _ => 0,
-        }
-    }
-
     pub fn number(&self) -> u64 {
         match self {
             Request::Submit { request, .. }
             | Request::Read { request, .. }
             | Request::Status { request, .. }
-            | Request::Inquire { request, .. }
             | Request::Journal { request, .. }
             | Request::Clock { request }
-            | Request::ReadFull { request, .. }
+            | Request::LocalRead { request, .. }
             | Request::Statement { request, .. }
             | Request::Account { request, .. }
-            | Request::AccountIn { request, .. }
-            | Request::BooksIn { request, .. }
             | Request::Key { request, .. }
             | Request::Books { request, .. }
             | Request::Probe { request, .. } => *request,
@@ -122,57 +112,42 @@ impl Request {
 }
 
 /// A message from a server to a client.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Response {
     /// The blocks are decided and applied. There is one result for each, in order.
     Done { request: u64, results: Vec<BlockResult> },
-    /// The answer to a read.
-    Balance { request: u64, balance: Result<u64, Reason> },
-    /// What this shard remembers of a transaction: the code of its
-    /// [`crate::bank::Status`], or `None` if no block ever referred to it; its transfer,
-    /// if a client chose the id; and its participants while it is in doubt, unless there may be
-    /// more than two.
-    Status { request: u64, status: Option<u8>, name: Option<Fingerprint>, participants: Option<[ShardId; 2]> },
-    /// This server leads, and a majority confirmed it after the probe arrived. Its shard has rules
-    /// of this level, or of a higher one by now.
-    Leading { request: u64, ballot: Ballot, decided: Slot, level: u32 },
     /// The server proposed nothing of the request.
     Refused { request: u64, why: Refusal },
     /// The request may or may not take effect. After proposing it, the server lost the leadership,
     /// or other servers contradicted its state (P4).
     Unsure { request: u64 },
-    /// The answer to [`Request::Inquire`], in the form of [`Response::Status`].
-    Found { request: u64, status: Option<u8>, name: Option<Fingerprint>, participants: Option<Vec<ShardId>> },
-    /// The time of the shard, and whether it remembers as many keys as it may.
-    Clock { request: u64, now: ShardTime, is_full: bool },
-    /// The balance of an account, and the money that is reserved beside it.
-    FullBalance { request: u64, balance: u64, reserved: u64 },
+    /// This server leads, and a majority confirmed it after the probe arrived. Its shard has rules
+    /// of this level, or of a higher one by now, and has these cuts in its journal (G6).
+    Leading { request: u64, ballot: Ballot, decided: Slot, level: u32, cuts: Vec<Cut> },
+    /// What this shard remembers of a transaction: the code of its [`crate::bank::Status`], or
+    /// `None` if no block ever referred to it; its transfer, if a client chose the id; and its
+    /// participants while it is in doubt.
+    Status { request: u64, status: Option<u8>, name: Option<Fingerprint>, participants: Option<Vec<ShardId>> },
+    /// The answer to a read. It has the reserved money if the read has succeeded and asked for it.
+    Balance { request: u64, balance: Result<u64, Reason>, reserved: Option<u64> },
     /// The last transfers of an account.
     Statement { request: u64, statement: Statement },
+    /// The time of the shard, and whether it remembers as many keys as it may.
+    Clock { request: u64, now: ShardTime, is_full: bool },
+    /// The answer to [`Request::Key`].
+    Key { request: u64, is_used: bool },
     /// The answer to [`Request::Account`].
     Account { request: u64, info: Result<Box<AccountInfo>, Reason> },
     /// The answer to [`Request::Books`].
     Books { request: u64, told: Box<Result<Told, Unread>> },
-    /// The answer to [`Request::Key`].
-    Key { request: u64, is_used: bool },
-    /// The answer to [`Request::Journal`]. Its last whole event ends at `boundary`.
-    Journal { request: u64, position: u64, bytes: Value, boundary: u64 },
     /// The shard has another range than a question about named accounts assumes. These are the cuts
     /// in its journal (G7).
     Moved { request: u64, cuts: Vec<Cut> },
-    /// Like [`Response::Leading`], from a shard with cuts in its journal (G6).
-    LeadingWithCuts { request: u64, ballot: Ballot, decided: Slot, level: u32, cuts: Vec<Cut> },
+    /// The answer to [`Request::Journal`]. Its last whole event ends at `boundary`.
+    Journal { request: u64, position: u64, bytes: Value, boundary: u64 },
 }
 
 impl Response {
-    /// A leader's answer to a probe. Older releases understand it unless there are cuts.
-    pub(crate) fn leading(request: u64, ballot: Ballot, decided: Slot, level: u32, cuts: &[Cut]) -> Response {
-        match cuts {
-            [] => Response::Leading { request, ballot, decided, level },
-            _ => Response::LeadingWithCuts { request, ballot, decided, level, cuts: cuts.to_vec() },
-        }
-    }
-
     pub fn number(&self) -> u64 {
         match self {
             Response::Done { request, .. }
@@ -180,11 +155,8 @@ impl Response {
             | Response::Balance { request, .. }
             | Response::Status { request, .. }
             | Response::Leading { request, .. }
-            | Response::LeadingWithCuts { request, .. }
             | Response::Refused { request, .. }
-            | Response::Found { request, .. }
             | Response::Clock { request, .. }
-            | Response::FullBalance { request, .. }
             | Response::Statement { request, .. }
             | Response::Account { request, .. }
             | Response::Moved { request, .. }

@@ -99,6 +99,7 @@ mod unavailable;
 pub use coordinator::Coordinator;
 pub(crate) use io::Answer;
 pub use io::{Event, Found, Input, Op, Outcome, Output, PipelineId, PipelineMode, Retries, StepOutcome};
+pub use message::Detail;
 pub(crate) use named::{owner_home, spans_shards};
 pub(crate) use order::Place;
 

@@ -7,7 +7,7 @@
 use crate::bank::command::Range;
 use crate::bank::{BlockResult, Note, Status};
 use crate::base::config::Limits;
-use crate::base::config::rules::{ADDED_ISSUERS, RECOVERABLE};
+use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId, Time, TxnId};
 use crate::two_phase::admission::batch::Batch;
 use crate::two_phase::admission::level_gate;
@@ -29,7 +29,7 @@ impl Coordinator {
         if !links.map().cuts().is_empty() && admission.wants_session() && session.needs_added_issuer(links) {
             // The shards may have been upgraded since they told their levels.
             for shard in links.shards() {
-                level_gate::ask_for_level(now, shard, ADDED_ISSUERS, links, timeouts, out);
+                level_gate::ask_for_level(now, shard, Feature::AddedIssuers, links, timeouts, out);
             }
         }
         let mut refused = Vec::new();
@@ -206,7 +206,7 @@ pub(super) fn begin_with_client_id(
 
 /// Adds a group, and a task for each participant that asks it to execute or to vote.
 fn begin_group(mut group: Group, groups: &mut Groups, links: &mut Links) -> u64 {
-    let has_level = |shard: &ShardId| links[shard.index()].level.reaches(RECOVERABLE);
+    let has_level = |shard: &ShardId| links[shard.index()].level.has(Feature::WholeEntries);
     group.is_recoverable = group.contents.request(0).is_some() && group.participants.iter().all(has_level);
     group.fix_ranges(links.map());
     let group_id = groups.add(group);

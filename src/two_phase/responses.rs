@@ -26,17 +26,14 @@ impl Coordinator {
             return self.on_late(now, index, late, response, out);
         }
         match (response, sent) {
-            (Response::Leading { request, ballot, decided, level }, _) => {
+            (Response::Leading { request, ballot, decided, level, cuts }, _) => {
+                self.links.learn(&cuts);
                 self.links[index].level.reported(request, level);
                 if self.links[index].servers.found(request, from, ballot, decided) {
                     let shard = self.links[index].shard;
                     out.events.push(Event::LeaderFound { shard, leader: from, ballot });
                     self.leave_old_leader(now, index, from, out);
                 }
-            }
-            (Response::LeadingWithCuts { request, ballot, decided, level, cuts }, _) => {
-                self.links.learn(&cuts);
-                self.on_response(now, from, Response::Leading { request, ballot, decided, level }, out);
             }
             (Response::Clock { request, now: shard_time, is_full }, _) => {
                 self.links[index].clock.answered(request, from, shard_time, is_full);
@@ -141,7 +138,7 @@ impl Coordinator {
         let Some(TaskKind::Read { tag, question }) = kind else { return };
         let shard = self.links[index].shard;
         if let Question::Exists { account, local } = question
-            && matches!(response, Response::Balance { .. } | Response::FullBalance { .. })
+            && matches!(response, Response::Balance { .. })
         {
             // Only an account that exists can be busy.
             let exists = !matches!(response, Response::Balance { balance: Err(Reason::UnknownAccount), .. });

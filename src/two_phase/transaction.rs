@@ -14,7 +14,7 @@ use crate::bank::numbered::keys::ShardTime;
 use crate::bank::numbered::reservations::{Deadline, Intent, Ttl};
 use crate::bank::numbered::transaction;
 use crate::bank::{Fingerprint, validate};
-use crate::base::config::rules::{EXTENDED, LEDGER, RECOVERABLE, REPLAYS};
+use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Topology};
 use crate::base::types::{AccountId, KeyText, Reason, ShardId, Transfer, Transfers, TxnId};
 use crate::ledger::Request;
@@ -329,16 +329,16 @@ impl Txn {
         }
     }
 
-    /// The level of rules that all participants need.
-    pub(crate) fn level(&self) -> u32 {
-        match (&self.body, &self.identity) {
-            (Body::Ledger(body), _) if body.is_replayed => REPLAYS,
-            _ if self.ledger_body().is_some_and(|body| body.has_labels) => RECOVERABLE,
-            (Body::Ledger(_), _) => LEDGER,
-            (body, Identity::Key(_)) => body.intent(0).level(body.transfers().len()),
-            (Body::Transfer(_), _) => 0,
-            _ => EXTENDED,
-        }
+    /// The feature that all participants need, unless every shard can take the transaction.
+    pub(crate) fn feature(&self) -> Option<Feature> {
+        Some(match (&self.body, &self.identity) {
+            (Body::Ledger(body), _) if body.is_replayed => Feature::Replays,
+            (Body::Ledger(body), _) if body.has_labels => Feature::Labels,
+            (Body::Ledger(_), _) => Feature::NamedAccounts,
+            (body, Identity::Key(_)) => body.intent(0).feature(body.transfers().len()),
+            (Body::Transfer(_), _) => return None,
+            _ => Feature::Transactions,
+        })
     }
 
     /// The answer if this coordinator gives up before any shard has proposed its copy (T8). An
@@ -448,7 +448,7 @@ impl Contents {
     ) -> usize {
         let shard = link.shard;
         match (self, participants) {
-            (Contents::Plain(transfers), _) if link.level.reaches(LEDGER) => {
+            (Contents::Plain(transfers), _) if link.level.has(Feature::NarrowBlocks) => {
                 command::put_narrow(out, range, participants, transfers)
             }
             (Contents::Plain(transfers), &[a, b]) => command::put_prepare(out, range, [a, b], transfers),

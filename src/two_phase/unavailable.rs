@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::base::config::rules::RECOVERABLE;
+use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId, Time, TxnId};
 use crate::two_phase::admission::level_gate;
 use crate::two_phase::admission::queue::Wait;
@@ -140,7 +140,7 @@ impl Coordinator {
             self.session.request_failed();
         }
         // The shard may have reached the level at which keys can be read.
-        level_gate::ask_for_level(now, shard, RECOVERABLE, &mut self.links, &self.timeouts, out);
+        level_gate::ask_for_level(now, shard, Feature::KeyReads, &mut self.links, &self.timeouts, out);
         cuts::ask_full(now, shard, &mut self.links, out);
         self.requeue(now, index, sent, true, out);
         clients.into_iter().for_each(|(_, kind)| {

@@ -3,7 +3,8 @@
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::internal::bank::command::{self, Range};
-use shardpaxosbank::internal::paxos::{self, Message};
+use shardpaxosbank::internal::paxos::{self};
+use shardpaxosbank::internal::shard::PeerMessage;
 use shardpaxosbank::internal::shard::drive::{self, Ports, ServerConfig};
 use shardpaxosbank::internal::shard::history::committed_log::{Listing, Replay};
 use shardpaxosbank::internal::shard::{self, Input, Shard};
@@ -22,7 +23,7 @@ const SEGMENT: u64 = 1 << 20;
 struct Nobody;
 
 impl Ports for Nobody {
-    fn peer(&mut self, _: NodeId, _: &Message) {}
+    fn peer(&mut self, _: NodeId, _: &PeerMessage) {}
     fn client(&mut self, _: ClientId, _: Response) {}
     fn remote(&mut self, _: NodeId, _: Request) {}
     fn connect(&mut self, _: NodeId) {}

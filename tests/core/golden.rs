@@ -49,6 +49,7 @@ use shardpaxosbank::internal::bank::numbered::reservations::{Intent, Ttl};
 use shardpaxosbank::internal::resp;
 use shardpaxosbank::internal::sim::releases::Releases;
 use shardpaxosbank::internal::sim::{Harm, Options, Place, Trace, Weather, World};
+use shardpaxosbank::internal::two_phase::Detail;
 use shardpaxosbank::internal::two_phase::Op;
 use shardpaxosbank::internal::wal::Retention;
 use shardpaxosbank::types::{AccountId, NodeId, Time, Transfer, TxnId};
@@ -246,6 +247,7 @@ fn ledger_operation(request: &str) -> Result<Op, Box<dyn Error>> {
 
 fn operation(name: &str, args: &mut Arguments) -> Result<Op, Box<dyn Error>> {
     let keyed = |transfer, key: &str, intent| Op::Keyed {
+        owner: None,
         key: key.as_bytes().into(),
         transfers: [transfer].into(),
         intent,
@@ -268,8 +270,8 @@ fn operation(name: &str, args: &mut Arguments) -> Result<Op, Box<dyn Error>> {
             keyed(Transfer { from: payer, to: payer, amount: 0 }, args.word()?, Intent::Void)
         }
         "ask" => ledger_operation(args.word()?)?,
-        "read" => Op::Read(args.account()?),
-        "reserved" => Op::ReadFull(args.account()?),
+        "read" => Op::Read(args.account()?, Detail::Balance),
+        "reserved" => Op::Read(args.account()?, Detail::WithReserved),
         "open" => Op::Open,
         "lookup" => Op::Lookup(txn(args.word()?)?),
         other => return Err(format!("{other}: no such operation").into()),

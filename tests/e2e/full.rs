@@ -25,6 +25,7 @@ use shardpaxosbank::internal::net::{Address, listen};
 use shardpaxosbank::internal::node::event_loop::{self, Control, poll_and_waker};
 use shardpaxosbank::internal::runner::cluster::{EventLoop, prepare};
 use shardpaxosbank::internal::runner::coordinator_thread::{Command, CoordinatorThread, News, Row};
+use shardpaxosbank::internal::two_phase::Detail;
 use shardpaxosbank::internal::two_phase::{Op, Outcome};
 use shardpaxosbank::internal::wal::{Disk, DiskFile, Expected, FileDisk, Identity, RealFile, WITNESS, Wal};
 use shardpaxosbank::ledger::{Account, Amount, Direction, Limit, Query, Reading, Request, Stamp};
@@ -294,7 +295,7 @@ fn full_disks_refuse_new_work_and_nothing_else() {
     assert_eq!(refused + committed, outcomes.len(), "nothing else");
     assert!((1..=3).any(|id| bank.status(id).room.is_some()));
     // Refused transfers had no effect, committed ones did, and reads still work.
-    let reads = bank.run((1..=ACCOUNTS).map(|a| Op::Read(AccountId(a))).collect());
+    let reads = bank.run((1..=ACCOUNTS).map(|a| Op::Read(AccountId(a), Detail::Balance)).collect());
     let mut balances = vec![1_000_000; ACCOUNTS as usize];
     for (i, outcome) in (0..).zip(&outcomes).chain([(0, &Outcome::Committed)]) {
         if *outcome == Outcome::Committed {
@@ -361,7 +362,7 @@ fn full_disks_give_keys_a_definite_answer_and_allow_books_and_freezing() {
         let transfers = [Transfer { from: AccountId(1), to: AccountId(2), amount: 1 }].into();
         vec![
             named(Request::deposit(key, &account, Amount(5))),
-            Op::Keyed { key: key.as_bytes().into(), transfers, intent: Intent::Pay },
+            Op::Keyed { owner: None, key: key.as_bytes().into(), transfers, intent: Intent::Pay },
         ]
     };
     bank.recovers();

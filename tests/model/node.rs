@@ -11,6 +11,7 @@ use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::config::{Locks, Rules, Timeouts, Topology};
 use shardpaxosbank::internal::bank::command;
 use shardpaxosbank::internal::paxos::Message;
+use shardpaxosbank::internal::shard::PeerMessage;
 use shardpaxosbank::internal::shard::drive::{self, ServerConfig};
 use shardpaxosbank::internal::shard::{Input, Shard};
 use shardpaxosbank::internal::sim::{Outbox, Outgoing, Sent};
@@ -176,7 +177,7 @@ impl Node {
     /// P1: when a promise or an acceptance leaves, the disk must contain it, and everything that it
     /// says about slots.
     fn unkept(&self, outgoing: &Outgoing) -> Option<String> {
-        let Sent::Peer(to, message) = &outgoing.sent else { return None };
+        let Sent::Peer(to, PeerMessage::Paxos(message)) = &outgoing.sent else { return None };
         let disk = &self.log.synced[outgoing.syncs];
         let (ballot, position) = match message {
             Message::Prepare(m) => (m.ballot, m.decided),

@@ -111,7 +111,7 @@ fn race(title: &str, mut start: Pair, ops: [Op; 2], endings: Vec<Ending>) {
 }
 
 fn keyed(key: &str, intent: Intent, transfer: Transfer) -> Op {
-    Op::Keyed { key: key.as_bytes().into(), transfers: [transfer].into(), intent }
+    Op::Keyed { owner: None, key: key.as_bytes().into(), transfers: [transfer].into(), intent }
 }
 
 /// Both clients have sessions and know the leaders and their clocks, and both accounts have 10.

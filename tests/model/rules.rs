@@ -324,7 +324,7 @@ pub fn note_told(world: &World, state: &mut State, outcome: Outcome) {
 /// Handles a leader's answer to the model's own requests.
 pub fn note_answer(world: &World, state: &mut State, response: &Response) {
     match response {
-        Response::Leading { decided, .. } | Response::LeadingWithCuts { decided, .. } => {
+        Response::Leading { decided, .. } => {
             world.saw(Seen::Confirmed);
             if state.asked.is_some_and(|asked| *decided < asked) {
                 let what = format!("{:?} were decided, the answer knows {decided}", state.asked);
@@ -348,8 +348,6 @@ pub fn note_answer(world: &World, state: &mut State, response: &Response) {
         }
         Response::Balance { .. }
         | Response::Status { .. }
-        | Response::Found { .. }
-        | Response::FullBalance { .. }
         | Response::Statement { .. }
         | Response::Account { .. }
         | Response::Moved { .. }

@@ -10,6 +10,7 @@ use shardpaxosbank::internal::bank::command::{self, Range};
 use shardpaxosbank::internal::bank::{BlockResult, Status};
 use shardpaxosbank::internal::shard::Input;
 use shardpaxosbank::internal::sim::Sent;
+use shardpaxosbank::internal::two_phase::Detail;
 use shardpaxosbank::internal::two_phase::message::{Request, Response};
 use shardpaxosbank::types::{AccountId, ClientId, NodeId, Session, ShardId, Transfer, Value};
 use stateright::{Model, Property};
@@ -189,7 +190,7 @@ impl Model for Holds {
             }
             Step::Read(shard) => {
                 state.known[shard] = Some(state.effective());
-                let read = Request::Read { request: 8, account: ACCOUNTS[shard], local: false };
+                let read = Request::Read { request: 8, account: ACCOUNTS[shard], detail: Detail::Balance };
                 state.request(shard, read);
             }
             Step::Wait(shard) => {

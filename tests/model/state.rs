@@ -6,6 +6,7 @@ use std::time::Duration;
 use shardpaxosbank::config::{Timeouts, Topology};
 use shardpaxosbank::internal::bank::command::{self, Range};
 use shardpaxosbank::internal::paxos::Message;
+use shardpaxosbank::internal::shard::PeerMessage;
 use shardpaxosbank::internal::two_phase::message::{Request, Response};
 use shardpaxosbank::internal::two_phase::{self, Coordinator, Outcome};
 use shardpaxosbank::types::{AccountId, ClientId, NodeId, Session, ShardId, Slot, Time, Transfer, Value};
@@ -74,7 +75,7 @@ pub fn recoverer(node: &Node) -> ClientId {
 /// A message in flight.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Packet {
-    Peer { from: NodeId, to: NodeId, message: Message },
+    Peer { from: NodeId, to: NodeId, message: PeerMessage },
     Request { from: ClientId, to: NodeId, request: Request },
     Response { from: NodeId, to: ClientId, response: Response },
 }

@@ -8,6 +8,7 @@ use shardpaxosbank::config::Timeouts;
 use shardpaxosbank::internal::bank::Status;
 use shardpaxosbank::internal::paxos::Message;
 use shardpaxosbank::internal::shard::Input;
+use shardpaxosbank::internal::shard::PeerMessage;
 use shardpaxosbank::internal::shard::drive::ServerConfig;
 use shardpaxosbank::internal::sim::Sent;
 use shardpaxosbank::internal::two_phase::message::{Request, Response};
@@ -350,9 +351,10 @@ impl World {
         let turned = node.turn(inputs, None);
         state.nodes[server.index()] = Shared::new(node);
         let for_it = |sent| match sent {
-            Sent::Peer(other, message @ (Message::PreVote(_) | Message::PreVoteReply(_))) if other == to => {
-                Some(Input::Peer { from: server, message })
-            }
+            Sent::Peer(
+                other,
+                PeerMessage::Paxos(message @ (Message::PreVote(_) | Message::PreVoteReply(_))),
+            ) if other == to => Some(Input::Peer { from: server, message: message.into() }),
             _ => None,
         };
         turned.sent.into_iter().filter_map(for_it).collect()
@@ -362,7 +364,7 @@ impl World {
         let packet = if again { state.net[packet].clone() } else { state.net.remove(packet) };
         match Packet::clone(&packet) {
             Packet::Peer { from, to, message } => {
-                self.turn(state, to, vec![Input::Peer { from, message }], fault)
+                self.turn(state, to, vec![Input::Peer { from, message: message.into() }], fault)
             }
             Packet::Request { from, to, request } => {
                 self.turn(state, to, vec![Input::Request { client: from, request }], fault)
@@ -434,10 +436,12 @@ impl World {
         true
     }
 
-    fn send_peer(&self, state: &mut State, from: NodeId, to: NodeId, message: Message) {
+    fn send_peer(&self, state: &mut State, from: NodeId, to: NodeId, message: PeerMessage) {
         // `campaign` handles pre-votes.
-        let lost = matches!(message, Message::PreVote(_) | Message::PreVoteReply(_))
-            || (self.bounds.lost)(to, &message);
+        let lost = message.as_paxos().is_some_and(|message| {
+            matches!(message, Message::PreVote(_) | Message::PreVoteReply(_))
+                || (self.bounds.lost)(to, message)
+        });
         if !lost {
             state.send(Packet::Peer { from, to, message });
         }

@@ -6,14 +6,13 @@ use std::sync::Arc;
 use super::numbered::keys::KeyChange;
 use super::numbered::plan::{Partner, Refusal};
 use super::{Bank, Effects, TxnRef, check_form};
-use crate::bank::apply::rule_upgrade::TRANSACTIONS;
 use crate::bank::command::{Range, Transaction};
 use crate::bank::numbered::keys::KeyAnswer;
 use crate::bank::participant::locks::{GeneralRecord, Leg, Lock, PlainRecord};
 use crate::bank::participant::session::Register;
 use crate::bank::participant::session_table::ActiveSession;
 use crate::bank::{Note, Status};
-use crate::base::config::rules::{LEDGER, RECOVERABLE};
+use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, Transfer, TxnId};
 use crate::ledger::Stamp;
 
@@ -100,8 +99,11 @@ impl Bank {
         key: Option<u128>,
         effects: &mut Effects,
     ) -> Status {
-        let level = transaction.key.map_or(0, |key| key.intent.level(transaction.transfers().len()));
-        if self.rules.level < if level == LEDGER { LEDGER } else { TRANSACTIONS } {
+        let feature = match transaction.feature() {
+            Feature::Transactions => Feature::AppliesTransactions,
+            later => later,
+        };
+        if !self.rules.has(feature) {
             return Status::Invalid;
         }
         if let Some(status) = existing_answer(session, txn, true) {
@@ -172,7 +174,7 @@ impl Bank {
         lock: &Lock,
         effects: &mut Effects,
     ) -> Option<Status> {
-        if self.rules.level < RECOVERABLE {
+        if !self.rules.has(Feature::LockQuota) {
             return (!self.locks.has_room(txn.id, lock)).then_some(Status::Busy);
         }
         (!self.locks.is_within_quota(txn.id, lock, self.lock_bytes))
@@ -215,7 +217,7 @@ impl Bank {
     /// does, so that nothing else can spend the money. The first rules rely on the lock alone.
     #[inline]
     pub(super) fn is_made_at_vote(&self, leg: Leg) -> bool {
-        leg.is_debit() && self.rules.debits_at_vote()
+        leg.is_debit() && self.rules.has(Feature::DebitsAtVote)
     }
 
     /// Applies the decision on a prepared transaction. `stamp` is [`Stamp::ZERO`] if the block has

@@ -32,7 +32,6 @@ pub(crate) mod users;
 
 use std::collections::BTreeMap;
 
-use crate::bank::apply::rule_upgrade::GROWTH;
 use crate::bank::command::{self, Command, GuardBlock, Range};
 use crate::bank::numbered::balances::Balances;
 use crate::bank::numbered::keys::Keys;
@@ -45,7 +44,7 @@ use crate::bank::participant::session_table::ActiveSession;
 use crate::bank::participant::sessions::Sessions;
 use crate::bank::tables::digest::{TRAIL, share};
 use crate::bank::{BlockResult, Fingerprint, Ledger, Status, UserRecords};
-use crate::base::config::rules::{ADDED_ISSUERS, LEDGER, RECOVERABLE};
+use crate::base::config::rules::Feature;
 use crate::base::config::{Rules, Topology};
 use crate::base::hash::crc32c;
 use crate::base::types::{NodeId, Reason, Rejoined, ShardId, Slot, Transfer, TxnId, Value};
@@ -140,7 +139,7 @@ impl Bank {
         for block in command::blocks(&value.0) {
             let command = block.expect("P4: the leader checked these bytes before it proposed them");
             if let Command::Guards(block) = command
-                && self.rules.level >= RECOVERABLE
+                && self.rules.has(Feature::Guards)
             {
                 self.ledger.raise_time(block.not_before);
                 guards = Some(block);
@@ -275,7 +274,7 @@ impl Bank {
     /// Carries out a block without transactions.
     fn apply_other(&mut self, command: &Command<'_>, effects: &mut Effects) -> BlockResult {
         let level = self.rules.level;
-        let is_added_issuer = level >= ADDED_ISSUERS && self.shard.0 > self.topology.clusters;
+        let is_added_issuer = Feature::AddedIssuers.is_in(level) && self.shard.0 > self.topology.clusters;
         let status = match *command {
             // G11: until its cut, an added shard may be deleted, and founded again.
             Command::Open { .. } if is_added_issuer && !self.ledger.has_buckets() => Status::Busy,
@@ -290,7 +289,11 @@ impl Bank {
                 effects.crowded = true;
                 Status::Busy
             }
-            Command::Expire { expired: Some(_), .. } | Command::MoreSessions if level == 0 => Status::Invalid,
+            Command::Expire { expired: Some(_), .. } | Command::MoreSessions
+                if !Feature::MoreSessions.is_in(level) =>
+            {
+                Status::Invalid
+            }
             Command::Guards(_) => Status::Invalid,
             Command::MoreSessions => self.sessions.issue_more(),
             Command::Mark { session, mark } => self.sessions.advance_mark(session, mark, level),
@@ -300,7 +303,7 @@ impl Bank {
             Command::Close { session, .. } => self.sessions.close(session, &self.locks, level),
             Command::Expire { session, live, expired } => {
                 let live = live.iter().map(|number| number.get());
-                let added = if level >= ADDED_ISSUERS { self.ledger.added_clusters() } else { 0 };
+                let added = if Feature::AddedIssuers.is_in(level) { self.ledger.added_clusters() } else { 0 };
                 self.sessions.expire(
                     session,
                     expired,
@@ -316,13 +319,17 @@ impl Bank {
             }
             Command::Level { rules, release } => self.set_rules(rules, release, effects),
             Command::Clock { now, forgotten } => self.advance_clock(now, forgotten),
-            Command::Grow { total } if level < GROWTH || total > Topology::MAX_ACCOUNTS => Status::Invalid,
+            Command::Grow { total }
+                if !Feature::AppliesGrowth.is_in(level) || total > Topology::MAX_ACCOUNTS =>
+            {
+                Status::Invalid
+            }
             Command::Grow { total } => {
                 self.balances.grow(total, 0);
                 Status::Done
             }
             Command::WallTime(_) | Command::Raise(_) | Command::Forget(_) | Command::Users(_)
-                if level < LEDGER =>
+                if !Feature::NamedAccounts.is_in(level) =>
             {
                 Status::Invalid
             }
@@ -338,7 +345,7 @@ impl Bank {
                 self.ledger.end_overdue(wall, &mut effects.events);
                 Status::Done
             }
-            Command::Split { .. } | Command::Copy { .. } if level < RECOVERABLE => Status::Invalid,
+            Command::Split { .. } | Command::Copy { .. } if !Feature::Splits.is_in(level) => Status::Invalid,
             Command::Split { wall, step } => self.ledger.split(wall, step, &mut effects.events),
             Command::Copy { position, bytes } => {
                 self.ledger.copy(position, bytes, level, &mut effects.events)

@@ -16,7 +16,7 @@ use crate::bank::participant::locks::Lock;
 use crate::bank::participant::session::Register;
 use crate::bank::participant::session_table::ActiveSession;
 use crate::bank::{Note, Status};
-use crate::base::config::rules::LEDGER;
+use crate::base::config::rules::Feature;
 use crate::base::types::Reason;
 use crate::ledger::{Cause, Stamp};
 
@@ -30,7 +30,7 @@ impl Bank {
         statuses: &mut Vec<Status>,
         effects: &mut Effects,
     ) {
-        if self.rules.level < LEDGER {
+        if !self.rules.has(Feature::NamedAccounts) {
             return statuses.resize(block.range.count as usize, Status::Invalid);
         }
         self.ledger.end_overdue(block.wall, &mut effects.events);

@@ -18,6 +18,7 @@ use crate::bank::participant::sessions::Sessions;
 use crate::bank::tables::digest::Shares;
 use crate::bank::{ImageError, Ledger, UserRecords};
 use crate::base::config::limits::LOCK_BYTES;
+use crate::base::config::rules::Feature;
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Rules, Topology};
 use crate::base::types::{ShardId, Slot, SnapshotInfo, TxnId};
@@ -142,7 +143,7 @@ impl Bank {
         let lock = lock.filter(|lock| is_first && self.sessions.is_undecided(id, lock.name()));
         let lock = lock.ok_or(ImageError::Lock(id))?;
         for leg in lock.legs() {
-            if !self.rules.debits_at_vote() && self.balances.get(leg.index).is_locked() {
+            if !self.rules.has(Feature::DebitsAtVote) && self.balances.get(leg.index).is_locked() {
                 return Err(ImageError::Lock(id));
             }
             self.mark_locked(*leg);

@@ -20,7 +20,7 @@
 use super::{Bank, Effects, StoppedShards};
 use crate::bank::participant::sessions::first_number_of;
 use crate::bank::{Events, Sessions, Status};
-use crate::base::config::rules::{LEDGER, REPLAYS};
+use crate::base::config::rules::Feature;
 use crate::base::types::{Session, ShardId, Slot, Value};
 use crate::ledger::Stamp;
 
@@ -148,7 +148,7 @@ fn raise_times(
     // The present second has begun, so the next one is beyond the clock.
     let clock = seconds.saturating_add(1).saturating_mul(1_000_000_000).min(Stamp::MAX_WALL_NANOS);
     for ((bank, outage), events) in banks.iter_mut().zip(outages).zip(events) {
-        if bank.rules.level < LEDGER {
+        if !bank.rules.has(Feature::NamedAccounts) {
             continue;
         }
         let prolonged = outage.and_then(|outage| prolongation(bank, outage, clock));
@@ -160,7 +160,7 @@ fn raise_times(
 
 /// The nanoseconds that a shard adds to its reservations after an outage that began at this time.
 fn prolongation(bank: &Bank, outage: u64, clock: u64) -> Option<u64> {
-    let first_end = bank.ledger.next_deadline().filter(|_| bank.rules.level >= REPLAYS)?;
+    let first_end = bank.ledger.next_deadline().filter(|_| bank.rules.has(Feature::ProlongedReservations))?;
     // A wrong clock may have put the shard's time ahead of its deadlines (L4).
     Some(clock.saturating_sub(outage.min(first_end)) + RESTART_NANOS)
 }

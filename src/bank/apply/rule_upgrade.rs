@@ -5,16 +5,7 @@ use crate::bank::Status;
 use crate::bank::apply::effects::NewerRules;
 use crate::bank::participant::locks::Leg;
 use crate::base::config::Rules;
-
-// Levels 1 to 3 have only a part of what level 4 adds, and stored logs may contain them. Level 1
-// has the choice of locks and more sessions.
-
-/// The first level with keys, and with transactions of several transfers.
-pub(super) const TRANSACTIONS: u32 = 2;
-/// The first level at which a bank can get more accounts.
-pub(super) const GROWTH: u32 = 3;
-/// The first level at which no answer rests on an undecided transaction with the same key.
-pub(super) const DECIDED_KEYS: u32 = 4;
+use crate::base::config::rules::Feature;
 
 impl Bank {
     /// The rules for the next slot.
@@ -42,7 +33,7 @@ impl Bank {
         if rules.level < self.rules.level {
             return Status::Invalid;
         }
-        if rules.debits_at_vote() && !self.rules.debits_at_vote() {
+        if rules.has(Feature::DebitsAtVote) && !self.rules.has(Feature::DebitsAtVote) {
             self.make_debits();
         }
         self.rules = rules;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Bank;
 use crate::bank::{AccountRef, LockTable, Sessions, UserRecords};
+use crate::base::config::rules::Feature;
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Limits, Topology};
 use crate::base::types::{AccountId, NodeId, Rejoined, ShardId, Slot};
@@ -46,7 +47,7 @@ impl Bank {
     /// of undecided debits, but no reserved money.
     pub fn balance(&self, id: AccountId) -> Option<u64> {
         let index = self.balances.index(id)?;
-        let debits = if self.rules.debits_at_vote() { self.undecided(index).debits } else { 0 };
+        let debits = if self.rules.has(Feature::DebitsAtVote) { self.undecided(index).debits } else { 0 };
         Some(self.balances.get(index).available() + debits)
     }
 

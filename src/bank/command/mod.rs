@@ -26,6 +26,7 @@ use crate::bank::participant::expired_sessions::Span;
 use crate::bank::participant::status::Bytes;
 use crate::base::codec;
 use crate::base::config::limits::{SESSION_WINDOW, VALUE_BYTES};
+use crate::base::config::rules::Feature;
 use crate::base::config::rules::{HIGHEST_LEVEL, Locks, Rules};
 use crate::base::types::records::Records;
 use crate::base::types::{
@@ -202,6 +203,11 @@ impl<'a> Transaction<'a> {
     /// Whether only one shard takes part, so that it executes the transaction at once.
     pub fn is_local(&self) -> bool {
         self.participants.len() == 1
+    }
+
+    /// The feature that a shard needs for this transaction.
+    pub(crate) fn feature(&self) -> Feature {
+        self.key.map_or(Feature::Transactions, |key| key.intent.feature(self.records.len()))
     }
 
     pub fn transfers(&self) -> impl ExactSizeIterator<Item = Transfer> + 'a {

@@ -13,7 +13,7 @@ use crate::bank::Status;
 use crate::bank::command::{LedgerEntry, Parent};
 use crate::bank::tables::prefetch::prefetch_all;
 use crate::base::config::Cut;
-use crate::base::config::rules::REPLAYS;
+use crate::base::config::rules::Feature;
 use crate::base::types::Value;
 use crate::ledger::{Account, Kind};
 
@@ -90,8 +90,9 @@ impl Ledger {
         level: u32,
         events: &mut Events,
     ) -> Result<(), CopyFault> {
-        let is_known =
-            |event: &Event<'_>| level >= REPLAYS || event.entry.is_none_or(|entry| !entry.is_replayed);
+        let is_known = |event: &Event<'_>| {
+            Feature::Replays.is_in(level) || event.entry.is_none_or(|entry| !entry.is_replayed)
+        };
         let mut all = Event::all(bytes).take_while(is_known).fuse().peekable();
         while all.peek().is_some() {
             let next: SmallVec<[Event<'_>; Ledger::LOOK_AHEAD]> =
@@ -104,7 +105,9 @@ impl Ledger {
                     self.replay_entry(event, entry, key).ok_or(CopyFault::Differs)?;
                 } else if let Some(cut) = event.cut() {
                     self.replay_cut(event, cut)?;
-                } else if let Some(nanos) = event.details.prolonged.filter(|_| level >= REPLAYS) {
+                } else if let Some(nanos) =
+                    event.details.prolonged.filter(|_| Feature::ProlongedReservations.is_in(level))
+                {
                     self.reservations.prolong(nanos);
                 }
                 self.time = self.time.max(event.shard_time);

@@ -15,7 +15,7 @@ use crate::bank::numbered::balances::Balances;
 use crate::bank::numbered::keys::ShardTime;
 use crate::bank::tables::digest::{RESERVATION, halves, share_of, stem};
 use crate::bank::tables::hash_table::{Entry, Stored, Table};
-use crate::base::config::rules::{EXTENDED, LEDGER};
+use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, Transfer};
 
 /// How long a reservation lasts, in milliseconds.
@@ -76,12 +76,12 @@ impl<End> Intent<End> {
         matches!(self, Intent::Hold(_) | Intent::Void | Intent::Cancel)
     }
 
-    /// The level of rules that an attempt with so many transfers needs.
-    pub(crate) fn level(self, transfers: usize) -> u32 {
+    /// The feature that a shard needs for an attempt with this number of transfers.
+    pub(crate) fn feature(self, transfers: usize) -> Feature {
         match self {
-            Intent::Cancel => LEDGER,
-            Intent::Post if transfers > 1 => LEDGER,
-            _ => EXTENDED,
+            Intent::Cancel => Feature::CancelledKeys,
+            Intent::Post if transfers > 1 => Feature::PostLists,
+            _ => Feature::Transactions,
         }
     }
 }

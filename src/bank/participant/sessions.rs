@@ -40,6 +40,7 @@ use crate::bank::apply::part::{Part, StateTable};
 use crate::bank::{Fingerprint, ImageError, LockTable, Status};
 use crate::base::config::Limits;
 use crate::base::config::limits::{MORE_SESSIONS, SESSION_PLACE_BYTES, SESSION_WINDOW, SESSIONS};
+use crate::base::config::rules::Feature;
 use crate::base::types::{Session, ShardId, TxnId};
 
 /// More sessions than any shard opens in a second.
@@ -282,7 +283,7 @@ impl Sessions {
             return Err(Status::Expired);
         }
         // Only clients that invent session numbers reach this limit.
-        let max = if level == 0 { self.first_places } else { self.more_places };
+        let max = if Feature::MoreSessions.is_in(level) { self.more_places } else { self.first_places };
         if self.known.totals(session.shard()).sessions >= max {
             return Err(Status::Busy);
         }

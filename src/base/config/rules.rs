@@ -9,36 +9,103 @@ use crate::base::types::named_enum;
 
 /// The highest level of rules that this release knows.
 ///
-/// * **0**: the rules of log format 7. Every shard begins with them, so old logs keep their
-///   meaning.
-/// * **4**: [`EXTENDED`].
-/// * **5**: [`LEDGER`].
-/// * **6**: [`RECOVERABLE`].
-/// * **7**: [`ADDED_ISSUERS`] and [`REPLAYS`].
-///
-/// No release ended at one of the levels 1 to 3. Logs may contain them all the same, so the
-/// bank applies them, and everything else treats them like level 0.
+/// Every shard begins at level 0, the rules of log format 7, so old logs keep their meaning. Each
+/// later level adds some [`Feature`]s.
 pub const HIGHEST_LEVEL: u32 = 7;
 
-/// The level of release 0.2.0. It adds the choice of [`Locks`], more sessions, transactions of
-/// several transfers, keys, reservations, and more accounts.
-pub(crate) const EXTENDED: u32 = 4;
+/// The levels of earlier releases, for tests and for the simulator, which runs them side by side.
+pub(crate) const LEVEL_OF_0_2: u32 = 4;
+pub(crate) const LEVEL_OF_0_3: u32 = 5;
+pub(crate) const LEVEL_OF_0_4: u32 = 6;
 
-/// The level that adds named accounts and the wall time. Numbered accounts get `CANCEL`, and
-/// further transfers beside a `POST`.
-pub(crate) const LEDGER: u32 = 5;
+/// Something that a shard can do from a certain level of its rules on. Code asks for a feature, and
+/// only [`Feature::level`] knows the numbers.
+///
+/// No release ended at one of the levels 1 to 3. Logs may contain them all the same, so the bank
+/// applies their features, while coordinators and leaders wait for those of level 4.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum Feature {
+    /// A debit leaves the available balance when it is prepared, which shared [`Locks`] need.
+    DebitsAtVote,
+    /// A shard has room for more sessions, and learns of expired ones by spans (T7).
+    MoreSessions,
+    /// The bank applies [`Feature::Transactions`].
+    AppliesTransactions,
+    /// The bank applies [`Feature::Growth`].
+    AppliesGrowth,
+    /// Transactions of several transfers, and the keys and reservations of numbered accounts.
+    Transactions,
+    /// No answer rests on an undecided transaction with the same key.
+    DecidedKeys,
+    /// A bank can get more numbered accounts (B5).
+    Growth,
+    /// Statements of numbered accounts.
+    Statements,
+    /// Named accounts, with their wall time and their journal.
+    NamedAccounts,
+    /// The key of a numbered account can be cancelled.
+    CancelledKeys,
+    /// The `POST` of a numbered account can have further transfers.
+    PostLists,
+    /// Blocks of plain transfers whose numbers take fewer than eight bytes.
+    NarrowBlocks,
+    /// The log stores the users (U1).
+    StoredUsers,
+    /// Every participant keeps all transfers of a transaction of named accounts (R2).
+    WholeEntries,
+    /// A shard can check a request without carrying it out (L7).
+    DryRuns,
+    /// The locks of one set of participants have a quota (Q3).
+    LockQuota,
+    /// A transaction can depend on earlier ones (O2).
+    Guards,
+    /// References and reversals (L8).
+    Labels,
+    /// Searches, lists and sums over named accounts.
+    Searches,
+    /// A stream tells whether its cursor is from before a restore (J5).
+    ResumedStreams,
+    /// A coordinator can read whether the key of a numbered account is used.
+    KeyReads,
+    /// A shard can give half of its named accounts to an added cluster.
+    Splits,
+    /// A state can hold what `bank recover` leaves in it.
+    Recoveries,
+    /// An added shard issues sessions, and every shard accepts them (G11).
+    AddedIssuers,
+    /// An import can mark a request as replayed (L9).
+    Replays,
+    /// A recovery prolongs reservations (R5).
+    ProlongedReservations,
+    /// A shard tells others the texts of its reservations.
+    HeldTexts,
+    /// A server tells its peers that it cannot read its cold files (J9).
+    ColdFileReports,
+}
 
-/// The level at which every participant keeps all transfers of a transaction of named accounts
-/// (R2). It also adds dry runs (L7), a quota for locks (Q3), guards (O2), references, reversals
-/// (L8), searches, splits, and what a recovery leaves in a state.
-pub(crate) const RECOVERABLE: u32 = 6;
+impl Feature {
+    /// The first level that has this feature.
+    #[inline]
+    pub(crate) const fn level(self) -> u32 {
+        use Feature::*;
+        match self {
+            DebitsAtVote | MoreSessions => 1,
+            AppliesTransactions => 2,
+            AppliesGrowth => 3,
+            Transactions | DecidedKeys | Growth | Statements => LEVEL_OF_0_2,
+            NamedAccounts | CancelledKeys | PostLists | NarrowBlocks | StoredUsers => LEVEL_OF_0_3,
+            WholeEntries | DryRuns | LockQuota | Guards | Labels | Searches | ResumedStreams | KeyReads
+            | Splits | Recoveries => LEVEL_OF_0_4,
+            AddedIssuers | Replays | ProlongedReservations | HeldTexts | ColdFileReports => 7,
+        }
+    }
 
-/// The level at which an added shard issues sessions, and every shard accepts them (G11).
-pub(crate) const ADDED_ISSUERS: u32 = 7;
-
-/// The level at which an import may mark a request as replayed (L9), a recovery prolongs
-/// reservations (R5), and a shard tells others the texts of its reservations.
-pub(crate) const REPLAYS: u32 = 7;
+    /// Whether rules of this level have the feature.
+    #[inline]
+    pub(crate) const fn is_in(self, level: u32) -> bool {
+        level >= self.level()
+    }
+}
 
 named_enum! {
     /// How an undecided transaction affects other transactions on its account (T5).
@@ -77,9 +144,9 @@ impl Rules {
     /// The rules with which every shard begins.
     pub const FIRST: Rules = Rules { level: 0, locks: Locks::Exclusive };
 
-    /// Whether a debit leaves the available balance when it is prepared, not when it commits.
-    pub(crate) fn debits_at_vote(self) -> bool {
-        self.level >= 1
+    #[inline]
+    pub(crate) fn has(self, feature: Feature) -> bool {
+        feature.is_in(self.level)
     }
 
     /// Whether an undecided transaction keeps all others away from its account.

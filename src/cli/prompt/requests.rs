@@ -36,7 +36,7 @@ pub(super) fn late_outcomes(runner: &mut Runner) -> String {
     stack(runner.take_late_outcomes().into_iter().map(|(op, outcome)| {
         let what = match &op {
             Op::Ledger { request, .. } => request.to_string(),
-            Op::Keyed { key, .. } | Op::KeyedBy { key, .. } => format!("the key {}", key_text(key)),
+            Op::Keyed { key, .. } => format!("the key {}", key_text(key)),
             _ => "an earlier request".into(),
         };
         let said = shown(&op, &outcome, answer::describe(&op, outcome.clone(), None));

@@ -30,6 +30,7 @@ use parking_lot::Mutex;
 use rand::seq::SliceRandom;
 
 use crate::bank::numbered::reservations::Intent;
+use crate::base::codec::WireFeature;
 use crate::base::codec::{OLDEST_VERSION, Opener, VERSION, kind};
 use crate::base::config::{Cut, Timeouts};
 use crate::base::types::{NodeId, Reason, Time};
@@ -137,12 +138,14 @@ pub(crate) fn may_repeat(op: &Op, outcome: &Outcome) -> bool {
 fn first_version(op: &Op) -> u32 {
     match op {
         Op::Sequence { calls, .. } if named::has_replay(&calls.0) => 15,
-        Op::Ledger { request, .. } if request.is_replayed => 15,
-        Op::Sequence { .. } => 14,
-        Op::Ledger { request, .. } if !request.labels.is_empty() => 14,
-        Op::Query(query) if matches!(**query, Query::Search(..)) => 14,
-        Op::KeyedBy { .. } | Op::Ledger { .. } | Op::Account(_) | Op::Query(_) => 13,
-        Op::Keyed { intent: Intent::Cancel, .. } => 13,
+        Op::Ledger { request, .. } if request.is_replayed => WireFeature::Replays.version(),
+        Op::Sequence { .. } => WireFeature::Sequences.version(),
+        Op::Ledger { request, .. } if !request.labels.is_empty() => WireFeature::Labels.version(),
+        Op::Query(query) if matches!(**query, Query::Search(..)) => WireFeature::Searches.version(),
+        Op::Ledger { .. } | Op::Account(_) | Op::Query(_) => WireFeature::NamedAccounts.version(),
+        Op::Keyed { owner: Some(_), .. } | Op::Keyed { intent: Intent::Cancel, .. } => {
+            WireFeature::KeyOperations.version()
+        }
         _ => OLDEST_VERSION,
     }
 }

@@ -12,10 +12,11 @@ use crate::base::types::{AccountId, ShardId, Transfer};
 use crate::client::{Bank, ClusterConfig};
 use crate::ledger::{Account, Request, Stamp};
 use crate::net::{Address, FrameReader, encode};
+use crate::two_phase::Detail;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 const PAYMENT: Transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 3 };
-const READ: Op = Op::Read(AccountId(1));
+const READ: Op = Op::Read(AccountId(1), Detail::Balance);
 const NO_QUORUM: Outcome = Outcome::Aborted(Reason::NoQuorum);
 
 fn named(seq: u64) -> Op {
@@ -23,7 +24,7 @@ fn named(seq: u64) -> Op {
 }
 
 fn keyed() -> Op {
-    Op::Keyed { key: b"rent"[..].into(), transfers: [PAYMENT].into(), intent: Intent::Pay }
+    Op::Keyed { owner: None, key: b"rent"[..].into(), transfers: [PAYMENT].into(), intent: Intent::Pay }
 }
 
 /// A relay and the listeners of its servers. No time-out passes during a test.

@@ -172,7 +172,7 @@ fn shorten_wait(op: &mut Op) {
 fn is_well_formed(op: &Op) -> bool {
     match op {
         Op::Transaction { transfers, .. } => (1..=Transfer::MAX_PER_TRANSACTION).contains(&transfers.len()),
-        Op::Keyed { key, transfers, intent } => {
+        Op::Keyed { owner: None, key, transfers, intent } => {
             let most = if *intent == Intent::Pay { Transfer::MAX_PER_TRANSACTION } else { 1 };
             let lasts = match intent {
                 Intent::Hold(Ttl(ms)) => (1..=MAX_RESERVATION_SECONDS * 1000).contains(ms),
@@ -180,7 +180,7 @@ fn is_well_formed(op: &Op) -> bool {
             };
             lasts && (1..=MAX_KEY_BYTES).contains(&key.len()) && (1..=most).contains(&transfers.len())
         }
-        Op::KeyedBy { account, key, transfers, intent } => {
+        Op::Keyed { owner: Some(account), key, transfers, intent } => {
             matches!(intent, Intent::Pay | Intent::Post)
                 && (1..=MAX_KEY_BYTES).contains(&key.len())
                 && grammar::check_numbered(*account, transfers, *intent == Intent::Post).is_ok()
@@ -204,6 +204,7 @@ mod tests {
             |count: usize| vec![Transfer { from: AccountId(1), to: AccountId(2), amount: 1 }; count];
         let transaction = |count| Op::Transaction { id: None, transfers: transfers(count).into() };
         let keyed = |bytes: usize, count, intent| Op::Keyed {
+            owner: None,
             key: vec![b'k'; bytes].into(),
             transfers: transfers(count).into(),
             intent,

@@ -30,6 +30,7 @@ use crate::net::connections::tagged::Tagged;
 use crate::net::connections::{Conns, Endpoints, Item, Role};
 use crate::net::security::Security;
 use crate::shard::Shard;
+use crate::two_phase::Detail;
 use crate::two_phase::{Coordinator, Input, Op, Outcome, Output, PipelineId, PipelineMode};
 
 mod access;
@@ -369,7 +370,7 @@ impl Gateway {
             (Step::Transaction { id, key, transfers }, _) => {
                 let transfers = transfers.into();
                 let op = match key {
-                    Some(key) => Op::Keyed { key, transfers, intent: Intent::Pay },
+                    Some(key) => Op::Keyed { owner: None, key, transfers, intent: Intent::Pay },
                     None => Op::Transaction { id, transfers },
                 };
                 self.submit(now, from, op, Form::Each)
@@ -387,7 +388,7 @@ impl Gateway {
                 self.submit_history(now, from, account, count)
             }
             Command::Numbered(Numbered::Balance { account, local: true }) => self
-                .forbid(from.token, &Op::Read(account))
+                .forbid(from.token, &Op::Read(account, Detail::Balance))
                 .or_else(|| Some(replies::local_balance(account, shard))),
             Command::Numbered(request) => self.submit(now, from, request.into(), Form::One),
             Command::Ledger(grammar::Command::Read(read)) => self.queue_read(from, *read),

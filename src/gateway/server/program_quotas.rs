@@ -65,6 +65,7 @@ mod tests {
     use super::*;
     use crate::base::types::AccountId;
     use crate::ledger::{Query, Selection};
+    use crate::two_phase::Detail;
 
     #[test]
     fn consumers_are_limited_and_do_not_keep_a_server_from_stopping() {
@@ -82,7 +83,7 @@ mod tests {
     /// Somebody who may only read asks as often as possible, and connects again and again.
     #[test]
     fn busy_programs_leave_room_for_others() {
-        let (read, statement) = (Op::Read(AccountId(1)), Op::Statement(AccountId(1), 1000));
+        let (read, statement) = (Op::Read(AccountId(1), Detail::Balance), Op::Statement(AccountId(1), 1000));
         let (mut programs, mut all, mut statements) = (Programs::default(), 0, 0);
         for token in 1..=50 {
             while programs.may_begin(token, &statement, all, statements) {

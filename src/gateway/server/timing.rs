@@ -20,9 +20,7 @@ impl Timing {
             Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => {
                 Scope::of(transfer, topology)? == Scope::IntraShard
             }
-            Op::Transaction { transfers, .. }
-            | Op::Keyed { transfers, .. }
-            | Op::KeyedBy { transfers, .. } => {
+            Op::Transaction { transfers, .. } | Op::Keyed { transfers, .. } => {
                 let (home, mut is_within) = (topology.placement().home_of(transfers.first()?.from)?, true);
                 for transfer in transfers.iter() {
                     is_within &= validate(topology, transfer).ok()? == (home, home);
@@ -33,7 +31,7 @@ impl Timing {
             Op::Ledger { request, .. } => !spans_shards(map, request),
             // The time of a wait says nothing about the bank.
             Op::Query(_) if reads::waits(op) => return None,
-            Op::Read(_) | Op::ReadFull(_) | Op::Statement(..) | Op::Account(_) | Op::Query(_) => {
+            Op::Read(_, _) | Op::Statement(..) | Op::Account(_) | Op::Query(_) => {
                 return Some(Timing::Read);
             }
             Op::Open | Op::Lookup(_) | Op::Confirm { .. } | Op::Sequence { .. } | Op::Settle => return None,

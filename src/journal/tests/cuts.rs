@@ -431,7 +431,7 @@ fn a_child_reports_a_copied_restore_to_a_consumer_that_has_missed_it() {
     let ask =
         Ask::Resume { query: Query::Stream { selection, wait_ms: 0 }.into(), at: Stamp::last_of(TODAY) };
     let range_code = founders[0].ledger().map().range_code(ShardId(3));
-    let page = reading::page(child.ask(Request::BooksIn { request: 1, ask, range_code }).map(reading_in));
+    let page = reading::page(child.ask(Request::Books { request: 1, ask, range_code }).map(reading_in));
     assert!(matches!(page.entries[..], [Entry { backup: Some(_), .. }]), "J5: {page:?}");
 }
 

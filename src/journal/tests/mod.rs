@@ -18,7 +18,8 @@ use crate::bank::{BlockResult, Note, Status};
 use crate::base::config::{Limits, Topology};
 use crate::base::types::{ClientId, NodeId, Origin, Session, ShardId, Time, Value};
 use crate::ledger::{self, Account, Amount, Limit, NamedTransfer, Query, Reading, Stamp, Unread};
-use crate::paxos::{self, Message};
+use crate::paxos::{self};
+use crate::shard::PeerMessage;
 use crate::shard::drive::{self, Ports, ServerConfig};
 use crate::shard::{self, Input, Notice, Piece, Shard};
 use crate::two_phase::message::{Ask, Request, Response, Told};
@@ -38,7 +39,7 @@ struct Outbox {
 }
 
 impl Ports for Outbox {
-    fn peer(&mut self, _: NodeId, _: &Message) {}
+    fn peer(&mut self, _: NodeId, _: &PeerMessage) {}
     fn client(&mut self, _: ClientId, response: Response) {
         self.responses.push(response);
     }
@@ -235,8 +236,11 @@ impl Server {
 
     /// `None` while the question waits.
     fn read(&mut self, query: Query, at: Option<Stamp>) -> Option<Result<Reading, Unread>> {
-        let response =
-            self.ask(Request::Books { request: 1, ask: Ask::Read { query: Arc::new(query), at } })?;
+        let response = self.ask(Request::Books {
+            request: 1,
+            ask: Ask::Read { query: Arc::new(query), at },
+            range_code: 0,
+        })?;
         Some(reading_in(response))
     }
 

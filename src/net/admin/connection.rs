@@ -149,7 +149,7 @@ impl AdminConnection {
 
     /// Sends a command, and waits for its report. After an error, the connection is of no use.
     pub(crate) fn ask(&mut self, command: &AdminCommand) -> Result<Report, AskError> {
-        self.exchange(kind::ADMIN, command, kind::REPORT).map(Report::unpacked)
+        self.exchange(kind::ADMIN, command, kind::REPORT)
     }
 
     /// Like [`AdminConnection::ask`], with a timeout that begins now and not at the last report.
@@ -253,7 +253,12 @@ mod tests {
             [&[1][..], &[2, 3]].map(|numbers| {
                 let (mut stream, mut frames) = (listener.accept().expect("a connection").0, Vec::new());
                 for number in numbers {
-                    encode(kind::REPORT, &mut frames, |out| codec::encode(&Report::Accounts(*number), out));
+                    encode(kind::REPORT, &mut frames, |out| {
+                        codec::encode(
+                            &crate::net::wire::report_for(codec::VERSION, Report::Accounts(*number)),
+                            out,
+                        )
+                    });
                 }
                 stream.write_all(&frames).expect("room for the reports");
                 stream.shutdown(std::net::Shutdown::Write).expect("an open connection");

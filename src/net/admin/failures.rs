@@ -96,12 +96,13 @@ fn place_of(cause: Cause) -> usize {
 mod tests {
     use super::*;
     use crate::base::types::{AccountId, Transfer};
+    use crate::two_phase::Detail;
 
     #[test]
     fn only_transactions_that_do_not_commit_count() {
         let transfer = Op::Transfer(Transfer { from: AccountId(1), to: AccountId(2), amount: 3 });
         let (no_quorum, mut failures) = (Outcome::Aborted(Reason::NoQuorum), Failures::default());
-        failures.count(&Op::Read(AccountId(1)), &no_quorum);
+        failures.count(&Op::Read(AccountId(1), Detail::Balance), &no_quorum);
         failures.count(&transfer, &Outcome::Committed);
         assert_eq!(failures, Failures::default());
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::codec::OLDEST_VERSION;
+use crate::base::codec::WireFeature;
 use crate::base::metrics::{Latencies, ServerMetrics};
 use crate::base::types::{Ballot, NodeId, Slot, named_enum};
 use crate::gateway::resp::ErrorCounts;
@@ -170,14 +170,14 @@ pub struct Won {
 }
 
 impl Status {
-    /// Whether the server knows the commands of a wire version. It closes the connection at others.
-    pub(crate) fn speaks(&self, version: u32) -> bool {
-        self.wire_version.is_none_or(|newest| newest >= version)
+    /// Whether the server has a feature. It closes the connection at a command that it lacks.
+    pub(crate) fn speaks(&self, feature: WireFeature) -> bool {
+        self.wire_version.is_none_or(|newest| feature.is_in(newest))
     }
 
     /// Whether the server speaks only the oldest version, that of release 0.2.0.
     pub(crate) fn is_of_older_release(&self) -> bool {
-        !self.speaks(OLDEST_VERSION + 1)
+        !self.speaks(WireFeature::Findings)
     }
 
     pub fn new(server: NodeId) -> Status {

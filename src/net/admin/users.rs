@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::codec::WireFeature;
 use crate::base::codec::{Opener, kind};
 use crate::base::types::NodeId;
 use crate::base::types::records::Records;
@@ -14,8 +15,6 @@ use crate::net::context::Context;
 
 /// Precedes a [`UsersNote`] behind the capabilities, where 0 and 1 begin the other messages.
 pub(crate) const NOTE_TAG: u8 = 2;
-/// The first version of the wire format with [`UsersRequest`].
-const USERS_VERSION: u32 = 13;
 
 /// A server's report to its neighbours about the users that it knows.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -68,7 +67,8 @@ impl UsersConnection {
     pub(crate) fn open(context: &Context, server: NodeId, patience: Duration) -> Result<Self, AskError> {
         let mut connection = AdminConnection::open_as(context, server, Opener::Client, patience)?;
         let CallAnswer { result, .. } = connection.exchange(kind::CALL, &Call::PING, kind::CALL_ANSWER)?;
-        let is_of_older_release = !matches!(result, CallResult::Version(USERS_VERSION.., _));
+        let is_of_older_release =
+            !matches!(result, CallResult::Version(version, _) if WireFeature::Users.is_in(version));
         Ok(UsersConnection { connection, is_of_older_release })
     }
 

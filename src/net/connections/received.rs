@@ -9,7 +9,7 @@ use crate::net::admin::failures::Failures;
 use crate::net::admin::users::{UsersNote, UsersRequest};
 use crate::net::call::named::{NamedCall, Stamped};
 use crate::net::call::{Call, CallAnswer};
-use crate::paxos::Message;
+use crate::shard::PeerMessage;
 use crate::shard::witness::Testimony;
 use crate::two_phase::message::{Request, Response};
 
@@ -51,7 +51,7 @@ pub(crate) enum Received {
     Failures(Box<Failures>),
     UsersNote(UsersNote),
     Users(UsersRequest),
-    Peer(Message),
+    Peer(PeerMessage),
     Request(Request),
     Response(Response),
     Call(Call),

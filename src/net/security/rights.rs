@@ -48,16 +48,12 @@ pub(crate) fn check(user: &User, op: &Op) -> Result<(), Lack> {
         Op::Account(account) => check_read(user, account),
         Op::Query(query) => check_query(user, query),
         Op::Ledger { request, .. } => check_named(user, request),
-        Op::Read(_) | Op::ReadFull(_) | Op::Statement(..) | Op::Lookup(_) | Op::Open => check_numbered(user),
+        Op::Read(_, _) | Op::Statement(..) | Op::Lookup(_) | Op::Open => check_numbered(user),
         Op::Keyed { intent: Intent::Void | Intent::Cancel, .. } if user.has_treasury() => {
             check_numbered(user)
         }
         // The account of a key is one of the payers, so this covers the right to use the key.
-        Op::Transfer(_)
-        | Op::WithClientId { .. }
-        | Op::Transaction { .. }
-        | Op::Keyed { .. }
-        | Op::KeyedBy { .. } => {
+        Op::Transfer(_) | Op::WithClientId { .. } | Op::Transaction { .. } | Op::Keyed { .. } => {
             check_numbered(user)?;
             let mut payers = op.transfers().iter().map(|transfer| transfer.from);
             payers.try_for_each(|payer| require(user.may_debit(payer), || Lack::Debit(payer)))
@@ -132,6 +128,7 @@ fn act_of_treasury(request: &Request) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
+    use crate::two_phase::Detail;
     use std::time::Duration;
 
     use super::*;
@@ -281,16 +278,16 @@ mod tests {
         let transfer = Transfer { from: account, to: AccountId(1), amount: 1 };
         let id = "D1-2:7".parse().expect("an id");
         for op in [
-            Op::Read(account),
-            Op::ReadFull(account),
+            Op::Read(account, Detail::Balance),
+            Op::Read(account, Detail::WithReserved),
             Op::Statement(account, 1),
             Op::Lookup(id),
             Op::Open,
             Op::Transfer(transfer),
             Op::WithClientId { id, transfer },
             Op::Transaction { id: None, transfers: [transfer].into() },
-            Op::Keyed { key: key(), transfers: [transfer].into(), intent: Intent::Post },
-            Op::KeyedBy { account, key: key(), transfers: [transfer].into(), intent: Intent::Pay },
+            Op::Keyed { owner: None, key: key(), transfers: [transfer].into(), intent: Intent::Post },
+            Op::Keyed { owner: Some(account), key: key(), transfers: [transfer].into(), intent: Intent::Pay },
         ] {
             assert_eq!(check(&treasurer(None, Some("*")), &op), Err(Lack::Numbered), "{op:?}");
             assert_eq!(check(&user(Some("5"), Some("a/EUR")), &op), Ok(()), "{op:?}");

@@ -18,6 +18,7 @@ use crate::net::admin::command::{AdminCommand, Report, withheld};
 use crate::net::admin::growth::SplitReport;
 use crate::net::connections::login::Login;
 use crate::net::connections::refusals;
+use crate::net::wire;
 use crate::node::event_loop::listing::ListingJob;
 use crate::node::event_loop::state::{Reading, State};
 use crate::node::event_loop::{Control, Node};
@@ -177,9 +178,7 @@ impl<D: SharedDisk> Node<D> {
             | AdminCommand::Slot(_)
             | AdminCommand::Locks
             | AdminCommand::Wal
-            | AdminCommand::Log
-            | AdminCommand::KeyedLog
-            | AdminCommand::FullLog { .. } => match state.read(command) {
+            | AdminCommand::Log(_) => match state.read(command) {
                 Reading::Done(report) => report,
                 Reading::Listing(job) => return self.pending.listings.push((job, reply)),
             },
@@ -256,7 +255,7 @@ impl<D: SharedDisk> Node<D> {
             ReplyTo::Channel(channel) => _ = channel.send(report),
             ReplyTo::Connection(token) => {
                 let version = self.pending.versions.get(&token).copied().unwrap_or(OLDEST_VERSION);
-                self.conns.send(token, kind::REPORT, &report.packed(version));
+                self.conns.send(token, kind::REPORT, &wire::report_for(version, report));
             }
         }
     }

@@ -125,7 +125,8 @@ mod tests {
     use super::*;
     use crate::bank::Bank;
     use crate::base::config::Topology;
-    use crate::paxos::{DurableState, Message, Replica};
+    use crate::paxos::{DurableState, Replica};
+    use crate::shard::NamedMessage;
     use crate::shard::{Input, Output};
 
     const HOUR: i64 = 3_600_000;
@@ -155,7 +156,7 @@ mod tests {
                     (1_800_000_000_000_000_000 + self.now.0 * 1000).saturating_add_signed(error * 1_000_000);
                 let input = match from.0 {
                     1 => Input::WallTime(wall),
-                    2 | 3 => Input::Peer { from, message: Message::WallTime(wall) },
+                    2 | 3 => Input::Peer { from, message: NamedMessage::WallTime(wall).into() },
                     _ => {
                         self.clocks.read(self.now, from, wall);
                         continue;

@@ -2,7 +2,7 @@
 
 use super::state::State;
 use crate::journal::RecentEvents;
-use crate::net::admin::command::{AdminCommand, FullLog, Report, withheld};
+use crate::net::admin::command::{LogDetail, Report, ServerLog, withheld};
 use crate::shard::history::committed_log::{Listing, Phase, Replay};
 use crate::wal::SharedDisk;
 
@@ -13,8 +13,7 @@ const TEXT_COUNTS_FOR: usize = 4;
 
 /// A list that is being read from the log.
 pub(super) struct ListingJob {
-    /// One of the three commands that ask for the log.
-    command: AdminCommand,
+    detail: LogDetail,
     replay: Replay,
     listing: Listing,
     /// The size of the list, in transactions.
@@ -22,10 +21,10 @@ pub(super) struct ListingJob {
 }
 
 impl ListingJob {
-    pub(super) fn new<D: SharedDisk>(command: AdminCommand, state: &State<D>) -> ListingJob {
-        let with_phases = matches!(command, AdminCommand::FullLog { with_phases: true, .. });
+    pub(super) fn new<D: SharedDisk>(detail: LogDetail, state: &State<D>) -> ListingJob {
+        let with_phases = matches!(detail, LogDetail::Full { with_phases: true, .. });
         let replay = Replay::new(&state.wal, state.shard.bank().applied()).with_phases(with_phases);
-        ListingJob { command, replay, listing: Listing::default(), size: 0 }
+        ListingJob { detail, replay, listing: Listing::default(), size: 0 }
     }
 
     /// Reads the next part. Returns the report once the list has ended.
@@ -40,7 +39,7 @@ impl ListingJob {
                 return Some(Report::Failed(format!("{me}: {}", e.what())));
             }
         };
-        if self.command == AdminCommand::Log {
+        if self.detail == LogDetail::Transfers {
             part.keys.clear();
         }
         self.size += size_of_part(&part);
@@ -58,15 +57,13 @@ impl ListingJob {
         let keys = self.listing.take_keys();
         let phases = std::mem::take(&mut self.listing.phases);
         let listing = std::mem::take(&mut self.listing);
-        match self.command {
-            AdminCommand::FullLog { journal_end, .. } => {
-                let events = RecentEvents::read(&state.shard, state.wal.disk(), journal_end);
-                let ballots = self.replay.ballots().clone();
-                Report::FullLog(Box::new(FullLog { listing, keys, phases, events, ballots }))
-            }
-            AdminCommand::KeyedLog => Report::KeyedLog(listing, keys),
-            _ => Report::Log(listing),
+        let keys = Some(keys).filter(|_| self.detail != LogDetail::Transfers);
+        let mut log = ServerLog { listing, keys, phases, ..ServerLog::default() };
+        if let LogDetail::Full { journal_end, .. } = self.detail {
+            log.events = Some(RecentEvents::read(&state.shard, state.wal.disk(), journal_end));
+            log.ballots = self.replay.ballots().clone();
         }
+        Report::Log(Box::new(log))
     }
 }
 

@@ -40,7 +40,7 @@ use parking_lot::Mutex;
 use crate::base::clock::{Clock, until, uptime, wall_time};
 use crate::base::codec::{Capabilities, Hello, Opener, kind};
 use crate::base::config::Settings;
-use crate::base::config::rules::RECOVERABLE;
+use crate::base::config::rules::Feature;
 use crate::base::types::{ClientId, NodeId, Time};
 use crate::gateway::server::Gateway;
 use crate::journal::Journal;
@@ -55,6 +55,7 @@ use crate::net::connections::{Audience, Conns, Context, Item, Received, Role};
 use crate::node::handshake::{Handshake, Rejection};
 use crate::node::listeners::Listeners;
 use crate::node::turn_log::{Damage, LoopState, StatusPublisher};
+use crate::paxos::Message;
 use crate::runner::trace::{Recorder, ServerTap, What};
 use crate::shard::Input;
 use crate::shard::UnlistedCluster;
@@ -472,7 +473,7 @@ impl<D: SharedDisk> Node<D> {
             Received::Peer(message) => {
                 let Role::Peer(from) = role else { return };
                 self.handshake.heard_from(from, now);
-                if let Some(decided) = message.decided() {
+                if let Some(decided) = message.as_paxos().and_then(Message::decided) {
                     self.publisher.note_decided(decided);
                     self.users.iter_mut().for_each(|users| users.note_decided(decided));
                 }
@@ -506,7 +507,9 @@ impl<D: SharedDisk> Node<D> {
     fn take_capabilities(&mut self, token: usize, role: Role, theirs: Capabilities, inputs: &mut Vec<Input>) {
         match role {
             Role::Admin => _ = self.pending.versions.insert(token, theirs.newest_version),
-            Role::Client if theirs.highest_level < RECOVERABLE => _ = self.older_clients.insert(token),
+            Role::Client if !Feature::Splits.is_in(theirs.highest_level) => {
+                _ = self.older_clients.insert(token)
+            }
             Role::Peer(server) => {
                 self.note_timeouts(server, token);
                 inputs.push(Input::Supports { server, level: theirs.highest_level });

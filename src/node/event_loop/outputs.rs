@@ -10,7 +10,8 @@ use crate::net::admin::status::{Won, lost};
 use crate::net::connections::Conns;
 use crate::node::event_loop::statements::Asked;
 use crate::node::turn_log::{Damage, TurnLog};
-use crate::paxos::{self, Message};
+use crate::paxos::{self};
+use crate::shard::PeerMessage;
 use crate::shard::drive::Ports;
 use crate::shard::witness::Testimony;
 use crate::shard::{self, Notice, Rollback, Shard};
@@ -33,7 +34,7 @@ pub(super) struct NodePorts<'a> {
 }
 
 impl Ports for NodePorts<'_> {
-    fn peer(&mut self, to: NodeId, message: &Message) {
+    fn peer(&mut self, to: NodeId, message: &PeerMessage) {
         if let Some(token) = self.conns.dial(self.now, to, self.opener)
             && self.conns.send(token, kind::PEER, message)
         {

@@ -59,7 +59,8 @@ impl<D: SharedDisk> State<D> {
             },
             AdminCommand::Locks => Report::Locks(shard.bank().held_locks()),
             AdminCommand::Wal => wal_report(shard.id(), self.wal.disk()),
-            log => return Reading::Listing(Box::new(ListingJob::new(log, self))),
+            AdminCommand::Log(detail) => return Reading::Listing(Box::new(ListingJob::new(detail, self))),
+            other => unreachable!("{other:?} needs the event loop"),
         })
     }
 }
@@ -116,6 +117,7 @@ mod tests {
     use super::*;
     use crate::base::config::Topology;
     use crate::base::types::{AccountId, NodeId, Origin, Time};
+    use crate::net::admin::command::LogDetail;
     use crate::net::admin::command::tests::disputed;
     use crate::runner::cluster::{Blank, open_log};
     use crate::shard::drive::{self, ServerConfig};
@@ -133,7 +135,10 @@ mod tests {
         let read = || reader.read(AdminCommand::Balances(vec![AccountId(1)]), Duration::from_millis(1));
         // No event loop runs, so these answers come through the lock.
         assert!(matches!(read(), Ok(Report::Balances(balances)) if balances == [Some(10)]));
-        assert!(matches!(reader.read(AdminCommand::Log, Duration::ZERO), Ok(Report::Log(_))));
+        assert!(matches!(
+            reader.read(AdminCommand::Log(LogDetail::Transfers), Duration::ZERO),
+            Ok(Report::Log(_))
+        ));
         state.lock().shard = disputed();
         assert!(matches!(read(), Ok(Report::Failed(_))), "P4: a disputed state is shown");
         let mut turn = state.lock();

@@ -76,8 +76,10 @@ impl Asked {
             return Some(response);
         }
         let asked = self.waiting.remove(&(client, response.number()));
-        let (Some((account, count)), Response::FullBalance { request, balance, reserved }) =
-            (asked, &response)
+        let (
+            Some((account, count)),
+            Response::Balance { request, balance: Ok(balance), reserved: Some(reserved) },
+        ) = (asked, &response)
         else {
             return Some(response);
         };

@@ -3,6 +3,7 @@
 use super::*;
 use crate::bank::command::{self, SplitStep};
 use crate::bank::{Bank, Effects};
+use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::base::config::{Timeouts, Topology, limits};
 use crate::base::types::{Origin, ShardId, Slot, Value};
 use crate::paxos::{DurableState, Replica};
@@ -61,8 +62,8 @@ fn an_older_coordinator_is_served_only_until_the_bank_grows() {
         node.take_request(&state.lock(), token, Request::Probe { request: 1, campaign: false }, &mut inputs);
         !inputs.is_empty()
     };
-    assert!(is_served(RECOVERABLE - 1));
+    assert!(is_served(LEVEL_OF_0_4 - 1));
     state.lock().shard = grown_shard();
-    assert!(!is_served(RECOVERABLE - 1), "G6: it cannot find the accounts that have moved");
-    assert!(is_served(RECOVERABLE) && is_served(RECOVERABLE + 1));
+    assert!(!is_served(LEVEL_OF_0_4 - 1), "G6: it cannot find the accounts that have moved");
+    assert!(is_served(LEVEL_OF_0_4) && is_served(LEVEL_OF_0_4 + 1));
 }

@@ -5,11 +5,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::report::Differences;
+use crate::base::codec::WireFeature;
 use crate::base::exit::CommandError;
 use crate::base::print;
 use crate::base::types::NodeId;
 use crate::journal::AuditQuestion;
-use crate::net::admin::command::{AdminCommand, LOCKS_VERSION, Report};
+use crate::net::admin::command::{AdminCommand, Report};
 use crate::net::admin::connection::{AdminConnection, AskError};
 use crate::net::connections::Context;
 use crate::operate::configuration;
@@ -34,7 +35,7 @@ pub(super) fn request(config: &Path, differences: &Differences) -> Result<(), Co
 fn name_files(context: &Context, server: NodeId, positions: &BTreeSet<u64>) -> Result<(), AskError> {
     let mut connection = AdminConnection::open(context, server, ANSWER_TIMEOUT)?;
     let report = connection.ask(&AdminCommand::Status)?;
-    if !matches!(report, Report::Status(status) if status.speaks(LOCKS_VERSION)) {
+    if !matches!(report, Report::Status(status) if status.speaks(WireFeature::Verify)) {
         return Err(AskError::Refused(format!("{server} runs an earlier release")));
     }
     for position in positions {

@@ -10,13 +10,14 @@ use super::cuts::Cuts;
 use super::memories::Memories;
 use super::report::{Difference, Differences};
 use crate::bank::{Anchor, SplitStatus};
-use crate::base::config::rules::LEDGER;
+use crate::base::codec::WireFeature;
+use crate::base::config::rules::Feature;
 use crate::base::config::{Cut, Topology};
 use crate::base::exit::{CommandError, ResultExt};
 use crate::base::types::{NodeId, ShardId};
 use crate::journal::{AuditAnswer, AuditQuestion, Disclosure, JournalCopy};
 use crate::ledger::Account;
-use crate::net::admin::command::{AdminCommand, Report, SLOTS_VERSION};
+use crate::net::admin::command::{AdminCommand, Report};
 use crate::net::admin::connection::{AdminConnection, AskError};
 use crate::net::admin::status::Status;
 use crate::net::connections::Context;
@@ -97,10 +98,10 @@ impl Source {
     fn of_server(context: &Context, server: NodeId, status: &Status) -> io::Result<Source> {
         let mut connection =
             AdminConnection::open(context, server, ANSWER_TIMEOUT).map_err(io::Error::other)?;
-        let hides_votes = !status.speaks(SLOTS_VERSION);
+        let hides_votes = !status.speaks(WireFeature::LocksInAudit);
         let mut question = if hides_votes { AuditQuestion::Begin } else { AuditQuestion::BeginWithVotes };
         let mut pages = Vec::new();
-        while status.level >= LEDGER && !matches!(pages.last(), Some(AuditAnswer::End)) {
+        while Feature::NamedAccounts.is_in(status.level) && !matches!(pages.last(), Some(AuditAnswer::End)) {
             pages.push(ask(&mut connection, question)?);
             question = AuditQuestion::Continue;
         }

@@ -19,11 +19,12 @@ use std::time::{Duration, Instant};
 use indicatif::ProgressBar;
 
 use crate::base::codec;
+use crate::base::codec::WireFeature;
 use crate::base::types::{NodeId, ShardId};
 use crate::journal::{AuditAnswer, AuditQuestion, JournalCopy};
 use crate::net::admin::backup::{BLOCK_BYTES, BackupAnswer, BackupQuestion, fingerprint};
 use crate::net::admin::backup_log::{AskLog, LogQuestion};
-use crate::net::admin::command::{AdminCommand, Report, SLOTS_VERSION};
+use crate::net::admin::command::{AdminCommand, Report};
 use crate::net::admin::connection::{AdminConnection, AskError};
 use crate::net::admin::status::Status;
 use crate::net::connections::Context;
@@ -67,7 +68,7 @@ impl Server {
         Server {
             id: status.server,
             shard: context.roster().shard_of(status.server),
-            opens_logs: status.speaks(SLOTS_VERSION),
+            opens_logs: status.speaks(WireFeature::OpenedLogs),
             frozen_bytes: Cell::new(0),
             context,
             connection,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use crate::base::config::rules::EXTENDED;
+use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, ShardId};
 use crate::net::admin::command::{AdminCommand, Report};
 use crate::net::admin::connection::{self, AskError};
@@ -58,11 +58,12 @@ pub(crate) fn counted(context: &Context) -> Context {
 /// Adds the number of accounts, which servers tell only if they are asked for it.
 fn with_accounts(context: &Context, status: Status) -> Status {
     let question = AdminCommand::Accounts { at_least: 0 };
-    let accounts =
-        match (status.level >= EXTENDED).then(|| connection::ask(context, status.server, &question)) {
-            Some(Ok(Report::Accounts(accounts))) => accounts,
-            _ => context.topology.accounts,
-        };
+    let accounts = match (Feature::Growth.is_in(status.level))
+        .then(|| connection::ask(context, status.server, &question))
+    {
+        Some(Ok(Report::Accounts(accounts))) => accounts,
+        _ => context.topology.accounts,
+    };
     Status { accounts, ..status }
 }
 

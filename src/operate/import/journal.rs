@@ -22,6 +22,7 @@ use super::replays::Post;
 use super::source::Source;
 use crate::base::print::progress::counter;
 use crate::base::types::MAX_RESERVATION_SECONDS;
+use crate::ledger::Link;
 use crate::ledger::reversal::PARTIAL_KEY_PREFIX;
 use crate::ledger::{
     Account, Direction, EntryKind, Invalid, Kind, Labels, Moment, NamedTransfer, PostKey, Request, Stamp,
@@ -169,7 +170,10 @@ fn parse(text: &str) -> Result<Option<Exported>, Invalid> {
         date: fields.date.map(|date| date.parse()).transpose()?,
         is_forced: fields.forced,
         is_replayed: kind.max_transfers() > 0 || kind == Kind::Cancel && fields.forced,
-        labels: Labels::new(&fields.reference, fields.reverses.map(|stamp| stamp.parse()).transpose()?),
+        labels: Labels::new(
+            &fields.reference,
+            fields.reverses.map(|stamp| stamp.parse()).transpose()?.map(Link::from_stored),
+        ),
         ..Request::new(kind, &fields.account.parse()?)
     };
     for TransferFields { from, to, amount } in fields.transfers.iter().filter(|_| kind != Kind::Void) {

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::bank::numbered::commit_list::WithName;
 use crate::bank::{self, Bank, CannotBegin, Event, Status, StoppedShards};
 use crate::base::config::Topology;
-use crate::base::config::rules::{RECOVERABLE, REPLAYS};
+use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, ShardId, Value};
 use crate::ledger::{Account, Stamp};
 
@@ -135,9 +135,9 @@ impl Reconciliation {
         }
         let mend = |shards: &mut StoppedShards<'_>| -> Result<i128, Irreconcilable> {
             let level = if shards.banks().iter().any(|bank| bank.ledger().open_reservations() > 0) {
-                REPLAYS
+                Feature::ProlongedReservations.level()
             } else if repairs.add_events() {
-                RECOVERABLE
+                Feature::Recoveries.level()
             } else {
                 0
             };

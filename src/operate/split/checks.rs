@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::{POLL_INTERVAL, SplitArgs};
-use crate::base::config::rules::RECOVERABLE;
+use crate::base::config::rules::Feature;
 use crate::base::exit::CommandError;
 use crate::base::print;
 use crate::base::print::layout::{bytes, cluster};
@@ -108,13 +108,13 @@ fn unready_cluster(args: &SplitArgs, context: &Context, statuses: &[Status]) -> 
             return Some(format!("{what}; a split needs a leader in every cluster, and all servers of the new one"));
         }
         // The child could not read the events of a parent with newer rules.
-        if shard == args.child && health.level >= RECOVERABLE && statuses.iter().any(|other| other.level > health.level) {
+        if shard == args.child && Feature::Splits.is_in(health.level) && statuses.iter().any(|other| other.level > health.level) {
             return Some(format!(
                 "{} follows older rules than other clusters; all of its servers must be up with this release first",
                 cluster(shard)
             ));
         }
-        (health.level < RECOVERABLE).then(|| {
+        (!Feature::Splits.is_in(health.level)).then(|| {
             format!(
                 "{} still follows the rules of an older release, which has no splits; all of its servers must be up \
                  with this release first",
@@ -162,6 +162,7 @@ pub(super) fn check_space(
 
 #[cfg(test)]
 mod tests {
+    use crate::base::config::rules::LEVEL_OF_0_4;
     use std::path::Path;
 
     use super::*;
@@ -198,15 +199,15 @@ mod tests {
         let obstacle = |down: u16, level_of_c2| {
             let status = |server: u16| {
                 let role = if server % 3 == 1 { Role::Leader } else { Role::Follower };
-                let level = if (4..=6).contains(&server) { level_of_c2 } else { RECOVERABLE };
+                let level = if (4..=6).contains(&server) { level_of_c2 } else { LEVEL_OF_0_4 };
                 Status { role, level, led_until: SETTLING, ..Status::new(NodeId(server)) }
             };
             let statuses: Vec<Status> = (1..=9).filter(|server| *server != down).map(status).collect();
             unready_cluster(&args, &context(), &statuses).unwrap_or_default()
         };
-        assert_eq!(obstacle(2, RECOVERABLE), "");
-        assert!(obstacle(4, RECOVERABLE).starts_with("C2 has no leader"));
-        assert!(obstacle(9, RECOVERABLE).starts_with("C3 works, but S9 is down"));
-        assert!(obstacle(2, RECOVERABLE - 1).starts_with("C2 still follows the rules"));
+        assert_eq!(obstacle(2, LEVEL_OF_0_4), "");
+        assert!(obstacle(4, LEVEL_OF_0_4).starts_with("C2 has no leader"));
+        assert!(obstacle(9, LEVEL_OF_0_4).starts_with("C3 works, but S9 is down"));
+        assert!(obstacle(2, LEVEL_OF_0_4 - 1).starts_with("C2 still follows the rules"));
     }
 }

@@ -85,7 +85,10 @@ fn an_answer_that_arrives_with_the_end_of_its_connection_counts() {
             }
             Request::Probe { request, .. } => {
                 let (ballot, decided) = (Ballot::new(1, S1), Slot(1));
-                answer(&mut stream, &Response::Leading { request, ballot, decided, level: 0 });
+                answer(
+                    &mut stream,
+                    &Response::Leading { request, ballot, decided, level: 0, cuts: Vec::new() },
+                );
             }
             other => panic!("nobody asks for {other:?}"),
         }

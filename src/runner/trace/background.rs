@@ -98,7 +98,7 @@ impl Background {
     /// Notes a response if it answers a probe.
     pub(crate) fn response_sent(&mut self, server: NodeId, to: Place, step: usize, response: &Response) {
         let peers = self.roster.cluster_of(server);
-        if let Response::Leading { .. } | Response::LeadingWithCuts { .. } = response {
+        if let Response::Leading { .. } = response {
             return peers.for_each(|peer| _ = self.searches.remove(&(to, peer)));
         }
         let Some(search) = self.searches.get_mut(&(to, server)) else { return };

@@ -53,8 +53,8 @@ fn described(topology: &Topology, op: &Op) -> Option<Value> {
     let transfers = op.transfers();
     let key = match op {
         Op::Transfer(_) | Op::WithClientId { .. } | Op::Transaction { .. } => None,
-        Op::Keyed { key, intent, .. } | Op::KeyedBy { key, intent, .. } => Some((key, intent)),
-        Op::Read(account) | Op::ReadFull(account) => {
+        Op::Keyed { key, intent, .. } => Some((key, intent)),
+        Op::Read(account, _) => {
             return Some(json!({"kind": "balance", "account": account.0}));
         }
         Op::Open

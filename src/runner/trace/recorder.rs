@@ -236,15 +236,12 @@ pub(crate) fn coordinator_sends(
                 tag.into_iter().for_each(|tag| add(What::Reads { to: *to, request: *request, tag }));
             }
             Request::Status { .. }
-            | Request::Inquire { .. }
+            | Request::LocalRead { .. }
             | Request::Journal { .. }
             | Request::Clock { .. }
             | Request::Account { .. }
-            | Request::AccountIn { .. }
-            | Request::BooksIn { .. }
             | Request::Books { .. }
             | Request::Key { .. }
-            | Request::ReadFull { .. }
             | Request::Statement { .. }
             | Request::Probe { .. } => {}
         }

@@ -6,6 +6,7 @@ use std::io;
 use super::recorder::{Event, Packet, Place, Recorder, What};
 use crate::base::types::{Ballot, ClientId, NodeId, Slot, Time};
 use crate::paxos::{self, Message};
+use crate::shard::PeerMessage;
 use crate::shard::drive::{self, Ports};
 use crate::shard::witness::Testimony;
 use crate::shard::{self, Input, Shard};
@@ -105,7 +106,7 @@ impl<P: Ports, C: Fn(&P) -> Time> Tapped<'_, P, C> {
 
     fn received(&mut self, at: Time, input: &Input) {
         let (from, packet) = match input {
-            Input::Peer { from, message } if is_shown(message) => {
+            Input::Peer { from, message: PeerMessage::Paxos(message) } if is_shown(message) => {
                 (Place::Server(*from), Packet::Peer(message.clone()))
             }
             Input::Request { client, request } => {
@@ -131,25 +132,16 @@ impl<P: Ports, C: Fn(&P) -> Time> Tapped<'_, P, C> {
     }
 }
 
-/// Whether the page can show a message of this kind. Digests and parts of snapshots would only fill
-/// the recording.
+/// Whether the page can show a message of this kind. Parts of snapshots would only fill the
+/// recording.
 fn is_shown(message: &Message) -> bool {
-    !matches!(
-        message,
-        Message::Digests(_)
-            | Message::WallTime(_)
-            | Message::Indexed(_)
-            | Message::IndexedWithoutColdFiles(_)
-            | Message::Journal(_)
-            | Message::Piece { .. }
-            | Message::GetPiece { .. }
-    )
+    !matches!(message, Message::Piece { .. } | Message::GetPiece { .. })
 }
 
 impl<P: Ports, C: Fn(&P) -> Time> Ports for Tapped<'_, P, C> {
-    fn peer(&mut self, to: NodeId, message: &Message) {
-        if is_shown(message) {
-            self.sent(Place::Server(to), Packet::Peer(message.clone()));
+    fn peer(&mut self, to: NodeId, message: &PeerMessage) {
+        if let Some(shown) = message.as_paxos().filter(|message| is_shown(message)) {
+            self.sent(Place::Server(to), Packet::Peer(shown.clone()));
         }
         self.ports.peer(to, message);
     }

@@ -221,7 +221,7 @@ impl<'a> Joiner<'a> {
         if let Op::WithClientId { id, .. } | Op::Transaction { id: Some(id), .. } = op {
             operation.ids.push(*id);
         }
-        let read = if let Op::Read(account) | Op::ReadFull(account) = op { Some(*account) } else { None };
+        let read = if let Op::Read(account, _) = op { Some(*account) } else { None };
         let accounts = op.transfers().iter().flat_map(|t| [t.from, t.to]).chain(read);
         operation.shards.extend(accounts.filter_map(|account| self.topology.placement().home_of(account)));
     }
@@ -304,7 +304,7 @@ impl<'a> Joiner<'a> {
         let key = (place, to, request.number());
         let carrier = match request {
             Request::Submit { blocks, .. } => self.carrier(shard, None, replay::entries(&blocks.0)),
-            Request::Read { .. } => {
+            Request::Read { .. } | Request::LocalRead { .. } => {
                 let Some(tag) = self.readers.get(&key).copied() else { return };
                 let refers = vec![(Key::Tag(tag), Purpose::Read, None)];
                 self.carriers.push(Carrier { shard, slot: None, refers, parts: Vec::new() });
@@ -314,13 +314,9 @@ impl<'a> Joiner<'a> {
                 return self.background.probe_sent(place, server, *request, step);
             }
             Request::Status { .. }
-            | Request::Inquire { .. }
             | Request::Journal { .. }
             | Request::Clock { .. }
-            | Request::ReadFull { .. }
             | Request::Account { .. }
-            | Request::AccountIn { .. }
-            | Request::BooksIn { .. }
             | Request::Books { .. }
             | Request::Key { .. }
             | Request::Statement { .. } => return,

@@ -18,6 +18,7 @@ use crate::base::types::{AccountId, ClientId, NodeId, Reason, ShardId, Time, Tra
 use crate::ledger::{Account, Amount, Limit, Request};
 use crate::sim::releases::Releases;
 use crate::sim::{self, Options, Trace, Weather, World};
+use crate::two_phase::Detail;
 use crate::two_phase::message::{self, Response};
 use crate::two_phase::{Op, Outcome};
 use crate::wal::Retention;
@@ -187,7 +188,7 @@ fn balances_follow_reserved_money_until_its_time_is_over() {
     let recorder = record(&mut world);
     let keyed = |key: &str, (from, to, amount), intent| {
         let transfers = [Transfer { from: AccountId(from), to: AccountId(to), amount }].into();
-        Op::Keyed { key: key.as_bytes().into(), transfers, intent }
+        Op::Keyed { owner: None, key: key.as_bytes().into(), transfers, intent }
     };
     let hold = |key, transfer| keyed(key, transfer, Intent::Hold(Ttl(60_000)));
     let ops = [
@@ -243,7 +244,7 @@ fn balances_follow_reserved_money_until_its_time_is_over() {
 #[test]
 fn a_read_shows_the_round_that_confirmed_its_leader() {
     let (mut world, client) = world(TOPOLOGY);
-    let (_, story) = recorded(&mut world, client, &[Op::Read(AccountId(8))]);
+    let (_, story) = recorded(&mut world, client, &[Op::Read(AccountId(8), Detail::Balance)]);
     let row = &story.rows[0];
     assert_eq!(row.acts.iter().map(|act| (act.shard.0, act.purpose)).collect::<Vec<_>>(), [(2, Read)]);
     let followers = places(&story, row, Role::HeartbeatReply);
@@ -299,7 +300,7 @@ fn an_abort_for_lack_of_a_quorum_shows_the_search_that_failed() {
     let (mut world, client) = world(TOPOLOGY);
     let recorder = record(&mut world);
     [5, 6].into_iter().for_each(|server| world.fail(NodeId(server)));
-    run(&mut world, client, &[Op::Read(AccountId(5))]);
+    run(&mut world, client, &[Op::Read(AccountId(5), Detail::Balance)]);
     // The coordinator knows of the outage by now, and sends nothing for this transfer.
     let tags = run(&mut world, client, &[transfer(1, 5, 1)]);
     let story = story::tell(&TOPOLOGY, &recorder.end(), &[Subject::Operation { tag: tags[0] }], &[]);
@@ -326,7 +327,11 @@ fn the_shards_finish_the_transfer_of_a_dead_coordinator_while_a_read_waits() {
     world.run_until(world.now + Duration::from_millis(20));
     world.kill_client(dying);
     let reader = world.add_client();
-    tags.extend(run(&mut world, reader, &[Op::Read(AccountId(5)), Op::Read(AccountId(6))]));
+    tags.extend(run(
+        &mut world,
+        reader,
+        &[Op::Read(AccountId(5), Detail::Balance), Op::Read(AccountId(6), Detail::Balance)],
+    ));
     world.run_until(world.now + Duration::from_secs(5));
     let subjects: Vec<Subject> = tags.into_iter().map(|tag| Subject::Operation { tag }).collect();
     let story = story::tell(&TOPOLOGY, &recorder.end(), &subjects, &[]);

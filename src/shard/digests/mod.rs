@@ -45,10 +45,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::config::Timeouts;
 use crate::base::types::{NodeId, Slot, Time};
-use crate::paxos::Message;
-use crate::paxos::message::Digests;
+use crate::shard::PeerMessage;
 use crate::shard::{Event, Output};
 
 /// The number of views that a server keeps of agreed slots that it has reached.
@@ -62,6 +63,15 @@ const VERDICT_WAIT_ELECTIONS: u32 = 3;
 
 /// The reported digests, by server.
 type Reports = BTreeMap<NodeId, u64>;
+
+/// "As far as I know, these servers reported these digests of their states after this slot."
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Digests {
+    pub slot: Slot,
+    pub reports: BTreeMap<NodeId, u64>,
+    /// Whether the sender asks for the receiver's reports.
+    pub asks: bool,
+}
 
 /// The knowledge about one agreed slot.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
@@ -413,8 +423,8 @@ impl Comparison {
 }
 
 fn tell(slot: Slot, view: &View, to: impl IntoIterator<Item = NodeId>, asks: bool, out: &mut Output) {
-    let message = Message::Digests(Digests { slot, reports: view.reports.clone(), asks });
-    out.paxos.now.extend(to.into_iter().map(|peer| (peer, message.clone())));
+    let message = PeerMessage::Digests(Digests { slot, reports: view.reports.clone(), asks });
+    out.peers.extend(to.into_iter().map(|peer| (peer, message.clone())));
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ struct World {
     servers: BTreeMap<NodeId, Comparison>,
     stopped: BTreeMap<NodeId, Divergence>,
     /// Sender, receiver, message, and whether it answers another one.
-    wire: Vec<(NodeId, NodeId, Message, bool)>,
+    wire: Vec<(NodeId, NodeId, PeerMessage, bool)>,
     /// Links that are broken in both directions.
     broken: Vec<(u16, u16)>,
 }
@@ -46,7 +46,7 @@ impl World {
         act(server, &mut out);
         server.turn_end(self.now, &mut out);
         let broken = |to: NodeId| self.broken.iter().any(|c| *c == (id.0, to.0) || *c == (to.0, id.0));
-        let sent = out.paxos.now.into_iter().filter(|(to, _)| !broken(*to));
+        let sent = out.peers.into_iter().filter(|(to, _)| !broken(*to));
         self.wire.extend(sent.map(|(to, m)| (id, to, m, false)));
         if let Some(divergence) = out.stop {
             self.servers.remove(&id);
@@ -61,7 +61,7 @@ impl World {
     /// Delivers the n-th message on its way.
     fn deliver(&mut self, n: usize) {
         let (from, to, message, _) = self.wire.remove(n);
-        let Message::Digests(m) = message else { panic!("only digests are sent here") };
+        let PeerMessage::Digests(m) = message else { panic!("only digests are sent here") };
         let left = self.wire.len();
         self.turn(to.0, |server, out| server.hear(from, &m, out));
         self.wire[left..].iter_mut().for_each(|sent| sent.3 = true);

@@ -10,7 +10,8 @@
 use std::collections::BTreeMap;
 
 use crate::bank::{Bank, command};
-use crate::base::config::rules::{EXTENDED, Rules};
+use crate::base::config::rules::Feature;
+use crate::base::config::rules::Rules;
 use crate::base::types::{NodeId, Time};
 use crate::paxos::Replica;
 use crate::shard::proposing::requests::ProposalQueue;
@@ -53,7 +54,7 @@ impl RuleChanges {
         // The kind of locks may change although a server is away or outdated.
         let level = others.fold(settings.limits.highest_level, u32::min).max(present.level);
         let wanted = Rules { level, locks: settings.limits.locks };
-        (level >= EXTENDED && wanted != present).then_some(wanted)
+        (Feature::Transactions.is_in(level) && wanted != present).then_some(wanted)
     }
 
     /// Queues a proposal for other rules if there is reason to.
@@ -95,10 +96,13 @@ impl RuleChanges {
         settings: &Settings,
         queue: &mut ProposalQueue,
     ) -> Option<two_phase::Input> {
-        if bank.rules().level < EXTENDED || bank.sessions().issues_more() || !replica.phase1_decided() {
+        if !bank.rules().has(Feature::Transactions)
+            || bank.sessions().issues_more()
+            || !replica.phase1_decided()
+        {
             return None;
         }
-        let is_ready = recoverer.others_have_level(settings.shard, EXTENDED);
+        let is_ready = recoverer.others_have(settings.shard, Feature::Transactions);
         let (last, pause) = match is_ready {
             true => (&mut self.sessions_proposed_at, settings.timeouts.election()),
             false => (&mut self.levels_asked_at, settings.timeouts.unreachable() * 8),

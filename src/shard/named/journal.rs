@@ -8,10 +8,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::bank::{Anchor, Bank, Event, Ledger, command};
-use crate::base::config::rules::REPLAYS;
+use crate::base::config::rules::Feature;
 use crate::base::config::{Limits, Timeouts};
 use crate::base::types::{ClientId, NodeId, Slot, Time, Value};
-use crate::paxos::{Message, Replica};
+use crate::paxos::Replica;
+use crate::shard::NamedMessage;
 use crate::shard::SnapshotSchedule;
 use crate::shard::leadership::Role;
 use crate::shard::named::books::Task;
@@ -278,14 +279,15 @@ impl JournalState {
     }
 
     /// The report about this server's index, if its peers may rely on it.
-    pub(crate) fn index_report(&self, bank: &Bank) -> Option<Message> {
+    pub(crate) fn index_report(&self, bank: &Bank) -> Option<NamedMessage> {
         let Progress { indexed, is_uncompared, lacks_cold_files, .. } = self.progress;
         if bank.ledger().head().position == 0 || !self.is_whole(bank.ledger()) {
             None
         } else if lacks_cold_files {
-            (bank.rules().level >= REPLAYS).then_some(Message::IndexedWithoutColdFiles(indexed))
+            (bank.rules().has(Feature::ColdFileReports))
+                .then_some(NamedMessage::Indexed { position: indexed, has_cold_files: false })
         } else {
-            (!is_uncompared).then_some(Message::Indexed(indexed))
+            (!is_uncompared).then_some(NamedMessage::Indexed { position: indexed, has_cold_files: true })
         }
     }
 

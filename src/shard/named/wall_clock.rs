@@ -18,10 +18,10 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use crate::bank::{Bank, command};
-use crate::base::config::rules::LEDGER;
+use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, Time};
 use crate::ledger::Stamp;
-use crate::paxos::Message;
+use crate::shard::NamedMessage;
 use crate::shard::leadership::Role;
 use crate::shard::proposing::requests::ProposalQueue;
 use crate::shard::settings::Settings;
@@ -130,15 +130,21 @@ impl WallClocks {
     /// When this server tells the others what its clock shows. Servers of earlier releases would
     /// not understand that, and a shard with this level has none.
     pub(crate) fn next_report(&self, bank: &Bank, settings: &Settings) -> Option<Time> {
-        let is_needed = bank.rules().level >= LEDGER && settings.topology.roster().cluster_size() > 1;
+        let is_needed =
+            bank.rules().has(Feature::NamedAccounts) && settings.topology.roster().cluster_size() > 1;
         (is_needed && self.readings.contains_key(&settings.me)).then_some(self.report_due)
     }
 
     /// The report of this server's clock for its peers, if one is due.
-    pub(crate) fn take_report(&mut self, now: Time, bank: &Bank, settings: &Settings) -> Option<Message> {
+    pub(crate) fn take_report(
+        &mut self,
+        now: Time,
+        bank: &Bank,
+        settings: &Settings,
+    ) -> Option<NamedMessage> {
         self.next_report(bank, settings).filter(|due| *due <= now)?;
         self.report_due = now + settings.pace.election;
-        Some(Message::WallTime(self.readings[&settings.me].advanced(now)))
+        Some(NamedMessage::WallTime(self.readings[&settings.me].advanced(now)))
     }
 
     /// Fixes a leader's wall time for this turn, and proposes to end the reservations that have

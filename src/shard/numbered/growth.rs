@@ -3,7 +3,7 @@
 use crate::bank::command::SplitStep;
 use crate::bank::{Bank, command};
 use crate::base::config::Roster;
-use crate::base::config::rules::{EXTENDED, RECOVERABLE};
+use crate::base::config::rules::Feature;
 use crate::shard::proposing::requests::ProposalQueue;
 
 /// The most accounts that one slot adds to the bank. Applying it takes a few milliseconds.
@@ -13,7 +13,7 @@ const MAX_NEW_ACCOUNTS_PER_SLOT: u64 = 1 << 20;
 /// because operators repeat their order until the bank has grown.
 pub(crate) fn propose_growth(total: u64, bank: &Bank, queue: &mut ProposalQueue) {
     let known = bank.total_accounts();
-    if total > known && bank.rules().level >= EXTENDED {
+    if total > known && bank.rules().has(Feature::Growth) {
         let mut bytes = Vec::new();
         command::put_grow(&mut bytes, total.min(known + MAX_NEW_ACCOUNTS_PER_SLOT));
         queue.push_own(bytes);
@@ -23,7 +23,7 @@ pub(crate) fn propose_growth(total: u64, bank: &Bank, queue: &mut ProposalQueue)
 /// Queues a step of a split, which operators repeat in the same way.
 pub(crate) fn propose_split(step: SplitStep, bank: &Bank, roster: Roster, queue: &mut ProposalQueue) {
     let is_unknown = matches!(step, SplitStep::Count(clusters) if clusters > roster.clusters());
-    if bank.rules().level >= RECOVERABLE && !is_unknown {
+    if bank.rules().has(Feature::Splits) && !is_unknown {
         let mut bytes = Vec::new();
         command::put_split(&mut bytes, step);
         queue.push_for_journal(bytes);

@@ -1,13 +1,13 @@
 //! Checks what clients ask for: their blocks must be well formed, belong to this shard, and be
 //! theirs to propose, and there must be a place for each new session.
 
+use crate::base::config::rules::Feature;
 use crate::shard::settings::Settings;
 use std::fmt::Display;
 
 use crate::bank::command::{self, Command, LedgerBlock, Transaction, TransferRecords};
 use crate::bank::{Bank, validate};
 use crate::base::config::limits::VALUE_BYTES;
-use crate::base::config::rules::{ADDED_ISSUERS, EXTENDED, LEDGER, RECOVERABLE, REPLAYS};
 use crate::base::config::{Roster, Topology};
 use crate::base::types::{ShardId, Transfer, Value};
 use crate::shard::proposing::requests::ProposalQueue;
@@ -65,8 +65,11 @@ impl<'a> Admission<'a> {
         if size.blocks == 0 {
             return malformed("no blocks");
         }
-        let issuers =
-            if self.level < ADDED_ISSUERS { self.topology.clusters } else { self.roster.clusters() };
+        let issuers = if !Feature::AddedIssuers.is_in(self.level) {
+            self.topology.clusters
+        } else {
+            self.roster.clusters()
+        };
         for block in command::blocks(&blocks.0).flatten() {
             if let Some(session) = block.session().filter(|s| s.shard().0 > issuers) {
                 return malformed(format!("session {session} belongs to no shard of this bank"));
@@ -91,41 +94,44 @@ impl<'a> Admission<'a> {
                     return malformed("only leaders search for keys");
                 }
                 Command::Ledger(block)
-                    if self.level < RECOVERABLE && block.entries().any(|entry| entry.is_dry_run()) =>
+                    if !Feature::DryRuns.is_in(self.level)
+                        && block.entries().any(|entry| entry.is_dry_run()) =>
                 {
                     return malformed(format!("{} has rules without dry runs", self.shard));
                 }
                 Command::Ledger(block)
-                    if self.level < RECOVERABLE && block.entries().any(|entry| entry.has_labels()) =>
+                    if !Feature::Labels.is_in(self.level)
+                        && block.entries().any(|entry| entry.has_labels()) =>
                 {
                     return malformed(format!("{} has rules without references and reversals", self.shard));
                 }
                 Command::Ledger(block)
-                    if self.level < REPLAYS && block.entries().any(|entry| entry.is_replayed) =>
+                    if !Feature::Replays.is_in(self.level)
+                        && block.entries().any(|entry| entry.is_replayed) =>
                 {
                     return malformed(format!("{} has rules without replays", self.shard));
                 }
                 Command::Ledger(LedgerBlock { range_code: 1.., .. }) | Command::Close { added: 1.., .. }
-                    if self.level < RECOVERABLE =>
+                    if !Feature::Splits.is_in(self.level) =>
                 {
                     return malformed(format!("{} has rules without splits", self.shard));
                 }
-                Command::Guards(_) if self.level < RECOVERABLE => {
+                Command::Guards(_) if !Feature::Guards.is_in(self.level) => {
                     return malformed(format!("{} has rules without guards", self.shard));
                 }
                 // `apply` looks at the shard of each name.
                 Command::Ledger(block) => {
-                    self.check_participants(LEDGER, block.participants())?;
+                    self.check_participants(Feature::NamedAccounts, block.participants())?;
                     continue;
                 }
                 // A server of an older release could not apply this block.
-                Command::Outcome { stamps: [_, ..], .. } if self.level < LEDGER => {
+                Command::Outcome { stamps: [_, ..], .. } if !Feature::NamedAccounts.is_in(self.level) => {
                     return malformed(format!("{} has rules without stamps", self.shard));
                 }
                 _ if let Some(act) = leader_only_action(&block) => {
                     return malformed(format!("only leaders {act}"));
                 }
-                Command::Expire { expired: Some(_), .. } if self.level == 0 => {
+                Command::Expire { expired: Some(_), .. } if !Feature::MoreSessions.is_in(self.level) => {
                     return malformed(format!("{} has rules of level 0", self.shard));
                 }
                 _ => continue,
@@ -138,7 +144,7 @@ impl<'a> Admission<'a> {
     /// Checks that this shard can take these transfers, as local ones or as prepares.
     fn check_transfers(&self, records: TransferRecords<'_>, is_prepare: bool) -> Result<(), Refusal> {
         // A server of an older release could not decode this block.
-        if records.is_narrow() && self.level < LEDGER {
+        if records.is_narrow() && !Feature::NarrowBlocks.is_in(self.level) {
             return malformed(format!("{} has rules without narrow blocks", self.shard));
         }
         let own = self.topology.placement().first_accounts(self.shard);
@@ -161,9 +167,14 @@ impl<'a> Admission<'a> {
         Ok(())
     }
 
-    /// Checks that this shard has the level of a transaction, and is one of its participants.
-    fn check_participants(&self, level: u32, shards: impl Iterator<Item = ShardId>) -> Result<(), Refusal> {
-        if self.level < level {
+    /// Checks that this shard has the feature that a transaction needs, and is one of its
+    /// participants.
+    fn check_participants(
+        &self,
+        feature: Feature,
+        shards: impl Iterator<Item = ShardId>,
+    ) -> Result<(), Refusal> {
+        if !feature.is_in(self.level) {
             return malformed(format!("{} has rules of level {}", self.shard, self.level));
         }
         let mut takes_part = false;
@@ -181,8 +192,7 @@ impl<'a> Admission<'a> {
     /// Checks that the transfers of one transaction belong to its participants, each at least
     /// partly to this shard.
     fn check_transaction(&self, transaction: &Transaction<'_>) -> Result<(), Refusal> {
-        let level = transaction.key.map_or(EXTENDED, |key| key.intent.level(transaction.transfers().len()));
-        self.check_participants(level, transaction.participants())?;
+        self.check_participants(transaction.feature(), transaction.participants())?;
         if transaction
             .key
             .is_some_and(|key| self.topology.placement().home_of(key.account) != Some(self.shard))

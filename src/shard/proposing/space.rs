@@ -7,6 +7,7 @@ use crate::base::types::{Time, Value};
 use crate::ledger::Kind;
 use crate::paxos::Replica;
 use crate::paxos::disk_space::record_bytes;
+use crate::shard::PeerMessage;
 use crate::shard::named::copying;
 use crate::shard::proposing::requests::{ProposalQueue, Requester};
 use crate::shard::{Input, Output};
@@ -18,7 +19,7 @@ impl Input {
     pub(crate) fn demand(&self, limits: &Limits) -> u64 {
         let all = |values: &mut dyn Iterator<Item = &Value>| values.map(record_bytes).sum();
         match self {
-            Input::Peer { message, .. } => all(&mut message.values()),
+            Input::Peer { message: PeerMessage::Paxos(message), .. } => all(&mut message.values()),
             Input::Request { request: Request::Submit { blocks, .. }, .. } => record_bytes(blocks),
             Input::Remote(two_phase::Input::Response {
                 response: Response::Journal { bytes, .. }, ..

@@ -1,7 +1,7 @@
 //! Stores changes of the bank's users in the log (U1).
 
 use crate::bank::{Bank, command};
-use crate::base::config::rules::LEDGER;
+use crate::base::config::rules::Feature;
 use crate::base::types::records::Records;
 use crate::shard::proposing::requests::ProposalQueue;
 
@@ -9,7 +9,7 @@ use crate::shard::proposing::requests::ProposalQueue;
 /// because drivers repeat the input until the state has them.
 pub(crate) fn propose_users(records: &Records, bank: &Bank, queue: &mut ProposalQueue) {
     let newer = records.newer_than(bank.users().records());
-    if bank.rules().level >= LEDGER && !newer.is_empty() {
+    if bank.rules().has(Feature::StoredUsers) && !newer.is_empty() {
         let mut bytes = Vec::new();
         command::put_users(&mut bytes, &newer);
         queue.push_own(bytes);
@@ -20,6 +20,7 @@ pub(crate) fn propose_users(records: &Records, bank: &Bank, queue: &mut Proposal
 mod tests {
     use super::*;
     use crate::bank::Effects;
+    use crate::base::config::rules::LEVEL_OF_0_3;
     use crate::base::config::{Limits, Locks, Rules, Topology};
     use crate::base::types::records::tests::records;
     use crate::base::types::{ShardId, Value};
@@ -30,7 +31,7 @@ mod tests {
     fn space_is_secured_for_the_records_that_arrive() {
         let mut bank = Bank::new(Topology::default(), ShardId(1));
         let mut level = Vec::new();
-        command::put_level(&mut level, Rules { level: LEDGER, locks: Locks::Shared }, "");
+        command::put_level(&mut level, Rules { level: LEVEL_OF_0_3, locks: Locks::Shared }, "");
         bank.apply(bank.applied().next(), &Value::from_slice(&level), &mut Effects::default());
         let records = records(&[("alice", 1, 9000), ("bob", 2, 0)]);
         let mut queue = ProposalQueue::default();

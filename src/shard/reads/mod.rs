@@ -23,6 +23,7 @@ use crate::shard::proposing::requests::{ProposalQueue, Requester};
 use crate::shard::reads::drain::{Drain, DrainConditions, ReadAccounts};
 use crate::shard::settings::Settings;
 use crate::shard::{Event, Input, Output};
+use crate::two_phase::Detail;
 use crate::two_phase::message::{Refusal, Request, Response};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -30,23 +31,33 @@ pub(super) enum Question {
     /// Whether this server leads, for a probe.
     Leading,
     /// The time of the shard, once the log has at least this one.
-    Time { logged: ShardTime },
+    Time {
+        logged: ShardTime,
+    },
     Balance {
         account: AccountId,
-        /// The client also wants to know what is reserved.
-        in_full: bool,
+        detail: Detail,
     },
     /// The state of a named account. With a stamp, the answer waits until the account is settled up
     /// to there (L6). A drain does not help with that, because the votes that it conceals still
     /// count.
-    Account { account: Account, settled: Option<Stamp>, range_code: u16 },
-    /// What this shard knows of a transaction, with any number of participants if the client can
-    /// read them.
-    Status { id: TxnId, in_full: bool },
+    Account {
+        account: Account,
+        settled: Option<Stamp>,
+        range_code: u16,
+    },
+    /// What this shard knows of a transaction.
+    Status(TxnId),
     /// A question about the past of named accounts.
-    Books { query: BooksQuery, range_code: u16 },
+    Books {
+        query: BooksQuery,
+        range_code: u16,
+    },
     /// See [`Request::Key`].
-    Key { key: u128, ends_reservation: bool },
+    Key {
+        key: u128,
+        ends_reservation: bool,
+    },
 }
 
 /// A question that waits for its heartbeat round (P5), or for the outcomes of transactions (T6).
@@ -93,11 +104,8 @@ impl Input {
     fn account_to_read(&self, bank: &Bank) -> Option<AccountRef> {
         let Input::Request { request, .. } = self else { return None };
         match request {
-            Request::Read { account, local: false, .. }
-            | Request::ReadFull { account, .. }
-            | Request::Statement { account, .. } => Some((*account).into()),
-            Request::Account { account, settled: None, .. }
-            | Request::AccountIn { account, settled: None, .. } => {
+            Request::Read { account, .. } | Request::Statement { account, .. } => Some((*account).into()),
+            Request::Account { account, settled: None, .. } => {
                 bank.ledger().position(account).map(AccountRef::Named)
             }
             _ => None,
@@ -249,7 +257,7 @@ impl Reads {
             {
                 return malformed(format!("account {account} is not in {}", settings.shard));
             }
-            Question::Status { id, .. } if id.session.shard().0 > settings.topology.clusters => {
+            Question::Status(id) if id.session.shard().0 > settings.topology.clusters => {
                 return malformed(format!("session {} belongs to no shard of this bank", id.session));
             }
             _ => {}
@@ -368,7 +376,7 @@ impl Reads {
             };
             let account = if pass.may_drain { read.question.account_to_read(view.bank) } else { None };
             match (response, &read.question) {
-                (Some(response), Question::Status { id, .. }) if self.drain.conceals(*id) => {
+                (Some(response), Question::Status(id)) if self.drain.conceals(*id) => {
                     self.drain.keep(read.requester, response);
                 }
                 (Some(response), _) => {
@@ -423,7 +431,13 @@ impl Reads {
                 // Others may contradict this state (P4). To hide the level would be worse: a
                 // coordinator would take new accounts for unknown ones.
                 let level = bank.rules().level;
-                Some(Response::leading(request, ballot, decided, level, bank.ledger().map().cuts()))
+                Some(Response::Leading {
+                    request,
+                    ballot,
+                    decided,
+                    level,
+                    cuts: bank.ledger().map().cuts().to_vec(),
+                })
             }
             Question::Time { logged } if read.deadline <= now && !key_clock.may_tell_time(logged, bank) => {
                 Some(Response::Refused { request, why: Refusal::Busy })
@@ -432,7 +446,7 @@ impl Reads {
                 let is_full = keys_in_use(bank) >= settings.limits.keys;
                 Response::Clock { request, now: key_clock.shard_time(now, bank, &settings.limits), is_full }
             }),
-            Question::Status { id, in_full } => Some(transaction_status(request, id, in_full, bank)),
+            Question::Status(id) => Some(transaction_status(request, id, bank)),
             Question::Key { key, ends_reservation } => {
                 let is_reserved =
                     bank.reservations().get(key).is_some_and(|held| held.is_posting || !ends_reservation);
@@ -444,20 +458,16 @@ impl Reads {
                 let info = info.or((read.deadline <= now).then_some(Err(Reason::LockContention)))?;
                 Some(Response::Account { request, info: info.map(Box::new) })
             }
-            Question::Balance { account, in_full } => match self.may_lack_outcomes(account.into(), bank) {
+            Question::Balance { account, detail } => match self.may_lack_outcomes(account.into(), bank) {
                 false => {
-                    let balance = bank.balance(account);
-                    Some(match balance {
-                        Some(balance) if in_full => {
-                            let reserved = bank.reservations().of(account);
-                            Response::FullBalance { request, balance, reserved }
-                        }
-                        _ => Response::Balance { request, balance: balance.ok_or(Reason::UnknownAccount) },
-                    })
+                    let balance = bank.balance(account).ok_or(Reason::UnknownAccount);
+                    let has_reserved = balance.is_ok() && detail == Detail::WithReserved;
+                    let reserved = has_reserved.then(|| bank.reservations().of(account));
+                    Some(Response::Balance { request, balance, reserved })
                 }
                 // T6: two readers could see two undecided transactions in different orders.
                 true if read.deadline <= now => {
-                    Some(Response::Balance { request, balance: Err(Reason::LockContention) })
+                    Some(Response::Balance { request, balance: Err(Reason::LockContention), reserved: None })
                 }
                 true => {
                     if !std::mem::replace(&mut read.waits, true) {
@@ -471,17 +481,11 @@ impl Reads {
 }
 
 /// The answer to a [`Question::Status`].
-fn transaction_status(request: u64, id: TxnId, in_full: bool, bank: &Bank) -> Response {
+fn transaction_status(request: u64, id: TxnId, bank: &Bank) -> Response {
     let status = bank.sessions().lookup(id).map(Status::code);
     let name = bank.sessions().name(id);
     let participants = bank.locks().get(&id).map(|lock| lock.participants());
-    if in_full {
-        let participants = participants.map(<[ShardId]>::to_vec);
-        Response::Found { request, status, name, participants }
-    } else {
-        let participants = participants.and_then(|all| all.try_into().ok());
-        Response::Status { request, status, name, participants }
-    }
+    Response::Status { request, status, name, participants: participants.map(<[ShardId]>::to_vec) }
 }
 
 /// Whether the response to a read has no balance.

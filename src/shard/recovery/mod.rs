@@ -5,7 +5,7 @@ pub(crate) mod in_doubt;
 pub(crate) mod session_expiry;
 pub(crate) mod timers;
 
-use crate::base::config::rules::RECOVERABLE;
+use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, Time};
 use crate::shard::proposing::requests::Requester;
 use crate::shard::recovery::session_expiry::blocks_to_forget;
@@ -51,7 +51,7 @@ impl Shard {
         // No other cluster knows these sessions, so the close also holds for one that is about to
         // count.
         let listed = self.settings.roster.clusters() - self.settings.topology.clusters;
-        let added = if self.bank.rules().level >= RECOVERABLE { listed } else { 0 };
+        let added = if self.bank.rules().has(Feature::Splits) { listed } else { 0 };
         for blocks in blocks_to_forget(&due.forget, added, self.settings.limits.batch_bytes) {
             // If the queue is full, the next check tries again.
             let _ = self.enqueue(now, Requester::Nobody, 0, blocks);

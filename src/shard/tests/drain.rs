@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::bank::Status;
 use crate::base::config::Locks;
+use crate::two_phase::Detail;
 
 const SESSION: Session = Session(2 << 48 | 1);
 
@@ -28,14 +29,14 @@ fn submit(request: u64, blocks: Value) -> Input {
 }
 
 fn read(request: u64, account: u64) -> Input {
-    let request = Request::Read { request, account: AccountId(account), local: false };
+    let request = Request::Read { request, account: AccountId(account), detail: Detail::Balance };
     Input::Request { client: ClientId(2), request }
 }
 
 /// The votes, outcomes and balances in the replies, by number of the request.
 fn answers(out: &Output) -> Vec<(u64, Result<u64, Status>)> {
     let answer = |(_, response): &(ClientId, Response)| match response {
-        Response::Balance { request, balance } => (*request, Ok(balance.expect("a balance"))),
+        Response::Balance { request, balance, reserved: None } => (*request, Ok(balance.expect("a balance"))),
         Response::Done { request, results } => {
             (*request, Err(results[0].unpack().expect("a status for each transaction")[0]))
         }

@@ -4,7 +4,7 @@ use super::rollback_detection::watched;
 use super::slow::echo;
 use super::wall_clock::{TODAY, clock, open};
 use super::*;
-use crate::paxos::message::Digests;
+use crate::shard::Digests;
 
 /// Decides a slot that lets the state forget the keys before this position.
 fn forget(shard: &mut Shard, now: Time, position: u64) {
@@ -49,8 +49,8 @@ fn a_server_that_lacks_events_tries_a_later_slot_if_its_peers_have_passed_the_fi
 fn it_hands_over_only_to_a_server_that_has_reported_a_whole_journal() {
     let with_gap = Progress { lacking: 1, ..Progress::default() };
     let without_volume = Progress { lacks_cold_files: true, ..Progress::default() };
-    let whole = Message::Indexed(0);
-    let whole_without_volume = Message::IndexedWithoutColdFiles(0);
+    let whole = NamedMessage::Indexed { position: 0, has_cold_files: true };
+    let whole_without_volume = NamedMessage::Indexed { position: 0, has_cold_files: false };
     for (progress, report, resigns) in [
         (with_gap, None, false),
         (with_gap, Some(&whole), true),

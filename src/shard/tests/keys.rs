@@ -5,7 +5,7 @@ use crate::bank::Status;
 use crate::bank::command::Keyed;
 use crate::bank::numbered::keys::{KeyAnswer, ShardTime, hash_contents};
 use crate::bank::numbered::reservations::{Deadline, Intent};
-use crate::paxos::message::Digests;
+use crate::shard::Digests;
 
 const SESSION: Session = Session(2 << 48 | 1);
 const DONE: Status = Status::Keyed(KeyAnswer::Done);
@@ -40,8 +40,12 @@ impl Leader {
             inputs.push(Input::TurnEnd);
             self.shard.step_all(self.now, inputs, &mut out);
             replies.extend(out.replies.into_iter().map(|(_, response)| response));
-            inputs =
-                out.paxos.after.into_iter().map(|(from, message)| Input::Peer { from, message }).collect();
+            inputs = out
+                .paxos
+                .after
+                .into_iter()
+                .map(|(from, message)| Input::Peer { from, message: message.into() })
+                .collect();
             if !out.paxos.records.is_empty() {
                 self.now = self.now + self.latency;
             }
@@ -180,7 +184,8 @@ fn a_leader_tells_no_time_that_is_far_ahead_of_its_log() {
     let mut out = Output::default();
     leader.shard.step_all(leader.now, vec![ask_time(), Input::TurnEnd], &mut out);
     assert_eq!(out.replies, [], "the tick is not decided yet");
-    let own = out.paxos.after.into_iter().map(|(from, message)| Input::Peer { from, message });
+    let own =
+        out.paxos.after.into_iter().map(|(from, message)| Input::Peer { from, message: message.into() });
     assert_eq!(leader.turn(own.collect()), [Response::Clock { request: 1, now: 45_000, is_full: false }]);
     assert_eq!(leader.logged(), 45_000);
 }

@@ -19,6 +19,7 @@ use super::*;
 use crate::bank::command::{self, Range};
 use crate::paxos::message::{Accepted, Heartbeat, HeartbeatReply, PreVoteReply, Promise};
 use crate::paxos::{DurableState, Message};
+use crate::two_phase::Detail;
 
 use crate::base::types::{AccountId, ClientId, Incarnation, Reason, Session, ShardId, Transfer, TxnId};
 use crate::two_phase::message::{Refusal, Request, Response};
@@ -61,7 +62,7 @@ fn turn_of_many(shard: &mut Shard, now: Time, inputs: Vec<Input>) -> Output {
             return all;
         }
         for (from, message) in own {
-            shard.step(now, Input::Peer { from, message }, &mut out);
+            shard.step(now, Input::Peer { from, message: message.into() }, &mut out);
         }
     }
 }
@@ -141,7 +142,7 @@ fn elected(bank: Bank, votes: Vec<(Ballot, Value)>) -> (Shard, Time) {
 fn propose(shard: &mut Shard, now: Time, block: Vec<u8>) -> u64 {
     let mut out = Output::default();
     let slot = shard.replica.propose(Value(block.into()), &mut out.paxos);
-    let own = out.paxos.after.drain(..).map(|(from, message)| Input::Peer { from, message });
+    let own = out.paxos.after.drain(..).map(|(from, message)| Input::Peer { from, message: message.into() });
     turn_of_many(shard, now, own.collect());
     slot.0
 }
@@ -169,12 +170,12 @@ fn confirm(shard: &mut Shard, now: Time, round: u64, position: u64) -> Output {
     turn(shard, now, from_s2(Message::HeartbeatReply(reply)))
 }
 
-fn from_s2(message: Message) -> Input {
-    Input::Peer { from: S2, message }
+fn from_s2(message: impl Into<PeerMessage>) -> Input {
+    Input::Peer { from: S2, message: message.into() }
 }
 
 fn read(request: u64) -> Input {
-    let request = Request::Read { request, account: AccountId(1), local: false };
+    let request = Request::Read { request, account: AccountId(1), detail: Detail::Balance };
     Input::Request { client: ClientId(1), request }
 }
 
@@ -198,7 +199,7 @@ fn reads_beyond_the_limit_are_answered_busy() {
     assert_eq!(out.replies, [busy(most), busy(most * 2 + 1)]);
     let answers = turn(&mut shard, now, read(0)).replies;
     assert_eq!(answers[0], busy(0));
-    let balance = |request| (ClientId(1), Response::Balance { request, balance: Ok(10) });
+    let balance = |request| (ClientId(1), Response::Balance { request, balance: Ok(10), reserved: None });
     assert!(answers[1..].iter().take(most as usize).cloned().eq((0..most).map(balance)));
     assert_eq!(answers.len() as u64, 1 + most * 2);
     // Places are free again.
@@ -231,7 +232,7 @@ fn reads_are_answered_once_when_the_turn_ends() {
     shard.step(now, from_s2(Message::HeartbeatReply(reply)), &mut out);
     assert_eq!(out.replies, [], "the turn goes on");
     shard.step(now, Input::TurnEnd, &mut out);
-    let balance = |request| (ClientId(1), Response::Balance { request, balance: Ok(10) });
+    let balance = |request| (ClientId(1), Response::Balance { request, balance: Ok(10), reserved: None });
     assert_eq!(out.replies, [balance(1), balance(2)]);
 }
 

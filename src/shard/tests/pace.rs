@@ -3,12 +3,19 @@
 use super::*;
 
 /// When the messages that `is_wanted` picks leave for S2 within `time`. S2 confirms every round.
-fn sent_within(shard: &mut Shard, start: Time, time: Duration, is_wanted: fn(&Message) -> bool) -> Vec<Time> {
+fn sent_within(
+    shard: &mut Shard,
+    start: Time,
+    time: Duration,
+    is_wanted: fn(&PeerMessage) -> bool,
+) -> Vec<Time> {
     let (mut now, mut sent) = (start, Vec::new());
     while now < start + time {
         let mut out = Output::default();
         shard.step_all(now, vec![Input::WallTime(1), Input::Timer { random: 1 }, Input::TurnEnd], &mut out);
-        if out.paxos.now.iter().any(|(to, message)| *to == S2 && is_wanted(message)) {
+        let mut messages =
+            out.paxos.now.into_iter().map(|(to, message)| (to, message.into())).chain(out.peers);
+        if messages.any(|(to, message)| to == S2 && is_wanted(&message)) {
             sent.push(now);
         }
         confirm(shard, now, 1, 0);
@@ -27,8 +34,8 @@ fn a_leader_is_heard_often_enough_for_the_most_impatient_server() {
         turn_of_many(&mut shard, now, steps);
         sent_within(&mut shard, now, Duration::from_millis(200), is_wanted).len()
     };
-    let is_heartbeat = |message: &Message| matches!(message, Message::Heartbeat(_));
-    let is_reading = |message: &Message| matches!(message, Message::WallTime(_));
+    let is_heartbeat = |message: &PeerMessage| matches!(message, PeerMessage::Paxos(Message::Heartbeat(_)));
+    let is_reading = |message: &PeerMessage| matches!(message, PeerMessage::Named(NamedMessage::WallTime(_)));
     assert_eq!(count(vec![patient, hasty], is_heartbeat), 39);
     assert_eq!(count(vec![patient, hasty], is_reading), 10);
     assert_eq!(count(vec![patient], is_heartbeat), 4, "the impatient server has left");

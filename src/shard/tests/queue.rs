@@ -29,7 +29,7 @@ fn blocks_of_the_leader_wait_only_once() {
         let accepted = Accepted { ballot, position: Slot::ZERO, incarnation: DISK };
         turn(&mut shard, now, from_s2(Message::Accepted(accepted)));
         let learner = Learner { ballot, decided, incarnation: Incarnation(7) };
-        turn(&mut shard, now, Input::Peer { from: NodeId(3), message: Message::Learner(learner) });
+        turn(&mut shard, now, Input::Peer { from: NodeId(3), message: Message::Learner(learner).into() });
     }
     assert!(shard.replica().is_leader() && shard.bank().applied() == Slot::ZERO);
     assert_eq!(shard.queue().0, 2);

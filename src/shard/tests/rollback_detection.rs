@@ -1,8 +1,8 @@
 //! A leader that hears how far its shard had got (W4).
 
 use super::*;
-use crate::paxos::message::Digests;
 use crate::paxos::{Membership, RejoinCodec};
+use crate::shard::Digests;
 use crate::shard::witness::{Condition, DiskMark, Memory, ShardMark, Start, Testimony, witnesses};
 
 use crate::base::types::Origin;
@@ -86,7 +86,7 @@ fn digests_are_compared_between_agreed_slots() {
     decide(&mut shard, now, 1);
     let report = |slot, digest| {
         let reports = [(S2, digest)].into();
-        from_s2(Message::Digests(Digests { slot: Slot(slot), reports, asks: false }))
+        from_s2(PeerMessage::Digests(Digests { slot: Slot(slot), reports, asks: false }))
     };
     let digest = shard.bank().digest();
     turn(&mut shard, now, report(1, digest));

@@ -82,7 +82,7 @@ fn a_shard_issues_more_sessions_once_all_shards_have_the_rules_for_it() {
         // The recoverer numbers its requests, and a leader may answer any of them.
         let (ballot, decided) = (Ballot::new(1, S2), Slot(1));
         for request in 1..20 {
-            let response = Response::Leading { request, ballot, decided, level };
+            let response = Response::Leading { request, ballot, decided, level, cuts: Vec::new() };
             turn(&mut shard, now, Input::Remote(two_phase::Input::Response { from: S2, response }));
         }
         turn(&mut shard, now, Input::Remote(two_phase::Input::Disconnected(S2)));

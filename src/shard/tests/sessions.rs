@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::bank::{BlockResult, Status};
-use crate::base::config::rules::RECOVERABLE;
+use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::base::config::{Locks, Rules};
 
 fn request(number: u64, put: impl FnOnce(&mut Vec<u8>)) -> Input {
@@ -165,7 +165,7 @@ fn an_unused_session_is_forgotten_behind_a_count() {
 #[test]
 fn a_child_gets_no_list_of_live_sessions() {
     let mut slots = [Vec::new(), Vec::new(), Vec::new()];
-    command::put_level(&mut slots[0], Rules { level: RECOVERABLE, locks: Locks::Shared }, "");
+    command::put_level(&mut slots[0], Rules { level: LEVEL_OF_0_4, locks: Locks::Shared }, "");
     command::put_split(&mut slots[1], command::SplitStep::Count(3));
     command::put_open(&mut slots[2]);
     let votes = slots.map(|blocks| (Ballot::ZERO, Value(blocks.into()))).to_vec();

@@ -83,7 +83,7 @@ fn a_leader_knows_the_room_of_its_followers() {
             forgotten_votes: crate::paxos::message::ForgottenVotes::None,
             incarnation: DISK,
         };
-        Input::Peer { from: NodeId(from), message: Message::HeartbeatReply(reply) }
+        Input::Peer { from: NodeId(from), message: Message::HeartbeatReply(reply).into() }
     };
     turn(&mut shard, now, reply(2, Some(0)));
     assert!(turn(&mut shard, now, transfer(1)).replies.is_empty(), "S3 and this one are a majority");

@@ -37,7 +37,11 @@ pub(super) fn open() -> Input {
 }
 
 pub(super) fn clock(from: NodeId, wall: u64) -> Input {
-    if from == S1 { Input::WallTime(wall) } else { Input::Peer { from, message: Message::WallTime(wall) } }
+    if from == S1 {
+        Input::WallTime(wall)
+    } else {
+        Input::Peer { from, message: NamedMessage::WallTime(wall).into() }
+    }
 }
 
 #[test]
@@ -83,7 +87,7 @@ fn servers_of_older_releases_hear_of_no_clock() {
         let mut out = Output::default();
         shard.step_all(now, vec![clock(S1, TODAY), Input::TurnEnd], &mut out);
         assert_eq!(
-            out.paxos.now.iter().filter(|(_, sent)| *sent == Message::WallTime(TODAY)).count(),
+            out.peers.iter().filter(|(_, sent)| *sent == NamedMessage::WallTime(TODAY).into()).count(),
             reports
         );
     }
@@ -114,8 +118,12 @@ fn an_account_is_settled_once_its_earlier_votes_are_decided() {
     let limit = execute(3, &BOTH[..1], &ledger::Request::limit(&from, Limit::of(Amount(5))));
     turn_of_many(&mut shard, now, vec![clock(S1, TODAY), clock(S2, TODAY), open(), pay(2), limit, pay(4)]);
     decide(&mut shard, now, 1);
-    let request =
-        Request::Account { request: 9, account: from, settled: Some(Stamp::new(TODAY + 2, BOTH[0])) };
+    let request = Request::Account {
+        request: 9,
+        account: from,
+        settled: Some(Stamp::new(TODAY + 2, BOTH[0])),
+        range_code: 0,
+    };
     turn(&mut shard, now, Input::Request { client: ClientId(1), request });
     let is_settled =
         |out: Output| out.replies.iter().any(|(_, r)| matches!(r, Response::Account { info: Ok(_), .. }));
@@ -131,7 +139,7 @@ fn a_candidate_hears_of_the_clocks_at_once() {
     let prepare = Prepare { ballot: Ballot::new(2, S2), decided: Slot::ZERO };
     let mut out = Output::default();
     shard.step_all(now, vec![from_s2(Message::Prepare(prepare)), Input::TurnEnd], &mut out);
-    assert!(out.paxos.now.contains(&(S2, Message::WallTime(TODAY))));
+    assert!(out.peers.contains(&(S2, NamedMessage::WallTime(TODAY).into())));
 }
 
 #[test]
@@ -174,7 +182,7 @@ fn no_question_raises_the_time_to_the_last_stamp() {
     turn(
         &mut shard,
         now,
-        Input::Request { client: ClientId(1), request: Request::Books { request: 1, ask } },
+        Input::Request { client: ClientId(1), request: Request::Books { request: 1, ask, range_code: 0 } },
     );
     let refusal = Response::Books { request: 1, told: Box::new(Err(Unread::Future)) };
     assert_eq!((confirm(&mut shard, now, 99, 0).replies, shard.queue().0), (vec![(ClientId(1), refusal)], 0));

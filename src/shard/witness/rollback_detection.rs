@@ -14,7 +14,8 @@ use std::fmt;
 
 use crate::base::config::BucketMap;
 use crate::base::types::{Ballot, NodeId, ShardId, Slot, Time};
-use crate::paxos::{Message, Replica, Standing};
+use crate::paxos::{Replica, Standing};
+use crate::shard::PeerMessage;
 use crate::shard::settings::Settings;
 use crate::shard::witness::{Condition, Testimony, Witness};
 use crate::shard::{Event, Output};
@@ -31,7 +32,7 @@ pub(crate) struct RollbackDetector {
     /// The latest small messages while the server stays out of its cluster, and `None` while it
     /// takes part. Without them, an election that begins while servers start would have to wait for
     /// a time-out.
-    deferred: Option<VecDeque<(NodeId, Message)>>,
+    deferred: Option<VecDeque<(NodeId, PeerMessage)>>,
     /// The heartbeat round that this leader began when it found itself behind the mark.
     suspicion: Option<(Ballot, u64)>,
 }
@@ -99,9 +100,9 @@ impl RollbackDetector {
 
     /// Returns the message unless this server stands aside. A message with values is dropped then,
     /// because it would need space in the log later.
-    pub(crate) fn pass_or_defer(&mut self, from: NodeId, message: Message) -> Option<Message> {
+    pub(crate) fn pass_or_defer(&mut self, from: NodeId, message: PeerMessage) -> Option<PeerMessage> {
         let Some(deferred) = &mut self.deferred else { return Some(message) };
-        if message.values().next().is_none() {
+        if message.as_paxos().is_none_or(|message| message.values().next().is_none()) {
             deferred.push_back((from, message));
         }
         if deferred.len() > MAX_DEFERRED_MESSAGES {
@@ -141,7 +142,7 @@ impl RollbackDetector {
     }
 
     /// Stops standing aside if the witness allows that, and then returns the deferred messages.
-    pub(crate) fn enter_cluster(&mut self) -> Option<VecDeque<(NodeId, Message)>> {
+    pub(crate) fn enter_cluster(&mut self) -> Option<VecDeque<(NodeId, PeerMessage)>> {
         let witness = self.witness.as_ref()?;
         self.deferred.take_if(|_| !witness.stands_aside())
     }

@@ -1,6 +1,6 @@
 //! The number of accounts according to the logs (B5).
 
-use crate::base::config::rules::EXTENDED;
+use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, TxnId};
 use crate::sim::checker::Checker;
 
@@ -25,6 +25,6 @@ impl Checker {
 
     /// Whether all shards follow rules that allow more accounts.
     pub(crate) fn allows_growth(&self) -> bool {
-        self.logs.iter().all(|log| log.bank.rules().level >= EXTENDED)
+        self.logs.iter().all(|log| log.bank.rules().has(Feature::Growth))
     }
 }

@@ -7,7 +7,7 @@ use zerocopy::IntoBytes;
 
 use crate::bank::command::{self, Command};
 use crate::bank::{Anchor, Effects, Finding};
-use crate::base::config::rules::LEDGER;
+use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, Slot, Value};
 use crate::ledger::{Account, Query, Reading};
 use crate::shard::Shard;
@@ -83,7 +83,7 @@ impl Checker {
 
     /// Whether all shards follow rules with named accounts.
     pub(crate) fn has_named_accounts_everywhere(&self) -> bool {
-        self.logs.iter().all(|log| log.bank.rules().level >= LEDGER)
+        self.logs.iter().all(|log| log.bank.rules().has(Feature::NamedAccounts))
     }
 
     /// The bytes of all events that a shard has decided.

@@ -600,13 +600,9 @@ impl Checker {
         self.sent_votes.arrived(server, client, request, cuts);
         if matches!(
             request,
-            Request::Read { local: false, .. }
+            Request::Read { .. }
                 | Request::Status { .. }
-                | Request::Inquire { .. }
-                | Request::ReadFull { .. }
                 | Request::Account { .. }
-                | Request::AccountIn { .. }
-                | Request::BooksIn { .. }
                 | Request::Books { .. }
                 | Request::Key { .. }
                 | Request::Probe { .. }
@@ -625,10 +621,7 @@ impl Checker {
         if matches!(
             response,
             Response::Leading { .. }
-                | Response::LeadingWithCuts { .. }
                 | Response::Status { .. }
-                | Response::Found { .. }
-                | Response::FullBalance { .. }
                 | Response::Account { info: Ok(_), .. }
                 | Response::Balance { balance: Ok(_), .. }
         ) {

@@ -30,7 +30,7 @@ pub(crate) struct SentVotes {
 
 impl SentVotes {
     pub(crate) fn arrived(&mut self, server: NodeId, client: ClientId, request: &Request, cuts: usize) {
-        if !matches!(request, Request::Probe { .. } | Request::Read { local: true, .. }) {
+        if !matches!(request, Request::Probe { .. } | Request::LocalRead { .. }) {
             let arrival = Arrival { request: request.clone(), votes: self.sent.len(), cuts };
             self.asked.insert((server, client, request.number()), arrival);
         }
@@ -56,21 +56,15 @@ impl SentVotes {
                     votes.for_each(|(seq, _)| self.note(server, range.id(seq)));
                 }
             }
-            (
-                Request::Status { id, .. } | Request::Inquire { id, .. },
-                Response::Status { status, .. } | Response::Found { status, .. },
-            ) if *status == Some(Status::Yes.code()) => {
+            (Request::Status { id, .. }, Response::Status { status, .. })
+                if *status == Some(Status::Yes.code()) =>
+            {
                 self.note(server, id);
             }
-            (Request::Read { account, .. }, Response::Balance { balance: Ok(_), .. })
-            | (Request::ReadFull { account, .. }, Response::FullBalance { .. }) => {
+            (Request::Read { account, .. }, Response::Balance { balance: Ok(_), .. }) => {
                 self.check_read(server, account.into(), account, arrival.votes);
             }
-            (
-                Request::Account { account, settled: None, .. }
-                | Request::AccountIn { account, settled: None, .. },
-                Response::Account { info: Ok(_), .. },
-            ) => {
+            (Request::Account { account, settled: None, .. }, Response::Account { info: Ok(_), .. }) => {
                 // A cut may have taken the account after the answer, in the same turn.
                 let ledger = server.bank().ledger();
                 let was_cut = ledger.map().cuts().len() > arrival.cuts;

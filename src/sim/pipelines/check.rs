@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::model::{Expected, Sequential};
-use crate::base::config::rules::RECOVERABLE;
+use crate::base::config::rules::Feature;
 use crate::base::types::Reason;
 use crate::ledger::Account;
 use crate::sim::clients::Asked;
@@ -32,7 +32,7 @@ impl World {
             events.entry(&event.request.memo).or_default().push(event);
         }
         // Below level 6, a coordinator cannot raise the time of a shard.
-        let has_guards = self.options.releases.founding_level() >= RECOVERABLE;
+        let has_guards = Feature::Guards.is_in(self.options.releases.founding_level());
         let mut compared = 0;
         let mut balances = Balances::new();
         for ((_, number), pipeline) in &pipelines {

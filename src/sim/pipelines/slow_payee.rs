@@ -1,7 +1,7 @@
 //! A pipeline whose stamps depend on its gate, which random requests hardly ever form (O3).
 
 use super::MAX_PIPELINES;
-use crate::base::config::rules::RECOVERABLE;
+use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, Time};
 use crate::ledger::{Account, Amount, Limit, Request};
 use crate::sim::chaos::{REST_LIMIT_US, Run};
@@ -15,7 +15,7 @@ impl Run {
     /// Pays from the shard with the fastest clock into the one with the slowest, sends a payment
     /// that the payer's shard refuses, and withdraws the money. The payee's shard answers late.
     pub(in crate::sim) fn pay_slow_payee(&mut self) {
-        let has_guards = self.world.checker.lowest_level() >= RECOVERABLE;
+        let has_guards = Feature::Guards.is_in(self.world.checker.lowest_level());
         let is_due = self.pipelines.is_on && self.plan.swarm.ledger > 0 && has_guards;
         let Some(client) = self.world.clients.keys().next().copied().filter(|_| is_due) else { return };
         let roster = self.world.options.roster();

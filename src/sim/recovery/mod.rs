@@ -11,7 +11,7 @@ mod splits;
 
 use crate::bank::numbered::commit_list::WithName;
 use crate::bank::{Bank, Effects};
-use crate::base::config::rules::RECOVERABLE;
+use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, ShardId, Slot, Value};
 use crate::operate::reconcile::{
     Irreconcilable, Item, Reconciled, Reconciliation, Survivor, extend_in_memory,
@@ -56,7 +56,7 @@ impl Disasters {
     }
 
     pub(super) fn watch(&mut self, world: &World, submissions: u64) {
-        if world.checker.lowest_level() >= RECOVERABLE {
+        if Feature::Recoveries.is_in(world.checker.lowest_level()) {
             self.old_submissions.get_or_insert(submissions);
         }
         if !self.rng.one_in(4) {

@@ -12,7 +12,7 @@
 use std::slice;
 
 use crate::base::config::Timeouts;
-use crate::base::config::rules::{EXTENDED, LEDGER, RECOVERABLE};
+use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId, Time};
 use crate::ledger::Unread;
 use crate::two_phase::admission::queue::{Stop, Unsent, Work};
@@ -39,8 +39,9 @@ pub(crate) struct KnownLevel {
 }
 
 impl KnownLevel {
-    pub(crate) fn reaches(&self, level: u32) -> bool {
-        self.highest >= level
+    /// Whether the shard is known to have a feature.
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        feature.is_in(self.highest)
     }
 
     pub(crate) fn raise(&mut self, level: u32) {
@@ -68,7 +69,7 @@ impl KnownLevel {
 #[derive(Clone, Copy)]
 struct Requirement<'a> {
     shards: &'a [ShardId],
-    level: u32,
+    feature: Feature,
     /// Whether the operation goes on once it is certain that the level is lower.
     is_optional: bool,
     /// Whether all other shards need the level, too, unless they cannot be reached.
@@ -76,60 +77,62 @@ struct Requirement<'a> {
 }
 
 impl Requirement<'_> {
-    fn of(unsent: &Unsent) -> Requirement<'_> {
-        let (shards, level, is_optional) = match (&unsent.check, &unsent.work) {
+    /// `None` if every shard supports the step.
+    fn of(unsent: &Unsent) -> Option<Requirement<'_>> {
+        let (shards, feature, is_optional) = match (&unsent.check, &unsent.work) {
             // A shard with older rules has no new accounts.
-            (Some(check), _) => (slice::from_ref(check.shard()), EXTENDED, true),
-            (None, Work::Txn(txn)) => (&txn.participants()[..], txn.level(), false),
-            (None, Work::Account { shards, .. }) => (&shards[..], LEDGER, false),
-            (None, Work::Query { shards, query }) => (&shards[..], query.level(), false),
+            (Some(check), _) => (slice::from_ref(check.shard()), Feature::Growth, true),
+            (None, Work::Txn(txn)) => (&txn.participants()[..], txn.feature()?, false),
+            (None, Work::Account { shards, .. }) => (&shards[..], Feature::NamedAccounts, false),
+            (None, Work::Query { shards, query }) => (&shards[..], query.feature(), false),
             (None, Work::Read { shard, question: Question::Statement(..), .. }) => {
-                (slice::from_ref(shard), EXTENDED, false)
+                (slice::from_ref(shard), Feature::Statements, false)
             }
-            // Where nothing can be reserved, an ordinary read tells the full balance.
-            (None, Work::Read { shard, .. }) => (slice::from_ref(shard), EXTENDED, true),
+            (None, Work::Read { .. }) => return None,
         };
-        let is_everywhere = level >= LEDGER && unsent.work.txn().is_none_or(Txn::may_be_new_request);
-        Requirement { shards, level, is_optional, is_everywhere }
+        let is_everywhere = Feature::NamedAccounts.is_in(feature.level())
+            && unsent.work.txn().is_none_or(Txn::may_be_new_request);
+        Some(Requirement { shards, feature, is_optional, is_everywhere })
     }
 }
 
-/// The level that an operation needs. Once all shards that matter have it, some operations find
-/// out whether they have level 6, too.
-fn requirement<'a>(unsent: &'a Unsent, links: &Links) -> Requirement<'a> {
-    let needed = Requirement::of(unsent);
-    let prefers_newer = match &unsent.work {
-        Work::Txn(txn) => txn.prefers_newer_rules(),
-        Work::Query { query, .. } => query.cursor().is_some(),
-        _ => false,
+/// The feature that an operation needs. Once all shards that matter have it, some operations find
+/// out whether they have a later one, too.
+fn requirement<'a>(unsent: &'a Unsent, links: &Links) -> Option<Requirement<'a>> {
+    let needed = Requirement::of(unsent)?;
+    let preferred = match &unsent.work {
+        Work::Txn(txn) => txn.prefers_newer_rules().then_some(Feature::WholeEntries),
+        Work::Query { query, .. } => query.cursor().map(|_| Feature::ResumedStreams),
+        _ => None,
     };
-    match prefers_newer && links_below(needed, links).next().is_none() {
-        true => Requirement { level: RECOVERABLE, is_optional: true, is_everywhere: false, ..needed },
-        false => needed,
-    }
+    Some(match preferred.filter(|_| links_below(needed, links).next().is_none()) {
+        Some(feature) => Requirement { feature, is_optional: true, is_everywhere: false, ..needed },
+        None => needed,
+    })
 }
 
-/// Whether a transaction has only just asked its leaders for level 6.
+/// Whether a transaction has only just asked its leaders for a feature that it prefers.
 pub(crate) fn awaits_newer_rules(now: Time, unsent: &Unsent, links: &Links, timeouts: &Timeouts) -> bool {
     unsent.work.txn().is_some()
         && now.since(unsent.since) < timeouts.election()
-        && matches!(requirement(unsent, links), Requirement { level: RECOVERABLE, is_optional: true, .. })
+        && unsent.check.is_none()
+        && requirement(unsent, links).is_some_and(|needed| needed.is_optional)
 }
 
 /// The links to those shards that are not known to have the level that an operation needs.
 pub(crate) fn links_below_level<'a>(
-    unsent: &Unsent,
+    unsent: &'a Unsent,
     links: &'a Links,
 ) -> impl Iterator<Item = &'a ShardLink> + Clone {
-    links_below(requirement(unsent, links), links)
+    requirement(unsent, links).into_iter().flat_map(|needed| links_below(needed, links))
 }
 
 fn links_below<'a>(
-    Requirement { shards, level, is_everywhere, .. }: Requirement<'_>,
+    Requirement { shards, feature, is_everywhere, .. }: Requirement<'_>,
     links: &'a Links,
 ) -> impl Iterator<Item = &'a ShardLink> + Clone {
     let all = if is_everywhere { links.founders() } else { &[] };
-    let is_below = move |link: &&ShardLink| !link.level.reaches(level);
+    let is_below = move |link: &&ShardLink| !link.level.has(feature);
     let others =
         all.iter().filter(is_below).filter(|l| !l.level.was_unreachable && !shards.contains(&l.shard));
     shards.iter().map(|shard| &links[shard.index()]).filter(is_below).chain(others)
@@ -144,7 +147,9 @@ pub(crate) fn await_level(
     timeouts: &Timeouts,
     out: &mut Output,
 ) -> Result<(), Stop> {
-    let Requirement { level, is_optional, is_everywhere, .. } = requirement(unsent, links);
+    let Some(Requirement { feature, is_optional, is_everywhere, .. }) = requirement(unsent, links) else {
+        return Ok(());
+    };
     let is_overdue = now.since(unsent.since) >= timeouts.read();
     if is_overdue && is_everywhere {
         // The search may need longer to show that a shard has no majority, and it would begin
@@ -171,10 +176,13 @@ pub(crate) fn await_level(
         // Each such operation needs an answer of its own, so it does not wait for the next
         // interval.
         let known = &mut links[shard.index()].level;
-        if level == RECOVERABLE && known.waiting_since.is_none() && known.last_probe < unsent.first_probe {
+        if feature.level() == Feature::WholeEntries.level()
+            && known.waiting_since.is_none()
+            && known.last_probe < unsent.first_probe
+        {
             known.next_question = now;
         }
-        ask_for_level(now, shard, level, links, timeouts, out);
+        ask_for_level(now, shard, feature, links, timeouts, out);
     }
     Err(Stop::NotYet)
 }
@@ -182,22 +190,22 @@ pub(crate) fn await_level(
 /// Whether an operation cannot do without a level, and all shards that lack it have reported so to
 /// this probe or a later one.
 pub(crate) fn lacks_level_since(probe: u64, unsent: &Unsent, links: &Links) -> bool {
-    let needed = Requirement::of(unsent);
+    let Some(needed) = Requirement::of(unsent) else { return false };
     let oldest_report = links_below(needed, links).map(|link| link.level.last_probe).min();
     !needed.is_optional && oldest_report.is_some_and(|oldest| oldest >= probe)
 }
 
-/// Asks the leader of a shard whose rules were below this level when it last reported them.
+/// Asks the leader of a shard that lacked a feature when it last reported its level.
 pub(crate) fn ask_for_level(
     now: Time,
     shard: ShardId,
-    level: u32,
+    feature: Feature,
     links: &mut Links,
     timeouts: &Timeouts,
     out: &mut Output,
 ) {
     let link = &mut links[shard.index()];
-    let is_due = !link.level.reaches(level) && link.level.next_question <= now;
+    let is_due = !link.level.has(feature) && link.level.next_question <= now;
     let Some(leader) = link.leader().filter(|_| is_due) else { return };
     // Another server may lead by now if this one hangs.
     if *link.level.waiting_since.get_or_insert(now) + timeouts.unreachable() <= now {

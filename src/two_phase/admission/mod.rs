@@ -58,7 +58,7 @@ impl Coordinator {
     /// Accepts an operation without asking whether its accounts exist.
     pub(super) fn accept(&mut self, now: Time, tag: u64, mut work: Work, out: &mut Output) {
         match &mut work {
-            Work::Read { shard, question: question @ Question::Balance(_), .. } => {
+            Work::Read { shard, question: question @ Question::Balance(..), .. } => {
                 return reads::begin_numbered(now, tag, *shard, *question, &mut self.links, out);
             }
             Work::Read { shard, .. } => self.find_leaders(now, &[*shard]),
@@ -111,7 +111,7 @@ impl Coordinator {
         txn.participants().iter().for_each(|shard| self.links.search_unless_watched(now, *shard));
         match txn.client_id() {
             // Every shard supports a single transfer, so it needs nothing else.
-            Some(id) if txn.level() == 0 => {
+            Some(id) if txn.feature().is_none() => {
                 let group_id = prepare::begin_with_client_id(tag, id, txn, &mut self.groups, &mut self.links);
                 if self.groups[&group_id].obstacle(now, &self.links).is_some() {
                     self.evaluate(now, group_id, out);

@@ -7,6 +7,7 @@ use crate::base::config::Timeouts;
 use crate::base::types::{AccountId, Incidental, NodeId, Session, ShardId, Time, TxnId};
 use crate::ledger::Stamp;
 use crate::ledger::cost::Cost;
+use crate::two_phase::Detail;
 use crate::two_phase::admission::level_gate::KnownLevel;
 use crate::two_phase::group::Group;
 use crate::two_phase::links::servers::Servers;
@@ -61,8 +62,7 @@ pub(crate) enum TaskKind {
 /// A question about a shard's state.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) enum Question {
-    Balance(AccountId),
-    FullBalance(AccountId),
+    Balance(AccountId, Detail),
     /// Whether there is such an account. A `local` read waits for nothing, but may be outdated.
     Exists {
         account: AccountId,
@@ -501,7 +501,10 @@ mod tests {
             match id / 100 {
                 0 => link.add(id, TaskKind::Execute { group }),
                 1 => link.add(id, TaskKind::Outcome { group }),
-                _ => link.add(id, TaskKind::Read { tag: id, question: Question::Balance(AccountId(1)) }),
+                _ => link.add(
+                    id,
+                    TaskKind::Read { tag: id, question: Question::Balance(AccountId(1), Detail::Balance) },
+                ),
             }
         }
         link.remove(1);

@@ -5,7 +5,7 @@ pub(crate) mod servers;
 
 use std::ops::{Deref, DerefMut};
 
-use crate::base::config::rules::{ADDED_ISSUERS, RECOVERABLE};
+use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Cut, Roster};
 use crate::base::types::{NodeId, Reason, Session, ShardId, Time};
 use crate::two_phase::links::link::{Question, SentRequest, ShardLink, TaskId, TaskKind};
@@ -84,7 +84,7 @@ impl Links {
 
     /// Whether a shard is known to accept the sessions of an issuer (G11).
     pub(super) fn accepts(&self, shard: ShardId, issuer: ShardId) -> bool {
-        !self.is_added(issuer) || self.all[shard.index()].level.reaches(ADDED_ISSUERS)
+        !self.is_added(issuer) || self.all[shard.index()].level.has(Feature::AddedIssuers)
     }
 
     /// Whether a coordinator may run transactions of this session in a shard. Founders never get
@@ -119,7 +119,7 @@ impl Links {
             self.extend_to(shard, Time::default());
             let link = &mut self.all[shard.index()];
             // G2: all clusters count a child before its cut, which they can do only at this level.
-            link.level.raise(RECOVERABLE);
+            link.level.raise(Feature::Splits.level());
             if !std::mem::replace(&mut link.is_owner, true) && link.leader().is_none() {
                 // It may have been stopped while it had no buckets, so the search begins again.
                 link.servers.reach = Reach::Searching;

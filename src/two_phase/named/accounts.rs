@@ -40,10 +40,11 @@ pub(crate) struct AccountReads(BTreeMap<u64, AccountRead>);
 impl AccountReads {
     pub(crate) fn request(&self, tag: u64, request: u64, shard: ShardId) -> Request {
         let AccountRead { account, change, map, .. } = &self.0[&tag];
-        let account = account.clone();
-        match map.range_code(shard) {
-            0 => Request::Account { request, account, settled: *change },
-            range_code => Request::AccountIn { request, account, settled: *change, range_code },
+        Request::Account {
+            request,
+            account: account.clone(),
+            settled: *change,
+            range_code: map.range_code(shard),
         }
     }
 

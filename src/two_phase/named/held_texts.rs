@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::config::BucketMap;
-use crate::base::config::rules::REPLAYS;
+use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, Time};
 use crate::ledger::cost::Cost;
 use crate::ledger::{Account, Entry, EntryKind, Page, Query, Reading, Selection, Stamp, Subject, Unread};
@@ -78,7 +78,7 @@ impl HeldTexts {
             if has_failed && link.leader().is_none() {
                 continue;
             }
-            if let Some(leader) = link.leader().filter(|_| !link.level.reaches(REPLAYS)) {
+            if let Some(leader) = link.leader().filter(|_| !link.level.has(Feature::HeldTexts)) {
                 // The level may have risen since the leader reported it.
                 out.send.push((leader, Request::Probe { request: links.request_number(), campaign: false }));
             } else if links.add_read(now, tag, shard, Question::Books { cost: Some(Cost::Page) }) {
@@ -94,17 +94,14 @@ impl HeldTexts {
 
     pub(crate) fn request(&self, tag: u64, request: u64, link: &ShardLink) -> Request {
         let Waiting { map, keys, .. } = &self.by_tag[&tag];
-        let query = match link.level.reaches(REPLAYS) {
+        let query = match link.level.has(Feature::HeldTexts) {
             true => Subject::HeldTexts(keys[&link.shard].clone()).into(),
             // An older release cannot decode that question, so it gets one with an empty answer.
             false => Query::Stream { selection: Selection::ALL.count(0), wait_ms: 0 },
         };
         // A `HOLD` precedes the vote on its `POST`, so the shard has nothing to wait for.
         let ask = Ask::Read { query: Arc::new(query), at: Some(Stamp::ZERO) };
-        match map.range_code(link.shard) {
-            0 => Request::Books { request, ask },
-            range_code => Request::BooksIn { request, ask, range_code },
-        }
+        Request::Books { request, ask, range_code: map.range_code(link.shard) }
     }
 
     /// Handles the answer of one shard, or the reason why there is none.

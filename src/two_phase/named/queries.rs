@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use crate::bank::command::hash_of_payment;
 use crate::base::config::BucketMap;
-use crate::base::config::rules::{LEDGER, RECOVERABLE};
+use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, Time};
 use crate::ledger::{Balances, Books, ListCursor, Page, Query, Reading, Stamp, Subject, Unread};
 use crate::two_phase::links::Links;
@@ -50,10 +50,7 @@ pub(crate) struct Queries(BTreeMap<u64, OpenQuery>);
 impl Queries {
     pub(crate) fn request(&self, tag: u64, request: u64, shard: ShardId) -> Request {
         let OpenQuery { ask, map, .. } = &self.0[&tag];
-        match map.range_code(shard) {
-            0 => Request::Books { request, ask: ask.clone() },
-            range_code => Request::BooksIn { request, ask: ask.clone(), range_code },
-        }
+        Request::Books { request, ask: ask.clone(), range_code: map.range_code(shard) }
     }
 
     pub(crate) fn begin(
@@ -169,7 +166,7 @@ impl Queries {
         if !is_reached && open.query.at().is_some() {
             // The stamp may come from a shard whose clock is ahead.
             let (known, silent): (Vec<ShardId>, _) =
-                open.map.owners().partition(|shard| links[shard.index()].level.reaches(LEDGER));
+                open.map.owners().partition(|shard| links[shard.index()].level.has(Feature::NamedAccounts));
             return match silent.first() {
                 _ if known.len() > open.asked => self.begin_round(now, tag, open, &known, links),
                 // It has not told its level, so it has had no majority.
@@ -182,7 +179,7 @@ impl Queries {
         shards.retain(|shard| !lists::skips(&open.query, &open.map, *shard));
         let query = open.query.clone();
         open.ask = match query.cursor().is_some()
-            && shards.iter().all(|shard| links[shard.index()].level.reaches(RECOVERABLE))
+            && shards.iter().all(|shard| links[shard.index()].level.has(Feature::ResumedStreams))
         {
             true => Ask::Resume { query, at },
             false => Ask::Read { query, at: Some(at) },

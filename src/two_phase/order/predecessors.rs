@@ -139,7 +139,7 @@ fn for_each_account(op: &Op, mut visit: impl FnMut(u64, bool)) {
         Op::Query(query) => {
             query.accounts().unwrap_or_default().iter().for_each(|account| visit(of_name(account), true))
         }
-        Op::Read(account) | Op::ReadFull(account) | Op::Statement(account, _) => visit(account.0, true),
+        Op::Read(account, _) | Op::Statement(account, _) => visit(account.0, true),
         Op::Lookup(id) => visit(of_id(*id), true),
         _ => {
             let pays = op.intent().is_none_or(|intent| !intent.is_local());
@@ -157,6 +157,7 @@ mod tests {
     use super::*;
     use crate::base::types::AccountId;
     use crate::ledger::{Amount, Request};
+    use crate::two_phase::Detail;
 
     #[test]
     fn an_operation_follows_those_that_could_change_its_result() {
@@ -181,7 +182,7 @@ mod tests {
     fn a_pipeline_that_never_runs_empty_takes_bounded_memory() {
         let mut uses = LastUses::default();
         for number in 10..40_000 {
-            uses.add(&Op::Read(AccountId(number % 2 * number)), number - 9..number);
+            uses.add(&Op::Read(AccountId(number % 2 * number), Detail::Balance), number - 9..number);
         }
         assert!(uses.accounts.len() < 2 * MIN_ACCOUNTS && uses.accounts[&0].reads.len() < 20);
     }

@@ -8,7 +8,7 @@ use super::pipeline::{Pipeline, State};
 use super::{Pipelines, Place, pipeline_at};
 use crate::bank::command::{self, GuardBlock};
 use crate::base::config::limits::VALUE_BYTES;
-use crate::base::config::rules::RECOVERABLE;
+use crate::base::config::rules::Feature;
 use crate::base::config::{Limits, Timeouts, Topology};
 use crate::base::types::{Session, ShardId, Time};
 use crate::two_phase::admission::level_gate;
@@ -163,11 +163,14 @@ impl Planner<'_> {
         Some(())
     }
 
-    /// Whether the participants have the level of a transaction that needs more than guards do.
+    /// Whether the participants have the feature that a transaction needs. One that is older than
+    /// guards comes with them.
     fn has_level_of(&self, txn: &Txn) -> bool {
-        let level = txn.level();
-        level <= RECOVERABLE
-            || txn.participants().iter().all(|shard| self.sender.links[shard.index()].level.reaches(level))
+        let has = |shard: &ShardId, feature| self.sender.links[shard.index()].level.has(feature);
+        txn.feature().is_none_or(|feature| {
+            feature.is_in(Feature::Guards.level())
+                || txn.participants().iter().all(|shard| has(shard, feature))
+        })
     }
 
     /// Returns the first batch that a transaction may join, and its gate if it needs one. `None` if
@@ -228,9 +231,9 @@ impl Planner<'_> {
         let shards = &shape.participants[..];
         shards
             .iter()
-            .for_each(|shard| level_gate::ask_for_level(now, *shard, RECOVERABLE, links, timeouts, out));
+            .for_each(|shard| level_gate::ask_for_level(now, *shard, Feature::Guards, links, timeouts, out));
         let is_ready = |shard: &ShardId| {
-            links[shard.index()].level.reaches(RECOVERABLE) && links[shard.index()].leader().is_some()
+            links[shard.index()].level.has(Feature::Guards) && links[shard.index()].leader().is_some()
         };
         let window = session.window_left(self.session, shards, links, limits);
         if shards.len() > MAX_PARTICIPANTS

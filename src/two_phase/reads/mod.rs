@@ -11,9 +11,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::base::config::Timeouts;
-use crate::base::config::rules::{EXTENDED, LEDGER, RECOVERABLE};
+use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId, Time, TxnId};
 use crate::ledger::{Account, AccountInfo, Query, Reading, Stamp, Unread};
+use crate::two_phase::Detail;
 use crate::two_phase::group::{Group, Told};
 use crate::two_phase::io::{Answer, Outcome, Output, Retries};
 use crate::two_phase::links::Links;
@@ -142,25 +143,20 @@ impl Reads {
 
     /// The request that puts a question to a shard.
     pub(super) fn request(&self, tag: u64, question: Question, request: u64, link: &ShardLink) -> Request {
-        let level = &link.level;
         match question {
-            Question::FullBalance(account) if level.reaches(EXTENDED) => {
-                Request::ReadFull { request, account }
-            }
-            Question::Exists { account, local } => Request::Read { request, account, local },
-            Question::Balance(account) | Question::FullBalance(account) => {
-                Request::Read { request, account, local: false }
+            Question::Balance(account, detail) => Request::Read { request, account, detail },
+            Question::Exists { account, local: true } => Request::LocalRead { request, account },
+            Question::Exists { account, local: false } => {
+                Request::Read { request, account, detail: Detail::Balance }
             }
             Question::Statement(account, count) => Request::Statement { request, account, count },
-            Question::Unlocked(account, _) => Request::Read { request, account, local: false },
+            Question::Unlocked(account, _) => Request::Read { request, account, detail: Detail::Balance },
             Question::Key => self.key_checks.request(tag, request),
             Question::Account => self.account_reads.request(tag, request, link.shard),
             Question::Books { .. } if self.held_texts.awaits(tag) => {
                 self.held_texts.request(tag, request, link)
             }
             Question::Books { .. } => self.queries.request(tag, request, link.shard),
-            // Leaders with older rules do not know this request.
-            Question::Status(id) if level.reaches(EXTENDED) => Request::Inquire { request, id },
             Question::Status(id) => Request::Status { request, id },
         }
     }
@@ -190,20 +186,15 @@ impl Reads {
             }
             Response::Key { is_used: true, .. } => self.answer(tag, Outcome::Unknown, out),
             Response::Key { .. } => self.answer(tag, Outcome::Aborted(Reason::StorageFull), out),
-            Response::Balance { balance, .. } => self.on_balance(tag, question, balance, 0, out),
-            Response::FullBalance { balance, reserved, .. } => {
-                self.on_balance(tag, question, Ok(balance), reserved, out);
+            Response::Balance { balance, reserved, .. } => {
+                let outcome = match (balance, reserved) {
+                    (Ok(balance), Some(reserved)) => Outcome::FullBalance { balance, reserved },
+                    (Ok(balance), None) => Outcome::Balance(balance),
+                    (Err(reason), _) => Outcome::Aborted(reason),
+                };
+                self.answer(tag, outcome, out);
             }
             Response::Status { status, name, participants, .. } => {
-                self.on_status(
-                    tag,
-                    shard,
-                    Remembered::new(status, name, participants.map(Vec::from)),
-                    links,
-                    out,
-                );
-            }
-            Response::Found { status, name, participants, .. } => {
                 self.on_status(tag, shard, Remembered::new(status, name, participants), links, out);
             }
             Response::Statement { statement, .. } => self.answer(tag, Outcome::Statement(statement), out),
@@ -288,22 +279,6 @@ impl Reads {
         }
     }
 
-    fn on_balance(
-        &mut self,
-        tag: u64,
-        question: Question,
-        balance: Result<u64, Reason>,
-        reserved: u64,
-        out: &mut Output,
-    ) {
-        let outcome = match (question, balance) {
-            (Question::FullBalance(_), Ok(balance)) => Outcome::FullBalance { balance, reserved },
-            (_, Ok(balance)) => Outcome::Balance(balance),
-            (_, Err(reason)) => Outcome::Aborted(reason),
-        };
-        self.answer(tag, outcome, out);
-    }
-
     /// Answers a read, and tells when it was first sent.
     fn answer(&mut self, tag: u64, outcome: Outcome, out: &mut Output) {
         let first_sent = self.first_sent.remove(&tag);
@@ -328,6 +303,6 @@ pub(super) fn begin_numbered(
 
 /// Whether the transaction has an idempotency key, and its shard supports reading it.
 pub(super) fn can_read_key(txn: &Txn, links: &Links) -> bool {
-    let level = if txn.request().is_some() { LEDGER } else { RECOVERABLE };
-    txn.key_home().is_some_and(|home| links[home.index()].level.reaches(level))
+    let feature = if txn.request().is_some() { Feature::NamedAccounts } else { Feature::KeyReads };
+    txn.key_home().is_some_and(|home| links[home.index()].level.has(feature))
 }

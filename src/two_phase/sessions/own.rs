@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use crate::bank::command::Range;
-use crate::base::config::rules::ADDED_ISSUERS;
+use crate::base::config::rules::Feature;
 use crate::base::config::{Limits, Timeouts};
 use crate::base::types::{Reason, Session, ShardId, Time};
 use crate::two_phase::groups::Groups;
@@ -154,7 +154,7 @@ impl OwnSession {
         }
         // A leader tells the level of its shard when it is found.
         let has_older_rules =
-            |link: &ShardLink| link.leader().is_some() && !link.level.reaches(ADDED_ISSUERS);
+            |link: &ShardLink| link.leader().is_some() && !link.level.has(Feature::AddedIssuers);
         match self.state {
             State::Missing => links
                 .iter()

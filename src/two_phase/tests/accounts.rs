@@ -15,11 +15,12 @@ fn client() -> World {
 
 fn answer(out: &Output, is_local: bool, balance: Result<u64, Reason>) -> Input {
     let request = out.send.iter().find_map(|sent| match sent {
-        (S1, Request::Read { request, account: NEW, local }) if *local == is_local => Some(*request),
+        (S1, Request::LocalRead { request, account: NEW }) if is_local => Some(*request),
+        (S1, Request::Read { request, account: NEW, .. }) if !is_local => Some(*request),
         _ => None,
     });
     let request = request.expect("a question about the account");
-    Input::Response { from: S1, response: Response::Balance { request, balance } }
+    Input::Response { from: S1, response: Response::Balance { request, balance, reserved: None } }
 }
 
 /// S1 knows no such account. Its local state may be old, so it has to confirm that (P5).
@@ -48,7 +49,7 @@ fn only_its_shard_tells_whether_an_account_exists() {
     let votes = [S1, S2].map(|server| kinds(&out.send, server).contains(&"prepare"));
     assert_eq!((outcomes(&out), votes), (vec![], [true; 2]));
     // Now the account is known.
-    let out = world.turn([Input::Submit { tag: 9, op: Op::Read(NEW) }]);
+    let out = world.turn([Input::Submit { tag: 9, op: Op::Read(NEW, Detail::Balance) }]);
     let out = world.turn([answer(&out, false, Ok(3))]);
     assert_eq!(outcomes(&out), [(9, Outcome::Balance(3))]);
 }
@@ -72,7 +73,8 @@ fn many_questions_do_not_delay_the_answer_that_there_is_no_majority() {
     world.leading.clear();
     let mut told = Vec::new();
     for tag in 0..40 {
-        let out = world.later(Duration::from_millis(100), [Input::Submit { tag, op: Op::Read(NEW) }]);
+        let out = world
+            .later(Duration::from_millis(100), [Input::Submit { tag, op: Op::Read(NEW, Detail::Balance) }]);
         told.extend(outcomes(&out));
     }
     assert_eq!(told.first(), Some(&(0, Outcome::Aborted(Reason::NoQuorum))));
@@ -138,7 +140,13 @@ fn without_an_answer_nothing_is_sent() {
 fn payments_to_a_new_account_share_one_read_that_waits_for_no_hold() {
     let mut world = client();
     let out = world.turn((7..10).map(|tag| submit(tag, 3, 5)));
-    assert_eq!(out.send.iter().filter(|(_, request)| matches!(request, Request::Read { .. })).count(), 1);
+    assert_eq!(
+        out.send
+            .iter()
+            .filter(|(_, request)| matches!(request, Request::Read { .. } | Request::LocalRead { .. }))
+            .count(),
+        1
+    );
     world.turn([answer(&out, true, Ok(0))]);
     let begun: Vec<u64> = world.coordinator.groups.values().flat_map(|group| group.tags.clone()).collect();
     assert_eq!(begun, [7, 8, 9]);

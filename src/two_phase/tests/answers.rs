@@ -53,7 +53,7 @@ fn what_no_server_could_execute_is_answered_at_once() {
     let bad = Transfer { from: AccountId(1), to: AccountId(2), amount: 0 };
     let out = world.turn([
         ask(1, Op::Transfer(bad)),
-        ask(2, Op::Read(AccountId(5))),
+        ask(2, Op::Read(AccountId(5), Detail::Balance)),
         ask(3, Op::Confirm { anew: false }),
         ask(4, Op::Settle),
     ]);
@@ -78,7 +78,7 @@ fn a_shard_without_a_majority_is_not_waited_for() {
         submit(1, 1, 3),
         submit(2, 3, 4),
         submit(3, 1, 2),
-        ask(4, Op::Read(AccountId(3))),
+        ask(4, Op::Read(AccountId(3), Detail::Balance)),
         ask(5, Op::Confirm { anew: false }),
         ask(6, Op::Settle),
     ]);
@@ -147,11 +147,11 @@ fn outcomes_go_a_millisecond_after_the_answer() {
 #[test]
 fn a_mark_goes_ahead_of_a_read_too() {
     let mut world = World::client();
-    let out = world.turn([ask(1, Op::Read(AccountId(1)))]);
+    let out = world.turn([ask(1, Op::Read(AccountId(1), Detail::Balance))]);
     assert_eq!(kinds(&out.send, S1), ["mark"]);
     let request = read_number(&out.send, S1);
     assert!(matches!(out.send[..], [(_, Request::Submit { .. }), (_, Request::Read { .. })]));
-    let response = Response::Balance { request, balance: Ok(7) };
+    let response = Response::Balance { request, balance: Ok(7), reserved: None };
     let out = world.turn([Input::Response { from: S1, response }]);
     assert_eq!(outcomes(&out), [(1, Outcome::Balance(7))]);
     assert_eq!(out.answers[0].first_sent, Some(world.now));
@@ -332,18 +332,21 @@ fn the_leader_that_a_follower_names_is_preferred() {
 #[test]
 fn reads_follow_a_new_leader() {
     let mut world = of_three();
-    let at_s1 = world.turn([ask(1, Op::Read(AccountId(1)))]);
+    let at_s1 = world.turn([ask(1, Op::Read(AccountId(1), Detail::Balance))]);
     let old = read_number(&at_s1.send, S1);
     let found = |request| {
         let (ballot, decided) = (Ballot::new(9, S2), Slot(1));
-        Input::Response { from: S2, response: Response::Leading { request, ballot, decided, level: 0 } }
+        Input::Response {
+            from: S2,
+            response: Response::Leading { request, ballot, decided, level: 0, cuts: Vec::new() },
+        }
     };
     let out = world.turn([found(u64::MAX)]);
     let new = read_number(&out.send, S2);
     assert!(new > old);
-    let response = Response::Balance { request: new, balance: Ok(4) };
+    let response = Response::Balance { request: new, balance: Ok(4), reserved: None };
     assert_eq!(outcomes(&world.turn([Input::Response { from: S2, response }])), [(1, Outcome::Balance(4))]);
-    let response = Response::Balance { request: old, balance: Ok(3) };
+    let response = Response::Balance { request: old, balance: Ok(3), reserved: None };
     assert_eq!(outcomes(&world.turn([Input::Response { from: S1, response }])), [], "answered");
 }
 
@@ -379,7 +382,7 @@ fn outcomes_follow_a_new_leader_ahead_of_other_requests() {
 fn a_read_that_takes_long_makes_sure_of_its_leader_once() {
     let unreachable = Timeouts::default().unreachable();
     let mut world = of_three();
-    let sent = world.turn([ask(1, Op::Read(AccountId(1)))]);
+    let sent = world.turn([ask(1, Op::Read(AccountId(1), Detail::Balance))]);
     read_number(&sent.send, S1);
     assert_eq!(world.later(unreachable - millis(1), []).events, []);
     let confirmed = Event::LeaderFound { shard: D1, leader: S1, ballot: Ballot::new(1, S1) };
@@ -389,7 +392,7 @@ fn a_read_that_takes_long_makes_sure_of_its_leader_once() {
     assert_eq!((out.events, out.send), (vec![], vec![]));
 
     let mut world = of_three();
-    world.turn([ask(1, Op::Read(AccountId(1)))]);
+    world.turn([ask(1, Op::Read(AccountId(1), Detail::Balance))]);
     world.leading = vec![S2];
     let out = world.later(unreachable, []);
     read_number(&out.send, S2);

@@ -31,7 +31,8 @@ fn statuses(
         let (status, name) = of(*to);
         let participants = (status == Some(Status::Yes)).then_some([ShardId(1), ShardId(2)]);
         let status = status.map(Status::code);
-        let response = Response::Status { request: *request, status, name, participants };
+        let response =
+            Response::Status { request: *request, status, name, participants: participants.map(Vec::from) };
         Some(Input::Response { from: *to, response })
     };
     sent.iter().filter_map(answer).collect()
@@ -95,11 +96,11 @@ fn a_transfer_with_a_client_id_commits_and_is_not_forgotten() {
 fn a_coordinator_rests_unless_something_is_under_way() {
     let mut world = world();
     assert!(world.coordinator.dormant);
-    let read = Input::Submit { tag: 1, op: Op::Read(AccountId(1)) };
+    let read = Input::Submit { tag: 1, op: Op::Read(AccountId(1), Detail::Balance) };
     let out = world.turn([read]);
     assert!(!world.coordinator.dormant);
     let [(S1, Request::Read { request, .. })] = out.send[..] else { panic!("{:?}", out.send) };
-    let response = Response::Balance { request, balance: Ok(10) };
+    let response = Response::Balance { request, balance: Ok(10), reserved: None };
     assert_eq!(outcomes(&world.turn([Input::Response { from: S1, response }])), [(1, Outcome::Balance(10))]);
     assert!(world.coordinator.dormant);
     world.turn([Input::Disconnected(S1)]);

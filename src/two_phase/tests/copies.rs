@@ -48,10 +48,13 @@ impl Banks {
             Request::Key { request, key, .. } => {
                 Response::Key { request: *request, is_used: self.0[index].keys().get(*key).is_some() }
             }
-            Request::Read { request, account, .. } => Response::Balance {
-                request: *request,
-                balance: self.0[index].balance(*account).ok_or(Reason::UnknownAccount),
-            },
+            Request::Read { request, account, .. } | Request::LocalRead { request, account } => {
+                Response::Balance {
+                    request: *request,
+                    balance: self.0[index].balance(*account).ok_or(Reason::UnknownAccount),
+                    reserved: None,
+                }
+            }
             other => panic!("{other:?}"),
         };
         Input::Response { from: to, response }
@@ -96,7 +99,12 @@ fn transfer(from: u64, to: u64, amount: i64) -> Transfer {
 fn with_key(tag: u64, transfers: &[Transfer]) -> Input {
     Input::Submit {
         tag,
-        op: Op::Keyed { key: b"order-1"[..].into(), transfers: transfers.into(), intent: Intent::Pay },
+        op: Op::Keyed {
+            owner: None,
+            key: b"order-1"[..].into(),
+            transfers: transfers.into(),
+            intent: Intent::Pay,
+        },
     }
 }
 
@@ -215,7 +223,8 @@ fn a_key_is_protected_while_an_account_is_looked_for() {
     assert_eq!(banks.run(&mut first, vec![submit(1, 2, 1)]), [(1, Outcome::Committed)]);
     let order = [transfer(3, 5, 4)];
     let out = first.turn([with_key(2, &order)]);
-    let (to, request) = out.send.iter().find(|(_, r)| matches!(r, Request::Read { .. })).expect("a question");
+    let (to, request) =
+        out.send.iter().find(|(_, r)| matches!(r, Request::LocalRead { .. })).expect("a question");
     // The answer waits in the buffer of the socket.
     let exists = banks.serve(*to, request);
     assert_eq!(banks.run(&mut second, vec![with_key(3, &order)]), [(3, Outcome::Committed)]);
@@ -240,12 +249,12 @@ fn each_shard_speaks_for_its_own_accounts() {
     banks.apply(1, &Value::from_slice(&bytes));
     let mut world = world(HIGHEST_LEVEL);
     let (ours, theirs) = (AccountId(5), AccountId(5 + crate::base::config::Placement::BLOCK));
-    let read = Input::Submit { tag: 1, op: Op::Read(theirs) };
+    let read = Input::Submit { tag: 1, op: Op::Read(theirs, Detail::Balance) };
     assert_eq!(banks.run(&mut world, vec![read]), [(1, Outcome::Balance(0))]);
     let refused = |tag| vec![(tag, Outcome::Aborted(Reason::UnknownAccount))];
     for (tag, intent) in [(2, Intent::Pay), (3, Intent::Hold(Ttl(1000)))] {
         let transfers = [Transfer { from: AccountId(3), to: ours, amount: 1 }].into();
-        let op = Op::Keyed { key: b"order-1"[..].into(), transfers, intent };
+        let op = Op::Keyed { owner: None, key: b"order-1"[..].into(), transfers, intent };
         assert_eq!(banks.run(&mut world, vec![Input::Submit { tag, op }]), refused(tag));
     }
     banks.grow(4096);

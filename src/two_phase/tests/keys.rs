@@ -9,7 +9,12 @@ fn keyed(tag: u64) -> Input {
     let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
     Input::Submit {
         tag,
-        op: Op::Keyed { key: b"order-1"[..].into(), transfers: [transfer].into(), intent: Intent::Pay },
+        op: Op::Keyed {
+            owner: None,
+            key: b"order-1"[..].into(),
+            transfers: [transfer].into(),
+            intent: Intent::Pay,
+        },
     }
 }
 
@@ -75,7 +80,7 @@ fn all_attempts_have_the_limit_of_the_first() {
 fn order(tag: u64, to: u64) -> Input {
     let transfers = [Transfer { from: AccountId(1), to: AccountId(to), amount: 1 }].into();
     let key = format!("order-{tag}").into_bytes().into();
-    Input::Submit { tag, op: Op::Keyed { key, transfers, intent: Intent::Pay } }
+    Input::Submit { tag, op: Op::Keyed { owner: None, key, transfers, intent: Intent::Pay } }
 }
 
 /// A server answers the transactions in its only frame with these statuses, in order.
@@ -235,7 +240,7 @@ fn a_reservation_is_counted_from_the_time_of_the_present_leader() {
 fn hold(tag: u64, ms: u64) -> Input {
     let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
     let (key, intent) = (b"table"[..].into(), Intent::Hold(Ttl(ms)));
-    Input::Submit { tag, op: Op::Keyed { key, transfers: [transfer].into(), intent } }
+    Input::Submit { tag, op: Op::Keyed { owner: None, key, transfers: [transfer].into(), intent } }
 }
 
 /// What the first attempt in the only frame for S1 is for.
@@ -259,17 +264,19 @@ fn only_connections_that_end_may_mean_sleep() {
 
 /// The last known rules may be old, and money reserved since.
 #[test]
-fn a_read_of_reserved_money_waits_for_the_present_rules() {
+fn a_read_asks_for_reserved_money_whatever_the_known_rules_are() {
     let mut world = World::client();
     world.leading.clear();
-    let first = world.turn([Input::Submit { tag: 7, op: Op::ReadFull(AccountId(1)) }]);
-    let later = world.later(Duration::from_secs(1), []);
-    assert_eq!([first.send, later.send], [vec![], vec![]]);
-    world.coordinator.links[0].level.reported(0, HIGHEST_LEVEL);
-    let out = world.turn([]);
+    let out = world.turn([Input::Submit { tag: 7, op: Op::Read(AccountId(1), Detail::WithReserved) }]);
     let reads = out.send.iter().filter(|(_, request)| !matches!(request, Request::Submit { .. }));
     let reads: Vec<_> = reads.collect();
-    assert!(matches!(reads[..], [(S1, Request::ReadFull { account: AccountId(1), .. })]), "{out:?}");
+    assert!(
+        matches!(
+            reads[..],
+            [(S1, Request::Read { account: AccountId(1), detail: Detail::WithReserved, .. })]
+        ),
+        "{out:?}"
+    );
 }
 
 /// The known leader may lead no more and keep its connection, or hang.
@@ -282,7 +289,7 @@ fn a_question_about_the_rules_finds_the_next_leader() {
     {
         let mut world = World::client();
         world.leading.clear();
-        world.turn([Input::Submit { tag: 7, op: Op::ReadFull(AccountId(1)) }]);
+        world.turn([Input::Submit { tag: 7, op: Op::Read(AccountId(1), Detail::WithReserved) }]);
         assert_eq!(world.coordinator.links[0].leader(), Some(S1));
         world.later(pause, answer);
         assert_eq!(world.coordinator.links[0].leader(), None);

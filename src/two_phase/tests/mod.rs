@@ -88,7 +88,8 @@ impl World {
                 match request {
                     Request::Probe { request, .. } if self.leading.contains(&to) => {
                         let (ballot, decided) = (Ballot::new(1, to), Slot(1));
-                        let response = Response::Leading { request, ballot, decided, level: 0 };
+                        let response =
+                            Response::Leading { request, ballot, decided, level: 0, cuts: Vec::new() };
                         inputs.push(Input::Response { from: to, response });
                     }
                     Request::Probe { .. } => {}
@@ -239,7 +240,7 @@ fn shard_turn(
             return replies;
         }
         for (from, message) in turn.paxos.after {
-            shard.step(now, shard::Input::Peer { from, message }, &mut out);
+            shard.step(now, shard::Input::Peer { from, message: message.into() }, &mut out);
         }
     }
 }
@@ -254,7 +255,8 @@ fn a_read_of_an_account_that_stays_locked_is_sent_once_and_ends() {
     let mut world = World::new(Coordinator::new(TOPOLOGY, timeouts, START));
     world.leading.retain(|s| *s != S2);
     let client = ClientId(2);
-    let mut inputs = vec![Input::Disconnected(S2), Input::Submit { tag: 7, op: Op::Read(AccountId(1)) }];
+    let mut inputs =
+        vec![Input::Disconnected(S2), Input::Submit { tag: 7, op: Op::Read(AccountId(1), Detail::Balance) }];
     let (mut reads, mut answers) = (0, Vec::new());
     while world.now < START + timeouts.read() * 4 {
         let out = world.turn(std::mem::take(&mut inputs));

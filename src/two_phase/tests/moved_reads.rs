@@ -3,7 +3,7 @@
 use super::named::{client, execute, outcomes, stamped, vote};
 use super::*;
 use crate::base::config::Cut;
-use crate::base::config::rules::RECOVERABLE;
+use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::ledger::{self, Account, Direction, Query, Selection, Stamp, Unread, bucket_of};
 use crate::two_phase::message::{Ask, Told};
 
@@ -20,7 +20,7 @@ fn moving_account() -> Account {
 fn with_added_shard() -> World {
     let coordinator = World::client().coordinator.with_roster(TOPOLOGY.roster().with_clusters(3), START);
     let mut world = World::new(coordinator);
-    world.coordinator.links[..2].iter_mut().for_each(|link| link.level.reported(0, RECOVERABLE));
+    world.coordinator.links[..2].iter_mut().for_each(|link| link.level.reported(0, LEVEL_OF_0_4));
     world.later(Timeouts::default().election() * 2, []);
     world
 }
@@ -47,7 +47,11 @@ fn a_cut_ends_the_wait_of_an_earlier_freeze_only() {
         let out = world.turn([moved(&out)]);
         let answer = is_settled.then_some(Outcome::Stamped(Stamp::new(nanos, ShardId(1))));
         assert_eq!(outcomes(&out).pop(), answer, "L6");
-        assert_eq!(matches!(out.send.last(), Some((S1, Request::AccountIn { .. }))), !is_settled, "L6");
+        assert_eq!(
+            matches!(out.send.last(), Some((S1, Request::Account { range_code: 1.., .. }))),
+            !is_settled,
+            "L6"
+        );
     }
 }
 
@@ -100,7 +104,7 @@ fn a_read_that_waits_at_a_dead_parent_turns_to_its_child() {
         world.turn([Input::Disconnected(S1), Input::Connected(child)]);
         let out = world.later(Timeouts::default().election() * 2, []);
         let asks_child =
-            out.send.iter().any(|(to, request)| *to == child && request.range_code() == cut().buckets.end);
+            out.send.iter().any(|(to, request)| *to == child && matches!(request, Request::Account { range_code, .. } | Request::Books { range_code, .. } if *range_code == cut().buckets.end));
         assert!(asks_child && out.answers.is_empty(), "G7: {out:?}");
     }
 }

@@ -3,7 +3,8 @@
 use super::*;
 use crate::bank::Note;
 use crate::bank::numbered::keys::KeyAnswer;
-use crate::base::config::rules::{LEDGER, RECOVERABLE};
+use crate::base::config::rules::LEVEL_OF_0_3;
+use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::ledger::{self, Account, AccountInfo, Amount, Cause, Decline, Direction, Stamp};
 
 pub(super) fn account_in(shard: u16) -> Account {
@@ -13,7 +14,7 @@ pub(super) fn account_in(shard: u16) -> Account {
 
 pub(super) fn client() -> World {
     let mut world = World::client();
-    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, LEDGER));
+    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, LEVEL_OF_0_3));
     world
 }
 
@@ -124,7 +125,7 @@ fn world_is_the_sum_of_its_parts() {
 fn named_accounts_wait_for_the_level_of_every_shard_that_can_be_reached() {
     let open = || execute(ledger::Request::open(&account_in(1), ledger::Limit::ZERO));
     let mut world = World::client();
-    world.coordinator.links[0].level.reported(0, LEDGER);
+    world.coordinator.links[0].level.reported(0, LEVEL_OF_0_3);
     assert_eq!(world.turn([open()]).send, []);
     assert_eq!(outcomes(&world.later(Timeouts::default().read(), [])), [Outcome::Unsupported]);
     world.lose_s2();
@@ -167,7 +168,7 @@ fn numbered_accounts_ignore_the_notes_of_another_client_with_the_same_ids() {
 #[test]
 fn a_huge_transfer_gets_locks_only_after_a_dry_run() {
     let mut world = client();
-    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, RECOVERABLE));
+    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, LEVEL_OF_0_4));
     let is_dry_run = |sent: &[(NodeId, Request)]| match command::blocks(&frame(sent, S2).1.0).flatten().last()
     {
         Some(Command::Ledger(block)) => block.entries().all(|entry| entry.is_dry_run()),

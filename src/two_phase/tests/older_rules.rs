@@ -4,7 +4,8 @@ use super::named::{account_in, client, execute, outcomes, stamped, vote};
 use super::queries::tell;
 use super::*;
 use crate::bank::numbered::keys::KeyAnswer;
-use crate::base::config::rules::{LEDGER, RECOVERABLE};
+use crate::base::config::rules::LEVEL_OF_0_3;
+use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::ledger::{self, Amount, Entry, EntryKind, Page, Reading, Stamp};
 use crate::two_phase::message::Told;
 
@@ -40,7 +41,7 @@ fn recognise(world: &mut World, out: &Output) -> Output {
 /// The first attempt took effect while D2 had no majority.
 #[test]
 fn a_repetition_gets_its_stamp_although_another_shard_has_older_rules() {
-    for (level, request) in [(LEDGER, deposit()), (RECOVERABLE, deposit().reference("order 1"))] {
+    for (level, request) in [(LEVEL_OF_0_3, deposit()), (LEVEL_OF_0_4, deposit().reference("order 1"))] {
         let mut world = World::client();
         world.coordinator.links[0].level.reported(0, level);
         let out = wait(&mut world, [execute(request)]);

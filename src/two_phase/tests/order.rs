@@ -6,7 +6,7 @@ use rand::{RngExt, SeedableRng};
 use super::shards::{SHIPPED, Shards};
 use super::*;
 use crate::bank::numbered::reservations::{Deadline, Intent, Ttl};
-use crate::base::config::rules::LEDGER;
+use crate::base::config::rules::LEVEL_OF_0_3;
 use crate::base::config::{Locks, Rules};
 use crate::ledger::{self, Account, Amount, Limit, Stamp};
 
@@ -44,9 +44,10 @@ fn random_op(rng: &mut SmallRng) -> Op {
     let mut any = || transfer(rng.random_range(1..=9), rng.random_range(1..=9), rng.random_range(1..1200));
     let [one, other] = [any(), any()];
     match rng.random_range(0..12) {
-        0 => Op::Read(one.from),
+        0 => Op::Read(one.from, Detail::Balance),
         1 => Op::Transaction { id: None, transfers: [one, other][..].into() },
         2..4 => Op::Keyed {
+            owner: None,
             key: [rng.random_range(b'a'..=b'c')][..].into(),
             transfers: [one].into(),
             intent: Intent::Pay,
@@ -62,7 +63,7 @@ fn random_pipelines_end_as_if_each_request_had_awaited_the_one_before() {
         let mut rng = SmallRng::seed_from_u64(seed);
         let ops: Vec<Op> = (0..60).map(|_| random_op(&mut rng)).collect();
         let rules = match seed % 6 {
-            0 => Rules { level: LEDGER, ..SHIPPED },
+            0 => Rules { level: LEVEL_OF_0_3, ..SHIPPED },
             1 => Rules { locks: Locks::Exclusive, ..SHIPPED },
             _ => SHIPPED,
         };
@@ -116,7 +117,7 @@ fn a_transfer_stays_behind_one_that_another_shard_has_put_off() {
     (0..10).for_each(|_| shards.round());
     assert_eq!(tags.map(|tag| shards.answers.contains_key(&tag)), [true, true, false, false, true], "O3");
     shards.silent = None;
-    assert_eq!(shards.run([Op::Read(AccountId(1))]), [Outcome::Balance(2499)]);
+    assert_eq!(shards.run([Op::Read(AccountId(1), Detail::Balance)]), [Outcome::Balance(2499)]);
 }
 
 #[test]
@@ -154,14 +155,15 @@ fn nothing_behind_a_refusal_takes_effect_and_repetitions_are_told() {
 #[test]
 fn an_overdue_transfer_never_starts() {
     let mut shards = Shards::new(SHIPPED);
-    let place = shards
-        .coordinator
-        .reserve(PipelineId { number: 0, mode: PipelineMode::Overlapping }, &Op::Read(AccountId(1)));
+    let place = shards.coordinator.reserve(
+        PipelineId { number: 0, mode: PipelineMode::Overlapping },
+        &Op::Read(AccountId(1), Detail::Balance),
+    );
     let overdue = shards.enqueue(PipelineMode::Overlapping, pay(1, 2, 1));
     shards.round();
     shards.step(Input::GiveUp([overdue].into()));
     shards.coordinator.release(place);
-    assert_eq!(shards.run([Op::Read(AccountId(1))]), [Outcome::Balance(1000)], "Q2");
+    assert_eq!(shards.run([Op::Read(AccountId(1), Detail::Balance)]), [Outcome::Balance(1000)], "Q2");
     assert_eq!(shards.answers[&overdue], Outcome::Aborted(Reason::NoQuorum));
 }
 
@@ -183,7 +185,7 @@ fn a_pipeline_waits_only_once_for_newer_rules() {
 #[test]
 fn a_shard_that_is_down_does_not_make_a_pipeline_unsupported() {
     let mut world = World::client();
-    world.coordinator.links[0].level.reported(0, LEDGER);
+    world.coordinator.links[0].level.reported(0, LEVEL_OF_0_3);
     world.lose_s2();
     let (pipeline, account) =
         (PipelineId { number: 0, mode: PipelineMode::Overlapping }, named::account_in(1));
@@ -224,7 +226,7 @@ fn a_gateway_searches_only_once_for_a_dead_shard_of_a_pipeline() {
     let mut world = World::new(Coordinator::hosted(TOPOLOGY, Timeouts::default(), START));
     world.leading = vec![S1];
     let pipeline = PipelineId { number: 0, mode: PipelineMode::Overlapping };
-    let ops = (1..=6).zip([pay(3, 4, 1), Op::Read(AccountId(3))].into_iter().cycle());
+    let ops = (1..=6).zip([pay(3, 4, 1), Op::Read(AccountId(3), Detail::Balance)].into_iter().cycle());
     world.turn([Input::Disconnected(S2)]);
     world.turn(ops.map(|(tag, op)| Input::Enqueue { pipeline, tag, op }));
     assert_eq!(world.later(Timeouts::default().election() * 2, []).answers.len(), 6, "Q2");
@@ -234,7 +236,7 @@ fn a_gateway_searches_only_once_for_a_dead_shard_of_a_pipeline() {
 fn reads_that_a_gateway_runs_itself_share_that_search() {
     let mut world = World::new(Coordinator::hosted(TOPOLOGY, Timeouts::default(), START));
     world.leading = vec![S1];
-    let op = Op::Read(AccountId(3));
+    let op = Op::Read(AccountId(3), Detail::Balance);
     world.coordinator.reserve(PipelineId { number: 0, mode: PipelineMode::Overlapping }, &op);
     world.turn([Input::Disconnected(S2)]);
     world.turn([Input::Submit { tag: 1, op: op.clone() }]);
@@ -317,7 +319,8 @@ fn the_ttl_of_a_reservation_begins_when_it_leaves_its_pipeline() {
     for mode in [PipelineMode::Overlapping, PipelineMode::LocalOverlap] {
         let mut shards = Shards::new(SHIPPED);
         let transfers = [transfer(1, 2, 1)].into();
-        let hold = Op::Keyed { key: b"table"[..].into(), transfers, intent: Intent::Hold(Ttl(TTL_MS)) };
+        let hold =
+            Op::Keyed { owner: None, key: b"table"[..].into(), transfers, intent: Intent::Hold(Ttl(TTL_MS)) };
         shards.silent = Some(S2);
         shards.enqueue(mode, pay(4, 1, 1));
         shards.enqueue(mode, hold);

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use super::named::{account_in, client};
 use super::*;
+use crate::base::config::rules::LEVEL_OF_0_3;
+use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::ledger::cost::Cost;
 use crate::ledger::labels::Annex;
 use crate::ledger::{
@@ -29,7 +31,7 @@ pub(super) fn time(time: u64) -> Told {
 /// The questions of a turn, without the marks that precede them.
 fn asks(out: &Output) -> impl Iterator<Item = (NodeId, u64, &Ask)> {
     out.send.iter().filter_map(|(to, request)| match request {
-        Request::Books { request, ask } => Some((*to, *request, ask)),
+        Request::Books { request, ask, .. } => Some((*to, *request, ask)),
         _ => None,
     })
 }
@@ -129,7 +131,7 @@ fn the_stream_joins_the_sides_of_a_transaction_and_ends_with_a_page_that_was_cut
 #[test]
 fn no_time_is_called_future_while_a_shard_was_never_heard() {
     let mut world = World::client();
-    world.coordinator.links[0].level.reported(0, crate::base::config::rules::LEDGER);
+    world.coordinator.links[0].level.reported(0, LEVEL_OF_0_3);
     world.lose_s2();
     let out = world.turn([balances(&[1], Some(30))]);
     assert_eq!(result(&tell(&mut world, &out, [time(10)])), Err(Unread::NoMajority(ShardId(2))));
@@ -154,11 +156,7 @@ fn an_original_is_whole_only_if_its_parts_give_the_hash_of_its_request() {
     };
     for count in [1, 2] {
         let mut world = client();
-        world
-            .coordinator
-            .links
-            .iter_mut()
-            .for_each(|link| link.level.reported(0, crate::base::config::rules::RECOVERABLE));
+        world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, LEVEL_OF_0_4));
         let out = world.turn([ask(crate::ledger::Subject::Original(stamp).into())]);
         let out = tell(&mut world, &out, [time(9), time(9)]);
         let joined = result(&tell(&mut world, &out, [part(1), part(count)]));

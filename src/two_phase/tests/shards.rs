@@ -104,17 +104,17 @@ impl Shards {
         let bank = &self.banks[server.index()];
         let request = asked.number();
         Some(match asked {
-            Request::Probe { .. } => Response::leading(
+            Request::Probe { .. } => Response::Leading {
                 request,
-                Ballot::new(1, server),
-                bank.applied(),
-                bank.rules().level,
-                bank.ledger().map().cuts(),
-            ),
+                ballot: Ballot::new(1, server),
+                decided: bank.applied(),
+                level: bank.rules().level,
+                cuts: bank.ledger().map().cuts().to_vec(),
+            },
             Request::Clock { .. } => Response::Clock { request, now: self.shard_time, is_full: false },
             Request::Read { account, .. } if bank.is_locked(*account) => return None,
             Request::Read { account, .. } => {
-                Response::Balance { request, balance: Ok(bank.balance(*account)?) }
+                Response::Balance { request, balance: Ok(bank.balance(*account)?), reserved: None }
             }
             Request::Submit { blocks, .. } => Response::Done {
                 request,

@@ -3,7 +3,7 @@
 use super::answers::{answered, outcomes, refused};
 use super::named::{account_in, execute};
 use super::*;
-use crate::base::config::rules::RECOVERABLE;
+use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::ledger::{self, Direction};
 
 const FULL: Outcome = Outcome::Aborted(Reason::StorageFull);
@@ -15,7 +15,7 @@ fn what_finds_no_space_is_aborted_and_reads_go_on() {
     let out = world.turn([submit(1, 1, 2)]);
     let out = world.turn([refused(&out.send, S1, Refusal::StorageFull)]);
     assert_eq!(outcomes(&out), [(1, FULL)]);
-    let read = Input::Submit { tag: 3, op: Op::Read(AccountId(1)) };
+    let read = Input::Submit { tag: 3, op: Op::Read(AccountId(1), Detail::Balance) };
     let out = world.turn([submit(2, 1, 3), read, submit(4, 3, 4)]);
     assert_eq!(outcomes(&out), [(2, FULL)]);
     assert!(matches!(&out.send[..], [(S1, Request::Read { .. }), (S2, Request::Submit { .. })]), "{out:?}");
@@ -115,7 +115,7 @@ fn a_transfer_with_a_client_id_does_not_wait_for_space() {
 fn a_restriction_does_not_spin_while_full_shards_have_no_leader() {
     let mut world = World::new(Coordinator::new(TOPOLOGY, Timeouts::default(), START));
     for link in world.coordinator.links.iter_mut() {
-        link.level.reported(0, RECOVERABLE);
+        link.level.reported(0, LEVEL_OF_0_4);
         link.full_until = START + Duration::from_millis(250);
     }
     world.turn([S1, S2].map(Input::Disconnected));

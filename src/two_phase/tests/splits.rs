@@ -7,7 +7,7 @@ use rand::{RngExt, SeedableRng};
 use super::shards::{SHIPPED, Shards};
 use super::*;
 use crate::bank::command::{Parent, SplitStep};
-use crate::base::config::rules::RECOVERABLE;
+use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::base::config::{Placement, Rules};
 use crate::ledger::{self, Account, Amount, Limit, bucket_of};
 
@@ -450,7 +450,7 @@ fn a_child_takes_writes_while_no_founder_has_a_majority() {
 
 #[test]
 fn a_shard_with_older_rules_never_hears_of_the_session_of_a_child() {
-    let (mut shards, [x, y, z]) = without_founder(Rules { level: RECOVERABLE, ..SHIPPED });
+    let (mut shards, [x, y, z]) = without_founder(Rules { level: LEVEL_OF_0_4, ..SHIPPED });
     assert!(!has_committed(&shards.run([pay("k", &y, &z, 10)])[0]));
     assert!(!shards.knows_session_of(S2, ShardId(2)));
     shards.upgrade(S2);
@@ -460,7 +460,7 @@ fn a_shard_with_older_rules_never_hears_of_the_session_of_a_child() {
     assert_committed(&shards.run([pay("k", &y, &z, 10)]));
     let session = shards.coordinator.session().expect("a session");
     shards.resume(S1);
-    assert_eq!(shards.run([Op::Read(AccountId(1))]), [Outcome::Balance(10)]);
+    assert_eq!(shards.run([Op::Read(AccountId(1), Detail::Balance)]), [Outcome::Balance(10)]);
     assert_committed(&shards.run([pay("one", &x.world(), &x, 1), pay("two", &y, &x, 10)]));
     shards.retire(session);
     assert!(!shards.knows_session_of(S1, ShardId(2)) && shards.knows_session_of(S2, ShardId(2)));

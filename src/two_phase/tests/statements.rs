@@ -48,7 +48,8 @@ fn a_leader_gets_a_few_at_a_time() {
     let first = asked(&out);
     assert_eq!(first.len(), 2, "Q3: the others wait for locks without a place");
     let reads = out.send.iter().filter(|(_, request)| matches!(request, Request::Read { .. }));
-    let balances = reads.map(|(_, read)| Response::Balance { request: read.number(), balance: Ok(1) });
+    let balances =
+        reads.map(|(_, read)| Response::Balance { request: read.number(), balance: Ok(1), reserved: None });
     assert_eq!(asked(&world.turn(balances.map(|response| Input::Response { from: S1, response }))).len(), 2);
     let response = Response::Statement { request: first[0], statement: Statement::default() };
     let out = world.turn([Input::Response { from: S1, response }]);

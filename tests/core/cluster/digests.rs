@@ -59,7 +59,7 @@ fn two_that_differ_and_hear_no_third_tell_clients_nothing_more_and_stop() {
     }
     let busy = |replies: &[Response]| matches!(replies, [Response::Refused { why: Refusal::Busy, .. }]);
     assert!(busy(&world.open()));
-    let read = Request::Read { request: 99, account: AccountId(1), local: true };
+    let read = Request::LocalRead { request: 99, account: AccountId(1) };
     world.turn(S2, Input::Request { client: CLIENT, request: read });
     assert!(busy(&world.replies), "{:?}", world.replies);
     assert!(world.stopped.is_empty(), "the third may still come");

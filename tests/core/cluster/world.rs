@@ -8,7 +8,8 @@ use std::time::Duration;
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::internal::bank::command;
-use shardpaxosbank::internal::paxos::{self, Message};
+use shardpaxosbank::internal::paxos::{self};
+use shardpaxosbank::internal::shard::PeerMessage;
 use shardpaxosbank::internal::shard::drive;
 use shardpaxosbank::internal::shard::{Divergence, Input, Shard};
 use shardpaxosbank::internal::sim::{Outbox, Sent};
@@ -41,7 +42,7 @@ pub fn expected(id: NodeId) -> Expected {
 pub struct World {
     pub now: Time,
     pub servers: BTreeMap<NodeId, (Shard, Wal<MemDisk>)>,
-    wire: VecDeque<(NodeId, NodeId, Message)>,
+    wire: VecDeque<(NodeId, NodeId, PeerMessage)>,
     pub replies: Vec<Response>,
     pub events: Vec<paxos::Event>,
     pub stopped: BTreeMap<NodeId, io::Error>,

@@ -28,6 +28,7 @@ const LAYERS: &[&[&str]] = &[
     &["shard::drive", "shard::history::committed_log", "shard::history::statement"],
     &["journal", "runner::trace"],
     &["net::admin", "sim"],
+    &["net::wire"],
     &["net::connections"],
     &["gateway"],
     &["client", "node", "base::print"],
@@ -196,6 +197,23 @@ fn check_imports(source: &Source) -> Vec<String> {
     complaints
 }
 
+/// Only `Feature` knows which level brings what. The simulator plays whole releases.
+fn check_levels(source: &Source) -> Vec<String> {
+    if !source.is_in("src/") || source.is_in("src/sim/") || source.is_in("src/base/config/rules.rs") {
+        return Vec::new();
+    }
+    let compares = |text: &str| {
+        let mut rests = ["level < ", "level <= ", "level > ", "level >= ", "level == "]
+            .into_iter()
+            .filter_map(|sign| text.split_once(sign));
+        text.contains("LEVEL_OF_") || rests.any(|(_, rest)| rest.starts_with(|c: char| c.is_ascii_digit()))
+    };
+    let lines = source.shipped.lines().enumerate().filter(|(_, text)| compares(text));
+    lines
+        .map(|(line, _)| format!("{}:{}: compares a level; ask for a `Feature`", source.path, line + 1))
+        .collect()
+}
+
 fn check_docs(source: &Source) -> Vec<String> {
     if source.text.starts_with("//!") {
         return Vec::new();
@@ -305,6 +323,15 @@ fn assert_sources_pass(check: fn(&Source) -> Vec<String>) {
 #[test]
 fn the_protocol_is_pure_and_every_crate_stays_in_its_layer() {
     assert_sources_pass(check_purity);
+}
+
+#[test]
+fn code_asks_for_features_instead_of_comparing_levels() {
+    assert_sources_pass(check_levels);
+    for bad in ["fn f() { level >= LEVEL_OF_0_4 }", "fn f() { rules.level < 6 }", "fn f() { level == 0 }"] {
+        assert_eq!(complaints(check_levels, "src/shard/mod.rs", bad), 1, "{bad}");
+    }
+    assert_eq!(complaints(check_levels, "src/shard/mod.rs", "fn f() { rules.has(Feature::Guards) }"), 0);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{BufRead, Write};
 use std::path::PathBuf;
 
+use shardpaxosbank::internal::admin::command::LogDetail;
 use shardpaxosbank::internal::admin::command::{AdminCommand, Report};
 use shardpaxosbank::internal::admin::connection;
 use shardpaxosbank::internal::net::Line;
@@ -147,7 +148,11 @@ fn a_server_with_an_empty_disk_and_an_old_file_serves_no_removed_user() {
     assert!(all.pay(1, "kept").starts_with("-BUSY this server has heard from no leader"), "U2");
     assert!(writes_back.finish().with_code(1).err.contains("no server took the change"));
     all.status_says("users-unconfirmed").with_code(1);
-    let listed = connection::ask(&config_of(&all.0, "operator").context, NodeId(1), &AdminCommand::Log);
+    let listed = connection::ask(
+        &config_of(&all.0, "operator").context,
+        NodeId(1),
+        &AdminCommand::Log(LogDetail::Transfers),
+    );
     assert!(matches!(listed, Ok(Report::Failed(why)) if why.contains("no leader")));
 
     all.launch(&[2, 3], "--format");

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use crossbeam::channel::RecvTimeoutError;
 use shardpaxosbank::internal::runner::coordinator_thread::{Command, CoordinatorThread, News, Row};
+use shardpaxosbank::internal::two_phase::Detail;
 use shardpaxosbank::internal::two_phase::{Op, Outcome};
 use shardpaxosbank::lab::workload::SplitMix64;
 
@@ -49,7 +50,7 @@ pub fn run(shared: &Shared, mut rng: SplitMix64) -> Record {
 fn draw_row(shared: &Shared, rng: &mut SplitMix64, record: &mut Record) -> Row {
     let request = draw::plain_request(shared.topology(), rng);
     let op = match &request {
-        Request::Read(account) => Op::Read(*account),
+        Request::Read(account) => Op::Read(*account, Detail::Balance),
         Request::Pay(transfers) => Op::Transfer(transfers[0]),
         other => unreachable!("{other:?} needs a key"),
     };

@@ -10,12 +10,11 @@
 
 use super::plan::Refusal;
 use crate::bank::Status;
-use crate::bank::apply::rule_upgrade::{DECIDED_KEYS, GROWTH};
 use crate::bank::apply::{Bank, check_form};
 use crate::bank::command::Keyed;
 use crate::bank::numbered::keys::{KeyAnswer, KeyEntry, Keys, ShardTime, hash_contents};
 use crate::bank::numbered::reservations::{Deadline, Intent, Reservation, Reservations};
-use crate::base::config::rules::LEDGER;
+use crate::base::config::rules::Feature;
 use crate::base::types::Transfer;
 
 /// The contents of a key whose reservation was given up.
@@ -70,7 +69,7 @@ impl Attempt<'_> {
     pub(crate) fn check_decided(&self) -> Result<(), KeyAnswer> {
         let is_undecided = self.entry.is_some_and(|known| !known.is_done)
             || self.reservation.is_some_and(|reservation| reservation.is_posting);
-        if is_undecided && self.level >= DECIDED_KEYS { Err(KeyAnswer::Pending) } else { Ok(()) }
+        if is_undecided && Feature::DecidedKeys.is_in(self.level) { Err(KeyAnswer::Pending) } else { Ok(()) }
     }
 
     /// Returns the entry with which the attempt takes its key.
@@ -106,7 +105,8 @@ impl Attempt<'_> {
 
     /// The hash of all transfers, if there are more than this one.
     pub(crate) fn contents_beyond(&self, transfer: Transfer) -> Option<u128> {
-        Some(self.keyed.contents).filter(|all| self.level >= LEDGER && *all != hash_contents(&[transfer]))
+        Some(self.keyed.contents)
+            .filter(|all| Feature::PostLists.is_in(self.level) && *all != hash_contents(&[transfer]))
     }
 
     /// Returns the reservation that this transfer spends.
@@ -133,7 +133,7 @@ impl Attempt<'_> {
             Some(known) if known.contents == RELEASED || self.is_cancelled() => KeyAnswer::Gone,
             Some(_) => KeyAnswer::Taken,
             // Another attempt may have used the reservation so long ago that the key is forgotten.
-            None if self.is_late() && self.level >= GROWTH => KeyAnswer::Late,
+            None if self.is_late() && Feature::AppliesGrowth.is_in(self.level) => KeyAnswer::Late,
             None => KeyAnswer::Gone,
         })
     }
@@ -147,7 +147,8 @@ impl Attempt<'_> {
     }
 
     fn is_cancelled(&self) -> bool {
-        self.level >= LEDGER && self.entry.is_some_and(|known| known.contents == CANCELLED)
+        Feature::CancelledKeys.is_in(self.level)
+            && self.entry.is_some_and(|known| known.contents == CANCELLED)
     }
 
     /// Whether the client gave up long ago.

@@ -7,7 +7,6 @@
 use std::ops::RangeInclusive;
 
 use super::keys::{Attempt, KeyChange};
-use crate::bank::apply::rule_upgrade::GROWTH;
 use crate::bank::apply::{Bank, check_form};
 use crate::bank::command::Transaction;
 use crate::bank::numbered::accounts::Account;
@@ -15,6 +14,7 @@ use crate::bank::numbered::keys::KeyAnswer;
 use crate::bank::numbered::locked::Sums;
 use crate::bank::numbered::reservations::{Deadline, Intent, Reservation};
 use crate::bank::participant::locks::Leg;
+use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, Reason, ShardId, Transfer};
 
 /// Why a transaction changes nothing.
@@ -186,7 +186,8 @@ impl Bank {
     /// begin, if it exists.
     #[cold]
     fn is_later_account_of(&self, account: AccountId, participants: [ShardId; 2]) -> bool {
-        let home = self.topology.placement().later_place(account).filter(|_| self.rules.level >= GROWTH);
+        let home =
+            self.topology.placement().later_place(account).filter(|_| self.rules.has(Feature::AppliesGrowth));
         let other = participants.into_iter().find(|shard| *shard != self.shard);
         participants.contains(&self.shard) && home.is_some_and(|(home, _)| Some(home) == other)
     }
@@ -194,7 +195,7 @@ impl Bank {
     /// Whether an account is in one of these participants, as far as this shard can tell: it knows
     /// which of its own accounts exist, and the others know theirs.
     fn takes_part(&self, account: AccountId, includes: impl Fn(ShardId) -> bool) -> bool {
-        let home = match self.rules.level < GROWTH {
+        let home = match !self.rules.has(Feature::AppliesGrowth) {
             true => self.topology.placement().first_home_of(account),
             false => self.topology.placement().home_of(account),
         };

@@ -1,6 +1,7 @@
 //! The shortcut for blocks of unused sequence numbers gives the results of the general path.
 
 use super::*;
+use crate::base::config::rules::LEVEL_OF_0_3;
 
 /// Applies transfers or prepares from sequence number 3 on. Returns all that can be seen of them.
 fn outcome_of(
@@ -32,7 +33,7 @@ proptest! {
         let (transfers, shards): (Vec<_>, _) = (rows.into_iter().map(transfer).collect(), &BOTH[..=is_across.into()]);
         let [(mut fast, session), (mut slow, _)] = [(); 2].map(|()| Log::new());
         for log in [&mut fast, &mut slow] {
-            log.put(|out| command::put_level(out, Rules { level: LEDGER, locks: Locks::Shared }, ""));
+            log.put(|out| command::put_level(out, Rules { level: LEVEL_OF_0_3, locks: Locks::Shared }, ""));
         }
         // A later register rules the shortcut out.
         slow.fence(session, 200);

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::bank::Incoming;
-use crate::bank::apply::rule_upgrade::GROWTH;
 use crate::bank::command::Keyed;
 use crate::bank::numbered::keys::{KeyAnswer, hash_contents};
 use crate::bank::numbered::reservations::{Deadline, Intent};
@@ -113,7 +112,7 @@ fn late_requests_learn_nothing() {
     };
     // Servers with older rules decide as they always did.
     assert_eq!(newer(&mut bank, 2), [GONE; 2]);
-    assert_eq!(newer(&mut bank, GROWTH), [Status::Keyed(KeyAnswer::Late); 2]);
+    assert_eq!(newer(&mut bank, Feature::AppliesGrowth.level()), [Status::Keyed(KeyAnswer::Late); 2]);
 }
 
 #[test]

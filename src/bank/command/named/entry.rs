@@ -22,8 +22,9 @@ use crate::bank::command::named::block::{StampRecord, set_length};
 use crate::bank::tables::varint::{self, Writer};
 use crate::base::hash::sha256;
 use crate::base::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
+use crate::ledger::Link;
 use crate::ledger::{
-    Account, Amount, Date, Direction, Entry, EntryKind, Kind, Labels, Limit, NamedTransfer, Request, Stamp,
+    Account, Amount, Date, Direction, Entry, EntryKind, Kind, Labels, Limit, NamedTransfer, Request,
     currency_of, is_world,
 };
 
@@ -58,8 +59,8 @@ struct Extras {
 }
 
 const HAS_REFERENCE: u16 = 0x8000;
-const IS_REVERSAL: u16 = 0x4000;
-const LABEL_FLAGS: u16 = HAS_REFERENCE | IS_REVERSAL;
+const HAS_LINK: u16 = 0x4000;
+const LABEL_FLAGS: u16 = HAS_REFERENCE | HAS_LINK;
 /// From level 7 on.
 const IS_REPLAYED: u16 = 0x2000;
 const MEMO_FLAGS: u16 = LABEL_FLAGS | IS_REPLAYED;
@@ -127,7 +128,7 @@ pub struct LedgerEntry<'a> {
     pub user: &'a [u8],
     pub memo: &'a [u8],
     pub reference: &'a [u8],
-    reverses: Option<&'a StampRecord>,
+    link: Option<&'a StampRecord>,
     pub date: Option<Date>,
     /// The hash of the whole request, if that is a list.
     list: Option<&'a U128>,
@@ -159,7 +160,7 @@ impl<'a> LedgerEntry<'a> {
         let (mut account, key) = (text(head.account_bytes.into())?, text(head.key_bytes.into())?);
         let user = text(head.user_bytes.into())?;
         let memo = text(extras.memo_bytes.get() & !MEMO_FLAGS)?;
-        let (reference, reverses) = match extras.memo_bytes.get() & LABEL_FLAGS {
+        let (reference, link) = match extras.memo_bytes.get() & LABEL_FLAGS {
             0 => Default::default(),
             flags => take_labels(rest, flags)?,
         };
@@ -182,7 +183,7 @@ impl<'a> LedgerEntry<'a> {
             user,
             memo,
             reference,
-            reverses,
+            link,
             date,
             list,
             transfers,
@@ -196,16 +197,17 @@ impl<'a> LedgerEntry<'a> {
         std::iter::from_fn(move || take_transfer(&mut rest, is_list))
     }
 
-    /// The stamp of the entry that the request claims to undo (L8).
+    /// The entry that the request claims to undo (L8), or the key of a post (A5).
     #[inline]
-    pub(crate) fn reverses(&self) -> Option<Stamp> {
-        self.reverses.map(StampRecord::get)
+    fn link(&self) -> Option<Link> {
+        self.link.map(|stored| Link::from_stored(stored.get()))
     }
 
-    /// Whether the entry has a reference or a reversed stamp, which need level 6.
+    /// Whether the entry has a reference or a link, which need
+    /// [`Feature::Labels`](crate::base::config::rules::Feature::Labels).
     #[inline]
     pub(crate) fn has_labels(&self) -> bool {
-        !self.reference.is_empty() || self.reverses.is_some()
+        !self.reference.is_empty() || self.link.is_some()
     }
 
     /// The labels, unless the reference is no text.
@@ -214,7 +216,7 @@ impl<'a> LedgerEntry<'a> {
         if !self.has_labels() {
             return Some(Labels::default());
         }
-        Some(Labels::new(str::from_utf8(self.reference).ok()?, self.reverses()))
+        Some(Labels::new(str::from_utf8(self.reference).ok()?, self.link()))
     }
 
     /// Whether the request has several transfers, if perhaps not in this shard.
@@ -349,7 +351,7 @@ fn take_labels<'a>(rest: &mut &'a [u8], flags: u16) -> Option<(&'a [u8], Option<
     let length =
         if flags & HAS_REFERENCE == 0 { 0 } else { *take::<u8>(rest).filter(|length| **length > 0)? };
     let reference = rest.split_off(..length.into())?;
-    Some((reference, if flags & IS_REVERSAL == 0 { None } else { Some(take(rest)?) }))
+    Some((reference, if flags & HAS_LINK == 0 { None } else { Some(take(rest)?) }))
 }
 
 #[inline(always)]
@@ -454,9 +456,9 @@ pub fn put_entry(out: &mut Vec<u8>, request: &Request, user: &str, is_own: impl 
     let texts = [account, request.key.as_deref().unwrap_or_default(), user, &request.memo];
     let [account_bytes, key_bytes, user_bytes, memo_bytes] = texts.map(str::len);
     let reference = request.labels.reference();
-    let reverses = request.labels.stored_stamp();
+    let link = request.labels.link().map(Link::to_stored);
     let label_flags =
-        (u16::from(!reference.is_empty()) * HAS_REFERENCE) | (u16::from(reverses.is_some()) * IS_REVERSAL);
+        (u16::from(!reference.is_empty()) * HAS_REFERENCE) | (u16::from(link.is_some()) * HAS_LINK);
     let replay_flag = u16::from(request.is_replayed) * IS_REPLAYED;
     let extras = Extras {
         memo_bytes: U16::new(memo_bytes as u16 | label_flags | replay_flag),
@@ -485,7 +487,7 @@ pub fn put_entry(out: &mut Vec<u8>, request: &Request, user: &str, is_own: impl 
         out.push(reference.len() as u8);
         out.extend_from_slice(reference.as_bytes());
     }
-    if let Some(stamp) = reverses {
+    if let Some(stamp) = link {
         out.extend_from_slice(StampRecord::from(stamp).as_bytes());
     }
     for transfer in transfers.filter(|(_, transfer)| !is_list || is_own(transfer)) {

@@ -10,7 +10,8 @@ mod stamps;
 use crate::bank::command::{self, Range};
 use crate::bank::numbered::keys::KeyAnswer;
 use crate::bank::{Bank, BlockResult, Effects, Incoming, Note, Status};
-use crate::base::config::rules::{HIGHEST_LEVEL, LEDGER};
+use crate::base::config::rules::HIGHEST_LEVEL;
+use crate::base::config::rules::LEVEL_OF_0_3;
 use crate::base::config::{Locks, Rules, Topology};
 use crate::base::types::{Session, ShardId, Value};
 use crate::ledger::grammar::{self, Command};
@@ -239,7 +240,7 @@ fn an_event_has_the_request_and_the_balances() {
 #[test]
 fn rules_below_the_level_execute_nothing() {
     let mut d1 = Shard { bank: Bank::new(TOPOLOGY, D1), ..Shard::after(&[]) };
-    d1.apply(|out| command::put_level(out, Rules { level: LEDGER - 1, locks: Locks::Shared }, ""));
+    d1.apply(|out| command::put_level(out, Rules { level: LEVEL_OF_0_3 - 1, locks: Locks::Shared }, ""));
     assert_eq!(d1.send("OPEN a/EUR"), Other(Status::Invalid));
     assert!(d1.apply(command::put_wall_time).has(Status::Invalid));
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::bank::{Event, Finding};
-use crate::base::config::rules::REPLAYS;
+use crate::base::config::rules::Feature;
 use crate::operate::reconcile::{Item, Reconciled, Reconciliation, Survivor};
 
 const OPEN: [&str; 2] = ["OPEN a/E LIMIT 9", "OPEN b/E"];
@@ -145,7 +145,7 @@ fn a_copy_with_older_rules_stops_before_a_replay() {
     d1.replay("TRANSFER a/E b/E 1 KEY k");
     d1.done("TRANSFER a/E b/E 1 KEY later");
     let mut copy = crate::bank::Ledger::new(TOPOLOGY.placement(), D1);
-    assert_eq!(copy.replay(&d1.journal, REPLAYS - 1, &mut Default::default()), Ok(()));
+    assert_eq!(copy.replay(&d1.journal, Feature::Replays.level() - 1, &mut Default::default()), Ok(()));
     assert_eq!(copy.head(), before);
 }
 
@@ -204,7 +204,7 @@ fn prolonged_reservations_follow_from_the_journal() {
     let d2 = d2_after(&[], d1.wall);
     recover(&mut d1, &d2, 90_000);
     let mut copy = crate::bank::Ledger::new(TOPOLOGY.placement(), D1);
-    assert_eq!(copy.replay(&d1.journal, REPLAYS, &mut Default::default()), Ok(()));
+    assert_eq!(copy.replay(&d1.journal, Feature::Replays.level(), &mut Default::default()), Ok(()));
     assert_eq!(copy.checksum_at_cut(), d1.bank.ledger().checksum_at_cut(), "G1");
 }
 

@@ -17,6 +17,7 @@ use crate::base::codec::Opener;
 use crate::base::config::{Timeouts, Topology};
 use crate::net::Address;
 use crate::paxos::Message;
+use crate::shard::PeerMessage;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 const TOPOLOGY: Topology = Topology { clusters: 2, servers_per_cluster: 3, accounts: 6, initial_balance: 10 };
@@ -160,7 +161,7 @@ fn what_clients_do_to_one_turn_is_bounded_and_each_has_its_turn() {
     let (peer, mut sends) = end.accept(START);
     end.conns.greet(peer, Role::Peer(S2));
     let mut bytes = Vec::new();
-    let message = Message::GetPiece { slot: crate::base::types::Slot(64), n: 0 };
+    let message = PeerMessage::Paxos(Message::GetPiece { slot: crate::base::types::Slot(64), n: 0 });
     crate::net::encode(crate::base::codec::kind::PEER, &mut bytes, |out| codec::encode(&message, out));
     sends.write_all(&bytes).expect("room");
 
@@ -343,7 +344,7 @@ fn the_longest_idle_connection_makes_room_and_none_that_waits_for_an_answer() {
 fn a_peer_that_sends_nothing_is_dialled_anew_and_dead_ends_are_found_by_the_system() {
     let mut end = End::new(&[S2, S3]);
     let opener = Opener::Peer { server: NodeId(1), incarnation: 1, process: 1 };
-    let message = Message::GetPiece { slot: crate::base::types::Slot(64), n: 0 };
+    let message = PeerMessage::Paxos(Message::GetPiece { slot: crate::base::types::Slot(64), n: 0 });
     let [to_silent, to_talking] = [S2, S3].map(|s| end.conns.dial(START, s, opener).expect("it listens"));
     let (mut other, _second) =
         (end.listener.accept().expect("a dial").0, end.listener.accept().expect("a dial"));
@@ -392,7 +393,7 @@ fn cut(socket: &impl AsRawFd) {
 #[test]
 fn a_peer_that_nothing_reaches_is_dialled_anew_after_an_election_time_out() {
     let opener = Opener::Peer { server: NodeId(1), incarnation: 1, process: 1 };
-    let message = Message::GetPiece { slot: crate::base::types::Slot(64), n: 0 };
+    let message = PeerMessage::Paxos(Message::GetPiece { slot: crate::base::types::Slot(64), n: 0 });
     let is_given_up = |cut_before: bool, cut_later: bool| {
         let mut end = End::new(&[S2]);
         if cut_before {
@@ -471,7 +472,7 @@ fn a_hello_is_something_that_is_heard() {
     let opener = Opener::Peer { server: NodeId(1), incarnation: 1, process: 1 };
     let dialled = end.conns.dial(START, S2, opener).expect("it listens");
     let _other = end.listener.accept().expect("a dial");
-    let message = Message::GetPiece { slot: crate::base::types::Slot(64), n: 0 };
+    let message = PeerMessage::Paxos(Message::GetPiece { slot: crate::base::types::Slot(64), n: 0 });
     assert!(end.conns.send(dialled, kind::PEER, &message));
     assert!(end.conns.dials[&S2].unheard.is_some());
     let (from, _talks) = end.accept(START);

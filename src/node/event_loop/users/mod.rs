@@ -15,7 +15,7 @@ use std::time::Duration;
 use crate::bank::UserRecords;
 use crate::base::codec::{Opener, kind};
 use crate::base::config::limits::WITNESS_REACH;
-use crate::base::config::rules::LEDGER;
+use crate::base::config::rules::Feature;
 use crate::base::types::ShardId;
 use crate::base::types::records::Records;
 use crate::base::types::{NodeId, Slot, Time};
@@ -80,8 +80,11 @@ pub(super) struct UserKeeper {
 impl UserKeeper {
     /// Returns `None` in an open bank, and for a server that supports only older rules.
     pub(super) fn start(now: Time, as_peer: Opener, shard: &Shard, conns: &mut Conns) -> Option<UserKeeper> {
-        let security =
-            conns.context.security().filter(|_| conns.capabilities.highest_level >= LEDGER)?.clone();
+        let security = conns
+            .context
+            .security()
+            .filter(|_| Feature::StoredUsers.is_in(conns.capabilities.highest_level))?
+            .clone();
         let (me, roster) = (shard.id(), conns.context.roster());
         let mut neighbours: BTreeSet<NodeId> =
             witnesses(shard.topology(), roster, me, WITNESS_REACH).collect();
@@ -354,7 +357,7 @@ impl UserKeeper {
 
 /// Whether the shard has rules by which it stores users.
 fn has_rules(shard: &Shard) -> bool {
-    shard.bank().rules().level >= LEDGER
+    shard.bank().rules().has(Feature::StoredUsers)
 }
 
 /// Whether this server leads such a shard, and knows all users that it has stored.

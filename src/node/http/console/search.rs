@@ -7,6 +7,7 @@ use super::books::Question;
 use crate::base::types::{AccountId, MAX_KEY_BYTES, TxnId};
 use crate::ledger::{Account, AccountCursor, HoldCursor, Moment, Request, Stamp};
 use crate::net::connections::login::{Denied, Login};
+use crate::two_phase::Detail;
 use crate::two_phase::Op;
 
 /// The parts of an address after the question mark.
@@ -117,7 +118,7 @@ impl Search {
             Sought::Past(question) => question.op(),
         };
         self.account
-            .map(Op::Read)
+            .map(|account| Op::Read(account, Detail::Balance))
             .into_iter()
             .chain(self.sought.iter().map(op))
             .try_for_each(|op| login.check(&op))

@@ -1,0 +1,117 @@
+//! Requests and entries of named accounts. Release 0.3.0 fixed their layouts without fields for
+//! labels and for the mark of a replay. These travel at the ends of other fields, so values without
+//! them keep their bytes.
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use smallvec::SmallVec;
+use smol_str::{SmolStr, format_smolstr};
+
+use super::encode_as;
+use crate::base::types::decode_small;
+use crate::ledger::{Annex, Date, Direction, Kind, Labels, Link, NamedTransfer, Request};
+
+fn encode_labels(labels: &Labels) -> String {
+    // Release 0.4.0 ignores a first word that is no stamp.
+    let sign = if labels.post_key().is_some() { "#" } else { "" };
+    let link = labels.link().map(|link| link.to_stored().to_text()).unwrap_or_default();
+    format!("{sign}{link} {}", labels.reference())
+}
+
+fn decode_labels(text: &str) -> Labels {
+    let (link, reference) = text.split_once(' ').unwrap_or_default();
+    Labels::new(reference, link.trim_start_matches('#').parse().ok().map(Link::from_stored))
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "Request")]
+struct FrozenRequest {
+    kind: Kind,
+    /// Labels follow a line break, and a tab begins a replay. No name has either, so releases that
+    /// do not know them refuse such a request.
+    account: SmolStr,
+    #[serde(deserialize_with = "decode_small")]
+    transfers: SmallVec<[NamedTransfer; 1]>,
+    key: Option<SmolStr>,
+    memo: SmolStr,
+    date: Option<Date>,
+    is_forced: bool,
+}
+
+impl Serialize for Request {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Request { kind, account, transfers, key, memo, date, is_forced, is_replayed, labels } =
+            self.clone();
+        let mut account = match labels.is_empty() {
+            true => account.as_str().into(),
+            false => format_smolstr!("{account}\n{}", encode_labels(&labels)),
+        };
+        if is_replayed {
+            account = format_smolstr!("\t{account}");
+        }
+        FrozenRequest { kind, account, transfers, key, memo, date, is_forced }.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Request {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Request, D::Error> {
+        let FrozenRequest { kind, account, transfers, key, memo, date, is_forced } =
+            FrozenRequest::deserialize(deserializer)?;
+        let is_replayed = account.starts_with('\t');
+        let account = &account[usize::from(is_replayed)..];
+        let (name, labels) = match account.split_once('\n') {
+            Some((name, labels)) => (name, decode_labels(labels)),
+            None => (account, Labels::default()),
+        };
+        let account = name.parse().map_err(de::Error::custom)?;
+        Ok(Request { kind, account, transfers, key, memo, date, is_forced, is_replayed, labels })
+    }
+}
+
+/// An [`Annex`] as one list, of which release 0.3.0 reads only a place for each transfer.
+#[derive(Serialize, Deserialize)]
+#[serde(transparent)]
+struct FrozenAnnex(Vec<u16>);
+
+/// These numbers follow the places, where older releases ignore them.
+const REPLAYED: u16 = 0x8000;
+const FREEZES_IN: u16 = 0x8001;
+const FREEZES_OUT: u16 = 0x8002;
+/// Labels follow this number in UTF-16.
+const SEPARATOR: u16 = u16::MAX;
+
+encode_as!(Annex => FrozenAnnex);
+
+impl From<&Annex> for FrozenAnnex {
+    fn from(annex: &Annex) -> FrozenAnnex {
+        let mut numbers = annex.places.clone();
+        numbers.extend(annex.is_replayed.then_some(REPLAYED));
+        match annex.direction {
+            Some(Direction::In) => numbers.push(FREEZES_IN),
+            Some(Direction::Out) => numbers.push(FREEZES_OUT),
+            _ => {}
+        }
+        if !annex.labels.is_empty() {
+            numbers.push(SEPARATOR);
+            numbers.extend(encode_labels(&annex.labels).encode_utf16());
+        }
+        FrozenAnnex(numbers)
+    }
+}
+
+impl From<FrozenAnnex> for Annex {
+    fn from(FrozenAnnex(mut places): FrozenAnnex) -> Annex {
+        let mut annex = Annex::default();
+        if let Some(separator) = places.iter().position(|place| *place == SEPARATOR) {
+            annex.labels = decode_labels(&String::from_utf16_lossy(&places.split_off(separator)[1..]));
+        }
+        while let Some(mark) = places.pop_if(|last| *last >= REPLAYED) {
+            match mark {
+                REPLAYED => annex.is_replayed = true,
+                FREEZES_IN => annex.direction = Some(Direction::In),
+                FREEZES_OUT => annex.direction = Some(Direction::Out),
+                _ => {}
+            }
+        }
+        Annex { places, ..annex }
+    }
+}

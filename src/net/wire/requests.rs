@@ -1,0 +1,334 @@
+//! The requests of coordinators to servers, and the responses.
+
+use std::borrow::Cow;
+
+use serde::{Deserialize, Serialize};
+
+use super::encode_as;
+use crate::bank::numbered::statement::Statement;
+use crate::bank::{BlockResult, Fingerprint};
+use crate::base::config::Cut;
+use crate::base::types::{AccountId, Ballot, Reason, ShardId, Slot, TxnId, Value};
+use crate::ledger::{Account, AccountInfo, Stamp, Unread};
+use crate::two_phase::message::{Ask, Detail, Refusal, Request, Response, Told};
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum FrozenRequest {
+    Submit {
+        request: u64,
+        blocks: Value,
+    },
+    Read {
+        request: u64,
+        account: AccountId,
+        local: bool,
+    },
+    /// Earlier releases send this to shards of level 0. They accept `Found` as its answer.
+    Status {
+        request: u64,
+        id: TxnId,
+    },
+    Probe {
+        request: u64,
+        campaign: bool,
+    },
+    Inquire {
+        request: u64,
+        id: TxnId,
+    },
+    Clock {
+        request: u64,
+    },
+    ReadFull {
+        request: u64,
+        account: AccountId,
+    },
+    Statement {
+        request: u64,
+        account: AccountId,
+        count: u32,
+    },
+    Account {
+        request: u64,
+        account: Account,
+        settled: Option<Stamp>,
+    },
+    Books {
+        request: u64,
+        ask: Ask,
+    },
+    Key {
+        request: u64,
+        key: u128,
+        ends_reservation: bool,
+    },
+    Journal {
+        request: u64,
+        event: u64,
+        position: u64,
+    },
+    AccountIn {
+        request: u64,
+        account: Account,
+        settled: Option<Stamp>,
+        range_code: u16,
+    },
+    BooksIn {
+        request: u64,
+        ask: Ask,
+        range_code: u16,
+    },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum FrozenResponse<'a> {
+    Done {
+        request: u64,
+        results: Cow<'a, [BlockResult]>,
+    },
+    Balance {
+        request: u64,
+        balance: Result<u64, Reason>,
+    },
+    /// Only earlier releases send this.
+    Status {
+        request: u64,
+        status: Option<u8>,
+        name: Option<Fingerprint>,
+        participants: Option<[ShardId; 2]>,
+    },
+    Leading {
+        request: u64,
+        ballot: Ballot,
+        decided: Slot,
+        level: u32,
+    },
+    Refused {
+        request: u64,
+        why: Refusal,
+    },
+    Unsure {
+        request: u64,
+    },
+    Found {
+        request: u64,
+        status: Option<u8>,
+        name: Option<Fingerprint>,
+        participants: Option<Vec<ShardId>>,
+    },
+    Clock {
+        request: u64,
+        now: u64,
+        is_full: bool,
+    },
+    FullBalance {
+        request: u64,
+        balance: u64,
+        reserved: u64,
+    },
+    Statement {
+        request: u64,
+        statement: Cow<'a, Statement>,
+    },
+    Account {
+        request: u64,
+        info: Result<Box<AccountInfo>, Reason>,
+    },
+    Books {
+        request: u64,
+        told: Cow<'a, Result<Told, Unread>>,
+    },
+    Key {
+        request: u64,
+        is_used: bool,
+    },
+    Journal {
+        request: u64,
+        position: u64,
+        bytes: Value,
+        boundary: u64,
+    },
+    Moved {
+        request: u64,
+        cuts: Vec<Cut>,
+    },
+    LeadingWithCuts {
+        request: u64,
+        ballot: Ballot,
+        decided: Slot,
+        level: u32,
+        cuts: Vec<Cut>,
+    },
+}
+
+encode_as!(Request => FrozenRequest);
+
+impl From<&Request> for FrozenRequest {
+    fn from(message: &Request) -> FrozenRequest {
+        match message {
+            &Request::Status { request, id } => FrozenRequest::Inquire { request, id },
+            &Request::LocalRead { request, account } => FrozenRequest::Read { request, account, local: true },
+            &Request::Read { request, account, detail } => match detail {
+                Detail::Balance => FrozenRequest::Read { request, account, local: false },
+                Detail::WithReserved => FrozenRequest::ReadFull { request, account },
+            },
+            &Request::Account { request, ref account, settled, range_code } => match range_code {
+                0 => FrozenRequest::Account { request, account: account.clone(), settled },
+                _ => FrozenRequest::AccountIn { request, account: account.clone(), settled, range_code },
+            },
+            &Request::Books { request, ref ask, range_code } => match range_code {
+                0 => FrozenRequest::Books { request, ask: ask.clone() },
+                _ => FrozenRequest::BooksIn { request, ask: ask.clone(), range_code },
+            },
+            Request::Submit { request, blocks } => {
+                FrozenRequest::Submit { request: *request, blocks: blocks.clone() }
+            }
+            Request::Probe { request, campaign } => {
+                FrozenRequest::Probe { request: *request, campaign: *campaign }
+            }
+            Request::Statement { request, account, count } => {
+                FrozenRequest::Statement { request: *request, account: *account, count: *count }
+            }
+            Request::Clock { request } => FrozenRequest::Clock { request: *request },
+            Request::Key { request, key, ends_reservation } => {
+                FrozenRequest::Key { request: *request, key: *key, ends_reservation: *ends_reservation }
+            }
+            Request::Journal { request, event, position } => {
+                FrozenRequest::Journal { request: *request, event: *event, position: *position }
+            }
+        }
+    }
+}
+
+impl From<FrozenRequest> for Request {
+    fn from(frozen: FrozenRequest) -> Request {
+        match frozen {
+            FrozenRequest::Status { request, id } | FrozenRequest::Inquire { request, id } => {
+                Request::Status { request, id }
+            }
+            FrozenRequest::Read { request, account, local: true } => Request::LocalRead { request, account },
+            FrozenRequest::Read { request, account, local: false } => {
+                Request::Read { request, account, detail: Detail::Balance }
+            }
+            FrozenRequest::ReadFull { request, account } => {
+                Request::Read { request, account, detail: Detail::WithReserved }
+            }
+            FrozenRequest::Account { request, account, settled } => {
+                Request::Account { request, account, settled, range_code: 0 }
+            }
+            FrozenRequest::AccountIn { request, account, settled, range_code } => {
+                Request::Account { request, account, settled, range_code }
+            }
+            FrozenRequest::Books { request, ask } => Request::Books { request, ask, range_code: 0 },
+            FrozenRequest::BooksIn { request, ask, range_code } => {
+                Request::Books { request, ask, range_code }
+            }
+            FrozenRequest::Submit { request, blocks } => Request::Submit { request, blocks },
+            FrozenRequest::Probe { request, campaign } => Request::Probe { request, campaign },
+            FrozenRequest::Statement { request, account, count } => {
+                Request::Statement { request, account, count }
+            }
+            FrozenRequest::Clock { request } => Request::Clock { request },
+            FrozenRequest::Key { request, key, ends_reservation } => {
+                Request::Key { request, key, ends_reservation }
+            }
+            FrozenRequest::Journal { request, event, position } => {
+                Request::Journal { request, event, position }
+            }
+        }
+    }
+}
+
+encode_as!(Response => FrozenResponse);
+
+impl<'a> From<&'a Response> for FrozenResponse<'a> {
+    fn from(message: &'a Response) -> FrozenResponse<'a> {
+        match message {
+            &Response::Leading { request, ballot, decided, level, ref cuts } => match cuts[..] {
+                [] => FrozenResponse::Leading { request, ballot, decided, level },
+                _ => FrozenResponse::LeadingWithCuts { request, ballot, decided, level, cuts: cuts.clone() },
+            },
+            &Response::Status { request, status, name, ref participants } => {
+                FrozenResponse::Found { request, status, name, participants: participants.clone() }
+            }
+            &Response::Balance { request, balance, reserved } => match (balance, reserved) {
+                (Ok(balance), Some(reserved)) => FrozenResponse::FullBalance { request, balance, reserved },
+                _ => FrozenResponse::Balance { request, balance },
+            },
+            Response::Books { request, told } => {
+                FrozenResponse::Books { request: *request, told: Cow::Borrowed(told) }
+            }
+            Response::Done { request, results } => {
+                FrozenResponse::Done { request: *request, results: Cow::Borrowed(results) }
+            }
+            Response::Refused { request, why } => {
+                FrozenResponse::Refused { request: *request, why: why.clone() }
+            }
+            Response::Unsure { request } => FrozenResponse::Unsure { request: *request },
+            Response::Statement { request, statement } => {
+                FrozenResponse::Statement { request: *request, statement: Cow::Borrowed(statement) }
+            }
+            Response::Clock { request, now, is_full } => {
+                FrozenResponse::Clock { request: *request, now: *now, is_full: *is_full }
+            }
+            Response::Key { request, is_used } => {
+                FrozenResponse::Key { request: *request, is_used: *is_used }
+            }
+            Response::Account { request, info } => {
+                FrozenResponse::Account { request: *request, info: info.clone() }
+            }
+            Response::Moved { request, cuts } => {
+                FrozenResponse::Moved { request: *request, cuts: cuts.clone() }
+            }
+            Response::Journal { request, position, bytes, boundary } => FrozenResponse::Journal {
+                request: *request,
+                position: *position,
+                bytes: bytes.clone(),
+                boundary: *boundary,
+            },
+        }
+    }
+}
+
+impl From<FrozenResponse<'_>> for Response {
+    fn from(frozen: FrozenResponse<'_>) -> Response {
+        match frozen {
+            FrozenResponse::Leading { request, ballot, decided, level } => {
+                Response::Leading { request, ballot, decided, level, cuts: Vec::new() }
+            }
+            FrozenResponse::LeadingWithCuts { request, ballot, decided, level, cuts } => {
+                Response::Leading { request, ballot, decided, level, cuts }
+            }
+            FrozenResponse::Status { request, status, name, participants } => {
+                Response::Status { request, status, name, participants: participants.map(Vec::from) }
+            }
+            FrozenResponse::Found { request, status, name, participants } => {
+                Response::Status { request, status, name, participants }
+            }
+            FrozenResponse::Balance { request, balance } => {
+                Response::Balance { request, balance, reserved: None }
+            }
+            FrozenResponse::FullBalance { request, balance, reserved } => {
+                Response::Balance { request, balance: Ok(balance), reserved: Some(reserved) }
+            }
+            FrozenResponse::Books { request, told } => {
+                Response::Books { request, told: Box::new(told.into_owned()) }
+            }
+            FrozenResponse::Done { request, results } => {
+                Response::Done { request, results: results.into_owned() }
+            }
+            FrozenResponse::Refused { request, why } => Response::Refused { request, why },
+            FrozenResponse::Unsure { request } => Response::Unsure { request },
+            FrozenResponse::Statement { request, statement } => {
+                Response::Statement { request, statement: statement.into_owned() }
+            }
+            FrozenResponse::Clock { request, now, is_full } => Response::Clock { request, now, is_full },
+            FrozenResponse::Key { request, is_used } => Response::Key { request, is_used },
+            FrozenResponse::Account { request, info } => Response::Account { request, info },
+            FrozenResponse::Moved { request, cuts } => Response::Moved { request, cuts },
+            FrozenResponse::Journal { request, position, bytes, boundary } => {
+                Response::Journal { request, position, bytes, boundary }
+            }
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! Holds the layouts to the messages in `tests/frames`, which earlier releases have encoded. Each
+//! line there has a kind, a payload in hexadecimal, and the value as its release printed it.
+
+use std::fmt::Debug;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::admin::{FrozenCommand, FrozenReport};
+use super::calls::FrozenOp;
+use super::peers::FrozenPeer;
+use super::report_for;
+use super::requests::{FrozenRequest, FrozenResponse};
+use crate::base::codec::{self, Capabilities, Hello, WireFeature};
+use crate::base::types::NodeId;
+use crate::net::admin::activity::{Activity, Sample, Tally};
+use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::admin::status::{LedgerStatus, Status};
+use crate::net::admin::users::{UsersAnswer, UsersRequest};
+use crate::net::call::{Call, CallAnswer};
+use crate::shard::PeerMessage;
+use crate::two_phase::message::{Request, Response};
+
+/// The newest wire version of each release, and its messages.
+const RELEASES: [(u32, &str); 2] = [
+    (13, include_str!("../../../tests/frames/0.3.0.txt")),
+    (14, include_str!("../../../tests/frames/0.4.0.txt")),
+];
+
+struct Recorded {
+    version: u32,
+    payload: Vec<u8>,
+    printed: &'static str,
+}
+
+fn recorded(kind: &str) -> Vec<Recorded> {
+    let mut all = Vec::new();
+    for (version, file) in RELEASES {
+        for line in file.lines() {
+            let Some(rest) = line.strip_prefix(kind).and_then(|rest| rest.strip_prefix('\t')) else {
+                continue;
+            };
+            let (hex, printed) = rest.split_once('\t').expect("three fields");
+            let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hexadecimal digits");
+            all.push(Recorded { version, payload: (0..hex.len()).step_by(2).map(byte).collect(), printed });
+        }
+    }
+    assert!(!all.is_empty(), "no {kind} is recorded");
+    all
+}
+
+fn encoded(message: &impl Serialize) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    codec::encode(message, &mut bytes);
+    bytes
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty())
+}
+
+impl Recorded {
+    fn decode<T: DeserializeOwned>(&self) -> T {
+        codec::decode(&self.payload).unwrap_or_else(|error| panic!("{error}: {}", self.printed))
+    }
+
+    fn variant(&self) -> &str {
+        words(self.printed).next().expect("a value has a name")
+    }
+
+    /// Checks that a value has the recorded names and numbers in their order. It may have more,
+    /// because types have gained fields that do not travel.
+    fn assert_means(&self, value: &impl Debug) {
+        let text = format!("{value:?}");
+        let mut own = words(&text);
+        // These two fields never travelled, and the layouts do not have them.
+        let printed =
+            self.printed.replace(", is_of_older_release: false", "").replace(", user: \"\" }", " }");
+        // Release 0.3.0 had another name for this variant.
+        let printed = printed.replace("op: Named {", "op: WithClientId {");
+        for word in words(&printed) {
+            assert!(own.any(|other| other == word), "{word} is missing in\n{text}\nof\n{}", self.printed);
+        }
+    }
+}
+
+/// Checks that the layout reads each message as it was meant, and that the working type loses
+/// nothing of it.
+fn assert_compatible<Frozen: DeserializeOwned + Debug, Working: DeserializeOwned + Serialize>(
+    messages: Vec<Recorded>,
+) {
+    for message in messages {
+        message.assert_means(&message.decode::<Frozen>());
+        assert_eq!(encoded(&message.decode::<Working>()), message.payload, "{}", message.printed);
+    }
+}
+
+#[test]
+fn messages_between_peers_keep_their_bytes() {
+    assert_compatible::<FrozenPeer<'_>, PeerMessage>(recorded("peer"));
+    assert_compatible::<Hello, Hello>(recorded("hello"));
+    assert_compatible::<Capabilities, Capabilities>(recorded("capabilities"));
+}
+
+#[test]
+fn requests_and_responses_keep_their_bytes() {
+    let is_still_sent = |message: &Recorded| message.variant() != "Status";
+    assert_compatible::<FrozenRequest, Request>(
+        recorded("request").into_iter().filter(is_still_sent).collect(),
+    );
+    assert_compatible::<FrozenResponse<'_>, Response>(
+        recorded("response").into_iter().filter(is_still_sent).collect(),
+    );
+}
+
+#[test]
+fn the_first_layouts_of_a_lookup_are_still_understood() {
+    let of_lookups = |kind| recorded(kind).into_iter().filter(|message| message.variant() == "Status");
+    assert!(of_lookups("request").count() > 0 && of_lookups("response").count() > 0);
+    for message in of_lookups("request") {
+        message.assert_means(&message.decode::<Request>());
+    }
+    for message in of_lookups("response") {
+        message.assert_means(&message.decode::<Response>());
+    }
+}
+
+/// A round trip would not show it if two twins had changed places in both conversions.
+#[test]
+fn twins_become_the_variants_that_they_stand_for() {
+    fn assert_becomes<Working: DeserializeOwned + Debug>(kind: &str, old: &str, new: &str) {
+        let twins: Vec<Recorded> =
+            recorded(kind).into_iter().filter(|message| message.printed.contains(old)).collect();
+        assert!(!twins.is_empty(), "no {kind} has {old}");
+        for twin in twins {
+            let text = format!("{:?}", twin.decode::<Working>());
+            assert!(text.contains(new), "{} has become {text}", twin.printed);
+        }
+    }
+    assert_becomes::<Request>("request", "local: true", "LocalRead");
+    assert_becomes::<Request>("request", "local: false", "detail: Balance");
+    assert_becomes::<Request>("request", "ReadFull", "detail: WithReserved");
+    assert_becomes::<Response>("response", "FullBalance", "reserved: Some");
+    assert_becomes::<Call>("call", "op: Read(", ", Balance)");
+    assert_becomes::<Call>("call", "op: ReadFull(", ", WithReserved)");
+    assert_becomes::<Call>("call", "op: Keyed {", "owner: None");
+    assert_becomes::<Call>("call", "op: KeyedBy {", "owner: Some");
+    assert_becomes::<AdminCommand>("admin", "KeyedLog", "Log(Keys)");
+    assert_becomes::<PeerMessage>("peer", "Indexed(", "has_cold_files: true");
+}
+
+#[test]
+fn calls_and_their_answers_keep_their_bytes() {
+    assert_compatible::<Call<FrozenOp<'_>>, Call>(recorded("call"));
+    assert_compatible::<CallAnswer, CallAnswer>(recorded("answer"));
+}
+
+#[test]
+fn the_messages_of_operators_keep_their_bytes() {
+    assert_compatible::<FrozenCommand, AdminCommand>(recorded("admin"));
+    assert_compatible::<UsersRequest, UsersRequest>(recorded("users"));
+    assert_compatible::<UsersAnswer, UsersAnswer>(recorded("users-answer"));
+    for message in recorded("report") {
+        message.assert_means(&message.decode::<FrozenReport>());
+        // A server sends the older layouts to programs of older versions.
+        let version = match message.variant() {
+            "Status" | "Activity" => codec::OLDEST_VERSION,
+            "StatusWithFindings" => WireFeature::Findings.version(),
+            "StatusWithLedger" => WireFeature::LedgerFigures.version(),
+            _ => message.version,
+        };
+        assert_eq!(encoded(&report_for(version, message.decode())), message.payload, "{}", message.printed);
+    }
+}
+
+#[test]
+fn the_figures_of_named_accounts_reach_only_those_who_know_them() {
+    let ledger = Some(LedgerStatus { accounts: 7, ..LedgerStatus::default() });
+    let report = |ledger| Report::Status(Box::new(Status { ledger, ..Status::new(NodeId(1)) }));
+    assert_eq!(
+        encoded(&report_for(codec::OLDEST_VERSION, report(ledger))),
+        encoded(&report_for(codec::OLDEST_VERSION, report(None)))
+    );
+    for (version, expected) in [
+        (codec::OLDEST_VERSION, None),
+        (WireFeature::Findings.version(), None),
+        (WireFeature::LedgerFigures.version(), ledger),
+        (codec::VERSION, ledger),
+    ] {
+        let received = codec::decode(&encoded(&report_for(version, report(ledger))));
+        let Ok(Report::Status(status)) = received else { panic!("{received:?}") };
+        assert_eq!((status.ledger, status.wire_version), (expected, Some(version)));
+    }
+}
+
+/// The console of release 0.2.0 knows neither the new report nor more fields in the old one.
+#[test]
+fn tallies_reach_only_those_who_know_them() {
+    let activity = |tally: Option<Tally>| {
+        let samples = vec![Sample::of(&Status::new(NodeId(1)), tally)];
+        let named_in_doubt = tally.map(|_| "D1-2:7".parse().expect("an id")).into_iter().collect();
+        Activity { samples, in_doubt: Vec::new(), named_in_doubt }
+    };
+    let full = activity(Some(Tally { half_commits: 7, ..Tally::default() }));
+    let packed = |version| encoded(&report_for(version, Report::Activity(full.clone())));
+    assert_eq!(packed(codec::OLDEST_VERSION), encoded(&FrozenReport::Activity(activity(None))));
+    let received = codec::decode(&packed(codec::VERSION));
+    assert!(matches!(received, Ok(Report::Activity(activity)) if activity == full));
+}
