@@ -2,7 +2,7 @@
 //! grammar.
 
 use clap::Subcommand;
-use shardpaxosbank::internal::bank::numbered::reservations::Intent;
+use shardpaxosbank::internal::bank::command::Intent;
 use shardpaxosbank::internal::cli::client::ClientRequest;
 use shardpaxosbank::internal::grammar::{DEFAULT_HISTORY_COUNT, Numbered, parse_key};
 use shardpaxosbank::internal::two_phase::Op;

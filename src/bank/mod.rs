@@ -10,12 +10,17 @@
 //! Invariants kept here: **B1** no negative available balance, **B2** conserved money, **B3**
 //! exactly once, **T1** write-once vote registers, **T5** only outcomes from the log end locks, and
 //! the part of **T7** that concerns one shard: no mark passes an undecided YES, no session expires
-//! with one, and an expired session never comes back. [`Ledger`] keeps those of named accounts.
+//! with one, and an expired session never comes back.
+//!
+//! The folders depend on each other in this order: `tables` has the collections and the digest,
+//! `command` the blocks of the log, and `participant` the votes and the locks. `numbered` and
+//! `named` are the two kinds of accounts, which do not know each other. `apply` joins them all into
+//! a [`Bank`], and `image` turns that into a snapshot.
 //!
 //! Deliberately absent: clocks, time-outs and messages. [`crate::shard`] and
 //! [`crate::two_phase`] know who asks and who is answered.
 
-mod apply;
+pub(crate) mod apply;
 pub mod command;
 mod image;
 pub mod named;
@@ -23,21 +28,12 @@ pub mod numbered;
 pub(crate) mod participant;
 pub(crate) mod tables;
 
-pub(crate) use crate::bank::apply::users::UserRecords;
-pub use crate::bank::command::fingerprint::Fingerprint;
-pub(crate) use crate::bank::participant::expired_sessions::Span;
-pub use crate::bank::participant::locks::AccountRef;
-pub(crate) use crate::bank::participant::locks::{Lock, LockTable};
-pub use crate::bank::participant::notes::Note;
-pub use crate::bank::participant::session::client_id_window;
-pub use crate::bank::participant::sessions::Sessions;
-pub use crate::bank::participant::status::{BlockResult, Status};
-pub(crate) use crate::bank::tables::prefetch::prefetch;
-pub(crate) use apply::check_form;
-pub use apply::{Bank, Committed, Effects, HeldLock, HeldLocks};
-pub(crate) use apply::{CannotBegin, NewerRules, StoppedShards, begin_anew, begin_mended, validate};
+pub use apply::{AccountRef, Bank, Effects, Lock, LockTable, Money};
+pub(crate) use apply::{CannotBegin, NewerRules, StoppedShards, UserRecords, begin_anew, begin_mended};
+pub use command::Fingerprint;
 pub(crate) use image::ImageError;
 pub use image::{Image, Incoming, Verifier};
-pub use named::{Anchor, Details, Event, Events, Finding, Ledger, Line, Row, Rows, index_hash};
-pub use named::{CopyFault, CopyStatus, SplitStatus};
-pub(crate) use named::{OpenHolds, Unadoptable, index_hashes, reference_hash};
+pub use numbered::commit_list::Committed;
+pub use participant::session::client_id_window;
+pub use participant::{BlockResult, KeyAnswer, Note, Sessions, Status, Tally};
+pub(crate) use tables::prefetch::prefetch;

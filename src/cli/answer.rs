@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use crate::bank::numbered::reservations::Intent;
+use crate::bank::command::Intent;
 use crate::base::exit::{CommandError, Exit};
 use crate::base::print::layout::{Tone, key_text};
 use crate::base::types::Reason;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use crate::bank::numbered::money::Money;
+use crate::bank::Money;
 use crate::base::exit::CommandError;
 use crate::base::print::layout::{Tone, fold, stack};
 use crate::base::types::{AccountId, NodeId, ShardId, Slot, Transfer, TxnId};

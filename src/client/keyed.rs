@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::bank::numbered::reservations::{Intent, Ttl};
+use crate::bank::command::{Intent, Ttl};
 use crate::base::types::{AccountId, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 use crate::client::call::check_size;
 use crate::client::{Bank, Error};

@@ -54,7 +54,7 @@ impl Census {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bank::Anchor;
+    use crate::bank::named::Anchor;
 
     #[test]
     fn each_round_has_every_file_once() {

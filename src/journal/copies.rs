@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::cold::location;
 
 use super::stored::{Inventory, StoredFile};
-use crate::bank::{Anchor, Event};
+use crate::bank::named::{Anchor, Event};
 use crate::base::config::limits::JOURNAL_FILE_BYTES;
 use crate::shard::Piece;
 use crate::wal::Disk;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::files::{Files, Span};
-use crate::bank::{Anchor, Event};
+use crate::bank::named::{Anchor, Event};
 use crate::base::config::{Limits, Timeouts};
 use crate::base::types::{NodeId, Time, Value};
 use crate::shard::Notice;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::files::{self, Files, Span};
 use super::pace::MergePace;
 use super::run::{self, BadRun, Record, Run, Summary, Topic, Writer};
-use crate::bank::{Anchor, Event, reference_hash};
+use crate::bank::named::{Anchor, Event, reference_hash};
 use crate::base::types::Time;
 use crate::shard::Notice;
 use crate::wal::{Disk, DiskFile};

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::index::LATE_NANOS;
 use super::run::{self, PageCache, Probe, Record, Topic};
 use super::view::{Doubt, Source, View};
-use crate::bank::{Event, Line, index_hash};
+use crate::bank::named::{Event, Line, index_hash};
 use crate::ledger::{Entry, EntryKind, Page, Scope, Selection, Stamp, reversal};
 use crate::wal::Disk;
 

@@ -4,7 +4,7 @@
 //! time, and each side for its own accounts afterwards. A question about one account needs none
 //! of this, because its present owner has its whole past.
 
-use crate::bank::Row;
+use crate::bank::named::Row;
 use crate::base::config::{BucketMap, Buckets};
 use crate::base::types::ShardId;
 use crate::ledger::{Account, Selection, Stamp, bucket_of};

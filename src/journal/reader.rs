@@ -18,7 +18,7 @@ use super::ownership::Ownership;
 use super::run::{Record, Topic};
 use super::view::{Doubt, Source, View};
 use super::{excerpt, scans};
-use crate::bank::{index_hash, reference_hash};
+use crate::bank::named::{index_hash, reference_hash};
 use crate::base::types::ShardId;
 use crate::ledger::cost::Cost;
 use crate::ledger::{

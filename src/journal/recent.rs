@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::copies::{Extent, JournalCopy, overlay};
 use super::files;
 use super::stored::Inventory;
-use crate::bank::Event;
+use crate::bank::named::Event;
 use crate::base::types::Value;
 use crate::shard::Shard;
 use crate::wal::SharedDisk;

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
 use super::files;
-use crate::bank::Anchor;
+use crate::bank::named::Anchor;
 use crate::bank::prefetch;
 use crate::base::codec;
 use crate::base::hash::crc32c;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::cold::location;
 use super::files::{self, HEADER_BYTES, Header, PREFIX, REJECTED};
 use super::run::{self, Run};
-use crate::bank::Anchor;
+use crate::bank::named::Anchor;
 use crate::wal::{Disk, DiskFile};
 
 /// A file of a journal, as its name and its header describe it. Nothing of this is verified.

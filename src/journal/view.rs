@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::cold::{Proof, Volume};
 use super::files::{HEADER_BYTES, Header, Span};
 use super::run::{BadRun, Run};
-use crate::bank::Event;
+use crate::bank::named::Event;
 use crate::shard::{Piece, Progress};
 use crate::wal::{Disk, DiskFile};
 

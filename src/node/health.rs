@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bank::SplitStatus;
+use crate::bank::named::SplitStatus;
 use crate::base::config::Rules;
 use crate::base::config::{Cut, Topology};
 use crate::base::types::{NodeId, ShardId};

@@ -1,6 +1,6 @@
 //! Translates between the rows of a report and those of the coordinator thread.
 
-use crate::bank::numbered::reservations::{Intent, Ttl};
+use crate::bank::command::{Intent, Ttl};
 use crate::runner::coordinator_thread::{Row, Segment};
 use crate::runner::report::{Performance, Refusal, RowOutcome, RowReport};
 use crate::runner::set_file::{Action, Command, Keyed};

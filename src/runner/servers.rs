@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::bank::{Committed, Event, HeldLocks};
+use crate::bank::Committed;
+use crate::bank::named::Event;
 use crate::base::codec::WireFeature;
 use crate::base::config::Topology;
 use crate::base::config::rules::Feature;
@@ -14,6 +15,7 @@ use crate::base::types::{AccountId, NodeId, ShardId, Slot};
 use crate::ledger::bucket_of;
 use crate::net::admin::activity::Sample;
 use crate::net::admin::command::{AdminCommand, LogDetail, Report, ServerLog};
+use crate::net::admin::held_locks::HeldLocks;
 use crate::net::admin::status::Status;
 use crate::net::connections::Context;
 use crate::operate::health::poll::settled;

@@ -39,7 +39,7 @@ impl Shard {
             self.journal.0.applied(slot, head, self.bank.ledger().head(), effects.events.bytes());
             committed += effects.commits;
             half_commits += self.half_commits(&effects);
-            aborted.append(&mut effects.aborted);
+            aborted.append(&mut effects.tally.aborted);
             // There is none for a slot that this leader found in its election.
             let batch = self.requests.take_batch(slot);
             if self.leading.is_some() {
@@ -60,7 +60,7 @@ impl Shard {
     fn half_commits(&self, effects: &Effects) -> u64 {
         let shard = self.settings.shard;
         let of_others =
-            effects.transactions.iter().filter(|(_, participants)| participants[0] != shard).count();
+            effects.tally.transactions.iter().filter(|(_, participants)| participants[0] != shard).count();
         2 * (effects.commits - of_others as u64) - effects.singles_across
     }
 

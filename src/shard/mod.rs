@@ -264,7 +264,7 @@ impl Shard {
 
     /// Handles one input.
     pub fn step(&mut self, now: Time, input: Input, out: &mut Output) {
-        let counted = self.bank.ledger().counted_clusters();
+        let counted = self.bank.counted_clusters();
         if counted > self.settings.roster.clusters() {
             out.unlisted = Some(UnlistedCluster(counted));
             return;
@@ -475,7 +475,7 @@ impl Shard {
     }
 
     fn on_testimony(&mut self, now: Time, testimony: &witness::Testimony, out: &mut Output) {
-        let counted = self.bank.ledger().counted_clusters();
+        let counted = self.bank.counted_clusters();
         self.witness_mut().into_iter().for_each(|witness| witness.count(counted));
         self.rollback.on_testimony(now, testimony, &mut self.replica, out);
         self.step_aside(now, out);

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::bank::Fingerprint;
-use crate::bank::numbered::reservations::Intent;
+use crate::bank::command::Intent;
 use crate::bank::numbered::transaction;
 use crate::base::types::{AccountId, KeyText, NodeId, Reason, Slot, Time, Transfer, TxnId};
 use crate::ledger::Cause;

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::bank::numbered::keys::ShardTime;
-use crate::bank::numbered::reservations::{Intent, Ttl};
+use crate::bank::command::ShardTime;
+use crate::bank::command::{Intent, Ttl};
 use crate::bank::numbered::transaction;
 use crate::base::types::{AccountId, KeyText, Transfer, Transfers};
 use crate::sim::chaos::Run;

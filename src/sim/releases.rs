@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use crate::bank::command::Intent;
 use crate::bank::command::{self, Command};
-use crate::bank::numbered::reservations::Intent;
 use crate::base::config::rules::Feature;
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::rules::LEVEL_OF_0_2;

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bank::numbered::reservations::Intent;
+use crate::bank::command::Intent;
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, KeyText, Transfer};
 use crate::sim::clients::{Asked, accounts_of};

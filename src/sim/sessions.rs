@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bank::{Span, Status};
+use crate::bank::Status;
+use crate::bank::command::Span;
 use crate::base::types::{Session, ShardId, TxnId};
 use crate::sim::coverage::{Coverage, Seen};
 

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::bank::SplitStatus;
 use crate::bank::command::SplitStep;
+use crate::bank::named::SplitStatus;
 use crate::bank::named::split_plan::{self, Next};
 use crate::base::config::rules::Feature;
 use crate::base::config::rules::LEVEL_OF_0_4;

@@ -1,7 +1,8 @@
 //! Short descriptions of messages for logs, with the transactions that they contain.
 
+use crate::bank::command::Span;
 use crate::bank::command::{self, Command, Range};
-use crate::bank::{BlockResult, Fingerprint, Note, Span, Status};
+use crate::bank::{BlockResult, Fingerprint, Note, Status};
 use crate::base::config::Rules;
 use crate::base::types::{ShardId, Slot, TxnId, Value, Vote};
 use crate::paxos::Message;
@@ -202,9 +203,9 @@ fn status(status: &Status) -> String {
 
 fn noted(one: &Status, note: Option<Note>) -> String {
     match note {
-        None => status(one),
-        Some(Note::Stamp(stamp)) => format!("{} {stamp}", status(one)),
-        Some(Note::Decline(decline)) => format!("NO {}", decline.cause),
+        Some(note) if let Some(stamp) = note.stamp() => format!("{} {stamp}", status(one)),
+        Some(note) if let Some(decline) = note.decline() => format!("NO {}", decline.cause),
+        _ => status(one),
     }
 }
 

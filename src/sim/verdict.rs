@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use crate::bank::numbered::reservations::Intent;
+use crate::bank::command::Intent;
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, KeyText, Reason, TxnId};
 use crate::ledger::Request;

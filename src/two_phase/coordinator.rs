@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use smol_str::SmolStr;
 
+use crate::bank::client_id_window;
 use crate::bank::command::Range;
-use crate::bank::{check_form, client_id_window};
+use crate::bank::numbered::transaction::check_form;
 use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Cut, Limits, Placement, Roster, Timeouts, Topology};
 use crate::base::types::{AccountId, Incidental, NodeId, Reason, Session, ShardId, Time, Transfer};

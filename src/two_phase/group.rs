@@ -2,8 +2,8 @@
 //! them in one request, and each transaction has its own verdict. They share retries and fences: if
 //! one of them is unknown, the others usually are, too.
 
+use crate::bank::KeyAnswer;
 use crate::bank::command::{self, GuardBlock, Range};
-use crate::bank::numbered::keys::KeyAnswer;
 use crate::bank::{Fingerprint, Note, Status};
 use crate::base::config::Topology;
 use crate::base::types::{Reason, ShardId, Time};

@@ -8,9 +8,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::bank::numbered::reservations::{Intent, Ttl};
+use crate::bank::Fingerprint;
+use crate::bank::command::Span;
+use crate::bank::command::{Intent, Ttl};
 use crate::bank::numbered::statement::Statement;
-use crate::bank::{Fingerprint, Span};
 use crate::base::types::{
     AccountId, Ballot, KeyText, NodeId, Reason, Session, ShardId, Time, Transfer, Transfers, TxnId, Value,
 };

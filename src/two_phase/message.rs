@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::bank::numbered::keys::ShardTime;
+use crate::bank::command::ShardTime;
 use crate::bank::numbered::statement::Statement;
 use crate::bank::{BlockResult, Fingerprint};
 use crate::base::config::Cut;

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::bank::numbered::keys::KeyAnswer;
+use crate::bank::KeyAnswer;
 use crate::base::config::Timeouts;
 use crate::base::types::Time;
 use crate::two_phase::admission::queue::{AdmissionQueue, Unsent, Wait, Work};

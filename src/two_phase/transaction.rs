@@ -9,11 +9,12 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 use smol_str::SmolStr;
 
+use crate::bank::Fingerprint;
+use crate::bank::command::ShardTime;
 use crate::bank::command::{self, Range};
-use crate::bank::numbered::keys::ShardTime;
-use crate::bank::numbered::reservations::{Deadline, Intent, Ttl};
+use crate::bank::command::{Deadline, Intent, Ttl};
 use crate::bank::numbered::transaction;
-use crate::bank::{Fingerprint, validate};
+use crate::bank::numbered::transaction::validate;
 use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Topology};
 use crate::base::types::{AccountId, KeyText, Reason, ShardId, Transfer, Transfers, TxnId};

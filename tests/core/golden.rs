@@ -45,7 +45,7 @@ use std::str::FromStr;
 use goldenscript::{ArgumentConsumer, Command, Context};
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::config::{Limits, Locks, Timeouts, Topology};
-use shardpaxosbank::internal::bank::numbered::reservations::{Intent, Ttl};
+use shardpaxosbank::internal::bank::command::{Intent, Ttl};
 use shardpaxosbank::internal::resp;
 use shardpaxosbank::internal::sim::releases::Releases;
 use shardpaxosbank::internal::sim::{Harm, Options, Place, Trace, Weather, World};

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::Value;
 use shardpaxosbank::client::Bank;
-use shardpaxosbank::internal::bank::Event;
+use shardpaxosbank::internal::bank::named::Event;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request};
 
 use crate::support::processes::{Processes, name_in};

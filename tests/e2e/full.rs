@@ -18,7 +18,7 @@ use shardpaxosbank::config::{Timeouts, Topology};
 use shardpaxosbank::internal::admin::command::{AdminCommand, Report};
 use shardpaxosbank::internal::admin::status::Role;
 use shardpaxosbank::internal::admin::status::Status;
-use shardpaxosbank::internal::bank::numbered::reservations::Intent;
+use shardpaxosbank::internal::bank::command::Intent;
 use shardpaxosbank::internal::clock::Clock;
 use shardpaxosbank::internal::net::connections::{Audience, Context};
 use shardpaxosbank::internal::net::{Address, listen};

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use shardpaxosbank::internal::bank::numbered::reservations::{Intent, Ttl};
+use shardpaxosbank::internal::bank::command::{Intent, Ttl};
 use shardpaxosbank::internal::two_phase::Outcome::{Aborted, Committed, NotReserved};
 use shardpaxosbank::internal::two_phase::{Op, Outcome};
 use shardpaxosbank::types::Reason::IdReused;

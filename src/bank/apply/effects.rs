@@ -1,21 +1,12 @@
 //! The effects of a slot beside the new state.
 
-use serde::{Deserialize, Serialize};
-use smallvec::SmallVec;
-
-use crate::bank::command::Range;
+use crate::bank::BlockResult;
+use crate::bank::Committed;
+use crate::bank::named::Events;
 use crate::bank::numbered::commit_list;
-use crate::bank::participant::locks::Leg;
-use crate::bank::{BlockResult, Events, Note, Status};
-use crate::base::types::{Reason, Session, ShardId, Slot, Transfer, TxnId, Value};
-
-/// A transaction that took effect at this shard, in log order.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub struct Committed {
-    pub slot: Slot,
-    pub id: TxnId,
-    pub transfer: Transfer,
-}
+use crate::bank::numbered::lock::Leg;
+use crate::bank::participant::Tally;
+use crate::base::types::{Session, Slot, Value};
 
 /// A slot or an image needs rules that this server does not support.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, thiserror::Error)]
@@ -47,19 +38,10 @@ pub struct Effects {
     pub singles_across: u64,
     /// The committed transactions, encoded for the log: see [`crate::bank::numbered::commit_list`].
     pub history: Vec<u8>,
-    /// The committed transactions of several transfers that other shards took part in, too, each
-    /// with all participants.
-    pub transactions: Vec<(TxnId, SmallVec<[ShardId; 4]>)>,
+    pub tally: Tally,
     /// Everything that has happened to named accounts. Their transactions count in `commits` and
     /// `transactions` if they move money, but are no part of `history`.
     pub events: Events,
-    /// Transactions that became in doubt; consecutive ones form one range.
-    pub prepared: Vec<Range>,
-    /// Transactions that are no longer in doubt, in the same form.
-    pub settled: Vec<Range>,
-    /// One entry for each transaction that aborted here: the reason of this shard, or `None` if
-    /// another shard voted NO.
-    pub aborted: Vec<Option<Reason>>,
     /// Sessions of this shard that were opened or used.
     pub used: Vec<Session>,
     /// There was no room for a session that a client wanted to open.
@@ -67,9 +49,6 @@ pub struct Effects {
     /// Why this slot could not be applied. The server has to stop.
     pub newer_rules: Option<NewerRules>,
     /// Scratch space for the current block.
-    pub(super) statuses: Vec<Status>,
-    pub(super) notes: Vec<Option<Note>>,
-    pub(super) stamps: Vec<(u64, Note)>,
     pub(super) legs: Vec<Leg>,
     pub(super) block_commits: commit_list::BlockCommits,
 }
@@ -92,11 +71,8 @@ impl Effects {
         self.commits = 0;
         self.singles_across = 0;
         self.history.clear();
-        self.transactions.clear();
+        self.tally.clear();
         self.events.clear();
-        self.prepared.clear();
-        self.settled.clear();
-        self.aborted.clear();
         self.used.clear();
         self.crowded = false;
         self.newer_rules = None;

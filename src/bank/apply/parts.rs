@@ -1,27 +1,266 @@
-//! Lists the state of a bank as [`Part`]s and tables, and builds a bank from the parts of an image.
+//! The state of a shard, as a sequence of [`Part`]s.
 //!
-//! The digest and the image both follow from these lists. A new table needs an entry in
+//! The digest has one share for each part (P4), and an image has the parts one after the other.
+//! Both follow from the lists in this file. A new table needs a variant of `Part`, an entry in
 //! [`Bank::tables`] and a line in [`Bank::restore`].
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::sync::Arc;
 
-use super::Bank;
-use crate::bank::apply::part::{Part, StateTable};
+use serde::{Deserialize, Serialize};
+
+use super::kinds::Accounts;
+use super::users::records_share;
+use super::{Bank, Lock, NewerRules, UserRecords};
+use crate::bank::ImageError;
+use crate::bank::named::{Anchor, Growth, KeyUse, LedgerLock, NamedReservation, Row, rows_share};
 use crate::bank::numbered::balances::Balances;
-use crate::bank::numbered::keys::{Clock, Keys};
-use crate::bank::numbered::locked::LockedAccounts;
-use crate::bank::numbered::reservations::Reservations;
-use crate::bank::participant::locks::{GeneralRecord, Lock, LockTable, PlainRecord};
-use crate::bank::participant::notes::Notes;
-use crate::bank::participant::sessions::Sessions;
-use crate::bank::tables::digest::Shares;
-use crate::bank::{ImageError, Ledger, UserRecords};
-use crate::base::config::limits::LOCK_BYTES;
-use crate::base::config::rules::Feature;
+use crate::bank::numbered::keys::{Clock, KeyEntry};
+use crate::bank::numbered::lock::{GeneralRecord, NumberedLock, PlainRecord};
+use crate::bank::numbered::reservations::Reservation;
+use crate::bank::participant::Participant;
+use crate::bank::participant::expired_sessions::span_share;
+use crate::bank::participant::notes::{SessionNotes, notes_share};
+use crate::bank::participant::session::SessionState;
+use crate::bank::participant::session_table::session_share;
+use crate::bank::tables::digest::{
+    FLOOR, ISSUED, MORE_SESSIONS, NAMED_HEAD, RULES, Shares, TOTAL, TRAIL, bytes_share, digest_balances,
+    member_share, share, share_of,
+};
+use crate::bank::tables::hash_table::Entry;
+use crate::bank::tables::{Impossible, PART_LENGTH_BYTES, StateTable};
+use crate::base::codec;
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Rules, Topology};
-use crate::base::types::{ShardId, Slot, SnapshotInfo, TxnId};
+use crate::base::types::records::Records;
+use crate::base::types::{NodeId, Rejoined, Session, ShardId, Slot, SnapshotInfo, TxnId};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Part {
+    NextSession(u64),
+    Trail(u64),
+    Floor(ShardId, u64),
+    Session(Session, Arc<SessionState>),
+    /// Follows the session that it belongs to.
+    Lock(TxnId, PlainRecord),
+    Member(NodeId, Rejoined),
+    /// Precedes all locks. A bank with the first rules has no such part.
+    Rules(Rules),
+    /// The first and the last session of a span of expired ones (T7).
+    Expired(Session, Session),
+    /// The shard issues more sessions than at first.
+    MoreSessions,
+    /// Follows the session that it belongs to.
+    GeneralLock(TxnId, Arc<GeneralRecord>),
+    Clock(Clock),
+    /// The keys of one bucket, or as many of them as fit into a part.
+    Keys(Vec<KeyEntry>),
+    /// The reservations of one bucket, or as many of them as fit into a part. They precede all
+    /// locks, because a lock may spend one.
+    Reservations(Vec<Reservation>),
+    /// The number of accounts in the bank, if it has grown.
+    TotalAccounts(u64),
+    /// The number by which the digest knows an account, and the balances from that account on.
+    /// They precede everything that refers to accounts. Only later accounts are stored in this
+    /// form.
+    Balances(u64, Vec<u64>),
+    /// The time of the shard once it has any, the end of its journal, and the position before which
+    /// it has forgotten keys.
+    LedgerHead {
+        time: u64,
+        head: Anchor,
+        forgotten: u64,
+    },
+    /// The position of a named account, and the accounts from there on. They precede everything
+    /// that refers to them.
+    NamedAccounts(u32, Arc<Vec<Row>>),
+    /// Consecutive uses of keys of named accounts, oldest first.
+    LastingKeys(Vec<KeyUse>),
+    /// Their reservations in one bucket, or as many of them as fit into a part.
+    NamedReservations(Vec<NamedReservation>),
+    /// Follows its session and its reservation.
+    LedgerLock(TxnId, Arc<LedgerLock>),
+    Notes(Session, Arc<SessionNotes>),
+    Users(Arc<Records>),
+    /// A bank that has never begun to split has no such part.
+    Growth(Box<Growth>),
+}
+
+/// The number of [`Part::Rules`] in its encoding, which its level follows.
+const RULES_PART: u32 = 6;
+
+impl Part {
+    /// Appends the part to an image, behind its length.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let start = out.len() + PART_LENGTH_BYTES;
+        out.resize(start, 0);
+        codec::encode(self, out);
+        let length = (out.len() - start) as u32;
+        out[start - PART_LENGTH_BYTES..start].copy_from_slice(&length.to_le_bytes());
+    }
+
+    /// The number of bytes that [`Part::encode`] appends.
+    pub fn bytes(&self) -> u64 {
+        (PART_LENGTH_BYTES + codec::encoded_len(self)) as u64
+    }
+
+    /// Decodes a part without its length.
+    ///
+    /// # Errors
+    ///
+    /// No release writes such a part, or only later ones do.
+    pub fn decode(bytes: &[u8]) -> Result<Part, ImageError> {
+        // Later releases may give this part more fields, or put unknown parts behind it.
+        if let Some((kind, [a, b, c, d, ..])) = bytes.split_first_chunk()
+            && *kind == RULES_PART.to_le_bytes()
+            && let level = u32::from_le_bytes([*a, *b, *c, *d])
+            && level > HIGHEST_LEVEL
+        {
+            return Err(ImageError::NewerRules(NewerRules { level, release: None }));
+        }
+        codec::decode(bytes).map_err(|error| ImageError::Undecodable(error.to_string()))
+    }
+
+    /// The part's share of the digest.
+    pub(crate) fn share(&self) -> u64 {
+        match self {
+            Part::NextSession(number) => share(ISSUED, 0, *number),
+            Part::Trail(trail) => share(TRAIL, 0, *trail),
+            Part::Floor(issuer, floor) => share(FLOOR, u64::from(issuer.0), *floor),
+            Part::Session(session, state) => session_share(*session, state),
+            Part::Lock(id, record) => record.share(*id),
+            Part::Member(server, member) => member_share(*server, member),
+            Part::Rules(rules) => share(RULES, u64::from(rules.level), rules.locks as u64),
+            Part::Expired(first, last) => span_share(*first, *last),
+            Part::MoreSessions => share(MORE_SESSIONS, 0, 0),
+            Part::GeneralLock(id, record) => record.share(*id),
+            Part::Clock(clock) => clock.share(),
+            Part::Keys(entries) => entries.iter().map(Entry::share).collect::<Shares>().sum(),
+            Part::Reservations(all) => all.iter().map(Entry::share).collect::<Shares>().sum(),
+            Part::TotalAccounts(total) => share(TOTAL, 0, *total),
+            Part::Balances(first, balances) => digest_balances(*first, balances.iter().copied()),
+            Part::LedgerHead { time, head, forgotten } => {
+                bytes_share(share_of(share(NAMED_HEAD, *time, head.position), *forgotten), &head.hash)
+            }
+            Part::NamedAccounts(first, rows) => rows_share(*first, rows),
+            Part::LastingKeys(keys) => keys.iter().map(KeyUse::share).collect::<Shares>().sum(),
+            Part::NamedReservations(all) => all.iter().map(Entry::share).collect::<Shares>().sum(),
+            Part::LedgerLock(id, record) => record.share(*id),
+            Part::Notes(session, notes) => notes_share(*session, notes),
+            Part::Users(records) => records_share(records),
+            Part::Growth(growth) => growth.share(),
+        }
+    }
+}
+
+impl From<(Session, Session)> for Part {
+    fn from((first, last): (Session, Session)) -> Part {
+        Part::Expired(first, last)
+    }
+}
+
+impl From<(Session, Arc<SessionState>)> for Part {
+    fn from((session, state): (Session, Arc<SessionState>)) -> Part {
+        Part::Session(session, state)
+    }
+}
+
+impl From<(Session, Arc<SessionNotes>)> for Part {
+    fn from((session, notes): (Session, Arc<SessionNotes>)) -> Part {
+        Part::Notes(session, notes)
+    }
+}
+
+impl From<(TxnId, Lock)> for Part {
+    fn from((id, lock): (TxnId, Lock)) -> Part {
+        match lock {
+            Lock::Numbered(NumberedLock::Plain(record, _)) => Part::Lock(id, record),
+            Lock::Numbered(NumberedLock::General(record, _)) => Part::GeneralLock(id, record),
+            Lock::Named(record) => Part::LedgerLock(id, record),
+        }
+    }
+}
+
+impl From<Vec<KeyEntry>> for Part {
+    fn from(keys: Vec<KeyEntry>) -> Part {
+        Part::Keys(keys)
+    }
+}
+
+impl From<Vec<Reservation>> for Part {
+    fn from(all: Vec<Reservation>) -> Part {
+        Part::Reservations(all)
+    }
+}
+
+impl From<(u32, Arc<Vec<Row>>)> for Part {
+    fn from((first, rows): (u32, Arc<Vec<Row>>)) -> Part {
+        Part::NamedAccounts(first, rows)
+    }
+}
+
+impl From<Vec<KeyUse>> for Part {
+    fn from(uses: Vec<KeyUse>) -> Part {
+        Part::LastingKeys(uses)
+    }
+}
+
+impl From<Vec<NamedReservation>> for Part {
+    fn from(all: Vec<NamedReservation>) -> Part {
+        Part::NamedReservations(all)
+    }
+}
+
+impl From<Arc<Records>> for Part {
+    fn from(records: Arc<Records>) -> Part {
+        Part::Users(records)
+    }
+}
+
+/// Any [`StateTable`] of a bank, with the same methods.
+pub(crate) trait AnyTable: Debug + Send + Sync {
+    fn share(&self) -> u64;
+    fn image_bytes(&self, max_part_bytes: usize) -> u64;
+    /// A clone, which an image empties.
+    fn snapshot(&self) -> Box<dyn AnyTable>;
+    fn pop_parts(&mut self, max_part_bytes: usize, write: &mut dyn FnMut(Part)) -> Option<()>;
+    fn free_some(&mut self) -> Option<()>;
+}
+
+impl<T: StateTable<Part: Into<Part>>> AnyTable for T {
+    fn share(&self) -> u64 {
+        StateTable::share(self)
+    }
+
+    fn image_bytes(&self, max_part_bytes: usize) -> u64 {
+        StateTable::image_bytes(self, max_part_bytes)
+    }
+
+    fn snapshot(&self) -> Box<dyn AnyTable> {
+        Box::new(self.clone())
+    }
+
+    fn pop_parts(&mut self, max_part_bytes: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
+        StateTable::pop_parts(self, max_part_bytes, &mut |part| write(part.into()))
+    }
+
+    fn free_some(&mut self) -> Option<()> {
+        StateTable::free_some(self)
+    }
+}
+
+impl Clone for Box<dyn AnyTable> {
+    fn clone(&self) -> Box<dyn AnyTable> {
+        (**self).snapshot()
+    }
+}
+
+impl From<Impossible> for ImageError {
+    fn from(Impossible(what): Impossible) -> ImageError {
+        ImageError::Impossible(what)
+    }
+}
 
 impl Bank {
     /// A digest of the whole state and of all states before it. It is equal on all servers of a
@@ -29,37 +268,57 @@ impl Bank {
     /// digests differ for ever, even if their balances become equal again. So servers that agree at
     /// a slot agree at all slots before it.
     pub fn digest(&self) -> u64 {
-        let mut shares: Shares = self.tables().into_iter().map(StateTable::share).collect();
+        let mut shares: Shares = self.tables().into_iter().map(AnyTable::share).collect();
         self.first_parts().chain(self.last_parts()).for_each(|part| shares.add(part.share()));
-        shares.sum().wrapping_add(self.balances.share())
+        shares.sum().wrapping_add(self.balances().share())
     }
 
     pub(crate) fn balances(&self) -> &Balances {
-        &self.balances
+        &self.accounts.numbered.balances
     }
 
     /// The tables in the order of an image.
-    pub(in crate::bank) fn tables(&self) -> [&dyn StateTable; 10] {
-        let ([expired, known], [accounts, keys, reservations]) =
-            (self.sessions.tables(), self.ledger.tables());
-        let (numbered, locks, users) = (self.reservations.table(), &self.locks, &self.users);
-        [expired, numbered, known, accounts, keys, reservations, locks, &self.keys.table, &self.notes, users]
+    pub(in crate::bank) fn tables(&self) -> [&dyn AnyTable; 10] {
+        let Participant { sessions, locks, notes, .. } = &self.participant;
+        let (expired, known) = sessions.tables();
+        let (rows, lasting_keys, holds) = self.ledger().tables();
+        let reservations = self.reservations().table();
+        [
+            expired,
+            reservations,
+            known,
+            rows,
+            lasting_keys,
+            holds,
+            locks,
+            &self.keys().table,
+            notes,
+            &self.users,
+        ]
     }
 
     /// The few parts that precede the tables. A part that has its first value is left out, so that
     /// the states of old logs keep their digests.
     pub(in crate::bank) fn first_parts(&self) -> impl Iterator<Item = Part> + '_ {
-        let clock = self.keys.clock();
+        let clock = self.keys().clock();
+        let ledger = self.ledger();
+        let head =
+            Part::LedgerHead { time: ledger.time(), head: ledger.head(), forgotten: ledger.forgotten() };
         let numbers = [
-            Some(Part::NextSession(self.sessions.next_number())),
+            Some(Part::NextSession(self.sessions().next_number())),
             Some(Part::Trail(self.trail)),
-            (self.rules != Rules::FIRST).then_some(Part::Rules(self.rules)),
-            self.sessions.issues_more().then_some(Part::MoreSessions),
+            (self.rules() != Rules::FIRST).then_some(Part::Rules(self.rules())),
+            self.sessions().issues_more().then_some(Part::MoreSessions),
             (clock != Clock::default()).then_some(Part::Clock(clock)),
-            self.ledger.head_part(),
-            self.ledger.growth_part(),
+            (ledger.time() > 0).then_some(head),
+            ledger.growth_part().map(|growth| Part::Growth(Box::new(growth))),
         ];
-        numbers.into_iter().flatten().chain(self.sessions.floor_parts()).chain(self.balances.total_part())
+        let floors = self.sessions().floors().map(|(issuer, floor)| Part::Floor(issuer, floor));
+        numbers
+            .into_iter()
+            .flatten()
+            .chain(floors)
+            .chain(self.balances().grown_total().map(Part::TotalAccounts))
     }
 
     /// The few parts that follow the tables.
@@ -73,17 +332,9 @@ impl Bank {
         Bank {
             topology,
             shard,
-            rules: Rules::FIRST,
             highest_level: HIGHEST_LEVEL,
-            lock_bytes: LOCK_BYTES,
-            balances: Balances::empty(topology, shard),
-            locks: LockTable::default(),
-            locked: LockedAccounts::default(),
-            sessions: Sessions::new(shard, topology.clusters),
-            keys: Keys::default(),
-            reservations: Reservations::default(),
-            ledger: Ledger::new(topology.placement(), shard),
-            notes: Notes::default(),
+            participant: Participant::new(shard, topology.clusters),
+            accounts: Accounts::new(topology, shard),
             users: UserRecords::default(),
             members: BTreeMap::new(),
             trail: 0,
@@ -91,72 +342,72 @@ impl Bank {
         }
     }
 
-    /// Offers the next part of an image to everything that has state, and each reads its own parts.
-    /// A part that comes twice, or that nobody reads, leaves a digest that [`Bank::complete`]
-    /// refuses.
+    /// Reads the next part of an image. A part that comes twice leaves a digest that
+    /// [`Bank::complete`] refuses.
     ///
     /// # Errors
     ///
     /// No bank can have this part together with the earlier ones.
     pub(in crate::bank) fn restore(&mut self, part: Part) -> Result<(), ImageError> {
-        self.balances.restore(&part)?;
-        self.sessions.restore(&part)?;
-        self.keys.restore(&part);
-        self.reservations.restore(&part, &self.balances)?;
-        self.ledger.restore(&part)?;
-        self.notes.restore(&part)?;
+        let Participant { rules, sessions, notes, .. } = &mut self.participant;
+        let Accounts { numbered, named } = &mut self.accounts;
         match part {
             Part::Trail(trail) => self.trail = trail,
-            Part::Rules(rules) => self.rules = rules,
             Part::Member(server, member) => _ = self.members.insert(server, member),
             Part::Users(records) => _ = self.users.merge(&records),
-            Part::Lock(id, record) => self.restore_lock(id, self.plain_lock(record))?,
-            Part::GeneralLock(id, record) => self.restore_lock(id, self.general_lock(record))?,
+            Part::Rules(stored) => {
+                *rules = stored;
+                numbered.rules = stored;
+            }
+            Part::NextSession(number) => sessions.restore_next_number(number)?,
+            Part::MoreSessions => sessions.restore_more_sessions(),
+            Part::Floor(issuer, floor) => sessions.restore_floor(issuer, floor),
+            Part::Expired(first, last) => sessions.restore_expired(first, last),
+            Part::Session(session, state) => sessions.restore_session(session, state),
+            Part::Notes(session, all) => notes.restore(session, &all)?,
+            Part::TotalAccounts(total) => numbered.balances.restore_total(total),
+            Part::Balances(_, all) => numbered.balances.restore(&all)?,
+            Part::Clock(clock) => numbered.keys.restore_clock(clock),
+            Part::Keys(entries) => {
+                for entry in entries {
+                    numbered.keys.table.insert(entry);
+                }
+            }
+            Part::Reservations(all) => numbered.reservations.restore(&all, &numbered.balances)?,
+            Part::LedgerHead { time, head, forgotten } => named.restore_head(time, head, forgotten),
+            Part::Growth(growth) => named.restore_growth(*growth),
+            Part::NamedAccounts(first, rows) => named.restore_accounts(first, &rows)?,
+            Part::LastingKeys(uses) => named.restore_keys(&uses)?,
+            Part::NamedReservations(all) => named.restore_reservations(all)?,
+            Part::Lock(id, record) => {
+                let lock = numbered.plain_lock(record).filter(|lock| numbered.restore_lock(lock));
+                self.restore_lock(id, lock.map(Lock::Numbered))?;
+            }
+            Part::GeneralLock(id, record) => {
+                let lock = numbered.general_lock(record).filter(|lock| numbered.restore_lock(lock));
+                self.restore_lock(id, lock.map(Lock::Numbered))?;
+            }
             Part::LedgerLock(id, record) => {
-                let lock = self.ledger.restore_lock(&record).then(|| Lock::of_ledger(record));
+                let lock = named.restore_lock(&record).then_some(Lock::Named(record));
                 self.restore_lock(id, lock)?;
             }
-            _ => {}
         }
         Ok(())
     }
 
-    /// The lock that a record stands for. An image has no legs, so they are planned again.
-    fn plain_lock(&self, record: PlainRecord) -> Option<Lock> {
-        Some(Lock::plain(record, self.cross_shard_leg(&record.transfer).ok()?))
-    }
-
-    fn general_lock(&self, record: Arc<GeneralRecord>) -> Option<Lock> {
-        let mut legs = Vec::new();
-        match (record.key.and_then(|key| self.reservations.get(key)), &record.transfers[..]) {
-            (Some(reservation), all @ [first, ..]) if reservation.covers(first) => {
-                self.post_legs(reservation, all.iter().copied(), |_| true, &mut legs).ok()?;
-            }
-            (Some(_), _) => return None,
-            (None, transfers) => self.net_legs(transfers.iter().copied(), |_| true, &mut legs).ok()?,
-        }
-        Some(Lock::general(record, &legs))
-    }
-
+    /// Adds a lock to the table, if its accounts have accepted it and its register says YES.
     fn restore_lock(&mut self, id: TxnId, lock: Option<Lock>) -> Result<(), ImageError> {
-        let is_first = self.locks.get(&id).is_none();
-        let lock = lock.filter(|lock| is_first && self.sessions.is_undecided(id, lock.name()));
-        let lock = lock.ok_or(ImageError::Lock(id))?;
-        for leg in lock.legs() {
-            if !self.rules.has(Feature::DebitsAtVote) && self.balances.get(leg.index).is_locked() {
-                return Err(ImageError::Lock(id));
-            }
-            self.mark_locked(*leg);
-        }
-        self.locks.insert(id, lock);
+        let is_first = self.locks().get(&id).is_none();
+        let lock = lock.filter(|lock| is_first && self.sessions().is_undecided(id, lock.name()));
+        self.participant.locks.insert(id, lock.ok_or(ImageError::Lock(id))?);
         Ok(())
     }
 
     /// Ends the construction, and checks that it has led to the state of this snapshot (P4).
     pub(in crate::bank) fn complete(&mut self, cut: SnapshotInfo) -> Result<(), ImageError> {
-        self.locks.flush();
+        self.participant.locks.flush();
         self.applied = cut.slot;
-        if !self.balances.is_complete() {
+        if !self.balances().is_complete() {
             return Err(ImageError::Impossible("it has the wrong number of accounts"));
         }
         if self.digest() != cut.digest {

@@ -18,8 +18,10 @@
 //! A child without its cut loses its copy, which may have events that its parent lacks (G10).
 
 use super::{Bank, Effects, StoppedShards};
+use crate::bank::named::Events;
+use crate::bank::participant::Participant;
 use crate::bank::participant::sessions::first_number_of;
-use crate::bank::{Events, Sessions, Status};
+use crate::bank::{Sessions, Status};
 use crate::base::config::rules::Feature;
 use crate::base::types::{Session, ShardId, Slot, Value};
 use crate::ledger::Stamp;
@@ -79,26 +81,28 @@ fn begin<T>(
         // These numbers are also above those of other banks that were restored from the same copy,
         // unless the clock was set back between the two restorations.
         let by_the_clock = first_number_of(seconds);
-        let copied = bank.sessions.next_number();
+        let copied = bank.participant.sessions.next_number();
         let next = if by_the_clock > copied { by_the_clock } else { copied + SINCE_THE_COPY };
         if next + SINCE_THE_COPY > Session::MAX_NUMBER {
             return Err(CannotBegin::NoNumbers(bank.shard));
         }
-        bank.sessions.skip_to(next);
+        bank.participant.sessions.skip_to(next);
         if bank.applied == Slot::ZERO {
             // A server keeps no snapshot of a state before the first slot.
             bank.apply(Slot(1), &Value::noop(), &mut Effects::default());
         }
     }
     let mut events = vec![Vec::new(); banks.len()];
-    let owners = banks.iter().filter(|bank| bank.ledger.has_buckets());
-    let settled = owners.map(|bank| bank.ledger.all_settled()).min().unwrap_or_default();
+    let owners = banks.iter().filter(|bank| bank.accounts.named.has_buckets());
+    let settled = owners.map(|bank| bank.accounts.named.all_settled()).min().unwrap_or_default();
     let outages: Vec<Option<u64>> =
-        banks.iter().map(|bank| is_recovery.then(|| bank.ledger.all_settled())).collect();
+        banks.iter().map(|bank| is_recovery.then(|| bank.accounts.named.all_settled())).collect();
     let mended = mend(&mut StoppedShards { banks, events: &mut events });
     raise_times(banks, seconds, settled, &outages, &mut events);
-    let issuers: Vec<Sessions> = banks.iter().map(|bank| bank.sessions.clone()).collect();
-    for Bank { sessions, locks, rules, notes, .. } in banks {
+    let issuers: Vec<Sessions> = banks.iter().map(|bank| bank.participant.sessions.clone()).collect();
+    for Participant { sessions, locks, rules, notes, .. } in
+        banks.iter_mut().map(|bank| &mut bank.participant)
+    {
         issuers.iter().for_each(|issuer| sessions.follow(issuer, rules.level));
         for session in notes.sessions().collect::<Vec<_>>() {
             notes.forget(session, sessions.mark(session));
@@ -113,23 +117,27 @@ fn begin<T>(
 
 /// Empties the ledgers of the shards without buckets, and lets all count the same clusters (G10).
 fn align_clusters(banks: &mut [Bank]) -> Result<(), CannotBegin> {
-    let counted = banks.iter().map(|bank| bank.ledger.counted_clusters()).max().unwrap_or_default();
-    if banks.iter().any(|bank| bank.ledger.added_clusters() > 0) && banks.len() < usize::from(counted) {
+    let counted = banks.iter().map(|bank| bank.accounts.named.counted_clusters()).max().unwrap_or_default();
+    if banks.iter().any(|bank| bank.accounts.named.added_clusters() > 0) && banks.len() < usize::from(counted)
+    {
         return Err(CannotBegin::Missing(ShardId(counted)));
     }
-    for cut in banks.iter().filter(|bank| bank.ledger.has_buckets()).flat_map(|bank| bank.ledger.map().cuts())
+    for cut in banks
+        .iter()
+        .filter(|bank| bank.accounts.named.has_buckets())
+        .flat_map(|bank| bank.accounts.named.map().cuts())
     {
-        let lacks_cut = |side: &ShardId| !banks[side.index()].ledger.map().cuts().contains(cut);
+        let lacks_cut = |side: &ShardId| !banks[side.index()].accounts.named.map().cuts().contains(cut);
         if let Some(side) = [cut.parent, cut.child].into_iter().find(lacks_cut) {
             return Err(CannotBegin::LacksCut(side));
         }
     }
     // Only the last counted cluster can get buckets, and only after all earlier ones.
-    let last_owner = banks.iter().filter_map(|bank| bank.ledger.map().owners().last()).max();
+    let last_owner = banks.iter().filter_map(|bank| bank.accounts.named.map().owners().last()).max();
     let counted = last_owner.map_or(counted, |last| counted.min(last.0 + 1));
     for bank in banks {
         bank.drop_copy();
-        bank.ledger.set_counted_clusters(counted);
+        bank.accounts.named.set_counted_clusters(counted);
     }
     Ok(())
 }
@@ -144,23 +152,27 @@ fn raise_times(
     outages: &[Option<u64>],
     events: &mut [Vec<u8>],
 ) {
-    let latest = banks.iter().map(|bank| bank.ledger.time()).max().unwrap_or_default();
+    let latest = banks.iter().map(|bank| bank.accounts.named.time()).max().unwrap_or_default();
     // The present second has begun, so the next one is beyond the clock.
     let clock = seconds.saturating_add(1).saturating_mul(1_000_000_000).min(Stamp::MAX_WALL_NANOS);
     for ((bank, outage), events) in banks.iter_mut().zip(outages).zip(events) {
-        if !bank.rules.has(Feature::NamedAccounts) {
+        if !bank.participant.rules.has(Feature::NamedAccounts) {
             continue;
         }
         let prolonged = outage.and_then(|outage| prolongation(bank, outage, clock));
         let mut restore = Events::default();
-        bank.ledger.begin_anew(clock.max(latest + 1), settled, prolonged, &mut restore);
+        bank.accounts.named.begin_anew(clock.max(latest + 1), settled, prolonged, &mut restore);
         events.extend_from_slice(restore.bytes());
     }
 }
 
 /// The nanoseconds that a shard adds to its reservations after an outage that began at this time.
 fn prolongation(bank: &Bank, outage: u64, clock: u64) -> Option<u64> {
-    let first_end = bank.ledger.next_deadline().filter(|_| bank.rules.has(Feature::ProlongedReservations))?;
+    let first_end = bank
+        .accounts
+        .named
+        .next_deadline()
+        .filter(|_| bank.participant.rules.has(Feature::ProlongedReservations))?;
     // A wrong clock may have put the shard's time ahead of its deadlines (L4).
     Some(clock.saturating_sub(outage.min(first_end)) + RESTART_NANOS)
 }
@@ -252,7 +264,7 @@ mod tests {
             begin_anew(&mut bank, SECONDS).expect("numbers are left");
             let settled = if votes == [true; 2] { [Some(7), Some(13)] } else { [Some(10); 2] };
             for shard in 0..2 {
-                assert_eq!((balances(&bank), bank[shard].locks.len()), (settled, 0), "{votes:?}");
+                assert_eq!((balances(&bank), bank[shard].locks().len()), (settled, 0), "{votes:?}");
                 // The client asks for the missing vote, if there is one, and then sends the
                 // outcome.
                 let vote = prepare(&mut bank[shard], session, 1);
@@ -276,7 +288,7 @@ mod tests {
             assert_eq!(vote.unpack(), Some(vec![Status::Yes]));
         }
         begin_anew(&mut bank, SECONDS).expect("numbers are left");
-        assert_eq!((balances(&bank), bank.map(|bank| bank.locks.len())), ([Some(10); 2], [0; 2]));
+        assert_eq!((balances(&bank), bank.map(|bank| bank.participant.locks.len())), ([Some(10); 2], [0; 2]));
     }
 
     /// The copied bank may have executed a transfer after the copy and told its client so.
@@ -301,7 +313,7 @@ mod tests {
     fn a_copy_from_before_the_first_stamp_tells_consumers_to_drop_everything() {
         let mut bank = new_bank().map(Bank::with_shipped_rules);
         for events in begin_anew(&mut bank, SECONDS).expect("numbers are left") {
-            let backups = crate::bank::Event::all(&events).map(|event| event.details.backup);
+            let backups = crate::bank::named::Event::all(&events).map(|event| event.details.backup);
             assert!(backups.eq([Some(0)]));
         }
     }
@@ -340,12 +352,12 @@ mod tests {
             copy = first.clone();
         }
         // Without a clock, each copy of a copy still gets numbers of its own.
-        let before = first[0].sessions.next_number();
+        let before = first[0].sessions().next_number();
         (0..10_000).for_each(|_| _ = begin_anew(&mut first, 0).expect("numbers are left"));
-        assert_eq!(first[0].sessions.next_number(), before + 10_000 * SINCE_THE_COPY);
+        assert_eq!(first[0].sessions().next_number(), before + 10_000 * SINCE_THE_COPY);
         begin_anew(&mut first, u64::MAX).expect("half of them are left");
         let why = (0..).find_map(|_| begin_anew(&mut first, 0).err());
-        assert!(why == Some(CannotBegin::NoNumbers(BOTH[0])) && first[0].sessions.next_number() < 1 << 48);
+        assert!(why == Some(CannotBegin::NoNumbers(BOTH[0])) && first[0].sessions().next_number() < 1 << 48);
     }
 
     /// D2 was copied before it heard that a session of D1 had expired, and D1 after that.
@@ -368,7 +380,7 @@ mod tests {
         let mut bank = new_bank();
         assert_eq!(prepare(&mut bank[1], Session::new(BOTH[0], 9), 1), Status::Yes);
         begin_anew(&mut bank, SECONDS).expect("numbers are left");
-        assert_eq!((bank[1].sessions().known().count(), bank[1].locks.len()), (0, 0));
+        assert_eq!((bank[1].sessions().known().count(), bank[1].locks().len()), (0, 0));
         assert_eq!(balances(&bank), [Some(10); 2]);
     }
 }

@@ -3,14 +3,12 @@
 use super::{Bank, Effects};
 use crate::bank::Status;
 use crate::bank::apply::effects::NewerRules;
-use crate::bank::participant::locks::Leg;
 use crate::base::config::Rules;
-use crate::base::config::rules::Feature;
 
 impl Bank {
     /// The rules for the next slot.
     pub fn rules(&self) -> Rules {
-        self.rules
+        self.participant.rules
     }
 
     /// Checks that this server supports the rules of a bank that it has loaded or received.
@@ -19,7 +17,7 @@ impl Bank {
     ///
     /// A later release is needed.
     pub(crate) fn check_rules(&self) -> Result<(), NewerRules> {
-        let level = self.rules.level;
+        let level = self.participant.rules.level;
         if level > self.highest_level { Err(NewerRules { level, release: None }) } else { Ok(()) }
     }
 
@@ -30,20 +28,12 @@ impl Bank {
             effects.newer_rules = Some(NewerRules { level: rules.level, release: Some(release.into()) });
             return Status::Invalid;
         }
-        if rules.level < self.rules.level {
+        if rules.level < self.participant.rules.level {
             return Status::Invalid;
         }
-        if rules.has(Feature::DebitsAtVote) && !self.rules.has(Feature::DebitsAtVote) {
-            self.make_debits();
-        }
-        self.rules = rules;
+        self.accounts.numbered.set_rules(rules, &self.participant.locks);
+        self.participant.rules = rules;
         Status::Done
-    }
-
-    /// Takes the money of all prepared debits out of the available balances.
-    fn make_debits(&mut self) {
-        let debits: Vec<Leg> = self.locks.legs().filter(|leg| leg.is_debit()).collect();
-        debits.into_iter().for_each(|leg| self.balances.change(leg.index, leg.change));
     }
 }
 

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::{Bank, Effects};
+use crate::bank::Lock;
 use crate::bank::command::{self, LedgerEntry, Range};
-use crate::bank::participant::locks::Lock;
-use crate::bank::{BlockResult, CopyFault, Event, Events, Fingerprint, Ledger, Note, Status, Unadoptable};
+use crate::bank::named::{CopyFault, Event, Events, Ledger, Unadoptable};
+use crate::bank::{BlockResult, Fingerprint, Note, Status};
 use crate::base::config::Rules;
 use crate::base::types::records::Records;
 use crate::base::types::{AccountId, Session, ShardId, TxnId, Value};
@@ -38,7 +39,8 @@ impl StoppedShards<'_> {
         // doubt in both of its shards is finished twice, which changes nothing.
         type Doubt = (TxnId, Vec<ShardId>, Option<Fingerprint>);
         let doubt = |(id, lock): (TxnId, &Lock)| (id, lock.participants().to_vec(), lock.name());
-        let in_doubt: Vec<Doubt> = self.banks.iter().flat_map(|bank| bank.locks.iter().map(doubt)).collect();
+        let in_doubt: Vec<Doubt> =
+            self.banks.iter().flat_map(|bank| bank.participant.locks.iter().map(doubt)).collect();
         for (id, mut participants, name) in in_doubt {
             // A cluster that nobody counts has no accounts, and so has not voted YES.
             let required = participants.len();
@@ -59,7 +61,7 @@ impl StoppedShards<'_> {
 
     /// Ends a lock of one shard, whatever the other participants have voted.
     pub(crate) fn end_lock(&mut self, shard: ShardId, id: TxnId, commits: bool, stamp: Option<Stamp>) {
-        let name = self.banks[shard.index()].locks.get(&id).and_then(Lock::name);
+        let name = self.banks[shard.index()].participant.locks.get(&id).and_then(Lock::name);
         self.apply(shard, |out| put_outcome(out, id, name, commits, stamp));
     }
 
@@ -68,7 +70,7 @@ impl StoppedShards<'_> {
         self.banks
             .iter_mut()
             .filter(|bank| bank.shard == session.shard())
-            .for_each(|bank| bank.sessions.forget(session));
+            .for_each(|bank| bank.participant.sessions.forget(session));
     }
 
     /// Gives every shard the rules and the accounts that the most advanced one has, and every
@@ -81,7 +83,7 @@ impl StoppedShards<'_> {
         let mut users = Records::default();
         self.banks.iter().for_each(|bank| _ = users.merge(bank.users.records()));
         for shard in (1..=self.banks.len() as u16).map(ShardId) {
-            if self.banks[shard.index()].rules.level < rules.level {
+            if self.banks[shard.index()].participant.rules.level < rules.level {
                 self.apply(shard, |out| command::put_level(out, rules, env!("CARGO_PKG_VERSION")));
             }
             if self.banks[shard.index()].total_accounts() < accounts {
@@ -96,21 +98,23 @@ impl StoppedShards<'_> {
     /// Adds to the balance of a numbered account, but takes no more than is available. Returns the
     /// change that was made.
     pub(crate) fn change_balance(&mut self, account: AccountId, change: i128) -> i128 {
-        let Some((bank, index)) =
-            self.banks.iter_mut().find_map(|bank| bank.balances.index(account).map(|index| (bank, index)))
+        let Some((bank, index)) = self
+            .banks
+            .iter_mut()
+            .find_map(|bank| bank.accounts.numbered.balances.index(account).map(|index| (bank, index)))
         else {
             return 0;
         };
-        let before = i128::from(bank.balances.get(index).available());
+        let before = i128::from(bank.accounts.numbered.balances.get(index).available());
         let after = (before + change).clamp(0, i64::MAX.into());
-        bank.balances.set(index, after as u64);
-        bank.balances.flush();
+        bank.accounts.numbered.balances.set(index, after as u64);
+        bank.accounts.numbered.balances.flush();
         after - before
     }
 
     /// Keeps all shards unsettled beyond their present times, or ends that.
     pub(crate) fn await_lost(&mut self, awaits: bool) {
-        self.banks.iter_mut().for_each(|bank| bank.ledger.await_lost(awaits));
+        self.banks.iter_mut().for_each(|bank| bank.accounts.named.await_lost(awaits));
     }
 
     /// Opens those accounts of a lost side that its shard lacks, at stamps that are not taken.
@@ -126,13 +130,13 @@ impl StoppedShards<'_> {
 
     /// Blocks the key of a partial transaction in its shard, at a stamp above all others (R4).
     pub(crate) fn block_key(&mut self, shard: ShardId, partial: &LedgerEntry<'_>, memo: &str) {
-        let latest = self.banks.iter().map(|bank| bank.ledger.time()).max().unwrap_or_default();
+        let latest = self.banks.iter().map(|bank| bank.accounts.named.time()).max().unwrap_or_default();
         self.change_ledger(shard, |ledger, events| ledger.block_key(partial, memo, latest + 1, events));
     }
 
     /// Frees the key of a transaction of numbered accounts that is undone (R3).
     pub(crate) fn free_key(&mut self, shard: ShardId, key: u128) {
-        self.banks[shard.index()].keys.table.remove(key);
+        self.banks[shard.index()].accounts.numbered.keys.table.remove(key);
     }
 
     /// Applies a lost side. Returns whether it is a `POST` whose `HOLD` is lost.
@@ -147,7 +151,7 @@ impl StoppedShards<'_> {
 
     fn change_ledger<T>(&mut self, shard: ShardId, change: impl FnOnce(&mut Ledger, &mut Events) -> T) -> T {
         let mut events = Events::default();
-        let result = change(&mut self.banks[shard.index()].ledger, &mut events);
+        let result = change(&mut self.banks[shard.index()].accounts.named, &mut events);
         self.events[shard.index()].extend_from_slice(events.bytes());
         result
     }
@@ -161,10 +165,10 @@ impl Bank {
 
     /// Empties the ledger of a shard that has no buckets.
     pub(crate) fn drop_copy(&mut self) {
-        if !self.ledger.has_buckets() {
-            let counted = self.ledger.counted_clusters();
-            self.ledger = Ledger::new(self.topology.placement(), self.shard);
-            self.ledger.set_counted_clusters(counted);
+        if !self.accounts.named.has_buckets() {
+            let counted = self.accounts.named.counted_clusters();
+            self.accounts.named = Ledger::new(self.topology.placement(), self.shard);
+            self.accounts.named.set_counted_clusters(counted);
         }
     }
 
@@ -178,15 +182,16 @@ impl Bank {
             put_outcome(&mut abort, id, None, false, None);
             self.apply(self.applied.next(), &Value(abort.into()), &mut Effects::default());
         }
-        self.ledger.extend(events, bucket)?;
-        self.ledger.forget_keys(forgotten);
+        self.accounts.named.extend(events, bucket)?;
+        self.accounts.named.forget_keys(forgotten);
         Ok(())
     }
 
     /// The locks of named accounts that had ended by the last of these events, or could no longer
     /// commit.
     fn locks_ended_by(&self, events: &[u8]) -> Vec<TxnId> {
-        let mut locks = self.locks.iter().filter_map(|(id, lock)| Some((id, lock.ledger()?))).peekable();
+        let mut locks =
+            self.participant.locks.iter().filter_map(|(id, lock)| Some((id, lock.ledger()?))).peekable();
         if locks.peek().is_none() {
             return Vec::new();
         }

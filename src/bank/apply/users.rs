@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::bank::apply::part::{Part, StateTable};
+use crate::bank::tables::StateTable;
 use crate::bank::tables::digest::{Shares, USER, bytes_share, share};
+use crate::bank::tables::part_bytes;
 use crate::base::types::records::Records;
 
 /// Records together with their share of the digest, which every slot needs.
@@ -37,7 +38,7 @@ impl UserRecords {
         let has_changed = Arc::make_mut(&mut self.records).merge(records);
         if has_changed {
             self.share = records_share(&self.records);
-            self.image_bytes = Part::Users(self.records.clone()).bytes();
+            self.image_bytes = part_bytes(&self.records);
         }
         has_changed
     }
@@ -45,6 +46,8 @@ impl UserRecords {
 
 /// All records are one part, and a bank without any has none.
 impl StateTable for UserRecords {
+    type Part = Arc<Records>;
+
     fn share(&self) -> u64 {
         self.share
     }
@@ -53,12 +56,8 @@ impl StateTable for UserRecords {
         self.image_bytes
     }
 
-    fn snapshot(&self) -> Box<dyn StateTable> {
-        Box::new(self.clone())
-    }
-
-    fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
-        (!self.records.is_empty()).then(|| write(Part::Users(std::mem::take(self).records)))
+    fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Self::Part)) -> Option<()> {
+        (!self.records.is_empty()).then(|| write(std::mem::take(self).records))
     }
 
     fn free_some(&mut self) -> Option<()> {

@@ -146,27 +146,6 @@ pub fn put_outcome(out: &mut Vec<u8>, range: Range, commits: &[u8]) {
     put(out, OUTCOME, NOBODY, range, commits);
 }
 
-/// Appends the outcomes of transactions of named accounts: the stamp of each commit, and `None` for
-/// each abort.
-pub fn put_stamped_outcome(out: &mut Vec<u8>, range: Range, commits: &[Option<Stamp>]) {
-    let stamps: Vec<StampRecord> = commits.iter().map(|stamp| stamp.unwrap_or(Stamp::ZERO).into()).collect();
-    let bits = bits(commits.iter().map(Option::is_some));
-    put(out, STAMPED_OUTCOME, NOBODY, range, &[&bits, stamps.as_bytes()].concat());
-}
-
-/// Appends a block for [`set_wall_time`] to fill in.
-pub fn put_wall_time(out: &mut Vec<u8>) {
-    put(out, WALL_TIME, NOBODY, NOTHING, &0u64.to_le_bytes());
-}
-
-pub fn put_raise(out: &mut Vec<u8>, time: u64) {
-    put(out, RAISE, NOBODY, Range { first: time, ..NOTHING }, &[]);
-}
-
-pub fn put_forget(out: &mut Vec<u8>, position: u64) {
-    put(out, FORGET, NOBODY, Range { first: position, ..NOTHING }, &[]);
-}
-
 pub fn put_fence(out: &mut Vec<u8>, range: Range) {
     put(out, FENCE, NOBODY, range, &[]);
 }
@@ -250,4 +229,10 @@ pub fn put_users(out: &mut Vec<u8>, records: &Records) {
 
 pub fn put_more_sessions(out: &mut Vec<u8>) {
     put(out, MORE_SESSIONS, NOBODY, NOTHING, &[]);
+}
+
+/// Completes a block or an entry, each of which begins with its length.
+pub(super) fn set_length(bytes: &mut [u8]) {
+    let length = (bytes.len() as u32).to_le_bytes();
+    bytes[..length.len()].copy_from_slice(&length);
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::bank::numbered::keys::hash_contents;
+use crate::bank::command::hash_contents;
 use crate::bank::tables::digest::halves;
 use crate::base::types::{AccountId, Transfer};
 

@@ -11,9 +11,7 @@ use zerocopy::little_endian::U16;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::{GUARDS, HEADER, Header, Range, encode};
-use crate::bank::command::named::block;
 use crate::base::types::{ShardId, TxnId};
-use crate::ledger::Stamp;
 
 /// Names one predecessor of one transaction.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -58,7 +56,7 @@ impl<'a> GuardBlock<'a> {
         let (time, rest) = body.split_first_chunk()?;
         let not_before = u64::from_le_bytes(*time);
         let guards = <[Guard]>::ref_from_bytes(rest).ok()?;
-        (not_before <= Stamp::MAX_NANOS).then_some(GuardBlock {
+        (not_before <= super::MAX_NANOS).then_some(GuardBlock {
             range,
             needs_success,
             needs_outcome,
@@ -108,7 +106,7 @@ impl<'a> GuardBlock<'a> {
         let flags = [ShardId(self.needs_success.into()), ShardId(self.needs_outcome.into())];
         encode::put(out, GUARDS, flags, self.range, &self.not_before.to_le_bytes());
         out.extend_from_slice(self.guards.as_bytes());
-        block::set_length(&mut out[start..]);
+        encode::set_length(&mut out[start..]);
     }
 }
 

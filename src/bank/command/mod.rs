@@ -11,6 +11,7 @@
 mod encode;
 pub(crate) mod fingerprint;
 mod guards;
+mod intent;
 pub(crate) mod named;
 mod records;
 #[cfg(test)]
@@ -19,11 +20,6 @@ mod tests;
 use zerocopy::little_endian::{I64, U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::bank::Fingerprint;
-use crate::bank::numbered::keys::{ONLY_KNOWN, ShardTime};
-use crate::bank::numbered::reservations::{Deadline, Intent};
-use crate::bank::participant::expired_sessions::Span;
-use crate::bank::participant::status::Bytes;
 use crate::base::codec;
 use crate::base::config::limits::{SESSION_WINDOW, VALUE_BYTES};
 use crate::base::config::rules::Feature;
@@ -33,6 +29,7 @@ use crate::base::types::{
     AccountId, Ballot, Incarnation, MAX_KEY_BYTES, NodeId, Rejoined, Session, ShardId, Transfer, TxnId, Value,
 };
 use crate::ledger::Stamp;
+use smallvec::SmallVec;
 
 pub(crate) use crate::bank::command::named::block::ledger_bytes;
 pub use crate::bank::command::named::block::{
@@ -44,8 +41,12 @@ pub(crate) use crate::bank::command::named::entry::{
 };
 pub use crate::bank::command::named::split::{MAX_COPY_BYTES, Parent, SplitStep, put_copy, put_split};
 pub use encode::*;
+pub use fingerprint::Fingerprint;
 pub(crate) use guards::require_outcomes;
 pub use guards::{Guard, GuardBlock};
+pub use intent::{Deadline, Intent, Ttl};
+pub(crate) use intent::{ONLY_KNOWN, ShardTime, hash_contents};
+pub use named::block::{Finding, put_forget, put_raise, put_stamped_outcome, put_wall_time};
 pub use records::TransferRecords;
 use records::Widths;
 
@@ -81,6 +82,9 @@ pub(crate) const MAX_SEQUENCES: u64 = 2 * SESSION_WINDOW;
 /// The highest first sequence number of a block, and the highest mark. No session ever gets near
 /// it, and it is far from an overflow.
 const MAX_SEQUENCE: u64 = 1 << 60;
+
+/// The latest time that a block may state, in nanoseconds since 1970.
+const MAX_NANOS: u64 = Stamp::MAX_NANOS;
 
 /// The encoding of one transfer.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -391,6 +395,17 @@ pub(crate) fn rejoined(value: &Value) -> Vec<(NodeId, Rejoined)> {
     let is_rejoin =
         |block: &&[u8]| Header::read_from_prefix(block).is_ok_and(|(header, _)| header.kind == REJOIN);
     encoded_blocks(&value.0).filter(is_rejoin).flat_map(blocks).filter_map(rejoin).collect()
+}
+
+/// A slot may have thousands of blocks with one transaction each, so their results must not
+/// allocate.
+pub(crate) type Bytes = SmallVec<[u8; 16]>;
+
+/// Consecutive numbers of sessions of one shard.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Span {
+    pub first: u64,
+    pub last: u64,
 }
 
 /// Bit `i` of a little-endian bit set.

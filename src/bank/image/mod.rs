@@ -22,7 +22,8 @@ use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use crate::bank::apply::part::{Part, StateTable};
+use crate::bank::apply::parts::AnyTable;
+use crate::bank::apply::parts::Part;
 use crate::bank::apply::{Bank, NewerRules};
 use crate::bank::numbered::accounts::Account;
 use crate::base::config::{Topology, limits};
@@ -42,7 +43,7 @@ pub struct Image {
     later: VecDeque<Arc<[Account]>>,
     /// The number by which the digest knows the next one of the later accounts.
     next_later: u64,
-    tables: Vec<Box<dyn StateTable>>,
+    tables: Vec<Box<dyn AnyTable>>,
     /// The encoded parts after the tables.
     last: Vec<u8>,
     /// Bytes that are already encoded. The next piece begins at `ready_from`.
@@ -149,7 +150,7 @@ impl Bank {
             first,
             later,
             next_later,
-            tables: self.tables().map(StateTable::snapshot).into(),
+            tables: self.tables().map(AnyTable::snapshot).into(),
             last,
             ready: Vec::new(),
             ready_from: 0,

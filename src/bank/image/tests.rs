@@ -3,11 +3,12 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::bank::Effects;
+use crate::bank::command::{self, Span};
 use crate::bank::numbered::keys::KeyEntry;
 use crate::bank::numbered::reservations::Reservation;
 use crate::bank::participant::session::SessionState;
 use crate::bank::tables::hash_table::Table;
-use crate::bank::{Effects, Span, command};
 use crate::base::config::{Limits, Locks, Rules};
 use crate::base::types::{AccountId, Session, Slot, Transfer, TxnId, Value};
 

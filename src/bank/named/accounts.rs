@@ -9,11 +9,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::by_name::{ByName, hash_name};
-use crate::bank::ImageError;
-use crate::bank::apply::part::{Part, StateTable};
+use crate::bank::tables::Impossible;
+use crate::bank::tables::StateTable;
 use crate::bank::tables::digest::{
     NAMED_ACCOUNT, NAMED_BALANCE, Shares, bytes_share, halves, share_of, stem,
 };
+use crate::bank::tables::part_bytes;
 use crate::bank::tables::prefetch::prefetch_all;
 use crate::ledger::{Account, Limit, State};
 
@@ -170,13 +171,13 @@ impl Accounts {
     }
 
     /// Adds the rows of an image, which begin at the position `first`.
-    pub(super) fn restore(&mut self, first: u32, rows: &[Row]) -> Result<(), ImageError> {
+    pub(super) fn restore(&mut self, first: u32, rows: &[Row]) -> Result<(), Impossible> {
         if first != self.len() {
-            return Err(ImageError::Impossible("its named accounts are out of order"));
+            return Err(Impossible("its named accounts are out of order"));
         }
         for row in rows {
             if self.find(row.name.as_bytes()).is_some() {
-                return Err(ImageError::Impossible("a named account comes twice"));
+                return Err(Impossible("a named account comes twice"));
             }
             self.push(row.clone());
         }
@@ -209,25 +210,23 @@ impl Rows {
 }
 
 impl StateTable for Rows {
+    type Part = (u32, Arc<Vec<Row>>);
+
     fn share(&self) -> u64 {
         self.shares.sum()
     }
 
     fn image_bytes(&self, _: usize) -> u64 {
         let Some(first) = self.chunks.front().map(|chunk| &chunk[0]) else { return 0 };
-        let part = |rows| Part::NamedAccounts(0, Arc::new(rows)).bytes();
+        let part = |rows: Vec<Row>| part_bytes(&(0_u32, rows));
         let row = part(vec![first.clone()]) - part(Vec::new()) - first.name.as_bytes().len() as u64;
         self.chunks.len() as u64 * part(Vec::new()) + u64::from(self.len) * row + self.name_bytes
     }
 
-    fn snapshot(&self) -> Box<dyn StateTable> {
-        Box::new(self.clone())
-    }
-
-    fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
+    fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Self::Part)) -> Option<()> {
         let (first, rows) = (self.taken, self.chunks.pop_front()?);
         self.taken += rows.len() as u32;
-        write(Part::NamedAccounts(first, rows));
+        write((first, rows));
         Some(())
     }
 

@@ -9,7 +9,7 @@ use super::keys::{KeyUse, LOST_HOLD, Purpose, contents_of, end_of, ends_reservat
 use super::plan::{OwnKey, Plan};
 use super::{Known, Ledger, Leg, NamedReservation};
 use crate::bank::command::{LedgerBlock, LedgerEntry};
-use crate::bank::tables::digest::{LEDGER_LOCK, fold, share, share_of};
+use crate::bank::tables::digest::{NAMED_LOCK, fold, share, share_of};
 use crate::base::hash::crc32c;
 use crate::base::types::{ShardId, TxnId, Value};
 use crate::ledger::{Account, Kind, Limit, Stamp, State};
@@ -47,7 +47,7 @@ impl LedgerLock {
             share_of(all, fold(both(leg.change as u128), fold(leg.reserved, account)))
         };
         let facts = self.legs.iter().fold(fold(vote, shards), leg);
-        share_of(share(LEDGER_LOCK, id.session.0, id.seq), fold(facts, crc32c::crc32c(&self.entry.0).into()))
+        share_of(share(NAMED_LOCK, id.session.0, id.seq), fold(facts, crc32c::crc32c(&self.entry.0).into()))
     }
 }
 
@@ -146,10 +146,16 @@ impl Ledger {
         &self,
         block: &LedgerBlock<'_>,
         entry: &LedgerEntry<'_>,
-        Plan { key, legs }: Plan,
+        plan: &Plan,
     ) -> LedgerLock {
         let (vote, participants) = (self.stamp_at(block.wall), block.participants().collect());
-        LedgerLock { vote, participants, legs, key, entry: Value::from_slice(entry.bytes) }
+        LedgerLock {
+            vote,
+            participants,
+            legs: SmallVec::from_slice(&plan.legs),
+            key: plan.key,
+            entry: Value::from_slice(entry.bytes),
+        }
     }
 
     /// Claims the money and the key of a lock from [`Ledger::lock_for`].

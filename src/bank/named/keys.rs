@@ -8,10 +8,10 @@
 //! journal, and writes its [`Finding`] into the block (J3).
 
 use serde::{Deserialize, Serialize};
-use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::Event;
-use crate::bank::command::{LedgerEntry, StampRecord};
+use crate::bank::command::Finding;
+use crate::bank::command::LedgerEntry;
 use crate::bank::tables::digest::{LASTING_KEY, fold, halves, share};
 use crate::base::hash::sha256;
 use crate::base::types::ShardId;
@@ -120,17 +120,6 @@ pub(super) struct Earlier {
     /// Whether the request repeats it.
     pub is_same: bool,
     pub stamp: Stamp,
-}
-
-/// The result of a leader's search for the key of one request. Zeros say that it found nothing.
-#[derive(
-    Clone, Copy, PartialEq, Eq, Hash, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Finding {
-    /// A [`Purpose`] in the lowest bits, and the flags below.
-    code: u8,
-    stamp: StampRecord,
 }
 
 impl Finding {

@@ -1,7 +1,8 @@
 //! The named accounts of one shard, with their keys, their reservations and the shard's time.
 //!
 //! Transactions of named accounts use the sessions, registers, locks and recovery of all others.
-//! `apply` decides whether one is new, and then takes these steps with the [`Ledger`]:
+//! The participant decides whether one is new, and `blocks.rs` then takes these steps with the
+//! [`Ledger`]:
 //!
 //! 1. [`Ledger::plan`] (`plan.rs`) looks at the key, and turns the transfers into *legs*, the net
 //!    change of each account. It checks them against freezing, limits and the size of a balance.
@@ -17,6 +18,7 @@
 //! account would make one shard take part in every deposit of the bank.
 
 mod accounts;
+pub(super) mod blocks;
 mod by_name;
 mod claims;
 mod commit;
@@ -39,29 +41,29 @@ use std::collections::BTreeMap;
 
 pub(super) use accounts::rows_share;
 pub use accounts::{Row, Rows};
-pub(super) use commit::LedgerLock;
+pub use commit::LedgerLock;
 pub(crate) use events::reference_hash;
 pub use events::{Anchor, Details, Event, Events, Line};
 pub(super) use keys::KeyUse;
+pub use keys::index_hash;
 pub(crate) use keys::index_hashes;
-pub use keys::{Finding, index_hash};
 pub(super) use look_ahead::Known;
 pub(crate) use lost::Unadoptable;
-pub(super) use plan::{Leg, Refusal};
+pub(super) use plan::Leg;
 pub use replay::CopyFault;
 pub(super) use reservations::NamedReservation;
 pub(crate) use reservations::OpenHolds;
 pub(super) use split::Growth;
 pub use split::{CopyStatus, SplitStatus};
 
-use crate::bank::ImageError;
-use crate::bank::apply::part::{Part, StateTable};
+use crate::bank::tables::Impossible;
+use crate::bank::tables::hash_table::Table;
 use crate::base::config::Placement;
 use crate::base::types::ShardId;
 use crate::ledger::{Account, AccountInfo, Stamp, bucket_of};
 use accounts::Accounts;
 use claims::Claims;
-use recent_keys::RecentKeys;
+use recent_keys::{RecentKeys, Uses};
 use reservations::Reservations;
 
 /// The named accounts of one shard. See the module documentation.
@@ -213,36 +215,36 @@ impl Ledger {
     }
 
     /// The tables in the order of an image. All of them precede the locks.
-    pub(super) fn tables(&self) -> [&dyn StateTable; 3] {
-        [self.accounts.rows(), self.keys.table(), self.reservations.table()]
+    pub(super) fn tables(&self) -> (&Rows, &Uses, &Table<NamedReservation>) {
+        (self.accounts.rows(), self.keys.table(), self.reservations.table())
     }
 
-    pub(super) fn head_part(&self) -> Option<Part> {
-        (self.time > 0).then_some(Part::LedgerHead {
-            time: self.time,
-            head: self.head,
-            forgotten: self.forgotten,
-        })
+    /// Sets the time, the end of the journal and the position of the forgotten keys from an image.
+    /// The four methods below read its other parts.
+    pub(super) fn restore_head(&mut self, time: u64, head: Anchor, forgotten: u64) {
+        self.time = time;
+        self.head = head;
+        self.forgotten = forgotten;
     }
 
-    /// Reads a part of an image, if it concerns named accounts and is no lock.
-    pub(super) fn restore(&mut self, part: &Part) -> Result<(), ImageError> {
-        match part {
-            Part::LedgerHead { time, head, forgotten } => {
-                (self.time, self.head, self.forgotten) = (*time, *head, *forgotten)
+    pub(super) fn restore_growth(&mut self, growth: Growth) {
+        self.growth = growth;
+    }
+
+    pub(super) fn restore_accounts(&mut self, first: u32, rows: &[Row]) -> Result<(), Impossible> {
+        self.accounts.restore(first, rows)
+    }
+
+    pub(super) fn restore_keys(&mut self, uses: &[KeyUse]) -> Result<(), Impossible> {
+        self.keys.restore(uses)
+    }
+
+    pub(super) fn restore_reservations(&mut self, all: Vec<NamedReservation>) -> Result<(), Impossible> {
+        for reservation in all {
+            if !reservation.is_possible(self.accounts.len()) {
+                return Err(Impossible("a reservation does not fit its accounts"));
             }
-            Part::Growth(growth) => self.growth = Growth::clone(growth),
-            Part::NamedAccounts(first, rows) => self.accounts.restore(*first, rows)?,
-            Part::LastingKeys(keys) => self.keys.restore(keys)?,
-            Part::NamedReservations(all) => {
-                for reservation in all {
-                    if !reservation.is_possible(self.accounts.len()) {
-                        return Err(ImageError::Impossible("a reservation does not fit its accounts"));
-                    }
-                    self.reserve(reservation.clone());
-                }
-            }
-            _ => {}
+            self.reserve(reservation);
         }
         Ok(())
     }

@@ -10,8 +10,9 @@ use smallvec::SmallVec;
 
 use super::Ledger;
 use super::accounts::Opening;
-use super::keys::{Earlier, Finding, LOST_HOLD, Purpose, contents_of, end_of, ends_reservation, hash_key};
+use super::keys::{Earlier, LOST_HOLD, Purpose, contents_of, end_of, ends_reservation, hash_key};
 use super::look_ahead::Known;
+use crate::bank::command::Finding;
 use crate::bank::command::{EntryTransfer, LedgerBlock, LedgerEntry};
 use crate::ledger::{Cause, Decline, Direction, Kind, Limit, Mention, Stamp, State, bucket_of, is_world};
 
@@ -45,7 +46,7 @@ pub struct Leg {
 }
 
 impl Leg {
-    pub(in crate::bank) fn change(&self) -> i128 {
+    pub(crate) fn change(&self) -> i128 {
         self.change
     }
 

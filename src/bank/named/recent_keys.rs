@@ -9,9 +9,10 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use super::keys::KeyUse;
-use crate::bank::ImageError;
-use crate::bank::apply::part::{Part, StateTable};
+use crate::bank::tables::Impossible;
+use crate::bank::tables::StateTable;
 use crate::bank::tables::digest::Shares;
+use crate::bank::tables::part_bytes;
 use crate::bank::tables::prefetch::prefetch;
 
 /// The number of uses in a chunk, and in a part of an image.
@@ -25,7 +26,7 @@ const PREFETCHED: usize = 16;
 
 /// The uses in order. Each has a *number*, which no other one has had.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Uses {
+pub(crate) struct Uses {
     full: VecDeque<Arc<Vec<KeyUse>>>,
     /// The uses behind the full chunks.
     open: Vec<KeyUse>,
@@ -201,10 +202,10 @@ impl RecentKeys {
     }
 
     /// Adds the uses in a part of an image.
-    pub(super) fn restore(&mut self, uses: &[KeyUse]) -> Result<(), ImageError> {
+    pub(super) fn restore(&mut self, uses: &[KeyUse]) -> Result<(), Impossible> {
         for used in uses {
             if self.len().checked_sub(1).is_some_and(|last| self.uses.get(last).event > used.event) {
-                return Err(ImageError::Impossible("its keys are out of order"));
+                return Err(Impossible("its keys are out of order"));
             }
             self.push(*used);
         }
@@ -213,24 +214,22 @@ impl RecentKeys {
 }
 
 impl StateTable for Uses {
+    type Part = Vec<KeyUse>;
+
     fn share(&self) -> u64 {
         self.shares.sum()
     }
 
     fn image_bytes(&self, _: usize) -> u64 {
         let Some(first) = self.iter().next() else { return 0 };
-        let [empty, one] = [Vec::new(), vec![*first]].map(|uses| Part::LastingKeys(uses).bytes());
+        let [empty, one] = [Vec::new(), vec![*first]].map(|uses| part_bytes(&uses));
         self.len.div_ceil(CHUNK) as u64 * empty + self.len as u64 * (one - empty)
     }
 
-    fn snapshot(&self) -> Box<dyn StateTable> {
-        Box::new(self.clone())
-    }
-
-    fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
+    fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Self::Part)) -> Option<()> {
         let part: Vec<KeyUse> = self.iter().take(CHUNK).copied().collect();
         self.skip(part.len());
-        (!part.is_empty()).then(|| write(Part::LastingKeys(part)))
+        (!part.is_empty()).then(|| write(part))
     }
 
     fn free_some(&mut self) -> Option<()> {
@@ -246,8 +245,8 @@ mod tests {
     use super::*;
     use crate::ledger::Stamp;
 
-    fn image(keys: &RecentKeys) -> Vec<Part> {
-        let (mut table, mut parts) = (keys.table().snapshot(), Vec::new());
+    fn image(keys: &RecentKeys) -> Vec<Vec<KeyUse>> {
+        let (mut table, mut parts) = (keys.table().clone(), Vec::new());
         while table.pop_parts(0, &mut |part| parts.push(part)).is_some() {}
         parts
     }
@@ -280,10 +279,10 @@ mod tests {
                 prop_assert!((0..1200).map(key).all(|key| keys.get(key) == latest.get(&key).copied()));
             }
             let (parts, mut restored) = (image(&keys), RecentKeys::default());
-            prop_assert_eq!(parts.iter().map(Part::bytes).sum::<u64>(), keys.table().image_bytes(0));
-            prop_assert_eq!(parts.iter().map(Part::share).collect::<Shares>().sum(), keys.table().share());
+            prop_assert_eq!(parts.iter().map(part_bytes).sum::<u64>(), keys.table().image_bytes(0));
+            prop_assert_eq!(parts.iter().flatten().map(KeyUse::share).collect::<Shares>().sum(), keys.table().share());
             for part in &parts {
-                let Part::LastingKeys(uses) = part else { panic!("{part:?}") };
+                let uses = part;
                 prop_assert!(restored.restore(uses).is_ok());
             }
             prop_assert!(restored.uses.iter().eq(&model));

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::keys::hash_key;
-use crate::bank::apply::part::Part;
 use crate::bank::command::{EntryTransfer, LedgerEntry, MAX_SINGLE_ENTRY_BYTES};
 use crate::bank::tables::digest::{NAMED_RESERVATION, bytes_share, halves, share_of, stem};
 use crate::bank::tables::hash_table::{Entry, Stored, Table, bucket_of};
@@ -65,10 +64,6 @@ impl Stored for NamedReservation {
 
     fn sample() -> NamedReservation {
         NamedReservation { key: 0, owner: 0, payer: 0, until: 0, is_posting: false, entry: Value::noop() }
-    }
-
-    fn part(entries: Vec<NamedReservation>) -> Part {
-        Part::NamedReservations(entries)
     }
 }
 

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::events::CutRecord;
 use super::replay::{CopyFault, Copying};
 use super::{Events, Ledger};
-use crate::bank::Status;
-use crate::bank::apply::part::{Part, StateTable};
 use crate::bank::command::{LedgerBlock, LedgerEntry, Parent, SplitStep};
+use crate::bank::participant::Status;
+use crate::bank::tables::StateTable;
 use crate::bank::tables::digest::{GROWTH, bytes_share, share_of, stem};
 use crate::base::codec;
 use crate::base::config::{BucketMap, Buckets, Cut, Placement};
@@ -176,9 +176,9 @@ impl Ledger {
         share_of(self.checksum(), self.reservations.table().share())
     }
 
-    pub(in crate::bank) fn growth_part(&self) -> Option<Part> {
-        (self.added_clusters() > 0 || self.growth.copying.is_some())
-            .then(|| Part::Growth(Box::new(self.growth.clone())))
+    /// The part of an image, unless the bank has never begun to split.
+    pub(in crate::bank) fn growth_part(&self) -> Option<Growth> {
+        (self.added_clusters() > 0 || self.growth.copying.is_some()).then(|| self.growth.clone())
     }
 
     pub(in crate::bank) fn split(&mut self, wall: u64, step: SplitStep, events: &mut Events) -> Status {

@@ -5,7 +5,7 @@
 //! but may cause a false error, so the command asks leaders.
 
 use crate::bank::command::{Parent, SplitStep};
-use crate::bank::{CopyFault, SplitStatus};
+use crate::bank::named::{CopyFault, SplitStatus};
 use crate::base::types::ShardId;
 
 /// The most bytes by which a child may lag when its parent cuts. Nobody serves the child's accounts

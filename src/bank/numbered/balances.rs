@@ -9,9 +9,9 @@ use std::iter::repeat_n;
 use std::sync::Arc;
 
 use super::accounts::{Account, Accounts};
-use crate::bank::ImageError;
-use crate::bank::apply::part::Part;
+use crate::bank::tables::Impossible;
 use crate::bank::tables::digest::{BALANCE, Shares, digest_balances, share_of, stem, vectorised};
+use crate::bank::tables::part_bytes;
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, ShardId};
 
@@ -162,15 +162,16 @@ impl Balances {
         self.shares.sum().wrapping_add(share_of_changes(&self.changes))
     }
 
-    /// The part that says that the bank has grown.
-    pub(in crate::bank) fn total_part(&self) -> Option<Part> {
-        (self.total > self.topology.accounts).then_some(Part::TotalAccounts(self.total))
+    /// The number of accounts in the bank, if it has grown.
+    pub(in crate::bank) fn grown_total(&self) -> Option<u64> {
+        (self.total > self.topology.accounts).then_some(self.total)
     }
 
     /// The size of all balances in an image.
     pub(in crate::bank) fn image_bytes(&self) -> u64 {
         let later_parts = self.accounts.chunks_from(self.first_count) as u64;
-        (self.accounts.len() * size_of::<u64>()) as u64 + later_parts * Part::Balances(0, Vec::new()).bytes()
+        (self.accounts.len() * size_of::<u64>()) as u64
+            + later_parts * part_bytes(&(0_u64, Vec::<u64>::new()))
     }
 
     /// Shares the first and the later accounts with an image, and returns the number by which the
@@ -179,16 +180,16 @@ impl Balances {
         (self.accounts.clone().into_chunks(self.first_count), self.digest_key(self.first_count))
     }
 
-    /// Reads a part of an image, if it concerns the balances.
-    pub(in crate::bank) fn restore(&mut self, part: &Part) -> Result<(), ImageError> {
-        match part {
-            Part::TotalAccounts(total) => self.total = *total,
-            Part::Balances(_, all) if all.iter().any(|balance| *balance > Account::MAX_BALANCE) => {
-                return Err(ImageError::Impossible("a balance exceeds all money"));
-            }
-            Part::Balances(_, all) => self.append(all.iter().copied()),
-            _ => {}
+    pub(in crate::bank) fn restore_total(&mut self, total: u64) {
+        self.total = total;
+    }
+
+    /// Appends balances from an image.
+    pub(in crate::bank) fn restore(&mut self, balances: &[u64]) -> Result<(), Impossible> {
+        if balances.iter().any(|balance| *balance > Account::MAX_BALANCE) {
+            return Err(Impossible("a balance exceeds all money"));
         }
+        self.append(balances.iter().copied());
         Ok(())
     }
 }

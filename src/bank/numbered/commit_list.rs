@@ -21,10 +21,19 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::bank::Fingerprint;
-use crate::bank::apply::Committed;
+use crate::bank::command::Fingerprint;
 use crate::bank::command::{self, BlockError, Command, bit};
+use crate::base::types::TxnId;
 use crate::base::types::{AccountId, Slot, Transfer, Value};
+use serde::{Deserialize, Serialize};
+
+/// A transaction that took effect at this shard, in log order.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Committed {
+    pub slot: Slot,
+    pub id: TxnId,
+    pub transfer: Transfer,
+}
 
 /// The size of a number before it is shortened.
 const FULL: usize = size_of::<u64>();

@@ -8,26 +8,15 @@
 //! The table keeps hashes instead of the keys.
 
 use serde::{Deserialize, Serialize};
-use smallvec::SmallVec;
-use zerocopy::IntoBytes;
 
-use crate::bank::apply::part::Part;
-use crate::bank::command::TransferRecord;
+use crate::bank::command::ShardTime;
 use crate::bank::tables::digest::{CLOCK, KEY, halves, share_of, stem};
 use crate::bank::tables::hash_table::{Entry, Stored, Table};
 use crate::base::hash::sha256;
-use crate::base::types::{AccountId, Transfer};
+use crate::base::types::AccountId;
 
 /// How many ticks of the clock it takes to remove old keys from all buckets.
 const SWEEP: usize = 64;
-
-/// The time of a shard in milliseconds. Its log advances it (see [`Keys::tick`]), so it stands
-/// still while the shard has no leader or remembers no keys.
-pub(crate) type ShardTime = u64;
-
-/// The time limit of an attempt that may not take its key, because the shard remembers as many as
-/// it may. It finds out whether an earlier attempt took effect.
-pub(crate) const ONLY_KNOWN: ShardTime = 0;
 
 /// A shard's record of one key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -57,10 +46,6 @@ impl Stored for KeyEntry {
     fn sample() -> KeyEntry {
         KeyEntry { key: 0, contents: 0, is_done: false, since: 0 }
     }
-
-    fn part(entries: Vec<KeyEntry>) -> Part {
-        Part::Keys(entries)
-    }
 }
 
 impl KeyEntry {
@@ -69,52 +54,10 @@ impl KeyEntry {
     }
 }
 
-/// Why a shard refuses a transaction because of its key.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-#[repr(u8)]
-pub enum KeyAnswer {
-    /// The same transaction took effect under this key before.
-    Done = 0x50,
-    /// The key stands for other transfers.
-    Taken = 0x51,
-    /// An earlier attempt with this key is undecided.
-    Pending = 0x52,
-    /// The client asked so long ago that its key may be forgotten.
-    Late = 0x53,
-    /// No money is reserved under the key: it never was, or it was given back. A request that
-    /// needs no reservation hears this if the key was cancelled, because release 0.2.0 knows no
-    /// other answer that would stop it.
-    Gone = 0x54,
-    /// The sender has assumed other buckets for this shard, or the shard is about to split. Any
-    /// participant may answer this, and it has not looked at the key (G3, G6).
-    Moved = 0x55,
-}
-
-impl KeyAnswer {
-    pub fn from_code(code: u8) -> Option<KeyAnswer> {
-        [
-            KeyAnswer::Done,
-            KeyAnswer::Taken,
-            KeyAnswer::Pending,
-            KeyAnswer::Late,
-            KeyAnswer::Gone,
-            KeyAnswer::Moved,
-        ]
-        .into_iter()
-        .find(|answer| *answer as u8 == code)
-    }
-}
-
 /// The hashes of keys and contents are cryptographic ones, because a client that finds two keys or
 /// two transactions with one hash could make the bank take one of them for the other.
 pub(crate) fn hash_key(account: AccountId, key: &[u8]) -> u128 {
     sha256::truncate(sha256::of(&[&account.0.to_le_bytes(), key]))
-}
-
-pub(crate) fn hash_contents(transfers: &[Transfer]) -> u128 {
-    let records: SmallVec<[TransferRecord; 2]> =
-        transfers.iter().map(|transfer| (*transfer).into()).collect();
-    sha256::truncate(sha256::of(&[records.as_bytes()]))
 }
 
 /// All keys of one shard.
@@ -147,13 +90,8 @@ impl Keys {
         self.clock
     }
 
-    /// Reads a part of an image, if it concerns the keys.
-    pub(in crate::bank) fn restore(&mut self, part: &Part) {
-        match part {
-            Part::Clock(clock) => self.clock = *clock,
-            Part::Keys(entries) => entries.iter().for_each(|entry| _ = self.table.insert(*entry)),
-            _ => {}
-        }
+    pub(in crate::bank) fn restore_clock(&mut self, clock: Clock) {
+        self.clock = clock;
     }
 
     pub fn get(&self, key: u128) -> Option<&KeyEntry> {

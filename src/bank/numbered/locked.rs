@@ -14,7 +14,7 @@ use std::collections::hash_map::Entry;
 use std::hash::{Hash, Hasher};
 use std::sync::OnceLock;
 
-use crate::bank::participant::locks::Leg;
+use crate::bank::numbered::lock::Leg;
 use crate::base::hash::DenseMap;
 
 type Table<T> = DenseMap<usize, T>;

@@ -1,11 +1,106 @@
-//! Numbered accounts, which set files use: their balances, keys and reservations.
+//! Numbered accounts: their balances, keys and reservations, and the rules by which transactions
+//! change them.
+//!
+//! A transaction becomes *legs*, the net change of each of its accounts in this shard.
+//! `transfers.rs` takes plain transfers through the [participant's
+//! interface](crate::bank::participant::Block), and `plan.rs` all other transactions.
 
 pub(super) mod accounts;
 pub(super) mod balances;
 pub mod commit_list;
+mod key_rules;
 pub mod keys;
-pub(super) mod locked;
-pub mod money;
+pub(super) mod lock;
+mod locked;
+pub(super) mod plan;
+pub(super) mod prefetch;
 pub mod reservations;
 pub(crate) mod statement;
 pub(crate) mod transaction;
+pub(super) mod transfers;
+
+use crate::bank::participant::Locks;
+use crate::base::config::rules::Feature;
+use crate::base::config::{Rules, Topology};
+use crate::base::types::{AccountId, ShardId};
+use balances::Balances;
+use keys::Keys;
+use lock::{Leg, NumberedLock};
+use locked::{LockedAccounts, Sums};
+use reservations::Reservations;
+
+/// The numbered accounts of one shard.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(in crate::bank) struct NumberedAccounts {
+    topology: Topology,
+    shard: ShardId,
+    /// A copy of the rules of the shard.
+    pub rules: Rules,
+    /// The available balances. An account is locked exactly while a lock has a leg on it.
+    pub balances: Balances,
+    locked: LockedAccounts,
+    /// The keys of transactions that accounts of this shard pay.
+    pub keys: Keys,
+    /// Money that has left an available balance without a transaction.
+    pub reservations: Reservations,
+}
+
+impl NumberedAccounts {
+    /// A shard without any account.
+    pub(in crate::bank) fn new(topology: Topology, shard: ShardId) -> NumberedAccounts {
+        NumberedAccounts {
+            topology,
+            shard,
+            rules: Rules::FIRST,
+            balances: Balances::empty(topology, shard),
+            locked: LockedAccounts::default(),
+            keys: Keys::default(),
+            reservations: Reservations::default(),
+        }
+    }
+
+    /// Changes the rules. The money of prepared debits leaves the available balances, if the new
+    /// rules are the first that expect that.
+    pub(in crate::bank) fn set_rules(&mut self, rules: Rules, locks: &impl Locks<NumberedLock>) {
+        if rules.has(Feature::DebitsAtVote) && !self.rules.has(Feature::DebitsAtVote) {
+            for leg in legs(locks).filter(|leg| leg.is_debit()) {
+                self.balances.change(leg.index, leg.change);
+            }
+        }
+        self.rules = rules;
+    }
+
+    /// See [`Bank::balance`](crate::bank::Bank::balance).
+    pub(in crate::bank) fn balance(&self, id: AccountId, locks: &impl Locks<NumberedLock>) -> Option<u64> {
+        let index = self.balances.index(id)?;
+        let debits =
+            if self.rules.has(Feature::DebitsAtVote) { self.undecided(index, locks).debits } else { 0 };
+        Some(self.balances.get(index).available() + debits)
+    }
+
+    /// The number of undecided transactions that lock an account.
+    pub(in crate::bank) fn locks_on(&self, account: AccountId) -> u32 {
+        let locked = self.balances.index(account).filter(|index| self.balances.get(*index).is_locked());
+        locked.map_or(0, |index| self.locked.count(index))
+    }
+
+    /// The sum of all balances and reservations.
+    pub(in crate::bank) fn total(&self, locks: &impl Locks<NumberedLock>) -> u128 {
+        let accounts = self.balances.accounts().iter();
+        let available: u128 = accounts.map(|account| u128::from(account.available())).sum();
+        let debits = legs(locks).filter(|leg| self.is_made_at_vote(*leg));
+        available + debits.map(|leg| u128::from(leg.amount())).sum::<u128>() + self.reservations.total()
+    }
+
+    /// The effect of all undecided transactions on an account.
+    fn undecided(&self, index: usize, locks: &impl Locks<NumberedLock>) -> Sums {
+        if !self.balances.get(index).is_locked() {
+            return Sums::default();
+        }
+        self.locked.sums(index, legs(locks))
+    }
+}
+
+fn legs(locks: &impl Locks<NumberedLock>) -> impl Iterator<Item = Leg> {
+    locks.all().flat_map(NumberedLock::legs).copied()
+}

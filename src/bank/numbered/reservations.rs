@@ -9,82 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::bank::ImageError;
-use crate::bank::apply::part::Part;
+use crate::bank::command::ShardTime;
 use crate::bank::numbered::balances::Balances;
-use crate::bank::numbered::keys::ShardTime;
+use crate::bank::tables::Impossible;
 use crate::bank::tables::digest::{RESERVATION, halves, share_of, stem};
 use crate::bank::tables::hash_table::{Entry, Stored, Table};
-use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, Transfer};
-
-/// How long a reservation lasts, in milliseconds.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub struct Ttl(pub u64);
-
-/// The time of its shard at which a reservation ends, and its money comes back.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Deadline(pub ShardTime);
-
-/// The purpose of an attempt with a key. Clients ask with a [`Ttl`], and the log has a
-/// [`Deadline`].
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub enum Intent<End = Ttl> {
-    /// Make the transfers.
-    Pay,
-    /// Reserve the money of the only transfer.
-    Hold(End),
-    /// Make the transfers, the first one with money that was reserved, and release the rest.
-    Post,
-    /// Release what was reserved.
-    Void,
-    /// Rule the key out.
-    Cancel,
-}
-
-impl Intent<Deadline> {
-    pub(in crate::bank) fn encode(self) -> [u64; 2] {
-        match self {
-            Intent::Pay => [0, 0],
-            Intent::Hold(Deadline(until)) => [1, until],
-            Intent::Post => [2, 0],
-            Intent::Void => [3, 0],
-            Intent::Cancel => [4, 0],
-        }
-    }
-
-    pub(in crate::bank) fn decode(numbers: [u64; 2]) -> Option<Intent<Deadline>> {
-        Some(match numbers {
-            [0, 0] => Intent::Pay,
-            [1, until] => Intent::Hold(Deadline(until)),
-            [2, 0] => Intent::Post,
-            [3, 0] => Intent::Void,
-            [4, 0] => Intent::Cancel,
-            _ => return None,
-        })
-    }
-}
-
-impl<End> Intent<End> {
-    /// Whether the attempt begins something under its key. The others need a reservation.
-    pub(crate) fn takes_key(self) -> bool {
-        matches!(self, Intent::Pay | Intent::Hold(_) | Intent::Cancel)
-    }
-
-    /// Whether only the payer's shard takes part, wherever the receiver is.
-    pub fn is_local(self) -> bool {
-        matches!(self, Intent::Hold(_) | Intent::Void | Intent::Cancel)
-    }
-
-    /// The feature that a shard needs for an attempt with this number of transfers.
-    pub(crate) fn feature(self, transfers: usize) -> Feature {
-        match self {
-            Intent::Cancel => Feature::CancelledKeys,
-            Intent::Post if transfers > 1 => Feature::PostLists,
-            _ => Feature::Transactions,
-        }
-    }
-}
 
 /// The money of one `HOLD` request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -115,10 +45,6 @@ impl Stored for Reservation {
     fn sample() -> Reservation {
         let transfer = Transfer { from: AccountId(0), to: AccountId(0), amount: 0 };
         Reservation { key: 0, transfer, until: 0, is_posting: false }
-    }
-
-    fn part(entries: Vec<Reservation>) -> Part {
-        Part::Reservations(entries)
     }
 }
 
@@ -163,11 +89,14 @@ impl Reservations {
         self.table.insert(reservation);
     }
 
-    /// Reads a part of an image, if it has reservations.
-    pub(in crate::bank) fn restore(&mut self, part: &Part, balances: &Balances) -> Result<(), ImageError> {
-        let Part::Reservations(all) = part else { return Ok(()) };
+    /// Adds reservations from an image.
+    pub(in crate::bank) fn restore(
+        &mut self,
+        all: &[Reservation],
+        balances: &Balances,
+    ) -> Result<(), Impossible> {
         if all.iter().any(|one| balances.index(one.transfer.from).is_none()) {
-            return Err(ImageError::Impossible("it reserves money of another shard"));
+            return Err(Impossible("it reserves money of another shard"));
         }
         all.iter().for_each(|one| self.insert(*one));
         Ok(())

@@ -4,7 +4,6 @@
 //! all participants. It adds up the changes of each account first, as if all transfers happened at
 //! one moment: money that comes in with one of them can pay another one.
 
-use crate::bank::validate;
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, Reason, ShardId, Transfer};
 
@@ -32,6 +31,28 @@ pub(crate) fn participants(topology: &Topology, transfers: &[Transfer]) -> Resul
 /// lowest number.
 pub(crate) fn payer(transfers: &[Transfer]) -> AccountId {
     transfers.iter().map(|transfer| transfer.from).min().expect("at least one transfer")
+}
+
+/// Checks a transfer without looking at the state, in order of precedence, and returns the shards
+/// of both accounts. Coordinators and shards apply the same checks, so all of them reach the same
+/// answer. Whether an account exists that the bank may have got later, only its shard can tell
+/// (B5).
+#[inline]
+pub(crate) fn validate(topology: &Topology, transfer: &Transfer) -> Result<(ShardId, ShardId), Reason> {
+    check_form(transfer)?;
+    topology.placement().homes_of(transfer.from, transfer.to).ok_or(Reason::UnknownAccount)
+}
+
+/// The checks that need no topology.
+#[inline]
+pub(crate) fn check_form(transfer: &Transfer) -> Result<(), Reason> {
+    if transfer.amount <= 0 {
+        return Err(Reason::InvalidAmount);
+    }
+    if transfer.from == transfer.to {
+        return Err(Reason::SameAccount);
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
-use crate::bank::Fingerprint;
+use crate::bank::command::Fingerprint;
 
 /// The number of places in a table: one for each sequence number that a client may choose, unless a
 /// mark has moved.

@@ -6,16 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::bank::apply::part::{Part, StateTable};
+use crate::bank::tables::StateTable;
 use crate::bank::tables::digest::Shares;
+use crate::bank::tables::digest::{EXPIRED, share};
+use crate::bank::tables::part_bytes;
 use crate::base::types::{Session, ShardId};
-
-/// Consecutive numbers of sessions of one shard.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Span {
-    pub first: u64,
-    pub last: u64,
-}
 
 /// By their first sessions, the last sessions of all spans. No two spans touch, so equal contents
 /// have equal representations.
@@ -51,41 +46,44 @@ impl Expired {
         // No session has the number 0, so spans of different shards never touch.
         while let Some((start, end)) = self.touched(first, last) {
             self.spans.remove(&start);
-            self.shares.remove(Part::Expired(start, end).share());
+            self.shares.remove(span_share(start, end));
             (first, last) = (first.min(start), last.max(end));
         }
         self.spans.insert(first, last);
-        self.shares.add(Part::Expired(first, last).share());
+        self.shares.add(span_share(first, last));
     }
 
     /// Removes all spans of one shard.
     pub(crate) fn remove_all(&mut self, issuer: ShardId) {
         for (first, last) in self.spans.extract_if(.., |first, _| first.shard() == issuer) {
-            self.shares.remove(Part::Expired(first, last).share());
+            self.shares.remove(span_share(first, last));
         }
     }
 }
 
 impl StateTable for Expired {
+    type Part = (Session, Session);
+
     fn share(&self) -> u64 {
         self.shares.sum()
     }
 
     fn image_bytes(&self, _: usize) -> u64 {
-        self.len() as u64 * Part::Expired(Session(0), Session(0)).bytes()
+        self.len() as u64 * part_bytes(&(Session(0), Session(0)))
     }
 
-    fn snapshot(&self) -> Box<dyn StateTable> {
-        Box::new(self.clone())
-    }
-
-    fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
-        self.spans.pop_first().map(|(first, last)| write(Part::Expired(first, last)))
+    fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Self::Part)) -> Option<()> {
+        self.spans.pop_first().map(write)
     }
 
     fn free_some(&mut self) -> Option<()> {
         self.spans.pop_first().map(drop)
     }
+}
+
+/// The share of the digest for the expired sessions from `first` to `last`.
+pub(crate) fn span_share(first: Session, last: Session) -> u64 {
+    share(EXPIRED, first.0, last.0)
 }
 
 #[cfg(test)]
@@ -106,7 +104,7 @@ mod tests {
                 model.extend((first..=first + more).map(session));
                 prop_assert_eq!(expired.touched(session(first), session(first + more)).is_some(), touches);
                 expired.insert(session(first), session(first + more));
-                let shares = expired.iter().map(|(first, last)| Part::Expired(first, last).share());
+                let shares = expired.iter().map(|(first, last)| span_share(first, last));
                 prop_assert_eq!(expired.shares, shares.collect());
                 for number in 1..50 {
                     prop_assert_eq!(expired.contains(session(number)), model.contains(&session(number)));

@@ -1,10 +1,109 @@
-//! The participant of two-phase commit.
+//! The participant of two-phase commit: the part of a shard's state that votes.
+//!
+//! Everything here happens while a server applies a decided slot, so all servers of a shard cast
+//! the same votes, and a vote is as durable as the log. The participant has two tables:
+//!
+//! * Each transaction has a *register* in its session, which holds the vote and can be written only
+//!   once (T1). A repeated request finds it there, and changes nothing (B3).
+//! * Each undecided YES has a *lock*, which only an outcome from the log can end (T5).
+//!
+//! `vote.rs` has the three things that a log can ask for: a vote, a fence and an outcome. The
+//! participant does not know what an account is. It sees transactions through the traits in
+//! `accounts.rs`, which each kind of account implements in a folder of its own.
+//!
+//! A register is forgotten when the mark of its session passes it, or when the session expires. No
+//! mark passes an undecided YES, and no session expires with one (T7).
 
+mod accounts;
+mod batch;
 pub(crate) mod client_ids;
 pub(crate) mod expired_sessions;
+mod guards;
 pub(crate) mod locks;
 pub(crate) mod notes;
 pub(crate) mod session;
 pub(crate) mod session_table;
 pub(crate) mod sessions;
-pub(crate) mod status;
+mod status;
+mod vote;
+
+use smallvec::SmallVec;
+
+use crate::bank::command::Range;
+use crate::base::config::Rules;
+use crate::base::config::limits::LOCK_BYTES;
+use crate::base::types::{Reason, ShardId, TxnId};
+pub use accounts::Lock;
+pub(crate) use accounts::{Block, Decision, Holds, Locks, No, Settle, Vote};
+pub use locks::LockTable;
+pub use notes::Note;
+use notes::Notes;
+pub use sessions::Sessions;
+pub use status::{BlockResult, KeyAnswer, Status};
+
+/// The registers and the locks of one shard. `L` is the type of a lock.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(in crate::bank) struct Participant<L> {
+    pub rules: Rules,
+    /// The size of the lock table.
+    pub lock_bytes: u64,
+    pub sessions: Sessions,
+    pub locks: LockTable<L>,
+    pub notes: Notes,
+}
+
+impl<L> Participant<L> {
+    pub(in crate::bank) fn new(shard: ShardId, founders: u16) -> Participant<L> {
+        Participant {
+            rules: Rules::FIRST,
+            lock_bytes: LOCK_BYTES,
+            sessions: Sessions::new(shard, founders),
+            locks: LockTable::default(),
+            notes: Notes::default(),
+        }
+    }
+}
+
+/// The participant's account of one slot.
+#[derive(Clone, Default, Debug)]
+pub struct Tally {
+    /// Transactions that became in doubt; consecutive ones form one range.
+    pub prepared: Vec<Range>,
+    /// Transactions that are no longer in doubt, in the same form.
+    pub settled: Vec<Range>,
+    /// One entry for each transaction that aborted here: the reason of this shard, or `None` if
+    /// another shard voted NO.
+    pub aborted: Vec<Option<Reason>>,
+    /// The committed transactions across shards, other than plain transfers, each with all
+    /// participants.
+    pub transactions: Vec<(TxnId, SmallVec<[ShardId; 4]>)>,
+    /// The answers to the current block. There is a note for each transaction, or for none.
+    statuses: Vec<Status>,
+    notes: Vec<Option<Note>>,
+}
+
+impl Tally {
+    pub(in crate::bank) fn clear(&mut self) {
+        self.prepared.clear();
+        self.settled.clear();
+        self.aborted.clear();
+        self.transactions.clear();
+    }
+
+    /// Gives the same answer to all transactions of a block, none of which had an effect.
+    pub(in crate::bank) fn answer_all(&mut self, range: Range, status: Status) {
+        self.statuses.resize(range.count as usize, status);
+    }
+
+    /// Takes out the answers to the current block. `usual` is the status that most of them have.
+    pub(in crate::bank) fn take_result(&mut self, usual: Status) -> BlockResult {
+        let result = match self.notes.is_empty() {
+            true => BlockResult::pack(usual, &self.statuses),
+            false => {
+                BlockResult::Noted(self.statuses.iter().map(|s| s.code()).zip(self.notes.drain(..)).collect())
+            }
+        };
+        self.statuses.clear();
+        result
+    }
+}

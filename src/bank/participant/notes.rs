@@ -1,28 +1,29 @@
-//! The notes beside the registers of transactions of named accounts.
+//! The notes beside the registers.
 //!
-//! A register has one byte, and such a transaction needs more to answer a repetition or a fence:
-//! its stamp, or the cause of its refusal. A recoverer in particular must find the stamp with which
-//! another shard has committed (L3). A note is forgotten together with its register (T7).
+//! A register has one byte, and some transactions need more to answer a repetition or a fence: a
+//! timestamp, or the cause of a refusal. A recoverer in particular must find the timestamp with
+//! which another shard has committed (L3). A note is forgotten together with its register (T7).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::bank::ImageError;
-use crate::bank::apply::part::{Part, StateTable};
+use crate::bank::tables::Impossible;
+use crate::bank::tables::StateTable;
 use crate::bank::tables::digest::{NOTE, Shares, fold, share_of, stem};
+use crate::bank::tables::part_bytes;
 use crate::base::types::{Session, ShardId, TxnId};
-use crate::ledger::{Cause, Decline, Mention, Stamp};
 
-/// The detail of a [`Status`](super::Status).
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-#[serde(into = "Fields", try_from = "Fields")]
+/// The detail of a [`Status`](super::Status). The accounts give it its meaning.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[serde(into = "Fields", from = "Fields")]
 pub enum Note {
-    /// The stamp of the vote while the transaction is undecided, and afterwards that of the
-    /// transaction. A repetition under a key has the stamp of the first request.
-    Stamp(Stamp),
-    Decline(Decline),
+    /// The timestamp of the vote while the transaction is undecided, and afterwards that of the
+    /// transaction. A repetition under a key has that of the first request.
+    Time { nanos: u64, shard: ShardId },
+    /// The cause of a refusal. Its code is never 0.
+    Cause { code: u8, detail: u16 },
 }
 
 /// The encoding, which has one size for all notes.
@@ -31,30 +32,28 @@ type Fields = (u64, u16, u8);
 impl From<Note> for Fields {
     fn from(note: Note) -> Fields {
         match note {
-            Note::Stamp(stamp) => (stamp.nanos(), stamp.shard().0, 0),
-            Note::Decline(Decline { cause, mention }) => (0, mention.0, cause as u8),
+            Note::Time { nanos, shard } => (nanos, shard.0, 0),
+            Note::Cause { code, detail } => (0, detail, code),
         }
     }
 }
 
-impl TryFrom<Fields> for Note {
-    type Error = &'static str;
-
-    fn try_from((nanos, number, code): Fields) -> Result<Note, &'static str> {
-        if code == 0 {
-            return Ok(Note::Stamp(Stamp::new(nanos, ShardId(number))));
+impl From<Fields> for Note {
+    fn from((nanos, number, code): Fields) -> Note {
+        match code {
+            0 => Note::Time { nanos, shard: ShardId(number) },
+            _ => Note::Cause { code, detail: number },
         }
-        let cause = Cause::ALL.into_iter().find(|cause| *cause as u8 == code).ok_or("no such cause")?;
-        Ok(Note::Decline(Decline { cause, mention: Mention(number) }))
     }
 }
 
 impl Note {
-    /// Beside the NO of a dry run, it says that the shard has no objection (L7).
-    pub(crate) const CONSENT: Note = Note::Stamp(Stamp::ZERO);
+    /// The timestamp before all others.
+    pub(crate) const EARLIEST: Note = Note::Time { nanos: 0, shard: ShardId(0) };
 
-    pub fn stamp(self) -> Option<Stamp> {
-        if let Note::Stamp(stamp) = self { Some(stamp) } else { None }
+    /// The nanoseconds of a timestamp.
+    pub(crate) fn nanos(self) -> Option<u64> {
+        if let Note::Time { nanos, .. } = self { Some(nanos) } else { None }
     }
 }
 
@@ -137,34 +136,31 @@ impl Notes {
         self.sessions.keys().copied()
     }
 
-    /// Reads a part of an image, if it has notes.
-    pub(crate) fn restore(&mut self, part: &Part) -> Result<(), ImageError> {
-        let Part::Notes(session, notes) = part else { return Ok(()) };
+    /// Adds the notes of a session from an image.
+    pub(crate) fn restore(&mut self, session: Session, notes: &SessionNotes) -> Result<(), Impossible> {
         if !notes.iter().is_sorted_by(|one, next| one.0 < next.0) {
-            return Err(ImageError::Impossible("its stamps are out of order"));
+            return Err(Impossible("its stamps are out of order"));
         }
-        self.set_all(*session, notes.iter().copied());
+        self.set_all(session, notes.iter().copied());
         Ok(())
     }
 }
 
 impl StateTable for Notes {
+    type Part = (Session, Arc<SessionNotes>);
+
     fn share(&self) -> u64 {
         self.shares.sum()
     }
 
     fn image_bytes(&self, _: usize) -> u64 {
-        let part = |notes: &[(u64, Note)]| Part::Notes(Session(0), Arc::new(notes.to_vec().into())).bytes();
-        let note = part(&[(0, Note::Stamp(Stamp::ZERO))]) - part(&[]);
+        let part = |notes: &[(u64, Note)]| part_bytes(&(Session(0), notes));
+        let note = part(&[(0, Note::EARLIEST)]) - part(&[]);
         self.sessions.len() as u64 * part(&[]) + self.len as u64 * note
     }
 
-    fn snapshot(&self) -> Box<dyn StateTable> {
-        Box::new(self.clone())
-    }
-
-    fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
-        self.sessions.pop_first().map(|(session, notes)| write(Part::Notes(session, notes)))
+    fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Self::Part)) -> Option<()> {
+        self.sessions.pop_first().map(write)
     }
 
     fn free_some(&mut self) -> Option<()> {

@@ -10,10 +10,14 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::bank::numbered::keys::KeyAnswer;
+use crate::bank::command::Fingerprint;
+use crate::bank::participant::KeyAnswer;
+use crate::bank::participant::Status;
 use crate::bank::participant::client_ids::Names;
-use crate::bank::{Fingerprint, Status};
+use crate::bank::tables::digest::{NAME, REGISTER, share, stem};
 use crate::base::config::limits::SESSION_WINDOW;
+use crate::base::types::Session;
+use crate::base::types::TxnId;
 use crate::base::types::{Reason, Value};
 
 /// How many sequence numbers of a session clients may choose themselves, for a session window of
@@ -373,6 +377,15 @@ impl TryFrom<SessionImage> for SessionState {
         }
         Ok(state)
     }
+}
+
+pub(crate) fn register_stem(session: Session, register: Register) -> u64 {
+    stem(REGISTER | u64::from(register.code()) << 8, session.0)
+}
+
+pub(crate) fn name_share(id: TxnId, Fingerprint([a, b, c]): Fingerprint) -> u64 {
+    let whose = share(NAME, id.session.0, id.seq);
+    share(whose, share(NAME, a, b), c)
 }
 
 #[cfg(test)]

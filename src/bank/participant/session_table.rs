@@ -9,11 +9,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::session::{Register, SessionState};
-use crate::bank::Fingerprint;
-use crate::bank::apply::part::{Part, StateTable};
-use crate::bank::tables::digest::{
-    CLOSED, MARK, NAMING, Shares, name_share, register_stem, run_share, share, share_of,
-};
+use crate::bank::command::Fingerprint;
+use crate::bank::participant::session::{name_share, register_stem};
+use crate::bank::tables::StateTable;
+use crate::bank::tables::digest::{CLOSED, MARK, NAMING, Shares, run_share, share, share_of};
+use crate::bank::tables::part_bytes;
 use crate::base::types::{Session, ShardId, TxnId};
 
 /// Sessions whose numbers differ in their last bits only are in one chunk.
@@ -181,22 +181,20 @@ impl SessionTable {
 }
 
 impl StateTable for SessionTable {
+    type Part = (Session, Arc<SessionState>);
+
     fn share(&self) -> u64 {
         self.shares.sum()
     }
 
     fn image_bytes(&self, _: usize) -> u64 {
         let registers: usize = self.totals.values().map(|totals| totals.bytes).sum();
-        let empty = Part::Session(Session(0), Arc::new(SessionState::new(0)));
-        self.len() as u64 * empty.bytes() + registers as u64
+        let empty = (Session(0), SessionState::new(0));
+        self.len() as u64 * part_bytes(&empty) + registers as u64
     }
 
-    fn snapshot(&self) -> Box<dyn StateTable> {
-        Box::new(self.clone())
-    }
-
-    fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
-        self.pop_first().map(|(session, state)| write(Part::Session(session, state)))
+    fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Self::Part)) -> Option<()> {
+        self.pop_first().map(write)
     }
 
     fn free_some(&mut self) -> Option<()> {

@@ -33,11 +33,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::expired_sessions::{Expired, Span};
+use super::expired_sessions::Expired;
 use super::session::SessionState;
 use super::session_table::{ActiveSession, SessionTable, Totals};
-use crate::bank::apply::part::{Part, StateTable};
-use crate::bank::{Fingerprint, ImageError, LockTable, Status};
+use super::{Lock, LockTable};
+use crate::bank::command::Fingerprint;
+use crate::bank::command::Span;
+use crate::bank::participant::Status;
+use crate::bank::tables::Impossible;
 use crate::base::config::Limits;
 use crate::base::config::limits::{MORE_SESSIONS, SESSION_PLACE_BYTES, SESSION_WINDOW, SESSIONS};
 use crate::base::config::rules::Feature;
@@ -311,7 +314,7 @@ impl Sessions {
 
     /// Closes a session. `Done` means that nothing of it is in doubt here, now or later; `Yes` that
     /// something still is.
-    pub(crate) fn close(&mut self, session: Session, locks: &LockTable, level: u32) -> Status {
+    pub(crate) fn close(&mut self, session: Session, locks: &LockTable<impl Lock>, level: u32) -> Status {
         if let Err(status) = self.admit(session, level) {
             return status;
         }
@@ -329,7 +332,7 @@ impl Sessions {
         session: Session,
         span: Option<Span>,
         live: impl Iterator<Item = u64>,
-        locks: &LockTable,
+        locks: &LockTable<impl Lock>,
         level: u32,
         issuers: u16,
     ) -> Status {
@@ -373,27 +376,35 @@ impl Sessions {
 
 /// Images, and banks that are restored from a copy.
 impl Sessions {
-    /// The spans of expired sessions, and the known sessions.
-    pub(crate) fn tables(&self) -> [&dyn StateTable; 2] {
-        [&self.expired, &self.known]
+    pub(crate) fn tables(&self) -> (&Expired, &SessionTable) {
+        (&self.expired, &self.known)
     }
 
-    pub(crate) fn floor_parts(&self) -> impl Iterator<Item = Part> + '_ {
-        self.floors.iter().map(|(issuer, floor)| Part::Floor(*issuer, *floor))
+    pub(crate) fn floors(&self) -> impl Iterator<Item = (ShardId, u64)> + '_ {
+        self.floors.iter().map(|(issuer, floor)| (*issuer, *floor))
     }
 
-    /// Reads a part of an image, if it concerns the sessions.
-    pub(crate) fn restore(&mut self, part: &Part) -> Result<(), ImageError> {
-        match *part {
-            Part::NextSession(0) => return Err(ImageError::Impossible("no session has the number 0")),
-            Part::NextSession(number) => self.next_number = number,
-            Part::MoreSessions => self.issues_more = true,
-            Part::Floor(issuer, floor) => _ = self.floors.insert(issuer, floor),
-            Part::Expired(first, last) => self.expired.insert(first, last),
-            Part::Session(session, ref state) => self.known.insert(session, state.clone()),
-            _ => {}
-        }
-        Ok(())
+    /// Sets the number of the next session from an image. The four methods below read its other
+    /// parts.
+    pub(crate) fn restore_next_number(&mut self, number: u64) -> Result<(), Impossible> {
+        self.next_number = number;
+        if number == 0 { Err(Impossible("no session has the number 0")) } else { Ok(()) }
+    }
+
+    pub(crate) fn restore_more_sessions(&mut self) {
+        self.issues_more = true;
+    }
+
+    pub(crate) fn restore_floor(&mut self, issuer: ShardId, floor: u64) {
+        self.floors.insert(issuer, floor);
+    }
+
+    pub(crate) fn restore_expired(&mut self, first: Session, last: Session) {
+        self.expired.insert(first, last);
+    }
+
+    pub(crate) fn restore_session(&mut self, session: Session, state: Arc<SessionState>) {
+        self.known.insert(session, state);
     }
 
     /// The number of the next session that this shard issues.

@@ -2,10 +2,9 @@
 //! travel.
 
 use serde::{Deserialize, Serialize};
-use smallvec::SmallVec;
 
-use crate::bank::Note;
-use crate::bank::numbered::keys::KeyAnswer;
+use crate::bank::command::Bytes;
+use crate::bank::participant::Note;
 use crate::base::types::{Reason, Session};
 
 /// The state of one transaction at one shard.
@@ -44,7 +43,7 @@ pub enum Status {
     Invalid,
     /// The transaction has a key, and this is a NO because of it.
     Keyed(KeyAnswer),
-    /// The transaction is one of named accounts, and this is a NO for the cause in its [`Note`].
+    /// A NO for the cause in the [`Note`] of the vote.
     Declined,
 }
 
@@ -114,10 +113,6 @@ impl Status {
     }
 }
 
-/// A slot may have thousands of blocks with one transaction each, so their results must not
-/// allocate.
-pub(crate) type Bytes = SmallVec<[u8; 16]>;
-
 /// The results of one block. Most of them take one bit.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum BlockResult {
@@ -134,7 +129,7 @@ pub enum BlockResult {
         #[serde(deserialize_with = "crate::base::types::decode_small")]
         rest: Bytes,
     },
-    /// The code of a status and a note for each transaction, if some are of named accounts.
+    /// The code of a status and a note for each transaction, if their accounts give notes.
     Noted(Vec<(u8, Option<Note>)>),
 }
 
@@ -179,7 +174,7 @@ impl BlockResult {
         }
     }
 
-    /// The notes in order. There are none for a block without transactions of named accounts.
+    /// The notes in order. Some blocks have none.
     pub fn notes(&self) -> impl Iterator<Item = Option<Note>> + '_ {
         let all = if let BlockResult::Noted(all) = self { &all[..] } else { &[] };
         all.iter().map(|(_, note)| *note)
@@ -204,6 +199,42 @@ impl BlockResult {
             }
         }
         rest.next().is_none().then_some(statuses)
+    }
+}
+
+/// Why a shard refuses a transaction because of its key.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[repr(u8)]
+pub enum KeyAnswer {
+    /// The same transaction took effect under this key before.
+    Done = 0x50,
+    /// The key stands for other transfers.
+    Taken = 0x51,
+    /// An earlier attempt with this key is undecided.
+    Pending = 0x52,
+    /// The client asked so long ago that its key may be forgotten.
+    Late = 0x53,
+    /// No money is reserved under the key: it never was, or it was given back. A request that
+    /// needs no reservation hears this if the key was cancelled, because release 0.2.0 knows no
+    /// other answer that would stop it.
+    Gone = 0x54,
+    /// The sender has assumed other buckets for this shard, or the shard is about to split. Any
+    /// participant may answer this, and it has not looked at the key (G3, G6).
+    Moved = 0x55,
+}
+
+impl KeyAnswer {
+    pub fn from_code(code: u8) -> Option<KeyAnswer> {
+        [
+            KeyAnswer::Done,
+            KeyAnswer::Taken,
+            KeyAnswer::Pending,
+            KeyAnswer::Late,
+            KeyAnswer::Gone,
+            KeyAnswer::Moved,
+        ]
+        .into_iter()
+        .find(|answer| *answer as u8 == code)
     }
 }
 

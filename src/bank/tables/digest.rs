@@ -11,9 +11,7 @@
 
 use std::ops::Range;
 
-use crate::bank::Fingerprint;
-use crate::bank::participant::session::Register;
-use crate::base::types::{Incarnation, NodeId, Rejoined, Session, TxnId};
+use crate::base::types::{Incarnation, NodeId, Rejoined};
 
 pub(crate) const BALANCE: u64 = 1;
 /// An undecided YES to a plain transfer.
@@ -39,14 +37,13 @@ pub(crate) const CLOCK: u64 = 17;
 pub(crate) const RESERVATION: u64 = 18;
 /// The number of accounts of a bank that has grown.
 pub(crate) const TOTAL: u64 = 19;
-pub(crate) const LEDGER_HEAD: u64 = 20;
+pub(crate) const NAMED_HEAD: u64 = 20;
 /// A named account without its balance.
 pub(crate) const NAMED_ACCOUNT: u64 = 21;
 pub(crate) const NAMED_BALANCE: u64 = 22;
 pub(crate) const NAMED_RESERVATION: u64 = 23;
 pub(crate) const LASTING_KEY: u64 = 24;
-/// An undecided YES to a transaction of named accounts.
-pub(crate) const LEDGER_LOCK: u64 = 25;
+pub(crate) const NAMED_LOCK: u64 = 25;
 pub(crate) const NOTE: u64 = 26;
 pub(crate) const USER: u64 = 27;
 pub(crate) const GROWTH: u64 = 28;
@@ -128,15 +125,6 @@ pub(crate) fn member_share(server: NodeId, member: &Rejoined) -> u64 {
     let Rejoined { incarnation: Incarnation(i), ballot } = member;
     let whose = share(MEMBER, u64::from(server.0), (i >> 64) as u64);
     share(whose, *i as u64, share(MEMBER, ballot.round, u64::from(ballot.server)))
-}
-
-pub(crate) fn register_stem(session: Session, register: Register) -> u64 {
-    stem(REGISTER | u64::from(register.code()) << 8, session.0)
-}
-
-pub(crate) fn name_share(id: TxnId, Fingerprint([a, b, c]): Fingerprint) -> u64 {
-    let whose = share(NAME, id.session.0, id.seq);
-    share(whose, share(NAME, a, b), c)
 }
 
 /// The wrapping sum of some shares.

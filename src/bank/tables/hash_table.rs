@@ -10,9 +10,12 @@ use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use crate::bank::apply::part::{Part, StateTable};
+use super::PART_LENGTH_BYTES;
+use crate::bank::tables::StateTable;
 use crate::bank::tables::digest::Shares;
+use crate::bank::tables::part_bytes;
 use crate::bank::tables::prefetch::{CACHE_LINE, prefetch};
+use serde::Serialize;
 
 const MAX_CHUNK_ENTRIES: usize = 1024;
 /// A full chunk makes room for at least so many entries.
@@ -35,14 +38,11 @@ pub trait Entry: Clone + Debug + Send + Sync + 'static {
 }
 
 /// An entry of a table that is part of the image.
-pub trait Stored: Entry {
+pub trait Stored: Entry + Serialize {
     const MAX_TAIL_BYTES: u64 = 0;
 
     /// An entry with the shortest encoding.
     fn sample() -> Self;
-
-    /// The part of an image with these entries.
-    fn part(entries: Vec<Self>) -> Part;
 }
 
 /// Some entries of one bucket. They stay where they were appended, and a small index keeps their
@@ -390,37 +390,35 @@ impl<E: Entry> Table<E> {
 impl<E: Stored> Table<E> {
     /// The encoded size of one entry without its tail.
     pub(crate) fn entry_bytes() -> u64 {
-        E::part(vec![E::sample()]).bytes() - E::part(Vec::new()).bytes()
+        part_bytes(&vec![E::sample()]) - part_bytes(&Vec::<E>::new())
     }
 
     /// The number of entries that fit into one part. Clients can choose keys that all fall into one
     /// bucket, which then takes several parts. A bucket that fits is never split, so every release
     /// makes the same image of it.
     fn part_capacity(max_part_bytes: usize) -> usize {
-        let room = (Part::LENGTH_BYTES + max_part_bytes) as u64 - E::part(Vec::new()).bytes();
+        let room = (PART_LENGTH_BYTES + max_part_bytes) as u64 - part_bytes(&Vec::<E>::new());
         (room / (Self::entry_bytes() + E::MAX_TAIL_BYTES)) as usize
     }
 }
 
 impl<E: Stored> StateTable for Table<E> {
+    type Part = Vec<E>;
+
     fn share(&self) -> u64 {
         self.totals.shares.sum()
     }
 
     fn image_bytes(&self, max_part_bytes: usize) -> u64 {
         let parts = self.parts(Self::part_capacity(max_part_bytes)) as u64;
-        parts * E::part(Vec::new()).bytes() + self.len as u64 * Self::entry_bytes() + self.totals.tail_bytes
+        parts * part_bytes(&Vec::<E>::new()) + self.len as u64 * Self::entry_bytes() + self.totals.tail_bytes
     }
 
-    fn snapshot(&self) -> Box<dyn StateTable> {
-        Box::new(self.clone())
-    }
-
-    fn pop_parts(&mut self, max_part_bytes: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
+    fn pop_parts(&mut self, max_part_bytes: usize, write: &mut dyn FnMut(Self::Part)) -> Option<()> {
         if self.is_empty() {
             return None;
         }
-        self.pop_part(Self::part_capacity(max_part_bytes)).map(|entries| write(E::part(entries)))
+        self.pop_part(Self::part_capacity(max_part_bytes)).map(write)
     }
 
     fn free_some(&mut self) -> Option<()> {

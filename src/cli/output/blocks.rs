@@ -1,7 +1,7 @@
 //! Describes the blocks in a slot of the log, for `bank wal dump`, `wal` and `slot`.
 
+use crate::bank::command::Intent;
 use crate::bank::command::{self, Command, LedgerEntry};
-use crate::bank::numbered::reservations::Intent;
 use crate::base::print::escape_hidden;
 use crate::base::print::layout::{count, joined};
 use crate::ledger::Stamp;

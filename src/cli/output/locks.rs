@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use super::log_rows::named;
 use super::tables::{Rows, Shown, abridge};
-use crate::bank::{HeldLock, HeldLocks};
 use crate::base::exit::CommandError;
 use crate::base::print::escape_hidden;
 use crate::base::print::layout::{Grid, cluster, count, fold, joined, stack};
 use crate::base::types::{NodeId, ShardId, TxnId};
 use crate::ledger::Account;
+use crate::net::admin::held_locks::{HeldLock, HeldLocks};
 use crate::runner::report::ServerState;
 use crate::runner::set_file::Letters;
 

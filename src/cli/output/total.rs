@@ -6,7 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bank::numbered::money::{MAX_LISTED, Money};
+use crate::bank::Money;
+use crate::bank::apply::money::MAX_LISTED;
 use crate::base::exit::CommandError;
 use crate::base::print::layout::{Grid, NONE, Tone, cluster, count, fold, joined, stack};
 use crate::base::types::{NodeId, ShardId, TxnId};

@@ -29,7 +29,7 @@ use crossbeam::channel::{Receiver, Sender, TryRecvError};
 use parking_lot::Mutex;
 use rand::seq::SliceRandom;
 
-use crate::bank::numbered::reservations::Intent;
+use crate::bank::command::Intent;
 use crate::base::codec::WireFeature;
 use crate::base::codec::{OLDEST_VERSION, Opener, VERSION, kind};
 use crate::base::config::{Cut, Timeouts};

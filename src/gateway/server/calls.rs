@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use zerocopy::IntoBytes;
 
-use crate::bank::numbered::reservations::{Intent, Ttl};
+use crate::bank::command::{Intent, Ttl};
 use crate::base::codec::{VERSION, kind};
 use crate::base::types::{MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Time, Transfer};
 use crate::gateway::server::{Form, Gateway, Requester};

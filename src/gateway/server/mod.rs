@@ -12,7 +12,7 @@ use std::sync::Arc;
 use mio::Waker;
 use mio::event::Event;
 
-use crate::bank::numbered::reservations::Intent;
+use crate::bank::command::Intent;
 use crate::base::clock::uptime;
 use crate::base::config::{Settings, Topology};
 use crate::base::hash::DenseMap;

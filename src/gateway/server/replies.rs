@@ -1,6 +1,6 @@
 //! Chooses the replies for outcomes and balances.
 
-use crate::bank::numbered::reservations::Intent;
+use crate::bank::command::Intent;
 use crate::bank::numbered::statement::{End, Movement, Statement};
 use crate::base::types::{AccountId, Reason, Time};
 use crate::gateway::resp::{self, Reply};

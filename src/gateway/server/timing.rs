@@ -1,6 +1,6 @@
 //! Decides in which statistics the duration of a request counts.
 
-use crate::bank::validate;
+use crate::bank::numbered::transaction::validate;
 use crate::base::config::{BucketMap, Scope, Topology};
 use crate::base::metrics::{Durations, Served};
 use crate::gateway::server::reads;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use crossbeam::channel::{Receiver, Sender, unbounded};
 
 use super::worker::Order;
-use crate::bank::Event;
+use crate::bank::named::Event;
 use crate::journal::files::Span;
 
 /// The oldest events leave the cache beyond this size.

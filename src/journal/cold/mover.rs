@@ -10,7 +10,7 @@ use crossbeam::channel::Sender;
 
 use super::Volume;
 use super::worker::{Order, Outcome};
-use crate::bank::Anchor;
+use crate::bank::named::Anchor;
 use crate::base::types::{NodeId, Time};
 use crate::journal::census::Census;
 use crate::journal::fetch::Wanted;

@@ -6,7 +6,7 @@ use crossbeam::channel::{Receiver, Sender};
 
 use super::events::Arrival;
 use super::{Proof, Volume};
-use crate::bank::Event;
+use crate::bank::named::Event;
 use crate::base::types::NodeId;
 use crate::journal::fetch::{Message, Wanted};
 use crate::journal::files::{self, Span};

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use crate::bank::{Anchor, Event};
+use crate::bank::named::{Anchor, Event};
 use crate::base::codec;
 use crate::base::hash::crc32c;
 use crate::shard::{Notice, Piece};

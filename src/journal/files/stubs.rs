@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::io;
 
 use super::{Files, Header, Span, create, remove, write_whole};
-use crate::bank::{Anchor, Event};
+use crate::bank::named::{Anchor, Event};
 use crate::shard::{Notice, Piece};
 use crate::wal::{Disk, DiskFile, is_full};
 

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::files::{pieces, reopened, written};
 use super::*;
-use crate::bank::numbered::keys::KeyAnswer;
+use crate::bank::KeyAnswer;
 use crate::journal::cold::mover::MAX_FETCHED_FILES;
 use crate::journal::cold::{self, ColdOptions, Trouble, Volume, Workers};
 use crate::journal::files::{HEADER_BYTES, Span, file_name};

@@ -89,7 +89,7 @@ impl Growing {
             command::set_range_code(out, map.range_code(home));
         });
         let Response::Done { results, .. } = &response else { panic!("{request}: {response:?}") };
-        let Some(Some(Note::Stamp(stamp))) = results[0].notes().next() else {
+        let Some(stamp) = results[0].notes().next().flatten().and_then(Note::stamp) else {
             panic!("{request}: {response:?}")
         };
         self.stamps.push(stamp);

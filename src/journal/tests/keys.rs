@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::bank::numbered::keys::KeyAnswer;
+use crate::bank::KeyAnswer;
 use crate::ledger::{Cause, EntryKind};
 
 const REPEATED: Status = Status::Keyed(KeyAnswer::Done);
@@ -47,18 +47,20 @@ fn an_old_key_gets_the_answers_of_a_recent_one() {
         cancel("paid"),
     ];
     let recent = others.each_ref().map(|request| server.execute(request));
-    assert!(matches!(recent[0].1, Some(Note::Decline(decline)) if decline.cause == Cause::KeyReused));
+    assert!(
+        matches!(recent[0].1.and_then(Note::decline), Some(decline) if decline.cause == Cause::KeyReused)
+    );
     let end = server.shard.bank().ledger().head().position;
     server.fill(100);
     let ledger = server.shard.bank().ledger();
     assert!(ledger.forgotten() > end && ledger.remembered_keys() < 12, "{}", ledger.remembered_keys());
     for mut server in [server.restart(|_| ()), server] {
         for (request, stamp) in first.iter().zip(stamps) {
-            assert_eq!(server.execute(request), (REPEATED, Some(Note::Stamp(stamp))), "{request}");
+            assert_eq!(server.execute(request), (REPEATED, Some(Note::from(stamp))), "{request}");
         }
         assert_eq!(others.each_ref().map(|request| server.execute(request)), recent);
         let posted = server.done(&post("open", 5));
-        assert_eq!(server.execute(&post("open", 5)), (REPEATED, Some(Note::Stamp(posted))));
+        assert_eq!(server.execute(&post("open", 5)), (REPEATED, Some(Note::from(posted))));
         for (key, kinds) in [
             ("open", &[EntryKind::Hold, EntryKind::Post][..]),
             ("ended", &[EntryKind::Hold, EntryKind::Expire]),

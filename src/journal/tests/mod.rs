@@ -223,7 +223,7 @@ impl Server {
     /// The stamp of a transaction that takes effect, or of its YES.
     fn done(&mut self, request: &ledger::Request) -> Stamp {
         match self.execute(request) {
-            (Status::Committed | Status::Yes, Some(Note::Stamp(stamp))) => stamp,
+            (Status::Committed | Status::Yes, Some(note)) if let Some(stamp) = note.stamp() => stamp,
             other => panic!("{request}: {other:?}"),
         }
     }

@@ -4,7 +4,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::bank::Event;
+use crate::bank::named::Event;
 use crate::journal::index::LATE_NANOS;
 use crate::ledger::{Direction, Entry, ListCursor, Page, Selection, State};
 

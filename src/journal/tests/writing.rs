@@ -1,7 +1,7 @@
 //! When events reach their files, and what a restart finds there (J2).
 
 use super::*;
-use crate::bank::Anchor;
+use crate::bank::named::Anchor;
 use crate::journal::Files;
 use crate::two_phase::message::Refusal;
 use crate::wal::{Kept, Unsynced};

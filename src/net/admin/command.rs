@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::bank::HeldLocks;
+use crate::bank::Money;
 use crate::bank::command::SplitStep;
-use crate::bank::numbered::money::Money;
 use crate::base::types::{AccountId, NodeId, Slot, TxnId};
 use crate::journal::{AuditAnswer, AuditQuestion, RecentEvents};
 use crate::net::admin::activity::Activity;
 use crate::net::admin::backup::{BackupAnswer, BackupQuestion};
 use crate::net::admin::growth::SplitReport;
+use crate::net::admin::held_locks::HeldLocks;
 use crate::net::admin::status::Status;
 use crate::shard::Shard;
 use crate::shard::history::committed_log::{Listing, PhaseEntry, SlotState};

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::bank::numbered::reservations::Intent;
+use crate::bank::command::Intent;
 use crate::base::types::Reason;
 use crate::ledger::Cause;
 use crate::two_phase::{Op, Outcome};

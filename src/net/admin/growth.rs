@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::bank::{CopyFault, SplitStatus};
+use crate::bank::named::{CopyFault, SplitStatus};
 use crate::base::config::{Placement, Roster};
 use crate::base::types::ShardId;
 use crate::net::admin::findings::{Finding, Kind};

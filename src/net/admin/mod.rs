@@ -9,5 +9,6 @@ pub mod connection;
 pub(crate) mod failures;
 pub mod findings;
 pub mod growth;
+pub mod held_locks;
 pub mod status;
 pub(crate) mod users;

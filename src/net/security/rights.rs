@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use crate::bank::numbered::reservations::Intent;
+use crate::bank::command::Intent;
 use crate::base::types::AccountId;
 use crate::ledger::{Account, Kind, Limit, Query, Request, Subject};
 use crate::net::security::names::Names;

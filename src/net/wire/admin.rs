@@ -6,9 +6,8 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::encode_as;
-use crate::bank::HeldLocks;
+use crate::bank::Money;
 use crate::bank::command::SplitStep;
-use crate::bank::numbered::money::Money;
 use crate::base::codec::{OLDEST_VERSION, VERSION, WireFeature};
 use crate::base::types::{AccountId, NodeId, Slot, TxnId};
 use crate::journal::{AuditAnswer, AuditQuestion, RecentEvents};
@@ -17,6 +16,7 @@ use crate::net::admin::backup::{BackupAnswer, BackupQuestion};
 use crate::net::admin::command::{AdminCommand, LogDetail, Report, ServerLog};
 use crate::net::admin::findings::Finding;
 use crate::net::admin::growth::{GrowthStatus, SplitReport};
+use crate::net::admin::held_locks::HeldLocks;
 use crate::net::admin::status::{LedgerStatus, Status};
 use crate::shard::history::committed_log::{Listing, PhaseEntry, SlotState};
 use crate::wal::{Ballots, StoredRecord};

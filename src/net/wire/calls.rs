@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use super::encode_as;
-use crate::bank::numbered::reservations::Intent;
+use crate::bank::command::Intent;
 use crate::base::types::{AccountId, KeyText, Transfer, Transfers, TxnId, Value, decode_small};
 use crate::ledger::{Account, Query, Request};
 use crate::two_phase::{Detail, Op};

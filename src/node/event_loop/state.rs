@@ -13,8 +13,9 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::listing::ListingJob;
-use crate::bank::numbered::money::Money;
+use crate::bank::Money;
 use crate::net::admin::command::{AdminCommand, Report, wal_report, withheld};
+use crate::net::admin::held_locks::HeldLocks;
 use crate::shard::Shard;
 use crate::shard::history::committed_log::SlotState;
 use crate::wal::{SharedDisk, Wal};
@@ -57,7 +58,7 @@ impl<D: SharedDisk> State<D> {
                 Ok(state) => Report::Slot(state),
                 Err(e) => Report::Failed(format!("{} cannot read slot {slot}: {e}", shard.id())),
             },
-            AdminCommand::Locks => Report::Locks(shard.bank().held_locks()),
+            AdminCommand::Locks => Report::Locks(HeldLocks::of(shard.bank())),
             AdminCommand::Wal => wal_report(shard.id(), self.wal.disk()),
             AdminCommand::Log(detail) => return Reading::Listing(Box::new(ListingJob::new(detail, self))),
             other => unreachable!("{other:?} needs the event loop"),

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use prometheus_client::encoding::prometheus_text::CONTENT_TYPE as METRICS;
 use serde_json::{Value, json};
 
-use crate::bank::SplitStatus;
+use crate::bank::named::SplitStatus;
 use crate::base::clock::{Clock, uptime, wall_time};
 use crate::base::config::Roster;
 use crate::base::os;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::bank::Event;
+use crate::bank::named::Event;
 use crate::base::config::{BucketMap, Cut};
 use crate::base::types::ShardId;
 use crate::ledger::{Account, EntryKind, Stamp, bucket_of, is_world};

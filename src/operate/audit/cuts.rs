@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use super::report::Difference;
 use super::sources::Sources;
-use crate::bank::Anchor;
+use crate::bank::named::Anchor;
 use crate::base::config::{BucketMap, Cut};
 use crate::base::types::ShardId;
 

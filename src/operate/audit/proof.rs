@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
-use crate::bank::Anchor;
+use crate::bank::named::Anchor;
 use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::base::types::{ShardId, digits};
 

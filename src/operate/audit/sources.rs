@@ -9,7 +9,7 @@ use super::Subject;
 use super::cuts::Cuts;
 use super::memories::Memories;
 use super::report::{Difference, Differences};
-use crate::bank::{Anchor, SplitStatus};
+use crate::bank::named::{Anchor, SplitStatus};
 use crate::base::codec::WireFeature;
 use crate::base::config::rules::Feature;
 use crate::base::config::{Cut, Topology};

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
 use crate::bank::command::LedgerEntry;
-use crate::bank::{Event, index_hash};
+use crate::bank::named::{Event, index_hash};
 use crate::base::types::ShardId;
 use crate::ledger::{EntryKind, Stamp};
 

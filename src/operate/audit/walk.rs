@@ -12,7 +12,7 @@ use super::proof::Proof;
 use super::report::{Difference, Differences, ShardSummary, Spot};
 use super::sources::{Claim, Source};
 use super::unique::Stamps;
-use crate::bank::{Anchor, Event};
+use crate::bank::named::{Anchor, Event};
 use crate::base::config::Cut;
 use crate::base::types::ShardId;
 use crate::journal::{JournalCopy, Part, Stretch, trace};

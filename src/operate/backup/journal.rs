@@ -14,7 +14,7 @@ use indicatif::ProgressBar;
 use super::logged_events::LoggedEvents;
 use super::manifest::History;
 use super::place::Layers;
-use crate::bank::{Anchor, Event};
+use crate::bank::named::{Anchor, Event};
 use crate::base::config::limits::JOURNAL_FILE_BYTES;
 use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::base::print::progress;

@@ -14,7 +14,7 @@ use super::remote::{self, BlockCache, Server};
 use super::settings::OldSettings;
 use super::update::Update;
 use super::{check_complete, create, finish, read_state, with_shards, write_files};
-use crate::bank::Anchor;
+use crate::bank::named::Anchor;
 use crate::base::config::limits::JOURNAL_FILE_BYTES;
 use crate::base::exit::{CommandError, Exit, ResultExt, cannot_be};
 use crate::base::print;

@@ -154,7 +154,7 @@ mod tests {
 
     use super::*;
     use crate::bank::command::Parent;
-    use crate::bank::{CopyFault, CopyStatus, SplitStatus};
+    use crate::bank::named::{CopyFault, CopyStatus, SplitStatus};
     use crate::base::types::ShardId;
     use crate::base::types::Slot;
     use crate::net::admin::findings::Kind;

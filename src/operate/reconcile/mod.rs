@@ -14,8 +14,9 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::bank::named::Event;
 use crate::bank::numbered::commit_list::WithName;
-use crate::bank::{self, Bank, CannotBegin, Event, Status, StoppedShards};
+use crate::bank::{self, Bank, CannotBegin, Status, StoppedShards};
 use crate::base::config::Topology;
 use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, ShardId, Value};

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Irreconcilable, Item};
 use crate::bank::command::{self, LedgerEntry};
-use crate::bank::{Bank, Event, Status, StoppedShards, Unadoptable};
+use crate::bank::named::{Event, Unadoptable};
+use crate::bank::{Bank, Status, StoppedShards};
 use crate::base::config::BucketMap;
 use crate::base::types::{ShardId, TxnId, Value};
 use crate::ledger::{Account, Stamp, bucket_of, is_world};

@@ -8,10 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::item::{Item, describe};
+use crate::bank::command::Intent;
+use crate::bank::command::hash_contents;
 use crate::bank::command::{self, Command};
 use crate::bank::numbered::commit_list::WithName;
-use crate::bank::numbered::keys::{hash_contents, hash_key};
-use crate::bank::numbered::reservations::Intent;
+use crate::bank::numbered::keys::hash_key;
 use crate::bank::{Bank, Fingerprint, Lock, Status, StoppedShards};
 use crate::base::config::{Placement, Topology};
 use crate::base::types::{AccountId, Session, ShardId, Transfer, TxnId, Value};

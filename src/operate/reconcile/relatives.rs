@@ -7,7 +7,8 @@
 use std::cmp::Reverse;
 
 use super::{Irreconcilable, Survivor};
-use crate::bank::{Anchor, Bank, Event, Ledger};
+use crate::bank::Bank;
+use crate::bank::named::{Anchor, Event, Ledger};
 use crate::base::config::{BucketMap, Cut};
 use crate::base::types::ShardId;
 

@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use crate::bank::{Bank, Event};
+use crate::bank::Bank;
+use crate::bank::named::Event;
 use crate::base::print::layout::count;
 use crate::base::types::Slot;
 use crate::ledger::Stamp;

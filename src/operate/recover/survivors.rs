@@ -1,7 +1,7 @@
 //! The last state and the journal of each shard, before and after its relatives extend them (G10).
 
 use super::FindJournal;
-use crate::bank::Anchor;
+use crate::bank::named::Anchor;
 use crate::base::exit::CommandError;
 use crate::base::types::ShardId;
 use crate::journal::cold::reports_unavailable;

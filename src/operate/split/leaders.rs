@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use super::POLL_INTERVAL;
-use crate::bank::SplitStatus;
 use crate::bank::command::SplitStep;
+use crate::bank::named::SplitStatus;
 use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, ShardId};
 use crate::net::admin::command::{AdminCommand, Report};

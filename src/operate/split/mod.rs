@@ -10,8 +10,8 @@ mod progress;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use crate::bank::SplitStatus;
 use crate::bank::command::SplitStep;
+use crate::bank::named::SplitStatus;
 use crate::bank::named::split_plan::{self, Next, SplitError};
 use crate::base::exit::{CommandError, Exit};
 use crate::base::print::layout::{bytes, cluster, fold};

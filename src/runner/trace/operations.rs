@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::recorder::{Record, What};
 use super::story::Subject;
-use crate::bank::numbered::reservations::Intent;
+use crate::bank::command::Intent;
 use crate::base::config::{Scope, Topology};
 use crate::base::types::{ShardId, Time, Transfer};
 use crate::two_phase::{Op, Outcome};

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::recorder::{Event, Packet, Place, What};
+use crate::bank::KeyAnswer;
 use crate::bank::command::{self, Command, Range};
 use crate::bank::command::{Guard, GuardBlock};
-use crate::bank::numbered::keys::KeyAnswer;
 use crate::bank::{Bank, Effects, Status};
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, Ballot, ShardId, Slot, Transfer, TxnId, Value, named_enum};
@@ -252,9 +252,9 @@ impl Ledger {
         }
         let is_new = moves
             || is_done
-            || !self.effects.prepared.is_empty()
-            || !self.effects.settled.is_empty()
-            || !self.effects.aborted.is_empty();
+            || !self.effects.tally.prepared.is_empty()
+            || !self.effects.tally.settled.is_empty()
+            || !self.effects.tally.aborted.is_empty();
         let is_repetition = !is_new && purpose != Purpose::Fence;
         Some(Effect { status, is_repetition, changes })
     }

@@ -7,7 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::bank::{Ledger, OpenHolds, Rows, command};
+use crate::bank::command;
+use crate::bank::named::{Ledger, OpenHolds, Rows};
 use crate::base::config::BucketMap;
 use crate::base::types::{ClientId, Time};
 use crate::ledger::{Account, Query, Stamp, Subject, Unread};

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::bank::CopyStatus;
 use crate::bank::command::{self, MAX_COPY_BYTES};
+use crate::bank::named::CopyStatus;
 use crate::base::config::Limits;
 use crate::base::types::{NodeId, Time, Value};
 use crate::shard::Output;

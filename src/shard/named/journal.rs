@@ -7,7 +7,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::bank::{Anchor, Bank, Event, Ledger, command};
+use crate::bank::named::{Anchor, Event, Ledger};
+use crate::bank::{Bank, command};
 use crate::base::config::rules::Feature;
 use crate::base::config::{Limits, Timeouts};
 use crate::base::types::{ClientId, NodeId, Slot, Time, Value};

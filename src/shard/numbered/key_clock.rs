@@ -18,8 +18,9 @@
 
 use std::time::Duration;
 
-use crate::bank::numbered::keys::{ShardTime, hash_key};
-use crate::bank::numbered::reservations::Intent;
+use crate::bank::command::Intent;
+use crate::bank::command::ShardTime;
+use crate::bank::numbered::keys::hash_key;
 use crate::bank::{Bank, command};
 use crate::base::config::Limits;
 use crate::base::types::{Time, Value};

@@ -5,8 +5,9 @@ use crate::base::config::rules::Feature;
 use crate::shard::settings::Settings;
 use std::fmt::Display;
 
+use crate::bank::Bank;
 use crate::bank::command::{self, Command, LedgerBlock, Transaction, TransferRecords};
-use crate::bank::{Bank, validate};
+use crate::bank::numbered::transaction::validate;
 use crate::base::config::limits::VALUE_BYTES;
 use crate::base::config::{Roster, Topology};
 use crate::base::types::{ShardId, Transfer, Value};

@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::bank::numbered::keys::ShardTime;
-use crate::bank::{Bank, Finding, command};
+use crate::bank::Bank;
+use crate::bank::command::ShardTime;
+use crate::bank::command::{self, Finding};
 use crate::base::config::Limits;
 use crate::base::types::{ClientId, Slot, Time, Value};
 use crate::paxos::Replica;

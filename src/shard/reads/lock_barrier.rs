@@ -70,7 +70,7 @@ impl LaterLocks {
         if self.accounts.is_empty() {
             return;
         }
-        for range in &effects.settled {
+        for range in &effects.tally.settled {
             let ids = range.id(range.first)..range.id(range.seqs().end);
             for (_, Prepared { slot, accounts }) in self.transactions.extract_if(ids, |_, _| true) {
                 for account in accounts {
@@ -80,7 +80,7 @@ impl LaterLocks {
                 }
             }
         }
-        for id in effects.prepared.iter().flat_map(|range| range.seqs().map(|seq| range.id(seq))) {
+        for id in effects.tally.prepared.iter().flat_map(|range| range.seqs().map(|seq| range.id(seq))) {
             // The same slot may have ended it.
             let Some(lock) = bank.locks().get(&id) else { continue };
             let mut accounts: Vec<_> =

@@ -8,7 +8,7 @@ pub(crate) mod lock_barrier;
 use std::collections::BTreeSet;
 
 use crate::bank::command::Command;
-use crate::bank::numbered::keys::ShardTime;
+use crate::bank::command::ShardTime;
 use crate::bank::{AccountRef, Bank, Effects, Status};
 use crate::base::types::{AccountId, ClientId, Reason, ShardId, Slot, Time, TxnId, Value};
 use crate::ledger::{Account, AccountInfo, Stamp, Unread};

@@ -47,9 +47,9 @@ impl RecoveryTimers {
         settings: &Settings,
         jitter: &mut Jitter,
     ) {
-        effects.prepared.iter().for_each(|range| self.watch(now, *range, settings, jitter));
+        effects.tally.prepared.iter().for_each(|range| self.watch(now, *range, settings, jitter));
         // This comes second, because one slot may hold both a prepare and its outcome.
-        effects.settled.iter().for_each(|range| self.in_doubt.settle(now, *range, undisturbed));
+        effects.tally.settled.iter().for_each(|range| self.in_doubt.settle(now, *range, undisturbed));
     }
 
     /// Removes the timers that have run out. Each is then passed to [`RecoveryTimers::on_timeout`].

@@ -1,10 +1,11 @@
 //! The time of a shard, the end of its reservations, and the limit of its keys.
 
 use super::*;
+use crate::bank::KeyAnswer;
 use crate::bank::Status;
 use crate::bank::command::Keyed;
-use crate::bank::numbered::keys::{KeyAnswer, ShardTime, hash_contents};
-use crate::bank::numbered::reservations::{Deadline, Intent};
+use crate::bank::command::{Deadline, Intent};
+use crate::bank::command::{ShardTime, hash_contents};
 use crate::shard::Digests;
 
 const SESSION: Session = Session(2 << 48 | 1);

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 
 use zerocopy::IntoBytes;
 
+use crate::bank::Effects;
+use crate::bank::command::Finding;
 use crate::bank::command::{self, Command};
-use crate::bank::{Anchor, Effects, Finding};
+use crate::bank::named::Anchor;
 use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, Slot, Value};
 use crate::ledger::{Account, Query, Reading};

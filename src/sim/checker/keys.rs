@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::bank::KeyAnswer;
 use crate::bank::Status;
+use crate::bank::command::Intent;
 use crate::bank::command::Keyed;
-use crate::bank::numbered::keys::{KeyAnswer, ShardTime, hash_contents, hash_key};
-use crate::bank::numbered::reservations::Intent;
+use crate::bank::command::{ShardTime, hash_contents};
+use crate::bank::numbered::keys::hash_key;
 use crate::bank::numbered::transaction;
 use crate::base::types::{AccountId, ShardId, TxnId};
 use crate::sim::checker::Checker;

@@ -52,7 +52,7 @@ impl Followed {
         assert!(before <= time, "L3: a shard was settled up to {before}, and is now only up to {time}");
     }
 
-    fn follow_event(&mut self, event: &bank::Event<'_>, request: &Request) {
+    fn follow_event(&mut self, event: &bank::named::Event<'_>, request: &Request) {
         let stamp = event.stamp;
         for (account, line) in lines(event) {
             let settled = self.settled.get(&account).copied().unwrap_or_default().max(self.all_settled);
@@ -100,7 +100,7 @@ impl Followed {
     }
 
     /// Counts the situations of an event before it is followed.
-    fn see(&self, event: &bank::Event<'_>, request: &Request, vote: Vote, coverage: &mut Coverage) {
+    fn see(&self, event: &bank::named::Event<'_>, request: &Request, vote: Vote, coverage: &mut Coverage) {
         let is_overtaken = |(account, _)| self.changed.get(&account).is_some_and(|at| *at > vote.stamp);
         coverage.see_if(lines(event).any(is_overtaken), Seen::YesStood);
         coverage.see_if(event.stamp.nanos() > self.time && event.stamp != vote.stamp, Seen::TimeRaised);
@@ -116,7 +116,7 @@ impl Followed {
     }
 }
 
-fn lines<'a>(event: &bank::Event<'a>) -> impl Iterator<Item = (Account, bank::Line)> + use<'a> {
+fn lines<'a>(event: &bank::named::Event<'a>) -> impl Iterator<Item = (Account, bank::named::Line)> + use<'a> {
     event
         .named_lines()
         .map(|(name, line)| (Account::from_bytes(name).expect("P4: an event has valid names"), line))
@@ -160,7 +160,7 @@ impl Checker {
         // A slot may have several copies of one block.
         done.sort_unstable();
         done.dedup();
-        let ended = effects.transactions.iter().filter_map(|(id, _)| followed.locks.remove_entry(id));
+        let ended = effects.tally.transactions.iter().filter_map(|(id, _)| followed.locks.remove_entry(id));
         let (ended, before): (Vec<(TxnId, Lock)>, u64) = (ended.collect(), followed.time);
         done.extend(ended.iter().map(|(id, _)| *id));
         for event in effects.events.iter() {
@@ -170,7 +170,8 @@ impl Checker {
                 }
                 continue;
             }
-            let bank::Event { stamp, details: bank::Details { is_expiry, until, .. }, .. } = event;
+            let bank::named::Event { stamp, details: bank::named::Details { is_expiry, until, .. }, .. } =
+                event;
             let request = event.entry.expect("only a restore has no request").to_request();
             // A copied event counts only in the shard that made it.
             if self.map.buckets_at(followed.time + 1, shard).is_empty() {

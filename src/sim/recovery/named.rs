@@ -4,11 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Replayed;
+use crate::bank::KeyAnswer;
+use crate::bank::command::Finding;
 use crate::bank::command::{self, LedgerEntry, Range};
-use crate::bank::numbered::keys::KeyAnswer;
-use crate::bank::{Bank, BlockResult, Effects, Event, Finding, Note, Status};
+use crate::bank::named::Event;
+use crate::bank::{Bank, BlockResult, Effects, Note, Status};
 use crate::base::config::{BucketMap, Limits};
 use crate::base::types::{Session, ShardId, Value};
+use crate::ledger::Decline;
 use crate::ledger::{Account, Cause, Kind, Request, Stamp};
 use crate::operate::reconcile::{Item, Reconciled};
 use crate::sim::serializability::ledger::home_at;
@@ -123,8 +126,8 @@ pub(super) fn check(
         for (stamp, (request, _)) in &paid {
             let vote = restarted[home(map, request).index()]
                 .repeat(request, &participants(map, request, Stamp::MAX));
-            let expected =
-                part(&items, *stamp).map_or(Note::Stamp(*stamp), |_| Note::Decline(Cause::KeyReused.into()));
+            let expected = part(&items, *stamp)
+                .map_or(Note::from(*stamp), |_| Note::from(Decline::from(Cause::KeyReused)));
             assert_eq!(
                 vote.notes().next(),
                 Some(Some(expected)),

@@ -4,7 +4,7 @@
 //! moment. Their list goes through the founding ranges instead, which never change, and each page
 //! merges the parts of all shards that share such a range by now.
 
-use crate::bank::OpenHolds;
+use crate::bank::named::OpenHolds;
 use crate::base::config::BucketMap;
 use crate::base::types::ShardId;
 use crate::ledger::{Bookmark, Entry, List, Page, Query, Subject};

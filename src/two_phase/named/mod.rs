@@ -188,7 +188,6 @@ impl Group {
 
     /// The first cause for which a shard has declined transaction `i`.
     pub(super) fn decline(&self, i: usize) -> Option<Decline> {
-        let decline = |note| if let Note::Decline(decline) = note { Some(decline) } else { None };
-        self.notes_of(i, |vote| vote == Status::Declined).filter_map(decline).min()
+        self.notes_of(i, |vote| vote == Status::Declined).filter_map(Note::decline).min()
     }
 }

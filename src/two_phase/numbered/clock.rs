@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::bank::numbered::keys::ShardTime;
+use crate::bank::command::ShardTime;
 use crate::base::config::Limits;
 use crate::base::types::{NodeId, Time};
 

@@ -14,10 +14,12 @@
 
 use std::time::Duration;
 
+use crate::bank::KeyAnswer;
 use crate::bank::Status;
 use crate::bank::command::Keyed;
-use crate::bank::numbered::keys::{KeyAnswer, ONLY_KNOWN, ShardTime, hash_contents, hash_key};
-use crate::bank::numbered::reservations::{Deadline, Intent};
+use crate::bank::command::{Deadline, Intent};
+use crate::bank::command::{ONLY_KNOWN, ShardTime, hash_contents};
+use crate::bank::numbered::keys::hash_key;
 use crate::bank::numbered::transaction;
 use crate::base::config::{Limits, Timeouts, Topology};
 use crate::base::types::{AccountId, KeyText, Reason, ShardId, Time, Transfer};

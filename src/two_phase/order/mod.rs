@@ -15,8 +15,8 @@ mod send_ahead;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use crate::bank::KeyAnswer;
 use crate::bank::Status;
-use crate::bank::numbered::keys::KeyAnswer;
 use crate::base::hash::DenseMap;
 use crate::base::types::Reason;
 use crate::two_phase::group::{Group, Told};

@@ -17,7 +17,8 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bank::{BlockResult, Span, Status, command};
+use crate::bank::command::{self, Span};
+use crate::bank::{BlockResult, Status};
 use crate::base::types::{Session, ShardId, Time};
 use crate::two_phase::io::{Event, Output};
 use crate::two_phase::links::Links;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::bank::Effects;
-use crate::bank::numbered::reservations::{Intent, Ttl};
+use crate::bank::command::{Intent, Ttl};
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Locks, Rules};
 

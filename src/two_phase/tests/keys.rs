@@ -1,8 +1,8 @@
 //! Transactions with keys.
 
 use super::*;
-use crate::bank::numbered::keys::KeyAnswer;
-use crate::bank::numbered::reservations::{Deadline, Intent, Ttl};
+use crate::bank::KeyAnswer;
+use crate::bank::command::{Deadline, Intent, Ttl};
 use crate::base::config::rules::HIGHEST_LEVEL;
 
 fn keyed(tag: u64) -> Input {

@@ -1,8 +1,8 @@
 //! Transactions and reads of named accounts, with the answers of shards given by hand.
 
 use super::*;
+use crate::bank::KeyAnswer;
 use crate::bank::Note;
-use crate::bank::numbered::keys::KeyAnswer;
 use crate::base::config::rules::LEVEL_OF_0_3;
 use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::ledger::{self, Account, AccountInfo, Amount, Cause, Decline, Direction, Stamp};
@@ -27,7 +27,7 @@ fn pay() -> Input {
 }
 
 pub(super) fn stamped(status: Status, nanos: u64, shard: u16) -> BlockResult {
-    BlockResult::Noted(vec![(status.code(), Some(Note::Stamp(Stamp::new(nanos, ShardId(shard)))))])
+    BlockResult::Noted(vec![(status.code(), Some(Note::from(Stamp::new(nanos, ShardId(shard)))))])
 }
 
 /// Answers the last block of the request to a server. Marks may precede it.
@@ -73,7 +73,7 @@ fn a_refusal_counts_only_if_the_shard_of_the_key_has_looked_at_it() {
     ] {
         let mut world = client();
         let sent = world.turn([pay()]).send;
-        let declined = BlockResult::Noted(vec![(Status::Declined.code(), Some(Note::Decline(frozen)))]);
+        let declined = BlockResult::Noted(vec![(Status::Declined.code(), Some(Note::from(frozen)))]);
         assert_eq!(outcomes(&world.turn([vote(&sent, S1, at_home), vote(&sent, S2, declined)])), [outcome]);
     }
 }
@@ -146,7 +146,7 @@ fn the_answers_to_the_fences_of_one_request_fit_into_a_frame() {
     for (_, request) in world.later(Timeouts::default().unreachable(), [Input::Connected(S2)]).send {
         let Request::Submit { blocks, .. } = request else { continue };
         let counts = command::blocks(&blocks.0).flatten().filter_map(|block| block.range()).map(|r| r.count);
-        let note = (Status::Committed.code(), Some(Note::Stamp(Stamp::ZERO)));
+        let note = (Status::Committed.code(), Some(Note::EARLIEST));
         let results: Vec<_> = counts.map(|count| BlockResult::Noted(vec![note; count as usize])).collect();
         assert!(crate::base::codec::encoded_len(&results) < crate::base::config::limits::CLIENT_FRAME_BYTES);
         fenced += results.iter().map(BlockResult::transactions).sum::<u64>();
@@ -159,7 +159,7 @@ fn numbered_accounts_ignore_the_notes_of_another_client_with_the_same_ids() {
     let mut world = client();
     let sent = world.turn([submit(7, 1, 3)]).send;
     let declined =
-        BlockResult::Noted(vec![(Status::Declined.code(), Some(Note::Decline(Cause::Frozen.into())))]);
+        BlockResult::Noted(vec![(Status::Declined.code(), Some(Note::from(Decline::from(Cause::Frozen))))]);
     let out = world.turn([vote(&sent, S1, declined), vote(&sent, S2, one(Status::Yes))]);
     assert_eq!(outcomes(&out), [Outcome::Aborted(Reason::NoQuorum)]);
     assert_eq!(stamps_for(&world.later(Duration::from_millis(2), []).send, S2), []);

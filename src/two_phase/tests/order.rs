@@ -5,7 +5,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::shards::{SHIPPED, Shards};
 use super::*;
-use crate::bank::numbered::reservations::{Deadline, Intent, Ttl};
+use crate::bank::command::{Deadline, Intent, Ttl};
 use crate::base::config::rules::LEVEL_OF_0_3;
 use crate::base::config::{Locks, Rules};
 use crate::ledger::{self, Account, Amount, Limit, Stamp};

@@ -1,7 +1,7 @@
 //! Recoveries while one of three shards does not answer (T4).
 
 use super::*;
-use crate::bank::numbered::keys::KeyAnswer;
+use crate::bank::KeyAnswer;
 
 const S3: NodeId = NodeId(3);
 const NO: Status = Status::Aborted(Reason::InsufficientBalance);

@@ -1,7 +1,7 @@
 //! The end of sessions (T7): how a leader lets one expire, and what its clients are told.
 
 use super::*;
-use crate::bank::Span;
+use crate::bank::command::Span;
 
 fn session(shard: u16, number: u64) -> Session {
     Session::new(ShardId(shard), number)

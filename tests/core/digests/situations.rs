@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use shardpaxosbank::config::Rules;
+use shardpaxosbank::internal::bank::command::Intent;
 use shardpaxosbank::internal::bank::command::{self, Command};
-use shardpaxosbank::internal::bank::numbered::reservations::Intent;
 use shardpaxosbank::internal::bank::{Effects, Note, Status};
 use shardpaxosbank::ledger::{Cause, Kind};
 
@@ -153,7 +153,7 @@ pub fn situations(log: &Log) -> BTreeSet<Situation> {
             let statuses = result.unpack().unwrap_or(vec![Status::Done]);
             let mut notes = result.notes();
             for status in statuses {
-                let cause = if let Some(Some(Note::Decline(decline))) = notes.next() {
+                let cause = if let Some(decline) = notes.next().flatten().and_then(Note::decline) {
                     Some(decline.cause)
                 } else {
                     None

@@ -22,6 +22,10 @@ const LAYERS: &[&[&str]] = &[
     &["base::types", "base::hash", "base::os"],
     &["base::config", "base::metrics", "base::clock", "base::usage"],
     &["ledger", "base::codec", "base::worker"],
+    &["bank::tables"],
+    &["bank::command"],
+    &["bank::participant"],
+    &["bank::numbered", "bank::named"],
     &["paxos", "bank", "wal", "gateway::resp", "net::security", "runner::set_file", "sim::serializability"],
     &["two_phase", "net", "gateway::api", "sim::workload", "operate::reconcile"],
     &["shard", "net::security::rights", "net::call"],
@@ -51,6 +55,11 @@ const PURE: &[&str] = &[
     "gateway::resp",
     "paxos",
     "bank",
+    "bank::tables",
+    "bank::command",
+    "bank::participant",
+    "bank::numbered",
+    "bank::named",
     "two_phase",
     "shard",
     "operate::reconcile",
@@ -176,7 +185,8 @@ fn check_imports(source: &Source) -> Vec<String> {
     allowed.retain(|part| PURE.contains(part) || !PURE.contains(&own));
     let may_use = |target: &[String]| own == part_of(target) || allowed.contains(&part_of(target));
     let mut complaints = Vec::new();
-    for Named { line, path, .. } in paths(&source.shipped) {
+    // A visibility names a module without using it.
+    for Named { line, path, .. } in paths(&source.shipped.replace("pub(in crate::", "pub(in ")) {
         let supers = path.iter().take_while(|part| *part == "super").count();
         let around: &[&str] = match path[0].as_str() {
             // The word alone is the visibility `pub(crate)`.

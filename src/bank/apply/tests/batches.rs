@@ -1,6 +1,8 @@
 //! The shortcut for blocks of unused sequence numbers gives the results of the general path.
 
 use super::*;
+use crate::bank::participant::Tally;
+use crate::base::config::Rules;
 use crate::base::config::rules::LEVEL_OF_0_3;
 
 /// Applies transfers or prepares from sequence number 3 on. Returns all that can be seen of them.
@@ -13,7 +15,7 @@ fn outcome_of(
     let range = Range { session, first: 3, count: transfers.len() as u32 };
     let statuses = log.put(|out| command::put_narrow(out, range, shards, transfers));
     assert_eq!(log.bank.digest(), log.bank.compute_digest());
-    let Effects { prepared, aborted, commits, .. } = log.effects.clone();
+    let Effects { tally: Tally { prepared, aborted, .. }, commits, .. } = log.effects.clone();
     let committed: Vec<_> = log.committed.iter().map(|one| (one.id, one.transfer)).collect();
     let again = log.put(|out| command::put_narrow(out, range, shards, transfers));
     (statuses, again, prepared, aborted, commits, committed, [1, 2, 3, 4].map(|account| log.balance(account)))

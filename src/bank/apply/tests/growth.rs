@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::bank::Incoming;
+use crate::base::config::Rules;
 
 const UNKNOWN: Status = Status::Aborted(Reason::UnknownAccount);
 /// The second shard gets its first later account after 1024 of the first shard.

@@ -1,9 +1,11 @@
 //! Transactions with keys.
 
 use super::*;
+use crate::bank::KeyAnswer;
+use crate::bank::command::Intent;
 use crate::bank::command::Keyed;
-use crate::bank::numbered::keys::{KeyAnswer, hash_contents};
-use crate::bank::numbered::reservations::Intent;
+use crate::bank::command::hash_contents;
+use crate::base::config::Rules;
 use crate::base::config::rules::HIGHEST_LEVEL;
 
 const DONE: Status = Status::Keyed(KeyAnswer::Done);

@@ -4,6 +4,7 @@ mod batches;
 mod client_ids;
 mod growth;
 mod keys;
+mod lock_table;
 mod reservations;
 mod shared;
 mod spans;
@@ -13,15 +14,20 @@ mod users;
 use proptest::prelude::*;
 
 use super::*;
-use crate::bank::apply::part::StateTable;
+use crate::bank::Committed;
+use crate::bank::apply::parts::AnyTable;
+use crate::bank::apply::parts::Part;
 use crate::bank::numbered::accounts::Account;
 use crate::bank::participant::session::Register;
+use crate::bank::participant::session::register_stem;
 use crate::bank::tables::digest::{
-    BALANCE, CLOSED, EXPIRED, FLOOR, ISSUED, MARK, MORE_SESSIONS, RULES, Shares, register_stem, share_of,
+    BALANCE, CLOSED, EXPIRED, FLOOR, ISSUED, MARK, MORE_SESSIONS, RULES, Shares, share_of,
 };
+use crate::base::config::Rules;
 use crate::base::config::limits::SESSION_WINDOW;
 use crate::base::config::{Limits, Locks};
 use crate::base::types::{AccountId, Session};
+use crate::base::types::{Reason, Transfer, TxnId};
 
 const D1: ShardId = ShardId(1);
 const BOTH: [ShardId; 2] = [ShardId(1), ShardId(2)];
@@ -40,7 +46,7 @@ impl Bank {
     fn compute_digest(&self) -> u64 {
         let parts = self.first_parts().chain(self.last_parts()).map(|part| part.share());
         let mut shares: Shares = parts.chain([digest_of_balances(self)]).collect();
-        for mut table in self.tables().map(StateTable::snapshot) {
+        for mut table in self.tables().map(AnyTable::snapshot) {
             while table.pop_parts(1 << 20, &mut |part| shares.add(part.share())).is_some() {}
         }
         shares.sum()
@@ -336,26 +342,31 @@ fn an_open_beyond_the_bound_is_busy_until_another_session_expires() {
 
 fn digest_of_balances(bank: &Bank) -> u64 {
     let first = *bank.topology.placement().first_accounts(bank.shard).start();
-    let balances = (first..).zip(bank.balances.accounts().iter().map(Account::available));
+    let balances = (first..).zip(bank.accounts.numbered.balances.accounts().iter().map(Account::available));
     balances.map(|(account, balance)| share(BALANCE, account, balance)).fold(0, u64::wrapping_add)
 }
 
 /// The digest computed from scratch, for comparison with the incremental one.
 fn digest_anew(bank: &Bank) -> u64 {
-    let mut shares = vec![share(ISSUED, 0, bank.sessions.next_number()), share(TRAIL, 0, bank.trail)];
+    let mut shares =
+        vec![share(ISSUED, 0, bank.participant.sessions.next_number()), share(TRAIL, 0, bank.trail)];
     shares.push(digest_of_balances(bank));
-    bank.locks.iter().for_each(|(id, lock)| shares.push(lock.part(id).share()));
-    if bank.rules.level > 0 {
-        shares.push(share(RULES, bank.rules.level.into(), bank.rules.locks as u64));
+    bank.participant.locks.iter().for_each(|(id, lock)| shares.push(Part::from((id, lock.clone())).share()));
+    if bank.participant.rules.level > 0 {
+        shares.push(share(RULES, bank.participant.rules.level.into(), bank.participant.rules.locks as u64));
     }
-    for issuer in BOTH.into_iter().filter(|issuer| bank.sessions.floor(*issuer) > 0) {
-        shares.push(share(FLOOR, u64::from(issuer.0), bank.sessions.floor(issuer)));
+    for issuer in BOTH.into_iter().filter(|issuer| bank.participant.sessions.floor(*issuer) > 0) {
+        shares.push(share(FLOOR, u64::from(issuer.0), bank.participant.sessions.floor(issuer)));
     }
-    bank.sessions.expired().iter().for_each(|(first, last)| shares.push(share(EXPIRED, first.0, last.0)));
-    if bank.sessions.issues_more() {
+    bank.participant
+        .sessions
+        .expired()
+        .iter()
+        .for_each(|(first, last)| shares.push(share(EXPIRED, first.0, last.0)));
+    if bank.participant.sessions.issues_more() {
         shares.push(share(MORE_SESSIONS, 0, 0));
     }
-    for (session, state) in bank.sessions.table().iter() {
+    for (session, state) in bank.participant.sessions.table().iter() {
         shares.push(share(MARK, session.0, state.mark()));
         if state.is_closed() {
             shares.push(share(CLOSED, session.0, 0));
@@ -466,13 +477,13 @@ fn effects_say_what_this_slot_brought_and_nothing_else() {
     log.transfer(s, 2, t(1, 2, 99));
     assert_eq!(log.committed, []);
     log.prepare(s, 3, t(1, 5, 1));
-    assert_eq!((&log.committed[..], &log.effects.prepared[..]), (&[][..], &[one(3)][..]));
+    assert_eq!((&log.committed[..], &log.effects.tally.prepared[..]), (&[][..], &[one(3)][..]));
     log.outcome(s, 3, true);
     assert_eq!(log.committed, [Committed { slot: Slot(5), id: id(3), transfer: t(1, 5, 1) }]);
-    assert_eq!((&log.effects.prepared[..], &log.effects.settled[..]), (&[][..], &[one(3)][..]));
+    assert_eq!((&log.effects.tally.prepared[..], &log.effects.tally.settled[..]), (&[][..], &[one(3)][..]));
     log.prepare(s, 4, t(1, 5, 1));
     log.outcome(s, 4, false);
-    assert_eq!((&log.committed[..], &log.effects.settled[..]), (&[][..], &[one(4)][..]));
+    assert_eq!((&log.committed[..], &log.effects.tally.settled[..]), (&[][..], &[one(4)][..]));
 }
 
 #[test]
@@ -480,7 +491,7 @@ fn an_abort_is_said_once_with_its_reason() {
     let (mut log, s) = Log::new();
     let mut said = |put: &mut dyn FnMut(&mut Log)| {
         put(&mut log);
-        log.effects.aborted.clone()
+        log.effects.tally.aborted.clone()
     };
     use Reason::*;
     assert_eq!(said(&mut |log| _ = log.transfer(s, 1, t(1, 2, 99))), [Some(InsufficientBalance)]);
@@ -520,7 +531,7 @@ proptest! {
                 2 => { log.prepare(s, seq, transfer); }
                 3 => {
                     let id = TxnId { session: s, seq };
-                    let here = |account, amount| if log.bank.balances.index(account).is_some() { amount } else { 0 };
+                    let here = |account, amount| if log.bank.accounts.numbered.balances.index(account).is_some() { amount } else { 0 };
                     let transfers = log.bank.locks().get(&id).map_or(&[][..], |lock| lock.transfers());
                     let delta: i64 = transfers.iter().map(|t| here(t.to, t.amount) - here(t.from, t.amount)).sum();
                     if log.outcome(s, seq, amount % 2 == 0) == Status::Done && amount % 2 == 0 {
@@ -535,9 +546,9 @@ proptest! {
             }
             prop_assert_eq!(expected, log.bank.total() as i128);
             prop_assert_eq!(log.bank.digest(), digest_anew(&log.bank));
-            let locked = log.bank.locks.iter().flat_map(|(_, lock)| lock.accounts());
-            let locked: std::collections::BTreeSet<usize> = locked.filter_map(|a| log.bank.balances.index(a)).collect();
-            let marked = (0..4).filter(|index| log.bank.balances.get(*index).is_locked());
+            let locked = log.bank.participant.locks.iter().flat_map(|(_, lock)| lock.accounts());
+            let locked: std::collections::BTreeSet<usize> = locked.filter_map(|a| log.bank.accounts.numbered.balances.index(a)).collect();
+            let marked = (0..4).filter(|index| log.bank.accounts.numbered.balances.get(*index).is_locked());
             prop_assert!(marked.eq(locked));
         }
     }
@@ -553,7 +564,7 @@ proptest! {
         let used = (1..6).map(foreign).collect::<Vec<_>>();
         for (kind, number, seq, commit) in steps {
             let session = foreign(number);
-            let first = log.bank.sessions.table().get(session).is_none_or(|s| seq >= s.mark() && s.get(seq) == Register::Empty);
+            let first = log.bank.participant.sessions.table().get(session).is_none_or(|s| seq >= s.mark() && s.get(seq) == Register::Empty);
             let status = match kind {
                 0 => log.transfer(session, seq, t(1, 2, 1)),
                 1 | 2 => log.prepare(session, seq, t(3, 5, 1)),

@@ -2,9 +2,11 @@
 
 use super::*;
 use crate::bank::Incoming;
+use crate::bank::KeyAnswer;
 use crate::bank::command::Keyed;
-use crate::bank::numbered::keys::{KeyAnswer, hash_contents};
-use crate::bank::numbered::reservations::{Deadline, Intent};
+use crate::bank::command::hash_contents;
+use crate::bank::command::{Deadline, Intent};
+use crate::base::config::Rules;
 use crate::base::config::rules::HIGHEST_LEVEL;
 
 const DONE: Status = Status::Keyed(KeyAnswer::Done);

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::base::config::Locks;
+use crate::base::config::Rules;
 
 const SHARED: Rules = Rules { level: 1, locks: Locks::Shared };
 const EXCLUSIVE: Rules = Rules { level: 1, locks: Locks::Exclusive };

@@ -2,7 +2,8 @@
 //! level 1, where it has room for more sessions.
 
 use super::*;
-use crate::bank::Span;
+use crate::bank::command::Span;
+use crate::base::config::Rules;
 use crate::base::config::limits::SESSION_PLACE_BYTES;
 
 const SHARED: Rules = Rules { level: 1, locks: Locks::Shared };
@@ -80,7 +81,7 @@ fn what_lies_in_a_span_never_comes_to_life() {
     }
     // Repetitions change nothing, whatever they say.
     assert_eq!(log.expire_span(foreign(6), 1, 20), Status::Done);
-    assert_eq!((log.bank.sessions.expired().len(), log.bank.sessions().count()), (1, 3));
+    assert_eq!((log.bank.participant.sessions.expired().len(), log.bank.sessions().count()), (1, 3));
     assert!(!log.bank.sessions().is_expired(foreign(20)));
     assert_eq!(log.bank.digest(), digest_anew(&log.bank));
 }
@@ -159,7 +160,7 @@ proptest! {
                 0 | 1 => _ = issuer.open_for_client_ids(),
                 _ if live.is_empty() => {}
                 // The other shard has never heard of it.
-                2 if !other.bank.sessions.table().contains(*index.get(&live)) => {
+                2 if !other.bank.participant.sessions.table().contains(*index.get(&live)) => {
                     let session = *index.get(&live);
                     issuer.close(session);
                     prop_assert_eq!(issuer.expire(session, &[]), Status::Done);
@@ -184,7 +185,7 @@ proptest! {
                 prop_assert!(!other.bank.sessions().is_expired(session), "{}", session);
             }
             prop_assert!(retired.iter().all(|session| other.bank.sessions().is_expired(*session)));
-            prop_assert!(other.bank.sessions.expired().len() <= 2 * 8, "{:?}", other.bank.sessions.expired());
+            prop_assert!(other.bank.participant.sessions.expired().len() <= 2 * 8, "{:?}", other.bank.participant.sessions.expired());
             prop_assert_eq!(other.bank.digest(), digest_anew(&other.bank));
         }
     }

@@ -1,6 +1,7 @@
 //! Transactions of several transfers.
 
 use super::*;
+use crate::base::config::Rules;
 use crate::base::config::limits::LOCK_BYTES;
 
 const ALL: [ShardId; 3] = [ShardId(1), ShardId(2), ShardId(3)];
@@ -65,7 +66,7 @@ fn several_shards_agree_on_several_transfers() {
     }
     assert_eq!(log.committed.iter().map(|c| c.transfer).collect::<Vec<_>>(), gets);
     let id = TxnId { session: s, seq: 4 };
-    assert_eq!(log.effects.transactions, [(id, ALL[..].into())]);
+    assert_eq!(log.effects.tally.transactions, [(id, ALL[..].into())]);
     assert!(log.bank.locks().is_empty());
 }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::bank::{Incoming, begin_mended};
+use crate::base::config::Rules;
 use crate::base::types::records::Records;
 use crate::base::types::records::tests::records;
 

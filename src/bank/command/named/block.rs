@@ -12,7 +12,9 @@ use zerocopy::little_endian::{U16, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::entry::{LedgerEntry, entry_bytes};
-use crate::bank::Finding;
+use crate::bank::command::encode::set_length;
+use crate::bank::command::encode::{NOBODY, NOTHING, put};
+use crate::bank::command::{FORGET, RAISE, STAMPED_OUTCOME, bits};
 use crate::bank::command::{HEADER, Header, LEDGER, Range, SPLIT, WALL_TIME, encode};
 use crate::base::types::ShardId;
 use crate::ledger::{Request, Stamp};
@@ -37,6 +39,17 @@ impl From<Stamp> for StampRecord {
     fn from(stamp: Stamp) -> StampRecord {
         StampRecord { nanos: U64::new(stamp.nanos()), shard: U16::new(stamp.shard().0) }
     }
+}
+
+/// The result of a leader's search for the key of one request. Zeros say that it found nothing.
+#[derive(
+    Clone, Copy, PartialEq, Eq, Hash, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct Finding {
+    /// The purpose of the use in the lowest bits, and some flags.
+    pub(in crate::bank) code: u8,
+    pub(in crate::bank) stamp: StampRecord,
 }
 
 /// Consecutive transactions of named accounts that have the same participants.
@@ -189,8 +202,23 @@ pub fn set_range_code(block: &mut [u8], range_code: u16) {
     header.participants[1].set(range_code);
 }
 
-/// Completes a block or an entry, each of which begins with its length.
-pub(crate) fn set_length(bytes: &mut [u8]) {
-    let length = (bytes.len() as u32).to_le_bytes();
-    bytes[..length.len()].copy_from_slice(&length);
+/// Appends the outcomes of transactions of named accounts: the stamp of each commit, and `None` for
+/// each abort.
+pub fn put_stamped_outcome(out: &mut Vec<u8>, range: Range, commits: &[Option<Stamp>]) {
+    let stamps: Vec<StampRecord> = commits.iter().map(|stamp| stamp.unwrap_or(Stamp::ZERO).into()).collect();
+    let bits = bits(commits.iter().map(Option::is_some));
+    put(out, STAMPED_OUTCOME, NOBODY, range, &[&bits, stamps.as_bytes()].concat());
+}
+
+/// Appends a block for [`set_wall_time`] to fill in.
+pub fn put_wall_time(out: &mut Vec<u8>) {
+    put(out, WALL_TIME, NOBODY, NOTHING, &0u64.to_le_bytes());
+}
+
+pub fn put_raise(out: &mut Vec<u8>, time: u64) {
+    put(out, RAISE, NOBODY, Range { first: time, ..NOTHING }, &[]);
+}
+
+pub fn put_forget(out: &mut Vec<u8>, position: u64) {
+    put(out, FORGET, NOBODY, Range { first: position, ..NOTHING }, &[]);
 }

@@ -18,7 +18,8 @@ use smallvec::SmallVec;
 use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::bank::command::named::block::{StampRecord, set_length};
+use crate::bank::command::encode::set_length;
+use crate::bank::command::named::block::StampRecord;
 use crate::bank::tables::varint::{self, Writer};
 use crate::base::hash::sha256;
 use crate::base::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};

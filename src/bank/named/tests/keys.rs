@@ -149,6 +149,6 @@ fn an_event_is_a_finding_only_for_its_own_account_and_key() {
         let mut bytes = Vec::new();
         command::put_entry(&mut bytes, &request(line), "", |_| true);
         let entry = command::LedgerEntry::decode(&bytes).expect("an entry");
-        assert_eq!(crate::bank::Finding::of(&entry, &event).is_some(), is_found, "{line}");
+        assert_eq!(crate::bank::command::Finding::of(&entry, &event).is_some(), is_found, "{line}");
     }
 }

@@ -7,8 +7,8 @@ mod replays;
 mod split;
 mod stamps;
 
+use crate::bank::KeyAnswer;
 use crate::bank::command::{self, Range};
-use crate::bank::numbered::keys::KeyAnswer;
 use crate::bank::{Bank, BlockResult, Effects, Incoming, Note, Status};
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::rules::LEVEL_OF_0_3;
@@ -72,10 +72,12 @@ fn request(line: &str) -> Request {
 
 fn answer(result: &BlockResult) -> Answer {
     match (result.unpack().expect("statuses")[0], result.notes().next().flatten()) {
-        (Status::Committed | Status::YesCommitted, Some(Note::Stamp(stamp))) => Done(stamp),
-        (Status::Yes, Some(Note::Stamp(stamp))) => Yes(stamp),
-        (Status::Keyed(KeyAnswer::Done), Some(Note::Stamp(stamp))) => Repeated(stamp),
-        (Status::Declined, Some(Note::Decline(decline))) => No(decline.cause),
+        (Status::Committed | Status::YesCommitted, Some(note)) if let Some(stamp) = note.stamp() => {
+            Done(stamp)
+        }
+        (Status::Yes, Some(note)) if let Some(stamp) = note.stamp() => Yes(stamp),
+        (Status::Keyed(KeyAnswer::Done), Some(note)) if let Some(stamp) = note.stamp() => Repeated(stamp),
+        (Status::Declined, Some(note)) if let Some(decline) = note.decline() => No(decline.cause),
         (status, _) => Other(status),
     }
 }
@@ -210,7 +212,7 @@ fn a_refusal_names_the_account_that_is_in_the_way() {
         // A second copy gets the answer from its register.
         for _ in 0..2 {
             let note = d1.send_as(d1.range, &request).notes().next().flatten();
-            let Some(Note::Decline(decline)) = note else { panic!("{line}: {note:?}") };
+            let Some(decline) = note.and_then(Note::decline) else { panic!("{line}: {note:?}") };
             assert_eq!(
                 (decline.cause, request.account_at(decline.mention).as_str()),
                 (cause, &*placed(name))

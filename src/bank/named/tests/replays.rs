@@ -1,7 +1,8 @@
 //! Requests that an import replays (L9), and reservations after a recovery (R5).
 
 use super::*;
-use crate::bank::{Event, Finding};
+use crate::bank::command::Finding;
+use crate::bank::named::Event;
 use crate::base::config::rules::Feature;
 use crate::operate::reconcile::{Item, Reconciled, Reconciliation, Survivor};
 
@@ -144,7 +145,7 @@ fn a_copy_with_older_rules_stops_before_a_replay() {
     let before = d1.bank.ledger().head();
     d1.replay("TRANSFER a/E b/E 1 KEY k");
     d1.done("TRANSFER a/E b/E 1 KEY later");
-    let mut copy = crate::bank::Ledger::new(TOPOLOGY.placement(), D1);
+    let mut copy = crate::bank::named::Ledger::new(TOPOLOGY.placement(), D1);
     assert_eq!(copy.replay(&d1.journal, Feature::Replays.level() - 1, &mut Default::default()), Ok(()));
     assert_eq!(copy.head(), before);
 }
@@ -203,7 +204,7 @@ fn prolonged_reservations_follow_from_the_journal() {
     let mut d1 = Shard::after(&[OPEN[0], "HOLD a/E b/E 4 KEY k TTL 60"]);
     let d2 = d2_after(&[], d1.wall);
     recover(&mut d1, &d2, 90_000);
-    let mut copy = crate::bank::Ledger::new(TOPOLOGY.placement(), D1);
+    let mut copy = crate::bank::named::Ledger::new(TOPOLOGY.placement(), D1);
     assert_eq!(copy.replay(&d1.journal, Feature::Replays.level(), &mut Default::default()), Ok(()));
     assert_eq!(copy.checksum_at_cut(), d1.bank.ledger().checksum_at_cut(), "G1");
 }

@@ -1,8 +1,8 @@
 //! The schedules of G1 to G8. In names, `x` stays in D1, `y` moves to D3, and `z` moves on to D4.
 
 use super::*;
-use crate::bank::CopyFault;
 use crate::bank::command::{Parent, SplitStep};
+use crate::bank::named::CopyFault;
 use crate::bank::named::split_plan::{self, Next, SplitError};
 use crate::ledger::bucket_of;
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::bank::{Anchor, Bank, Incoming, Sessions};
+use crate::bank::named::Anchor;
+use crate::bank::{Bank, Incoming, Sessions};
 use crate::base::config::{Topology, limits};
 use crate::base::exit::{CommandError, ResultExt};
 use crate::base::types::{NodeId, Rejoined, ShardId, Slot, SnapshotInfo, Value};

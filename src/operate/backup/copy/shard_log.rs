@@ -8,7 +8,9 @@ use super::growth::Stage;
 use super::slots;
 use super::values::Values;
 use crate::bank::command::{self, Command, SplitStep};
-use crate::bank::{Anchor, Bank, Effects, validate};
+use crate::bank::named::Anchor;
+use crate::bank::numbered::transaction::validate;
+use crate::bank::{Bank, Effects};
 use crate::base::config::Topology;
 use crate::base::exit::CommandError;
 use crate::base::types::{ShardId, Slot, TxnId, Value};
@@ -140,7 +142,7 @@ impl ShardLog {
             }
             // The transfers that concern this shard do not name all participants of a payroll.
             // Transactions of named accounts are in this list, too.
-            for (id, participants) in &effects.transactions {
+            for (id, participants) in &effects.tally.transactions {
                 let others = participants.iter().filter(|shard| **shard != self.shard);
                 trace.across.extend(others.map(|shard| (*shard, slot, *id)));
             }

@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::*;
+use crate::bank::command::hash_contents;
 use crate::bank::command::{self, Keyed, Range};
-use crate::bank::numbered::keys::hash_contents;
-use crate::bank::numbered::reservations::{Deadline, Intent};
-use crate::bank::{BlockResult, Effects, Event, Note, Status};
+use crate::bank::command::{Deadline, Intent};
+use crate::bank::named::Event;
+use crate::bank::{BlockResult, Effects, Note, Status};
 use crate::base::config::{Locks, Rules, Topology};
 use crate::base::types::{Ballot, NodeId, Origin, Record, Session, Slot, Transfer, Value};
 use crate::ledger::{Account, Amount, Limit, NamedTransfer, Request, Stamp};

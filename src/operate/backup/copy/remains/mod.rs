@@ -9,9 +9,10 @@ use std::collections::BTreeSet;
 
 use super::cluster::{Cluster, JournalEnd};
 use super::{ShardLog, Sorted, Source, check_origins, remembered, sort};
+use crate::bank::named::Anchor;
 use crate::bank::numbered::commit_list;
 use crate::bank::numbered::commit_list::WithName;
-use crate::bank::{Anchor, Bank, Effects};
+use crate::bank::{Bank, Effects};
 use crate::base::config::Topology;
 use crate::base::exit::CommandError;
 use crate::base::print::layout::joined;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::*;
-use crate::bank::{BlockResult, Event, Note, begin_anew};
+use crate::bank::named::Event;
+use crate::bank::{BlockResult, Note, begin_anew};
 use crate::ledger::{Account, Amount, Limit, NamedTransfer, Request, Stamp};
 
 const THREE: Topology = Topology { clusters: 3, accounts: 12, ..TOPOLOGY };

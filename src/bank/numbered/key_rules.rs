@@ -8,12 +8,16 @@
 //! A reservation takes the place of the key's entry. Once it is spent or given up, an ordinary
 //! entry follows, so that a late copy of any request finds it.
 
-use super::plan::Refusal;
-use crate::bank::Status;
-use crate::bank::apply::{Bank, check_form};
+use super::NumberedAccounts;
 use crate::bank::command::Keyed;
-use crate::bank::numbered::keys::{KeyAnswer, KeyEntry, Keys, ShardTime, hash_contents};
-use crate::bank::numbered::reservations::{Deadline, Intent, Reservation, Reservations};
+use crate::bank::command::{Deadline, Intent};
+use crate::bank::command::{ShardTime, hash_contents};
+use crate::bank::numbered::keys::KeyEntry;
+use crate::bank::numbered::reservations::Reservation;
+use crate::bank::numbered::transaction::check_form;
+use crate::bank::participant::KeyAnswer;
+use crate::bank::participant::No;
+use crate::bank::participant::Status;
 use crate::base::config::rules::Feature;
 use crate::base::types::Transfer;
 
@@ -26,7 +30,7 @@ const MAX_ENDED: usize = 4096;
 
 /// The effect of a transaction on its key.
 #[derive(Clone, Copy)]
-pub(in crate::bank::apply) enum KeyChange {
+pub(in crate::bank) enum KeyChange {
     /// Takes the key, with this undecided entry.
     Pay(KeyEntry),
     Reserve(Reservation),
@@ -50,7 +54,7 @@ impl KeyChange {
 }
 
 /// An attempt with a key, and everything that the shard knows of that key.
-pub(in crate::bank::apply) struct Attempt<'a> {
+pub(in crate::bank) struct Attempt<'a> {
     keyed: Keyed<'a>,
     key: u128,
     entry: Option<KeyEntry>,
@@ -110,7 +114,7 @@ impl Attempt<'_> {
     }
 
     /// Returns the reservation that this transfer spends.
-    pub(crate) fn post(&self, transfer: &Transfer) -> Result<Reservation, Refusal> {
+    pub(crate) fn post(&self, transfer: &Transfer) -> Result<Reservation, No> {
         let reservation = self.find_reservation(self.keyed.contents)?;
         check_form(transfer)?;
         if !reservation.covers(transfer) {
@@ -157,24 +161,15 @@ impl Attempt<'_> {
     }
 }
 
-impl Bank {
-    /// The keys that this shard remembers.
-    pub fn keys(&self) -> &Keys {
-        &self.keys
-    }
-
-    pub(crate) fn reservations(&self) -> &Reservations {
-        &self.reservations
-    }
-
+impl NumberedAccounts {
     /// Looks the key of an attempt up by its hash.
-    pub(in crate::bank::apply) fn attempt<'a>(&self, keyed: Keyed<'a>, key: u128) -> Attempt<'a> {
+    pub(in crate::bank) fn attempt<'a>(&self, keyed: Keyed<'a>, key: u128) -> Attempt<'a> {
         let (entry, reservation) = (self.keys.get(key).copied(), self.reservations.get(key).copied());
         Attempt { keyed, key, entry, reservation, now: self.keys.clock().now, level: self.rules.level }
     }
 
     /// Changes a key for good.
-    pub(in crate::bank::apply) fn commit_key(&mut self, change: KeyChange) {
+    pub(in crate::bank) fn commit_key(&mut self, change: KeyChange) {
         match change {
             KeyChange::Pay(entry) => self.finish_key(entry.key, entry.contents),
             KeyChange::Reserve(reservation) => self.reservations.insert(reservation),
@@ -187,8 +182,8 @@ impl Bank {
         }
     }
 
-    /// Keeps other attempts away from a key until [`Bank::settle_key`].
-    pub(in crate::bank::apply) fn lock_key(&mut self, change: KeyChange) {
+    /// Keeps other attempts away from a key until [`NumberedAccounts::settle_key`].
+    pub(in crate::bank) fn lock_key(&mut self, change: KeyChange) {
         match change {
             KeyChange::Pay(entry) => _ = self.keys.table.insert(entry),
             KeyChange::Post(reservation, _, contents) => {
@@ -206,7 +201,7 @@ impl Bank {
     }
 
     /// Applies the outcome of the transaction that has locked a key. `transfer` is its first one.
-    pub(in crate::bank::apply) fn settle_key(&mut self, key: u128, transfer: Transfer, commit: bool) {
+    pub(in crate::bank) fn settle_key(&mut self, key: u128, transfer: Transfer, commit: bool) {
         let undecided = self.keys.get(key).copied().filter(|entry| !entry.is_done);
         if !commit && undecided.is_some() {
             self.keys.table.remove(key);
@@ -245,7 +240,7 @@ impl Bank {
     }
 
     /// Advances the time, and gives reserved money back whose time is over.
-    pub(in crate::bank::apply) fn advance_clock(&mut self, now: ShardTime, forgotten: ShardTime) -> Status {
+    pub(in crate::bank) fn advance_clock(&mut self, now: ShardTime, forgotten: ShardTime) -> Status {
         self.keys.tick(now, forgotten);
         for _ in 0..MAX_ENDED {
             let Some(key) = self.reservations.ended(self.keys.clock().now) else { break };

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Bank;
+use crate::bank::Bank;
 use crate::bank::Lock;
 use crate::base::types::{AccountId, Transfer, TxnId};
 use crate::ledger::{Account, NamedTransfer};
@@ -26,36 +26,35 @@ pub enum HeldLock {
     Named { transfers: Vec<NamedTransfer>, accounts: Vec<(Account, i128)> },
 }
 
-impl Bank {
-    pub(crate) fn held_locks(&self) -> HeldLocks {
+impl HeldLocks {
+    pub(crate) fn of(bank: &Bank) -> HeldLocks {
         let mut listed = Vec::new();
         let mut size = 0;
-        for (id, lock) in self.locks().iter() {
+        for (id, lock) in bank.locks().iter() {
             if size >= MAX_TRANSFERS {
                 break;
             }
-            let held = self.held_lock(lock);
+            let held = HeldLock::of(lock, bank);
             size += match &held {
                 HeldLock::Numbered { transfers, .. } => transfers.len().max(1),
                 HeldLock::Named { transfers, .. } => transfers.len().max(1),
             };
             listed.push((id, held));
         }
-        HeldLocks { unlisted: (self.locks().len() - listed.len()) as u64, listed }
+        HeldLocks { unlisted: (bank.locks().len() - listed.len()) as u64, listed }
     }
+}
 
-    fn held_lock(&self, lock: &Lock) -> HeldLock {
+impl HeldLock {
+    fn of(lock: &Lock, bank: &Bank) -> HeldLock {
         if let Some(named) = lock.ledger() {
-            let rows = self.ledger().rows();
+            let rows = bank.ledger().rows();
             let accounts = named.legs.iter().map(|leg| (rows.get(leg.position).name.clone(), leg.change()));
             let transfers = named.entry().to_request().transfers().to_vec();
             return HeldLock::Named { transfers, accounts: accounts.collect() };
         }
-        let mut accounts = Vec::new();
-        for leg in lock.legs() {
-            let account = lock.accounts().find(|account| self.balances.index(*account) == Some(leg.index));
-            accounts.extend(account.map(|account| (account, i128::from(leg.change))));
-        }
+        let accounts =
+            bank.changes_of(lock).into_iter().map(|(account, change)| (account, change.into())).collect();
         HeldLock::Numbered { transfers: lock.transfers().to_vec(), accounts }
     }
 }

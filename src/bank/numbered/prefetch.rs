@@ -4,8 +4,9 @@
 //! once, but a processor limits how many are outstanding, so accounts are requested in batches of
 //! [`BATCH`] transactions, [`DISTANCE`] transactions ahead.
 
-use crate::bank::apply::Bank;
-use crate::bank::command::{self, Range, TransferRecords};
+use super::NumberedAccounts;
+use super::lock::NumberedLock;
+use crate::bank::command::{self, TransferRecords};
 use crate::bank::numbered::keys::hash_key;
 use crate::base::types::Transfer;
 
@@ -15,7 +16,7 @@ const BATCH: usize = 16;
 /// The transactions whose accounts are prefetched before transaction `index` of `count` is carried
 /// out.
 #[inline]
-fn batch(index: usize, count: usize) -> std::ops::Range<usize> {
+pub(in crate::bank) fn batch(index: usize, count: usize) -> std::ops::Range<usize> {
     if !index.is_multiple_of(BATCH) {
         return 0..0;
     }
@@ -24,7 +25,7 @@ fn batch(index: usize, count: usize) -> std::ops::Range<usize> {
 }
 
 /// Decodes the transfers of a block ahead of their turn, and prefetches their accounts.
-pub(in crate::bank::apply) struct TransfersAhead<'a> {
+pub(in crate::bank) struct TransfersAhead<'a> {
     records: TransferRecords<'a>,
     /// By their index modulo the length.
     next: [Transfer; 2 * DISTANCE],
@@ -32,51 +33,49 @@ pub(in crate::bank::apply) struct TransfersAhead<'a> {
 
 impl<'a> TransfersAhead<'a> {
     #[inline(always)]
-    pub(in crate::bank::apply) fn new(records: TransferRecords<'a>) -> TransfersAhead<'a> {
+    pub(in crate::bank) fn new(records: TransferRecords<'a>) -> TransfersAhead<'a> {
         TransfersAhead { records, next: [records.get(0); 2 * DISTANCE] }
     }
 
-    /// Returns a transfer. The indices count up from 0.
+    /// Makes a transfer available. The indices count up from 0.
     #[inline(always)]
-    pub(in crate::bank::apply) fn take(&mut self, bank: &Bank, index: usize) -> Transfer {
+    pub(super) fn advance(&mut self, accounts: &NumberedAccounts, index: usize) {
         let later = batch(index, self.records.len());
         if !later.is_empty() {
-            self.load(bank, later);
+            self.load(accounts, later);
         }
+    }
+
+    /// The transfer that was made available last.
+    #[inline(always)]
+    pub(super) fn get(&self, index: usize) -> Transfer {
         self.next[index % self.next.len()]
     }
 
     /// Finding an account is a cache miss of its own. Those overlap only in a short loop.
     #[inline(never)]
-    fn load(&mut self, bank: &Bank, later: std::ops::Range<usize>) {
+    fn load(&mut self, accounts: &NumberedAccounts, later: std::ops::Range<usize>) {
         later.clone().for_each(|index| self.next[index % (2 * DISTANCE)] = self.records.get(index));
         for transfer in later.map(|index| &self.next[index % (2 * DISTANCE)]) {
-            bank.balances.prefetch(transfer.from);
-            bank.balances.prefetch(transfer.to);
+            accounts.balances.prefetch(transfer.from);
+            accounts.balances.prefetch(transfer.to);
         }
     }
 }
 
-impl Bank {
-    /// Prefetches the locked accounts of later transactions of a block of outcomes.
+impl NumberedAccounts {
+    /// Prefetches the accounts of a lock that is about to be settled.
     #[inline]
-    pub(in crate::bank::apply) fn prefetch_locks(&mut self, range: Range, index: usize, has_stamps: bool) {
-        let later = batch(index, range.count as usize);
-        if has_stamps && !later.is_empty() {
-            let [start, end] = [later.start, later.end].map(|index| range.id(range.first + index as u64));
-            return self.ledger.prefetch_locks(self.locks.of_ledger(start..end));
-        }
-        for later in later {
-            if let Some(lock) = self.locks.peek(range.id(range.first + later as u64)) {
-                lock.legs().iter().for_each(|leg| self.balances.accounts().prefetch(leg.index));
-            }
+    pub(in crate::bank) fn prefetch_lock(&self, lock: &NumberedLock) {
+        for leg in lock.legs() {
+            self.balances.accounts().prefetch(leg.index);
         }
     }
 }
 
 /// Hashes the keys of a slot, [`DISTANCE`] at a time, and prefetches their places in the tables. A
 /// slot without keys costs nothing.
-pub(in crate::bank::apply) struct KeyHashes<'a> {
+pub(in crate::bank) struct KeyHashes<'a> {
     /// The blocks whose keys are not hashed yet.
     rest: command::Blocks<'a>,
     hashes: [u128; DISTANCE],
@@ -89,7 +88,7 @@ impl<'a> KeyHashes<'a> {
     }
 
     /// The hash of the next key of the slot.
-    pub(crate) fn next(&mut self, bank: &Bank) -> u128 {
+    pub(crate) fn next(&mut self, accounts: &NumberedAccounts) -> u128 {
         if self.unread.is_empty() {
             self.unread = 0..0;
             let attempts = self.rest.by_ref().filter_map(|block| block.ok()?.attempt());
@@ -98,8 +97,8 @@ impl<'a> KeyHashes<'a> {
                 self.unread.end += 1;
             }
             let hashes = &self.hashes[self.unread.clone()];
-            bank.keys.table.prefetch(hashes);
-            bank.reservations.table().prefetch(hashes);
+            accounts.keys.table.prefetch(hashes);
+            accounts.reservations.table().prefetch(hashes);
         }
         self.hashes[self.unread.next().expect("the caller has found a key in the same blocks")]
     }

@@ -1,9 +1,8 @@
 //! Puts a transaction off unless its predecessors have firm votes in this shard (O2).
 
-use super::TxnRef;
-use super::commit::existing_answer;
-use crate::bank::Status;
+use super::vote::{TxnRef, existing_answer};
 use crate::bank::command::GuardBlock;
+use crate::bank::participant::Status;
 use crate::bank::participant::session::Register;
 use crate::bank::participant::session_table::ActiveSession;
 use crate::base::types::{Reason, TxnId};
@@ -14,11 +13,11 @@ pub(super) const PUT_OFF: Register = Register::No(Reason::LockContention);
 /// Votes NO if a guard of the transaction fails. The next step finds that register, and answers as
 /// it does to a repetition.
 #[inline]
-pub(super) fn check_guards(block: &mut Option<GuardBlock<'_>>, session: &mut ActiveSession, txn: TxnRef) {
+pub(super) fn check(block: &mut Option<GuardBlock<'_>>, session: &mut ActiveSession, txn: TxnRef) {
     if !guards_hold(block, session, txn.id, (0, Register::Empty))
         && existing_answer(session, txn, true).is_none()
     {
-        session.record(txn.id, txn.name, PUT_OFF);
+        session.record(txn.id, txn.fingerprint, PUT_OFF);
     }
 }
 

@@ -1,0 +1,213 @@
+//! Takes transactions of named accounts through the
+//! [participant's interface](crate::bank::participant::Block). Their notes are stamps and declines.
+
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+
+use super::plan::{Plan, Refusal};
+use super::{Events, Known, Ledger, LedgerLock};
+use crate::bank::command::{Fingerprint, LedgerBlock, LedgerEntry, Range};
+use crate::bank::participant::session::Register;
+use crate::bank::participant::{Block, Decision, KeyAnswer, Lock, Locks, No, Note, Settle, Vote};
+use crate::bank::tables::part_bytes;
+use crate::base::types::{Reason, Session, ShardId, TxnId};
+use crate::ledger::{Cause, Decline, Mention, Stamp};
+
+/// A block of transactions of named accounts.
+pub(in crate::bank) struct Entries<'a, I> {
+    ledger: &'a mut Ledger,
+    events: &'a mut Events,
+    /// The number of commits that have moved money.
+    commits: &'a mut u64,
+    block: &'a LedgerBlock<'a>,
+    /// Whether an undecided transaction keeps all others away from its accounts.
+    excludes: bool,
+    /// The entries that are not decoded yet.
+    rest: I,
+    /// The present few entries, and what is known of each, by their index modulo the length.
+    next: SmallVec<[LedgerEntry<'a>; Ledger::LOOK_AHEAD]>,
+    known: [Known<'a>; Ledger::LOOK_AHEAD],
+}
+
+impl Ledger {
+    /// Begins a block, and ends the reservations whose time is over by then (L4).
+    #[inline(always)]
+    pub(in crate::bank) fn begin_block<'a>(
+        &'a mut self,
+        block: &'a LedgerBlock<'a>,
+        excludes: bool,
+        events: &'a mut Events,
+        commits: &'a mut u64,
+    ) -> Entries<'a, impl Iterator<Item = LedgerEntry<'a>>> {
+        self.end_overdue(block.wall, events);
+        let known = [Known::default(); Ledger::LOOK_AHEAD];
+        Entries {
+            ledger: self,
+            events,
+            commits,
+            block,
+            excludes,
+            rest: block.entries(),
+            next: SmallVec::new(),
+            known,
+        }
+    }
+}
+
+impl<'a, I: Iterator<Item = LedgerEntry<'a>>> Block for Entries<'a, I> {
+    type Plan = Plan;
+    type Lock = Arc<LedgerLock>;
+
+    const HAS_NOTES: bool = true;
+
+    fn range(&self) -> Range {
+        self.block.range
+    }
+
+    #[inline(always)]
+    fn advance(&mut self, index: usize) {
+        if index.is_multiple_of(Ledger::LOOK_AHEAD) {
+            self.next.clear();
+            for entry in self.rest.by_ref().take(Ledger::LOOK_AHEAD) {
+                self.next.push(entry);
+            }
+            assert!(!self.next.is_empty(), "P4: the leader has counted the entries");
+            self.ledger.look_ahead(self.block, &self.next, &mut self.known);
+        }
+    }
+
+    #[inline(always)]
+    fn plan(&mut self, index: usize, _: &impl Locks<Arc<LedgerLock>>) -> Result<Plan, No> {
+        let block = self.block;
+        let entry = &self.next[index % Ledger::LOOK_AHEAD];
+        let known = &self.known[index % Ledger::LOOK_AHEAD];
+        if !self.ledger.accepts(block) {
+            return Err(KeyAnswer::Moved.into());
+        }
+        self.ledger.end_if_overdue(block.wall, known, self.events);
+        match self.ledger.plan(block, entry, (known, &block.findings[index]), self.excludes) {
+            Ok(_) if entry.is_dry_run() => Err(noted(Register::No(Reason::LockContention), Note::CONSENT)),
+            Ok(plan) => Ok(plan),
+            Err(Refusal::Repeated(stamp)) => Err(noted(Register::Keyed(KeyAnswer::Done), stamp.into())),
+            Err(Refusal::Pending) => Err(KeyAnswer::Pending.into()),
+            Err(Refusal::Contended) => Err(Reason::LockContention.into()),
+            Err(Refusal::Declined(decline)) => {
+                Err(No { counts_as: reason_of(decline.cause), ..noted(Register::Declined, decline.into()) })
+            }
+        }
+    }
+
+    #[inline(always)]
+    fn lock_for(&self, index: usize, plan: &Plan) -> Option<Arc<LedgerLock>> {
+        let entry = &self.next[index % Ledger::LOOK_AHEAD];
+        (!self.block.is_local()).then(|| Arc::new(self.ledger.lock_for(self.block, entry, plan)))
+    }
+
+    #[inline(always)]
+    fn execute(&mut self, index: usize, plan: Plan) -> Vote {
+        let entry = &self.next[index % Ledger::LOOK_AHEAD];
+        *self.commits += u64::from(entry.kind.pays());
+        let stamp = self.ledger.commit(self.block.wall, entry, plan, self.events);
+        Vote { register: Register::Committed, note: Some(stamp.into()) }
+    }
+
+    #[inline(always)]
+    fn lock(&mut self, _: Plan, lock: &Arc<LedgerLock>) -> Option<Note> {
+        self.ledger.lock(lock);
+        Some(lock.vote.into())
+    }
+
+    fn owns(&self, index: usize, lock: Option<&Arc<LedgerLock>>) -> bool {
+        lock.is_some_and(|lock| lock.entry() == self.next[index % Ledger::LOOK_AHEAD])
+    }
+}
+
+/// A NO with a note, which does not count as an abort.
+fn noted(register: Register, note: Note) -> No {
+    No { vote: Vote { register, note: Some(note) }, counts_as: None }
+}
+
+/// The reason under which a server counts a refusal, if numbered accounts know it, too.
+fn reason_of(cause: Cause) -> Option<Reason> {
+    match cause {
+        Cause::UnknownAccount => Some(Reason::UnknownAccount),
+        Cause::Insufficient => Some(Reason::InsufficientBalance),
+        _ => None,
+    }
+}
+
+/// The accounts while a block of outcomes ends their locks.
+pub(in crate::bank) struct Outcomes<'a> {
+    pub ledger: &'a mut Ledger,
+    pub events: &'a mut Events,
+    pub commits: &'a mut u64,
+}
+
+impl Settle<Arc<LedgerLock>> for Outcomes<'_> {
+    /// A commit needs a stamp that is not below that of this shard's vote (L3).
+    fn accepts(&self, lock: &Arc<LedgerLock>, note: Note) -> bool {
+        note.stamp().is_some_and(|stamp| stamp >= lock.vote)
+    }
+
+    #[inline(never)]
+    fn settle(&mut self, _: usize, lock: &Arc<LedgerLock>, decision: Decision) -> Option<Note> {
+        let note = if let Decision::Commit(note) = decision { Some(note) } else { None };
+        self.ledger.settle(lock, note.and_then(Note::stamp), self.events);
+        *self.commits += u64::from(note.is_some());
+        note
+    }
+}
+
+impl Lock for Arc<LedgerLock> {
+    fn participants(&self) -> &[ShardId] {
+        &self.participants
+    }
+
+    fn fingerprint(&self) -> Option<Fingerprint> {
+        None
+    }
+
+    #[inline]
+    fn plain_hash(&self) -> Option<u64> {
+        None
+    }
+
+    fn share(&self, id: TxnId) -> u64 {
+        LedgerLock::share(self, id)
+    }
+
+    #[inline]
+    fn image_bytes(&self) -> u64 {
+        part_bytes(&(TxnId { session: Session(0), seq: 0 }, self))
+    }
+}
+
+impl Note {
+    /// Beside the NO of a dry run, it says that the shard has no objection (L7).
+    pub(crate) const CONSENT: Note = Note::EARLIEST;
+
+    pub fn stamp(self) -> Option<Stamp> {
+        if let Note::Time { nanos, shard } = self { Some(Stamp::new(nanos, shard)) } else { None }
+    }
+
+    /// The cause of a refusal, if this release knows it.
+    pub fn decline(self) -> Option<Decline> {
+        let Note::Cause { code, detail } = self else { return None };
+        let cause = Cause::ALL.into_iter().find(|cause| *cause as u8 == code)?;
+        Some(Decline { cause, mention: Mention(detail) })
+    }
+}
+
+impl From<Stamp> for Note {
+    #[inline]
+    fn from(stamp: Stamp) -> Note {
+        Note::Time { nanos: stamp.nanos(), shard: stamp.shard() }
+    }
+}
+
+impl From<Decline> for Note {
+    fn from(Decline { cause, mention }: Decline) -> Note {
+        Note::Cause { code: cause as u8, detail: mention.0 }
+    }
+}

@@ -1,0 +1,151 @@
+//! The lock of an undecided transaction of numbered accounts.
+
+use std::slice;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::bank::command::Fingerprint;
+use crate::bank::participant::Lock;
+use crate::bank::participant::locks::plain_share;
+use crate::bank::tables::digest::{GENERAL_LOCK, LOCK, fold, halves, share, share_of, stem};
+use crate::bank::tables::part_bytes;
+use crate::base::types::{Session, ShardId, Transfer, TxnId};
+
+/// The net effect of a transaction on one numbered account of this shard.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Leg {
+    /// The position of the account in the shard.
+    pub index: usize,
+    /// Positive for a credit, negative for a debit. It is never `i64::MIN`.
+    pub change: i64,
+}
+
+impl Leg {
+    #[inline]
+    pub(crate) fn is_debit(self) -> bool {
+        self.change < 0
+    }
+
+    #[inline]
+    pub(crate) fn amount(self) -> u64 {
+        self.change.unsigned_abs()
+    }
+}
+
+/// The legs that the outcome applies, and what recovery needs to know. Images and digests have a
+/// short record for plain transfers, and a general one for all other transactions.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub enum NumberedLock {
+    Plain(PlainRecord, Leg),
+    General(Arc<GeneralRecord>, Arc<[Leg]>),
+}
+
+/// The stored form of a lock for a plain transfer.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct PlainRecord {
+    pub transfer: Transfer,
+    pub participants: [ShardId; 2],
+    /// Whether a client chose the id. The transfer is then part of the transaction's identity.
+    pub has_client_id: bool,
+}
+
+/// The stored form of a lock for any other transaction.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct GeneralRecord {
+    /// Those transfers that concern an account of this shard.
+    pub transfers: Vec<Transfer>,
+    pub participants: Vec<ShardId>,
+    /// The name of the whole transaction, if a client chose the id.
+    pub name: Option<Fingerprint>,
+    /// The hash of its key, if this shard remembers that.
+    pub key: Option<u128>,
+}
+
+impl PlainRecord {
+    pub(crate) fn share(&self, id: TxnId) -> u64 {
+        plain_share(stem(LOCK, id.session.0), id.seq, self.hash())
+    }
+
+    #[inline]
+    fn hash(&self) -> u64 {
+        let Transfer { from, to, amount } = self.transfer;
+        let [a, b] = self.participants.map(|shard| u64::from(shard.0));
+        let how = u64::from(self.has_client_id) << 32 | a << 16 | b;
+        // A plain sum of these fields would be the same for different locks.
+        fold(fold(from.0, to.0), fold(amount.unsigned_abs(), how))
+    }
+}
+
+impl GeneralRecord {
+    pub(crate) fn share(&self, id: TxnId) -> u64 {
+        let GeneralRecord { transfers, participants, name, key } = self;
+        let numbers = transfers.iter().map(|t| Fingerprint::from(*t)).chain(*name).flat_map(|three| three.0);
+        let sizes = [transfers.len() as u64, participants.len() as u64];
+        let key = key.iter().flat_map(|key| halves(*key));
+        let shards = participants.iter().map(|shard| u64::from(shard.0));
+        let fields = sizes.into_iter().chain(key).chain(shards).chain(numbers);
+        fields.fold(share(GENERAL_LOCK, id.session.0, id.seq), share_of)
+    }
+}
+
+impl NumberedLock {
+    #[inline]
+    pub(in crate::bank) fn legs(&self) -> &[Leg] {
+        match self {
+            NumberedLock::Plain(_, leg) => slice::from_ref(leg),
+            NumberedLock::General(_, legs) => legs,
+        }
+    }
+
+    /// The transfers that concern this shard.
+    #[inline]
+    pub(in crate::bank) fn transfers(&self) -> &[Transfer] {
+        match self {
+            NumberedLock::Plain(record, _) => slice::from_ref(&record.transfer),
+            NumberedLock::General(record, _) => &record.transfers,
+        }
+    }
+
+    /// The hash of the transaction's key, if this shard remembers that.
+    #[inline]
+    pub(in crate::bank) fn key(&self) -> Option<u128> {
+        if let NumberedLock::General(record, _) = self { record.key } else { None }
+    }
+}
+
+impl Lock for NumberedLock {
+    fn participants(&self) -> &[ShardId] {
+        match self {
+            NumberedLock::Plain(record, _) => &record.participants,
+            NumberedLock::General(record, _) => &record.participants,
+        }
+    }
+
+    fn fingerprint(&self) -> Option<Fingerprint> {
+        match self {
+            NumberedLock::Plain(record, _) => record.has_client_id.then_some(record.transfer.into()),
+            NumberedLock::General(record, _) => record.name,
+        }
+    }
+
+    #[inline(always)]
+    fn plain_hash(&self) -> Option<u64> {
+        if let NumberedLock::Plain(record, _) = self { Some(record.hash()) } else { None }
+    }
+
+    fn share(&self, id: TxnId) -> u64 {
+        match self {
+            NumberedLock::Plain(record, _) => record.share(id),
+            NumberedLock::General(record, _) => record.share(id),
+        }
+    }
+
+    fn image_bytes(&self) -> u64 {
+        let id = TxnId { session: Session(0), seq: 0 };
+        match self {
+            NumberedLock::Plain(record, _) => part_bytes(&(id, record)),
+            NumberedLock::General(record, _) => part_bytes(&(id, record)),
+        }
+    }
+}

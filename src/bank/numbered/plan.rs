@@ -1,0 +1,321 @@
+//! Transactions of several transfers, or with a key, and the legs of all transactions.
+//!
+//! The checks of a transfer are those of
+//! [`validate`](crate::bank::numbered::transaction::validate), in the same order. Of several
+//! reasons against a transaction, the first one in order of precedence counts.
+
+use std::ops::{self, RangeInclusive};
+use std::sync::Arc;
+
+use super::NumberedAccounts;
+use super::commit_list::BlockCommits;
+use super::lock::{GeneralRecord, Leg, NumberedLock, PlainRecord};
+use crate::bank::command::Transaction;
+use crate::bank::command::{Deadline, Intent};
+use crate::bank::command::{Fingerprint, Range};
+use crate::bank::numbered::key_rules::{Attempt, KeyChange};
+use crate::bank::numbered::reservations::Reservation;
+use crate::bank::numbered::transaction::check_form;
+use crate::bank::participant::KeyAnswer;
+use crate::bank::participant::session::Register;
+use crate::bank::participant::{Block, Locks, No, Note, Vote};
+use crate::base::config::rules::Feature;
+use crate::base::types::TxnId;
+use crate::base::types::{AccountId, Reason, ShardId, Transfer};
+
+/// The other shard of a block of plain transfers across shards.
+pub(in crate::bank) struct Partner {
+    pub participants: [ShardId; 2],
+    /// The accounts with which it began. The range is empty if this shard does not take part.
+    first_accounts: RangeInclusive<u64>,
+}
+
+/// A block with one transaction that is no plain transfer.
+pub(in crate::bank) struct General<'a> {
+    pub accounts: &'a mut NumberedAccounts,
+    pub commits: &'a mut BlockCommits,
+    /// Memory for the legs of the plan.
+    pub legs: &'a mut Vec<Leg>,
+    pub id: TxnId,
+    pub transaction: &'a Transaction<'a>,
+    pub fingerprint: Option<Fingerprint>,
+    /// The hash of its key, if this shard remembers that.
+    pub key: Option<u128>,
+}
+
+/// Whether a transaction pays somebody. Any other is no transaction of the history.
+fn pays(change: &Option<KeyChange>) -> bool {
+    !matches!(change, Some(KeyChange::Reserve(_) | KeyChange::Void(_) | KeyChange::Cancel(_)))
+}
+
+fn is_post(change: &Option<KeyChange>) -> bool {
+    matches!(change, Some(KeyChange::Post(..)))
+}
+
+impl Block for General<'_> {
+    type Plan = Option<KeyChange>;
+    type Lock = NumberedLock;
+
+    fn range(&self) -> Range {
+        Range::one(self.id)
+    }
+
+    fn fingerprint(&self, _: usize) -> Option<Fingerprint> {
+        self.fingerprint
+    }
+
+    fn plan(&mut self, _: usize, locks: &impl Locks<NumberedLock>) -> Result<Option<KeyChange>, No> {
+        let attempt =
+            self.transaction.key.zip(self.key).map(|(keyed, key)| self.accounts.attempt(keyed, key));
+        self.legs.clear();
+        let change = self.accounts.plan(self.transaction, attempt, self.legs)?;
+        self.accounts.check(self.legs, locks)?;
+        Ok(change)
+    }
+
+    fn lock_for(&self, _: usize, change: &Option<KeyChange>) -> Option<NumberedLock> {
+        if self.transaction.is_local() || !pays(change) {
+            return None;
+        }
+        let record = GeneralRecord {
+            transfers: self.transaction.transfers().collect(),
+            participants: self.transaction.participants().collect(),
+            name: self.fingerprint.filter(|_| !is_post(change)),
+            key: change.map(KeyChange::key),
+        };
+        Some(NumberedLock::General(Arc::new(record), self.legs[..].into()))
+    }
+
+    fn execute(&mut self, _: usize, change: Option<KeyChange>) -> Vote {
+        for leg in self.legs.iter() {
+            self.accounts.balances.change(leg.index, leg.change);
+        }
+        if let Some(change) = change {
+            self.accounts.commit_key(change);
+        }
+        if pays(&change) {
+            Vote::COMMITTED
+        } else {
+            Vote { register: Register::Keyed(KeyAnswer::Done), note: None }
+        }
+    }
+
+    fn lock(&mut self, change: Option<KeyChange>, lock: &NumberedLock) -> Option<Note> {
+        if let Some(change) = change {
+            self.accounts.lock_key(change);
+        }
+        self.accounts.lock(lock.legs());
+        None
+    }
+
+    /// The limit on reservations also limits the locks that only spend them.
+    fn needs_room(&self, change: &Option<KeyChange>) -> bool {
+        !is_post(change) || self.transaction.transfers().len() > 1
+    }
+
+    fn owns(&self, _: usize, lock: Option<&NumberedLock>) -> bool {
+        let Some(NumberedLock::General(record, _)) = lock else { return false };
+        record.transfers.iter().copied().eq(self.transaction.transfers())
+    }
+
+    fn committed(&mut self, indices: ops::Range<usize>) {
+        self.commits.add_locals(indices);
+    }
+}
+
+impl NumberedAccounts {
+    /// Whether the rules of the shard have what a transaction needs.
+    pub(in crate::bank) fn supports(&self, transaction: &Transaction<'_>) -> bool {
+        self.rules.has(match transaction.feature() {
+            Feature::Transactions => Feature::AppliesTransactions,
+            later => later,
+        })
+    }
+
+    /// The lock that the record in an image stands for. An image has no legs, so they are planned
+    /// again.
+    pub(in crate::bank) fn plain_lock(&self, record: PlainRecord) -> Option<NumberedLock> {
+        Some(NumberedLock::Plain(record, self.cross_shard_leg(&record.transfer).ok()?))
+    }
+
+    pub(in crate::bank) fn general_lock(&self, record: Arc<GeneralRecord>) -> Option<NumberedLock> {
+        let mut legs = Vec::new();
+        match (record.key.and_then(|key| self.reservations.get(key)), &record.transfers[..]) {
+            (Some(reservation), all @ [first, ..]) if reservation.covers(first) => {
+                self.post_legs(reservation, all.iter().copied(), |_| true, &mut legs).ok()?;
+            }
+            (Some(_), _) => return None,
+            (None, transfers) => self.net_legs(transfers.iter().copied(), |_| true, &mut legs).ok()?,
+        }
+        Some(NumberedLock::General(record, legs.into()))
+    }
+
+    /// Marks the accounts of a lock from an image, whose balances lack its debits already. Returns
+    /// `false` if the rules allow no such lock.
+    pub(in crate::bank) fn restore_lock(&mut self, lock: &NumberedLock) -> bool {
+        for leg in lock.legs() {
+            if !self.rules.has(Feature::DebitsAtVote) && self.balances.get(leg.index).is_locked() {
+                return false;
+            }
+            self.mark_locked(*leg);
+        }
+        true
+    }
+
+    /// Pushes the legs of a transaction, and returns what it does to its key.
+    fn plan(
+        &self,
+        transaction: &Transaction<'_>,
+        attempt: Option<Attempt<'_>>,
+        legs: &mut Vec<Leg>,
+    ) -> Result<Option<KeyChange>, No> {
+        let takes_part = |account| self.takes_part(account, |shard| transaction.includes(shard));
+        let Some(attempt) = attempt else {
+            self.net_legs(transaction.transfers(), takes_part, legs)?;
+            return Ok(None);
+        };
+        attempt.check_decided()?;
+        let transfer = transaction.transfers().next().expect("a transaction has a transfer");
+        let change = match attempt.intent() {
+            Intent::Pay => {
+                let entry = attempt.pay()?;
+                self.net_legs(transaction.transfers(), takes_part, legs)?;
+                KeyChange::Pay(entry)
+            }
+            Intent::Hold(Deadline(until)) => {
+                let reservation = attempt.reserve(transfer, until)?;
+                check_form(&transfer)?;
+                legs.push(self.leg(transfer.from, -transfer.amount).ok_or(Reason::UnknownAccount)?);
+                KeyChange::Reserve(reservation)
+            }
+            Intent::Post => {
+                let reservation = attempt.post(&transfer)?;
+                self.post_legs(&reservation, transaction.transfers(), takes_part, legs)?;
+                KeyChange::Post(reservation, transfer, attempt.contents_beyond(transfer))
+            }
+            // The money comes back as it does at the end of its time, which no lock prevents.
+            Intent::Void => KeyChange::Void(attempt.void()?),
+            Intent::Cancel => {
+                let entry = attempt.pay()?;
+                self.leg(transfer.from, 0).ok_or(Reason::UnknownAccount)?;
+                KeyChange::Cancel(entry.key)
+            }
+        };
+        Ok(Some(change))
+    }
+
+    /// Returns the leg of a plain transfer across shards. Its other account has to belong to the
+    /// partner.
+    #[inline]
+    pub(in crate::bank) fn plan_prepare(
+        &self,
+        transfer: &Transfer,
+        partner: &Partner,
+    ) -> Result<Leg, Reason> {
+        let leg = self.cross_shard_leg(transfer)?;
+        let other = if leg.is_debit() { transfer.to } else { transfer.from };
+        let is_known = partner.first_accounts.contains(&other.0)
+            || self.is_later_account_of(other, partner.participants);
+        if is_known { Ok(leg) } else { Err(Reason::UnknownAccount) }
+    }
+
+    /// Fills `legs` with the net change of each account of this shard, in order of accounts.
+    pub(in crate::bank) fn net_legs(
+        &self,
+        transfers: impl Iterator<Item = Transfer>,
+        takes_part: impl Fn(AccountId) -> bool,
+        legs: &mut Vec<Leg>,
+    ) -> Result<(), Reason> {
+        let add = |transfer: Transfer| {
+            check_form(&transfer)?;
+            let Transfer { from, to, amount } = transfer;
+            let before = legs.len();
+            legs.extend(self.leg(from, -amount));
+            legs.extend(self.leg(to, amount));
+            let is_known = legs.len() > before && takes_part(from) && takes_part(to);
+            if is_known { Ok(()) } else { Err(Reason::UnknownAccount) }
+        };
+        if let Some(reason) = transfers.map(add).filter_map(Result::err).min() {
+            return Err(reason);
+        }
+        add_up(legs)
+    }
+
+    /// Like [`NumberedAccounts::net_legs`], for transfers that spend a reservation. Its money has
+    /// left the payer's account before, so it comes back first.
+    pub(in crate::bank) fn post_legs(
+        &self,
+        reservation: &Reservation,
+        transfers: impl Iterator<Item = Transfer>,
+        takes_part: impl Fn(AccountId) -> bool,
+        legs: &mut Vec<Leg>,
+    ) -> Result<(), Reason> {
+        legs.extend(self.leg(reservation.transfer.from, reservation.transfer.amount));
+        self.net_legs(transfers, takes_part, legs)
+    }
+
+    /// The leg of a transfer with one account in this shard.
+    #[inline]
+    pub(in crate::bank) fn cross_shard_leg(&self, transfer: &Transfer) -> Result<Leg, Reason> {
+        check_form(transfer)?;
+        let Transfer { from, to, amount } = *transfer;
+        self.leg(from, -amount).or_else(|| self.leg(to, amount)).ok_or(Reason::UnknownAccount)
+    }
+
+    /// The leg for an account, if the account is in this shard.
+    #[inline]
+    fn leg(&self, account: AccountId, change: i64) -> Option<Leg> {
+        Some(Leg { index: self.balances.index(account)?, change })
+    }
+
+    /// Whether the other one of two participants has an account with which the bank did not
+    /// begin, if it exists.
+    #[cold]
+    fn is_later_account_of(&self, account: AccountId, participants: [ShardId; 2]) -> bool {
+        let home =
+            self.topology.placement().later_place(account).filter(|_| self.rules.has(Feature::AppliesGrowth));
+        let other = participants.into_iter().find(|shard| *shard != self.shard);
+        participants.contains(&self.shard) && home.is_some_and(|(home, _)| Some(home) == other)
+    }
+
+    /// Whether an account is in one of these participants, as far as this shard can tell: it knows
+    /// which of its own accounts exist, and the others know theirs.
+    fn takes_part(&self, account: AccountId, includes: impl Fn(ShardId) -> bool) -> bool {
+        let home = match !self.rules.has(Feature::AppliesGrowth) {
+            true => self.topology.placement().first_home_of(account),
+            false => self.topology.placement().home_of(account),
+        };
+        home.is_some_and(|home| {
+            includes(home) && (home != self.shard || self.balances.index(account).is_some())
+        })
+    }
+
+    pub(in crate::bank) fn partner(&self, participants: [ShardId; 2]) -> Partner {
+        let first_accounts = match participants {
+            [a, b] if a == self.shard && b.0 <= self.topology.clusters => {
+                self.topology.placement().first_accounts(b)
+            }
+            [a, b] if b == self.shard => self.topology.placement().first_accounts(a),
+            _ => RangeInclusive::new(1, 0),
+        };
+        Partner { participants, first_accounts }
+    }
+}
+
+/// Replaces all legs of each account by their sum, in place.
+fn add_up(legs: &mut Vec<Leg>) -> Result<(), Reason> {
+    legs.sort_unstable_by_key(|leg| leg.index);
+    let (mut read, mut written) = (0, 0);
+    while let Some(same) = legs[read..].chunk_by(|one, next| one.index == next.index).next() {
+        let sum: i128 = same.iter().map(|leg| i128::from(leg.change)).sum();
+        // Another shard will refuse a credit of more than all money. Here it would not fit.
+        if sum.abs() > i64::MAX.into() {
+            return Err(Reason::InsufficientBalance);
+        }
+        read += same.len();
+        legs[written] = Leg { index: same[0].index, change: sum as i64 };
+        written += 1;
+    }
+    legs.truncate(written);
+    Ok(())
+}

@@ -1,0 +1,286 @@
+//! Plain transfers between numbered accounts: how they are planned, locked and settled.
+//!
+//! A transfer inside the shard changes both balances at once. Of a transfer across shards, this
+//! shard has one *leg*: the debit or the credit. A YES takes a debit out of the available balance,
+//! so that nothing else can spend the money, while a credit waits for the commit.
+
+use std::ops;
+
+use super::NumberedAccounts;
+use super::accounts::Account;
+use super::commit_list::BlockCommits;
+use super::lock::{Leg, NumberedLock, PlainRecord};
+use super::locked::Sums;
+use super::plan::Partner;
+use super::prefetch::TransfersAhead;
+use super::transaction::check_form;
+use crate::bank::command::{Fingerprint, Range, TransferRecords};
+use crate::bank::participant::session::Register;
+use crate::bank::participant::{Block, Decision, Locks, No, Note, Settle, Vote};
+use crate::base::config::rules::Feature;
+use crate::base::types::{Reason, ShardId};
+
+/// A block of transfers between accounts of this shard.
+pub(in crate::bank) struct LocalTransfers<'a> {
+    accounts: &'a mut NumberedAccounts,
+    commits: &'a mut BlockCommits,
+    range: Range,
+    transfers: TransfersAhead<'a>,
+    has_client_ids: bool,
+}
+
+impl<'a> LocalTransfers<'a> {
+    #[inline(always)]
+    pub(in crate::bank) fn new(
+        accounts: &'a mut NumberedAccounts,
+        commits: &'a mut BlockCommits,
+        range: Range,
+        records: TransferRecords<'a>,
+        has_client_ids: bool,
+    ) -> LocalTransfers<'a> {
+        LocalTransfers { accounts, commits, range, transfers: TransfersAhead::new(records), has_client_ids }
+    }
+}
+
+impl Block for LocalTransfers<'_> {
+    /// The positions of both accounts, with their new balances.
+    type Plan = [(usize, u64); 2];
+    type Lock = NumberedLock;
+
+    fn range(&self) -> Range {
+        self.range
+    }
+
+    fn fingerprint(&self, index: usize) -> Option<Fingerprint> {
+        self.has_client_ids.then(|| self.transfers.get(index).into())
+    }
+
+    #[inline(always)]
+    fn advance(&mut self, index: usize) {
+        self.transfers.advance(self.accounts, index);
+    }
+
+    /// Leaders refuse transfers that were sent to the wrong shard, so an account that is not here
+    /// does not exist.
+    #[inline(always)]
+    fn plan(&mut self, index: usize, locks: &impl Locks<NumberedLock>) -> Result<Self::Plan, No> {
+        let accounts = &*self.accounts;
+        let transfer = self.transfers.get(index);
+        check_form(&transfer)?;
+        let from = accounts.balances.index(transfer.from).ok_or(Reason::UnknownAccount)?;
+        let to = accounts.balances.index(transfer.to).ok_or(Reason::UnknownAccount)?;
+        let payer = accounts.balances.get(from);
+        let payee = accounts.balances.get(to);
+        if accounts.excludes_others(payer) || accounts.excludes_others(payee) {
+            return Err(Reason::LockContention.into());
+        }
+        let amount = transfer.amount.unsigned_abs();
+        let debited =
+            payer.available().checked_sub(amount).ok_or_else(|| accounts.shortage(from, amount, locks))?;
+        // All money together fits into 63 bits (B2), so this sum does not overflow.
+        let credited = payee.available() + amount;
+        Ok([(from, debited), (to, credited)])
+    }
+
+    #[inline(always)]
+    fn lock_for(&self, _: usize, _: &Self::Plan) -> Option<NumberedLock> {
+        None
+    }
+
+    #[inline(always)]
+    fn execute(&mut self, _: usize, [(from, debited), (to, credited)]: Self::Plan) -> Vote {
+        self.accounts.balances.set(from, debited);
+        self.accounts.balances.set(to, credited);
+        Vote::COMMITTED
+    }
+
+    fn lock(&mut self, _: Self::Plan, _: &NumberedLock) -> Option<Note> {
+        unreachable!("a transfer inside a shard takes no lock")
+    }
+
+    /// Its coordinator expects no YES, and so knows that this one belongs to another transaction.
+    fn owns(&self, _: usize, _: Option<&NumberedLock>) -> bool {
+        true
+    }
+
+    #[inline(always)]
+    fn committed(&mut self, indices: ops::Range<usize>) {
+        self.commits.add_locals(indices);
+    }
+
+    fn batch_register(&self) -> Option<Register> {
+        (!self.has_client_ids).then_some(Register::Committed)
+    }
+}
+
+/// A block of transfers between an account of this shard and one of its partner.
+pub(in crate::bank) struct Prepares<'a> {
+    accounts: &'a mut NumberedAccounts,
+    partner: Partner,
+    range: Range,
+    transfers: TransfersAhead<'a>,
+    has_client_ids: bool,
+}
+
+impl<'a> Prepares<'a> {
+    #[inline(always)]
+    pub(in crate::bank) fn new(
+        accounts: &'a mut NumberedAccounts,
+        participants: [ShardId; 2],
+        range: Range,
+        records: TransferRecords<'a>,
+        has_client_ids: bool,
+    ) -> Prepares<'a> {
+        let partner = accounts.partner(participants);
+        Prepares { accounts, partner, range, transfers: TransfersAhead::new(records), has_client_ids }
+    }
+}
+
+impl Block for Prepares<'_> {
+    type Plan = Leg;
+    type Lock = NumberedLock;
+
+    fn range(&self) -> Range {
+        self.range
+    }
+
+    fn fingerprint(&self, index: usize) -> Option<Fingerprint> {
+        self.has_client_ids.then(|| self.transfers.get(index).into())
+    }
+
+    #[inline(always)]
+    fn advance(&mut self, index: usize) {
+        self.transfers.advance(self.accounts, index);
+    }
+
+    #[inline(always)]
+    fn plan(&mut self, index: usize, locks: &impl Locks<NumberedLock>) -> Result<Leg, No> {
+        let leg = self.accounts.plan_prepare(&self.transfers.get(index), &self.partner)?;
+        self.accounts.check(&[leg], locks)?;
+        Ok(leg)
+    }
+
+    #[inline(always)]
+    fn lock_for(&self, index: usize, leg: &Leg) -> Option<NumberedLock> {
+        let transfer = self.transfers.get(index);
+        let record = PlainRecord {
+            transfer,
+            participants: self.partner.participants,
+            has_client_id: self.has_client_ids,
+        };
+        Some(NumberedLock::Plain(record, *leg))
+    }
+
+    fn execute(&mut self, _: usize, _: Leg) -> Vote {
+        unreachable!("T2: a transfer across shards waits for its outcome")
+    }
+
+    #[inline(always)]
+    fn lock(&mut self, leg: Leg, _: &NumberedLock) -> Option<Note> {
+        self.accounts.lock(&[leg]);
+        None
+    }
+
+    /// The window of a session limits the number of these locks.
+    fn needs_room(&self, _: &Leg) -> bool {
+        false
+    }
+
+    fn owns(&self, index: usize, lock: Option<&NumberedLock>) -> bool {
+        matches!(lock, Some(NumberedLock::Plain(record, _)) if record.transfer == self.transfers.get(index))
+    }
+
+    fn batch_register(&self) -> Option<Register> {
+        (!self.has_client_ids).then_some(Register::Yes)
+    }
+}
+
+/// The accounts while a block of outcomes ends their locks.
+pub(in crate::bank) struct Outcomes<'a> {
+    pub accounts: &'a mut NumberedAccounts,
+    pub commits: &'a mut BlockCommits,
+}
+
+impl Settle<NumberedLock> for Outcomes<'_> {
+    /// A commit makes the legs that the vote has not made, and an abort undoes the others.
+    #[inline(always)]
+    fn settle(&mut self, index: usize, lock: &NumberedLock, decision: Decision) -> Option<Note> {
+        let accounts = &mut *self.accounts;
+        let commit = decision != Decision::Abort;
+        for &leg in lock.legs() {
+            assert!(accounts.balances.get(leg.index).is_locked(), "T5: an undecided YES locks its accounts");
+            if accounts.locked.remove(leg) {
+                accounts.balances.set_locked(leg.index, false);
+            }
+            match (commit, accounts.is_made_at_vote(leg)) {
+                (true, false) => accounts.balances.change(leg.index, leg.change),
+                (false, true) => accounts.balances.change(leg.index, -leg.change),
+                (true, true) | (false, false) => {}
+            }
+        }
+        if let Some(key) = lock.key() {
+            accounts.settle_key(key, lock.transfers()[0], commit);
+        }
+        match lock {
+            _ if !commit => {}
+            NumberedLock::Plain(record, _) => self.commits.add_cross_shard(index, record.transfer),
+            NumberedLock::General(record, _) => self.commits.add_transaction(index, &record.transfers),
+        }
+        None
+    }
+}
+
+impl NumberedAccounts {
+    /// Checks that the accounts allow these legs now (B1, T5).
+    #[inline(always)]
+    pub(super) fn check(&self, legs: &[Leg], locks: &impl Locks<NumberedLock>) -> Result<(), Reason> {
+        if legs.iter().any(|leg| self.excludes_others(self.balances.get(leg.index))) {
+            return Err(Reason::LockContention);
+        }
+        let lacks = |leg: &&Leg| leg.is_debit() && self.balances.get(leg.index).available() < leg.amount();
+        legs.iter()
+            .filter(lacks)
+            .map(|leg| self.shortage(leg.index, leg.amount(), locks))
+            .min()
+            .map_or(Ok(()), Err)
+    }
+
+    /// Whether an undecided transaction keeps all others away from an account (T5).
+    #[inline]
+    fn excludes_others(&self, account: Account) -> bool {
+        account.is_locked() && self.rules.excludes()
+    }
+
+    /// The reason why an account cannot pay an amount that exceeds its available balance. It tells
+    /// a lack of money that undecided transactions may end from one that they cannot.
+    #[cold]
+    fn shortage(&self, index: usize, amount: u64, locks: &impl Locks<NumberedLock>) -> Reason {
+        let Sums { debits, credits, .. } = self.undecided(index, locks);
+        let most = u128::from(self.balances.get(index).available()) + u128::from(debits) + credits;
+        if u128::from(amount) <= most { Reason::LockContention } else { Reason::InsufficientBalance }
+    }
+
+    /// Locks the accounts of these legs until the outcome is applied (T5).
+    #[inline(always)]
+    pub(super) fn lock(&mut self, legs: &[Leg]) {
+        for &leg in legs {
+            self.mark_locked(leg);
+            if self.is_made_at_vote(leg) {
+                self.balances.change(leg.index, leg.change);
+            }
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn mark_locked(&mut self, leg: Leg) {
+        self.locked.add(leg, self.balances.get(leg.index).is_locked());
+        self.balances.set_locked(leg.index, true);
+    }
+
+    /// Whether a leg changes the available balance with the vote, not with the commit. A debit
+    /// does, unless the shard has the first rules, which rely on the lock alone.
+    #[inline]
+    pub(super) fn is_made_at_vote(&self, leg: Leg) -> bool {
+        leg.is_debit() && self.rules.has(Feature::DebitsAtVote)
+    }
+}

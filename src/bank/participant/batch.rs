@@ -1,0 +1,78 @@
+//! A shortcut for blocks of plain transfers whose sequence numbers are all unused, as nearly all
+//! are.
+//!
+//! No register can answer such a transfer, so the loop only moves money. Each run of transfers that
+//! succeed then gets its registers and answers at once.
+
+use super::accounts::{Block, Holds, Lock};
+use super::guards::{PUT_OFF, guards_hold};
+use super::session::Register;
+use super::session_table::ActiveSession;
+use super::vote::{TxnRef, vote_no};
+use super::{Participant, Status, Tally};
+use crate::bank::command::{GuardBlock, Range};
+use crate::base::types::Reason;
+
+impl<L: Lock> Participant<L> {
+    /// Like [`Participant::vote`]. A transfer that succeeds gets the register `success`, which is
+    /// either a commit or a YES.
+    #[inline(always)]
+    pub(super) fn vote_on_batch<B: Block>(
+        &mut self,
+        block: &mut B,
+        success: Register,
+        mut guards: Option<GuardBlock<'_>>,
+        session: &mut ActiveSession,
+        tally: &mut Tally,
+    ) where
+        L: Holds<B::Lock>,
+    {
+        let range = block.range();
+        for (index, seq) in range.seqs().enumerate() {
+            block.advance(index);
+            let id = range.id(seq);
+            if !guards_hold(&mut guards, session, id, (index - tally.statuses.len(), success)) {
+                record_successes(block, index, success, session, tally);
+                session.record(id, None, PUT_OFF);
+                tally.statuses.push(self.for_client(Status::Aborted(Reason::LockContention)));
+                continue;
+            }
+            match block.plan(index, &self.locks) {
+                Ok(plan) => match block.lock_for(index, &plan) {
+                    None => _ = block.execute(index, plan),
+                    Some(lock) => {
+                        block.lock(plan, &lock);
+                        self.locks.insert(id, lock.into());
+                    }
+                },
+                Err(no) => {
+                    record_successes(block, index, success, session, tally);
+                    let (status, _) = vote_no(session, TxnRef { index, id, fingerprint: None }, no, tally);
+                    tally.statuses.push(self.for_client(status));
+                }
+            }
+        }
+        record_successes(block, range.count as usize, success, session, tally);
+    }
+}
+
+/// Gives their registers and answers to the transfers before `end` that have none yet.
+#[inline(always)]
+fn record_successes(
+    block: &mut impl Block,
+    end: usize,
+    success: Register,
+    session: &mut ActiveSession,
+    tally: &mut Tally,
+) {
+    let start = tally.statuses.len();
+    let range = block.range();
+    let run = Range { first: range.first + start as u64, count: (end - start) as u32, ..range };
+    session.record_all(run.seqs(), success);
+    tally.statuses.resize(end, success.status().expect("a success is recorded"));
+    if success == Register::Committed {
+        block.committed(start..end);
+    } else if start < end {
+        run.add_to(&mut tally.prepared);
+    }
+}

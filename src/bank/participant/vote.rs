@@ -1,0 +1,269 @@
+//! The three requests that a participant's log can hold: for a vote, for a fence, and with an
+//! outcome. Each of them looks at the transaction's register first, so it may come twice or late.
+
+use super::accounts::{Block, Decision, Holds, Lock, No, Settle, Vote};
+use super::session::Register;
+use super::session_table::ActiveSession;
+use super::{Note, Participant, Status, Tally, guards};
+use crate::bank::command::{Command, Fingerprint, GuardBlock, Range};
+use crate::base::config::rules::Feature;
+use crate::base::types::{Reason, TxnId};
+
+/// A transaction that a decided block refers to.
+///
+/// Several coordinators may carry out a transfer whose id a client chose, one after the other or at
+/// once, and a client may give one id to two transfers. Each pair of id and transfer is a
+/// transaction of its own, so neither takes effect by half. Only one of them gets the register of a
+/// shard. The others get a NO there for as long as the register is kept (T1).
+#[derive(Clone, Copy)]
+pub(super) struct TxnRef {
+    /// Position in the block.
+    pub index: usize,
+    pub id: TxnId,
+    /// The fingerprint, if a client chose the id.
+    pub fingerprint: Option<Fingerprint>,
+}
+
+/// The transactions of a fence or of a block of outcomes.
+fn transactions<'a>(range: Range, command: &'a Command<'_>) -> impl Iterator<Item = TxnRef> + 'a {
+    range.seqs().enumerate().map(move |(index, seq)| TxnRef {
+        index,
+        id: range.id(seq),
+        fingerprint: command.name(index),
+    })
+}
+
+impl<L: Lock> Participant<L> {
+    /// Votes on each transaction of a block (T1). One without other participants takes effect at
+    /// once. `guards` are the conditions that the coordinator has put on the block, if any.
+    #[inline(always)]
+    pub(in crate::bank) fn vote<B: Block>(
+        &mut self,
+        block: &mut B,
+        guards: &mut Option<GuardBlock<'_>>,
+        session: &mut ActiveSession,
+        tally: &mut Tally,
+    ) where
+        L: Holds<B::Lock>,
+    {
+        let range = block.range();
+        if let Some(success) = block.batch_register().filter(|_| session.state().is_unused(&range.seqs())) {
+            return self.vote_on_batch(block, success, guards.take(), session, tally);
+        }
+        for (index, seq) in range.seqs().enumerate() {
+            block.advance(index);
+            let txn = TxnRef { index, id: range.id(seq), fingerprint: block.fingerprint(index) };
+            guards::check(guards, session, txn);
+            let (status, note) = match existing_answer(session, txn, true) {
+                Some(status) => self.repeat_vote(block, txn, status),
+                None => self.first_vote(block, txn, session, tally),
+            };
+            tally.statuses.push(self.for_client(status));
+            if B::HAS_NOTES {
+                tally.notes.push(note);
+            }
+        }
+        let notes = range.seqs().zip(&tally.notes).filter_map(|(seq, note)| Some((seq, (*note)?)));
+        self.notes.set_all(range.session, notes);
+    }
+
+    /// Votes on a transaction whose register is empty, and writes the register.
+    #[inline(always)]
+    fn first_vote<B: Block>(
+        &mut self,
+        block: &mut B,
+        txn: TxnRef,
+        session: &mut ActiveSession,
+        tally: &mut Tally,
+    ) -> (Status, Option<Note>)
+    where
+        L: Holds<B::Lock>,
+    {
+        let plan = match block.plan(txn.index, &self.locks) {
+            Ok(plan) => plan,
+            Err(no) => return vote_no(session, txn, no, tally),
+        };
+        let Some(lock) = block.lock_for(txn.index, &plan).map(L::from) else {
+            let vote = block.execute(txn.index, plan);
+            if vote.register == Register::Committed {
+                block.committed(txn.index..txn.index + 1);
+            }
+            return record(session, txn, vote);
+        };
+        if block.needs_room(&plan) && !self.has_room(&lock) {
+            // *Busy* makes a coordinator send the transaction again and again, which holds others
+            // up. Later rules therefore vote NO (Q3).
+            return match self.rules.has(Feature::LockQuota) {
+                true => vote_no(session, txn, Reason::LockContention.into(), tally),
+                false => (Status::Busy, None),
+            };
+        }
+        // T5: from here on, the shard can commit, and keeps that promise until the outcome arrives.
+        let note = block.lock(plan, lock.as_kind().expect("the block has made this lock"));
+        self.locks.insert(txn.id, lock);
+        Range::extend(&mut tally.prepared, txn.id);
+        record(session, txn, Vote { register: Register::Yes, note })
+    }
+
+    /// Answers a repeated request for a vote. An undecided YES counts only for the transaction that
+    /// got it (T2).
+    fn repeat_vote<B: Block>(&self, block: &B, txn: TxnRef, status: Status) -> (Status, Option<Note>)
+    where
+        L: Holds<B::Lock>,
+    {
+        let is_taken =
+            status == Status::Yes && !block.owns(txn.index, self.locks.get(&txn.id).and_then(L::as_kind));
+        let status = if is_taken { Status::Aborted(Reason::IdReused) } else { status };
+        (status, self.notes.get(txn.id))
+    }
+
+    /// Returns the vote on each transaction of a fence, and votes NO where there is none yet (T4).
+    /// A request for a vote that arrives later finds that NO.
+    pub(in crate::bank) fn fence(
+        &self,
+        range: Range,
+        command: &Command<'_>,
+        session: &mut ActiveSession,
+        tally: &mut Tally,
+    ) {
+        for txn in transactions(range, command) {
+            let status = existing_answer(session, txn, false)
+                .unwrap_or_else(|| vote_no(session, txn, Reason::NoQuorum.into(), tally).0);
+            tally.statuses.push(status);
+        }
+        let notes = range.seqs().map(|seq| self.notes.get(range.id(seq)));
+        if self.notes.has(range.session) && notes.clone().any(|note| note.is_some()) {
+            tally.notes.extend(notes);
+        }
+    }
+
+    /// Applies a block of outcomes. `decision` tells the one at an index.
+    pub(in crate::bank) fn apply_outcomes(
+        &mut self,
+        range: Range,
+        command: &Command<'_>,
+        decision: impl Fn(usize) -> Decision,
+        accounts: &mut impl Settle<L>,
+        session: &mut ActiveSession,
+        tally: &mut Tally,
+    ) {
+        let mut notes = Vec::new();
+        for txn in transactions(range, command) {
+            accounts.advance(txn.index, &mut self.locks);
+            let status = match (existing_answer(session, txn, false), decision(txn.index)) {
+                (Some(Status::Yes), decision) => {
+                    let (status, note) = self.settle(txn, decision, accounts, session, tally);
+                    notes.extend(note.map(|note| (txn.id.seq, note)));
+                    status
+                }
+                // The abort has overtaken the request for a vote, which will find this NO.
+                (None, Decision::Abort) => {
+                    session.record(txn.id, txn.fingerprint, Register::No(Reason::NoQuorum));
+                    tally.aborted.push(None);
+                    Status::Done
+                }
+                // L3: a second commit has the note of the first.
+                (Some(Status::YesCommitted), Decision::Commit(note))
+                    if self.notes.get(txn.id).is_none_or(|first| first == note) =>
+                {
+                    Status::Done
+                }
+                (Some(Status::YesAborted | Status::Declined), Decision::Abort)
+                | (Some(Status::Aborted(_) | Status::Closed | Status::Keyed(_)), Decision::Abort) => {
+                    Status::Done
+                }
+                (Some(status @ (Status::Finished | Status::Expired | Status::Busy)), _) => status,
+                // T2: no commit without this shard's YES, and no second, different decision.
+                (None, Decision::Commit(_)) | (Some(_), _) => Status::Invalid,
+            };
+            tally.statuses.push(status);
+        }
+        self.notes.set_all(range.session, notes.into_iter());
+    }
+
+    /// Ends the lock of an undecided YES.
+    #[inline(always)]
+    fn settle(
+        &mut self,
+        txn: TxnRef,
+        decision: Decision,
+        accounts: &mut impl Settle<L>,
+        session: &mut ActiveSession,
+        tally: &mut Tally,
+    ) -> (Status, Option<Note>) {
+        let lock = self.locks.remove(txn.id).expect("T5: an undecided YES has its lock");
+        if matches!(decision, Decision::Commit(note) if !accounts.accepts(&lock, note)) {
+            self.locks.insert(txn.id, lock);
+            return (Status::Invalid, None);
+        }
+        let note = accounts.settle(txn.index, &lock, decision);
+        if decision == Decision::Abort {
+            tally.aborted.push(None);
+        } else if lock.plain_hash().is_none() {
+            tally.transactions.push((txn.id, lock.participants().into()));
+        }
+        let register =
+            if decision == Decision::Abort { Register::YesAborted } else { Register::YesCommitted };
+        session.record(txn.id, txn.fingerprint, register);
+        Range::extend(&mut tally.settled, txn.id);
+        (Status::Done, note)
+    }
+
+    /// Whether a lock fits into the table.
+    fn has_room(&self, lock: &L) -> bool {
+        match self.rules.has(Feature::LockQuota) {
+            true => self.locks.is_within_quota(lock, self.lock_bytes),
+            false => self.locks.has_room(lock),
+        }
+    }
+
+    /// Tells a client whether its transfer may succeed under another id.
+    #[inline]
+    pub(super) fn for_client(&self, status: Status) -> Status {
+        let may_succeed = status == Status::Aborted(Reason::LockContention) && !self.rules.excludes();
+        if may_succeed { Status::Contended } else { status }
+    }
+}
+
+/// Returns the answer to a transaction that a register, the mark or the state of its session
+/// already determines. `None` means that this request may set the register.
+///
+/// `within_window` is set for requests for a vote. Outcomes and fences may also set registers
+/// beyond the window.
+#[inline(always)]
+pub(super) fn existing_answer(session: &ActiveSession, txn: TxnRef, within_window: bool) -> Option<Status> {
+    let id = txn.id;
+    let state = session.state();
+    if id.seq < state.mark() {
+        return Some(Status::Finished);
+    }
+    let register = state.get(id.seq).status();
+    if register.is_some() && state.name(id.seq) != txn.fingerprint {
+        return Some(Status::Aborted(Reason::IdReused));
+    }
+    if state.is_closed() {
+        return register.or(Some(Status::Closed));
+    }
+    let fits = state.in_window(id.seq) && (txn.fingerprint.is_none() || state.in_client_id_window(id.seq));
+    if within_window && !fits {
+        return Some(Status::Busy);
+    }
+    register.or_else(|| (!state.has_room(id.seq)).then_some(Status::Busy))
+}
+
+/// Writes a vote into its empty register, and returns the answer.
+#[inline(always)]
+fn record(session: &mut ActiveSession, txn: TxnRef, vote: Vote) -> (Status, Option<Note>) {
+    session.record(txn.id, txn.fingerprint, vote.register);
+    (vote.register.status().expect("a vote fills its register"), vote.note)
+}
+
+pub(super) fn vote_no(
+    session: &mut ActiveSession,
+    txn: TxnRef,
+    no: No,
+    tally: &mut Tally,
+) -> (Status, Option<Note>) {
+    tally.aborted.extend(no.counts_as.map(Some));
+    record(session, txn, no.vote)
+}
