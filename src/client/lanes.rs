@@ -27,7 +27,8 @@ use crate::base::config::BucketMap;
 use crate::base::config::rules::Locks;
 use crate::base::types::ShardId;
 use crate::net::connections::Context;
-use crate::two_phase::{Op, owner_home};
+use crate::two_phase::Op;
+use crate::two_phase::named::owner_home;
 
 /// The number of payments in progress from which a program is busy.
 const BUSY_PAYMENTS: usize = 128;

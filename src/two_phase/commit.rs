@@ -6,12 +6,16 @@
 //! them have confirmed it (T7).
 
 use crate::base::types::{NodeId, Reason, Time, TxnId};
+use crate::two_phase::admission::readiness::Readiness;
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::group::{Group, Verdict};
-use crate::two_phase::io::{Event, Outcome, Output};
+use crate::two_phase::io::{Event, Output};
 use crate::two_phase::links::Links;
+use crate::two_phase::links::cuts;
 use crate::two_phase::links::link::TaskKind;
-use crate::two_phase::named::cuts;
+use crate::two_phase::op::Outcome;
+use crate::two_phase::transaction::Block;
+use crate::two_phase::transaction::Transaction;
 
 impl Coordinator {
     /// Takes every step that the present votes of a group allow.
@@ -31,28 +35,13 @@ impl Coordinator {
         let verdicts = self.groups[&group_id].verdicts();
         let commits = verdicts.iter().all(|verdict| *verdict == Verdict::Commit);
         if !commits {
-            let group = self.groups.get_mut(&group_id).expect("it was just read");
-            cuts::ask_moved(now, group, &mut self.links, out);
-            self.pipelines.0.review(group, out);
-            self.retrier.retry_failed(now, group, &mut self.admission, &self.links, &self.timeouts, out);
-            for i in (0..verdicts.len()).filter(|i| verdicts[*i] == Verdict::Abort(Reason::StorageFull)) {
-                self.follow_refusal(now, group_id, i, out);
-            }
+            self.retry_failed(now, group_id, &verdicts, out);
         }
         let group = self.groups.get_mut(&group_id).expect("it was just read");
-        if commits && group.contents.request(0).is_none() {
+        if commits && !group.contents.has_notes() {
             group.tell_committed(out);
         } else {
-            let mut restrictions = Vec::new();
-            for (i, verdict) in verdicts.iter().enumerate() {
-                match group.outcome(i, *verdict) {
-                    Outcome::Stamped(stamp) if group.is_restriction(i) => restrictions.push((i, stamp)),
-                    outcome => group.tell(i, outcome, out),
-                }
-            }
-            for (i, stamp) in restrictions {
-                self.reads.await_settled(now, group, i, stamp, &mut self.links, out);
-            }
+            self.reads.answer_group(now, group, &verdicts, &mut self.links, out);
         }
         let group = &self.groups[&group_id];
         let session = group.range.session;
@@ -118,9 +107,7 @@ impl Coordinator {
 /// passes them (T7). The caller finishes the group if no confirmation is missing.
 pub(super) fn send_outcome(group_id: u64, group: &mut Group, commits: Vec<bool>, links: &mut Links) {
     let may_harm = !group.has_client_id() && commits.contains(&false);
-    // O3: the transaction that a repetition stands for may still be in doubt in a participant.
-    let stamp_of = |i: usize| if commits[i] { group.stamp(i) } else { group.first_stamp(i) };
-    let latest = if group.notes.is_empty() { None } else { (0..commits.len()).filter_map(stamp_of).max() };
+    let latest = group.latest_time(&commits);
     group.commits = Some(commits);
     let mut receivers = Vec::new();
     for (part, votes) in group.votes.iter().enumerate() {

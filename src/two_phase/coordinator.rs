@@ -10,23 +10,28 @@ use crate::bank::numbered::transaction::check_form;
 use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Cut, Limits, Placement, Roster, Timeouts, Topology};
 use crate::base::types::{AccountId, Incidental, NodeId, Reason, Session, ShardId, Time, Transfer};
-use crate::ledger::Request;
 use crate::two_phase::admission::level_gate;
 use crate::two_phase::admission::queue::{AdmissionQueue, Work};
+use crate::two_phase::admission::readiness::Readiness;
 use crate::two_phase::groups::Groups;
-use crate::two_phase::io::{Found, Input, Op, Outcome, Output, PipelineId};
+use crate::two_phase::io::{Input, Output, PipelineId};
+use crate::two_phase::kinds::Txn;
 use crate::two_phase::links::Links;
-use crate::two_phase::links::link::{Question, ShardLink, TaskKind};
+use crate::two_phase::links::link::{ShardLink, TaskKind};
 use crate::two_phase::numbered::account_discovery::KnownAccounts;
+use crate::two_phase::op::{Found, Op, Outcome};
 use crate::two_phase::order::{Held, Pipelines, Place};
+use crate::two_phase::reads::Question;
+use crate::two_phase::reads::Reads;
 use crate::two_phase::reads::waiters::Waiters;
-use crate::two_phase::reads::{Reads, shards_of_account, shards_of_query};
 use crate::two_phase::recovery::{InDoubt, Recoveries};
 use crate::two_phase::retry::Retrier;
 use crate::two_phase::sessions::clients::ClientSessions;
 use crate::two_phase::sessions::expiry::Retirements;
 use crate::two_phase::sessions::own::OwnSession;
-use crate::two_phase::transaction::{Participants, Txn};
+use crate::two_phase::transaction::Block;
+use crate::two_phase::transaction::Participants;
+use crate::two_phase::transaction::Transaction;
 
 /// Drives transactions across shards. [`crate::two_phase`] describes the path of a transfer
 /// through it.
@@ -36,7 +41,7 @@ use crate::two_phase::transaction::{Participants, Txn};
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Coordinator {
     pub(super) topology: Topology,
-    placement: Placement,
+    pub(super) placement: Placement,
     pub(super) timeouts: Timeouts,
     pub(super) limits: Limits,
     /// Whether nothing is under way, so that a turn without input has nothing to do. The other
@@ -287,119 +292,16 @@ impl Coordinator {
         self.pipelines.0.answered(&mut out.answers[earlier_answers..]);
     }
 
-    /// Submits an operation, unless it has to wait for earlier ones of its pipeline (O1).
-    fn enqueue(&mut self, now: Time, pipeline: PipelineId, tag: u64, op: Op, out: &mut Output) {
-        let may_start = self.pipelines.0.push(pipeline, tag, &op, self.links.next_request());
-        let txn = match op {
-            Op::Transfer(transfer) if may_start => return self.submit_transfer(now, tag, transfer, out),
-            // B4: the time limit of a key counts from now, so such a transaction passes admission
-            // before it waits.
-            op if may_start || op.intent().is_some() => return self.submit(now, tag, op, out),
-            Op::Transfer(transfer) if let Some(homes) = self.usual_homes(transfer) => {
-                Ok(Txn::plain(transfer, Participants::pair(homes)))
-            }
-            Op::Transfer(transfer) => Txn::transfer(&self.topology, None, transfer),
-            Op::Transaction { id: None, transfers } => Txn::transfers(&self.topology, None, transfers),
-            Op::Ledger { request, user } => Ok(Txn::ledger(self.links.map(), request, user)),
-            op => return self.pipelines.0.hold(tag, Held::Op(op)),
-        };
-        match txn {
-            Ok(txn) => self.pipelines.0.hold(tag, Held::Txn(txn)),
-            Err(reason) => out.answer(tag, Outcome::Aborted(reason)),
-        }
-    }
-
     /// Submits the operations whose predecessors are all answered.
     pub(super) fn start_free(&mut self, now: Time, out: &mut Output) {
         while let Some((tag, held)) = self.pipelines.0.next_free(out) {
             match held {
                 Held::Op(op) => self.submit(now, tag, op, out),
                 Held::Txn(mut txn) => {
-                    txn.restart_ttl(now, None);
+                    txn.resume();
                     self.check_accounts_exist(now, tag, Work::Txn(txn), out);
                 }
             }
-        }
-    }
-
-    /// Does the [step](Coordinator::step) for an [`Op::Transfer`], without building the input. The
-    /// usual transfer is between accounts with which the bank began, and needs nothing but a
-    /// sequence number.
-    #[inline(always)]
-    pub(crate) fn submit_transfer(&mut self, now: Time, tag: u64, transfer: Transfer, out: &mut Output) {
-        self.dormant = false;
-        match self.usual_homes(transfer) {
-            Some((from, to)) => {
-                if self.links.is_lazy() {
-                    self.find_leaders(now, &[from, to]);
-                }
-                self.admission.push_plain(tag, transfer, (from, to));
-            }
-            None => self.submit(now, tag, Op::Transfer(transfer), out),
-        }
-    }
-
-    /// The shards of a valid transfer between accounts with which the bank began.
-    #[inline(always)]
-    fn usual_homes(&self, transfer: Transfer) -> Option<(ShardId, ShardId)> {
-        self.placement.first_homes_of(transfer.from, transfer.to).filter(|_| check_form(&transfer).is_ok())
-    }
-
-    /// Like [`Coordinator::submit_transfer`], for an [`Op::Ledger`]. Usually all shards are known
-    /// to have named accounts, and no earlier operation waits for anything but a sequence number.
-    pub(crate) fn submit_request(
-        &mut self,
-        now: Time,
-        tag: u64,
-        request: Arc<Request>,
-        user: SmolStr,
-        out: &mut Output,
-    ) {
-        self.dormant = false;
-        let txn = Txn::ledger(self.links.map(), request, user);
-        let features =
-            txn.feature().into_iter().chain(txn.prefers_newer_rules().then_some(Feature::WholeEntries));
-        let is_supported = |link: &ShardLink| features.clone().all(|feature| link.level.has(feature));
-        if self.admission.has_queue() || !self.links.founders().iter().all(is_supported) {
-            return self.accept(now, tag, Work::Txn(txn), out);
-        }
-        self.find_leaders(now, txn.participants());
-        self.admission.push_ready(tag, txn);
-    }
-
-    /// Accepts an operation, or answers it at once if no shard is needed.
-    fn submit(&mut self, now: Time, tag: u64, op: Op, out: &mut Output) {
-        let topology = &self.topology;
-        let read = |account: AccountId, question| {
-            let shard = topology.placement().home_of(account).ok_or(Reason::UnknownAccount)?;
-            Ok(Work::Read { account, shard, question })
-        };
-        let work = match op {
-            Op::Transfer(transfer) => Txn::transfer(topology, None, transfer).map(Work::Txn),
-            Op::WithClientId { id, transfer } => Txn::transfer(topology, Some(id), transfer).map(Work::Txn),
-            Op::Transaction { id, transfers } => Txn::transfers(topology, id, transfers).map(Work::Txn),
-            Op::Keyed { owner, key, transfers, intent } => {
-                Txn::keyed(topology, owner, key, transfers, intent).map(Work::Txn)
-            }
-            Op::Ledger { request, user } => return self.submit_request(now, tag, request, user, out),
-            Op::Account(account) => {
-                Ok(Work::Account { shards: shards_of_account(&account, self.links.map()), account })
-            }
-            Op::Query(query) => Ok(Work::Query { shards: shards_of_query(&query, &self.links), query }),
-            Op::Read(account, detail) => read(account, Question::Balance(account, detail)),
-            Op::Statement(account, count) => read(account, Question::Statement(account, count)),
-            Op::Open => return self.client_sessions.open(now, tag, &mut self.links, out),
-            Op::Lookup(id) if id.seq == 0 || !self.may_have_issued(id.session) => {
-                return out.answer(tag, Outcome::Found(Found::NeverSeen));
-            }
-            Op::Lookup(id) => return self.reads.begin_lookup(now, tag, id, &mut self.links, out),
-            Op::Confirm { anew } => return self.waiters.confirm(now, tag, anew, &mut self.links),
-            Op::Sequence { .. } => return out.answer(tag, Outcome::Unsupported),
-            Op::Settle => return self.waiters.settle(tag),
-        };
-        match work {
-            Ok(work) => self.check_accounts_exist(now, tag, work, out),
-            Err(reason) => out.answer(tag, Outcome::Aborted(reason)),
         }
     }
 

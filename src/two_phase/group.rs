@@ -7,12 +7,15 @@ use crate::bank::command::{self, GuardBlock, Range};
 use crate::bank::{Fingerprint, Note, Status};
 use crate::base::config::Topology;
 use crate::base::types::{Reason, ShardId, Time};
-use crate::ledger::{Decline, Stamp};
-use crate::two_phase::io::{Answer, Outcome, Output, Retries};
+use crate::two_phase::admission::readiness::Readiness;
+use crate::two_phase::io::{Answer, Output, Retries};
+use crate::two_phase::kinds::{Contents, Txn};
 use crate::two_phase::links::Links;
 use crate::two_phase::links::link::{BlockCount, ShardLink};
+use crate::two_phase::op::Outcome;
 use crate::two_phase::order::{self, Guards};
-use crate::two_phase::transaction::{Contents, Txn};
+use crate::two_phase::transaction::Transaction;
+use crate::two_phase::transaction::{Address, Block, Votes};
 
 /// The decision on one transaction of a group.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -23,8 +26,8 @@ pub(crate) enum Verdict {
     Forgotten,
     /// An abort because of the transaction's key.
     Keyed(KeyAnswer),
-    /// An abort because of a named account or its key.
-    Declined(Decline),
+    /// An abort for a cause in the notes of the votes.
+    Declined,
 }
 
 /// The answer that a client has received for one transaction so far.
@@ -42,19 +45,15 @@ pub(crate) struct Group {
     pub participants: Vec<ShardId>,
     /// Empty if this group recovers a transaction, because fences and outcomes do not need it.
     pub contents: Contents,
-    /// See [`Contents::bytes`].
+    /// See [`Block::bytes`].
     pub contents_bytes: usize,
-    /// Whether named accounts take the form of level 6. All copies must have the same form (T2).
-    pub is_recoverable: bool,
-    /// The range of buckets that is assumed for each participant (G6). Empty while no cut is known.
-    pub range_codes: Vec<u16>,
     /// What the id stands for, if a client chose it. The group then has one transaction.
     pub fingerprint: Option<Fingerprint>,
     pub tags: Vec<u64>,
     pub told: Vec<Told>,
     /// The votes, by participant.
     pub votes: Vec<Option<Vec<Status>>>,
-    /// The notes that came with them, in the same order, if the transactions are of named accounts.
+    /// The notes that came with them, in the same order, if there are any.
     pub notes: Vec<Vec<Option<Note>>>,
     /// Which transactions commit. Set once the votes determine that.
     pub commits: Option<Vec<bool>>,
@@ -67,9 +66,9 @@ pub(crate) struct Group {
     pub full: bool,
     /// For a recovery: the shard that has the transaction in doubt.
     pub home: Option<ShardId>,
-    /// Set if the transactions were sent ahead of the answers to their predecessors (O2).
+    /// The conditions under which the transactions may take effect, if they have any (O2).
     pub guards: Option<Box<Guards>>,
-    /// Whether one of the transactions belongs to a pipeline.
+    /// Whether a transaction has to keep its place among others (O1).
     pub is_ordered: bool,
 }
 
@@ -80,10 +79,8 @@ impl Group {
             range,
             told: vec![Told::Nothing; tags.len()],
             contents_bytes: contents.bytes(),
-            is_recoverable: false,
-            range_codes: Vec::new(),
+            fingerprint: contents.fingerprint(),
             contents,
-            fingerprint: None,
             tags,
             votes: vec![None; parts],
             notes: Vec::new(),
@@ -104,14 +101,9 @@ impl Group {
         self.fingerprint.is_some()
     }
 
-    /// The participant that must not be asked for its votes yet (O3).
-    pub(super) fn shut_gate(&self) -> Option<ShardId> {
-        self.guards.as_ref()?.shut_gate()
-    }
-
-    /// Whether a guard may have caused this vote. The shard has then looked at no account or key.
-    fn may_be_put_off(&self, vote: Status) -> bool {
-        self.guards.is_some() && matches!(vote, Status::Contended | Status::Aborted(Reason::LockContention))
+    /// The votes on transaction `i` that have arrived.
+    pub(crate) fn votes_on(&self, i: usize) -> Votes<'_> {
+        Votes { statuses: &self.votes, notes: &self.notes, i }
     }
 
     pub(crate) fn txn(&self, i: usize) -> Txn {
@@ -124,8 +116,8 @@ impl Group {
 
     pub(crate) fn set_votes(&mut self, part: usize, votes: Vec<Status>, notes: Vec<Option<Note>>) {
         self.votes[part] = Some(votes);
-        // A group of numbered accounts gets notes only if another client has used its ids.
-        if self.home.is_some() || self.contents.request(0).is_some() {
+        // Other groups get notes only if another client has used its ids.
+        if self.home.is_some() || self.contents.has_notes() {
             self.notes.resize(self.votes.len(), Vec::new());
             self.notes[part] = notes;
         }
@@ -169,7 +161,7 @@ impl Group {
             Status::Yes | Status::YesCommitted | Status::YesAborted if !across => Some(Reason::IdReused),
             _ => None,
         };
-        if let Some(answer) = self.key_answer(i) {
+        if let Some(answer) = self.votes_on(i).key_answer() {
             return Some(Verdict::Keyed(answer));
         }
         // A missing vote may still bring a reason of higher precedence. The abort itself is
@@ -179,7 +171,7 @@ impl Group {
             return Some(Verdict::Abort(Reason::IdReused));
         }
         if votes().any(|vote| vote == Status::Declined) {
-            return Some(self.decline(i).map_or(Verdict::Abort(Reason::NoQuorum), Verdict::Declined));
+            return Some(Verdict::Declined);
         }
         // A session that was closed is a reason only if there is no other one.
         let closed = || votes().any(|vote| vote == Status::Closed).then_some(Reason::NoQuorum);
@@ -211,32 +203,29 @@ impl Group {
 
     /// The answer to the client of transaction `i`.
     pub(crate) fn outcome(&self, i: usize, verdict: Verdict) -> Outcome {
+        let votes = self.votes_on(i);
         match verdict {
-            Verdict::Commit => self.committed(i, self.stamp(i)),
+            Verdict::Commit => self.contents.success(votes.commit_time()),
+            Verdict::Keyed(KeyAnswer::Done) => self.contents.success(votes.first_time()),
             Verdict::Abort(_) if self.has_client_id() && self.never_executed(i) => Outcome::Closed,
             // An earlier attempt may have taken effect under the key.
-            Verdict::Abort(_) | Verdict::Declined(_) if !self.has_judged_key(i, verdict) => Outcome::Unknown,
-            Verdict::Declined(decline) => Outcome::Declined(decline),
+            Verdict::Abort(_) | Verdict::Declined if !self.has_judged_key(i, verdict) => Outcome::Unknown,
             Verdict::Abort(reason) => Outcome::Aborted(reason),
             Verdict::Forgotten if self.has_client_id() => Outcome::Forgotten,
             Verdict::Forgotten => Outcome::Unknown,
-            Verdict::Keyed(answer) => self.keyed_outcome(i, answer),
-        }
-    }
-
-    /// The answer to transaction `i`, which has taken effect. One of named accounts needs its
-    /// stamp, and lacks it only if another client has used the same id.
-    pub(crate) fn committed(&self, i: usize, stamp: Option<Stamp>) -> Outcome {
-        match self.contents.request(i) {
-            Some(_) => stamp.map_or(Outcome::Unknown, Outcome::Stamped),
-            None => Outcome::Committed,
+            _ if let Some(outcome) = self.contents.refusal(i, verdict, votes) => outcome,
+            Verdict::Declined => Outcome::Aborted(Reason::NoQuorum),
+            Verdict::Keyed(KeyAnswer::Gone) => Outcome::NotReserved,
+            Verdict::Keyed(KeyAnswer::Taken) => Outcome::Aborted(Reason::IdReused),
+            Verdict::Keyed(KeyAnswer::Pending | KeyAnswer::Late) => Outcome::Unknown,
+            Verdict::Keyed(KeyAnswer::Moved) => self.contents.identity(i).unsent(Reason::NoQuorum),
         }
     }
 
     /// Whether the shard of the key has looked at it for transaction `i`, which has this refusal. A
     /// fence does not look at keys.
     fn has_judged_key(&self, i: usize, refusal: Verdict) -> bool {
-        let Some(home) = self.contents.key_home(i) else { return true };
+        let Some(home) = self.contents.identity(i).key_home() else { return true };
         match self.votes[self.index(home)].as_ref().map(|votes| votes[i]) {
             None | Some(Status::Closed | Status::Finished | Status::Expired) => false,
             Some(Status::Aborted(Reason::NoQuorum)) => false,
@@ -261,7 +250,7 @@ impl Group {
         }
     }
 
-    /// Like [`Group::tell`], for numbered accounts and a group in which everything has committed.
+    /// Like [`Group::tell`], for a group without notes in which everything has committed.
     /// It is much faster.
     pub(crate) fn tell_committed(&mut self, out: &mut Output) {
         let answer = |tag: &u64| Answer {
@@ -329,19 +318,9 @@ impl Group {
     /// Appends the blocks that ask a participant to execute the transactions, or to vote on them.
     /// Returns their number.
     pub(crate) fn put_execute(&self, topology: &Topology, link: &ShardLink, out: &mut Vec<u8>) -> BlockCount {
-        // O3: the outcome of a predecessor would raise the time, but a request can get lost.
-        let raises_time = self.guards.is_none() && self.is_ordered && self.is_recoverable && link.may_lag();
-        match &self.guards {
-            Some(guards) => guards.put(self.range, self.index(link.shard), link.latest_stamp.0, out),
-            None if raises_time => order::put_time(self.range, link.latest_stamp.0, out),
-            None => {}
-        }
-        let start = out.len();
-        let own = self.contents.put(topology, self.range, &self.participants, link, self.is_recoverable, out);
-        if let Some(code) = self.range_codes.get(self.index(link.shard)) {
-            command::set_range_code(&mut out[start..], *code);
-        }
-        BlockCount { guards: (self.guards.is_some() || raises_time).into(), own }
+        let guards = self.put_guards(link, out);
+        let address = Address { range: self.range, participants: &self.participants, link, topology };
+        BlockCount { guards, own: self.contents.put(&address, out) }
     }
 
     pub(crate) fn put_fence(&self, out: &mut Vec<u8>) {
@@ -355,9 +334,11 @@ impl Group {
         let commits =
             self.commits.as_ref().expect("T2: an outcome is sent after the votes have determined it");
         if self.notes.iter().any(|notes| !notes.is_empty()) {
-            let stamp = |(i, commits): (usize, &bool)| commits.then(|| self.stamp(i).unwrap_or(Stamp::ZERO));
-            let stamps: Vec<Option<Stamp>> = commits.iter().enumerate().map(stamp).collect();
-            return command::put_stamped_outcome(out, self.range, &stamps);
+            let time = |(i, commits): (usize, &bool)| {
+                commits.then(|| self.votes_on(i).commit_time().unwrap_or(Note::EARLIEST))
+            };
+            let times: Vec<Option<Note>> = commits.iter().enumerate().map(time).collect();
+            return Note::put_outcome(out, self.range, &times);
         }
         let commits = command::bits(commits.iter().copied());
         match self.fingerprint {
@@ -372,17 +353,16 @@ impl Group {
     pub(crate) fn block_bytes(&self) -> usize {
         let count = self.range.count as usize;
         let outcome = command::transfers_bytes(count) + count.div_ceil(8);
-        let only_time = if self.is_ordered && self.is_recoverable { GuardBlock::bytes(0) } else { 0 };
-        let guards = self.guards.as_ref().map_or(only_time, |guards| guards.bytes());
-        outcome.max(self.contents_bytes) + guards
+        outcome.max(self.contents_bytes) + self.guard_bytes()
     }
 
     /// Why the group cannot be executed at present. A group that is fenced for lack of space stays
     /// so.
     pub(super) fn obstacle(&self, now: Time, links: &Links) -> Option<Reason> {
         let obstacle = links.obstacle(now, &self.participants);
-        let obstacle = obstacle
-            .filter(|why| *why != Reason::StorageFull || !self.uses_reserve() || self.first_sent.is_some());
+        let obstacle = obstacle.filter(|why| {
+            *why != Reason::StorageFull || !self.contents.uses_reserve() || self.first_sent.is_some()
+        });
         obstacle.or(self.full.then_some(Reason::StorageFull))
     }
 
@@ -404,7 +384,7 @@ mod tests {
 
     fn verdict(votes: [Option<Status>; 2]) -> Option<Verdict> {
         let range = Range { session: Session::new(ShardId(1), 1), first: 1, count: 1 };
-        let mut group = Group::new(range, vec![ShardId(1), ShardId(2)], Contents::Plain(vec![]), vec![]);
+        let mut group = Group::new(range, vec![ShardId(1), ShardId(2)], Contents::plain(vec![]), vec![]);
         group.votes = votes.map(|vote| vote.map(|status| vec![status])).to_vec();
         assert_eq!(group.all_voted(), votes.iter().all(Option::is_some));
         let (one, other) = (group.verdict(0), {

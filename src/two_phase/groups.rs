@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 
 use crate::two_phase::group::Group;
-use crate::two_phase::io::{Outcome, Output};
+use crate::two_phase::io::Output;
+use crate::two_phase::op::Outcome;
 
 /// Ids ascend and are never reused, so a late answer cannot reach another group.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]

@@ -80,10 +80,12 @@ mod coordinator;
 mod group;
 mod groups;
 mod io;
+mod kinds;
 mod links;
 pub mod message;
-mod named;
+pub(crate) mod named;
 pub(crate) mod numbered;
+mod op;
 mod order;
 mod prepare;
 mod reads;
@@ -98,9 +100,9 @@ mod unavailable;
 
 pub use coordinator::Coordinator;
 pub(crate) use io::Answer;
-pub use io::{Event, Found, Input, Op, Outcome, Output, PipelineId, PipelineMode, Retries, StepOutcome};
+pub use io::{Event, Input, Output, PipelineId, PipelineMode, Retries};
 pub use message::Detail;
-pub(crate) use named::{owner_home, spans_shards};
+pub use op::{Found, Op, Outcome, StepOutcome};
 pub(crate) use order::Place;
 
 pub(crate) use crate::two_phase::links::servers::Reach;

@@ -15,13 +15,16 @@ use std::collections::BTreeMap;
 use crate::bank::command::Range;
 use crate::bank::{Fingerprint, Status};
 use crate::base::types::{ShardId, Time, TxnId};
+use crate::two_phase::admission::readiness::Readiness;
 use crate::two_phase::commit::send_outcome;
 use crate::two_phase::group::Group;
 use crate::two_phase::groups::Groups;
 use crate::two_phase::io::{Event, Output};
+use crate::two_phase::kinds::Contents;
 use crate::two_phase::links::Links;
 use crate::two_phase::links::link::TaskKind;
-use crate::two_phase::transaction::Contents;
+use crate::two_phase::transaction::Block;
+use crate::two_phase::transaction::Transaction;
 
 impl Group {
     /// Whether the transaction commits, provided that `home` still has it in doubt after these
@@ -85,7 +88,7 @@ impl Recoveries {
             return;
         }
         let group_id = begun.unwrap_or_else(|| {
-            let group = Group::new(Range::one(id), participants, Contents::Plain(Vec::new()), Vec::new());
+            let group = Group::new(Range::one(id), participants, Contents::plain(Vec::new()), Vec::new());
             groups.add(Group { fingerprint: name, home: Some(home), fencing: true, ..group })
         });
         self.by_txn.insert(id, group_id);

@@ -9,8 +9,9 @@ use crate::two_phase::admission::queue::Wait;
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::group::Group;
 use crate::two_phase::io::{Event, Output};
-use crate::two_phase::links::link::{Question, SentRequest, Task, TaskId, TaskKind};
+use crate::two_phase::links::link::{SentRequest, Task, TaskId, TaskKind};
 use crate::two_phase::message::{Refusal, Response};
+use crate::two_phase::reads::Question;
 
 /// How long a coordinator sends nothing to a shard whose leader was busy.
 pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(5);

@@ -10,11 +10,20 @@ use std::time::Duration;
 
 use crate::bank::KeyAnswer;
 use crate::base::config::Timeouts;
+use crate::base::types::Reason;
 use crate::base::types::Time;
 use crate::two_phase::admission::queue::{AdmissionQueue, Unsent, Wait, Work};
+use crate::two_phase::admission::readiness::Readiness;
+use crate::two_phase::coordinator::Coordinator;
+use crate::two_phase::group::Verdict;
 use crate::two_phase::group::{Group, Told};
-use crate::two_phase::io::{Answer, Event, Outcome, Output, Retries};
+use crate::two_phase::io::{Answer, Event, Output, Retries};
 use crate::two_phase::links::Links;
+use crate::two_phase::links::cuts;
+use crate::two_phase::op::Outcome;
+use crate::two_phase::transaction::Block;
+use crate::two_phase::transaction::Retry;
+use crate::two_phase::transaction::Transaction;
 
 /// For how long a transfer is retried. Transactions in progress usually end much sooner.
 const RETRY_TIMEOUT: Duration = Duration::from_millis(100);
@@ -146,10 +155,12 @@ impl Retrier {
             if !group.may_retry(i) {
                 continue;
             }
+            let reason = group.contents.retry(i, group.votes_on(i));
             // An attempt that comes after an undecided one waits as a read waits for a hold (T6).
             // So does one for whose key there may be room once others are decided.
-            let waits = group.key_answer(i) == Some(KeyAnswer::Pending) || group.may_lack_room(i);
-            let is_moved = group.key_answer(i) == Some(KeyAnswer::Moved);
+            let waits = group.votes_on(i).key_answer() == Some(KeyAnswer::Pending)
+                || reason == Some(Retry::NoRoomForKey);
+            let is_moved = group.votes_on(i).key_answer() == Some(KeyAnswer::Moved);
             let timeout = if is_moved {
                 timeouts.read().max(MIN_SPLIT_TIMEOUT)
             } else if waits {
@@ -157,12 +168,12 @@ impl Retrier {
             } else {
                 RETRY_TIMEOUT
             };
-            if group.never_executed(i) || group.has_passed_dry_run(i) {
+            if group.never_executed(i) || reason == Some(Retry::Checked) {
                 retry_at_once(now, group, i, admission, links);
             } else if is_moved || waits || group.is_contended(i) {
                 let tag = group.tags[i];
                 let first_sent = group.first_sent.unwrap_or(now);
-                let has_key = group.contents.key_home(i).is_some();
+                let has_key = group.contents.identity(i).key_home().is_some();
                 if let Some(end) = self.add(now, tag, first_sent, timeout, has_key, is_moved) {
                     admission.park(Wait::Pause(end), next_attempt(now, group, i, links));
                     group.told[i] = Told::Final;
@@ -172,6 +183,20 @@ impl Retrier {
         }
         if transfers > 0 {
             out.events.push(Event::Repeating { transfers });
+        }
+    }
+}
+
+impl Coordinator {
+    /// Gives another attempt to those transactions of a decided group whose refusal need not be
+    /// final. They count as answered in this group.
+    pub(super) fn retry_failed(&mut self, now: Time, group_id: u64, verdicts: &[Verdict], out: &mut Output) {
+        let group = self.groups.get_mut(&group_id).expect("T3: a group is told before it finishes");
+        cuts::ask_moved(now, group, &mut self.links, out);
+        self.pipelines.0.review(group, out);
+        self.retrier.retry_failed(now, group, &mut self.admission, &self.links, &self.timeouts, out);
+        for i in (0..verdicts.len()).filter(|i| verdicts[*i] == Verdict::Abort(Reason::StorageFull)) {
+            self.follow_refusal(now, group_id, i, out);
         }
     }
 }
@@ -191,11 +216,6 @@ pub(super) fn retry_at_once(
 /// The retry of transaction `i` of a group.
 fn next_attempt(now: Time, group: &Group, i: usize, links: &Links) -> Unsent {
     let mut txn = group.txn(i);
-    if group.has_passed_dry_run(i) {
-        txn.pass_dry_run();
-    }
-    if let Some((key, _)) = txn.key_mut() {
-        key.refused(group.may_lack_room(i));
-    }
+    txn.retried(group.contents.retry(i, group.votes_on(i)));
     Unsent::new(now, group.tags[i], Work::Txn(txn), links)
 }

@@ -5,11 +5,15 @@ use std::time::Duration;
 
 use crate::bank::{BlockResult, command};
 use crate::base::types::{NodeId, ShardId, Time, Value};
-use crate::ledger::cost::Cost;
+use crate::two_phase::admission::readiness::Readiness;
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::io::Output;
-use crate::two_phase::links::link::{BlockCount, Question, SentRequest, TaskId, TaskKind};
+use crate::two_phase::links::link::{BlockCount, SentRequest, TaskId, TaskKind};
 use crate::two_phase::message::Request;
+use crate::two_phase::reads::Question;
+use crate::two_phase::reads::Quota;
+use crate::two_phase::transaction::Block;
+use crate::two_phase::transaction::Transaction;
 
 /// How long outcomes wait for a request that they can precede (T3).
 const OUTCOME_DELAY: Duration = Duration::from_millis(1);
@@ -46,7 +50,7 @@ impl Coordinator {
             };
             // A leader without room for a session or for new work refuses the whole request.
             let alone = match kind {
-                TaskKind::Execute { group } => self.groups[&group].uses_reserve(),
+                TaskKind::Execute { group } => self.groups[&group].contents.uses_reserve(),
                 kind => matches!(kind, TaskKind::OpenFor { .. }),
             };
             if alone || frame.blocks.len() + frame.noted_bytes + bytes > self.limits.frame_bytes {
@@ -125,34 +129,12 @@ impl Coordinator {
     /// The tasks of one shard that may be sent now. Outcomes alone wait a little for other tasks.
     fn due(&mut self, now: Time, index: usize, held: &BTreeSet<u64>) -> Vec<(TaskKind, TaskId)> {
         let link = &self.links[index];
-        // Counted only if there are any.
-        let mut weight = None;
-        let mut has_room = |kind: TaskKind| {
-            kind.weight() == 0 || {
-                let sent = weight.get_or_insert_with(|| link.weight_sent());
-                *sent += kind.weight();
-                *sent <= Question::MAX_WEIGHT
-            }
-        };
-        let mut lists = None;
-        let mut sums = None;
-        let mut is_within_quota = |kind: TaskKind| {
-            let (count, cost, most) = match kind.cost() {
-                Some(Cost::List) => (&mut lists, Cost::List, Question::MAX_LISTS),
-                Some(Cost::Sum) => (&mut sums, Cost::Sum, Question::MAX_SUMS),
-                Some(Cost::Page) | None => return true,
-            };
-            let count = count.get_or_insert_with(|| link.count_sent(cost));
-            *count += 1;
-            *count <= most
-        };
+        let mut quota = Quota::default();
         let (outcomes, others): (Vec<_>, Vec<_>) = link
             .ready
             .iter()
             .copied()
-            .filter(|(kind, _)| {
-                self.may_send(*kind, link.shard, held) && is_within_quota(*kind) && has_room(*kind)
-            })
+            .filter(|(kind, _)| self.may_send(*kind, link.shard, held) && quota.admits(*kind, link))
             .partition(|(kind, _)| matches!(kind, TaskKind::Outcome { .. }));
         let link = &mut self.links[index];
         if outcomes.is_empty() {

@@ -4,8 +4,8 @@ use crate::base::types::Time;
 use crate::two_phase::admission::flow_control;
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::io::Output;
+use crate::two_phase::links::cuts;
 use crate::two_phase::message::Request;
-use crate::two_phase::named::cuts;
 use crate::two_phase::order::Sender;
 
 impl Coordinator {

@@ -12,31 +12,26 @@ use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId, Time, TxnId};
 use crate::two_phase::admission::level_gate;
 use crate::two_phase::admission::queue::Wait;
+use crate::two_phase::admission::readiness::Readiness;
+use crate::two_phase::admission::readiness::Reserve;
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::group::{Told, Verdict};
-use crate::two_phase::io::{Event, Op, Outcome, Output};
-use crate::two_phase::links::link::{Question, SentRequest, TaskId, TaskKind};
+use crate::two_phase::io::{Event, Output};
+use crate::two_phase::kinds::Txn;
+use crate::two_phase::links::cuts;
+use crate::two_phase::links::link::{SentRequest, TaskId, TaskKind};
 use crate::two_phase::links::servers::Reach;
-use crate::two_phase::named::cuts;
+use crate::two_phase::op::{Op, Outcome};
+use crate::two_phase::reads;
 use crate::two_phase::reads::Obstacle;
-use crate::two_phase::transaction::Txn;
-use crate::two_phase::{named, reads};
+use crate::two_phase::reads::Question;
+use crate::two_phase::transaction::Block;
+use crate::two_phase::transaction::Transaction;
 
 /// How long a coordinator sends no new work to a shard without disk space.
 const FULL_PAUSE: Duration = Duration::from_millis(250);
 
 impl Coordinator {
-    /// Why a shard cannot execute this operation at present, if the coordinator knows a reason.
-    pub(crate) fn trouble(&self, now: Time, op: &Op) -> Option<Reason> {
-        if let Op::Ledger { request, .. } = op {
-            return self.links.obstacle(now, &named::participants(self.links.map(), request));
-        }
-        let accounts = op.transfers().iter().flat_map(|t| [t.from, t.to]);
-        let shards: Vec<ShardId> =
-            accounts.filter_map(|account| self.topology.placement().home_of(account)).collect();
-        self.links.obstacle(now, &shards)
-    }
-
     /// A participant without a majority, or without space, has not voted.
     pub(super) fn evaluate_stalled(&mut self, now: Time, group_id: u64, why: Reason, out: &mut Output) {
         let group = &self.groups[&group_id];
@@ -105,7 +100,7 @@ impl Coordinator {
             // O3: the silent shards have not heard of this stamp.
             if let Outcome::Stamped(stamp) | Outcome::Repeated(stamp) = outcome {
                 for shard in &self.groups[&group_id].participants {
-                    self.links[shard.index()].raise_stamp(Some(stamp));
+                    self.links[shard.index()].raise_stamp(Some(stamp.nanos()));
                 }
             }
             self.groups.tell(group_id, i, outcome, out);
@@ -255,13 +250,12 @@ impl Coordinator {
         let group = self.groups.get_mut(&group_id).expect("T3: a group is told before it finishes");
         let tag = group.tags[i];
         let txn = group.txn(i);
+        let is_urgent = txn.reserve() != Reserve::Never;
         // O2: a retry must not leave the guards behind.
-        if group.guards.is_some() && group.is_restriction(i) {
+        if group.guards.is_some() && is_urgent {
             return self.pipelines.0.put_off(group, i);
         }
-        if group.told[i] == Told::Nothing
-            && (group.is_restriction(i) || reads::can_read_key(&txn, &self.links))
-        {
+        if group.told[i] == Told::Nothing && (is_urgent || reads::can_read_key(&txn, &self.links)) {
             group.told[i] = Told::Final;
             self.refuse(now, tag, txn, Reason::StorageFull, out);
         }

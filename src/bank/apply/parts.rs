@@ -37,7 +37,7 @@ use crate::base::types::records::Records;
 use crate::base::types::{NodeId, Rejoined, Session, ShardId, Slot, SnapshotInfo, TxnId};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Part {
+pub(crate) enum Part {
     NextSession(u64),
     Trail(u64),
     Floor(ShardId, u64),
@@ -92,7 +92,7 @@ const RULES_PART: u32 = 6;
 
 impl Part {
     /// Appends the part to an image, behind its length.
-    pub fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let start = out.len() + PART_LENGTH_BYTES;
         out.resize(start, 0);
         codec::encode(self, out);
@@ -101,7 +101,7 @@ impl Part {
     }
 
     /// The number of bytes that [`Part::encode`] appends.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         (PART_LENGTH_BYTES + codec::encoded_len(self)) as u64
     }
 
@@ -110,7 +110,7 @@ impl Part {
     /// # Errors
     ///
     /// No release writes such a part, or only later ones do.
-    pub fn decode(bytes: &[u8]) -> Result<Part, ImageError> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Part, ImageError> {
         // Later releases may give this part more fields, or put unknown parts behind it.
         if let Some((kind, [a, b, c, d, ..])) = bytes.split_first_chunk()
             && *kind == RULES_PART.to_le_bytes()

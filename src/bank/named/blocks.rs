@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 
 use super::plan::{Plan, Refusal};
 use super::{Events, Known, Ledger, LedgerLock};
+use crate::bank::command::put_stamped_outcome;
 use crate::bank::command::{Fingerprint, LedgerBlock, LedgerEntry, Range};
 use crate::bank::participant::session::Register;
 use crate::bank::participant::{Block, Decision, KeyAnswer, Lock, Locks, No, Note, Settle, Vote};
@@ -186,6 +187,13 @@ impl Lock for Arc<LedgerLock> {
 impl Note {
     /// Beside the NO of a dry run, it says that the shard has no objection (L7).
     pub(crate) const CONSENT: Note = Note::EARLIEST;
+
+    /// Appends the outcomes of transactions with notes: that of each commit, and `None` for each
+    /// abort.
+    pub(crate) fn put_outcome(out: &mut Vec<u8>, range: Range, commits: &[Option<Note>]) {
+        let stamps: Vec<Option<Stamp>> = commits.iter().map(|note| note.and_then(Note::stamp)).collect();
+        put_stamped_outcome(out, range, &stamps);
+    }
 
     pub fn stamp(self) -> Option<Stamp> {
         if let Note::Time { nanos, shard } = self { Some(Stamp::new(nanos, shard)) } else { None }

@@ -173,7 +173,7 @@ impl Finding {
 
 /// A shard's record of one use of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub struct KeyUse {
+pub(crate) struct KeyUse {
     pub(super) key: u128,
     /// See [`contents_of`].
     contents: u128,

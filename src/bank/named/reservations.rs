@@ -13,7 +13,7 @@ use crate::ledger::Kind;
 
 /// The money of one `HOLD` request.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub struct NamedReservation {
+pub(crate) struct NamedReservation {
     pub(super) key: u128,
     /// The positions of the key's account, and of the one that pays. They differ if that is
     /// `world`.

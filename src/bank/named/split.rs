@@ -25,7 +25,7 @@ const BETWEEN_PAUSES: u64 = 3_000_000_000;
 
 /// A shard's state about added clusters.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub struct Growth {
+pub(crate) struct Growth {
     /// The number of clusters that count (G2).
     clusters: u16,
     /// The cuts in this shard's journal.

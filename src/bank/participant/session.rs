@@ -30,7 +30,7 @@ pub fn client_id_window(window: u64) -> u64 {
 /// A recorded outcome or vote. `Empty` means that no decided block has referred to the sequence
 /// number yet.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Register {
+pub(crate) enum Register {
     Empty,
     Committed,
     /// The transfer aborted inside the shard, or the vote is NO.
@@ -46,7 +46,7 @@ pub enum Register {
 
 impl Register {
     #[inline]
-    pub fn code(self) -> u8 {
+    pub(crate) fn code(self) -> u8 {
         self.status().map_or(0, Status::code)
     }
 
@@ -73,7 +73,7 @@ impl Register {
 
     /// The answer to a repeated request.
     #[inline]
-    pub fn status(self) -> Option<Status> {
+    pub(crate) fn status(self) -> Option<Status> {
         Some(match self {
             Register::Empty => return None,
             Register::Committed => Status::Committed,
@@ -90,7 +90,7 @@ impl Register {
 /// One session, as one shard knows it.
 #[derive(PartialEq, Eq, Hash, Debug, Deserialize)]
 #[serde(try_from = "SessionImage")]
-pub struct SessionState {
+pub(crate) struct SessionState {
     mark: u64,
     /// How many sequence numbers, counted from the mark, transfers and prepares may use.
     window: u64,
@@ -124,7 +124,7 @@ impl Clone for SessionState {
 }
 
 impl SessionState {
-    pub fn new(window: u64) -> SessionState {
+    pub(crate) fn new(window: u64) -> SessionState {
         let (ring, names, overflow) = (VecDeque::new(), Names::default(), BTreeMap::new());
         SessionState { mark: 1, window, ring, names, overflow, closed: false, naming: false }
     }
@@ -171,7 +171,7 @@ impl SessionState {
     }
 
     /// The transaction to which a register belongs, if a client chose its id.
-    pub fn name(&self, seq: u64) -> Option<Fingerprint> {
+    pub(crate) fn name(&self, seq: u64) -> Option<Fingerprint> {
         self.names.get(seq)
     }
 
@@ -194,7 +194,7 @@ impl SessionState {
 
     /// The register of a sequence number that is not below the mark.
     #[inline]
-    pub fn get(&self, seq: u64) -> Register {
+    pub(crate) fn get(&self, seq: u64) -> Register {
         let code = match self.ring.get((seq - self.mark) as usize) {
             Some(code) => *code,
             None => self.overflow.get(&seq).copied().unwrap_or(0),
@@ -205,7 +205,7 @@ impl SessionState {
     /// Sets the register of a sequence number that is not below the mark, and returns the previous
     /// value.
     #[inline]
-    pub fn set(&mut self, seq: u64, register: Register) -> Register {
+    pub(crate) fn set(&mut self, seq: u64, register: Register) -> Register {
         let index = (seq - self.mark) as usize;
         if let Some(code) = self.ring.get_mut(index) {
             return Register::from_code(std::mem::replace(code, register.code()));
@@ -260,7 +260,11 @@ impl SessionState {
     /// Moves the mark up to `mark`, but never past an undecided YES (T7). Passes the registers
     /// that are forgotten to `forget`, in runs of equal ones. A register with a name is a run of
     /// its own.
-    pub fn advance(&mut self, mark: u64, mut forget: impl FnMut(Range<u64>, Register, Option<Fingerprint>)) {
+    pub(crate) fn advance(
+        &mut self,
+        mark: u64,
+        mut forget: impl FnMut(Range<u64>, Register, Option<Fingerprint>),
+    ) {
         while self.mark < mark && !self.ring.is_empty() {
             // A slice is much faster to walk than the ring. The next round gets what wraps around.
             let (codes, _) = self.ring.as_slices();

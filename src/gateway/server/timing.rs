@@ -4,7 +4,8 @@ use crate::bank::numbered::transaction::validate;
 use crate::base::config::{BucketMap, Scope, Topology};
 use crate::base::metrics::{Durations, Served};
 use crate::gateway::server::reads;
-use crate::two_phase::{Op, spans_shards};
+use crate::two_phase::Op;
+use crate::two_phase::named::spans_shards;
 
 #[derive(Clone, Copy)]
 pub(super) enum Timing {

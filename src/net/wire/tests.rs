@@ -119,7 +119,8 @@ fn requests_and_responses_keep_their_bytes() {
 
 #[test]
 fn notes_mean_the_same_stamps_and_declines() {
-    let noted: Vec<Recorded> = recorded("response").into_iter().filter(|done| done.printed.contains("Noted(")).collect();
+    let noted: Vec<Recorded> =
+        recorded("response").into_iter().filter(|done| done.printed.contains("Noted(")).collect();
     assert!(!noted.is_empty());
     for message in noted {
         let Response::Done { results, .. } = message.decode() else { panic!("{}", message.printed) };

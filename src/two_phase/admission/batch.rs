@@ -5,7 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::base::config::BucketMap;
 use crate::base::hash::DenseMap;
 use crate::base::types::{Incidental, ShardId, Transfer};
-use crate::two_phase::transaction::{Contents, Participants, Txn};
+use crate::two_phase::admission::readiness::Readiness;
+use crate::two_phase::admission::readiness::Reserve;
+use crate::two_phase::kinds::{Contents, Txn};
+use crate::two_phase::transaction::Block;
+use crate::two_phase::transaction::Participants;
+use crate::two_phase::transaction::Transaction;
 
 /// Transactions and their tags, in the order of their submission.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -51,14 +56,25 @@ pub(crate) trait Batch {
 
 impl Batch for Queue<Transfer> {
     fn take_group(&mut self, most: usize, _: usize) -> Option<(Contents, Vec<u64>)> {
-        self.take(most, Contents::Plain)
+        self.take(most, Contents::plain)
     }
 }
 
 impl Batch for Queue<Txn> {
     fn take_group(&mut self, most: usize, frame_bytes: usize) -> Option<(Contents, Vec<u64>)> {
-        self.take(most.min(Contents::fitting(&self.items, frame_bytes)), Contents::Txns)
+        self.take(most.min(fitting(&self.items, frame_bytes)), Contents::of)
     }
+}
+
+/// How many of the first transactions fit into a request of this size. The first one always
+/// does.
+fn fitting(txns: &[Txn], frame_bytes: usize) -> usize {
+    let mut bytes = 0;
+    let overflows = |txn: &Txn| {
+        bytes += txn.block_bytes();
+        bytes > frame_bytes
+    };
+    txns.iter().position(overflows).map_or(txns.len(), |count| count.max(1))
 }
 
 /// The transactions that need only a sequence number, by their participants.
@@ -66,25 +82,26 @@ impl Batch for Queue<Txn> {
 pub(crate) struct Batches {
     /// In the order of their [`Participants::Pair`], which is faster to compare.
     plain: Vec<([ShardId; 2], Queue<Transfer>)>,
-    /// Each shard gets these batches in order. A transaction of numbered accounts follows all
-    /// earlier ones of its shards, and one of named accounts all earlier ones of its accounts. A
+    /// Each shard gets these batches in order. A transaction follows all
+    /// earlier ones of its shards, and one with [buckets](Readiness::buckets)
+    /// only all earlier ones of its accounts. A
     /// transaction that still waits for its shard's time may be overtaken all the same.
     others: Vec<(Participants, Queue<Txn>)>,
-    named: Incidental<NamedBatches>,
+    bucket_order: Incidental<BucketOrder>,
 }
 
-/// The places of the batches of named accounts among all others, which follow from those. Random
+/// The places of the batches with buckets among all others, which follow from those. Random
 /// accounts of several shards would get a batch for each transaction if none could overtake
 /// another.
 #[derive(Clone, Default, Debug)]
-struct NamedBatches {
+struct BucketOrder {
     /// In ascending order.
     by_participants: BTreeMap<Participants, Vec<usize>>,
     /// The last batch with an account of each bucket.
     by_bucket: DenseMap<u32, usize>,
 }
 
-impl NamedBatches {
+impl BucketOrder {
     /// The first batch that a transaction may join.
     fn find(&self, participants: &Participants, buckets: &[u16]) -> Option<usize> {
         let earlier = buckets.iter().filter_map(|bucket| self.by_bucket.get(&u32::from(*bucket)));
@@ -113,21 +130,21 @@ impl Batches {
         if let Some(transfer) = txn.as_plain() {
             return self.push_plain(tag, transfer, (participants[0], participants[participants.len() - 1]));
         }
-        let named = &mut self.named.0;
+        let order = &mut self.bucket_order.0;
         let end = self.others.len();
-        let place = match txn.ledger_body() {
-            Some(body) if body.uses_reserve => end,
-            Some(body) => {
-                let place = named.find(participants, &body.buckets).unwrap_or_else(|| {
-                    named.note_batch(participants, end);
+        let place = match txn.buckets() {
+            Some(_) if txn.reserve() == Reserve::Claimed => end,
+            Some(buckets) => {
+                let place = order.find(participants, buckets).unwrap_or_else(|| {
+                    order.note_batch(participants, end);
                     end
                 });
-                named.note_accounts(&body.buckets, place);
+                order.note_accounts(buckets, place);
                 place
             }
             None => {
                 let is_earlier = |(others, queue): &(Participants, Queue<Txn>)| {
-                    queue.items[0].request().is_none()
+                    queue.items[0].buckets().is_none()
                         && others.iter().any(|shard| participants.contains(shard))
                 };
                 let last = self.others.iter().rposition(is_earlier);
@@ -150,13 +167,13 @@ impl Batches {
         for (participants, mut queue) in self.others.extract_if(.., |(_, queue)| is_overdue(&queue.tags)) {
             overdue.extend(queue.take_all(&participants));
         }
-        self.list_named();
+        self.list_by_bucket();
         overdue
     }
 
     /// Forms the batches again by a newer map (G6).
     pub(crate) fn reroute(&mut self, map: &BucketMap) {
-        self.named = Incidental::default();
+        self.bucket_order = Incidental::default();
         for (_, Queue { tags, items }) in std::mem::take(&mut self.others) {
             for (tag, mut txn) in tags.into_iter().zip(items) {
                 txn.reroute(map);
@@ -170,19 +187,19 @@ impl Batches {
         self.others.iter().map(|(_, queue)| queue.tags.len()).sum()
     }
 
-    /// Finds the batches of named accounts again, after transactions have left.
-    fn list_named(&mut self) {
-        let named = &mut self.named.0;
-        named.by_participants.clear();
-        named.by_bucket.clear();
+    /// Finds the batches with buckets again, after transactions have left.
+    fn list_by_bucket(&mut self) {
+        let order = &mut self.bucket_order.0;
+        order.by_participants.clear();
+        order.by_bucket.clear();
         for (place, (participants, queue)) in self.others.iter().enumerate() {
-            if queue.items[0].request().is_some() && !queue.items[0].uses_reserve() {
-                named.note_batch(participants, place);
+            if queue.items[0].buckets().is_some() && queue.items[0].reserve() != Reserve::Claimed {
+                order.note_batch(participants, place);
                 queue
                     .items
                     .iter()
-                    .filter_map(Txn::ledger_body)
-                    .for_each(|body| named.note_accounts(&body.buckets, place));
+                    .filter_map(Txn::buckets)
+                    .for_each(|buckets| order.note_accounts(buckets, place));
             }
         }
     }
@@ -203,11 +220,11 @@ impl Batches {
     pub(crate) fn offer(&mut self, mut form: impl FnMut(&[ShardId], bool, &mut dyn Batch)) {
         let waiting = self.count_others();
         self.others.retain_mut(|(participants, queue)| {
-            form(participants, queue.items[0].uses_reserve(), queue);
+            form(participants, queue.items[0].reserve() == Reserve::Claimed, queue);
             !queue.tags.is_empty()
         });
         if self.count_others() != waiting {
-            self.list_named();
+            self.list_by_bucket();
         }
         self.plain.retain_mut(|(pair, queue)| {
             form(&Participants::Pair(*pair), false, queue);
@@ -236,22 +253,22 @@ mod tests {
             let [from, to] = [from, to].map(|name| name.parse::<Account>().expect("a name"));
             batches.push(
                 tag,
-                Txn::ledger(
+                Txn::Named(crate::two_phase::named::transaction::NamedTxn::new(
                     &topology.placement().founding_map(),
                     Request::transfer("k", &from, &to, Amount(1)).into(),
                     "".into(),
-                ),
+                )),
             );
             if tag == 1000 {
                 batches.others.remove(0);
-                batches.list_named();
+                batches.list_by_bucket();
             }
         }
         let mut last = BTreeMap::new();
         for (participants, queue) in &batches.others {
             for (tag, txn) in queue.tags.iter().zip(&queue.items) {
                 assert_eq!(txn.participants(), participants);
-                let transfer = &txn.request().expect("a request").transfers()[0];
+                let transfer = &txn.as_named().expect("a request").request.transfers()[0];
                 assert!(
                     [&transfer.from, &transfer.to]
                         .iter()

@@ -14,14 +14,19 @@ use std::slice;
 use crate::base::config::Timeouts;
 use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId, Time};
-use crate::ledger::Unread;
 use crate::two_phase::admission::queue::{Stop, Unsent, Work};
-use crate::two_phase::io::{Outcome, Output};
+use crate::two_phase::admission::readiness::Needs;
+use crate::two_phase::admission::readiness::Readiness;
+use crate::two_phase::io::Output;
+use crate::two_phase::kinds::Txn;
 use crate::two_phase::links::Links;
-use crate::two_phase::links::link::{Question, ShardLink};
+use crate::two_phase::links::link::ShardLink;
 use crate::two_phase::links::servers::Reach;
 use crate::two_phase::message::Request;
-use crate::two_phase::transaction::Txn;
+use crate::two_phase::op::Outcome;
+use crate::two_phase::reads::Question;
+use crate::two_phase::transaction::Block;
+use crate::two_phase::transaction::Transaction;
 
 /// The level of one shard's rules, as far as its leaders have reported it.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
@@ -70,6 +75,7 @@ impl KnownLevel {
 struct Requirement<'a> {
     shards: &'a [ShardId],
     feature: Feature,
+    preferred: Option<Feature>,
     /// Whether the operation goes on once it is certain that the level is lower.
     is_optional: bool,
     /// Whether all other shards need the level, too, unless they cannot be reached.
@@ -79,20 +85,22 @@ struct Requirement<'a> {
 impl Requirement<'_> {
     /// `None` if every shard supports the step.
     fn of(unsent: &Unsent) -> Option<Requirement<'_>> {
-        let (shards, feature, is_optional) = match (&unsent.check, &unsent.work) {
+        if let Some(check) = &unsent.check {
             // A shard with older rules has no new accounts.
-            (Some(check), _) => (slice::from_ref(check.shard()), Feature::Growth, true),
-            (None, Work::Txn(txn)) => (&txn.participants()[..], txn.feature()?, false),
-            (None, Work::Account { shards, .. }) => (&shards[..], Feature::NamedAccounts, false),
-            (None, Work::Query { shards, query }) => (&shards[..], query.feature(), false),
-            (None, Work::Read { shard, question: Question::Statement(..), .. }) => {
-                (slice::from_ref(shard), Feature::Statements, false)
-            }
-            (None, Work::Read { .. }) => return None,
+            let shards = slice::from_ref(check.shard());
+            return Some(Requirement {
+                shards,
+                feature: Feature::Growth,
+                preferred: None,
+                is_optional: true,
+                is_everywhere: false,
+            });
+        }
+        let (shards, Needs { feature, preferred, is_everywhere }) = match &unsent.work {
+            Work::Txn(txn) => (&txn.participants()[..], txn.needs()?),
+            Work::Read(read) => (read.shards(), read.needs()?),
         };
-        let is_everywhere = Feature::NamedAccounts.is_in(feature.level())
-            && unsent.work.txn().is_none_or(Txn::may_be_new_request);
-        Some(Requirement { shards, feature, is_optional, is_everywhere })
+        Some(Requirement { shards, feature, preferred, is_optional: false, is_everywhere })
     }
 }
 
@@ -100,12 +108,7 @@ impl Requirement<'_> {
 /// out whether they have a later one, too.
 fn requirement<'a>(unsent: &'a Unsent, links: &Links) -> Option<Requirement<'a>> {
     let needed = Requirement::of(unsent)?;
-    let preferred = match &unsent.work {
-        Work::Txn(txn) => txn.prefers_newer_rules().then_some(Feature::WholeEntries),
-        Work::Query { query, .. } => query.cursor().map(|_| Feature::ResumedStreams),
-        _ => None,
-    };
-    Some(match preferred.filter(|_| links_below(needed, links).next().is_none()) {
+    Some(match needed.preferred.filter(|_| links_below(needed, links).next().is_none()) {
         Some(feature) => Requirement { feature, is_optional: true, is_everywhere: false, ..needed },
         None => needed,
     })
@@ -166,8 +169,8 @@ pub(crate) fn await_level(
         return Err(Stop::OlderRules);
     }
     let lost = below().find(|link| link.servers.reach == Reach::NoQuorum);
-    if let (Some(link), Work::Query { .. }) = (lost, &unsent.work) {
-        return Err(Stop::Answer(Outcome::Read(Box::new(Err(Unread::NoMajority(link.shard))))));
+    if let (Some(link), Work::Read(read), None) = (lost, &unsent.work, &unsent.check) {
+        return Err(Stop::Answer(read.without_majority(link.shard)));
     }
     if lost.is_some() || is_overdue && unsent.routed_txn().is_some() {
         return Err(Stop::Answer(unsent.work.unsent(Reason::NoQuorum)));

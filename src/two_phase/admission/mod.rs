@@ -2,12 +2,12 @@
 //!
 //! An operation may need these things, in this order:
 //!
-//! 1. the knowledge that its accounts exist (`account_discovery.rs`),
-//! 2. if its client chose the id, the knowledge that the session exists (`client_sessions.rs`),
+//! 1. the knowledge that its accounts exist (`numbered/account_discovery.rs`),
+//! 2. if its client chose the id, the knowledge that the session exists (`sessions/clients.rs`),
 //! 3. participants that have a majority and disk space (`unavailable.rs`),
 //! 4. participants whose rules have a sufficient level (`level_gate.rs`),
-//! 5. if it has the key of a numbered account, the time of the key's shard (`keyed.rs`),
-//! 6. a sequence number in the coordinator's session (`own_session.rs`).
+//! 5. if it has the key of a numbered account, the time of the key's shard (`numbered/keyed.rs`),
+//! 6. a sequence number in the coordinator's session (`sessions/own.rs`).
 //!
 //! A transaction that is retried needs a pause (`retry.rs`), and then begins at step 3.
 
@@ -15,16 +15,22 @@ pub(crate) mod batch;
 pub(crate) mod flow_control;
 pub(crate) mod level_gate;
 pub(crate) mod queue;
+pub(crate) mod readiness;
 
 use crate::base::types::{AccountId, Reason, ShardId, Time, TxnId};
 use crate::two_phase::admission::queue::{Stop, Unsent, Wait, Work};
+use crate::two_phase::admission::readiness::Readiness;
+use crate::two_phase::admission::readiness::Reserve;
 use crate::two_phase::coordinator::Coordinator;
-use crate::two_phase::io::{Outcome, Output};
-use crate::two_phase::links::link::Question;
+use crate::two_phase::io::Output;
 use crate::two_phase::numbered::account_discovery::AccountCheck;
 use crate::two_phase::numbered::keyed;
+use crate::two_phase::op::Outcome;
 use crate::two_phase::order::Held;
 use crate::two_phase::reads::Obstacle;
+use crate::two_phase::reads::Question;
+use crate::two_phase::transaction::Block;
+use crate::two_phase::transaction::Transaction;
 use crate::two_phase::{prepare, reads};
 
 impl Coordinator {
@@ -58,19 +64,16 @@ impl Coordinator {
     /// Accepts an operation without asking whether its accounts exist.
     pub(super) fn accept(&mut self, now: Time, tag: u64, mut work: Work, out: &mut Output) {
         match &mut work {
-            Work::Read { shard, question: question @ Question::Balance(..), .. } => {
-                return reads::begin_numbered(now, tag, *shard, *question, &mut self.links, out);
+            Work::Read(read) if read.needs().is_none() => {
+                return self.reads.begin(now, tag, read.clone(), &mut self.links, out);
             }
-            Work::Read { shard, .. } => self.find_leaders(now, &[*shard]),
-            Work::Account { shards, .. } | Work::Query { shards, .. } => self.find_leaders(now, shards),
+            Work::Read(read) => self.find_leaders(now, read.shards()),
             Work::Txn(txn) => {
                 if let Some(id) = txn.client_id() {
                     let unsent = Unsent::new(now, tag, work, &self.links);
                     return self.accept_with_client_id(now, id, unsent, out);
                 }
-                if let Some((key, _)) = txn.key_mut() {
-                    key.accepted(&self.links);
-                }
+                txn.accepted(&self.links);
                 txn.reroute(self.links.map());
                 self.find_leaders(now, txn.participants());
             }
@@ -111,7 +114,7 @@ impl Coordinator {
         txn.participants().iter().for_each(|shard| self.links.search_unless_watched(now, *shard));
         match txn.client_id() {
             // Every shard supports a single transfer, so it needs nothing else.
-            Some(id) if txn.feature().is_none() => {
+            Some(id) if txn.needs().is_none() => {
                 let group_id = prepare::begin_with_client_id(tag, id, txn, &mut self.groups, &mut self.links);
                 if self.groups[&group_id].obstacle(now, &self.links).is_some() {
                     self.evaluate(now, group_id, out);
@@ -128,11 +131,12 @@ impl Coordinator {
             self.accept(now, tag, Work::Txn(txn), out);
         }
         let mut staying = Vec::new();
-        // Transactions of named accounts do not overtake one that waits for a mere probe.
+        // Transactions that keep the order of their accounts do not overtake one that waits for a
+        // mere probe.
         let mut keeps_order = false;
         // An operation whose accounts turn out to exist is queued again, and goes on in this turn.
         while let Some(mut unsent) = self.admission.pop() {
-            unsent.is_held = keeps_order && unsent.routed_txn().is_some_and(|txn| txn.request().is_some());
+            unsent.is_held = keeps_order && unsent.routed_txn().is_some_and(|txn| txn.buckets().is_some());
             let result = match unsent.check {
                 Some(check) if check.is_answered() => {
                     check.ensure_fresh(now, &unsent, &self.links, &self.limits)
@@ -167,8 +171,9 @@ impl Coordinator {
         if let Work::Txn(txn) = &mut unsent.work {
             txn.reroute(self.links.map());
             let obstacle = self.links.obstacle(now, txn.participants());
-            let obstacle = obstacle
-                .filter(|why| *why != Reason::StorageFull || !(txn.claim_reserve() || txn.uses_reserve()));
+            let obstacle = obstacle.filter(|why| {
+                *why != Reason::StorageFull || !(txn.claim_reserve() || txn.reserve() == Reserve::Claimed)
+            });
             if let Some(why) =
                 obstacle.or(self.session.obstacle(now, self.timeouts.read()).filter(|_| needs_session))
             {
@@ -184,14 +189,18 @@ impl Coordinator {
             return Err(Stop::OlderRules);
         }
         awaited?;
-        keyed::await_clock(now, unsent, &mut self.links, &self.timeouts, &self.limits, out)
+        let Work::Txn(txn) = &mut unsent.work else { return Ok(()) };
+        txn.await_ready(now, unsent.since, &mut self.links, &self.timeouts, &self.limits, out)
     }
 
     /// Refuses an operation that needs newer rules, unless its key may have been used (T8).
     fn refuse_for_older_rules(&mut self, now: Time, unsent: Unsent, out: &mut Output) {
         self.pipelines.0.note_failed_wait(unsent.tag);
         match unsent.work {
-            Work::Txn(txn) if txn.may_be_new_request() && reads::can_read_key(&txn, &self.links) => {
+            Work::Txn(txn)
+                if txn.needs().is_some_and(|needs| needs.is_everywhere)
+                    && reads::can_read_key(&txn, &self.links) =>
+            {
                 self.reads.queue_key_check(now, unsent.tag, txn, Obstacle::OlderRules)
             }
             _ => out.answer(unsent.tag, Outcome::Unsupported),
@@ -204,19 +213,7 @@ impl Coordinator {
             return self.check_account(now, unsent, check, out);
         }
         match unsent.work {
-            Work::Read { shard, question: Question::Statement(account, count), .. }
-                if !self.links[shard.index()].has_spare_weight() =>
-            {
-                let question = Question::Unlocked(account, count);
-                reads::begin_numbered(now, unsent.tag, shard, question, &mut self.links, out)
-            }
-            Work::Read { shard, question, .. } => {
-                reads::begin_numbered(now, unsent.tag, shard, question, &mut self.links, out)
-            }
-            Work::Account { account, .. } => {
-                self.reads.begin_account(now, unsent.tag, (account, None), &mut self.links, out)
-            }
-            Work::Query { query, .. } => self.reads.begin_query(now, unsent.tag, query, &mut self.links, out),
+            Work::Read(read) => self.reads.begin(now, unsent.tag, read, &mut self.links, out),
             Work::Txn(txn) => match txn.client_id() {
                 Some(id) => {
                     _ = prepare::begin_with_client_id(unsent.tag, id, txn, &mut self.groups, &mut self.links)

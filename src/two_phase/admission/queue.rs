@@ -5,35 +5,25 @@ use std::sync::Arc;
 
 use crate::base::config::{BucketMap, Timeouts};
 use crate::base::types::{AccountId, Reason, Session, ShardId, Time, Transfer};
-use crate::ledger::{Account, Query};
 use crate::two_phase::admission::batch::{Batch, Batches};
 use crate::two_phase::admission::level_gate;
-use crate::two_phase::io::Outcome;
+use crate::two_phase::admission::readiness::Readiness;
+use crate::two_phase::kinds::Txn;
 use crate::two_phase::links::Links;
-use crate::two_phase::links::link::Question;
 use crate::two_phase::numbered::account_discovery::AccountCheck;
 use crate::two_phase::numbered::keyed;
-use crate::two_phase::transaction::{Participants, Txn};
+use crate::two_phase::op::Outcome;
+use crate::two_phase::reads::Question;
+use crate::two_phase::reads::Read;
+use crate::two_phase::transaction::Block;
+use crate::two_phase::transaction::Participants;
+use crate::two_phase::transaction::Transaction;
 
 /// A valid operation on accounts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Work {
     Txn(Txn),
-    Read {
-        account: AccountId,
-        shard: ShardId,
-        question: Question,
-    },
-    /// A read of a named account, from its shard or from all that may have a part of `world`.
-    Account {
-        account: Account,
-        shards: Participants,
-    },
-    /// A question about the past, for the shards that have a part of the answer.
-    Query {
-        query: Arc<Query>,
-        shards: Participants,
-    },
+    Read(Read),
 }
 
 impl Work {
@@ -228,7 +218,7 @@ impl AdmissionQueue {
         let due = |unsent: &Unsent| {
             let ask = match level_gate::links_below_level(unsent, links).next() {
                 Some(_) => level_gate::next_level_request(unsent, links),
-                None => keyed::next_clock_request(unsent, links),
+                None => unsent.routed_txn()?.next_question(links),
             }?;
             let give_up = unsent.routed_txn().map(|_| unsent.since + timeouts.read());
             Some(give_up.map_or(ask, |give_up| ask.min(give_up)))

@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::bank::Note;
 use crate::bank::{BlockResult, Status};
 use crate::base::config::Timeouts;
 use crate::base::types::{AccountId, Incidental, NodeId, Session, ShardId, Time, TxnId};
-use crate::ledger::Stamp;
-use crate::ledger::cost::Cost;
 use crate::two_phase::Detail;
 use crate::two_phase::admission::level_gate::KnownLevel;
 use crate::two_phase::group::Group;
 use crate::two_phase::links::servers::Servers;
 use crate::two_phase::numbered::clock::ShardClock;
+use crate::two_phase::reads::Question;
 
 pub(crate) type TaskId = u64;
 
@@ -59,58 +59,9 @@ pub(crate) enum TaskKind {
     },
 }
 
-/// A question about a shard's state.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(crate) enum Question {
-    Balance(AccountId, Detail),
-    /// Whether there is such an account. A `local` read waits for nothing, but may be outdated.
-    Exists {
-        account: AccountId,
-        local: bool,
-    },
-    Status(TxnId),
-    /// The last transfers of an account, at most so many.
-    Statement(AccountId, u32),
-    /// A read that waits for the locks on an account before such a statement is asked for.
-    Unlocked(AccountId, u32),
-    /// Whether the key of a numbered account is used: see `reads/key_checks.rs`.
-    Key,
-    /// The state of a named account: see `reads/named_accounts.rs`.
-    Account,
-    /// A round of a question about the past: see `reads/queries.rs`.
-    Books {
-        /// The work of the shard's reader, if it has any. The answer may then fill a frame.
-        cost: Option<Cost>,
-    },
-}
-
-impl Question {
-    /// The most weight that a coordinator has at one leader. That leader reads one answer after the
-    /// other, and all of them have to fit into the buffer of the connection.
-    pub(crate) const MAX_WEIGHT: usize = 12;
-
-    /// How many lists, and how many sums, may be among that weight. The rest is kept for
-    /// statements, which would otherwise wait for each sum before them (Q3).
-    pub(crate) const MAX_LISTS: usize = 3;
-    pub(crate) const MAX_SUMS: usize = 6;
-
-    /// Zero for a question that the core answers alone.
-    pub(crate) fn weight(self) -> usize {
-        match self {
-            Question::Statement(..) => 3,
-            Question::Books { cost } => cost.is_some().into(),
-            _ => 0,
-        }
-    }
-}
-
 impl TaskKind {
     pub(crate) fn weight(self) -> usize {
         if let TaskKind::Read { question, .. } = self { question.weight() } else { 0 }
-    }
-
-    pub(crate) fn cost(self) -> Option<Cost> {
-        if let TaskKind::Read { question: Question::Books { cost }, .. } = self { cost } else { None }
     }
 
     pub(crate) fn group(self) -> Option<u64> {
@@ -301,8 +252,9 @@ impl ShardLink {
         }
     }
 
-    pub(crate) fn raise_stamp(&mut self, stamp: Option<Stamp>) {
-        self.latest_stamp.0 = self.latest_stamp.0.max(stamp.map_or(0, |stamp| stamp.nanos()));
+    /// Lets the next votes of the shard pass a timestamp.
+    pub(crate) fn raise_stamp(&mut self, nanos: Option<u64>) {
+        self.latest_stamp.0 = self.latest_stamp.0.max(nanos.unwrap_or_default());
     }
 
     /// Whether the shard may have voted on an earlier group than this one, and has not told yet.
@@ -311,10 +263,11 @@ impl ShardLink {
         earlier.any(|task| matches!(task.kind, TaskKind::Execute { .. }) && task.copies > 0)
     }
 
-    /// Notes the latest stamp among some votes of the shard.
-    pub(crate) fn note_vote(&mut self, stamp: Option<Stamp>) {
-        self.voted_stamp.0 = self.voted_stamp.0.max(stamp.map_or(0, |stamp| stamp.nanos()));
-        self.raise_stamp(stamp);
+    /// Notes the latest timestamp among some votes of the shard.
+    pub(crate) fn note_votes(&mut self, notes: &[Option<Note>]) {
+        let latest = notes.iter().flatten().filter_map(|note| note.nanos()).max();
+        self.voted_stamp.0 = self.voted_stamp.0.max(latest.unwrap_or_default());
+        self.raise_stamp(latest);
     }
 
     /// Whether no vote has shown yet that the time of the shard has reached the latest stamp.
@@ -374,16 +327,12 @@ impl ShardLink {
         sessions
     }
 
-    /// The [weight](Question::weight) of the questions that are on their way.
-    pub(crate) fn weight_sent(&self) -> usize {
+    /// The questions that are on their way.
+    pub(crate) fn sent_questions(&self) -> impl Iterator<Item = Question> {
         let tasks = self.sent_reads.values().flat_map(|sent| &sent.tasks).filter_map(|id| self.tasks.get(id));
-        tasks.map(|task| task.kind.weight()).sum()
-    }
-
-    /// The number of unanswered questions with this cost.
-    pub(crate) fn count_sent(&self, cost: Cost) -> usize {
-        let tasks = self.sent_reads.values().flat_map(|sent| &sent.tasks).filter_map(|id| self.tasks.get(id));
-        tasks.filter(|task| task.kind.cost() == Some(cost)).count()
+        tasks.filter_map(
+            |task| if let TaskKind::Read { question, .. } = task.kind { Some(question) } else { None },
+        )
     }
 
     /// Whether a question with a weight may wait for locks at the leader. Half of the weight is

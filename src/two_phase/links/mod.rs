@@ -1,5 +1,6 @@
 //! The links to all shards. They share the numbers of tasks and of requests.
 
+pub(crate) mod cuts;
 pub(crate) mod link;
 pub(crate) mod servers;
 
@@ -8,8 +9,9 @@ use std::ops::{Deref, DerefMut};
 use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Cut, Roster};
 use crate::base::types::{NodeId, Reason, Session, ShardId, Time};
-use crate::two_phase::links::link::{Question, SentRequest, ShardLink, TaskId, TaskKind};
+use crate::two_phase::links::link::{SentRequest, ShardLink, TaskId, TaskKind};
 use crate::two_phase::links::servers::Reach;
+use crate::two_phase::reads::Question;
 
 /// One link for each shard, by the index of the shard. Added clusters have one even while they
 /// idle.

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use crate::base::config::BucketMap;
 use crate::base::types::{Reason, ShardId, Time};
 use crate::ledger::{Account, AccountInfo, Stamp, bucket_of};
-use crate::two_phase::io::Outcome;
 use crate::two_phase::links::Links;
-use crate::two_phase::links::link::{Question, TaskKind};
+use crate::two_phase::links::link::TaskKind;
 use crate::two_phase::message::Request;
+use crate::two_phase::op::Outcome;
+use crate::two_phase::reads::Question;
 use crate::two_phase::transaction::Participants;
 
 /// A question about a named account that some shards have not answered yet.

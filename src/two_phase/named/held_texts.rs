@@ -14,8 +14,9 @@ use crate::ledger::cost::Cost;
 use crate::ledger::{Account, Entry, EntryKind, Page, Query, Reading, Selection, Stamp, Subject, Unread};
 use crate::two_phase::io::Output;
 use crate::two_phase::links::Links;
-use crate::two_phase::links::link::{Question, ShardLink};
+use crate::two_phase::links::link::ShardLink;
 use crate::two_phase::message::{Ask, Request, Told};
+use crate::two_phase::reads::Question;
 
 /// A page of a statement that waits for texts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

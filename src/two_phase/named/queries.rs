@@ -19,9 +19,10 @@ use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, Time};
 use crate::ledger::{Balances, Books, ListCursor, Page, Query, Reading, Stamp, Subject, Unread};
 use crate::two_phase::links::Links;
-use crate::two_phase::links::link::{Question, TaskKind};
+use crate::two_phase::links::link::TaskKind;
 use crate::two_phase::message::{Ask, Request, Told};
 use crate::two_phase::named::lists;
+use crate::two_phase::reads::Question;
 use crate::two_phase::transaction::Participants;
 
 /// A question of which one round is under way.

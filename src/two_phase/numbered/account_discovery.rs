@@ -13,12 +13,17 @@ use crate::base::config::{Limits, Timeouts, Topology};
 use crate::base::types::{AccountId, Reason, ShardId, Time};
 use crate::two_phase::admission::level_gate;
 use crate::two_phase::admission::queue::{AdmissionQueue, Stop, Unsent, Wait, Work};
-use crate::two_phase::io::{Outcome, Output};
+use crate::two_phase::admission::readiness::Readiness;
+use crate::two_phase::io::Output;
+use crate::two_phase::kinds::Txn;
 use crate::two_phase::links::Links;
-use crate::two_phase::links::link::{Question, TaskKind};
+use crate::two_phase::links::link::TaskKind;
 use crate::two_phase::numbered::clock::ClockAges;
+use crate::two_phase::op::Outcome;
+use crate::two_phase::reads::Question;
 use crate::two_phase::reads::Reads;
-use crate::two_phase::transaction::Txn;
+use crate::two_phase::transaction::Block;
+use crate::two_phase::transaction::Transaction;
 
 /// The question whether one account of an operation exists.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -63,7 +68,7 @@ impl AccountCheck {
         // This machine may have slept until the bank forgot the key (B4).
         let is_old =
             links.losses() != self.losses || now.since(unsent.since) >= ClockAges::new(limits).usable;
-        let has_key = unsent.work.txn().is_some_and(|txn| txn.key().is_some());
+        let has_key = unsent.work.txn().is_some_and(|txn| txn.identity().key_home().is_some());
         if has_key && is_old { Err(Stop::Answer(Outcome::Unknown)) } else { Ok(()) }
     }
 }
@@ -87,15 +92,15 @@ impl KnownAccounts {
     pub(crate) fn last_unknown(&self, topology: &Topology, work: &Work) -> Option<(AccountId, ShardId)> {
         let unknown = |account| self.unknown(topology, account);
         match work {
-            Work::Txn(txn) => txn.accounts().filter_map(unknown).max(),
-            Work::Read { account, .. } => unknown(*account),
-            Work::Account { .. } | Work::Query { .. } => None,
+            Work::Txn(txn) => txn.as_numbered()?.accounts().filter_map(unknown).max(),
+            Work::Read(read) => unknown(read.numbered_account()?),
         }
     }
 
     /// Whether all accounts of a transaction are known to exist.
     pub(crate) fn has_all(&self, topology: &Topology, txn: &Txn) -> bool {
-        txn.accounts().all(|account| self.unknown(topology, account).is_none())
+        txn.as_numbered()
+            .is_none_or(|txn| txn.accounts().all(|account| self.unknown(topology, account).is_none()))
     }
 
     fn unknown(&self, topology: &Topology, account: AccountId) -> Option<(AccountId, ShardId)> {

@@ -24,13 +24,16 @@ use crate::bank::numbered::transaction;
 use crate::base::config::{Limits, Timeouts, Topology};
 use crate::base::types::{AccountId, KeyText, Reason, ShardId, Time, Transfer};
 use crate::two_phase::admission::queue::{Stop, Unsent, Work};
-use crate::two_phase::group::Group;
-use crate::two_phase::io::{Outcome, Output};
+use crate::two_phase::admission::readiness::Readiness;
+use crate::two_phase::io::Output;
 use crate::two_phase::links::Links;
 use crate::two_phase::links::link::ShardLink;
 use crate::two_phase::message::Request;
 use crate::two_phase::numbered::clock::{ClockAges, KnownClock};
-use crate::two_phase::transaction::{Body, Txn};
+use crate::two_phase::numbered::transaction::{Body, NumberedTxn};
+use crate::two_phase::op::Outcome;
+use crate::two_phase::transaction::Block;
+use crate::two_phase::transaction::Transaction;
 
 /// The parts of a request that depend on the time of its key's shard. All attempts have the same
 /// limit. The deadline of a reservation changes only while the request waits in a pipeline.
@@ -112,9 +115,9 @@ impl Key {
     }
 
     /// Lets the TTL of a reservation begin now. The limit of its attempts stays (B4).
-    fn set_deadline(&mut self, now: Time, body: &Body, clock: KnownClock) {
+    fn set_deadline(&mut self, body: &Body, shard_time: ShardTime) {
         if let Some(terms) = &mut self.terms {
-            terms.intent = body.intent(clock.shows(now));
+            terms.intent = body.intent(shard_time);
         }
         self.has_stale_deadline = false;
     }
@@ -122,7 +125,7 @@ impl Key {
     /// Makes the next attempt ready with this time of the shard, unless it shows that none helps.
     fn learn(&mut self, now: Time, body: &Body, clock: KnownClock, attempt_ms: u64) -> Result<(), Stop> {
         if self.has_stale_deadline {
-            self.set_deadline(now, body, clock);
+            self.set_deadline(body, clock.shows(now));
             return Ok(());
         }
         let Some(Terms { until, intent }) = self.terms else {
@@ -145,21 +148,22 @@ impl Key {
     }
 }
 
-impl Txn {
+impl NumberedTxn {
     /// Whether this is the reservation of a numbered account, whose deadline the coordinator sets.
     pub(crate) fn has_deadline(&self) -> bool {
         self.key().and_then(|key| key.terms).is_some_and(|terms| matches!(terms.intent, Intent::Hold(_)))
     }
 
     /// Notes that the transaction leaves its pipeline, where a reservation's TTL does not run.
-    /// Without `clock`, admission asks for the time of the shard.
-    pub(crate) fn restart_ttl(&mut self, now: Time, clock: Option<KnownClock>) {
+    /// Without
+    /// `shard_time`, admission asks for the time of the shard.
+    pub(crate) fn restart_ttl(&mut self, shard_time: Option<ShardTime>) {
         if !self.has_deadline() {
             return;
         }
         let Some((key, body)) = self.key_mut() else { return };
-        match clock {
-            Some(clock) => key.set_deadline(now, body, clock),
+        match shard_time {
+            Some(shard_time) => key.set_deadline(body, shard_time),
             None => key.has_stale_deadline = true,
         }
     }
@@ -177,50 +181,18 @@ pub(crate) fn exact_clock(now: Time, link: &ShardLink, limits: &Limits) -> Optio
 /// an earlier one may still take effect.
 const TOO_LATE: Stop = Stop::Answer(Outcome::Unknown);
 
-impl Group {
-    /// The answer to the client of transaction `i`, which was refused because of its key.
-    pub(crate) fn keyed_outcome(&self, i: usize, answer: KeyAnswer) -> Outcome {
-        let only_known = self.contents.key(i).is_some_and(|key| key.encoded().until == ONLY_KNOWN);
-        match answer {
-            KeyAnswer::Done => self.committed(i, self.first_stamp(i)),
-            KeyAnswer::Gone => Outcome::NotReserved,
-            KeyAnswer::Taken => Outcome::Aborted(Reason::IdReused),
-            KeyAnswer::Late if only_known => Outcome::KeysFull,
-            KeyAnswer::Pending | KeyAnswer::Late => Outcome::Unknown,
-            KeyAnswer::Moved => self.txn(i).unsent(Reason::NoQuorum),
-        }
-    }
-
-    /// Whether the leader may have refused transaction `i` for lack of room for its key.
-    pub(crate) fn may_lack_room(&self, i: usize) -> bool {
-        self.key_answer(i) == Some(KeyAnswer::Late)
-            && self.contents.key(i).is_some_and(|key| key.encoded().may_take_key())
-    }
-
-    /// What the key says about transaction `i`, if it is a NO because of that. Any participant may
-    /// say *moved*, which yields only to the news that an earlier attempt took effect (G6).
-    pub(crate) fn key_answer(&self, i: usize) -> Option<KeyAnswer> {
-        let answers = self.votes.iter().flatten().filter_map(|statuses| match statuses[i] {
-            Status::Keyed(answer) => Some(answer),
-            _ => None,
-        });
-        answers.max_by_key(|answer| (*answer == KeyAnswer::Done, *answer == KeyAnswer::Moved))
-    }
-}
-
 /// Sets the limit of an attempt, and asks for the shard's time if it is not known well enough.
 pub(crate) fn await_clock(
     now: Time,
-    unsent: &mut Unsent,
+    txn: &mut NumberedTxn,
+    since: Time,
     links: &mut Links,
     timeouts: &Timeouts,
     limits: &Limits,
     out: &mut Output,
 ) -> Result<(), Stop> {
-    let Work::Txn(txn) = &mut unsent.work else { return Ok(()) };
     let Some((key, body)) = txn.key_mut().filter(|(key, _)| key.needs_clock()) else { return Ok(()) };
     let ages = ClockAges::new(limits);
-    let since = unsent.since;
     let home = key.home.index();
     let link = &mut links[home];
     let age = link.clock.known().map_or(Duration::MAX, |clock| now.since(clock.at));
@@ -264,8 +236,7 @@ pub(crate) fn await_clock(
 }
 
 /// When to ask for the time of a shard again.
-pub(crate) fn next_clock_request(unsent: &Unsent, links: &Links) -> Option<Time> {
-    let key = unsent.routed_txn()?.key().filter(|key| key.needs_clock())?;
+pub(crate) fn next_clock_request(key: &Key, links: &Links) -> Option<Time> {
     let link = &links[key.home.index()];
-    link.leader().map(|_| link.clock.next_question())
+    link.leader().filter(|_| key.needs_clock()).map(|_| link.clock.next_question())
 }

@@ -1,5 +1,7 @@
 //! Transactions and reads of numbered accounts.
 
 pub(crate) mod account_discovery;
+pub(crate) mod blocks;
 pub(crate) mod clock;
 pub(crate) mod keyed;
+pub(crate) mod transaction;

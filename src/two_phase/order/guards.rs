@@ -6,12 +6,18 @@
 
 use smallvec::SmallVec;
 
+use crate::bank::Note;
 use crate::bank::Status;
 use crate::bank::command::{Guard, GuardBlock, Range};
 use crate::base::types::ShardId;
+use crate::two_phase::admission::readiness::Readiness;
 use crate::two_phase::group::Group;
 use crate::two_phase::groups::Groups;
 use crate::two_phase::links::Links;
+use crate::two_phase::links::link::ShardLink;
+use crate::two_phase::order::Reason;
+use crate::two_phase::transaction::Block;
+use crate::two_phase::transaction::Transaction;
 
 /// The most participants of a guarded transaction.
 pub(super) const MAX_PARTICIPANTS: usize = u32::BITS as usize;
@@ -117,12 +123,13 @@ impl Guards {
         let foreign =
             earlier.participants.iter().zip(&earlier.votes).filter(|(shard, _)| !own.contains(shard));
         let mut are_firm = true;
-        let mut latest = earlier.stamp(awaited.index).map_or(0, |stamp| stamp.nanos());
+        let mut latest =
+            earlier.votes_on(awaited.index).commit_time().and_then(Note::nanos).unwrap_or_default();
         for (shard, votes) in foreign {
             let vote = votes.as_ref()?[awaited.index];
             are_firm &= vote.is_firm(self.needs_success);
             // A refusal or a repetition has no new stamp, and hides those of its own predecessors.
-            if earlier.contents.request(0).is_some() && !matches!(vote, Status::Yes | Status::YesCommitted) {
+            if earlier.contents.has_notes() && !matches!(vote, Status::Yes | Status::YesCommitted) {
                 let link = &links[shard.index()];
                 if are_firm && link.owes_votes_before(awaited.group) {
                     return None;
@@ -136,9 +143,60 @@ impl Guards {
     }
 }
 
-/// Appends a block without guards, which only raises the time of a shard.
-pub(in crate::two_phase) fn put_time(range: Range, not_before: u64, out: &mut Vec<u8>) {
-    GuardBlock { range, needs_success: false, needs_outcome: false, not_before, guards: &[] }.put(out);
+impl Group {
+    /// The participant that must not be asked for its votes yet (O3).
+    pub(crate) fn shut_gate(&self) -> Option<ShardId> {
+        self.guards.as_ref()?.shut_gate()
+    }
+
+    /// Whether a guard may have caused this vote. The shard has then looked at no account or key.
+    pub(crate) fn may_be_put_off(&self, vote: Status) -> bool {
+        self.guards.is_some() && matches!(vote, Status::Contended | Status::Aborted(Reason::LockContention))
+    }
+
+    /// Appends the block of guards for a participant, if it needs one. Returns the number of
+    /// blocks.
+    pub(crate) fn put_guards(&self, link: &ShardLink, out: &mut Vec<u8>) -> usize {
+        let not_before = link.latest_stamp.0;
+        match &self.guards {
+            Some(guards) => guards.put(self.range, self.index(link.shard), not_before, out),
+            // O3: the outcome of a predecessor would raise the time, but a request can get lost.
+            None if self.may_raise_time() && link.may_lag() => {
+                GuardBlock {
+                    range: self.range,
+                    needs_success: false,
+                    needs_outcome: false,
+                    not_before,
+                    guards: &[],
+                }
+                .put(out);
+            }
+            None => return 0,
+        }
+        1
+    }
+
+    /// An upper bound for the size of that block.
+    pub(crate) fn guard_bytes(&self) -> usize {
+        let only_time = if self.may_raise_time() { GuardBlock::bytes(0) } else { 0 };
+        self.guards.as_ref().map_or(only_time, |guards| guards.bytes())
+    }
+
+    fn may_raise_time(&self) -> bool {
+        self.is_ordered && self.contents.has_raisable_time()
+    }
+
+    /// The nanoseconds that later votes have to pass once the transactions have these outcomes. The
+    /// transaction that a repetition stands for may still be in doubt in a participant (O3).
+    pub(crate) fn latest_time(&self, commits: &[bool]) -> Option<u64> {
+        if self.notes.is_empty() {
+            return None;
+        }
+        let time_of = |i: usize| {
+            if commits[i] { self.votes_on(i).commit_time() } else { self.votes_on(i).first_time() }
+        };
+        (0..commits.len()).filter_map(time_of).filter_map(Note::nanos).max()
+    }
 }
 
 /// The groups whose gates are shut, in ascending order, each with the groups that it waits for.

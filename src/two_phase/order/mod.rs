@@ -19,14 +19,18 @@ use crate::bank::KeyAnswer;
 use crate::bank::Status;
 use crate::base::hash::DenseMap;
 use crate::base::types::Reason;
+use crate::two_phase::admission::readiness::Readiness;
 use crate::two_phase::group::{Group, Told};
 use crate::two_phase::groups::Groups;
-use crate::two_phase::io::{Answer, Event, Op, Outcome, Output, PipelineId};
+use crate::two_phase::io::{Answer, Event, Output, PipelineId};
 use crate::two_phase::links::Links;
+use crate::two_phase::op::{Op, Outcome};
+use crate::two_phase::transaction::Block;
+use crate::two_phase::transaction::Transaction;
 use guards::Gates;
 use pipeline::{Pipeline, State};
 
-pub(super) use guards::{Guards, put_time};
+pub(super) use guards::Guards;
 pub(super) use pipeline::Held;
 pub(super) use send_ahead::Sender;
 
@@ -203,7 +207,7 @@ impl Pipelines {
                 self.locks_exclude |= votes().any(|vote| vote == Status::Aborted(Reason::LockContention));
                 self.put_off(group, i);
                 transfers += 1;
-            } else if group.key_answer(i) == Some(KeyAnswer::Done) {
+            } else if group.votes_on(i).key_answer() == Some(KeyAnswer::Done) {
                 pipeline_at(&mut self.all, place).note_repeated(place.number);
             }
         }

@@ -11,8 +11,8 @@ use smallvec::SmallVec;
 use crate::base::hash::DenseMap;
 use crate::base::hash::crc32c::crc32c;
 use crate::base::types::TxnId;
-use crate::ledger::{Account, bucket_of};
-use crate::two_phase::io::Op;
+use crate::two_phase::op::Op;
+use crate::two_phase::op::{for_each_account, reads_everything};
 
 /// Numbers of operations. They begin at 1.
 pub(super) type Numbers = SmallVec<[u64; 2]>;
@@ -110,52 +110,11 @@ impl LastUses {
     }
 }
 
-fn reads_everything(op: &Op) -> bool {
-    match op {
-        Op::Account(account) => account.is_world(),
-        Op::Query(query) => query.accounts().is_none_or(|accounts| accounts.iter().any(Account::is_world)),
-        _ => false,
-    }
-}
-
-/// Visits each account, and says whether its shard takes part. An id that a client chose counts as
-/// an account, so that a lookup follows its transfer.
-fn for_each_account(op: &Op, mut visit: impl FnMut(u64, bool)) {
-    let of_name = |account: &Account| {
-        1 << 63 | u64::from(bucket_of(account.as_bytes())) << 32 | u64::from(crc32c(account.as_bytes()))
-    };
-    let of_id = |id: TxnId| (1 << 62) ^ id.session.0.rotate_left(16) ^ (id.seq << 40);
-    match op {
-        Op::Ledger { request, .. } if request.transfers().is_empty() => {
-            visit(of_name(request.account()), true)
-        }
-        Op::Ledger { request, .. } => {
-            let accounts = request.transfers().iter().flat_map(|transfer| [&transfer.from, &transfer.to]);
-            for account in accounts.filter(|account| !account.is_world()) {
-                visit(of_name(account), request.kind().pays() || account == request.account());
-            }
-        }
-        Op::Account(account) => visit(of_name(account), true),
-        Op::Query(query) => {
-            query.accounts().unwrap_or_default().iter().for_each(|account| visit(of_name(account), true))
-        }
-        Op::Read(account, _) | Op::Statement(account, _) => visit(account.0, true),
-        Op::Lookup(id) => visit(of_id(*id), true),
-        _ => {
-            let pays = op.intent().is_none_or(|intent| !intent.is_local());
-            for transfer in op.transfers() {
-                visit(transfer.from.0, true);
-                visit(transfer.to.0, pays);
-            }
-            op.id().into_iter().for_each(|id| visit(of_id(id), true));
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::base::types::AccountId;
+    use crate::ledger::Account;
     use crate::ledger::{Amount, Request};
     use crate::two_phase::Detail;
 

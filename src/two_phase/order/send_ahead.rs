@@ -12,15 +12,21 @@ use crate::base::config::rules::Feature;
 use crate::base::config::{Limits, Timeouts, Topology};
 use crate::base::types::{Session, ShardId, Time};
 use crate::two_phase::admission::level_gate;
+use crate::two_phase::admission::readiness::Needs;
+use crate::two_phase::admission::readiness::Readiness;
 use crate::two_phase::group::Group;
 use crate::two_phase::groups::Groups;
 use crate::two_phase::io::{Output, PipelineMode};
+use crate::two_phase::kinds::BlockKind;
+use crate::two_phase::kinds::{Contents, Txn};
 use crate::two_phase::links::Links;
 use crate::two_phase::numbered::account_discovery::KnownAccounts;
 use crate::two_phase::numbered::keyed;
 use crate::two_phase::prepare;
 use crate::two_phase::sessions::own::OwnSession;
-use crate::two_phase::transaction::{Contents, Participants, Txn};
+use crate::two_phase::transaction::Block;
+use crate::two_phase::transaction::Participants;
+use crate::two_phase::transaction::Transaction;
 
 /// The most unanswered predecessors of a guarded transaction.
 const MAX_PREDECESSORS: u32 = 32;
@@ -42,8 +48,7 @@ pub(in crate::two_phase) struct Sender<'a> {
 #[derive(PartialEq)]
 struct Shape {
     participants: Participants,
-    is_plain: bool,
-    is_named: bool,
+    kind: BlockKind,
     needs_success: bool,
     /// With the number of its pipeline, so that no other client waits at this gate (Q3).
     gate: Option<(ShardId, u64)>,
@@ -127,38 +132,30 @@ impl Planner<'_> {
         let is_fit = awaited <= MAX_PREDECESSORS
             && bytes <= VALUE_BYTES / 2
             && self.count < self.window
-            && txn.ledger_body().is_none_or(|body| !body.needs_dry_run)
             && self.has_level_of(txn)
             && self.sender.accounts.has_all(self.sender.topology, txn);
         if !is_fit {
             return None;
         }
         let (first_batch, gate) = self.follow(txn, pipeline.awaited(place.number), is_local_only)?;
-        // The TTL of a reservation begins when it is sent, and nobody knows when a gate opens.
-        let home = &self.sender.links[txn.participants()[0].index()];
-        let clock = keyed::exact_clock(now, home, self.sender.limits);
-        if txn.has_deadline() && (clock.is_none() || gate.is_some()) {
+        if !txn.may_send_ahead(now, gate.is_some(), self.sender.links, self.sender.limits) {
             return None;
         }
         let shape = Shape {
             participants: txn.participants().clone(),
-            is_plain,
-            is_named: txn.request().is_some(),
+            kind: txn.block_kind(),
             needs_success: pipeline.mode() == PipelineMode::UntilRefused,
             gate: gate.map(|shard| (shard, place.pipeline)),
         };
         let index =
             self.find_batch(first_batch, &shape, bytes).or_else(|| self.add_batch(now, shape, out))?;
         let (tag, mut txn) = pipeline.plan(place.number, index);
-        txn.restart_ttl(now, clock);
+        txn.send_ahead(now, self.sender.links, self.sender.limits);
         let batch = &mut self.batches[index];
         batch.places.push(place);
         batch.tags.push(tag);
         batch.bytes += bytes;
-        match &mut batch.contents {
-            Contents::Plain(transfers) => transfers.extend(txn.as_plain()),
-            Contents::Txns(txns) => txns.push(txn),
-        }
+        batch.contents.push(txn);
         self.count += 1;
         Some(())
     }
@@ -167,7 +164,7 @@ impl Planner<'_> {
     /// guards comes with them.
     fn has_level_of(&self, txn: &Txn) -> bool {
         let has = |shard: &ShardId, feature| self.sender.links[shard.index()].level.has(feature);
-        txn.feature().is_none_or(|feature| {
+        txn.needs().is_none_or(|Needs { feature, .. }| {
             feature.is_in(Feature::Guards.level())
                 || txn.participants().iter().all(|shard| has(shard, feature))
         })
@@ -245,7 +242,7 @@ impl Planner<'_> {
             return None;
         }
         self.window = self.window.min(window);
-        let contents = if shape.is_plain { Contents::Plain(Vec::new()) } else { Contents::Txns(Vec::new()) };
+        let contents = Contents::empty(shape.kind);
         let bytes = GuardBlock::bytes(0) + command::transfers_bytes(0);
         self.batches.push(Batch { shape, places: Vec::new(), tags: Vec::new(), contents, bytes });
         Some(self.batches.len() - 1)

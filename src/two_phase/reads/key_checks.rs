@@ -9,10 +9,12 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::types::{Reason, Time};
-use crate::ledger::{Entry, EntryKind, Kind, Reading, Unread};
-use crate::two_phase::io::Outcome;
+use crate::two_phase::admission::readiness::Readiness;
+use crate::two_phase::kinds::Txn;
 use crate::two_phase::message::Request;
-use crate::two_phase::transaction::Txn;
+use crate::two_phase::op::Outcome;
+use crate::two_phase::transaction::Block;
+use crate::two_phase::transaction::Transaction;
 
 /// The number of keys that are read at once.
 const MAX_READS: usize = 64;
@@ -42,14 +44,18 @@ pub(super) struct KeyChecks {
 impl KeyChecks {
     /// The question about the key of a numbered account.
     pub(super) fn request(&self, tag: u64, request: u64) -> Request {
-        self.reading[&tag].txn.key_question(request).expect("B4: only such a key gets this question")
+        self.reading[&tag]
+            .txn
+            .as_numbered()
+            .and_then(|txn| txn.key_question(request))
+            .expect("B4: only such a key gets this question")
     }
 
     /// Turns the result of a read into the answer to its transaction, if it has one. Returns `None`
     /// if the transaction goes on as a repetition.
     pub(super) fn conclude(&mut self, tag: u64, read: Outcome) -> Option<Outcome> {
         let Some(Refused { mut txn, obstacle }) = self.reading.remove(&tag) else { return Some(read) };
-        match (is_key_used(&txn, &read), obstacle) {
+        match (txn.is_key_used(&read), obstacle) {
             (Some(false), Obstacle::StorageFull) => Some(Outcome::Aborted(Reason::StorageFull)),
             (Some(false), Obstacle::OlderRules) => Some(Outcome::Unsupported),
             (Some(true), Obstacle::OlderRules) => {
@@ -76,20 +82,5 @@ impl KeyChecks {
 
     pub(super) fn begin(&mut self, tag: u64, refused: Refused) {
         self.reading.insert(tag, refused);
-    }
-}
-
-/// Whether the key of a transaction is used, if the read tells that.
-fn is_key_used(txn: &Txn, read: &Outcome) -> Option<bool> {
-    let ends_hold = txn.request().is_some_and(|request| matches!(request.kind(), Kind::Post | Kind::Void));
-    let is_own_hold = |entry: &Entry| ends_hold && entry.kind == EntryKind::Hold;
-    match read {
-        Outcome::Read(result) => match &**result {
-            Ok(Reading::Page(page)) => Some(!page.entries.iter().all(is_own_hold)),
-            Err(Unread::UnknownAccount(_)) => Some(false),
-            _ => None,
-        },
-        Outcome::Aborted(Reason::StorageFull) => Some(false),
-        _ => None,
     }
 }

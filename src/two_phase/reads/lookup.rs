@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 
 use crate::bank::{Fingerprint, Status};
 use crate::base::types::{ShardId, Time, TxnId};
-use crate::two_phase::io::{Found, Outcome, Output};
+use crate::two_phase::io::Output;
 use crate::two_phase::links::Links;
-use crate::two_phase::links::link::{Question, TaskKind};
+use crate::two_phase::links::link::TaskKind;
+use crate::two_phase::op::{Found, Outcome};
+use crate::two_phase::reads::Question;
 
 /// A question about an id, and the answers that have arrived.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

@@ -12,33 +12,152 @@ use std::sync::Arc;
 
 use crate::base::config::Timeouts;
 use crate::base::config::rules::Feature;
+use crate::base::types::AccountId;
 use crate::base::types::{Reason, ShardId, Time, TxnId};
-use crate::ledger::{Account, AccountInfo, Query, Reading, Stamp, Unread};
+use crate::ledger::cost::Cost;
 use crate::two_phase::Detail;
+use crate::two_phase::admission::readiness::{Needs, Readiness};
+use crate::two_phase::group::Verdict;
 use crate::two_phase::group::{Group, Told};
-use crate::two_phase::io::{Answer, Outcome, Output, Retries};
+use crate::two_phase::io::{Answer, Output, Retries};
+use crate::two_phase::kinds::Txn;
 use crate::two_phase::links::Links;
-use crate::two_phase::links::link::{Question, ShardLink, TaskKind};
+use crate::two_phase::links::link::{ShardLink, TaskKind};
 use crate::two_phase::message;
 use crate::two_phase::message::{Request, Response};
-use crate::two_phase::named::accounts::AccountReads;
-use crate::two_phase::named::held_texts::HeldTexts;
-use crate::two_phase::named::queries::Queries;
+use crate::two_phase::named::reads::{NamedRead, NamedReads};
+use crate::two_phase::op::Outcome;
 use crate::two_phase::reads::key_checks::{KeyChecks, Refused};
 use crate::two_phase::reads::lookup::{Lookups, Remembered};
-use crate::two_phase::transaction::Txn;
+use crate::two_phase::transaction::Block;
+use crate::two_phase::transaction::{Participants, Transaction};
 
-pub(crate) use crate::two_phase::named::accounts::shards_of_account;
-pub(crate) use crate::two_phase::named::queries::shards_of_query;
 pub(super) use key_checks::Obstacle;
+
+/// A read that waits for admission.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum Read {
+    Numbered { account: AccountId, shard: ShardId, question: Question },
+    Named { read: NamedRead, shards: Participants },
+}
+
+impl Read {
+    pub(crate) fn shards(&self) -> &[ShardId] {
+        match self {
+            Read::Numbered { shard, .. } => std::slice::from_ref(shard),
+            Read::Named { shards, .. } => shards,
+        }
+    }
+
+    /// `None` if every shard can answer it.
+    pub(crate) fn needs(&self) -> Option<Needs> {
+        match self {
+            Read::Numbered { question: Question::Statement(..), .. } => {
+                Some(Needs::only(Feature::Statements))
+            }
+            Read::Numbered { .. } => None,
+            Read::Named { read, .. } => Some(read.needs()),
+        }
+    }
+
+    pub(crate) fn numbered_account(&self) -> Option<AccountId> {
+        if let Read::Numbered { account, .. } = self { Some(*account) } else { None }
+    }
+
+    /// The answer if this shard has no majority.
+    pub(crate) fn without_majority(&self, shard: ShardId) -> Outcome {
+        match self {
+            Read::Numbered { .. } => Outcome::Aborted(Reason::NoQuorum),
+            Read::Named { read, .. } => read.without_majority(shard),
+        }
+    }
+}
+
+/// A question about a shard's state.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(crate) enum Question {
+    Balance(AccountId, Detail),
+    /// Whether there is such an account. A `local` read waits for nothing, but may be outdated.
+    Exists {
+        account: AccountId,
+        local: bool,
+    },
+    Status(TxnId),
+    /// The last transfers of an account, at most so many.
+    Statement(AccountId, u32),
+    /// A read that waits for the locks on an account before such a statement is asked for.
+    Unlocked(AccountId, u32),
+    /// Whether the key of a numbered account is used: see `reads/key_checks.rs`.
+    Key,
+    /// The state of a named account: see `named/accounts.rs`.
+    Account,
+    /// A round of a question about the past: see `named/queries.rs`.
+    Books {
+        /// The work of the shard's reader, if it has any. The answer may then fill a frame.
+        cost: Option<Cost>,
+    },
+}
+
+impl Question {
+    /// The most weight that a coordinator has at one leader. That leader reads one answer after the
+    /// other, and all of them have to fit into the buffer of the connection.
+    pub(crate) const MAX_WEIGHT: usize = 12;
+
+    /// How many lists, and how many sums, may be among that weight. The rest is kept for
+    /// statements, which would otherwise wait for each sum before them (Q3).
+    pub(crate) const MAX_LISTS: usize = 3;
+    pub(crate) const MAX_SUMS: usize = 6;
+
+    /// Zero for a question that the core answers alone.
+    pub(crate) fn weight(self) -> usize {
+        match self {
+            Question::Statement(..) => 3,
+            Question::Books { cost } => cost.is_some().into(),
+            _ => 0,
+        }
+    }
+}
+
+/// Counts the questions for one leader against its limits (Q3). Those that are on their way are
+/// counted only if another one wants to follow.
+#[derive(Default)]
+pub(crate) struct Quota {
+    weight: Option<usize>,
+    lists: Option<usize>,
+    sums: Option<usize>,
+}
+
+impl Quota {
+    /// Counts a task, and returns whether it may be sent.
+    pub(crate) fn admits(&mut self, kind: TaskKind, link: &ShardLink) -> bool {
+        let TaskKind::Read { question, .. } = kind else { return true };
+        let limited = match question {
+            Question::Books { cost: Some(Cost::List) } => Some((&mut self.lists, Question::MAX_LISTS)),
+            Question::Books { cost: Some(Cost::Sum) } => Some((&mut self.sums, Question::MAX_SUMS)),
+            _ => None,
+        };
+        if let Some((count, most)) = limited {
+            let count =
+                count.get_or_insert_with(|| link.sent_questions().filter(|sent| *sent == question).count());
+            *count += 1;
+            if *count > most {
+                return false;
+            }
+        }
+        if question.weight() == 0 {
+            return true;
+        }
+        let weight = self.weight.get_or_insert_with(|| link.sent_questions().map(Question::weight).sum());
+        *weight += question.weight();
+        *weight <= Question::MAX_WEIGHT
+    }
+}
 
 /// All reads in progress.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Reads {
     lookups: Lookups,
-    account_reads: AccountReads,
-    queries: Queries,
-    held_texts: HeldTexts,
+    named: NamedReads,
     key_checks: KeyChecks,
     /// When each unanswered read was first sent, by tag.
     first_sent: BTreeMap<u64, Time>,
@@ -57,30 +176,22 @@ impl Reads {
         self.lookups.begin(now, tag, id, links, out);
     }
 
-    /// Reads a named account. With a stamp, the read waits until the account is settled up to it.
-    pub(super) fn begin_account(
-        &mut self,
-        now: Time,
-        tag: u64,
-        read: (Account, Option<Stamp>),
-        links: &mut Links,
-        out: &mut Output,
-    ) {
-        if let Some(outcome) = self.account_reads.begin(now, tag, read, links) {
-            self.answer(tag, outcome, out);
+    /// Begins a read that has passed admission.
+    pub(super) fn begin(&mut self, now: Time, tag: u64, read: Read, links: &mut Links, out: &mut Output) {
+        match read {
+            Read::Numbered { shard, question: Question::Statement(account, count), .. }
+                if !links[shard.index()].has_spare_weight() =>
+            {
+                begin_numbered(now, tag, shard, Question::Unlocked(account, count), links, out);
+            }
+            Read::Numbered { shard, question, .. } => begin_numbered(now, tag, shard, question, links, out),
+            Read::Named { read, .. } => self.begin_named(now, tag, read, links, out),
         }
     }
 
-    pub(super) fn begin_query(
-        &mut self,
-        now: Time,
-        tag: u64,
-        query: Arc<Query>,
-        links: &mut Links,
-        out: &mut Output,
-    ) {
-        if let Some(result) = self.queries.begin(now, tag, query, links) {
-            self.answer(tag, Outcome::Read(Box::new(result)), out);
+    fn begin_named(&mut self, now: Time, tag: u64, read: NamedRead, links: &mut Links, out: &mut Output) {
+        if let Some(outcome) = self.named.begin(now, tag, read, links) {
+            self.answer(tag, outcome, out);
         }
     }
 
@@ -104,40 +215,45 @@ impl Reads {
     ) {
         while let Some((tag, refused, since)) = self.key_checks.pop_waiting() {
             let txn = &refused.txn;
-            let Some(home) = txn.key_home().filter(|_| now.since(since) < timeouts.read()) else {
+            let Some(home) = txn.identity().key_home().filter(|_| now.since(since) < timeouts.read()) else {
                 out.answer(tag, Outcome::Unknown);
                 continue;
             };
-            let lookup = txn.request().map(|request| Query::Lookup {
-                account: request.account().clone(),
-                key: request.key.as_deref().unwrap_or_default().into(),
-            });
+            let lookup = txn.as_named().map(NamedRead::of_key);
             self.key_checks.begin(tag, refused);
             match lookup {
-                Some(query) => self.begin_query(now, tag, Arc::new(query), links, out),
+                Some(read) => self.begin_named(now, tag, read, links, out),
                 None if links.add_read(now, tag, home, Question::Key) => {}
                 None => self.answer(tag, Outcome::Unknown, out),
             }
         }
     }
 
-    /// Delays the answer to a [restriction](Group::is_restriction) until its account is settled up
-    /// to `stamp` (L6).
-    pub(super) fn await_settled(
+    /// Answers the clients of a decided group. The answer to a restriction waits until no earlier
+    /// YES on its account is undecided (L6), which takes a read.
+    pub(super) fn answer_group(
         &mut self,
         now: Time,
         group: &mut Group,
-        i: usize,
-        stamp: Stamp,
+        verdicts: &[Verdict],
         links: &mut Links,
         out: &mut Output,
     ) {
-        let change = group.contents.request(i).expect("only named accounts have restrictions");
-        let account = change.account().clone();
-        let tag = group.tags[i];
-        if std::mem::replace(&mut group.told[i], Told::Final) != Told::Final {
-            self.first_sent.extend(group.first_sent.map(|sent| (tag, sent)));
-            self.begin_account(now, tag, (account, Some(stamp)), links, out);
+        let mut restrictions = Vec::new();
+        for (i, verdict) in verdicts.iter().enumerate() {
+            match (group.outcome(i, *verdict), group.contents.restricted_account(i)) {
+                (Outcome::Stamped(stamp), Some(account)) => {
+                    restrictions.push((i, NamedRead::Account(account.clone(), Some(stamp))))
+                }
+                (outcome, _) => group.tell(i, outcome, out),
+            }
+        }
+        for (i, read) in restrictions {
+            let tag = group.tags[i];
+            if std::mem::replace(&mut group.told[i], Told::Final) != Told::Final {
+                self.first_sent.extend(group.first_sent.map(|sent| (tag, sent)));
+                self.begin_named(now, tag, read, links, out);
+            }
         }
     }
 
@@ -152,11 +268,7 @@ impl Reads {
             Question::Statement(account, count) => Request::Statement { request, account, count },
             Question::Unlocked(account, _) => Request::Read { request, account, detail: Detail::Balance },
             Question::Key => self.key_checks.request(tag, request),
-            Question::Account => self.account_reads.request(tag, request, link.shard),
-            Question::Books { .. } if self.held_texts.awaits(tag) => {
-                self.held_texts.request(tag, request, link)
-            }
-            Question::Books { .. } => self.queries.request(tag, request, link.shard),
+            Question::Account | Question::Books { .. } => self.named.request(tag, question, request, link),
             Question::Status(id) => Request::Status { request, id },
         }
     }
@@ -198,15 +310,11 @@ impl Reads {
                 self.on_status(tag, shard, Remembered::new(status, name, participants), links, out);
             }
             Response::Statement { statement, .. } => self.answer(tag, Outcome::Statement(statement), out),
-            Response::Account { info, .. } => self.on_account(now, tag, info.map(|info| *info), links, out),
-            Response::Books { told, .. } => self.on_query(now, tag, shard, *told, links, out),
-            // G7: the read begins again with the new map. It fails only at a child that lacks its
-            // cut.
-            Response::Moved { cuts, .. } => {
-                links.learn(&cuts);
-                match question {
-                    Question::Account => self.on_account(now, tag, Err(Reason::NoQuorum), links, out),
-                    _ => self.on_query(now, tag, shard, Err(Unread::Incomplete(shard)), links, out),
+            Response::Account { .. } | Response::Books { .. } | Response::Moved { .. } => {
+                if let Some(outcome) =
+                    self.named.on_response(now, shard, (tag, question), Some(response), links, out)
+                {
+                    self.answer(tag, outcome, out);
                 }
             }
             _ => return false,
@@ -229,47 +337,12 @@ impl Reads {
                     self.answer(tag, Outcome::NoAnswer, out);
                 }
             }
-            Question::Account => self.on_account(now, tag, Err(Reason::NoQuorum), links, out),
-            Question::Books { .. } => {
-                self.on_query(now, tag, shard, Err(Unread::NoMajority(shard)), links, out)
+            Question::Account | Question::Books { .. } => {
+                if let Some(outcome) = self.named.on_response(now, shard, (tag, question), None, links, out) {
+                    self.answer(tag, outcome, out);
+                }
             }
             _ => self.answer(tag, Outcome::Aborted(Reason::NoQuorum), out),
-        }
-    }
-
-    fn on_account(
-        &mut self,
-        now: Time,
-        tag: u64,
-        info: Result<AccountInfo, Reason>,
-        links: &mut Links,
-        out: &mut Output,
-    ) {
-        if let Some(outcome) = self.account_reads.on_answer(now, tag, info, links) {
-            self.answer(tag, outcome, out);
-        }
-    }
-
-    fn on_query(
-        &mut self,
-        now: Time,
-        tag: u64,
-        shard: ShardId,
-        told: Result<message::Told, Unread>,
-        links: &mut Links,
-        out: &mut Output,
-    ) {
-        let page = if self.held_texts.awaits(tag) {
-            self.held_texts.on_answer(now, tag, shard, told, links, out)
-        } else {
-            match self.queries.on_answer(now, tag, told, links) {
-                Some(Ok(Reading::Page(page))) => self.held_texts.begin(now, tag, page, shard, links, out),
-                Some(result) => return self.answer(tag, Outcome::Read(Box::new(result)), out),
-                None => None,
-            }
-        };
-        if let Some(page) = page {
-            self.answer(tag, Outcome::Read(Box::new(Ok(Reading::Page(page)))), out);
         }
     }
 
@@ -288,7 +361,7 @@ impl Reads {
 }
 
 /// Begins a read of a numbered account. Its task holds all of its state.
-pub(super) fn begin_numbered(
+fn begin_numbered(
     now: Time,
     tag: u64,
     shard: ShardId,
@@ -303,6 +376,5 @@ pub(super) fn begin_numbered(
 
 /// Whether the transaction has an idempotency key, and its shard supports reading it.
 pub(super) fn can_read_key(txn: &Txn, links: &Links) -> bool {
-    let feature = if txn.request().is_some() { Feature::NamedAccounts } else { Feature::KeyReads };
-    txn.key_home().is_some_and(|home| links[home.index()].level.has(feature))
+    txn.identity().key_home().is_some_and(|home| links[home.index()].level.has(txn.key_read_feature()))
 }

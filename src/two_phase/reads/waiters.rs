@@ -2,10 +2,11 @@
 //! [`Op::Settle`](super::Op::Settle).
 
 use crate::base::types::Time;
-use crate::two_phase::io::{Outcome, Output};
+use crate::two_phase::io::Output;
 use crate::two_phase::links::Links;
 use crate::two_phase::links::link::ShardLink;
 use crate::two_phase::links::servers::Reach;
+use crate::two_phase::op::Outcome;
 
 /// The tags of the unanswered operations.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]

@@ -12,10 +12,11 @@ use crate::bank::{BlockResult, Status};
 use crate::base::config::Timeouts;
 use crate::base::types::{Reason, Session, ShardId, Time};
 use crate::two_phase::admission::queue::{AdmissionQueue, Unsent, Wait};
-use crate::two_phase::io::{Outcome, Output};
+use crate::two_phase::io::Output;
 use crate::two_phase::links::Links;
 use crate::two_phase::links::link::{ShardLink, TaskKind};
 use crate::two_phase::links::servers::Reach;
+use crate::two_phase::op::Outcome;
 
 /// How many times the issuer of a session hears that it is in use, within the time after which an
 /// idle session expires. Sessions that were idle for an eighth of that time may have to make room

@@ -3,4 +3,5 @@
 
 pub(crate) mod clients;
 pub(crate) mod expiry;
+mod lost;
 pub(crate) mod own;

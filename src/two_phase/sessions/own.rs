@@ -11,6 +11,7 @@ use crate::bank::command::Range;
 use crate::base::config::rules::Feature;
 use crate::base::config::{Limits, Timeouts};
 use crate::base::types::{Reason, Session, ShardId, Time};
+use crate::two_phase::admission::level_gate;
 use crate::two_phase::groups::Groups;
 use crate::two_phase::io::{Event, Output};
 use crate::two_phase::links::Links;
@@ -174,10 +175,24 @@ impl OwnSession {
         }
     }
 
-    /// Whether the coordinator depends on sessions of added shards, or soon may.
-    pub(crate) fn needs_added_issuer(&self, links: &Links) -> bool {
-        self.current().is_none_or(|session| links.is_added(session.shard()))
-            || links.founders().iter().all(|link| links.lacks_quorum(link.shard))
+    /// Asks the shards whether they accept the sessions of added shards, if the coordinator depends
+    /// on those or soon may. They may have been upgraded since they told their levels.
+    pub(crate) fn ask_for_issuers(
+        &self,
+        now: Time,
+        links: &mut Links,
+        timeouts: &Timeouts,
+        out: &mut Output,
+    ) {
+        let needs_added_issuer = || {
+            self.current().is_none_or(|session| links.is_added(session.shard()))
+                || links.founders().iter().all(|link| links.lacks_quorum(link.shard))
+        };
+        if !links.map().cuts().is_empty() && needs_added_issuer() {
+            for shard in links.shards() {
+                level_gate::ask_for_level(now, shard, Feature::AddedIssuers, links, timeouts, out);
+            }
+        }
     }
 
     /// Gives up the own session. The next one begins with sequence number 1.

@@ -1,6 +1,6 @@
 //! How a coordinator learns that a shard has split (G6).
 //!
-//! There is no central map. A leader tells the cuts in its journal whenever it answers a probe, so
+//! There is no central map. A leader tells the cuts that it knows whenever it answers a probe, so
 //! a coordinator probes again when it has a reason to doubt its map:
 //!
 //! * A shard votes *moved*, or has no space to vote at all.

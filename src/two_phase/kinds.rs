@@ -1,0 +1,443 @@
+//! Joins the kinds of transactions, and turns each [`Op`] into one of them. The rest of the
+//! coordinator sees a [`Txn`] and the [`Contents`] of a group only through their traits.
+
+use std::sync::Arc;
+
+use smol_str::SmolStr;
+
+use crate::bank::Note;
+use crate::bank::command::Fingerprint;
+use crate::bank::numbered::transaction::check_form;
+use crate::base::config::rules::Feature;
+use crate::base::config::{BucketMap, Limits, Timeouts};
+use crate::base::types::{AccountId, Reason, ShardId, Time, Transfer};
+use crate::ledger::{Account, Request};
+use crate::two_phase::admission::queue::{Stop, Work};
+use crate::two_phase::admission::readiness::{Needs, Readiness, Reserve};
+use crate::two_phase::coordinator::Coordinator;
+use crate::two_phase::group::Verdict;
+use crate::two_phase::io::{Output, PipelineId};
+use crate::two_phase::links::Links;
+use crate::two_phase::links::link::ShardLink;
+use crate::two_phase::named;
+use crate::two_phase::named::block::NamedTxns;
+use crate::two_phase::named::reads::NamedRead;
+use crate::two_phase::named::transaction::NamedTxn;
+use crate::two_phase::numbered::blocks::{NumberedTxns, PlainTransfers};
+use crate::two_phase::numbered::transaction::NumberedTxn;
+use crate::two_phase::op::{Found, Op, Outcome};
+use crate::two_phase::order::Held;
+use crate::two_phase::reads::{Question, Read};
+use crate::two_phase::transaction::{Address, Block, Identity, Participants, Retry, Transaction, Votes};
+
+/// A valid transaction.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum Txn {
+    Numbered(NumberedTxn),
+    Named(NamedTxn),
+}
+
+/// The transactions of a group.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum Contents {
+    Plain(PlainTransfers),
+    Numbered(NumberedTxns),
+    Named(NamedTxns),
+}
+
+/// Transactions can share a group only if they agree in this.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum BlockKind {
+    Plain,
+    Numbered,
+    Named,
+}
+
+/// Evaluates an expression for the transaction inside, whichever kind that has.
+macro_rules! any_txn {
+    ($txn:expr, $inner:ident => $body:expr) => {
+        match $txn {
+            Txn::Numbered($inner) => $body,
+            Txn::Named($inner) => $body,
+        }
+    };
+}
+
+/// Evaluates an expression for the block inside, whichever kind that has.
+macro_rules! any_block {
+    ($contents:expr, $inner:ident => $body:expr) => {
+        match $contents {
+            Contents::Plain($inner) => $body,
+            Contents::Numbered($inner) => $body,
+            Contents::Named($inner) => $body,
+        }
+    };
+}
+
+impl Transaction for Txn {
+    #[inline]
+    fn participants(&self) -> &Participants {
+        any_txn!(self, kind => kind.participants())
+    }
+
+    #[inline]
+    fn identity(&self) -> Identity {
+        any_txn!(self, kind => kind.identity())
+    }
+
+    #[inline]
+    fn block_bytes(&self) -> usize {
+        any_txn!(self, kind => kind.block_bytes())
+    }
+}
+
+impl Readiness for Txn {
+    #[inline]
+    fn needs(&self) -> Option<Needs> {
+        any_txn!(self, kind => kind.needs())
+    }
+
+    #[inline]
+    fn key_read_feature(&self) -> Feature {
+        any_txn!(self, kind => kind.key_read_feature())
+    }
+
+    #[inline]
+    fn accepted(&mut self, links: &Links) {
+        any_txn!(self, kind => kind.accepted(links))
+    }
+
+    #[inline]
+    fn reroute(&mut self, map: &BucketMap) {
+        any_txn!(self, kind => kind.reroute(map))
+    }
+
+    #[inline]
+    fn await_ready(
+        &mut self,
+        now: Time,
+        since: Time,
+        links: &mut Links,
+        timeouts: &Timeouts,
+        limits: &Limits,
+        out: &mut Output,
+    ) -> Result<(), Stop> {
+        any_txn!(self, kind => kind.await_ready(now, since, links, timeouts, limits, out))
+    }
+
+    #[inline]
+    fn next_question(&self, links: &Links) -> Option<Time> {
+        any_txn!(self, kind => kind.next_question(links))
+    }
+
+    #[inline]
+    fn retried(&mut self, reason: Option<Retry>) {
+        any_txn!(self, kind => kind.retried(reason))
+    }
+
+    #[inline]
+    fn buckets(&self) -> Option<&[u16]> {
+        any_txn!(self, kind => kind.buckets())
+    }
+
+    #[inline]
+    fn reserve(&self) -> Reserve {
+        any_txn!(self, kind => kind.reserve())
+    }
+
+    #[inline]
+    fn claim_reserve(&mut self) -> bool {
+        any_txn!(self, kind => kind.claim_reserve())
+    }
+
+    #[inline]
+    fn resume(&mut self) {
+        any_txn!(self, kind => kind.resume())
+    }
+
+    #[inline]
+    fn may_send_ahead(&self, now: Time, has_gate: bool, links: &Links, limits: &Limits) -> bool {
+        any_txn!(self, kind => kind.may_send_ahead(now, has_gate, links, limits))
+    }
+
+    #[inline]
+    fn send_ahead(&mut self, now: Time, links: &Links, limits: &Limits) {
+        any_txn!(self, kind => kind.send_ahead(now, links, limits))
+    }
+}
+
+impl Block for Contents {
+    #[inline]
+    fn seal(&mut self, participants: &[ShardId], links: &Links) {
+        any_block!(self, kind => kind.seal(participants, links))
+    }
+
+    #[inline]
+    fn put(&self, address: &Address<'_>, out: &mut Vec<u8>) -> usize {
+        any_block!(self, kind => kind.put(address, out))
+    }
+
+    #[inline]
+    fn bytes(&self) -> usize {
+        any_block!(self, kind => kind.bytes())
+    }
+
+    #[inline]
+    fn identity(&self, i: usize) -> Identity {
+        any_block!(self, kind => kind.identity(i))
+    }
+
+    #[inline]
+    fn fingerprint(&self) -> Option<Fingerprint> {
+        any_block!(self, kind => kind.fingerprint())
+    }
+
+    #[inline]
+    fn has_notes(&self) -> bool {
+        any_block!(self, kind => kind.has_notes())
+    }
+
+    #[inline]
+    fn success(&self, note: Option<Note>) -> Outcome {
+        any_block!(self, kind => kind.success(note))
+    }
+
+    #[inline]
+    fn refusal(&self, i: usize, verdict: Verdict, votes: Votes<'_>) -> Option<Outcome> {
+        any_block!(self, kind => kind.refusal(i, verdict, votes))
+    }
+
+    #[inline]
+    fn retry(&self, i: usize, votes: Votes<'_>) -> Option<Retry> {
+        any_block!(self, kind => kind.retry(i, votes))
+    }
+}
+
+impl Txn {
+    pub(crate) fn as_numbered(&self) -> Option<&NumberedTxn> {
+        if let Txn::Numbered(txn) = self { Some(txn) } else { None }
+    }
+
+    pub(crate) fn as_named(&self) -> Option<&NamedTxn> {
+        if let Txn::Named(txn) = self { Some(txn) } else { None }
+    }
+
+    /// The transfer, if this is a *plain* one: a single transfer without an id or a key.
+    #[inline]
+    pub(crate) fn as_plain(&self) -> Option<Transfer> {
+        self.as_numbered()?.as_plain()
+    }
+
+    pub(crate) fn block_kind(&self) -> BlockKind {
+        match self {
+            Txn::Numbered(txn) if txn.as_plain().is_some() => BlockKind::Plain,
+            Txn::Numbered(_) => BlockKind::Numbered,
+            Txn::Named(_) => BlockKind::Named,
+        }
+    }
+
+    /// Whether the key is used, if the outcome of its read tells that.
+    pub(crate) fn is_key_used(&self, read: &Outcome) -> Option<bool> {
+        match self {
+            Txn::Numbered(_) => (*read == Outcome::Aborted(Reason::StorageFull)).then_some(false),
+            Txn::Named(txn) => named::reads::is_key_used(txn, read),
+        }
+    }
+
+    /// Lets the transaction go on as a repetition.
+    pub(crate) fn note_used_key(&mut self) {
+        if let Txn::Named(txn) = self {
+            txn.note_used_key();
+        }
+    }
+}
+
+impl Contents {
+    pub(crate) fn empty(kind: BlockKind) -> Contents {
+        match kind {
+            BlockKind::Plain => Contents::plain(Vec::new()),
+            BlockKind::Numbered => Contents::Numbered(NumberedTxns(Vec::new())),
+            BlockKind::Named => Contents::Named(NamedTxns::new(Vec::new())),
+        }
+    }
+
+    pub(crate) fn plain(transfers: Vec<Transfer>) -> Contents {
+        Contents::Plain(PlainTransfers(transfers))
+    }
+
+    /// The contents of one or more transactions of the same kind of account.
+    pub(crate) fn of(txns: Vec<Txn>) -> Contents {
+        const MIXED: &str = "a group has one kind of account";
+        if txns[0].as_named().is_some() {
+            let named = |txn| if let Txn::Named(txn) = txn { txn } else { unreachable!("{MIXED}") };
+            return Contents::Named(NamedTxns::new(txns.into_iter().map(named).collect()));
+        }
+        let numbered = |txn| if let Txn::Numbered(txn) = txn { txn } else { unreachable!("{MIXED}") };
+        Contents::Numbered(NumberedTxns(txns.into_iter().map(numbered).collect()))
+    }
+
+    /// Appends a transaction of the same [`BlockKind`].
+    #[inline]
+    pub(crate) fn push(&mut self, txn: Txn) {
+        match (self, txn) {
+            (Contents::Plain(block), txn) => block.0.extend(txn.as_plain()),
+            (Contents::Numbered(block), Txn::Numbered(txn)) => block.0.push(txn),
+            (Contents::Named(block), Txn::Named(txn)) => block.txns.push(txn),
+            _ => unreachable!("a group has one kind of account"),
+        }
+    }
+
+    /// Transaction `i` of a group with these participants.
+    pub(crate) fn txn(&self, i: usize, participants: &[ShardId]) -> Txn {
+        match self {
+            Contents::Plain(block) => {
+                Txn::Numbered(NumberedTxn::plain(block.0[i], Participants::of(participants)))
+            }
+            Contents::Numbered(block) => Txn::Numbered(block.0[i].clone()),
+            Contents::Named(block) => Txn::Named(block.txns[i].clone()),
+        }
+    }
+
+    /// Whether the group may use the reserve of a full log.
+    pub(crate) fn uses_reserve(&self) -> bool {
+        matches!(self, Contents::Named(block) if block.txns[0].reserve() == Reserve::Claimed)
+    }
+
+    /// Whether the votes have timestamps, which a block of guards can raise in all participants.
+    pub(crate) fn has_raisable_time(&self) -> bool {
+        matches!(self, Contents::Named(block) if block.is_whole)
+    }
+
+    /// The account of transaction `i`, if that freezes it or changes its limit.
+    #[inline]
+    pub(crate) fn restricted_account(&self, i: usize) -> Option<&Account> {
+        let Contents::Named(NamedTxns { txns, .. }) = self else { return None };
+        (txns[i].reserve() != Reserve::Never).then(|| txns[i].request.account())
+    }
+}
+
+impl Coordinator {
+    /// Submits an operation, unless it has to wait for earlier ones of its pipeline (O1).
+    pub(super) fn enqueue(&mut self, now: Time, pipeline: PipelineId, tag: u64, op: Op, out: &mut Output) {
+        let may_start = self.pipelines.0.push(pipeline, tag, &op, self.links.next_request());
+        let txn = match op {
+            Op::Transfer(transfer) if may_start => return self.submit_transfer(now, tag, transfer, out),
+            // B4: the time limit of a key counts from now, so such a transaction passes admission
+            // before it waits.
+            op if may_start || op.intent().is_some() => return self.submit(now, tag, op, out),
+            Op::Transfer(transfer) if let Some(homes) = self.usual_homes(transfer) => {
+                Ok(Txn::Numbered(NumberedTxn::plain(transfer, Participants::pair(homes))))
+            }
+            Op::Transfer(transfer) => {
+                NumberedTxn::transfer(&self.topology, None, transfer).map(Txn::Numbered)
+            }
+            Op::Transaction { id: None, transfers } => {
+                NumberedTxn::transfers(&self.topology, None, transfers).map(Txn::Numbered)
+            }
+            Op::Ledger { request, user } => Ok(Txn::Named(NamedTxn::new(self.links.map(), request, user))),
+            op => return self.pipelines.0.hold(tag, Held::Op(op)),
+        };
+        match txn {
+            Ok(txn) => self.pipelines.0.hold(tag, Held::Txn(txn)),
+            Err(reason) => out.answer(tag, Outcome::Aborted(reason)),
+        }
+    }
+
+    /// Does the [step](Coordinator::step) for an [`Op::Transfer`], without building the input. The
+    /// usual transfer is between accounts with which the bank began, and needs nothing but a
+    /// sequence number.
+    #[inline(always)]
+    pub(crate) fn submit_transfer(&mut self, now: Time, tag: u64, transfer: Transfer, out: &mut Output) {
+        self.dormant = false;
+        match self.usual_homes(transfer) {
+            Some((from, to)) => {
+                if self.links.is_lazy() {
+                    self.find_leaders(now, &[from, to]);
+                }
+                self.admission.push_plain(tag, transfer, (from, to));
+            }
+            None => self.submit(now, tag, Op::Transfer(transfer), out),
+        }
+    }
+
+    /// The shards of a valid transfer between accounts with which the bank began.
+    #[inline(always)]
+    fn usual_homes(&self, transfer: Transfer) -> Option<(ShardId, ShardId)> {
+        self.placement.first_homes_of(transfer.from, transfer.to).filter(|_| check_form(&transfer).is_ok())
+    }
+
+    /// Like [`Coordinator::submit_transfer`], for an [`Op::Ledger`]. Usually all shards are known
+    /// to have named accounts, and no earlier operation waits for anything but a sequence number.
+    pub(crate) fn submit_request(
+        &mut self,
+        now: Time,
+        tag: u64,
+        request: Arc<Request>,
+        user: SmolStr,
+        out: &mut Output,
+    ) {
+        self.dormant = false;
+        let txn = Txn::Named(NamedTxn::new(self.links.map(), request, user));
+        let is_supported = |link: &ShardLink| {
+            txn.needs().is_none_or(|needs| {
+                link.level.has(needs.feature) && needs.preferred.is_none_or(|later| link.level.has(later))
+            })
+        };
+        if self.admission.has_queue() || !self.links.founders().iter().all(is_supported) {
+            return self.accept(now, tag, Work::Txn(txn), out);
+        }
+        self.find_leaders(now, txn.participants());
+        self.admission.push_ready(tag, txn);
+    }
+
+    /// Accepts an operation, or answers it at once if no shard is needed.
+    pub(super) fn submit(&mut self, now: Time, tag: u64, op: Op, out: &mut Output) {
+        let topology = &self.topology;
+        let read = |account: AccountId, question| {
+            let shard = topology.placement().home_of(account).ok_or(Reason::UnknownAccount)?;
+            Ok(Work::Read(Read::Numbered { account, shard, question }))
+        };
+        let numbered = |txn| Work::Txn(Txn::Numbered(txn));
+        let named = |read: NamedRead| Ok(Work::Read(Read::Named { shards: read.shards(&self.links), read }));
+        let work = match op {
+            Op::Transfer(transfer) => NumberedTxn::transfer(topology, None, transfer).map(numbered),
+            Op::WithClientId { id, transfer } => {
+                NumberedTxn::transfer(topology, Some(id), transfer).map(numbered)
+            }
+            Op::Transaction { id, transfers } => {
+                NumberedTxn::transfers(topology, id, transfers).map(numbered)
+            }
+            Op::Keyed { owner, key, transfers, intent } => {
+                NumberedTxn::keyed(topology, owner, key, transfers, intent).map(numbered)
+            }
+            Op::Ledger { request, user } => return self.submit_request(now, tag, request, user, out),
+            Op::Account(account) => named(NamedRead::Account(account, None)),
+            Op::Query(query) => named(NamedRead::Query(query)),
+            Op::Read(account, detail) => read(account, Question::Balance(account, detail)),
+            Op::Statement(account, count) => read(account, Question::Statement(account, count)),
+            Op::Open => return self.client_sessions.open(now, tag, &mut self.links, out),
+            Op::Lookup(id) if id.seq == 0 || !self.may_have_issued(id.session) => {
+                return out.answer(tag, Outcome::Found(Found::NeverSeen));
+            }
+            Op::Lookup(id) => return self.reads.begin_lookup(now, tag, id, &mut self.links, out),
+            Op::Confirm { anew } => return self.waiters.confirm(now, tag, anew, &mut self.links),
+            Op::Sequence { .. } => return out.answer(tag, Outcome::Unsupported),
+            Op::Settle => return self.waiters.settle(tag),
+        };
+        match work {
+            Ok(work) => self.check_accounts_exist(now, tag, work, out),
+            Err(reason) => out.answer(tag, Outcome::Aborted(reason)),
+        }
+    }
+
+    /// Why a shard cannot execute this operation at present, if the coordinator knows a reason.
+    pub(crate) fn trouble(&self, now: Time, op: &Op) -> Option<Reason> {
+        if let Op::Ledger { request, .. } = op {
+            return self.links.obstacle(now, &named::transaction::participants(self.links.map(), request));
+        }
+        let accounts = op.transfers().iter().flat_map(|t| [t.from, t.to]);
+        let shards: Vec<ShardId> =
+            accounts.filter_map(|account| self.topology.placement().home_of(account)).collect();
+        self.links.obstacle(now, &shards)
+    }
+}

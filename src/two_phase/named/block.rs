@@ -1,0 +1,89 @@
+//! The block of named accounts. All transactions of a group share it.
+
+use crate::bank::{Note, Status, command};
+use crate::base::config::rules::Feature;
+use crate::base::types::ShardId;
+use crate::two_phase::group::Verdict;
+use crate::two_phase::links::Links;
+use crate::two_phase::named::transaction::NamedTxn;
+use crate::two_phase::op::Outcome;
+use crate::two_phase::transaction::{Address, Block, Identity, Retry, Transaction, Votes};
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct NamedTxns {
+    pub txns: Vec<NamedTxn>,
+    /// Whether every participant gets all transfers of each transaction (R2).
+    pub is_whole: bool,
+    /// The range of buckets that is assumed for each participant (G6). Empty while no cut is known.
+    range_codes: Vec<u16>,
+}
+
+impl NamedTxns {
+    pub(crate) fn new(txns: Vec<NamedTxn>) -> NamedTxns {
+        NamedTxns { txns, is_whole: false, range_codes: Vec::new() }
+    }
+}
+
+impl Block for NamedTxns {
+    /// All copies state the same ranges, whatever the coordinator learns later. A parent would
+    /// otherwise leave an account to a child that takes no part (G6).
+    fn seal(&mut self, participants: &[ShardId], links: &Links) {
+        self.is_whole =
+            participants.iter().all(|shard| links[shard.index()].level.has(Feature::WholeEntries));
+        let map = links.map();
+        if !map.cuts().is_empty() {
+            assert!(
+                self.txns.iter().all(|txn| txn.is_routed_by(map)),
+                "G6: participants and ranges come from one map"
+            );
+            self.range_codes = participants.iter().map(|shard| map.range_code(*shard)).collect();
+        }
+    }
+
+    fn put(&self, address: &Address<'_>, out: &mut Vec<u8>) -> usize {
+        let Address { range, participants, link, topology } = *address;
+        let start = out.len();
+        let only = (participants.len() > 1 && !self.is_whole).then_some(link.shard);
+        command::put_ledger(out, range, participants, |out| {
+            for txn in &self.txns {
+                txn.put(topology, only, out);
+            }
+        });
+        if let Some((_, code)) =
+            participants.iter().zip(&self.range_codes).find(|(shard, _)| **shard == link.shard)
+        {
+            command::set_range_code(&mut out[start..], *code);
+        }
+        1
+    }
+
+    fn bytes(&self) -> usize {
+        self.txns.iter().map(NamedTxn::block_bytes).sum()
+    }
+
+    fn identity(&self, i: usize) -> Identity {
+        self.txns[i].identity()
+    }
+
+    fn has_notes(&self) -> bool {
+        true
+    }
+
+    /// The stamp is missing only if another client has used the same id.
+    fn success(&self, note: Option<Note>) -> Outcome {
+        note.and_then(Note::stamp).map_or(Outcome::Unknown, Outcome::Stamped)
+    }
+
+    /// The first cause for which a shard has declined the transaction.
+    fn refusal(&self, _: usize, verdict: Verdict, votes: Votes<'_>) -> Option<Outcome> {
+        let causes = votes.notes(|vote| vote == Status::Declined).filter_map(Note::decline);
+        causes.min().filter(|_| verdict == Verdict::Declined).map(Outcome::Declined)
+    }
+
+    /// A dry run is repeated in earnest if all shards consent (L7).
+    fn retry(&self, i: usize, votes: Votes<'_>) -> Option<Retry> {
+        let txn = &self.txns[i];
+        let consents = || votes.notes(|_| true).filter(|note| *note == Note::CONSENT).count();
+        (txn.needs_dry_run && consents() == txn.participants().len()).then_some(Retry::Checked)
+    }
+}

@@ -1,0 +1,158 @@
+//! The reads of named accounts in progress. Each step returns the outcome if it has ended the read.
+
+use std::sync::Arc;
+
+use super::accounts::{AccountReads, shards_of_account};
+use super::held_texts::HeldTexts;
+use super::queries::{Queries, shards_of_query};
+use super::transaction::NamedTxn;
+use crate::base::config::rules::Feature;
+use crate::base::types::{Reason, ShardId, Time};
+use crate::ledger::{Account, Entry, EntryKind, Kind, Query, Reading, Stamp, Unread};
+use crate::two_phase::admission::readiness::Needs;
+use crate::two_phase::io::Output;
+use crate::two_phase::links::Links;
+use crate::two_phase::links::link::ShardLink;
+use crate::two_phase::message::{Request, Response, Told};
+use crate::two_phase::op::Outcome;
+use crate::two_phase::reads::Question;
+use crate::two_phase::transaction::Participants;
+
+/// A read that has not begun.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum NamedRead {
+    /// With a stamp, the read waits until the account is settled up to it (L6).
+    Account(Account, Option<Stamp>),
+    /// A question about the past.
+    Query(Arc<Query>),
+}
+
+impl NamedRead {
+    /// The read that tells whether the key of a transaction is used.
+    pub(crate) fn of_key(txn: &NamedTxn) -> NamedRead {
+        let key = txn.request.key.as_deref().unwrap_or_default().into();
+        NamedRead::Query(Arc::new(Query::Lookup { account: txn.request.account().clone(), key }))
+    }
+
+    /// The shards that have a part of the answer.
+    pub(crate) fn shards(&self, links: &Links) -> Participants {
+        match self {
+            NamedRead::Account(account, _) => shards_of_account(account, links.map()),
+            NamedRead::Query(query) => shards_of_query(query, links),
+        }
+    }
+
+    pub(crate) fn needs(&self) -> Needs {
+        match self {
+            NamedRead::Account(..) => {
+                Needs { feature: Feature::NamedAccounts, preferred: None, is_everywhere: true }
+            }
+            NamedRead::Query(query) => {
+                let preferred = query.cursor().map(|_| Feature::ResumedStreams);
+                Needs { feature: query.feature(), preferred, is_everywhere: true }
+            }
+        }
+    }
+
+    /// The answer if this shard has no majority.
+    pub(crate) fn without_majority(&self, shard: ShardId) -> Outcome {
+        match self {
+            NamedRead::Account(..) => Outcome::Aborted(Reason::NoQuorum),
+            NamedRead::Query(_) => Outcome::Read(Box::new(Err(Unread::NoMajority(shard)))),
+        }
+    }
+}
+
+/// Whether the key of a transaction is used, if the outcome of [its read](NamedRead::of_key) tells.
+pub(crate) fn is_key_used(txn: &NamedTxn, read: &Outcome) -> Option<bool> {
+    let ends_hold = matches!(txn.request.kind(), Kind::Post | Kind::Void);
+    let is_own_hold = |entry: &Entry| ends_hold && entry.kind == EntryKind::Hold;
+    let Outcome::Read(result) = read else { return None };
+    match &**result {
+        Ok(Reading::Page(page)) => Some(!page.entries.iter().all(is_own_hold)),
+        Err(Unread::UnknownAccount(_)) => Some(false),
+        _ => None,
+    }
+}
+
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct NamedReads {
+    accounts: AccountReads,
+    queries: Queries,
+    held_texts: HeldTexts,
+}
+
+impl NamedReads {
+    pub(crate) fn begin(
+        &mut self,
+        now: Time,
+        tag: u64,
+        read: NamedRead,
+        links: &mut Links,
+    ) -> Option<Outcome> {
+        match read {
+            NamedRead::Account(account, settled) => self.accounts.begin(now, tag, (account, settled), links),
+            NamedRead::Query(query) => {
+                self.queries.begin(now, tag, query, links).map(|result| Outcome::Read(Box::new(result)))
+            }
+        }
+    }
+
+    /// The request that puts a question to a shard.
+    pub(crate) fn request(&self, tag: u64, question: Question, request: u64, link: &ShardLink) -> Request {
+        match question {
+            Question::Account => self.accounts.request(tag, request, link.shard),
+            _ if self.held_texts.awaits(tag) => self.held_texts.request(tag, request, link),
+            _ => self.queries.request(tag, request, link.shard),
+        }
+    }
+
+    /// Handles the response of a shard. `None` stands for one without a majority.
+    pub(crate) fn on_response(
+        &mut self,
+        now: Time,
+        shard: ShardId,
+        (tag, question): (u64, Question),
+        response: Option<Response>,
+        links: &mut Links,
+        out: &mut Output,
+    ) -> Option<Outcome> {
+        let failure = match response {
+            Some(Response::Account { info, .. }) => {
+                return self.accounts.on_answer(now, tag, info.map(|info| *info), links);
+            }
+            Some(Response::Books { told, .. }) => return self.on_query(now, tag, shard, *told, links, out),
+            // G7: the read begins again with the new map. It fails only at a child that lacks its
+            // cut.
+            Some(Response::Moved { cuts, .. }) => {
+                links.learn(&cuts);
+                Unread::Incomplete(shard)
+            }
+            _ => Unread::NoMajority(shard),
+        };
+        match question {
+            Question::Account => self.accounts.on_answer(now, tag, Err(Reason::NoQuorum), links),
+            _ => self.on_query(now, tag, shard, Err(failure), links, out),
+        }
+    }
+
+    fn on_query(
+        &mut self,
+        now: Time,
+        tag: u64,
+        shard: ShardId,
+        told: Result<Told, Unread>,
+        links: &mut Links,
+        out: &mut Output,
+    ) -> Option<Outcome> {
+        let page = if self.held_texts.awaits(tag) {
+            self.held_texts.on_answer(now, tag, shard, told, links, out)?
+        } else {
+            match self.queries.on_answer(now, tag, told, links)? {
+                Ok(Reading::Page(page)) => self.held_texts.begin(now, tag, page, shard, links, out)?,
+                result => return Some(Outcome::Read(Box::new(result))),
+            }
+        };
+        Some(Outcome::Read(Box::new(Ok(Reading::Page(page)))))
+    }
+}

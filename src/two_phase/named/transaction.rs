@@ -1,0 +1,213 @@
+//! A transaction of named accounts, and its route.
+
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+use smol_str::SmolStr;
+
+use crate::bank::command;
+use crate::base::config::rules::Feature;
+use crate::base::config::{BucketMap, Limits, Placement, Topology};
+use crate::base::types::{ShardId, Time};
+use crate::ledger::{Account, Kind, NamedTransfer, Request, bucket_of};
+use crate::two_phase::admission::readiness::{Needs, Readiness, Reserve};
+use crate::two_phase::links::Links;
+use crate::two_phase::transaction::{Identity, Participants, Retry, Transaction};
+
+/// The sum of amounts from which a transaction across shards begins with a dry run (L7). A table
+/// full of locks for smaller ones claims less than half of the largest balance.
+const DRY_RUN_AMOUNT: u128 = 1 << 43;
+
+/// A valid request of named accounts, and the user who made it.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct NamedTxn {
+    pub request: Arc<Request>,
+    user: SmolStr,
+    participants: Participants,
+    /// The shard that remembers its key, if it has one.
+    key_home: Option<ShardId>,
+    /// The number of cuts in the map that routed it. The map of a coordinator only grows.
+    known_cuts: u16,
+    /// An upper bound for the size of its block. Later steps need it often, when the request has
+    /// left the cache.
+    block_bytes: usize,
+    /// Only a *restriction* may use it: a request that freezes an account or changes its limit.
+    reserve: Reserve,
+    pub needs_dry_run: bool,
+    /// Whether it is sent in another form to shards that keep whole entries.
+    prefers_newer_rules: bool,
+    /// Whether it has a reference or is a reversal.
+    has_labels: bool,
+    /// Whether it has the mark of a replay.
+    is_replayed: bool,
+    /// Whether a read has shown that its key is used.
+    has_used_key: bool,
+    /// The buckets of the accounts that it concerns. A bank with one shard needs none.
+    buckets: SmallVec<[u16; 8]>,
+}
+
+/// The founding shards of the accounts of a transfer. `world` has its part beside the other
+/// account.
+fn homes<'a>(placement: &'a Placement, transfer: &'a NamedTransfer) -> impl Iterator<Item = ShardId> + 'a {
+    [&transfer.from, &transfer.to].into_iter().filter_map(|account| account.home(placement))
+}
+
+/// The shard of the account to which a valid request belongs.
+pub(crate) fn owner_home(map: &BucketMap, request: &Request) -> ShardId {
+    request.account().home_in(map).expect("callers check a request, and `world` owns none")
+}
+
+/// The accounts whose shards take part in a request.
+fn concerned(request: &Request) -> impl Iterator<Item = &Account> {
+    let paying = if request.kind().pays() { request.transfers() } else { &[] };
+    let accounts = paying.iter().flat_map(|transfer| [&transfer.from, &transfer.to]);
+    accounts.filter(|account| !account.is_world()).chain(paying.is_empty().then_some(request.account()))
+}
+
+/// The shards that take part in a request, in ascending order.
+pub(crate) fn participants(map: &BucketMap, request: &Request) -> Participants {
+    Participants::among(concerned(request).filter_map(|account| account.home_in(map)))
+}
+
+/// Whether several shards take part in a request.
+#[inline]
+pub(crate) fn spans_shards(map: &BucketMap, request: &Request) -> bool {
+    has_several_owners(map) && participants(map, request).len() > 1
+}
+
+#[inline]
+fn has_several_owners(map: &BucketMap) -> bool {
+    map.founders() > 1 || !map.cuts().is_empty()
+}
+
+impl NamedTxn {
+    #[inline(always)]
+    pub(crate) fn new(map: &BucketMap, request: Arc<Request>, user: SmolStr) -> NamedTxn {
+        let mut buckets = SmallVec::new();
+        let mut participants = Participants::of(&[ShardId(1)]);
+        if has_several_owners(map) {
+            concerned(&request).for_each(|account| buckets.push(bucket_of(account.as_bytes())));
+            participants = Participants::among(buckets.iter().map(|bucket| map.home(|| *bucket)));
+        }
+        let key_home = match participants[..] {
+            _ if request.key.is_none() => None,
+            [only] => Some(only),
+            _ => Some(owner_home(map, &request)),
+        };
+        let is_restriction = matches!(request.kind(), Kind::Freeze(_) | Kind::Limit(_));
+        let across = if participants.len() > 1 { request.transfers() } else { &[] };
+        let needs_dry_run = across.iter().map(|one| u128::from(one.amount.0)).sum::<u128>() >= DRY_RUN_AMOUNT;
+        let has_labels = !request.labels.is_empty();
+        NamedTxn {
+            block_bytes: command::ledger_bytes(participants.len(), &request, &user),
+            prefers_newer_rules: has_labels || needs_dry_run || across.len() > 1,
+            is_replayed: request.is_replayed,
+            request,
+            user,
+            participants,
+            key_home,
+            known_cuts: map.cuts().len() as u16,
+            reserve: if is_restriction { Reserve::Allowed } else { Reserve::Never },
+            needs_dry_run,
+            has_labels,
+            has_used_key: false,
+            buckets,
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_routed_by(&self, map: &BucketMap) -> bool {
+        usize::from(self.known_cuts) == map.cuts().len()
+    }
+
+    /// Appends the entry for a participant without whole entries, or with `None` the whole one
+    /// (R2). A bank with such a participant has never split.
+    pub(super) fn put(&self, topology: &Topology, shard: Option<ShardId>, out: &mut Vec<u8>) {
+        let is_own = |t: &NamedTransfer| {
+            shard.is_none_or(|shard| homes(&topology.placement(), t).any(|home| home == shard))
+        };
+        let start = out.len();
+        command::put_entry(out, &self.request, &self.user, is_own);
+        if self.needs_dry_run && shard.is_none() {
+            command::set_dry_run(&mut out[start..]);
+        }
+    }
+
+    /// Notes that the key is used, so that the request cannot take effect. A repetition ignores its
+    /// reference, and needs no newer rules without it.
+    pub(crate) fn note_used_key(&mut self) {
+        let labels = &mut Arc::make_mut(&mut self.request).labels;
+        labels.set_reference("");
+        self.has_labels = !labels.is_empty();
+        self.has_used_key = true;
+    }
+}
+
+impl Transaction for NamedTxn {
+    fn participants(&self) -> &Participants {
+        &self.participants
+    }
+
+    fn identity(&self) -> Identity {
+        self.key_home.map_or(Identity::Anonymous, Identity::Key)
+    }
+
+    fn block_bytes(&self) -> usize {
+        self.block_bytes
+    }
+}
+
+impl Readiness for NamedTxn {
+    /// A new request waits for all founders, so that none is refused for its name alone.
+    #[inline]
+    fn needs(&self) -> Option<Needs> {
+        let feature = if self.is_replayed {
+            Feature::Replays
+        } else if self.has_labels {
+            Feature::Labels
+        } else {
+            Feature::NamedAccounts
+        };
+        let preferred = self.prefers_newer_rules.then_some(Feature::WholeEntries);
+        Some(Needs { feature, preferred, is_everywhere: !self.has_used_key })
+    }
+
+    fn key_read_feature(&self) -> Feature {
+        Feature::NamedAccounts
+    }
+
+    /// Its size and its need for a dry run depend on the participants, so it is built anew.
+    #[inline]
+    fn reroute(&mut self, map: &BucketMap) {
+        if !self.is_routed_by(map) {
+            *self = NamedTxn {
+                reserve: self.reserve,
+                ..NamedTxn::new(map, self.request.clone(), self.user.clone())
+            };
+        }
+    }
+
+    fn retried(&mut self, reason: Option<Retry>) {
+        self.needs_dry_run &= reason != Some(Retry::Checked);
+    }
+
+    fn buckets(&self) -> Option<&[u16]> {
+        Some(&self.buckets)
+    }
+
+    fn reserve(&self) -> Reserve {
+        self.reserve
+    }
+
+    fn claim_reserve(&mut self) -> bool {
+        let is_allowed = self.reserve == Reserve::Allowed;
+        if is_allowed {
+            self.reserve = Reserve::Claimed;
+        }
+        is_allowed
+    }
+
+    fn may_send_ahead(&self, _: Time, _: bool, _: &Links, _: &Limits) -> bool {
+        !self.needs_dry_run
+    }
+}

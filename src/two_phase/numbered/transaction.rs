@@ -1,0 +1,278 @@
+//! A transaction of numbered accounts: its effect on the accounts, and its identity.
+
+use crate::bank::command::{self, Deadline, Fingerprint, Intent, Range, ShardTime, Ttl};
+use crate::bank::numbered::transaction::{self, validate};
+use crate::base::config::rules::Feature;
+use crate::base::config::{Limits, Timeouts, Topology};
+use crate::base::types::{AccountId, KeyText, Reason, ShardId, Time, Transfer, Transfers, TxnId};
+use crate::two_phase::admission::queue::Stop;
+use crate::two_phase::admission::readiness::{Needs, Readiness};
+use crate::two_phase::io::Output;
+use crate::two_phase::links::Links;
+use crate::two_phase::message;
+use crate::two_phase::numbered::keyed::{self, Key};
+use crate::two_phase::transaction::{Identity, Participants, Retry, Transaction};
+
+/// The effect of a transaction on the accounts.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum Body {
+    Transfer(Transfer),
+    /// Two or more transfers that take effect together or not at all.
+    Transfers(Transfers),
+    /// Reserves the money of a transfer for a limited time.
+    Hold {
+        transfer: Transfer,
+        ttl: Ttl,
+    },
+    /// Makes one or more transfers, the first one with reserved money, and releases the rest.
+    Post(Transfers),
+    /// Releases reserved money. The log has a whole transfer, of which only the payer matters.
+    Void(Transfer),
+    /// Rules a key out, in the same form.
+    Cancel(Transfer),
+}
+
+impl Body {
+    fn new(transfers: Transfers, intent: Intent) -> Body {
+        match (intent, &transfers[..]) {
+            (Intent::Pay, &[transfer]) => Body::Transfer(transfer),
+            (Intent::Pay, all) if (2..=Transfer::MAX_PER_TRANSACTION).contains(&all.len()) => {
+                Body::Transfers(transfers)
+            }
+            (Intent::Hold(ttl), &[transfer]) => Body::Hold { transfer, ttl },
+            (Intent::Post, all) if (1..=Transfer::MAX_PER_TRANSACTION).contains(&all.len()) => {
+                Body::Post(transfers)
+            }
+            (Intent::Cancel, &[transfer]) => Body::Cancel(Transfer { to: transfer.from, ..transfer }),
+            (Intent::Void, &[transfer]) => Body::Void(Transfer { to: transfer.from, ..transfer }),
+            (_, all) => panic!("callers limit the number of transfers, but {intent:?} has {}", all.len()),
+        }
+    }
+
+    fn transfers(&self) -> &[Transfer] {
+        match self {
+            Body::Transfer(one) | Body::Hold { transfer: one, .. } | Body::Void(one) | Body::Cancel(one) => {
+                std::slice::from_ref(one)
+            }
+            Body::Transfers(all) | Body::Post(all) => all,
+        }
+    }
+
+    /// The form in the log, for a transaction that begins at this time of the payer's shard.
+    pub(crate) fn intent(&self, now: ShardTime) -> Intent<Deadline> {
+        match self {
+            Body::Transfer(_) | Body::Transfers(_) => Intent::Pay,
+            Body::Hold { ttl, .. } => Intent::Hold(Deadline(now + ttl.0)),
+            Body::Post(_) => Intent::Post,
+            Body::Void(_) => Intent::Void,
+            Body::Cancel(_) => Intent::Cancel,
+        }
+    }
+
+    /// Checks the body without looking at any state, and returns the shards that take part.
+    fn route(&self, topology: &Topology) -> Result<Participants, Reason> {
+        let alone = |shard| Participants::of(&[shard]);
+        match self {
+            Body::Transfer(one) => validate(topology, one).map(Participants::pair),
+            Body::Transfers(all) | Body::Post(all) => {
+                Ok(Participants::of(&transaction::participants(topology, all)?))
+            }
+            Body::Hold { transfer, .. } => validate(topology, transfer).map(|(payer, _)| alone(payer)),
+            Body::Void(transfer) | Body::Cancel(transfer) => {
+                topology.placement().home_of(transfer.from).map(alone).ok_or(Reason::UnknownAccount)
+            }
+        }
+    }
+}
+
+/// What its client has chosen, so that it can submit the transaction again.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+enum Chosen {
+    Nothing,
+    Id(TxnId),
+    Key(Box<Key>),
+}
+
+/// A valid transaction of numbered accounts.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct NumberedTxn {
+    body: Body,
+    chosen: Chosen,
+    participants: Participants,
+}
+
+impl NumberedTxn {
+    /// A single transfer, under the id that its client chose, if there is one.
+    pub(crate) fn transfer(
+        topology: &Topology,
+        id: Option<TxnId>,
+        transfer: Transfer,
+    ) -> Result<NumberedTxn, Reason> {
+        NumberedTxn::without_key(topology, id, Body::Transfer(transfer))
+    }
+
+    /// A transfer without id or key that is known to be valid.
+    pub(crate) fn plain(transfer: Transfer, participants: Participants) -> NumberedTxn {
+        NumberedTxn { body: Body::Transfer(transfer), chosen: Chosen::Nothing, participants }
+    }
+
+    /// One or more transfers that take effect together, under their client's id, if there is one.
+    pub(crate) fn transfers(
+        topology: &Topology,
+        id: Option<TxnId>,
+        all: Transfers,
+    ) -> Result<NumberedTxn, Reason> {
+        NumberedTxn::without_key(topology, id, Body::new(all, Intent::Pay))
+    }
+
+    fn without_key(topology: &Topology, id: Option<TxnId>, body: Body) -> Result<NumberedTxn, Reason> {
+        let participants = body.route(topology)?;
+        Ok(NumberedTxn { body, chosen: id.map_or(Chosen::Nothing, Chosen::Id), participants })
+    }
+
+    /// A transaction with a key. Only these may concern a reservation. The key belongs to `owner`,
+    /// who pays in one of the transfers, or else to the lowest payer.
+    pub(crate) fn keyed(
+        topology: &Topology,
+        owner: Option<AccountId>,
+        key: KeyText,
+        transfers: Transfers,
+        intent: Intent,
+    ) -> Result<NumberedTxn, Reason> {
+        let body = Body::new(transfers, intent);
+        let participants = body.route(topology)?;
+        let key = Key::new(topology, owner, key, body.transfers());
+        Ok(NumberedTxn { body, chosen: Chosen::Key(Box::new(key)), participants })
+    }
+
+    /// Asks whether the key of a numbered account is used.
+    pub(crate) fn key_question(&self, request: u64) -> Option<message::Request> {
+        let ends_reservation = matches!(self.body, Body::Post(_) | Body::Void(_));
+        Some(message::Request::Key { request, key: self.key()?.hashed(), ends_reservation })
+    }
+
+    /// The numbered accounts that have to exist.
+    pub(crate) fn accounts(&self) -> impl Iterator<Item = AccountId> + '_ {
+        self.body.transfers().iter().flat_map(|transfer| [transfer.from, transfer.to])
+    }
+
+    /// The fingerprint of the transfers for which the id stands, if the client chose it (T1).
+    pub(crate) fn fingerprint(&self) -> Option<Fingerprint> {
+        self.client_id().map(|_| Fingerprint::of(self.body.transfers()))
+    }
+
+    pub(crate) fn key(&self) -> Option<&Key> {
+        if let Chosen::Key(key) = &self.chosen { Some(key) } else { None }
+    }
+
+    /// The key, whose state changes from attempt to attempt, and the body for which it stands.
+    pub(crate) fn key_mut(&mut self) -> Option<(&mut Key, &Body)> {
+        if let Chosen::Key(key) = &mut self.chosen { Some((key, &self.body)) } else { None }
+    }
+
+    /// The transfer, if this is a *plain* one: a single transfer without an id or a key.
+    pub(crate) fn as_plain(&self) -> Option<Transfer> {
+        match (&self.body, &self.chosen) {
+            (Body::Transfer(transfer), Chosen::Nothing) => Some(*transfer),
+            _ => None,
+        }
+    }
+
+    /// Appends the block that asks a participant to execute the transaction, or to vote on it.
+    pub(super) fn put(&self, topology: &Topology, id: TxnId, shard: ShardId, out: &mut Vec<u8>) {
+        let shards = &self.participants[..];
+        let fingerprint = self.fingerprint();
+        let key = self.key().filter(|key| key.home() == shard).map(Key::encoded);
+        match (&self.body, fingerprint, shards) {
+            (Body::Transfer(one), Some(_), &[a, b]) => {
+                command::with_client_id::put_prepare(out, Range::one(id), [a, b], &[*one]);
+            }
+            (Body::Transfer(one), Some(_), _) => {
+                command::with_client_id::put_transfers(out, Range::one(id), &[*one])
+            }
+            (Body::Transfers(all) | Body::Post(all), ..) => {
+                let is_own = |account| topology.placement().home_of(account) == Some(shard);
+                let own: Vec<_> = all.iter().copied().filter(|t| is_own(t.from) || is_own(t.to)).collect();
+                command::put_transaction(out, id, shards, &own, fingerprint, key);
+            }
+            (single, ..) => command::put_transaction(out, id, shards, single.transfers(), fingerprint, key),
+        }
+    }
+}
+
+impl Transaction for NumberedTxn {
+    fn participants(&self) -> &Participants {
+        &self.participants
+    }
+
+    fn identity(&self) -> Identity {
+        match &self.chosen {
+            Chosen::Nothing => Identity::Anonymous,
+            Chosen::Id(id) => Identity::ClientId(*id),
+            Chosen::Key(key) => Identity::Key(key.home()),
+        }
+    }
+
+    fn block_bytes(&self) -> usize {
+        command::transaction_bytes(self.participants.len(), self.body.transfers().len())
+    }
+}
+
+impl Readiness for NumberedTxn {
+    fn needs(&self) -> Option<Needs> {
+        Some(Needs::only(match (&self.body, &self.chosen) {
+            (body, Chosen::Key(_)) => body.intent(0).feature(body.transfers().len()),
+            (Body::Transfer(_), _) => return None,
+            _ => Feature::Transactions,
+        }))
+    }
+
+    fn key_read_feature(&self) -> Feature {
+        Feature::KeyReads
+    }
+
+    fn accepted(&mut self, links: &Links) {
+        if let Some((key, _)) = self.key_mut() {
+            key.accepted(links);
+        }
+    }
+
+    fn await_ready(
+        &mut self,
+        now: Time,
+        since: Time,
+        links: &mut Links,
+        timeouts: &Timeouts,
+        limits: &Limits,
+        out: &mut Output,
+    ) -> Result<(), Stop> {
+        keyed::await_clock(now, self, since, links, timeouts, limits, out)
+    }
+
+    fn next_question(&self, links: &Links) -> Option<Time> {
+        keyed::next_clock_request(self.key()?, links)
+    }
+
+    fn retried(&mut self, reason: Option<Retry>) {
+        if let Some((key, _)) = self.key_mut() {
+            key.refused(reason == Some(Retry::NoRoomForKey));
+        }
+    }
+
+    fn resume(&mut self) {
+        self.restart_ttl(None);
+    }
+
+    /// The TTL of a reservation begins when it is sent, and nobody knows when a gate opens.
+    fn may_send_ahead(&self, now: Time, has_gate: bool, links: &Links, limits: &Limits) -> bool {
+        let home = &links[self.participants[0].index()];
+        !self.has_deadline() || !has_gate && keyed::exact_clock(now, home, limits).is_some()
+    }
+
+    fn send_ahead(&mut self, now: Time, links: &Links, limits: &Limits) {
+        if self.has_deadline() {
+            let clock = keyed::exact_clock(now, &links[self.participants[0].index()], limits);
+            self.restart_ttl(clock.map(|clock| clock.shows(now)));
+        }
+    }
+}

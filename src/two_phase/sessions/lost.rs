@@ -1,0 +1,90 @@
+//! Handles the votes of a shard that has closed the coordinator's session, or let it expire (T7).
+
+use crate::bank::Status;
+use crate::base::types::ShardId;
+use crate::base::types::{Reason, Time};
+use crate::two_phase::coordinator::Coordinator;
+use crate::two_phase::group::Group;
+use crate::two_phase::groups::Groups;
+use crate::two_phase::io::Output;
+use crate::two_phase::links::Links;
+use crate::two_phase::links::link::{Task, TaskKind};
+use crate::two_phase::retry;
+
+impl Coordinator {
+    /// Takes back the groups that were never sent, because their session is lost. They would keep
+    /// those of the next session waiting (Q1), until that one has expired as well.
+    pub(crate) fn withdraw_unsent(&mut self, now: Time) {
+        let is_unsent =
+            |group: &Group| group.first_sent.is_none() && group.home.is_none() && group.may_retry(0);
+        let unsent: Vec<u64> =
+            self.groups.iter().filter(|(_, group)| is_unsent(group)).map(|(id, _)| *id).collect();
+        for id in unsent {
+            self.links.cancel_group(id);
+            let group = self.groups.get_mut(&id).expect("it was just read");
+            for i in 0..group.tags.len() {
+                match group.guards {
+                    Some(_) => self.pipelines.0.put_off(group, i),
+                    None => retry::retry_at_once(now, group, i, &mut self.admission, &self.links),
+                }
+            }
+            self.finish(id);
+        }
+    }
+
+    /// Interprets a shard's votes if the coordinator's session was closed or has expired there.
+    /// Other votes stay as they are.
+    pub(crate) fn interpret_votes(
+        &mut self,
+        group_id: u64,
+        part: usize,
+        task: Task,
+        votes: Vec<Status>,
+        out: &mut Output,
+    ) -> Vec<Status> {
+        let group = &self.groups[&group_id];
+        let usual = |vote: &Status| matches!(vote, Status::Yes | Status::Committed | Status::Aborted(_));
+        if group.home.is_some() || votes.iter().all(usual) {
+            return votes;
+        }
+        let session = group.range.session;
+        let has_client_id = group.has_client_id();
+        let only_copy = matches!(task.kind, TaskKind::Execute { .. }) && task.copies == 1 && !has_client_id;
+        let expired = votes.contains(&Status::Expired);
+        if expired || votes.contains(&Status::Closed) {
+            self.session.leave(session, expired, out);
+        }
+        if !expired {
+            // No other coordinator sends this transaction, so a decision from before the only copy
+            // arrived belongs to another client's transaction with the same id.
+            let foreign = |vote| only_copy && matches!(vote, Status::YesCommitted | Status::YesAborted);
+            let own = |vote| if foreign(vote) { Status::Aborted(Reason::IdReused) } else { vote };
+            return votes.into_iter().map(own).collect();
+        }
+        if only_copy {
+            // T8: the only copy that this shard ever received came too late, so nothing was
+            // executed.
+            return vec![Status::Closed; votes.len()];
+        }
+        ask_others_again(group_id, part, &mut self.groups, &mut self.links);
+        votes
+    }
+}
+
+/// Asks the other participants again. Only a YES that is younger than the answer *expired*
+/// tells how the transaction ended (T7).
+fn ask_others_again(group_id: u64, part: usize, groups: &mut Groups, links: &mut Links) {
+    let Some(group) = groups.get_mut(&group_id) else { return };
+    group.fencing = true;
+    let over = |votes: &Option<Vec<Status>>| {
+        votes.as_ref().is_some_and(|votes| votes.iter().all(|vote| *vote != Status::Yes))
+    };
+    let others = (0..group.votes.len()).filter(|other| *other != part && !over(&group.votes[*other]));
+    let others: Vec<usize> = others.collect();
+    others.iter().for_each(|other| group.votes[*other] = None);
+    let shards: Vec<ShardId> = others.iter().map(|other| group.participants[*other]).collect();
+    for shard in shards {
+        links[shard.index()].remove_group(group_id);
+        links.add_task(shard, TaskKind::Fence { group: group_id });
+    }
+}
