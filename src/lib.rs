@@ -8,31 +8,33 @@
 //!
 //! # Map
 //!
+//! `docs/internals/code-walk.md` lists the files to read first, in order.
+//!
 //! The core is pure. It has no socket, file, thread, clock or random number, so the server, the
 //! simulator and the model checker run the same functions.
 //!
 //! * `paxos`: Multi-Paxos, which agrees on the log of one shard.
 //! * `two_phase`: the coordinator of two-phase commit across shards.
-//! * `bank`: the state that a log drives: accounts, locks, votes and sessions.
+//! * `bank`: the state that a log drives: the participant's votes and locks, and the accounts.
 //! * `shard`: one server's core, made of these three, and `drive::turn`, which runs it.
 //!
 //! A server adds disks and sockets:
 //!
 //! * `wal`: the write-ahead log and snapshots.
 //! * `journal`: the files that keep every event of named accounts, their index, and their readers.
-//! * `net`, `resp` and `api`: frames and connections, Redis' protocol, and the HTTP API.
-//! * `security`: encryption, certificates, and users with roles.
-//! * `admin`: the messages of operators, and a server's status.
-//! * `os`: every call that only Linux has.
-//! * `node`: the event loop, the gateway and the HTTP pages.
+//! * `net`: frames, connections, encryption and users, and the layouts of all messages.
+//! * `gateway`: Redis' protocol and the HTTP API, and the part of a server that serves them.
+//! * `node`: the event loop and the HTTP pages.
 //!
 //! Programs and people use it through these:
 //!
 //! * [`client`]: the library, with the names, requests and answers of [`ledger`].
-//! * `runner`: runs a `set_file` on a coordinator thread, which collects latency histograms.
-//! * `operate`: backup, restore, recovery, audit, import and export.
+//! * `runner`: runs a set file on a coordinator thread, which collects latency histograms.
+//! * `operate`: health, backup, restore, recovery, audit, import and export.
 //! * `cli`: the other commands, the prompt, and their output.
-//! * `trace`, `sim` and `bench`: recordings of messages, the simulator, and the benchmarks.
+//! * `sim` and `bench`: the simulator and the benchmarks.
+//!
+//! `base` has what all of them share, such as [`types`] and [`config`].
 //!
 //! # Rules
 //!

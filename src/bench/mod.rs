@@ -37,16 +37,14 @@ pub use drive::{End, Load, MAX_BATCH};
 
 use crate::base::config::{Locks, Settings, Topology};
 use crate::base::exit::{CommandError, Exit, ResultExt, cannot_be, deliver};
-use crate::base::print;
 use crate::base::print::layout::fold;
 use crate::base::print::progress;
-use crate::base::signals;
 use crate::base::types::NodeId;
+use crate::base::{print, signals};
 use crate::bench::draw::Source;
 use crate::bench::figures::{CLIENTS, Cost, Figures};
 use crate::bench::named::Twins;
-use crate::cli::build;
-use crate::cli::local;
+use crate::cli::{build, local};
 use crate::client::config_file::{self, ClusterConfig};
 use crate::operate::health::poll;
 use crate::operate::init::{InitArgs, init, port_stride};

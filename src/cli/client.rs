@@ -19,8 +19,7 @@ use crate::net::admin::connection;
 use crate::operate::configuration::{self, advise_start};
 use crate::operate::health::poll::is_down;
 use crate::runner::requests::took_effect;
-use crate::two_phase::Detail;
-use crate::two_phase::{Op, Outcome};
+use crate::two_phase::{Detail, Op, Outcome};
 
 /// Longer than the bank's own time-outs together.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);

@@ -8,10 +8,8 @@ use crossbeam::channel::Receiver;
 
 use crate::base::config::{Keep, Locks, Settings, Topology};
 use crate::base::exit::{CommandError, Exit, ResultExt, after_output};
-use crate::base::os;
-use crate::base::print;
 use crate::base::print::layout;
-use crate::base::signals;
+use crate::base::{os, print, signals};
 use crate::cli::demo;
 use crate::cli::output::tables;
 use crate::cli::prompt::{Ended, comment, interact};
@@ -25,8 +23,7 @@ use crate::runner::cluster::{Cluster, DataDir, Fleet, Processes, remove_server_d
 use crate::runner::json::Json;
 use crate::runner::report::{RowOutcome, RowReport, ServerState, SetReport};
 use crate::runner::set_file::{self, Commas, Mistake, Note, ParseError, SetFile, parse_sets, shape};
-use crate::runner::tracing;
-use crate::runner::{Factory, Options, Runner};
+use crate::runner::{Factory, Options, Runner, tracing};
 use crate::wal::{FileDisk, Identity, read_identity};
 
 /// How many transactions are in progress at the same time by default.

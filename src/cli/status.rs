@@ -8,10 +8,9 @@ use crossbeam::channel::Receiver;
 use serde_json::{Value, json};
 
 use crate::base::exit::{CommandError, Exit, after_output, deliver};
-use crate::base::print;
 use crate::base::print::layout::{Entry, Grid, Tone, fold};
-use crate::base::signals;
 use crate::base::types::{NodeId, Slot};
+use crate::base::{print, signals};
 use crate::net::admin::connection::AskError;
 use crate::net::admin::status::{Role, Status};
 use crate::net::connections::Context;

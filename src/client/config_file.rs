@@ -11,8 +11,7 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 
-use crate::base::config::Roster;
-use crate::base::config::{Keep, Locks, Settings, Timeouts, Topology, limits};
+use crate::base::config::{Keep, Locks, Roster, Settings, Timeouts, Topology, limits};
 use crate::base::types::NodeId;
 use crate::net::Address;
 use crate::net::connections::{Context, Endpoints};

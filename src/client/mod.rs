@@ -122,8 +122,7 @@ use crate::client::call::ClientIdOp;
 use crate::client::config_reload::ReloadedConfig;
 use crate::client::lanes::Lanes;
 use crate::client::relay::{Relay, Reply};
-use crate::two_phase::Detail;
-use crate::two_phase::{Op, Outcome};
+use crate::two_phase::{Detail, Op, Outcome};
 
 pub use crate::bank::numbered::statement::{End as StatementEnd, Movement, Statement};
 pub use crate::base::types::{AccountId, Reason, Transfer, TxnId};

@@ -58,9 +58,8 @@ use std::sync::Arc;
 use crossbeam::channel::{Receiver, Sender, bounded, unbounded};
 
 use crate::ledger::Unread;
-use crate::shard::NamedMessage;
 use crate::shard::drive::Ports;
-use crate::shard::{Event, Excerpt, Progress, Shard, Task};
+use crate::shard::{Event, Excerpt, NamedMessage, Progress, Shard, Task};
 use crate::two_phase::message::Response;
 use crate::wal::Disk;
 

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use crossbeam::channel::{Receiver, Select, Sender};
 
-use super::MAX_QUEUED_TASKS;
 use super::cold::Handover;
 use super::index::list_event;
 use super::keeper::{Job, News};
@@ -17,7 +16,7 @@ use super::order::{Ordered, Track};
 use super::ownership::Ownership;
 use super::run::{Record, Topic};
 use super::view::{Doubt, Source, View};
-use super::{excerpt, scans};
+use super::{MAX_QUEUED_TASKS, excerpt, scans};
 use crate::bank::named::{index_hash, reference_hash};
 use crate::base::types::ShardId;
 use crate::ledger::cost::Cost;

@@ -6,8 +6,7 @@
 use super::cold::events::EventCache;
 use super::run::{PageCache, Probe, Record, Topic};
 use super::view::{Doubt, Source, View};
-use crate::bank::command::Finding;
-use crate::bank::command::{self, Command, LedgerEntry};
+use crate::bank::command::{self, Command, Finding, LedgerEntry};
 use crate::bank::named::index_hashes;
 use crate::base::config::{Buckets, Placement};
 use crate::base::types::Value;

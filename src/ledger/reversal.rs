@@ -9,8 +9,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use smol_str::SmolStr;
 
 use crate::base::hash::sha256;
-use crate::ledger::Link;
-use crate::ledger::{Account, Date, Entry, EntryKind, Kind, Labels, NamedTransfer, Reading, Request, Stamp};
+use crate::ledger::{
+    Account, Date, Entry, EntryKind, Kind, Labels, Link, NamedTransfer, Reading, Request, Stamp,
+};
 
 /// Banks store these keys, and other ones would refund again, so their form never changes.
 const KEY_PREFIX: &str = "~reversal:";

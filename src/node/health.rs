@@ -7,8 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bank::named::SplitStatus;
-use crate::base::config::Rules;
-use crate::base::config::{Cut, Topology};
+use crate::base::config::{Cut, Rules, Topology};
 use crate::base::types::{NodeId, ShardId};
 use crate::net::admin::findings::{Finding, Kind, Severity};
 use crate::net::admin::growth::counted_clusters;

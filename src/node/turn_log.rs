@@ -19,8 +19,7 @@ use crate::net::admin::findings::{Finding, Kind};
 use crate::net::admin::growth::GrowthStatus;
 use crate::net::admin::status::{ClockDifferences, JournalStatus, Role, Status, VolumeStatus, Won, awaits};
 use crate::paxos::{self, Standing};
-use crate::shard::drive;
-use crate::shard::{self, Notice, Shard};
+use crate::shard::{self, Notice, Shard, drive};
 use crate::wal::{Disk, Wal};
 
 /// The maximum number of distinct disk faults that a server reports.

@@ -17,9 +17,6 @@ pub(crate) const STEP_DOWN_FOR_SHUTDOWN: &str = "it transfers leadership to anot
 pub(crate) const STEP_DOWN_ON_REQUEST: &str = "an operator has chosen another server";
 /// Why a slow leader steps down.
 pub(crate) const STEP_DOWN_FOR_SLOWNESS: &str = "it is too slow, and transfers leadership to another server";
-/// Why a leader steps down that cannot find old keys or statements.
-pub(crate) const STEP_DOWN_FOR_INDEX: &str =
-    "its journal is incomplete, and it transfers leadership to another server";
 
 impl Replica {
     /// Steps down if no slot is in flight; the clients of an open slot could not be told its

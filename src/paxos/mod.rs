@@ -1,35 +1,61 @@
 //! Multi-Paxos within one cluster: the replicated log of one shard.
 //!
-//! Sources: L. Lamport, "Paxos Made Simple" (2001), §2.2 for the two phases and §3 for running them
-//! over a sequence of slots; D. Ongaro, "Consensus: Bridging Theory and Practice" (2014), §9.6 for
-//! the pre-vote, §6.2 for check-quorum and §6.4 for confirming a read with a round of heartbeats.
+//! The servers of a cluster agree on a sequence of values, one for each *slot*. A value is a string
+//! of bytes whose meaning Paxos does not know. Every server is an acceptor and a learner, and at
+//! most one of them leads in any *ballot*. A majority is enough for everything, and any two
+//! majorities share a server. All of the protocol's safety comes from that shared server.
 //!
-//! A stable leader runs phase 1 once for all open slots. From then on each slot costs one accept
-//! round, and many slots are in flight. One part differs from the textbook: *state synchronisation
-//! in prepare*. `Prepare` and `Promise` carry how far each side has decided, a candidate proposes
-//! only after it has every slot that its quorum knows as decided, and an acceptor accepts a slot
-//! only after the slot before it *in that ballot*.
+//! # Electing a leader
 //!
-//! * **P1 Durable first.** Promises and acceptances leave through [`Output::after`], which the
-//!   driver releases only when all earlier records are on disk; so does a candidate's own
-//!   `Prepare`. The leader votes for its own proposals by a message to itself through the same
-//!   list. A restarted server finds its promise on disk and campaigns only above it, so it never
-//!   leads in a ballot of an earlier life.
-//! * **P2 One value per slot, ever.** A server's position counts in its current ballot only, from
-//!   its decided slot on. "Decided up to d" lets it apply slots up to min(d, position). Votes above
-//!   that remain until they are overwritten slot by slot. For each slot, a new leader proposes the
-//!   vote of the highest ballot in its quorum, or a no-op.
-//! * **P5 Reads.** [`Replica::begin_round`] starts one heartbeat round for all reads of a turn.
-//!   Once a majority has echoed it, the ballot was still in force after those reads arrived.
+//! A server that hears no leader for a while first asks the others whether they would follow it.
+//! This *pre-vote* changes nothing, so a server with a broken link cannot disturb a working leader.
+//! With a majority of consents, it picks a ballot above all that it has seen, and sends `Prepare`.
+//! That is phase 1, for all undecided slots at once.
 //!
-//! The moment of commit is `Replica::decide_accepted` in `commit.rs`: a leader counts the
-//! acceptances of its ballot and moves the decided slot.
+//! An acceptor that has promised no higher ballot writes a promise to its disk: it will accept
+//! nothing in a lower ballot. Its `Promise` tells how far it knows the log to be decided, and lists
+//! its votes beyond that. With promises from a majority, the candidate first fetches the decided
+//! slots that it lacks. For each later slot, it then proposes the value of the vote with the
+//! highest ballot, or a no-op if there is no vote. A value that a majority has accepted is among
+//! those votes, because the two majorities share a server. **So a new leader continues every value
+//! that may have been decided (P2),** even if the old leader died before it told anybody.
+//! `election.rs` has all of this.
 //!
-//! A server whose log has no space drops what it cannot write, as if the message had been lost;
+//! # Deciding a slot
+//!
+//! From then on, each slot costs one round, which is phase 2. The leader sends `Accept` with the
+//! next value, and many slots may be in flight. An acceptor takes the slots of a ballot in order,
+//! writes each to its disk, and answers `Accepted` with the last one (`replica.rs`). When a
+//! majority has accepted a slot, it is *decided*: `Replica::decide_accepted` in `commit.rs` is the
+//! moment of commit. Followers learn of it with the leader's next message.
+//!
+//! A follower's position counts in its current ballot only. "Decided up to d" therefore lets it
+//! apply slots up to the lower of d and that position. Its votes beyond remain until the new leader
+//! overwrites them slot by slot, because a later election may still need them.
+//!
+//! # Disks and crashes
+//!
+//! **No server vouches for something that a crash could make it forget (P1).** Promises and
+//! acceptances leave through [`Output::after`], which the driver releases only when all earlier
+//! records are on disk. So does a candidate's own `Prepare`, and the leader votes for its own
+//! proposals by a message to itself through the same list. A restarted server finds its promise on
+//! disk and campaigns only above it, so it never leads in a ballot of an earlier life.
+//!
+//! A server whose log has no space drops what it cannot write, as if the message had been lost.
 //! [`disk_space`] defines the order in which the last bytes are spent.
+//!
+//! # Reads
+//!
+//! A leader may have been replaced without knowing it. [`Replica::begin_round`] therefore starts
+//! one heartbeat round for all reads of a turn. Once a majority has echoed it, the ballot was still
+//! in force after those reads arrived (P5).
 //!
 //! Deliberately absent: the meaning of values, clients, disks, clocks and random numbers. The
 //! driver supplies the last two.
+//!
+//! Sources: L. Lamport, "Paxos Made Simple" (2001), §2.2 for the two phases and §3 for running them
+//! over a sequence of slots; D. Ongaro, "Consensus: Bridging Theory and Practice" (2014), §9.6 for
+//! the pre-vote, §6.2 for check-quorum and §6.4 for confirming a read with a round of heartbeats.
 
 mod absence;
 mod commit;

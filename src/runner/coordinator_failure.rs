@@ -7,8 +7,7 @@ use super::{Ask, BARRIER_TIMEOUT, Runner, SetRun, start_client};
 use crate::base::exit::CommandError;
 use crate::base::types::{AccountId, Reason};
 use crate::runner::report::{CoordinatorFailure, Scope};
-use crate::two_phase::Detail;
-use crate::two_phase::{Op, Outcome};
+use crate::two_phase::{Detail, Op, Outcome};
 
 /// A transaction whose coordinator has died.
 pub(super) struct Orphan {

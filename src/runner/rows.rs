@@ -4,8 +4,7 @@ use crate::bank::command::{Intent, Ttl};
 use crate::runner::coordinator_thread::{Row, Segment};
 use crate::runner::report::{Performance, Refusal, RowOutcome, RowReport};
 use crate::runner::set_file::{Action, Command, Keyed};
-use crate::two_phase::Detail;
-use crate::two_phase::{Op, Outcome};
+use crate::two_phase::{Detail, Op, Outcome};
 
 /// A transfer or a read, as the coordinator thread takes it.
 pub(super) fn for_coordinator(row: &RowReport, tag: u64) -> Row {

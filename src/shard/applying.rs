@@ -1,7 +1,8 @@
-//! Advances the bank, by decided slots or by a snapshot, together with the parts that follow it.
+//! Applies decided slots to the bank, and answers the requests in them.
 
-use crate::bank::{Bank, Effects, command};
-use crate::base::types::{Slot, SnapshotInfo, Time, Value};
+use crate::bank::{Effects, command};
+use crate::base::types::{Slot, Time, Value};
+use crate::shard::hooks::Hooks;
 use crate::shard::proposing::requests::{Batch, Requester};
 use crate::shard::{Event, Output, Shard};
 use crate::two_phase::message::Response;
@@ -19,24 +20,19 @@ impl Shard {
             let slot = self.bank.applied().next();
             let (_, value) = self.replica.entry(slot).expect("P2: a decided slot has its value in the log");
             let value = value.clone();
-            let head = self.bank.ledger().head();
-            let cuts = self.bank.ledger().map().cuts().len();
+            let before = self.before_slot();
             self.bank.apply(slot, &value, &mut effects);
             if effects.newer_rules.is_some() {
                 out.newer_rules = effects.newer_rules.take();
                 return;
             }
             self.comparison.applied(slot, self.bank.digest());
-            // G4: the child gets the cut only after it is confirmed.
-            if self.bank.ledger().map().cuts().len() > cuts {
-                self.comparison.report(slot, self.bank.digest());
-            }
+            self.after_slot(before, &effects);
             if let Some(witness) = self.rollback.witness_mut().filter(|_| slot == Slot(1)) {
                 witness.founded(self.bank.digest());
             }
             self.snapshot_schedule.applied(&self.bank, &value);
             self.commit_list.applied(slot, &effects.history);
-            self.journal.0.applied(slot, head, self.bank.ledger().head(), effects.events.bytes());
             committed += effects.commits;
             half_commits += self.half_commits(&effects);
             aborted.append(&mut effects.tally.aborted);
@@ -107,50 +103,5 @@ impl Shard {
             }
         }
         out.events.push(Event::Led { slot, transactions, latency: now.since(batch.proposed) });
-    }
-
-    /// Hands out the snapshot of this server's own state once it may be written.
-    pub(super) fn begin_snapshot(&mut self, out: &mut Output) {
-        let Some((confirmed, _)) = self.comparison.confirmed() else { return };
-        if out.snapshot.is_none()
-            && let Some(image) = self
-                .snapshot_schedule
-                .take_confirmed(confirmed.min(self.commit_list.written()), self.journal.0.progress().synced)
-        {
-            out.snapshot = Some((image, false));
-        }
-    }
-
-    /// Notes that the newest durable snapshot has changed. If it came from another server, this
-    /// server continues from it; P1 forbids that any earlier. `None` means that a snapshot turned
-    /// out to be damaged.
-    pub(super) fn on_snapshot(&mut self, now: Time, info: Option<SnapshotInfo>, out: &mut Output) {
-        self.snapshots.set_saved(info);
-        let Some(info) = info else { return };
-        let Some(bank) = self.snapshots.take_received(info.slot) else {
-            return;
-        };
-        // Entries may have arrived since, from a server that still had them.
-        if bank.applied() > self.replica.decided() && !self.replica.is_leader() {
-            self.install(now, bank, out);
-        }
-    }
-
-    /// Replaces the bank by that of a snapshot from another server.
-    pub(super) fn install(&mut self, now: Time, bank: Bank, out: &mut Output) {
-        let slot = bank.applied();
-        let confirmed = self.confirmed_slot();
-        self.commit_list.jump(confirmed, slot);
-        self.journal.0.jump(confirmed, bank.ledger().head());
-        self.comparison.applied(slot, bank.digest());
-        let replaced = std::mem::replace(&mut self.bank, bank);
-        self.snapshots.free_later(replaced.image(self.settings.limits.piece_bytes));
-        self.snapshot_schedule.jumped(&self.bank);
-        let members: Vec<_> = self.bank.members().iter().map(|(server, member)| (*server, *member)).collect();
-        for (server, member) in members {
-            self.replica.readmit(now, server, member, &mut out.paxos);
-        }
-        self.replica.install(now, slot, &mut out.paxos);
-        out.events.push(Event::SnapshotInstalled { slot });
     }
 }

@@ -8,7 +8,8 @@
 //!
 //! [`Shard`] is composed of parts that keep their state private and receive what they need as
 //! arguments. It only connects them: for a turn in this file, and otherwise in `serving`,
-//! `proposing`, `applying`, `leadership` and `recovery`. Its read-only methods are in `status`.
+//! `proposing`, `applying`, `leadership` and `recovery`. Its read-only methods are in `status`, and
+//! `hooks` lists what only named accounts add.
 //!
 //! Deliberately absent: sockets, files, clocks, threads and random numbers.
 
@@ -16,10 +17,10 @@ mod applying;
 mod digests;
 pub mod drive;
 pub mod history;
+mod hooks;
 mod io;
 mod jitter;
 mod leadership;
-mod message;
 pub(crate) mod named;
 pub(crate) mod numbered;
 mod proposing;
@@ -44,9 +45,8 @@ use crate::shard::leadership::learners::Readmissions;
 use crate::shard::leadership::peer_timeouts::Pace;
 use crate::shard::leadership::rule_upgrade::RuleChanges;
 use crate::shard::leadership::slow_leader::SlowLeaderDetector;
-use crate::shard::named::journal::{IndexReport, JournalState, Orders};
-use crate::shard::named::wall_clock::WallClocks;
-use crate::shard::numbered::growth::{propose_growth, propose_split};
+use crate::shard::named::hooks::propose_split;
+use crate::shard::numbered::growth::propose_growth;
 use crate::shard::numbered::key_clock::KeyClock;
 use crate::shard::proposing::requests::{ProposalQueue, Requester};
 use crate::shard::proposing::space::refuse_for_space;
@@ -62,7 +62,6 @@ use crate::two_phase::{self, Coordinator};
 
 pub(crate) use crate::shard::history::commit_list::{CommitList, Run};
 pub(crate) use crate::shard::named::books::Task;
-use crate::shard::named::copying::Copier;
 pub(crate) use crate::shard::named::journal::{Excerpt, Tail};
 pub use crate::shard::named::journal::{Notice, Piece, Progress};
 pub use crate::shard::numbered::growth::UnlistedCluster;
@@ -71,8 +70,10 @@ pub(crate) use crate::shard::snapshots::schedule::SnapshotSchedule;
 pub(crate) use crate::shard::snapshots::transfer::ReadPiece;
 pub(crate) use crate::shard::witness::rollback_detection::Rollback;
 pub use digests::{Digests, Divergence};
-pub use io::{Event, Input, Output};
-pub use message::{NamedMessage, PeerMessage};
+use hooks::Hooks;
+pub use io::{Event, Input, NamedMessage, Output, PeerMessage};
+use named::Services;
+pub(crate) use named::hooks::STEP_DOWN_FOR_INDEX;
 
 /// The core of one server. See the module documentation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -86,12 +87,11 @@ pub struct Shard {
     scratch: Incidental<Effects>,
     comparison: Comparison,
     commit_list: CommitList,
-    journal: Incidental<JournalState>,
+    services: Services,
     snapshot_schedule: SnapshotSchedule,
     snapshots: SnapshotTransfer,
     recoverer: Coordinator,
     rule_changes: RuleChanges,
-    wall_clocks: WallClocks,
     rollback: RollbackDetector,
     /// Whether this server is about to stop.
     leaving: bool,
@@ -107,8 +107,6 @@ pub struct Shard {
     session_expiry: SessionExpiry,
     readmissions: Readmissions,
     slow_leader: SlowLeaderDetector,
-    /// The model checker splits no shard.
-    copier: Incidental<Copier>,
 }
 
 /// The parts of a server that a restart computes from the log, beside the bank.
@@ -148,13 +146,12 @@ impl Shard {
             scratch: Incidental::default(),
             comparison: Comparison::new(me, servers, &timeouts, limits::DIGEST_SLOTS),
             commit_list: CommitList::new(bank.applied(), limits::DIGEST_SLOTS),
-            journal: Incidental::default(),
             snapshot_schedule: SnapshotSchedule::new(&Limits::default(), &bank),
+            services: Services::default(),
             snapshots: SnapshotTransfer::default(),
             bank,
             recoverer,
             rule_changes: RuleChanges::default(),
-            wall_clocks: WallClocks::default(),
             rollback: RollbackDetector::default(),
             leaving: false,
             handover: None,
@@ -166,7 +163,6 @@ impl Shard {
             session_expiry: SessionExpiry::default(),
             readmissions: Readmissions::default(),
             slow_leader: SlowLeaderDetector::default(),
-            copier: Incidental::default(),
         }
         .with_roster(roster, now)
     }
@@ -184,7 +180,7 @@ impl Shard {
         saved: Option<SnapshotInfo>,
         Replayed { snapshot_schedule, commit_list, tail }: Replayed,
     ) -> Shard {
-        self.journal.0 = JournalState::new(tail);
+        self.services = Services::new(tail);
         Shard { snapshots: SnapshotTransfer::new(saved), snapshot_schedule, commit_list, ..self }
     }
 
@@ -207,11 +203,6 @@ impl Shard {
         let Settings { me, topology, roster, timeouts, .. } = self.settings;
         let witness = Witness::new(me, (topology, roster), &timeouts, start);
         Shard { rollback: RollbackDetector::new(witness), ..self }
-    }
-
-    /// Notes the progress of the keeper, and takes out the work for it and for the reader.
-    pub(crate) fn journal_orders(&mut self, progress: Progress) -> Orders {
-        self.journal.0.take_orders(progress, self.confirmed_slot(), &self.snapshot_schedule)
     }
 
     /// The waiting requests whose keys have yet to be searched for in the index, in order (J3).
@@ -243,10 +234,10 @@ impl Shard {
             self.comparison.next_deadline(),
             self.session_expiry.next_deadline(&self.replica),
             self.key_clock.next_deadline(&self.bank, &self.settings),
-            self.wall_clocks.next_report(&self.bank, &self.settings),
+            self.services.wall_clocks.next_report(&self.bank, &self.settings),
             self.slow_leader.next_deadline(),
             self.handover.map(|handover| handover.until),
-            self.copier.0.next_deadline(),
+            self.services.copier.0.next_deadline(),
             self.rollback.next_deadline(),
         ];
         let replica =
@@ -275,7 +266,7 @@ impl Shard {
         self.follow_leadership(now, out);
         self.apply_decided(now, out);
         if turn_ends {
-            self.confirm_for_journal(now);
+            self.after_turn(now);
             self.comparison.turn_end(now, out);
             self.rollback.testify(now, &self.replica, self.bank.ledger().map(), out);
             self.begin_snapshot(out);
@@ -313,7 +304,7 @@ impl Shard {
             }
             Input::Timeouts(others) => self.keep_pace(now, &others),
             Input::Testimony(testimony) => self.on_testimony(now, &testimony, out),
-            Input::WallTime(wall) => self.wall_clocks.read_own(now, wall, &self.settings),
+            Input::WallTime(wall) => self.services.wall_clocks.read_own(now, wall, &self.settings),
             Input::Timer { random } => {
                 self.jitter = Jitter::new(random);
                 self.check_own_speed(now, out);
@@ -323,7 +314,7 @@ impl Shard {
             }
             Input::FreeSpace(bytes) => {
                 self.commit_list.secure();
-                let free = self.journal.0.limit_free_space(bytes, &self.settings.limits);
+                let free = self.services.journal.0.limit_free_space(bytes, &self.settings.limits);
                 self.replica.set_free_space(now, free, &mut out.paxos);
             }
             Input::Snapshot(info) => self.on_snapshot(now, info, out),
@@ -355,7 +346,7 @@ impl Shard {
     fn peer_message(&mut self, now: Time, from: NodeId, message: PeerMessage, out: &mut Output) {
         match message {
             PeerMessage::Named(message) => return self.on_named_message(now, from, message),
-            PeerMessage::Paxos(Message::Prepare(_)) => self.wall_clocks.report_at_once(),
+            PeerMessage::Paxos(Message::Prepare(_)) => self.services.wall_clocks.report_at_once(),
             _ => {}
         }
         match self.rollback.pass_or_defer(from, message) {
@@ -368,16 +359,6 @@ impl Shard {
                 self.replica.note_alive(now, from);
             }
             _ => {}
-        }
-    }
-
-    fn on_named_message(&mut self, now: Time, from: NodeId, message: NamedMessage) {
-        match message {
-            NamedMessage::WallTime(wall) => self.wall_clocks.read_peer(now, from, wall, &self.settings),
-            NamedMessage::Indexed { position, has_cold_files } => {
-                self.journal.0.reported(from, IndexReport { at: now, indexed: position, has_cold_files });
-            }
-            NamedMessage::Journal(bytes) => self.journal.0.forward(from, bytes),
         }
     }
 
@@ -419,13 +400,7 @@ impl Shard {
         self.recovery_step(now, two_phase::Input::TurnEnd, out);
         let role = self.role(now);
         self.key_clock.propose_tick(now, role, &self.bank, &self.settings, &mut self.requests);
-        self.report_to_peers(now, out);
-        self.wall_clocks.end_turn(now, role, &self.bank, &self.settings, &mut self.requests);
-        self.journal.0.follow_index(now, role, self.bank.ledger(), &self.settings, &mut self.requests);
-        let ledger = self.bank.ledger();
-        let copy = ledger.copy_status().filter(|_| role.is_established && !role.is_stepping_down);
-        let keeps_up = copy.is_some() && self.journal.0.index_keeps_up(ledger, &self.settings.limits);
-        self.copier.0.end_turn(now, copy, keeps_up, &self.settings, &mut self.requests, out);
+        self.before_proposing(now, role, out);
         let reserve = self.settings.limits.reserve_bytes;
         for (requester, response) in refuse_for_space(now, &mut self.requests, &self.replica, reserve, out) {
             self.reply(now, requester, response, out);
@@ -458,19 +433,10 @@ impl Shard {
         self.replica.set_heartbeat_interval(now, pace.heartbeat);
         self.comparison.set_pace(pace.heartbeat);
         self.witness_mut().into_iter().for_each(|witness| witness.set_pace(now, pace.heartbeat));
-        self.wall_clocks.report_at_once();
+        self.services.wall_clocks.report_at_once();
         if let Some(after) = pace.session_idle.filter(|_| pace.session_idle < before.session_idle) {
             // The last signs of life came at the slower pace.
             self.session_expiry.count_all_as_used(now, after);
-        }
-    }
-
-    /// Tells the peers about this server's wall clock and index, if that is due.
-    fn report_to_peers(&mut self, now: Time, out: &mut Output) {
-        let Some(clock) = self.wall_clocks.take_report(now, &self.bank, &self.settings) else { return };
-        for report in [clock].into_iter().chain(self.journal.0.index_report(&self.bank)) {
-            let peers = self.settings.topology.roster().peers_of(self.settings.me);
-            out.peers.extend(peers.map(|peer| (peer, report.clone().into())));
         }
     }
 
@@ -495,15 +461,6 @@ impl Shard {
     fn compare_digests(&mut self) {
         if self.may_report_digest() {
             self.comparison.report(self.bank.applied(), self.bank.digest());
-        }
-    }
-
-    /// Asks for a confirmation while the journal is not whole (J2). The events that it needs may
-    /// wait for one, here or at a peer, and an idle bank never reaches the next agreed slot.
-    fn confirm_for_journal(&mut self, now: Time) {
-        let applied = self.bank.applied();
-        if self.confirmed_slot() < applied && !self.has_whole_journal() && self.may_report_digest() {
-            self.comparison.hurry(now, applied, self.bank.digest());
         }
     }
 

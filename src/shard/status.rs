@@ -1,7 +1,5 @@
 //! What drivers, monitoring and tests can read from the core of a server.
 
-use std::time::Duration;
-
 use crate::bank::Bank;
 use crate::base::config::{Limits, Timeouts, Topology};
 use crate::base::types::{NodeId, ShardId, Slot, SnapshotInfo, Time};
@@ -9,7 +7,7 @@ use crate::paxos::Replica;
 use crate::paxos::disk_space::record_bytes;
 use crate::shard::numbered::key_limit::keys_in_use;
 use crate::shard::witness::{Condition, Witness};
-use crate::shard::{Piece, Progress, Rollback, Run, Shard};
+use crate::shard::{Rollback, Run, Shard};
 
 impl Shard {
     pub fn id(&self) -> NodeId {
@@ -79,37 +77,6 @@ impl Shard {
         let sessions = self.recoverer.retiring_bytes() + self.session_expiry.demand();
         let own = sessions + self.commit_list.demand() + self.replica.demand();
         self.settings.limits.reserve_bytes + queued + own
-    }
-
-    /// What the clock of each server of the cluster shows now, as far as recent readings tell.
-    pub fn wall_clocks(&self, now: Time) -> impl Iterator<Item = (NodeId, u64)> + '_ {
-        self.wall_clocks.times(now, &self.settings)
-    }
-
-    /// The latest time that a majority of the clocks has reached.
-    pub(crate) fn agreed_wall_time(&self, now: Time) -> Option<u64> {
-        self.wall_clocks.majority_time(now, &self.settings)
-    }
-
-    /// How far the two clocks of the cluster are apart that differ most.
-    pub fn clock_difference(&self, now: Time) -> Duration {
-        let times = || self.wall_clocks(now).map(|(_, wall)| wall);
-        Duration::from_nanos(times().max().unwrap_or_default() - times().min().unwrap_or_default())
-    }
-
-    /// The newest events, in order. The files have all earlier ones, unless they lack some.
-    pub fn unwritten_events(&self) -> impl Iterator<Item = &Piece> {
-        self.journal.0.unwritten_events()
-    }
-
-    /// How far the journal is written and indexed.
-    pub fn journal_progress(&self) -> Progress {
-        self.journal.0.progress()
-    }
-
-    /// Whether this server has its whole journal, and finds every key that the state has forgotten.
-    pub fn has_whole_journal(&self) -> bool {
-        self.journal.0.is_whole(self.bank.ledger())
     }
 
     /// The newest durable snapshot on this server's disk.

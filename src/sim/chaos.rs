@@ -21,8 +21,7 @@ use crate::sim::serializability::ledger::Transcript;
 use crate::sim::splits::Operator;
 use crate::sim::trace::Trace;
 use crate::sim::world::{Options, World};
-use crate::two_phase::Detail;
-use crate::two_phase::{Op, Outcome};
+use crate::two_phase::{Detail, Op, Outcome};
 
 /// Virtual time within which everything must come to rest after the world has healed.
 pub(super) const REST_LIMIT_US: u64 = 60_000_000;

@@ -14,9 +14,8 @@ use crate::sim::coverage::Seen;
 use crate::sim::network::{Packet, Place};
 use crate::sim::text;
 use crate::sim::world::{Options, SPIN_LIMIT, World};
-use crate::two_phase::Detail;
 use crate::two_phase::message::Request;
-use crate::two_phase::{self, Coordinator, Found, Op, Outcome, PipelineId, PipelineMode};
+use crate::two_phase::{self, Coordinator, Detail, Found, Op, Outcome, PipelineId, PipelineMode};
 
 /// The size of a request without its blocks, roughly.
 const REQUEST_BYTES: usize = 30;

@@ -4,8 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::bank::command::ShardTime;
-use crate::bank::command::{Intent, Ttl};
+use crate::bank::command::{Intent, ShardTime, Ttl};
 use crate::bank::numbered::transaction;
 use crate::base::types::{AccountId, KeyText, Transfer, Transfers};
 use crate::sim::chaos::Run;

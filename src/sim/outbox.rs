@@ -1,13 +1,12 @@
 //! Collects the outputs of a turn. The model checker and tests use the same type.
 
 use crate::base::types::{ClientId, NodeId, Time};
-use crate::paxos::{self};
-use crate::shard;
 use crate::shard::PeerMessage;
 use crate::shard::drive::Ports;
 use crate::shard::witness::Testimony;
 use crate::two_phase::message::{Request, Response};
 use crate::wal::CommitStats;
+use crate::{paxos, shard};
 
 #[derive(Debug)]
 pub enum Sent {

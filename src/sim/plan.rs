@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::base::config::limits::CLIENT_BUFFER_BYTES;
-use crate::base::config::rules::LEVEL_OF_0_2;
-use crate::base::config::rules::LEVEL_OF_0_3;
+use crate::base::config::rules::{LEVEL_OF_0_2, LEVEL_OF_0_3};
 use crate::base::config::{Limits, Timeouts, Topology};
 use crate::base::types::AccountId;
 use crate::sim::network::Weather;

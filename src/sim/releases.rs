@@ -3,13 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::bank::command::Intent;
-use crate::bank::command::{self, Command};
-use crate::base::config::rules::Feature;
-use crate::base::config::rules::HIGHEST_LEVEL;
-use crate::base::config::rules::LEVEL_OF_0_2;
-use crate::base::config::rules::LEVEL_OF_0_3;
-use crate::base::config::rules::LEVEL_OF_0_4;
+use crate::bank::command::{self, Command, Intent};
+use crate::base::config::rules::{Feature, HIGHEST_LEVEL, LEVEL_OF_0_2, LEVEL_OF_0_3, LEVEL_OF_0_4};
 use crate::base::config::{Limits, Locks, Timeouts};
 use crate::base::types::{NodeId, Time, Value};
 use crate::paxos::Message;

@@ -3,23 +3,19 @@
 use std::io;
 
 use crate::base::types::{NodeId, SnapshotInfo};
-use crate::paxos::leadership_transfer::{
-    STEP_DOWN_FOR_INDEX, STEP_DOWN_FOR_SHUTDOWN, STEP_DOWN_FOR_SLOWNESS,
-};
+use crate::paxos::leadership_transfer::{STEP_DOWN_FOR_SHUTDOWN, STEP_DOWN_FOR_SLOWNESS};
 use crate::paxos::membership::{LOST_DISK_PROMISED, LOST_DISK_VOUCHED};
 use crate::paxos::replica::{STEP_DOWN_FOR_FORGOTTEN_VOTES, STEP_DOWN_FOR_NO_QUORUM, STEP_DOWN_FOR_SPACE};
 use crate::paxos::{self, Message};
-use crate::shard;
-use crate::shard::NamedMessage;
-use crate::shard::PeerMessage;
+use crate::shard::{NamedMessage, PeerMessage, STEP_DOWN_FOR_INDEX};
 use crate::sim::coverage::Seen;
 use crate::sim::disk::SimDisk;
 use crate::sim::outbox::{Outbox, Sent};
 use crate::sim::server::Running;
 use crate::sim::world::World;
-use crate::two_phase;
 use crate::two_phase::message::{Refusal, Response};
 use crate::wal::Wal;
+use crate::{shard, two_phase};
 
 /// The properties of a server before a turn that decide what the turn counts as.
 pub(crate) struct Before {

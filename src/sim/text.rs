@@ -1,13 +1,11 @@
 //! Short descriptions of messages for logs, with the transactions that they contain.
 
-use crate::bank::command::Span;
-use crate::bank::command::{self, Command, Range};
+use crate::bank::command::{self, Command, Range, Span};
 use crate::bank::{BlockResult, Fingerprint, Note, Status};
 use crate::base::config::Rules;
 use crate::base::types::{ShardId, Slot, TxnId, Value, Vote};
 use crate::paxos::Message;
-use crate::shard::NamedMessage;
-use crate::shard::PeerMessage;
+use crate::shard::{NamedMessage, PeerMessage};
 use crate::two_phase::Detail;
 use crate::two_phase::message::{Refusal, Request, Response};
 

@@ -4,9 +4,7 @@
 use std::io;
 
 use crate::base::types::{NodeId, Origin, Slot, Time};
-use crate::shard::PeerMessage;
-use crate::shard::drive;
-use crate::shard::{self, Input};
+use crate::shard::{self, Input, PeerMessage, drive};
 use crate::sim::checker::Observed;
 use crate::sim::coverage::Seen;
 use crate::sim::disk::{FaultyLog, OverwriteFault};

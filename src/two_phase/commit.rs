@@ -6,16 +6,12 @@
 //! them have confirmed it (T7).
 
 use crate::base::types::{NodeId, Reason, Time, TxnId};
-use crate::two_phase::admission::readiness::Readiness;
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::group::{Group, Verdict};
 use crate::two_phase::io::{Event, Output};
 use crate::two_phase::links::Links;
-use crate::two_phase::links::cuts;
 use crate::two_phase::links::link::TaskKind;
-use crate::two_phase::op::Outcome;
 use crate::two_phase::transaction::Block;
-use crate::two_phase::transaction::Transaction;
 
 impl Coordinator {
     /// Takes every step that the present votes of a group allow.

@@ -1,27 +1,20 @@
 //! The coordinator's state, and its single entry point.
 
-use std::sync::Arc;
-
-use smol_str::SmolStr;
-
 use crate::bank::client_id_window;
 use crate::bank::command::Range;
-use crate::bank::numbered::transaction::check_form;
 use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Cut, Limits, Placement, Roster, Timeouts, Topology};
-use crate::base::types::{AccountId, Incidental, NodeId, Reason, Session, ShardId, Time, Transfer};
+use crate::base::types::{Incidental, NodeId, Session, ShardId, Time};
 use crate::two_phase::admission::level_gate;
 use crate::two_phase::admission::queue::{AdmissionQueue, Work};
 use crate::two_phase::admission::readiness::Readiness;
 use crate::two_phase::groups::Groups;
 use crate::two_phase::io::{Input, Output, PipelineId};
-use crate::two_phase::kinds::Txn;
 use crate::two_phase::links::Links;
 use crate::two_phase::links::link::{ShardLink, TaskKind};
 use crate::two_phase::numbered::account_discovery::KnownAccounts;
-use crate::two_phase::op::{Found, Op, Outcome};
+use crate::two_phase::op::Op;
 use crate::two_phase::order::{Held, Pipelines, Place};
-use crate::two_phase::reads::Question;
 use crate::two_phase::reads::Reads;
 use crate::two_phase::reads::waiters::Waiters;
 use crate::two_phase::recovery::{InDoubt, Recoveries};
@@ -29,9 +22,6 @@ use crate::two_phase::retry::Retrier;
 use crate::two_phase::sessions::clients::ClientSessions;
 use crate::two_phase::sessions::expiry::Retirements;
 use crate::two_phase::sessions::own::OwnSession;
-use crate::two_phase::transaction::Block;
-use crate::two_phase::transaction::Participants;
-use crate::two_phase::transaction::Transaction;
 
 /// Drives transactions across shards. [`crate::two_phase`] describes the path of a transfer
 /// through it.

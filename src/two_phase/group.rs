@@ -2,19 +2,16 @@
 //! them in one request, and each transaction has its own verdict. They share retries and fences: if
 //! one of them is unknown, the others usually are, too.
 
-use crate::bank::KeyAnswer;
-use crate::bank::command::{self, GuardBlock, Range};
-use crate::bank::{Fingerprint, Note, Status};
+use crate::bank::command::{self, Range};
+use crate::bank::{Fingerprint, KeyAnswer, Note, Status};
 use crate::base::config::Topology;
 use crate::base::types::{Reason, ShardId, Time};
-use crate::two_phase::admission::readiness::Readiness;
 use crate::two_phase::io::{Answer, Output, Retries};
 use crate::two_phase::kinds::{Contents, Txn};
 use crate::two_phase::links::Links;
 use crate::two_phase::links::link::{BlockCount, ShardLink};
 use crate::two_phase::op::Outcome;
-use crate::two_phase::order::{self, Guards};
-use crate::two_phase::transaction::Transaction;
+use crate::two_phase::order::Guards;
 use crate::two_phase::transaction::{Address, Block, Votes};
 
 /// The decision on one transaction of a group.

@@ -1,22 +1,11 @@
 //! The inputs and outputs of a coordinator.
 
 use std::collections::BTreeSet;
-use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
-
-use serde::{Deserialize, Serialize};
-use smol_str::SmolStr;
 
 use crate::bank::Fingerprint;
 use crate::bank::command::Span;
-use crate::bank::command::{Intent, Ttl};
-use crate::bank::numbered::statement::Statement;
-use crate::base::types::{
-    AccountId, Ballot, KeyText, NodeId, Reason, Session, ShardId, Time, Transfer, Transfers, TxnId, Value,
-};
-use crate::two_phase::Detail;
-use crate::two_phase::links::servers::Reach;
+use crate::base::types::{Ballot, NodeId, Session, ShardId, Time, TxnId};
 use crate::two_phase::message::{Request, Response};
 use crate::two_phase::op::{Op, Outcome};
 

@@ -1,78 +1,70 @@
-//! Two-phase commit across shards. The votes are the only record of the decision, so no
-//! coordinator's death can lose it.
+//! Two-phase commit across shards: the coordinator. The other half of the protocol is the
+//! [participant](crate::bank::participant), which is a part of each shard's replicated state.
 //!
-//! The design follows J. Gray and L. Lamport, "Consensus on Transaction Commit" (2006): Paxos
-//! decides the vote of each participant, so no crash blocks the others. Here, a vote is a
-//! write-once register in the participant's log.
+//! In textbook two-phase commit, the coordinator logs the decision, and participants that have
+//! voted YES are stuck while it is down. Here the coordinator logs nothing. Each vote is a
+//! write-once *register* in the Paxos log of its shard, and **a transaction is committed if and
+//! only if every participant's register is YES (T1, T2).** The coordinator only asks for the votes
+//! and spreads the result, and anybody else can do the same. The design follows J. Gray and L.
+//! Lamport, "Consensus on Transaction Commit" (2006).
 //!
-//! # The path of a transaction
+//! # The two phases
 //!
-//! 1. `Coordinator::submit` (`coordinator.rs`) turns an operation into a valid `Txn`
-//!    (`transaction.rs`): a body, which says what happens to the accounts, and an identity, which
-//!    is an id, a key or nothing.
-//! 2. The transaction waits in the admission queue until it has all that it needs. `admission.rs`
-//!    lists these needs. A plain transfer needs only a sequence number.
-//! 3. **Prepare.** At the end of the turn, `form_groups` (`prepare.rs`) forms *groups*: consecutive
-//!    transactions with the same participants. A group gets one *task* for each participant, which
-//!    asks that shard to execute or to vote.
-//! 4. `flush` (`send.rs`) sends the tasks of each shard to its leader, as blocks of one request.
-//!    The plain transfers of a group share a block, and so do transactions of named accounts. Any
-//!    other transaction has one of its own.
-//! 5. `on_response` (`responses.rs`) finds the tasks that a response belongs to. `on_votes`
-//!    (`prepare.rs`) stores the votes in the group.
-//! 6. **Commit.** `evaluate` (`commit.rs`) acts on the votes. Once all are known, `decide` answers
-//!    the clients and adds a task for each participant with the outcome (T2, T3).
-//! 7. When every participant has confirmed the outcome, `finish` forgets the group, and the marks
-//!    may pass its transactions (T7).
+//! **Prepare.** A transaction gets an id, which is the next sequence number of the coordinator's
+//! *session*. Consecutive transactions with the same participants form a *group*, and share their
+//! messages. The coordinator asks the leader of each participant for its votes (`prepare.rs`). The
+//! leader puts that request into its log. When the slot is decided, each server of the shard checks
+//! the accounts, and either locks them and votes YES, or votes NO. A request that is sent again
+//! finds the register, and gets the same answer.
 //!
-//! A transaction inside one shard takes the same path and ends at step 6. For the coordinator, a
-//! new kind of transaction is a new `Body` in `transaction.rs`, and an operation that `submit`
-//! turns into it.
+//! **Commit.** With all votes, the coordinator knows the decision (`group.rs`). The votes are
+//! durable, so it answers the client at once (T3). It then sends the *outcome* to each participant,
+//! which logs it, moves the money or gives it back, and ends the locks (`commit.rs`). A transaction
+//! inside one shard takes the same path, but its one vote already carries it out.
 //!
-//! If a shard has no majority or no space, `unavailable.rs` decides what the client hears.
-//! `flow_control.rs` holds groups back while a shard has enough to do. `named.rs` routes the
-//! transactions of named accounts, and finds their stamps. `cuts.rs` finds out about splits.
+//! # When somebody dies
 //!
-//! # The parts
+//! **A leader.** Its shard elects another one, which has every decided vote and lock, because they
+//! follow from the log. The coordinator finds the new leader, and sends again whatever was not
+//! answered (`responses.rs`).
 //!
-//! Only the steps above, `unavailable.rs` and `turn.rs` see the whole coordinator. Its state
-//! belongs to these parts:
+//! **The coordinator.** Its transactions stay *in doubt*: the shards keep their locks, and never
+//! abort on a time-out. After a while, the leader of such a shard lets its own coordinator, the
+//! *recoverer*, finish them (`recovery.rs`). That puts a *fence* into the log of each participant.
+//! A fence returns the vote, and turns an empty register into NO (T4). So the recoverer either
+//! finds all YES and commits, or has a NO that nothing can overturn, and aborts. If the old
+//! coordinator was only slow, it reads the same registers and reaches the same decision.
 //!
-//! | part | file | state |
-//! |---|---|---|
-//! | `Pipelines` | `order/` | operations that must not overtake each other |
-//! | `AdmissionQueue` | `admission_queue.rs` | operations that were not sent yet |
-//! | `KnownAccounts` | `account_discovery.rs` | the numbered accounts that are known to exist |
-//! | `OwnSession` | `own_session.rs` | the coordinator's session and its sequence numbers |
-//! | `ClientSessions` | `client_sessions.rs` | sessions in which clients choose the ids |
-//! | `Groups` | `groups.rs` | transactions in progress, and their votes |
-//! | `Retrier` | `retry.rs` | the backoff of transactions that met locks |
-//! | `Reads` | `reads/` | reads, lookups and queries in progress |
-//! | `Waiters` | `waiters.rs` | clients that wait for all shards |
-//! | `Recoveries` | `recovery.rs` | transactions of dead coordinators |
-//! | `Retirements` | `session_expiry.rs` | sessions that are expiring |
-//! | `Links` | `links.rs` | each shard's leader, level, clock, buckets, tasks and requests |
+//! **A majority of a shard.** Its register cannot be read, so a transaction that it may have voted
+//! on stays in doubt until the shard returns. The client hears *no quorum*, which is a definite
+//! abort, only if the transaction was never proposed anywhere or has a decided NO. Otherwise it
+//! hears *unknown*, and the coordinator sends only fences from then on (T8, `unavailable.rs`).
 //!
-//! # Invariants
+//! # Forgetting
 //!
-//! * **T1, T2** The vote registers are the decision: a transaction is committed if and only if
-//!   every participant's register is YES.
-//! * **T3** The client is answered as soon as every YES is decided. Outcomes travel ahead of the
-//!   next request.
-//! * **T4** Anyone may find out the decision with a *fence* in every participant's log. A fence
-//!   turns an empty register into NO.
-//! * **T7** A shard forgets a transaction only when the client's mark for that shard passes it, or
-//!   when the session expires. The mark passes it only after every participant has confirmed its
-//!   outcome. A session expires only after every shard has closed it and has nothing of it in
-//!   doubt.
-//! * **T8** *No quorum* is an abort, and therefore definite. It is reported only for a transaction
-//!   that was never proposed anywhere, or that has a decided NO. Any other transaction without an
-//!   answer is *unknown*. It is fenced and never executed, and the fences reveal its outcome later.
+//! A shard must keep a register as long as anybody may ask for it. When all participants have
+//! confirmed an outcome, the coordinator moves its *mark* past the transaction, and the shards
+//! forget everything below the mark. The session of a dead coordinator expires once every shard has
+//! closed it and has nothing of it in doubt (T7, `sessions/`).
+//!
+//! # The other files
+//!
+//! The steps above know a transaction only through the traits in `transaction.rs`. The folders
+//! `numbered` and `named` implement them, and `kinds.rs` turns each [`Op`] into one of the two.
+//!
+//! | file or folder | job |
+//! |---|---|
+//! | `coordinator.rs`, `turn.rs` | the state, the single entry point, and the end of a turn |
+//! | `admission/` | keeps operations until their shards are ready for them |
+//! | `links/`, `send.rs` | each shard's leader, and the *tasks* that become requests to it |
+//! | `retry.rs` | gives a new id to a transaction that met locks |
+//! | `order/` | keeps the order among the operations of one client |
+//! | `reads/` | operations that change nothing |
 //!
 //! [`Coordinator`] is pure. It runs in the coordinator thread, in the simulator, and twice inside
-//! every server: in the gateway, and in the recoverer, which finishes the transactions of dead
-//! coordinators. Deliberately absent: sockets, clocks, and a list of servers that an operator
-//! believes to be up. The servers themselves are the only source for that.
+//! every server: in the gateway and in the recoverer. Deliberately absent: sockets, clocks, and a
+//! list of servers that an operator believes to be up. The servers themselves are the only source
+//! for that.
 
 mod admission;
 mod commit;

@@ -1,27 +1,19 @@
 //! The operations that clients submit to a coordinator, and their outcomes.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::bank::Fingerprint;
-use crate::bank::command::Span;
 use crate::bank::command::{Intent, Ttl};
 use crate::bank::numbered::statement::Statement;
 use crate::base::hash::crc32c::crc32c;
-use crate::base::types::{
-    AccountId, Ballot, KeyText, NodeId, Reason, Session, ShardId, Time, Transfer, Transfers, TxnId, Value,
-};
-use crate::ledger::bucket_of;
+use crate::base::types::{AccountId, KeyText, Reason, Session, Transfer, Transfers, TxnId, Value};
 use crate::ledger::grammar::numbered::Numbered;
-use crate::ledger::{self, Account, AccountInfo, Decline, Query, Reading, Stamp, Unread, grammar};
+use crate::ledger::{self, Account, AccountInfo, Decline, Query, Reading, Stamp, Unread, bucket_of, grammar};
 use crate::two_phase::Detail;
 use crate::two_phase::links::servers::Reach;
-use crate::two_phase::message::{Request, Response};
 
 /// The operations that clients submit.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

@@ -7,11 +7,8 @@
 use crate::bank::command::Range;
 use crate::bank::{BlockResult, Note, Status};
 use crate::base::config::Limits;
-use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId, Time, TxnId};
 use crate::two_phase::admission::batch::Batch;
-use crate::two_phase::admission::level_gate;
-use crate::two_phase::admission::readiness::Readiness;
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::group::Group;
 use crate::two_phase::groups::Groups;
@@ -20,10 +17,8 @@ use crate::two_phase::kinds::{Contents, Txn};
 use crate::two_phase::links::Links;
 use crate::two_phase::links::link::{Task, TaskKind};
 use crate::two_phase::responses::BUSY_PAUSE;
-use crate::two_phase::retry;
 use crate::two_phase::sessions::own::OwnSession;
-use crate::two_phase::transaction::Block;
-use crate::two_phase::transaction::Transaction;
+use crate::two_phase::transaction::{Block, Transaction};
 
 impl Coordinator {
     /// Turns the batches into groups, with one task for each participant.

@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 use crate::bank::command::Range;
 use crate::bank::{Fingerprint, Status};
 use crate::base::types::{ShardId, Time, TxnId};
-use crate::two_phase::admission::readiness::Readiness;
 use crate::two_phase::commit::send_outcome;
 use crate::two_phase::group::Group;
 use crate::two_phase::groups::Groups;
@@ -23,8 +22,6 @@ use crate::two_phase::io::{Event, Output};
 use crate::two_phase::kinds::Contents;
 use crate::two_phase::links::Links;
 use crate::two_phase::links::link::TaskKind;
-use crate::two_phase::transaction::Block;
-use crate::two_phase::transaction::Transaction;
 
 impl Group {
     /// Whether the transaction commits, provided that `home` still has it in doubt after these

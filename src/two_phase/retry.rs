@@ -10,20 +10,15 @@ use std::time::Duration;
 
 use crate::bank::KeyAnswer;
 use crate::base::config::Timeouts;
-use crate::base::types::Reason;
-use crate::base::types::Time;
+use crate::base::types::{Reason, Time};
 use crate::two_phase::admission::queue::{AdmissionQueue, Unsent, Wait, Work};
 use crate::two_phase::admission::readiness::Readiness;
 use crate::two_phase::coordinator::Coordinator;
-use crate::two_phase::group::Verdict;
-use crate::two_phase::group::{Group, Told};
+use crate::two_phase::group::{Group, Told, Verdict};
 use crate::two_phase::io::{Answer, Event, Output, Retries};
-use crate::two_phase::links::Links;
-use crate::two_phase::links::cuts;
+use crate::two_phase::links::{Links, cuts};
 use crate::two_phase::op::Outcome;
-use crate::two_phase::transaction::Block;
-use crate::two_phase::transaction::Retry;
-use crate::two_phase::transaction::Transaction;
+use crate::two_phase::transaction::{Block, Retry};
 
 /// For how long a transfer is retried. Transactions in progress usually end much sooner.
 const RETRY_TIMEOUT: Duration = Duration::from_millis(100);

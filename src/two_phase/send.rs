@@ -5,15 +5,11 @@ use std::time::Duration;
 
 use crate::bank::{BlockResult, command};
 use crate::base::types::{NodeId, ShardId, Time, Value};
-use crate::two_phase::admission::readiness::Readiness;
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::io::Output;
 use crate::two_phase::links::link::{BlockCount, SentRequest, TaskId, TaskKind};
 use crate::two_phase::message::Request;
-use crate::two_phase::reads::Question;
-use crate::two_phase::reads::Quota;
-use crate::two_phase::transaction::Block;
-use crate::two_phase::transaction::Transaction;
+use crate::two_phase::reads::{Question, Quota};
 
 /// How long outcomes wait for a request that they can precede (T3).
 const OUTCOME_DELAY: Duration = Duration::from_millis(1);

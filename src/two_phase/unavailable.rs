@@ -12,8 +12,7 @@ use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId, Time, TxnId};
 use crate::two_phase::admission::level_gate;
 use crate::two_phase::admission::queue::Wait;
-use crate::two_phase::admission::readiness::Readiness;
-use crate::two_phase::admission::readiness::Reserve;
+use crate::two_phase::admission::readiness::{Readiness, Reserve};
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::group::{Told, Verdict};
 use crate::two_phase::io::{Event, Output};
@@ -21,11 +20,9 @@ use crate::two_phase::kinds::Txn;
 use crate::two_phase::links::cuts;
 use crate::two_phase::links::link::{SentRequest, TaskId, TaskKind};
 use crate::two_phase::links::servers::Reach;
-use crate::two_phase::op::{Op, Outcome};
+use crate::two_phase::op::Outcome;
 use crate::two_phase::reads;
-use crate::two_phase::reads::Obstacle;
-use crate::two_phase::reads::Question;
-use crate::two_phase::transaction::Block;
+use crate::two_phase::reads::{Obstacle, Question};
 use crate::two_phase::transaction::Transaction;
 
 /// How long a coordinator sends no new work to a shard without disk space.

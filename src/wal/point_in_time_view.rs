@@ -8,14 +8,13 @@ use std::io;
 
 use serde::{Deserialize, Serialize};
 
-use super::StorageError;
 use super::disk::{Disk, DiskFile};
 use super::format::{IDENTITY, segment_number};
 use super::metadata_copies::find_identity;
-use super::snapshot;
 use super::sync_point::{SYNC_POINT, read_sync_point};
 use super::witness_marks::WITNESS;
 use super::writer::io_error;
+use super::{StorageError, snapshot};
 
 /// One file of a frozen log.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

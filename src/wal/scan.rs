@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use super::Identity;
 use super::contents::Contents;
 use super::disk::{Disk, DiskFile};
 use super::format::{
@@ -15,7 +14,7 @@ use super::recover::{UNPROVED, check_segment, damaged_file, is_one_bit_off};
 use super::snapshot::Start;
 use super::sync_point::{FoundSyncPoint, SLOT_BYTES, SYNC_POINT, SyncPoint};
 use super::writer::io_error;
-use super::{Fault, StorageError};
+use super::{Fault, Identity, StorageError};
 use crate::base::types::Slot;
 
 /// Minimum unit that a disk loses.

@@ -3,11 +3,10 @@
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::internal::bank::command::{self, Range};
-use shardpaxosbank::internal::paxos::{self};
-use shardpaxosbank::internal::shard::PeerMessage;
+use shardpaxosbank::internal::paxos;
 use shardpaxosbank::internal::shard::drive::{self, Ports, ServerConfig};
 use shardpaxosbank::internal::shard::history::committed_log::{Listing, Replay};
-use shardpaxosbank::internal::shard::{self, Input, Shard};
+use shardpaxosbank::internal::shard::{self, Input, PeerMessage, Shard};
 use shardpaxosbank::internal::two_phase::message::{Request, Response};
 use shardpaxosbank::internal::wal::{CommitStats, Expected, Identity, MemDisk, Wal};
 use shardpaxosbank::types::{

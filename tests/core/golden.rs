@@ -49,8 +49,7 @@ use shardpaxosbank::internal::bank::command::{Intent, Ttl};
 use shardpaxosbank::internal::resp;
 use shardpaxosbank::internal::sim::releases::Releases;
 use shardpaxosbank::internal::sim::{Harm, Options, Place, Trace, Weather, World};
-use shardpaxosbank::internal::two_phase::Detail;
-use shardpaxosbank::internal::two_phase::Op;
+use shardpaxosbank::internal::two_phase::{Detail, Op};
 use shardpaxosbank::internal::wal::Retention;
 use shardpaxosbank::types::{AccountId, NodeId, Time, Transfer, TxnId};
 

@@ -1,11 +1,10 @@
 //! The effects of a slot beside the new state.
 
-use crate::bank::BlockResult;
-use crate::bank::Committed;
 use crate::bank::named::Events;
 use crate::bank::numbered::commit_list;
 use crate::bank::numbered::lock::Leg;
 use crate::bank::participant::Tally;
+use crate::bank::{BlockResult, Committed};
 use crate::base::types::{Session, Slot, Value};
 
 /// A slot or an image needs rules that this server does not support.

@@ -6,11 +6,10 @@ use std::sync::Arc;
 use super::{Bank, Effects};
 use crate::bank::command::{self, Command, Fingerprint, GuardBlock, Range, StampRecord};
 use crate::bank::named::{self, Ledger, LedgerLock, SplitStatus};
-use crate::bank::numbered::NumberedAccounts;
 use crate::bank::numbered::lock::NumberedLock;
 use crate::bank::numbered::plan::General;
-use crate::bank::numbered::prefetch;
 use crate::bank::numbered::transfers::{self, LocalTransfers, Prepares};
+use crate::bank::numbered::{NumberedAccounts, prefetch};
 use crate::bank::participant::session_table::ActiveSession;
 use crate::bank::participant::{self, Decision, Holds, Note, Settle, Status};
 use crate::base::config::Topology;
@@ -309,6 +308,11 @@ impl Bank {
     /// The number of all clusters that this shard counts.
     pub(crate) fn counted_clusters(&self) -> u16 {
         self.ledger().counted_clusters()
+    }
+
+    /// The position in the journal behind the last event. It stays 0 without named accounts.
+    pub(crate) fn events_end(&self) -> u64 {
+        self.ledger().head().position
     }
 
     /// The named accounts of this shard.

@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::{Bank, Effects};
-use crate::bank::Lock;
 use crate::bank::command::{self, LedgerEntry, Range};
 use crate::bank::named::{CopyFault, Event, Events, Ledger, Unadoptable};
-use crate::bank::{BlockResult, Fingerprint, Note, Status};
+use crate::bank::{BlockResult, Fingerprint, Lock, Note, Status};
 use crate::base::config::Rules;
 use crate::base::types::records::Records;
 use crate::base::types::{AccountId, Session, ShardId, TxnId, Value};

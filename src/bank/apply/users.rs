@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::bank::tables::StateTable;
 use crate::bank::tables::digest::{Shares, USER, bytes_share, share};
-use crate::bank::tables::part_bytes;
+use crate::bank::tables::{StateTable, part_bytes};
 use crate::base::types::records::Records;
 
 /// Records together with their share of the digest, which every slot needs.

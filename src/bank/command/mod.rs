@@ -20,16 +20,16 @@ mod tests;
 use zerocopy::little_endian::{I64, U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use smallvec::SmallVec;
+
 use crate::base::codec;
 use crate::base::config::limits::{SESSION_WINDOW, VALUE_BYTES};
-use crate::base::config::rules::Feature;
-use crate::base::config::rules::{HIGHEST_LEVEL, Locks, Rules};
+use crate::base::config::rules::{Feature, HIGHEST_LEVEL, Locks, Rules};
 use crate::base::types::records::Records;
 use crate::base::types::{
     AccountId, Ballot, Incarnation, MAX_KEY_BYTES, NodeId, Rejoined, Session, ShardId, Transfer, TxnId, Value,
 };
 use crate::ledger::Stamp;
-use smallvec::SmallVec;
 
 pub(crate) use crate::bank::command::named::block::ledger_bytes;
 pub use crate::bank::command::named::block::{

@@ -22,8 +22,7 @@ use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use crate::bank::apply::parts::AnyTable;
-use crate::bank::apply::parts::Part;
+use crate::bank::apply::parts::{AnyTable, Part};
 use crate::bank::apply::{Bank, NewerRules};
 use crate::bank::numbered::accounts::Account;
 use crate::base::config::{Topology, limits};

@@ -9,13 +9,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::by_name::{ByName, hash_name};
-use crate::bank::tables::Impossible;
-use crate::bank::tables::StateTable;
 use crate::bank::tables::digest::{
     NAMED_ACCOUNT, NAMED_BALANCE, Shares, bytes_share, halves, share_of, stem,
 };
-use crate::bank::tables::part_bytes;
 use crate::bank::tables::prefetch::prefetch_all;
+use crate::bank::tables::{Impossible, StateTable, part_bytes};
 use crate::ledger::{Account, Limit, State};
 
 /// The number of rows in a chunk. A snapshot increments one reference count for each chunk, and the

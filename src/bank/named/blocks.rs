@@ -7,8 +7,7 @@ use smallvec::SmallVec;
 
 use super::plan::{Plan, Refusal};
 use super::{Events, Known, Ledger, LedgerLock};
-use crate::bank::command::put_stamped_outcome;
-use crate::bank::command::{Fingerprint, LedgerBlock, LedgerEntry, Range};
+use crate::bank::command::{Fingerprint, LedgerBlock, LedgerEntry, Range, put_stamped_outcome};
 use crate::bank::participant::session::Register;
 use crate::bank::participant::{Block, Decision, KeyAnswer, Lock, Locks, No, Note, Settle, Vote};
 use crate::bank::tables::part_bytes;

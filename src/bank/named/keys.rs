@@ -10,8 +10,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Event;
-use crate::bank::command::Finding;
-use crate::bank::command::LedgerEntry;
+use crate::bank::command::{Finding, LedgerEntry};
 use crate::bank::tables::digest::{LASTING_KEY, fold, halves, share};
 use crate::base::hash::sha256;
 use crate::base::types::ShardId;

@@ -12,8 +12,7 @@ use super::Ledger;
 use super::accounts::Opening;
 use super::keys::{Earlier, LOST_HOLD, Purpose, contents_of, end_of, ends_reservation, hash_key};
 use super::look_ahead::Known;
-use crate::bank::command::Finding;
-use crate::bank::command::{EntryTransfer, LedgerBlock, LedgerEntry};
+use crate::bank::command::{EntryTransfer, Finding, LedgerBlock, LedgerEntry};
 use crate::ledger::{Cause, Decline, Direction, Kind, Limit, Mention, Stamp, State, bucket_of, is_world};
 
 /// Why a transaction changes nothing.

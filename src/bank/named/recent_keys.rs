@@ -9,11 +9,9 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use super::keys::KeyUse;
-use crate::bank::tables::Impossible;
-use crate::bank::tables::StateTable;
 use crate::bank::tables::digest::Shares;
-use crate::bank::tables::part_bytes;
 use crate::bank::tables::prefetch::prefetch;
+use crate::bank::tables::{Impossible, StateTable, part_bytes};
 
 /// The number of uses in a chunk, and in a part of an image.
 const CHUNK: usize = 512;

@@ -9,9 +9,8 @@ use std::iter::repeat_n;
 use std::sync::Arc;
 
 use super::accounts::{Account, Accounts};
-use crate::bank::tables::Impossible;
 use crate::bank::tables::digest::{BALANCE, Shares, digest_balances, share_of, stem, vectorised};
-use crate::bank::tables::part_bytes;
+use crate::bank::tables::{Impossible, part_bytes};
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, ShardId};
 

@@ -21,11 +21,10 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::bank::command::Fingerprint;
-use crate::bank::command::{self, BlockError, Command, bit};
-use crate::base::types::TxnId;
-use crate::base::types::{AccountId, Slot, Transfer, Value};
 use serde::{Deserialize, Serialize};
+
+use crate::bank::command::{self, BlockError, Command, Fingerprint, bit};
+use crate::base::types::{AccountId, Slot, Transfer, TxnId, Value};
 
 /// A transaction that took effect at this shard, in log order.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]

@@ -9,15 +9,11 @@
 //! entry follows, so that a late copy of any request finds it.
 
 use super::NumberedAccounts;
-use crate::bank::command::Keyed;
-use crate::bank::command::{Deadline, Intent};
-use crate::bank::command::{ShardTime, hash_contents};
+use crate::bank::command::{Deadline, Intent, Keyed, ShardTime, hash_contents};
 use crate::bank::numbered::keys::KeyEntry;
 use crate::bank::numbered::reservations::Reservation;
 use crate::bank::numbered::transaction::check_form;
-use crate::bank::participant::KeyAnswer;
-use crate::bank::participant::No;
-use crate::bank::participant::Status;
+use crate::bank::participant::{KeyAnswer, No, Status};
 use crate::base::config::rules::Feature;
 use crate::base::types::Transfer;
 

@@ -10,18 +10,14 @@ use std::sync::Arc;
 use super::NumberedAccounts;
 use super::commit_list::BlockCommits;
 use super::lock::{GeneralRecord, Leg, NumberedLock, PlainRecord};
-use crate::bank::command::Transaction;
-use crate::bank::command::{Deadline, Intent};
-use crate::bank::command::{Fingerprint, Range};
+use crate::bank::command::{Deadline, Fingerprint, Intent, Range, Transaction};
 use crate::bank::numbered::key_rules::{Attempt, KeyChange};
 use crate::bank::numbered::reservations::Reservation;
 use crate::bank::numbered::transaction::check_form;
-use crate::bank::participant::KeyAnswer;
 use crate::bank::participant::session::Register;
-use crate::bank::participant::{Block, Locks, No, Note, Vote};
+use crate::bank::participant::{Block, KeyAnswer, Locks, No, Note, Vote};
 use crate::base::config::rules::Feature;
-use crate::base::types::TxnId;
-use crate::base::types::{AccountId, Reason, ShardId, Transfer};
+use crate::base::types::{AccountId, Reason, ShardId, Transfer, TxnId};
 
 /// The other shard of a block of plain transfers across shards.
 pub(in crate::bank) struct Partner {

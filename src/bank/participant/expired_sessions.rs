@@ -6,10 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::bank::tables::StateTable;
-use crate::bank::tables::digest::Shares;
-use crate::bank::tables::digest::{EXPIRED, share};
-use crate::bank::tables::part_bytes;
+use crate::bank::tables::digest::{EXPIRED, Shares, share};
+use crate::bank::tables::{StateTable, part_bytes};
 use crate::base::types::{Session, ShardId};
 
 /// By their first sessions, the last sessions of all spans. No two spans touch, so equal contents

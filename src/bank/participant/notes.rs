@@ -9,10 +9,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::bank::tables::Impossible;
-use crate::bank::tables::StateTable;
 use crate::bank::tables::digest::{NOTE, Shares, fold, share_of, stem};
-use crate::bank::tables::part_bytes;
+use crate::bank::tables::{Impossible, StateTable, part_bytes};
 use crate::base::types::{Session, ShardId, TxnId};
 
 /// The detail of a [`Status`](super::Status). The accounts give it its meaning.

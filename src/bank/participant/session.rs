@@ -11,14 +11,11 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::bank::command::Fingerprint;
-use crate::bank::participant::KeyAnswer;
-use crate::bank::participant::Status;
 use crate::bank::participant::client_ids::Names;
+use crate::bank::participant::{KeyAnswer, Status};
 use crate::bank::tables::digest::{NAME, REGISTER, share, stem};
 use crate::base::config::limits::SESSION_WINDOW;
-use crate::base::types::Session;
-use crate::base::types::TxnId;
-use crate::base::types::{Reason, Value};
+use crate::base::types::{Reason, Session, TxnId, Value};
 
 /// How many sequence numbers of a session clients may choose themselves, for a session window of
 /// `window`. These transactions stay remembered as long as the session, because only the client

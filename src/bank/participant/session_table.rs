@@ -11,9 +11,8 @@ use std::sync::Arc;
 use super::session::{Register, SessionState};
 use crate::bank::command::Fingerprint;
 use crate::bank::participant::session::{name_share, register_stem};
-use crate::bank::tables::StateTable;
 use crate::bank::tables::digest::{CLOSED, MARK, NAMING, Shares, run_share, share, share_of};
-use crate::bank::tables::part_bytes;
+use crate::bank::tables::{StateTable, part_bytes};
 use crate::base::types::{Session, ShardId, TxnId};
 
 /// Sessions whose numbers differ in their last bits only are in one chunk.

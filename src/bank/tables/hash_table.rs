@@ -10,12 +10,12 @@ use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use super::PART_LENGTH_BYTES;
-use crate::bank::tables::StateTable;
-use crate::bank::tables::digest::Shares;
-use crate::bank::tables::part_bytes;
-use crate::bank::tables::prefetch::{CACHE_LINE, prefetch};
 use serde::Serialize;
+
+use super::PART_LENGTH_BYTES;
+use crate::bank::tables::digest::Shares;
+use crate::bank::tables::prefetch::{CACHE_LINE, prefetch};
+use crate::bank::tables::{StateTable, part_bytes};
 
 const MAX_CHUNK_ENTRIES: usize = 1024;
 /// A full chunk makes room for at least so many entries.

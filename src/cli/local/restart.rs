@@ -17,10 +17,9 @@ use crossbeam::channel::Receiver;
 
 use crate::base::exit::{CommandError, Exit, ResultExt};
 use crate::base::os::{self, ends_within};
-use crate::base::print;
 use crate::base::print::layout::joined;
-use crate::base::signals;
 use crate::base::types::{NodeId, ShardId};
+use crate::base::{print, signals};
 use crate::cli::local::launch::{Launcher, Started, log_file, pid_file};
 use crate::cli::local::processes::{data_dir, pids, running};
 use crate::cli::local::readiness::{self, Readiness};

@@ -1,7 +1,6 @@
 //! Describes the blocks in a slot of the log, for `bank wal dump`, `wal` and `slot`.
 
-use crate::bank::command::Intent;
-use crate::bank::command::{self, Command, LedgerEntry};
+use crate::bank::command::{self, Command, Intent, LedgerEntry};
 use crate::base::print::escape_hidden;
 use crate::base::print::layout::{count, joined};
 use crate::ledger::Stamp;

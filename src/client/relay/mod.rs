@@ -30,8 +30,7 @@ use parking_lot::Mutex;
 use rand::seq::SliceRandom;
 
 use crate::bank::command::Intent;
-use crate::base::codec::WireFeature;
-use crate::base::codec::{OLDEST_VERSION, Opener, VERSION, kind};
+use crate::base::codec::{OLDEST_VERSION, Opener, VERSION, WireFeature, kind};
 use crate::base::config::{Cut, Timeouts};
 use crate::base::types::{NodeId, Reason, Time};
 use crate::client::config_reload::ReloadedConfig;

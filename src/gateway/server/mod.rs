@@ -30,8 +30,7 @@ use crate::net::connections::tagged::Tagged;
 use crate::net::connections::{Conns, Endpoints, Item, Role};
 use crate::net::security::Security;
 use crate::shard::Shard;
-use crate::two_phase::Detail;
-use crate::two_phase::{Coordinator, Input, Op, Outcome, Output, PipelineId, PipelineMode};
+use crate::two_phase::{Coordinator, Detail, Input, Op, Outcome, Output, PipelineId, PipelineMode};
 
 mod access;
 mod calls;

@@ -18,10 +18,9 @@ use crate::bank::{BlockResult, Note, Status};
 use crate::base::config::{Limits, Topology};
 use crate::base::types::{ClientId, NodeId, Origin, Session, ShardId, Time, Value};
 use crate::ledger::{self, Account, Amount, Limit, NamedTransfer, Query, Reading, Stamp, Unread};
-use crate::paxos::{self};
-use crate::shard::PeerMessage;
+use crate::paxos;
 use crate::shard::drive::{self, Ports, ServerConfig};
-use crate::shard::{self, Input, Notice, Piece, Shard};
+use crate::shard::{self, Input, Notice, PeerMessage, Piece, Shard};
 use crate::two_phase::message::{Ask, Request, Response, Told};
 use crate::wal::{CommitStats, Disk, Expected, Identity, MemDisk, Wal};
 

@@ -165,9 +165,7 @@ pub(crate) mod tests {
     use crate::base::types::{NodeId, ShardId, Time};
 
     use crate::paxos::{DurableState, Replica};
-    use crate::shard::Digests;
-    use crate::shard::PeerMessage;
-    use crate::shard::{Input, Output};
+    use crate::shard::{Digests, Input, Output, PeerMessage};
 
     /// S1, whose state differs from that of S2, and which does not hear S3.
     pub(crate) fn disputed() -> Shard {

@@ -2,8 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::bank::Bank;
-use crate::bank::Lock;
+use crate::bank::{Bank, Lock};
 use crate::base::types::{AccountId, Transfer, TxnId};
 use crate::ledger::{Account, NamedTransfer};
 

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::codec::WireFeature;
-use crate::base::codec::{Opener, kind};
+use crate::base::codec::{Opener, WireFeature, kind};
 use crate::base::types::NodeId;
 use crate::base::types::records::Records;
 use crate::net::admin::connection::{AdminConnection, AskError};

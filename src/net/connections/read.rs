@@ -7,8 +7,7 @@ use thiserror::Error;
 
 use crate::base::codec::{self, DecodeError, kind};
 use crate::base::config::limits;
-use crate::gateway::api;
-use crate::gateway::resp;
+use crate::gateway::{api, resp};
 use crate::net::admin::users::NOTE_TAG;
 use crate::net::call::named;
 use crate::net::connections::{

@@ -2,8 +2,7 @@
 
 use crate::base::codec::{Capabilities, Hello};
 use crate::base::types::NodeId;
-use crate::gateway::api;
-use crate::gateway::resp;
+use crate::gateway::{api, resp};
 use crate::net::admin::command::AdminCommand;
 use crate::net::admin::failures::Failures;
 use crate::net::admin::users::{UsersNote, UsersRequest};

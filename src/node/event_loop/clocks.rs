@@ -126,8 +126,7 @@ mod tests {
     use crate::bank::Bank;
     use crate::base::config::Topology;
     use crate::paxos::{DurableState, Replica};
-    use crate::shard::NamedMessage;
-    use crate::shard::{Input, Output};
+    use crate::shard::{Input, NamedMessage, Output};
 
     const HOUR: i64 = 3_600_000;
 

@@ -10,11 +10,10 @@ use crate::net::admin::status::{Won, lost};
 use crate::net::connections::Conns;
 use crate::node::event_loop::statements::Asked;
 use crate::node::turn_log::{Damage, TurnLog};
-use crate::paxos::{self};
-use crate::shard::PeerMessage;
+use crate::paxos;
 use crate::shard::drive::Ports;
 use crate::shard::witness::Testimony;
-use crate::shard::{self, Notice, Rollback, Shard};
+use crate::shard::{self, Notice, PeerMessage, Rollback, Shard};
 use crate::two_phase::{self, message};
 use crate::wal::CommitStats;
 

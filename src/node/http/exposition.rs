@@ -4,9 +4,8 @@
 //! The series of the process have the names that Prometheus' own client libraries use, without
 //! labels.
 
-use std::fmt;
-use std::fs;
 use std::time::Duration;
+use std::{fmt, fs};
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::prometheus_text::encode;
@@ -19,8 +18,7 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::base::config::Roster;
 use crate::base::metrics::Durations;
-use crate::base::os;
-use crate::base::usage;
+use crate::base::{os, usage};
 use crate::net::admin::findings::{Finding, Kind};
 use crate::net::admin::growth::share;
 use crate::net::admin::status::{LedgerStatus, Role, Status};

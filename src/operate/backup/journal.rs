@@ -4,10 +4,9 @@
 //! all backups of a bank have the same files, apart from the last one.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use indicatif::ProgressBar;
 

@@ -1,8 +1,7 @@
 //! The configuration and the certificates of a bank that begins with the states of another one.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use serde::Deserialize;
 use toml::Spanned;

@@ -1,9 +1,8 @@
 //! Prepares the files by which the journal of a new backup differs from that of the previous one.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
 use crate::base::config::limits::JOURNAL_FILE_BYTES;
 use crate::journal::{Files, Inventory, Span, StoredFile};

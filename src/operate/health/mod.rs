@@ -2,15 +2,13 @@
 
 pub(crate) mod poll;
 
-use crate::base::config::Roster;
-use crate::base::config::Topology;
+use crate::base::config::{Roster, Topology};
 use crate::base::print::layout::{self, Entry, Grid, NONE, Tone, joined};
 use crate::base::types::NodeId;
 use crate::net::admin::findings::{Finding, Severity};
 use crate::net::admin::growth::{outdated_file, percent, share};
 use crate::net::admin::status::LedgerStatus;
-use crate::node::health::growth_lines;
-use crate::node::health::{Answers, Cluster, all_work, are, finding_lines};
+use crate::node::health::{Answers, Cluster, all_work, are, finding_lines, growth_lines};
 
 /// How a bank is.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -155,8 +153,7 @@ mod tests {
     use super::*;
     use crate::bank::command::Parent;
     use crate::bank::named::{CopyFault, CopyStatus, SplitStatus};
-    use crate::base::types::ShardId;
-    use crate::base::types::Slot;
+    use crate::base::types::{ShardId, Slot};
     use crate::net::admin::findings::Kind;
     use crate::net::admin::growth::GrowthStatus;
     use crate::net::admin::status::{Role, Status};

@@ -22,11 +22,10 @@ use super::replays::Post;
 use super::source::Source;
 use crate::base::print::progress::counter;
 use crate::base::types::MAX_RESERVATION_SECONDS;
-use crate::ledger::Link;
 use crate::ledger::reversal::PARTIAL_KEY_PREFIX;
 use crate::ledger::{
-    Account, Direction, EntryKind, Invalid, Kind, Labels, Moment, NamedTransfer, PostKey, Request, Stamp,
-    State,
+    Account, Direction, EntryKind, Invalid, Kind, Labels, Link, Moment, NamedTransfer, PostKey, Request,
+    Stamp, State,
 };
 use crate::operate::csv::is_blank;
 use crate::runner::set_file::cell::excerpt;

@@ -8,9 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::item::{Item, describe};
-use crate::bank::command::Intent;
-use crate::bank::command::hash_contents;
-use crate::bank::command::{self, Command};
+use crate::bank::command::{self, Command, Intent, hash_contents};
 use crate::bank::numbered::commit_list::WithName;
 use crate::bank::numbered::keys::hash_key;
 use crate::bank::{Bank, Fingerprint, Lock, Status, StoppedShards};

@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 use super::numbers::{is_digits, without_point};
 use super::text::plain;
 use super::{Command, Keyed, Mistake, coordinator, invalid, keyed, malformed, transaction};
-use crate::base::config::Roster;
-use crate::base::config::Topology;
+use crate::base::config::{Roster, Topology};
 use crate::base::types::{AccountId, NodeId, Transfer};
 use crate::ledger::grammar;
 

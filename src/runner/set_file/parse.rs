@@ -14,9 +14,10 @@ use super::cell::{self, Said, excerpt};
 use super::layout::{DataRow, Layout};
 use super::live::LiveServers;
 use super::notes::{VIEW, is_note};
-use super::spaced;
-use super::{Command, Commas, Fault, Kind, Letters, Mistake, Note, Row, Set, SetFile, Warnings};
-use super::{cell_rows, coordinator, invalid, leaders, numbers, text};
+use super::{
+    Command, Commas, Fault, Kind, Letters, Mistake, Note, Row, Set, SetFile, Warnings, cell_rows,
+    coordinator, invalid, leaders, numbers, spaced, text,
+};
 use crate::base::config::Topology;
 use crate::base::types::{NodeId, Transfer};
 

@@ -13,8 +13,7 @@ use super::recorder::{LIMIT, Place, Record};
 use super::replay::Effect;
 use super::step::{Part, Role, Step};
 use super::story::{self, Act, RowStory, Subject};
-use crate::bank::KeyAnswer;
-use crate::bank::Status;
+use crate::bank::{KeyAnswer, Status};
 use crate::base::config::{Placement, Timeouts, Topology};
 use crate::base::types::{NodeId, Time};
 

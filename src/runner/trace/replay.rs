@@ -4,10 +4,8 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::recorder::{Event, Packet, Place, What};
-use crate::bank::KeyAnswer;
-use crate::bank::command::{self, Command, Range};
-use crate::bank::command::{Guard, GuardBlock};
-use crate::bank::{Bank, Effects, Status};
+use crate::bank::command::{self, Command, Guard, GuardBlock, Range};
+use crate::bank::{Bank, Effects, KeyAnswer, Status};
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, Ballot, ShardId, Slot, Transfer, TxnId, Value, named_enum};
 use crate::paxos::Message;

@@ -10,17 +10,15 @@ use super::replay::Purpose::{Commit, Execute, Prepare, Read};
 use super::step::Role;
 use super::story::{self, RowStory, Story, Subject};
 use super::{Event, LIMIT, Packet, Place, Record, Recorder, What, operations};
-use crate::bank::KeyAnswer;
-use crate::bank::Status;
 use crate::bank::command::{Intent, Ttl};
+use crate::bank::{KeyAnswer, Status};
 use crate::base::config::{Limits, Locks, Timeouts, Topology};
 use crate::base::types::{AccountId, ClientId, NodeId, Reason, ShardId, Time, Transfer};
 use crate::ledger::{Account, Amount, Limit, Request};
 use crate::sim::releases::Releases;
 use crate::sim::{self, Options, Trace, Weather, World};
-use crate::two_phase::Detail;
 use crate::two_phase::message::{self, Response};
-use crate::two_phase::{Op, Outcome};
+use crate::two_phase::{Detail, Op, Outcome};
 use crate::wal::Retention;
 
 /// D1 has the accounts 1 to 4, and D2 the accounts 5 to 8.

@@ -49,8 +49,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::config::Timeouts;
 use crate::base::types::{NodeId, Slot, Time};
-use crate::shard::PeerMessage;
-use crate::shard::{Event, Output};
+use crate::shard::{Event, Output, PeerMessage};
 
 /// The number of views that a server keeps of agreed slots that it has reached.
 const KEPT: usize = 8;

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::bank::command::Intent;
-use crate::bank::command::{self, Command};
+use crate::bank::command::{self, Command, Intent};
 use crate::bank::numbered::commit_list;
 use crate::bank::{Committed, ImageError, Verifier};
 use crate::base::types::{Ballot, Slot, SnapshotInfo, Transfer, TxnId, Value};

@@ -10,8 +10,9 @@ use crate::bank::command::Range;
 use crate::base::types::{NodeId, Time};
 use crate::paxos::Standing;
 use crate::paxos::leadership_transfer::{
-    STEP_DOWN_FOR_INDEX, STEP_DOWN_FOR_SHUTDOWN, STEP_DOWN_FOR_SLOWNESS, STEP_DOWN_ON_REQUEST,
+    STEP_DOWN_FOR_SHUTDOWN, STEP_DOWN_FOR_SLOWNESS, STEP_DOWN_ON_REQUEST,
 };
+use crate::shard::hooks::Hooks;
 use crate::shard::leadership::learners::Readmissions;
 use crate::shard::numbered::key_clock::KeyClock;
 use crate::shard::recovery::session_expiry::SessionExpiry;
@@ -91,13 +92,8 @@ impl Shard {
             Some(STEP_DOWN_FOR_SHUTDOWN)
         } else if self.handover.is_some() {
             Some(STEP_DOWN_ON_REQUEST)
-        } else if self.journal.0.should_step_down(
-            now,
-            &self.replica,
-            self.bank.ledger(),
-            &self.settings.timeouts,
-        ) {
-            Some(STEP_DOWN_FOR_INDEX)
+        } else if let Some(why) = self.reason_to_step_down(now) {
+            Some(why)
         } else {
             self.slow_leader.leaves(now).then_some(STEP_DOWN_FOR_SLOWNESS)
         }
@@ -109,11 +105,10 @@ impl Shard {
         let is_following = matches!(self.replica.standing(now), Standing::Following(_));
         self.handover = self.handover.filter(|handover| now < handover.until && !is_following);
         let Some(why) = self.step_down_reason(now).filter(|_| self.requests.is_empty()) else { return };
-        let has_index =
-            |peer| self.journal.0.has_reported_index(now, peer, self.bank.ledger(), &self.settings.timeouts);
+        let is_preferred = |peer| self.prefers_successor(now, peer);
         let successor = match self.handover {
             Some(handover) if !self.leaving => self.replica.successor(now, |peer| peer == handover.to),
-            _ => self.replica.successor(now, has_index).or_else(|| self.replica.successor(now, |_| true)),
+            _ => self.replica.successor(now, is_preferred).or_else(|| self.replica.successor(now, |_| true)),
         };
         if self.leaving || successor.is_some() {
             self.replica.resign(now, successor, why, &mut out.paxos);

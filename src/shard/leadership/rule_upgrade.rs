@@ -10,8 +10,7 @@
 use std::collections::BTreeMap;
 
 use crate::bank::{Bank, command};
-use crate::base::config::rules::Feature;
-use crate::base::config::rules::Rules;
+use crate::base::config::rules::{Feature, Rules};
 use crate::base::types::{NodeId, Time};
 use crate::paxos::Replica;
 use crate::shard::proposing::requests::ProposalQueue;

@@ -204,7 +204,7 @@ impl TimeRaises {
             self.retry_at = now + pause;
             let mut block = Vec::new();
             command::put_raise(&mut block, time);
-            queue.push_for_journal(block);
+            queue.push_upkeep(block);
         }
     }
 }

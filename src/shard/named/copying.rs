@@ -119,7 +119,7 @@ impl Copier {
             for chunk in bytes.0.chunks(chunk_bytes(&settings.limits)) {
                 let mut block = Vec::new();
                 command::put_copy(&mut block, self.proposed, chunk);
-                queue.push_for_journal(block);
+                queue.push_upkeep(block);
                 self.proposed += chunk.len() as u64;
             }
         }

@@ -13,12 +13,11 @@ use crate::base::config::rules::Feature;
 use crate::base::config::{Limits, Timeouts};
 use crate::base::types::{ClientId, NodeId, Slot, Time, Value};
 use crate::paxos::Replica;
-use crate::shard::NamedMessage;
-use crate::shard::SnapshotSchedule;
 use crate::shard::leadership::Role;
 use crate::shard::named::books::Task;
 use crate::shard::proposing::requests::ProposalQueue;
 use crate::shard::settings::Settings;
+use crate::shard::{NamedMessage, SnapshotSchedule};
 
 /// A report about a peer's index counts for so many election time-outs.
 const REPORT_LIFETIME_IN_ELECTIONS: u32 = 3;
@@ -257,7 +256,7 @@ impl JournalState {
             Orders { pieces: self.tail.hand_over(confirmed), ..std::mem::take(&mut self.orders) };
         // J2: a restart computes no event before its snapshot again.
         if let Some(needed) = schedule
-            .needs_journal(confirmed)
+            .needs_events(confirmed)
             .filter(|end| (self.sync_asked + 1..=progress.written).contains(end))
         {
             (self.sync_asked, orders.syncs) = (needed, true);
@@ -342,7 +341,7 @@ impl JournalState {
             self.forgetting = (position, now + settings.timeouts.election());
             let mut block = Vec::new();
             command::put_forget(&mut block, position);
-            queue.push_for_journal(block);
+            queue.push_upkeep(block);
         }
     }
 }

@@ -1,8 +1,6 @@
 //! Lets the bank get more accounts (B5) and more shards (G1 to G3).
 
-use crate::bank::command::SplitStep;
 use crate::bank::{Bank, command};
-use crate::base::config::Roster;
 use crate::base::config::rules::Feature;
 use crate::shard::proposing::requests::ProposalQueue;
 
@@ -17,16 +15,6 @@ pub(crate) fn propose_growth(total: u64, bank: &Bank, queue: &mut ProposalQueue)
         let mut bytes = Vec::new();
         command::put_grow(&mut bytes, total.min(known + MAX_NEW_ACCOUNTS_PER_SLOT));
         queue.push_own(bytes);
-    }
-}
-
-/// Queues a step of a split, which operators repeat in the same way.
-pub(crate) fn propose_split(step: SplitStep, bank: &Bank, roster: Roster, queue: &mut ProposalQueue) {
-    let is_unknown = matches!(step, SplitStep::Count(clusters) if clusters > roster.clusters());
-    if bank.rules().has(Feature::Splits) && !is_unknown {
-        let mut bytes = Vec::new();
-        command::put_split(&mut bytes, step);
-        queue.push_for_journal(bytes);
     }
 }
 

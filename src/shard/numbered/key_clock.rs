@@ -18,8 +18,7 @@
 
 use std::time::Duration;
 
-use crate::bank::command::Intent;
-use crate::bank::command::ShardTime;
+use crate::bank::command::{Intent, ShardTime};
 use crate::bank::numbered::keys::hash_key;
 use crate::bank::{Bank, command};
 use crate::base::config::Limits;

@@ -6,8 +6,7 @@
 //! with its key, and the other blocks of its request take effect as usual.
 
 use crate::bank::Bank;
-use crate::bank::command::ONLY_KNOWN;
-use crate::bank::command::{self, Command, Keyed};
+use crate::bank::command::{self, Command, Keyed, ONLY_KNOWN};
 use crate::base::types::Value;
 
 /// The number of keys that count towards the limit, those of reservations included.

@@ -1,12 +1,13 @@
 //! Checks what clients ask for: their blocks must be well formed, belong to this shard, and be
 //! theirs to propose, and there must be a place for each new session.
 
-use crate::base::config::rules::Feature;
-use crate::shard::settings::Settings;
 use std::fmt::Display;
 
+use crate::base::config::rules::Feature;
+use crate::shard::settings::Settings;
+
 use crate::bank::Bank;
-use crate::bank::command::{self, Command, LedgerBlock, Transaction, TransferRecords};
+use crate::bank::command::{self, Command, Transaction, TransferRecords};
 use crate::bank::numbered::transaction::validate;
 use crate::base::config::limits::VALUE_BYTES;
 use crate::base::config::{Roster, Topology};
@@ -91,43 +92,14 @@ impl<'a> Admission<'a> {
                     self.check_transaction(&transaction)?;
                     continue;
                 }
-                Command::Ledger(block) if block.has_findings() => {
-                    return malformed("only leaders search for keys");
-                }
-                Command::Ledger(block)
-                    if !Feature::DryRuns.is_in(self.level)
-                        && block.entries().any(|entry| entry.is_dry_run()) =>
-                {
-                    return malformed(format!("{} has rules without dry runs", self.shard));
-                }
-                Command::Ledger(block)
-                    if !Feature::Labels.is_in(self.level)
-                        && block.entries().any(|entry| entry.has_labels()) =>
-                {
-                    return malformed(format!("{} has rules without references and reversals", self.shard));
-                }
-                Command::Ledger(block)
-                    if !Feature::Replays.is_in(self.level)
-                        && block.entries().any(|entry| entry.is_replayed) =>
-                {
-                    return malformed(format!("{} has rules without replays", self.shard));
-                }
-                Command::Ledger(LedgerBlock { range_code: 1.., .. }) | Command::Close { added: 1.., .. }
-                    if !Feature::Splits.is_in(self.level) =>
-                {
-                    return malformed(format!("{} has rules without splits", self.shard));
-                }
-                Command::Guards(_) if !Feature::Guards.is_in(self.level) => {
-                    return malformed(format!("{} has rules without guards", self.shard));
+                _ if block.has_findings() => return malformed("only leaders search for keys"),
+                _ if let Some(what) = block.lacks_at(self.level) => {
+                    return malformed(format!("{} has rules without {what}", self.shard));
                 }
                 // `apply` looks at the shard of each name.
-                Command::Ledger(block) => {
-                    self.check_participants(Feature::NamedAccounts, block.participants())?;
+                _ if let Some(participants) = block.participants_of_entries() => {
+                    self.check_participants(Feature::NamedAccounts, participants)?;
                     continue;
-                }
-                // A server of an older release could not apply this block.
-                Command::Outcome { stamps: [_, ..], .. } if !Feature::NamedAccounts.is_in(self.level) => {
-                    return malformed(format!("{} has rules without stamps", self.shard));
                 }
                 _ if let Some(act) = leader_only_action(&block) => {
                     return malformed(format!("only leaders {act}"));

@@ -6,8 +6,9 @@ pub(crate) mod space;
 pub(crate) mod users;
 
 use crate::base::types::{Time, Value};
+use crate::shard::hooks::Hooks;
 use crate::shard::proposing::admission::{Admission, free_client_sessions};
-use crate::shard::proposing::requests::{Batch, BatchBuilder, KeySearch, Queued, Requester};
+use crate::shard::proposing::requests::{Batch, BatchBuilder, Queued, Requester};
 use crate::shard::{Output, Shard};
 use crate::two_phase::message::{Refusal, Response};
 
@@ -32,14 +33,14 @@ impl Shard {
         } else {
             None
         };
-        let search = (size.entries > 0 && self.journal.0.progress().indexed > 0).then(KeySearch::default);
+        let search = self.key_search(&size);
         self.requests.push(Queued { requester, request, blocks, size, overdue, search });
         Ok(())
     }
 
     /// The first queued request, if it may be in the next slot.
     pub(super) fn next_request(&self) -> Option<&Queued> {
-        self.requests.next_ready(&self.bank, &self.replica, self.wall_clocks.agreed())
+        self.requests.next_ready(&self.bank, &self.replica, self.wall_time())
     }
 
     /// Proposes the waiting requests in as few slots as possible, and in no more than the window
@@ -77,7 +78,7 @@ impl Shard {
                 }
                 *free = free.saturating_sub(opens);
             }
-            batch.add(next, self.wall_clocks.agreed(), &self.requests, &self.bank, &self.settings.limits);
+            batch.add(next, self.wall_time(), &self.requests, &self.bank, &self.settings.limits);
         }
         batch.finish(self.reads.drain().needs_outcomes())
     }

@@ -4,8 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::bank::Bank;
-use crate::bank::command::ShardTime;
-use crate::bank::command::{self, Finding};
+use crate::bank::command::{self, Finding, ShardTime};
 use crate::base::config::Limits;
 use crate::base::types::{ClientId, Slot, Time, Value};
 use crate::paxos::Replica;
@@ -21,8 +20,8 @@ pub(crate) enum Requester {
     Recoverer,
     /// The leader's clock, which has proposed a later time.
     Clock,
-    /// The leader's journal, which needs no answer.
-    Journal,
+    /// One of the leader's [hooks](crate::shard::hooks), which needs no answer.
+    Upkeep,
     /// Nobody: the leader itself made the request, or its client is gone.
     Nobody,
 }
@@ -40,7 +39,8 @@ pub(crate) struct Queued {
     pub search: Option<KeySearch>,
 }
 
-/// The search of the journal's index for the keys of one request (J3). It may take several turns.
+/// The search for the keys of one request among those that the state has forgotten (J3). It may
+/// take several turns.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct KeySearch {
     /// The number of entries that are done.
@@ -169,8 +169,8 @@ impl ProposalQueue {
 
     /// Queues a block that raises the shard's time or forgets keys. In contrast to the leader's
     /// other blocks, it is right behind any open slot, so it keeps no request waiting.
-    pub(crate) fn push_for_journal(&mut self, block: Vec<u8>) {
-        let own = Queued::own(Requester::Journal, block);
+    pub(crate) fn push_upkeep(&mut self, block: Vec<u8>) {
+        let own = Queued::own(Requester::Upkeep, block);
         if self.blocks().all(|waiting| *waiting != own.blocks) {
             self.push(own);
         }

@@ -4,14 +4,11 @@ use crate::bank::command::{self, Command};
 use crate::base::config::Limits;
 use crate::base::config::limits::RECORD_BYTES;
 use crate::base::types::{Time, Value};
-use crate::ledger::Kind;
 use crate::paxos::Replica;
 use crate::paxos::disk_space::record_bytes;
-use crate::shard::PeerMessage;
-use crate::shard::named::copying;
+use crate::shard::hooks::Hooks;
 use crate::shard::proposing::requests::{ProposalQueue, Requester};
-use crate::shard::{Input, Output};
-use crate::two_phase;
+use crate::shard::{Input, Output, PeerMessage, Shard};
 use crate::two_phase::message::{Refusal, Request, Response};
 
 impl Input {
@@ -21,9 +18,7 @@ impl Input {
         match self {
             Input::Peer { message: PeerMessage::Paxos(message), .. } => all(&mut message.values()),
             Input::Request { request: Request::Submit { blocks, .. }, .. } => record_bytes(blocks),
-            Input::Remote(two_phase::Input::Response {
-                response: Response::Journal { bytes, .. }, ..
-            }) => own_blocks(bytes.len(), bytes.len().div_ceil(copying::chunk_bytes(limits))),
+            Input::Remote(input) => Shard::remote_demand(input, limits),
             Input::Users(records) => own_blocks(size_of::<u64>() + records.bytes(), 1),
             _ => 0,
         }
@@ -31,7 +26,7 @@ impl Input {
 }
 
 /// The most bytes of log for so many blocks of the leader's own, whose bodies have this total size.
-fn own_blocks(bytes: usize, blocks: usize) -> u64 {
+pub(in crate::shard) fn own_blocks(bytes: usize, blocks: usize) -> u64 {
     (bytes + blocks * command::HEADER) as u64 + blocks as u64 * RECORD_BYTES
 }
 
@@ -49,24 +44,22 @@ enum Urgency {
 }
 
 fn urgency(blocks: &Value) -> Urgency {
-    let of_block = |block| match block {
-        Command::Ledger(block)
-            if block.entries().all(|entry| matches!(entry.kind, Kind::Freeze(_) | Kind::Limit(_))) =>
-        {
-            Urgency::Restriction
-        }
+    let of_block = |block: Command<'_>| match block {
+        _ if block.is_restriction() => Urgency::Restriction,
         Command::Raise(_) => Urgency::Reading,
-        Command::Transfers { .. }
-        | Command::Prepare { .. }
-        | Command::Transaction { .. }
-        | Command::Ledger(_)
-        | Command::WallTime(_)
-        | Command::Forget(_)
-        | Command::Clock { .. }
-        | Command::Split { .. }
-        | Command::Copy { .. }
-        | Command::Grow { .. } => Urgency::NewWork,
-        _ => Urgency::Release,
+        Command::Outcome { .. }
+        | Command::Fence { .. }
+        | Command::Guards(_)
+        | Command::Open { .. }
+        | Command::Touch { .. }
+        | Command::Mark { .. }
+        | Command::Close { .. }
+        | Command::Expire { .. }
+        | Command::MoreSessions
+        | Command::Rejoin { .. }
+        | Command::Level { .. }
+        | Command::Users(_) => Urgency::Release,
+        _ => Urgency::NewWork,
     };
     command::blocks(&blocks.0).flatten().map(of_block).min().unwrap_or(Urgency::Release)
 }

@@ -115,11 +115,8 @@ impl Drain {
     /// Whether the results of these blocks contain such a vote.
     pub(crate) fn conceals_any<'a>(&self, blocks: impl Iterator<Item = Command<'a>>) -> bool {
         let conceals = |block: Command<'a>| match block {
-            Command::Prepare { range, .. } => range.seqs().any(|seq| self.conceals(range.id(seq))),
-            Command::Transaction { id, .. } => self.conceals(id),
-            Command::Ledger(block) => block.range.seqs().any(|seq| self.conceals(block.range.id(seq))),
-            Command::Fence { range, .. } => range.seqs().any(|seq| self.conceals(range.id(seq))),
-            _ => false,
+            Command::Transfers { .. } | Command::Outcome { .. } => false,
+            _ => block.range().is_some_and(|range| range.seqs().any(|seq| self.conceals(range.id(seq)))),
         };
         // The caller continues behind these blocks, so all of them are read.
         blocks.fold(false, |found, block| found | conceals(block))

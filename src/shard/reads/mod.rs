@@ -7,9 +7,9 @@ pub(crate) mod lock_barrier;
 
 use std::collections::BTreeSet;
 
-use crate::bank::command::Command;
-use crate::bank::command::ShardTime;
+use crate::bank::command::{Command, ShardTime};
 use crate::bank::{AccountRef, Bank, Effects, Status};
+use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, ClientId, Reason, ShardId, Slot, Time, TxnId, Value};
 use crate::ledger::{Account, AccountInfo, Stamp, Unread};
 use crate::paxos::Replica;
@@ -22,7 +22,7 @@ use crate::shard::proposing::admission::malformed;
 use crate::shard::proposing::requests::{ProposalQueue, Requester};
 use crate::shard::reads::drain::{Drain, DrainConditions, ReadAccounts};
 use crate::shard::settings::Settings;
-use crate::shard::{Event, Input, Output};
+use crate::shard::{Event, Input, Output, Shard};
 use crate::two_phase::Detail;
 use crate::two_phase::message::{Refusal, Request, Response};
 
@@ -497,4 +497,69 @@ fn has_failed(response: &Response) -> bool {
             | Response::Moved { .. }
             | Response::Refused { .. }
     )
+}
+
+impl Shard {
+    /// The question that a request puts to this leader.
+    pub(in crate::shard) fn question_for(
+        &mut self,
+        now: Time,
+        request: Request,
+    ) -> Result<Question, Refusal> {
+        Ok(match request {
+            Request::Read { account, detail, .. } => Question::Balance { account, detail },
+            Request::Statement { account, .. } => Question::Balance { account, detail: Detail::WithReserved },
+            Request::Account { account, settled, range_code, .. } => {
+                Question::Account { account, settled, range_code }
+            }
+            Request::Books { ask, .. }
+                if !self.bank.rules().has(Feature::NamedAccounts) || !ask.is_valid() =>
+            {
+                return malformed(format!(
+                    "{} takes no such question about its journal",
+                    self.settings.shard
+                ));
+            }
+            Request::Books { ask, range_code, .. } => {
+                Question::Books { query: BooksQuery::new(now, ask), range_code }
+            }
+            Request::Key { key, ends_reservation, .. } => Question::Key { key, ends_reservation },
+            Request::Status { id, .. } => Question::Status(id),
+            Request::Clock { .. } => Question::Time {
+                logged: self.key_clock.log_recent_time(now, &self.bank, &self.settings.limits),
+            },
+            Request::Probe { .. } => Question::Leading,
+            Request::Submit { .. } | Request::LocalRead { .. } | Request::Journal { .. } => {
+                unreachable!("these are no questions for a leader")
+            }
+        })
+    }
+
+    /// Answers the reads that need not wait any longer, and drains the accounts of the others.
+    pub(in crate::shard) fn answer_reads(&mut self, now: Time, out: &mut Output) {
+        let pass = self.reads.begin_pass(now, &self.bank, &self.replica, &self.settings, self.is_silent());
+        let Some(mut pass) = pass else { return };
+        let is_stepping_down = self.step_down_reason(now).is_some();
+        loop {
+            let view = ReadView {
+                bank: &self.bank,
+                replica: &self.replica,
+                key_clock: &self.key_clock,
+                settings: &self.settings,
+                wall_time: self.services.wall_clocks.agreed(),
+                is_stepping_down,
+            };
+            let next = self.reads.next_response(
+                now,
+                &mut pass,
+                &view,
+                &mut self.services.journal.0,
+                &mut self.requests,
+                out,
+            );
+            let Some((requester, response)) = next else { break };
+            self.reply(now, requester, response, out);
+        }
+        self.drain(now, pass.accounts(), out);
+    }
 }

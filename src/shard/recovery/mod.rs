@@ -7,6 +7,7 @@ pub(crate) mod timers;
 
 use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, Time};
+use crate::shard::hooks::Hooks;
 use crate::shard::proposing::requests::Requester;
 use crate::shard::recovery::session_expiry::blocks_to_forget;
 use crate::shard::{Event, Output, Shard};
@@ -43,9 +44,9 @@ impl Shard {
         for (session, live) in due.retire {
             // A list of live sessions could name one that expires without a child, which would keep
             // it.
-            let uses_spans = self.bank.sessions().issues_more() || self.bank.ledger().added_clusters() > 0;
+            let uses_spans = self.bank.sessions().issues_more() || self.bank.added_clusters() > 0;
             let expired = uses_spans.then(|| self.bank.sessions().expired_around(session));
-            let clusters = self.bank.ledger().counted_clusters();
+            let clusters = self.bank.counted_clusters();
             self.recovery_step(now, two_phase::Input::Retire { session, live, expired, clusters }, out);
         }
         // No other cluster knows these sessions, so the close also holds for one that is about to
@@ -58,9 +59,9 @@ impl Shard {
         }
     }
 
-    /// Handles news of the connections to other clusters, which the copier and the recoverer share.
+    /// Handles news of the connections to other clusters.
     pub(super) fn remote_input(&mut self, now: Time, input: two_phase::Input, out: &mut Output) {
-        if let Some(input) = self.copier.0.receive(now, input, &self.settings) {
+        if let Some(input) = self.take_remote(now, input) {
             self.recovery_step(now, input, out);
         }
     }

@@ -6,8 +6,7 @@
 //! configuration and on the size of the last snapshot: see [`LOG_BYTES_PER_SNAPSHOT_BYTE`]. Narrow
 //! records count at their full width, because a restart takes as long for them.
 
-use crate::bank::command;
-use crate::bank::{Bank, Image};
+use crate::bank::{Bank, Image, command};
 use crate::base::config::Limits;
 use crate::base::types::{Slot, Value};
 use crate::paxos::disk_space::record_bytes;
@@ -30,7 +29,7 @@ pub(crate) struct SnapshotSchedule {
     piece_bytes: u32,
     /// The bytes of decided values since the last snapshot.
     bytes: u64,
-    /// A snapshot that no majority has confirmed yet, and the end of its journal.
+    /// A snapshot that no majority has confirmed yet, and the end of its events.
     waiting: Option<(Image, u64)>,
 }
 
@@ -61,7 +60,7 @@ impl SnapshotSchedule {
         if self.bytes >= self.due && bank.applied().0.is_multiple_of(self.digest_slots) {
             let image = bank.image(self.piece_bytes);
             self.begin(image.info().bytes);
-            self.waiting = Some((image, bank.ledger().head().position));
+            self.waiting = Some((image, bank.events_end()));
         }
     }
 
@@ -81,15 +80,15 @@ impl SnapshotSchedule {
     /// one (P4). A later digest confirms the earlier state as well. Snapshots go to other servers
     /// and replace log, so they must hold a state that a majority had.
     ///
-    /// A majority has to have `synced` the journal up to the snapshot, because a server that starts
+    /// A majority has to have `synced` the events up to the snapshot, because a server that starts
     /// from the snapshot computes no earlier event (J2).
     pub(crate) fn take_confirmed(&mut self, confirmed: Slot, synced: u64) -> Option<Image> {
-        self.needs_journal(confirmed).filter(|needed| *needed <= synced)?;
+        self.needs_events(confirmed).filter(|needed| *needed <= synced)?;
         self.waiting.take().map(|(image, _)| image)
     }
 
-    /// The end of the journal in the waiting snapshot, once that is confirmed.
-    pub(crate) fn needs_journal(&self, confirmed: Slot) -> Option<u64> {
+    /// The end of the events in the waiting snapshot, once that is confirmed.
+    pub(crate) fn needs_events(&self, confirmed: Slot) -> Option<u64> {
         self.waiting.as_ref().filter(|(image, _)| image.info().slot <= confirmed).map(|(_, end)| *end)
     }
 }

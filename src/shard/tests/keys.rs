@@ -1,11 +1,8 @@
 //! The time of a shard, the end of its reservations, and the limit of its keys.
 
 use super::*;
-use crate::bank::KeyAnswer;
-use crate::bank::Status;
-use crate::bank::command::Keyed;
-use crate::bank::command::{Deadline, Intent};
-use crate::bank::command::{ShardTime, hash_contents};
+use crate::bank::command::{Deadline, Intent, Keyed, ShardTime, hash_contents};
+use crate::bank::{KeyAnswer, Status};
 use crate::shard::Digests;
 
 const SESSION: Session = Session(2 << 48 | 1);

@@ -64,10 +64,16 @@ fn a_slot_has_the_latest_time_that_a_majority_has_reached() {
 fn a_request_waits_for_recent_readings_of_a_majority() {
     let (mut shard, now) = leader_of_three();
     turn(&mut shard, now, clock(S2, TODAY));
-    shard.wall_clocks.read_own(now + Duration::from_secs(2), TODAY + YEAR, &shard.settings);
+    shard.services.wall_clocks.read_own(now + Duration::from_secs(2), TODAY + YEAR, &shard.settings);
     let later = now + Duration::from_secs(2);
-    shard.wall_clocks.end_turn(later, shard.role(later), &shard.bank, &shard.settings, &mut shard.requests);
-    assert_eq!(shard.wall_clocks.agreed(), None, "the reading of S2 is too old");
+    shard.services.wall_clocks.end_turn(
+        later,
+        shard.role(later),
+        &shard.bank,
+        &shard.settings,
+        &mut shard.requests,
+    );
+    assert_eq!(shard.services.wall_clocks.agreed(), None, "the reading of S2 is too old");
 
     let (mut shard, now) = leader_of_three();
     turn_of_many(&mut shard, now, vec![clock(S1, TODAY + YEAR), open()]);
@@ -165,12 +171,12 @@ fn readings_that_waited_during_a_pause_date_nothing() {
         let (mut shard, start) = leader_of_three();
         turn_of_many(&mut shard, start, [S1, S2, S3].map(|server| clock(server, TODAY)).into());
         let now = start + Duration::from_secs(timer_seconds);
-        shard.wall_clocks.read_own(now, TODAY + 9 * SECOND, &shard.settings);
+        shard.services.wall_clocks.read_own(now, TODAY + 9 * SECOND, &shard.settings);
         for (peer, wall) in [(S2, TODAY + 1), (S2, TODAY + 2), (S3, TODAY + SECOND)] {
-            shard.wall_clocks.read_peer(now, peer, wall, &shard.settings);
+            shard.services.wall_clocks.read_peer(now, peer, wall, &shard.settings);
         }
         assert_eq!(shard.agreed_wall_time(now), None, "L4");
-        shard.wall_clocks.read_peer(now, S2, TODAY + 9 * SECOND, &shard.settings);
+        shard.services.wall_clocks.read_peer(now, S2, TODAY + 9 * SECOND, &shard.settings);
         assert_eq!(shard.agreed_wall_time(now), Some(TODAY + 9 * SECOND));
     }
 }
@@ -193,7 +199,7 @@ fn a_slow_clock_of_the_leader_vouches_for_no_reading() {
     let (mut shard, start) = leader_of_three();
     turn_of_many(&mut shard, start, vec![clock(S1, TODAY - 300 * SECOND), clock(S2, TODAY)]);
     let now = start + Duration::from_secs(60);
-    shard.wall_clocks.read_own(now, TODAY - 240 * SECOND, &shard.settings);
-    shard.wall_clocks.read_peer(now, S2, TODAY + 1, &shard.settings);
+    shard.services.wall_clocks.read_own(now, TODAY - 240 * SECOND, &shard.settings);
+    shard.services.wall_clocks.read_peer(now, S2, TODAY + 1, &shard.settings);
     assert_eq!(shard.agreed_wall_time(now), None, "L4");
 }

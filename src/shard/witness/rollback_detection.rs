@@ -15,10 +15,9 @@ use std::fmt;
 use crate::base::config::BucketMap;
 use crate::base::types::{Ballot, NodeId, ShardId, Slot, Time};
 use crate::paxos::{Replica, Standing};
-use crate::shard::PeerMessage;
 use crate::shard::settings::Settings;
 use crate::shard::witness::{Condition, Testimony, Witness};
-use crate::shard::{Event, Output};
+use crate::shard::{Event, Output, PeerMessage};
 use crate::two_phase::message::Refusal;
 
 /// The most messages that wait while a server stands aside.

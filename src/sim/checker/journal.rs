@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 use zerocopy::IntoBytes;
 
 use crate::bank::Effects;
-use crate::bank::command::Finding;
-use crate::bank::command::{self, Command};
+use crate::bank::command::{self, Command, Finding};
 use crate::bank::named::Anchor;
 use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, Slot, Value};

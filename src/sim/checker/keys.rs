@@ -2,13 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bank::KeyAnswer;
-use crate::bank::Status;
-use crate::bank::command::Intent;
-use crate::bank::command::Keyed;
-use crate::bank::command::{ShardTime, hash_contents};
+use crate::bank::command::{Intent, Keyed, ShardTime, hash_contents};
 use crate::bank::numbered::keys::hash_key;
 use crate::bank::numbered::transaction;
+use crate::bank::{KeyAnswer, Status};
 use crate::base::types::{AccountId, ShardId, TxnId};
 use crate::sim::checker::Checker;
 use crate::sim::clients::WithKey;

@@ -6,12 +6,9 @@ use std::collections::BTreeMap;
 
 use zerocopy::IntoBytes;
 
-use crate::bank::KeyAnswer;
-use crate::bank::command::Finding;
-use crate::bank::command::{self, Command, LedgerBlock, MAX_COPY_BYTES, SplitStep};
-use crate::bank::named::Ledger;
-use crate::bank::named::SplitStatus;
-use crate::bank::{Bank, BlockResult, Effects, Note, Status};
+use crate::bank::command::{self, Command, Finding, LedgerBlock, MAX_COPY_BYTES, SplitStep};
+use crate::bank::named::{Ledger, SplitStatus};
+use crate::bank::{Bank, BlockResult, Effects, KeyAnswer, Note, Status};
 use crate::base::config::{BucketMap, Cut, Placement};
 use crate::base::types::{ShardId, Value};
 use crate::sim::checker::Checker;

@@ -4,15 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Replayed;
-use crate::bank::KeyAnswer;
-use crate::bank::command::Finding;
-use crate::bank::command::{self, LedgerEntry, Range};
+use crate::bank::command::{self, Finding, LedgerEntry, Range};
 use crate::bank::named::Event;
-use crate::bank::{Bank, BlockResult, Effects, Note, Status};
+use crate::bank::{Bank, BlockResult, Effects, KeyAnswer, Note, Status};
 use crate::base::config::{BucketMap, Limits};
 use crate::base::types::{Session, ShardId, Value};
-use crate::ledger::Decline;
-use crate::ledger::{Account, Cause, Kind, Request, Stamp};
+use crate::ledger::{Account, Cause, Decline, Kind, Request, Stamp};
 use crate::operate::reconcile::{Item, Reconciled};
 use crate::sim::serializability::ledger::home_at;
 use crate::sim::world::World;

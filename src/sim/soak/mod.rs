@@ -3,11 +3,9 @@
 //! `tests/core/sim.rs` use it.
 
 use std::fmt::Write as _;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
-use std::thread;
 use std::time::Duration;
+use std::{fs, io, thread};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

@@ -5,12 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::base::config::BucketMap;
 use crate::base::hash::DenseMap;
 use crate::base::types::{Incidental, ShardId, Transfer};
-use crate::two_phase::admission::readiness::Readiness;
-use crate::two_phase::admission::readiness::Reserve;
+use crate::two_phase::admission::readiness::{Readiness, Reserve};
 use crate::two_phase::kinds::{Contents, Txn};
-use crate::two_phase::transaction::Block;
-use crate::two_phase::transaction::Participants;
-use crate::two_phase::transaction::Transaction;
+use crate::two_phase::transaction::{Participants, Transaction};
 
 /// Transactions and their tags, in the order of their submission.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

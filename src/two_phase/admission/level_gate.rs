@@ -15,17 +15,12 @@ use crate::base::config::Timeouts;
 use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId, Time};
 use crate::two_phase::admission::queue::{Stop, Unsent, Work};
-use crate::two_phase::admission::readiness::Needs;
-use crate::two_phase::admission::readiness::Readiness;
+use crate::two_phase::admission::readiness::{Needs, Readiness};
 use crate::two_phase::io::Output;
-use crate::two_phase::kinds::Txn;
 use crate::two_phase::links::Links;
 use crate::two_phase::links::link::ShardLink;
 use crate::two_phase::links::servers::Reach;
 use crate::two_phase::message::Request;
-use crate::two_phase::op::Outcome;
-use crate::two_phase::reads::Question;
-use crate::two_phase::transaction::Block;
 use crate::two_phase::transaction::Transaction;
 
 /// The level of one shard's rules, as far as its leaders have reported it.

@@ -19,17 +19,13 @@ pub(crate) mod readiness;
 
 use crate::base::types::{AccountId, Reason, ShardId, Time, TxnId};
 use crate::two_phase::admission::queue::{Stop, Unsent, Wait, Work};
-use crate::two_phase::admission::readiness::Readiness;
-use crate::two_phase::admission::readiness::Reserve;
+use crate::two_phase::admission::readiness::{Readiness, Reserve};
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::io::Output;
 use crate::two_phase::numbered::account_discovery::AccountCheck;
-use crate::two_phase::numbered::keyed;
 use crate::two_phase::op::Outcome;
 use crate::two_phase::order::Held;
 use crate::two_phase::reads::Obstacle;
-use crate::two_phase::reads::Question;
-use crate::two_phase::transaction::Block;
 use crate::two_phase::transaction::Transaction;
 use crate::two_phase::{prepare, reads};
 

@@ -1,7 +1,6 @@
 //! The queue in which operations wait until `admission.rs` finds that they can be sent.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 
 use crate::base::config::{BucketMap, Timeouts};
 use crate::base::types::{AccountId, Reason, Session, ShardId, Time, Transfer};
@@ -11,12 +10,8 @@ use crate::two_phase::admission::readiness::Readiness;
 use crate::two_phase::kinds::Txn;
 use crate::two_phase::links::Links;
 use crate::two_phase::numbered::account_discovery::AccountCheck;
-use crate::two_phase::numbered::keyed;
 use crate::two_phase::op::Outcome;
-use crate::two_phase::reads::Question;
 use crate::two_phase::reads::Read;
-use crate::two_phase::transaction::Block;
-use crate::two_phase::transaction::Participants;
 use crate::two_phase::transaction::Transaction;
 
 /// A valid operation on accounts.

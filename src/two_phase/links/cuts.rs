@@ -9,8 +9,7 @@
 
 use std::time::Duration;
 
-use crate::bank::KeyAnswer;
-use crate::bank::Status;
+use crate::bank::{KeyAnswer, Status};
 use crate::base::config::Timeouts;
 use crate::base::types::{ShardId, Time};
 use crate::two_phase::group::Group;

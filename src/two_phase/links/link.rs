@@ -2,11 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bank::Note;
-use crate::bank::{BlockResult, Status};
+use crate::bank::{BlockResult, Note, Status};
 use crate::base::config::Timeouts;
-use crate::base::types::{AccountId, Incidental, NodeId, Session, ShardId, Time, TxnId};
-use crate::two_phase::Detail;
+use crate::base::types::{Incidental, NodeId, Session, ShardId, Time};
 use crate::two_phase::admission::level_gate::KnownLevel;
 use crate::two_phase::group::Group;
 use crate::two_phase::links::servers::Servers;
@@ -439,6 +437,8 @@ impl ShardLink {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::types::AccountId;
+    use crate::two_phase::Detail;
 
     /// The index by group has to find the same tasks as a search among all tasks, which would be
     /// slow.

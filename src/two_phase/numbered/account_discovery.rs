@@ -13,16 +13,13 @@ use crate::base::config::{Limits, Timeouts, Topology};
 use crate::base::types::{AccountId, Reason, ShardId, Time};
 use crate::two_phase::admission::level_gate;
 use crate::two_phase::admission::queue::{AdmissionQueue, Stop, Unsent, Wait, Work};
-use crate::two_phase::admission::readiness::Readiness;
 use crate::two_phase::io::Output;
 use crate::two_phase::kinds::Txn;
 use crate::two_phase::links::Links;
 use crate::two_phase::links::link::TaskKind;
 use crate::two_phase::numbered::clock::ClockAges;
 use crate::two_phase::op::Outcome;
-use crate::two_phase::reads::Question;
-use crate::two_phase::reads::Reads;
-use crate::two_phase::transaction::Block;
+use crate::two_phase::reads::{Question, Reads};
 use crate::two_phase::transaction::Transaction;
 
 /// The question whether one account of an operation exists.

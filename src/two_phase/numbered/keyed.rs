@@ -14,17 +14,12 @@
 
 use std::time::Duration;
 
-use crate::bank::KeyAnswer;
-use crate::bank::Status;
-use crate::bank::command::Keyed;
-use crate::bank::command::{Deadline, Intent};
-use crate::bank::command::{ONLY_KNOWN, ShardTime, hash_contents};
+use crate::bank::command::{Deadline, Intent, Keyed, ONLY_KNOWN, ShardTime, hash_contents};
 use crate::bank::numbered::keys::hash_key;
 use crate::bank::numbered::transaction;
 use crate::base::config::{Limits, Timeouts, Topology};
-use crate::base::types::{AccountId, KeyText, Reason, ShardId, Time, Transfer};
-use crate::two_phase::admission::queue::{Stop, Unsent, Work};
-use crate::two_phase::admission::readiness::Readiness;
+use crate::base::types::{AccountId, KeyText, ShardId, Time, Transfer};
+use crate::two_phase::admission::queue::Stop;
 use crate::two_phase::io::Output;
 use crate::two_phase::links::Links;
 use crate::two_phase::links::link::ShardLink;
@@ -32,8 +27,6 @@ use crate::two_phase::message::Request;
 use crate::two_phase::numbered::clock::{ClockAges, KnownClock};
 use crate::two_phase::numbered::transaction::{Body, NumberedTxn};
 use crate::two_phase::op::Outcome;
-use crate::two_phase::transaction::Block;
-use crate::two_phase::transaction::Transaction;
 
 /// The parts of a request that depend on the time of its key's shard. All attempts have the same
 /// limit. The deadline of a reservation changes only while the request waits in a pipeline.

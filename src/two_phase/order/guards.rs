@@ -6,18 +6,15 @@
 
 use smallvec::SmallVec;
 
-use crate::bank::Note;
-use crate::bank::Status;
 use crate::bank::command::{Guard, GuardBlock, Range};
+use crate::bank::{Note, Status};
 use crate::base::types::ShardId;
-use crate::two_phase::admission::readiness::Readiness;
 use crate::two_phase::group::Group;
 use crate::two_phase::groups::Groups;
 use crate::two_phase::links::Links;
 use crate::two_phase::links::link::ShardLink;
 use crate::two_phase::order::Reason;
 use crate::two_phase::transaction::Block;
-use crate::two_phase::transaction::Transaction;
 
 /// The most participants of a guarded transaction.
 pub(super) const MAX_PARTICIPANTS: usize = u32::BITS as usize;

@@ -15,17 +15,14 @@ mod send_ahead;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::bank::KeyAnswer;
-use crate::bank::Status;
+use crate::bank::{KeyAnswer, Status};
 use crate::base::hash::DenseMap;
 use crate::base::types::Reason;
-use crate::two_phase::admission::readiness::Readiness;
 use crate::two_phase::group::{Group, Told};
 use crate::two_phase::groups::Groups;
 use crate::two_phase::io::{Answer, Event, Output, PipelineId};
 use crate::two_phase::links::Links;
 use crate::two_phase::op::{Op, Outcome};
-use crate::two_phase::transaction::Block;
 use crate::two_phase::transaction::Transaction;
 use guards::Gates;
 use pipeline::{Pipeline, State};

@@ -10,8 +10,6 @@ use crate::two_phase::admission::readiness::Readiness;
 use crate::two_phase::io::{PipelineId, PipelineMode};
 use crate::two_phase::kinds::Txn;
 use crate::two_phase::op::{Op, Outcome};
-use crate::two_phase::transaction::Block;
-use crate::two_phase::transaction::Transaction;
 
 /// The largest [budget](Pipeline::budget), with which a pipeline begins.
 const MAX_BUDGET: u32 = 8192;

@@ -9,10 +9,7 @@ use std::ops::Range;
 use smallvec::SmallVec;
 
 use crate::base::hash::DenseMap;
-use crate::base::hash::crc32c::crc32c;
-use crate::base::types::TxnId;
-use crate::two_phase::op::Op;
-use crate::two_phase::op::{for_each_account, reads_everything};
+use crate::two_phase::op::{Op, for_each_account, reads_everything};
 
 /// Numbers of operations. They begin at 1.
 pub(super) type Numbers = SmallVec<[u64; 2]>;
@@ -114,8 +111,7 @@ impl LastUses {
 mod tests {
     use super::*;
     use crate::base::types::AccountId;
-    use crate::ledger::Account;
-    use crate::ledger::{Amount, Request};
+    use crate::ledger::{Account, Amount, Request};
     use crate::two_phase::Detail;
 
     #[test]

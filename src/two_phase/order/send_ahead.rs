@@ -12,21 +12,16 @@ use crate::base::config::rules::Feature;
 use crate::base::config::{Limits, Timeouts, Topology};
 use crate::base::types::{Session, ShardId, Time};
 use crate::two_phase::admission::level_gate;
-use crate::two_phase::admission::readiness::Needs;
-use crate::two_phase::admission::readiness::Readiness;
+use crate::two_phase::admission::readiness::{Needs, Readiness};
 use crate::two_phase::group::Group;
 use crate::two_phase::groups::Groups;
 use crate::two_phase::io::{Output, PipelineMode};
-use crate::two_phase::kinds::BlockKind;
-use crate::two_phase::kinds::{Contents, Txn};
+use crate::two_phase::kinds::{BlockKind, Contents, Txn};
 use crate::two_phase::links::Links;
 use crate::two_phase::numbered::account_discovery::KnownAccounts;
-use crate::two_phase::numbered::keyed;
 use crate::two_phase::prepare;
 use crate::two_phase::sessions::own::OwnSession;
-use crate::two_phase::transaction::Block;
-use crate::two_phase::transaction::Participants;
-use crate::two_phase::transaction::Transaction;
+use crate::two_phase::transaction::{Participants, Transaction};
 
 /// The most unanswered predecessors of a guarded transaction.
 const MAX_PREDECESSORS: u32 = 32;

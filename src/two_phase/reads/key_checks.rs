@@ -9,12 +9,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::types::{Reason, Time};
-use crate::two_phase::admission::readiness::Readiness;
 use crate::two_phase::kinds::Txn;
 use crate::two_phase::message::Request;
 use crate::two_phase::op::Outcome;
-use crate::two_phase::transaction::Block;
-use crate::two_phase::transaction::Transaction;
 
 /// The number of keys that are read at once.
 const MAX_READS: usize = 64;

@@ -8,28 +8,23 @@ mod lookup;
 pub(crate) mod waiters;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use crate::base::config::Timeouts;
 use crate::base::config::rules::Feature;
-use crate::base::types::AccountId;
-use crate::base::types::{Reason, ShardId, Time, TxnId};
+use crate::base::types::{AccountId, Reason, ShardId, Time, TxnId};
 use crate::ledger::cost::Cost;
 use crate::two_phase::Detail;
 use crate::two_phase::admission::readiness::{Needs, Readiness};
-use crate::two_phase::group::Verdict;
-use crate::two_phase::group::{Group, Told};
+use crate::two_phase::group::{Group, Told, Verdict};
 use crate::two_phase::io::{Answer, Output, Retries};
 use crate::two_phase::kinds::Txn;
 use crate::two_phase::links::Links;
 use crate::two_phase::links::link::{ShardLink, TaskKind};
-use crate::two_phase::message;
 use crate::two_phase::message::{Request, Response};
 use crate::two_phase::named::reads::{NamedRead, NamedReads};
 use crate::two_phase::op::Outcome;
 use crate::two_phase::reads::key_checks::{KeyChecks, Refused};
 use crate::two_phase::reads::lookup::{Lookups, Remembered};
-use crate::two_phase::transaction::Block;
 use crate::two_phase::transaction::{Participants, Transaction};
 
 pub(super) use key_checks::Obstacle;

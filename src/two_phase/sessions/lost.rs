@@ -1,8 +1,7 @@
 //! Handles the votes of a shard that has closed the coordinator's session, or let it expire (T7).
 
 use crate::bank::Status;
-use crate::base::types::ShardId;
-use crate::base::types::{Reason, Time};
+use crate::base::types::{Reason, ShardId, Time};
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::group::Group;
 use crate::two_phase::groups::Groups;

@@ -1,10 +1,8 @@
 //! Transactions and reads of named accounts, with the answers of shards given by hand.
 
 use super::*;
-use crate::bank::KeyAnswer;
-use crate::bank::Note;
-use crate::base::config::rules::LEVEL_OF_0_3;
-use crate::base::config::rules::LEVEL_OF_0_4;
+use crate::bank::{KeyAnswer, Note};
+use crate::base::config::rules::{LEVEL_OF_0_3, LEVEL_OF_0_4};
 use crate::ledger::{self, Account, AccountInfo, Amount, Cause, Decline, Direction, Stamp};
 
 pub(super) fn account_in(shard: u16) -> Account {

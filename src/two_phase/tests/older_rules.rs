@@ -4,8 +4,7 @@ use super::named::{account_in, client, execute, outcomes, stamped, vote};
 use super::queries::tell;
 use super::*;
 use crate::bank::KeyAnswer;
-use crate::base::config::rules::LEVEL_OF_0_3;
-use crate::base::config::rules::LEVEL_OF_0_4;
+use crate::base::config::rules::{LEVEL_OF_0_3, LEVEL_OF_0_4};
 use crate::ledger::{self, Amount, Entry, EntryKind, Page, Reading, Stamp};
 use crate::two_phase::message::Told;
 

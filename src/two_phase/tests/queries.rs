@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use super::named::{account_in, client};
 use super::*;
-use crate::base::config::rules::LEVEL_OF_0_3;
-use crate::base::config::rules::LEVEL_OF_0_4;
+use crate::base::config::rules::{LEVEL_OF_0_3, LEVEL_OF_0_4};
 use crate::ledger::cost::Cost;
 use crate::ledger::labels::Annex;
 use crate::ledger::{

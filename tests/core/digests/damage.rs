@@ -1,4 +1,4 @@
-//! Turns valid input into broken input. `benches/fuzz.rs` uses this file, too.
+//! Turns valid input into broken input. `benches/torture/fuzz.rs` uses this file, too.
 
 use shardpaxosbank::internal::bank::Effects;
 use shardpaxosbank::internal::bank::command::{self, Command};

@@ -24,8 +24,7 @@ use std::sync::LazyLock;
 
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::config::{Locks, Rules};
-use shardpaxosbank::internal::bank::KeyAnswer;
-use shardpaxosbank::internal::bank::{Effects, Status};
+use shardpaxosbank::internal::bank::{Effects, KeyAnswer, Status};
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger::Cause;
 use shardpaxosbank::types::Reason;

@@ -4,8 +4,7 @@
 use std::collections::BTreeSet;
 
 use shardpaxosbank::config::Rules;
-use shardpaxosbank::internal::bank::command::Intent;
-use shardpaxosbank::internal::bank::command::{self, Command};
+use shardpaxosbank::internal::bank::command::{self, Command, Intent};
 use shardpaxosbank::internal::bank::{Effects, Note, Status};
 use shardpaxosbank::ledger::{Cause, Kind};
 

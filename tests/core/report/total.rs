@@ -2,9 +2,8 @@
 
 use proptest::prelude::*;
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::bank::Money;
 use shardpaxosbank::internal::bank::command::{self, Range};
-use shardpaxosbank::internal::bank::{Bank, Effects};
+use shardpaxosbank::internal::bank::{Bank, Effects, Money};
 use shardpaxosbank::internal::cli::output::total::{Holding, ShardMoney, Total};
 use shardpaxosbank::internal::exit::CommandError;
 use shardpaxosbank::internal::runner::report::ServerState;

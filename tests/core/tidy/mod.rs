@@ -6,6 +6,7 @@
 mod configuration;
 mod manual;
 mod messages;
+mod seam;
 mod size;
 mod source;
 
@@ -189,8 +190,9 @@ fn check_imports(source: &Source) -> Vec<String> {
     for Named { line, path, .. } in paths(&source.shipped.replace("pub(in crate::", "pub(in ")) {
         let supers = path.iter().take_while(|part| *part == "super").count();
         let around: &[&str] = match path[0].as_str() {
-            // The word alone is the visibility `pub(crate)`.
-            "crate" if path.len() > 1 => &[],
+            // One word alone is a visibility, such as `pub(crate)`.
+            _ if path.len() == 1 => continue,
+            "crate" => &[],
             "super" => &module[..module.len().saturating_sub(supers)],
             _ => continue,
         };
@@ -383,7 +385,7 @@ fn the_manual_names_what_there_is() {
     let code: String = SOURCES.iter().map(|source| source.shipped.as_str()).collect();
     let names: Vec<&str> = text.split('`').skip(1).step_by(2).collect();
     let is_there = |name: &&str| match name.rsplit_once("::") {
-        Some((_, function)) => code.contains(&format!("fn {function}(")),
+        Some((_, function)) => ["(", "<"].iter().any(|next| code.contains(&format!("fn {function}{next}"))),
         None => {
             !name.ends_with(".rs") || root().join("src").join(name).exists() || root().join(name).exists()
         }

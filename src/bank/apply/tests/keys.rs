@@ -2,9 +2,7 @@
 
 use super::*;
 use crate::bank::KeyAnswer;
-use crate::bank::command::Intent;
-use crate::bank::command::Keyed;
-use crate::bank::command::hash_contents;
+use crate::bank::command::{Intent, Keyed, hash_contents};
 use crate::base::config::Rules;
 use crate::base::config::rules::HIGHEST_LEVEL;
 

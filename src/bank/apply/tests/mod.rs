@@ -15,19 +15,15 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::bank::Committed;
-use crate::bank::apply::parts::AnyTable;
-use crate::bank::apply::parts::Part;
+use crate::bank::apply::parts::{AnyTable, Part};
 use crate::bank::numbered::accounts::Account;
-use crate::bank::participant::session::Register;
-use crate::bank::participant::session::register_stem;
+use crate::bank::participant::session::{Register, register_stem};
 use crate::bank::tables::digest::{
     BALANCE, CLOSED, EXPIRED, FLOOR, ISSUED, MARK, MORE_SESSIONS, RULES, Shares, share_of,
 };
-use crate::base::config::Rules;
 use crate::base::config::limits::SESSION_WINDOW;
-use crate::base::config::{Limits, Locks};
-use crate::base::types::{AccountId, Session};
-use crate::base::types::{Reason, Transfer, TxnId};
+use crate::base::config::{Limits, Locks, Rules};
+use crate::base::types::{AccountId, Reason, Session, Transfer, TxnId};
 
 const D1: ShardId = ShardId(1);
 const BOTH: [ShardId; 2] = [ShardId(1), ShardId(2)];

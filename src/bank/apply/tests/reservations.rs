@@ -1,11 +1,8 @@
 //! Reservations.
 
 use super::*;
-use crate::bank::Incoming;
-use crate::bank::KeyAnswer;
-use crate::bank::command::Keyed;
-use crate::bank::command::hash_contents;
-use crate::bank::command::{Deadline, Intent};
+use crate::bank::command::{Deadline, Intent, Keyed, hash_contents};
+use crate::bank::{Incoming, KeyAnswer};
 use crate::base::config::Rules;
 use crate::base::config::rules::HIGHEST_LEVEL;
 

@@ -1,8 +1,7 @@
 //! Shared locks: transactions in progress on one account do not exclude each other.
 
 use super::*;
-use crate::base::config::Locks;
-use crate::base::config::Rules;
+use crate::base::config::{Locks, Rules};
 
 const SHARED: Rules = Rules { level: 1, locks: Locks::Shared };
 const EXCLUSIVE: Rules = Rules { level: 1, locks: Locks::Exclusive };

@@ -12,10 +12,10 @@ use zerocopy::little_endian::{U16, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::entry::{LedgerEntry, entry_bytes};
-use crate::bank::command::encode::set_length;
-use crate::bank::command::encode::{NOBODY, NOTHING, put};
-use crate::bank::command::{FORGET, RAISE, STAMPED_OUTCOME, bits};
-use crate::bank::command::{HEADER, Header, LEDGER, Range, SPLIT, WALL_TIME, encode};
+use crate::bank::command::encode::{NOBODY, NOTHING, put, set_length};
+use crate::bank::command::{
+    FORGET, HEADER, Header, LEDGER, RAISE, Range, SPLIT, STAMPED_OUTCOME, WALL_TIME, bits, encode,
+};
 use crate::base::types::ShardId;
 use crate::ledger::{Request, Stamp};
 

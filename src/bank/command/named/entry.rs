@@ -23,9 +23,8 @@ use crate::bank::command::named::block::StampRecord;
 use crate::bank::tables::varint::{self, Writer};
 use crate::base::hash::sha256;
 use crate::base::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
-use crate::ledger::Link;
 use crate::ledger::{
-    Account, Amount, Date, Direction, Entry, EntryKind, Kind, Labels, Limit, NamedTransfer, Request,
+    Account, Amount, Date, Direction, Entry, EntryKind, Kind, Labels, Limit, Link, NamedTransfer, Request,
     currency_of, is_world,
 };
 

@@ -2,4 +2,5 @@
 
 pub(crate) mod block;
 pub(crate) mod entry;
+mod properties;
 pub(crate) mod split;

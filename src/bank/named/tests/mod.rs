@@ -7,11 +7,9 @@ mod replays;
 mod split;
 mod stamps;
 
-use crate::bank::KeyAnswer;
 use crate::bank::command::{self, Range};
-use crate::bank::{Bank, BlockResult, Effects, Incoming, Note, Status};
-use crate::base::config::rules::HIGHEST_LEVEL;
-use crate::base::config::rules::LEVEL_OF_0_3;
+use crate::bank::{Bank, BlockResult, Effects, Incoming, KeyAnswer, Note, Status};
+use crate::base::config::rules::{HIGHEST_LEVEL, LEVEL_OF_0_3};
 use crate::base::config::{Locks, Rules, Topology};
 use crate::base::types::{Session, ShardId, Value};
 use crate::ledger::grammar::{self, Command};

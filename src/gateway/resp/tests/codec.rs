@@ -6,8 +6,7 @@ use proptest::prelude::*;
 use redis_protocol::resp2::types::Resp2Frame;
 use redis_protocol::{resp2, resp3};
 
-use super::{Args, decode};
-use super::{error, words};
+use super::{Args, decode, error, words};
 use crate::gateway::resp::codec::{
     MAX_ARG_BYTES, MAX_ARGS, MAX_INLINE_BYTES, MAX_REQUEST_BYTES, MAX_WORD_BYTES,
 };

@@ -7,8 +7,7 @@
 
 mod gate;
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,15 +15,13 @@ use crate::bank::UserRecords;
 use crate::base::codec::{Opener, kind};
 use crate::base::config::limits::WITNESS_REACH;
 use crate::base::config::rules::Feature;
-use crate::base::types::ShardId;
 use crate::base::types::records::Records;
-use crate::base::types::{NodeId, Slot, Time};
+use crate::base::types::{NodeId, ShardId, Slot, Time};
 use crate::net::admin::command::AdminCommand;
 use crate::net::admin::findings::{Finding, Kind};
 use crate::net::admin::users::{NOTE_TAG, UsersAnswer, UsersNote, UsersRequest};
-use crate::net::connections::Conns;
 use crate::net::connections::login::Login;
-use crate::net::connections::refusals;
+use crate::net::connections::{Conns, refusals};
 use crate::net::security::Security;
 use crate::net::security::users::{self, Users};
 use crate::paxos::Standing;

@@ -17,8 +17,7 @@ use crate::net::admin::findings::Severity;
 use crate::net::admin::status::{Role, Status};
 use crate::net::connections::Context;
 use crate::node::health::{self, Cluster};
-use crate::node::http::pages::describe_split;
-use crate::node::http::pages::{VERSION, describe_clocks, describe_named, readiness};
+use crate::node::http::pages::{VERSION, describe_clocks, describe_named, describe_split, readiness};
 
 /// Transfers in doubt that the page lists, the oldest first.
 const LISTED: usize = 20;

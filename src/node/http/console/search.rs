@@ -7,8 +7,7 @@ use super::books::Question;
 use crate::base::types::{AccountId, MAX_KEY_BYTES, TxnId};
 use crate::ledger::{Account, AccountCursor, HoldCursor, Moment, Request, Stamp};
 use crate::net::connections::login::{Denied, Login};
-use crate::two_phase::Detail;
-use crate::two_phase::Op;
+use crate::two_phase::{Detail, Op};
 
 /// The parts of an address after the question mark.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]

@@ -7,9 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::*;
-use crate::bank::command::hash_contents;
-use crate::bank::command::{self, Keyed, Range};
-use crate::bank::command::{Deadline, Intent};
+use crate::bank::command::{self, Deadline, Intent, Keyed, Range, hash_contents};
 use crate::bank::named::Event;
 use crate::bank::{BlockResult, Effects, Note, Status};
 use crate::base::config::{Locks, Rules, Topology};

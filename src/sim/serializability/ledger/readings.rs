@@ -9,10 +9,9 @@ use std::collections::BTreeMap;
 use super::model::{Change, Changes};
 use super::{Broken, Question, Transaction, Transactions, home_at, owner_at};
 use crate::base::config::BucketMap;
-use crate::ledger::Request;
 use crate::ledger::{
-    Account, Direction, Entry, EntryKind, Kind, ListCursor, ListedAccount, Query, Reading, Selection, Stamp,
-    State, Subject, Totals, Unread,
+    Account, Direction, Entry, EntryKind, Kind, ListCursor, ListedAccount, Query, Reading, Request,
+    Selection, Stamp, State, Subject, Totals, Unread,
 };
 
 /// The past of a bank, in the order of stamps.

@@ -1,0 +1,53 @@
+//! The questions that a leader asks about a block before it proposes it, as far as they concern
+//! named accounts.
+
+use crate::bank::command::Command;
+use crate::base::config::rules::Feature;
+use crate::base::types::ShardId;
+use crate::ledger::Kind;
+
+impl<'a> Command<'a> {
+    /// Whether somebody has written the results of a search into the block.
+    pub(crate) fn has_findings(&self) -> bool {
+        matches!(self, Command::Ledger(block) if block.has_findings())
+    }
+
+    /// Names what the block needs and rules of this level lack. A server of an older release could
+    /// not apply it.
+    pub(crate) fn lacks_at(&self, level: u32) -> Option<&'static str> {
+        let lacks = |feature: Feature| !feature.is_in(level);
+        Some(match self {
+            Command::Ledger(block)
+                if lacks(Feature::DryRuns) && block.entries().any(|entry| entry.is_dry_run()) =>
+            {
+                "dry runs"
+            }
+            Command::Ledger(block)
+                if lacks(Feature::Labels) && block.entries().any(|entry| entry.has_labels()) =>
+            {
+                "references and reversals"
+            }
+            Command::Ledger(block)
+                if lacks(Feature::Replays) && block.entries().any(|entry| entry.is_replayed) =>
+            {
+                "replays"
+            }
+            Command::Ledger(block) if lacks(Feature::Splits) && block.range_code > 0 => "splits",
+            Command::Close { added: 1.., .. } if lacks(Feature::Splits) => "splits",
+            Command::Guards(_) if lacks(Feature::Guards) => "guards",
+            Command::Outcome { stamps: [_, ..], .. } if lacks(Feature::NamedAccounts) => "stamps",
+            _ => return None,
+        })
+    }
+
+    /// The participants, if this is a block of transactions of named accounts.
+    pub(crate) fn participants_of_entries(&self) -> Option<impl Iterator<Item = ShardId> + 'a> {
+        if let Command::Ledger(block) = self { Some(block.participants()) } else { None }
+    }
+
+    /// Whether the block only freezes accounts or changes their limits.
+    pub(crate) fn is_restriction(&self) -> bool {
+        let Command::Ledger(block) = self else { return false };
+        block.entries().all(|entry| matches!(entry.kind, Kind::Freeze(_) | Kind::Limit(_)))
+    }
+}

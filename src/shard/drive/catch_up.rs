@@ -1,0 +1,105 @@
+//! The disk work of a turn that serves lagging servers: old entries and snapshots.
+
+use std::io::ErrorKind;
+
+use crate::bank::{Image, Verifier};
+use crate::base::config::Topology;
+use crate::base::types::{ShardId, SnapshotInfo, Time, Value};
+use crate::paxos::ReadLog;
+use crate::shard::{Event, Input, Output, ReadPiece, Shard};
+use crate::wal::{Pieces, StableLog};
+
+/// Reads the entries that the core asked for. Returns whether there were any requests.
+pub(super) fn read_entries(
+    now: Time,
+    shard: &mut Shard,
+    wal: &impl StableLog,
+    reads: Vec<ReadLog>,
+    out: &mut Output,
+) -> bool {
+    let stepped = !reads.is_empty();
+    for read in reads {
+        let input = read_log(wal, read, out);
+        shard.step(now, input, out);
+    }
+    stepped
+}
+
+/// Reads the pieces of snapshots that the core asked for. Returns whether there were any requests.
+pub(super) fn read_pieces(
+    now: Time,
+    shard: &mut Shard,
+    wal: &mut impl StableLog,
+    pieces: Vec<ReadPiece>,
+    out: &mut Output,
+) -> bool {
+    let stepped = !pieces.is_empty();
+    for read in pieces {
+        let bytes = wal.read_piece(read.slot, read.n).unwrap_or_else(|e| {
+            // W2: other servers have the same snapshot, or the receiver can do without it.
+            let (slot, why) = (read.slot, e.to_string());
+            out.events.push(Event::SnapshotDamaged { slot, why });
+            // Other errors may be temporary, such as a lack of file descriptors.
+            if matches!(e.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) {
+                wal.distrust_snapshot(slot);
+                shard.step(now, Input::Snapshot(wal.snapshot()), out);
+            }
+            None
+        });
+        let bytes = bytes.map(|bytes| Value(bytes.into()));
+        shard.step(now, Input::PieceRead { read, bytes }, out);
+    }
+    stepped
+}
+
+/// W2: if the disk cannot return an entry, the core asks other servers for it, and this server
+/// continues.
+fn read_log(wal: &impl StableLog, read: ReadLog, out: &mut Output) -> Input {
+    let ReadLog { purpose, from, to, max_bytes } = read;
+    match wal.read(from, max_bytes) {
+        Ok(entries) => {
+            let upto = (to.0 + 1).saturating_sub(from.0) as usize;
+            let entries = entries.into_iter().take(upto).map(|(_, ballot, value)| (ballot, value)).collect();
+            Input::LogRead { purpose, first: from, entries }
+        }
+        Err(e) => {
+            out.events.push(Event::LogDamaged { slot: from, why: e.to_string() });
+            Input::LogUnreadable { purpose, slot: from }
+        }
+    }
+}
+
+/// An image whose digest is checked while it is written, because the log before it is deleted once
+/// it is durable.
+#[derive(Debug)]
+pub(crate) struct Checked {
+    image: Image,
+    verifier: Verifier,
+}
+
+impl Checked {
+    pub(crate) fn new(image: Image, topology: &Topology, shard: ShardId) -> Checked {
+        Checked { verifier: Verifier::new(image.info(), topology, shard), image }
+    }
+}
+
+impl Pieces for Checked {
+    fn info(&self) -> SnapshotInfo {
+        self.image.info()
+    }
+
+    fn piece(&mut self, _: u64) -> std::io::Result<Vec<u8>> {
+        let piece = self.image.next_piece();
+        self.verifier.push(&piece).map_err(std::io::Error::other)?;
+        Ok(piece)
+    }
+}
+
+/// Tells the core if its newest durable snapshot has changed, or if one could not be installed.
+pub(super) fn report_snapshot(now: Time, shard: &mut Shard, wal: &mut impl StableLog, out: &mut Output) {
+    if wal.snapshot() != shard.snapshot_saved() {
+        shard.step(now, Input::Snapshot(wal.snapshot()), out);
+    } else if shard.is_installing() && !wal.writes_snapshot() {
+        shard.step(now, Input::SnapshotLost, out);
+    }
+}

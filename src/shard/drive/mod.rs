@@ -1,0 +1,235 @@
+//! Persist, then release: the order of one turn, for every driver.
+//!
+//! 0. Reserve space for everything that the turn may write, or tell the core how much there is.
+//! 1. Step all inputs of the turn, then `TurnEnd`, at which a leader closes its batch.
+//! 2. Send everything that vouches for nothing on disk: proposals, heartbeats, and replies about
+//!    decided slots.
+//! 3. Append the records as one group, and sync **once** (P1).
+//! 4. Release the messages that waited for the disk. Messages from this server to itself, such as a
+//!    leader's own vote, start another round of the same turn, which usually needs no disk.
+//!
+//! Followers therefore write while their leader does, and nobody waits for two disks in a row.
+
+mod catch_up;
+mod restart;
+
+use crate::bank::NewerRules;
+use crate::base::config::limits;
+use crate::base::types::{ClientId, NodeId, Origin, Record, Time};
+use crate::paxos::disk_space::record_bytes;
+use crate::paxos::{self, Message};
+use crate::shard::witness::{DiskMark, Memory, Start, Testimony};
+use crate::shard::{self, Divergence, Input, Output, PeerMessage, Shard};
+use crate::two_phase::message::{Request, Response};
+use crate::wal::{CommitStats, Disk, StableLog, Wal};
+
+pub(crate) use catch_up::Checked;
+use catch_up::{read_entries, read_pieces, report_snapshot};
+pub(crate) use restart::load;
+pub use restart::{ServerConfig, restore};
+
+/// The interface of a driver. Delivery is not guaranteed: the protocol tolerates the loss of any
+/// message.
+pub trait Ports {
+    /// Sends a message to another server of the cluster.
+    fn peer(&mut self, to: NodeId, message: &PeerMessage);
+    fn client(&mut self, to: ClientId, response: Response);
+    /// Sends a request to a server of another cluster, in the role of a client.
+    fn remote(&mut self, to: NodeId, request: Request);
+    /// Sends a testimony to any server of the bank. Only a [witness](watch) has some.
+    fn testimony(&mut self, _to: NodeId, _testimony: Testimony) {}
+    /// Asks for a connection to a server of another cluster.
+    fn connect(&mut self, to: NodeId);
+    /// Sends everything that is buffered, because a slow disk operation follows.
+    fn flush(&mut self);
+    fn synced(&mut self, stats: &CommitStats);
+    fn paxos_event(&mut self, event: paxos::Event);
+    fn shard_event(&mut self, event: shard::Event);
+    /// All inputs of a round have been stepped, and nothing that follows from them has left yet.
+    fn stepped(&mut self, _shard: &Shard) {}
+}
+
+/// Runs one turn of a server.
+///
+/// After an error the server must stop for good. Either it is unknown what reached the disk, or the
+/// server's state differs from that of the others ([`divergence`]).
+pub fn turn(
+    now: Time,
+    shard: &mut Shard,
+    wal: &mut impl StableLog,
+    inputs: impl IntoIterator<Item = Input>,
+    ports: &mut impl Ports,
+) -> std::io::Result<()> {
+    let mut out = Output::default();
+    let inputs: Vec<Input> = inputs.into_iter().collect();
+    let demand = inputs.iter().map(|input| input.demand(shard.limits())).sum();
+    reserve_space(now, shard, wal, demand, &mut out)?;
+    report_snapshot(now, shard, wal, &mut out);
+    shard.step_all(now, inputs, &mut out);
+    loop {
+        shard.step(now, Input::TurnEnd, &mut out);
+        ports.stepped(shard);
+        let mut round = std::mem::take(&mut out);
+        send_now(&mut round, ports);
+        if let Some(divergence) = round.stop {
+            // P4: the last messages are for its peers, and nothing is written any more.
+            ports.flush();
+            return Err(std::io::Error::other(divergence));
+        }
+        if let Some(newer_rules) = round.newer_rules {
+            return Err(std::io::Error::other(newer_rules));
+        }
+        round.unlisted.map_or(Ok(()), |unlisted| Err(std::io::Error::other(unlisted)))?;
+        persist(&round.paxos.records, shard, wal, ports)?;
+        reserve_for_own_messages(now, shard, wal, &round.paxos, &mut out)?;
+        if let Some((image, foreign)) = round.snapshot {
+            // This comes after the sync, because the log must hold the slots after the snapshot.
+            wal.begin_snapshot(Box::new(Checked::new(image, shard.topology(), shard.shard())), foreign)?;
+        }
+        let mut stepped = release(now, shard, round.paxos.after, ports, &mut out);
+        stepped |= read_entries(now, shard, wal, round.paxos.reads, &mut out);
+        stepped |= read_pieces(now, shard, wal, round.pieces, &mut out);
+        if !stepped {
+            return Ok(());
+        }
+    }
+}
+
+/// Sends everything that need not wait for the disk.
+fn send_now(round: &mut Output, ports: &mut impl Ports) {
+    for (to, message) in round.paxos.now.drain(..) {
+        ports.peer(to, &message.into());
+    }
+    for (to, message) in round.peers.drain(..) {
+        ports.peer(to, &message);
+    }
+    round.replies.drain(..).for_each(|(to, response)| ports.client(to, response));
+    round.remote.drain(..).for_each(|(to, request)| ports.remote(to, request));
+    round.testimonies.drain(..).for_each(|(to, testimony)| ports.testimony(to, testimony));
+    round.connect.drain(..).for_each(|to| ports.connect(to));
+    round.paxos.events.drain(..).for_each(|event| ports.paxos_event(event));
+    round.events.drain(..).for_each(|event| ports.shard_event(event));
+}
+
+/// Appends the records as one group, and syncs once (P1).
+fn persist(
+    records: &[Record],
+    shard: &Shard,
+    wal: &mut impl StableLog,
+    ports: &mut impl Ports,
+) -> std::io::Result<()> {
+    if !records.is_empty() {
+        ports.flush();
+        records.iter().for_each(|record| wal.append(record));
+    }
+    // This comes after the records: the header of a record must not state slots as decided whose
+    // values are in later records, or older votes would count as these values. It is necessary even
+    // without records, because the values decided in this turn are in the log. Otherwise a value
+    // that is learned next would count as a mere vote.
+    wal.set_decided(shard.replica().decided());
+    if !records.is_empty() {
+        let stats = wal.commit()?;
+        ports.synced(&stats);
+    }
+    Ok(())
+}
+
+/// Reserves space again, if records have used some or this server's messages to itself need some. A
+/// candidate that is alone in its cluster receives all of its own votes at once.
+fn reserve_for_own_messages(
+    now: Time,
+    shard: &mut Shard,
+    wal: &mut impl StableLog,
+    round: &paxos::Output,
+    out: &mut Output,
+) -> std::io::Result<()> {
+    let own = round.after.iter().filter(|(to, _)| *to == shard.id());
+    let demand: u64 = own.flat_map(|(_, message)| message.values()).map(record_bytes).sum();
+    if !round.records.is_empty() || demand > 0 {
+        reserve_space(now, shard, wal, demand, out)?;
+    }
+    Ok(())
+}
+
+/// Sends the messages that waited for the disk, and steps those of this server to itself. Returns
+/// whether there were any of the latter.
+fn release(
+    now: Time,
+    shard: &mut Shard,
+    after: Vec<(NodeId, Message)>,
+    ports: &mut impl Ports,
+    out: &mut Output,
+) -> bool {
+    let mut stepped = false;
+    for (to, message) in after {
+        let message = PeerMessage::Paxos(message);
+        if to == shard.id() {
+            shard.step(now, Input::Peer { from: to, message }, out);
+            stepped = true;
+        } else {
+            ports.peer(to, &message);
+        }
+    }
+    stepped
+}
+
+/// Returns the difference from other servers that caused an error of [`turn`], unless the disk
+/// failed (P4).
+pub fn divergence(error: &std::io::Error) -> Option<&Divergence> {
+    error.get_ref()?.downcast_ref()
+}
+
+/// Returns the rules that caused an error of [`turn`], if the log needs a later release.
+pub(crate) fn newer_rules(error: &std::io::Error) -> Option<&NewerRules> {
+    error.get_ref()?.downcast_ref()
+}
+
+/// Reserves space before work. Afterwards either everything fits that the core may write, or the
+/// core knows the limit and produces no more. A group of records is therefore never left half
+/// written, or unwritten, for lack of space.
+fn reserve_space(
+    now: Time,
+    shard: &mut Shard,
+    wal: &mut impl StableLog,
+    demand: u64,
+    out: &mut Output,
+) -> std::io::Result<()> {
+    let again = shard.replica().asks_for_space(now);
+    let room = wal.secure(shard.demand() + demand, again)?;
+    shard.step(now, Input::FreeSpace(room), out);
+    Ok(())
+}
+
+/// Makes a restored server a witness for its own cluster, and for the `reach` nearest ones on
+/// either side (W4). Its driver calls [`remember`] after each turn.
+pub(crate) fn watch<D: Disk>(shard: Shard, random: u64, wal: &Wal<D>, reach: u16) -> Shard {
+    let ((incarnation, origin), (reincarnation, bytes)) = (wal.counts_as(), wal.memory());
+    let disk = DiskMark { incarnation, is_founder: origin == Origin::Founder, synced: wal.synced_bytes() };
+    shard.with_witness(Start { memory: Memory::decode(reincarnation, bytes), disk, process: random, reach })
+}
+
+/// Tells a witness how far the log is synced, and stores its memory if that is due.
+///
+/// # Errors
+///
+/// The disk failed, and the server must stop.
+pub(crate) fn remember<D: Disk>(shard: &mut Shard, wal: &mut Wal<D>) -> std::io::Result<()> {
+    let Some(witness) = shard.witness_mut() else { return Ok(()) };
+    witness.remember(wal.synced_bytes(), |memory| wal.store_memory(memory.reincarnation(), &memory.encode()))
+}
+
+/// Records the decided slot of a server that stops in good order, unless its disk is full. A timer
+/// would do so a moment later, and tools that read the directory list only decided slots.
+///
+/// # Errors
+///
+/// The disk failed.
+pub(crate) fn save_decided(shard: &Shard, wal: &mut impl StableLog) -> std::io::Result<()> {
+    if let Some(slot) = shard.replica().unsaved_decided()
+        && wal.secure(limits::RECORD_BYTES, false)?.is_none()
+    {
+        wal.append(&Record::Decided(slot));
+        wal.commit()?;
+    }
+    Ok(())
+}

@@ -1,0 +1,152 @@
+//! Restores a server from its disk.
+
+use crate::bank::{Bank, Effects, ImageError, Incoming, command};
+use crate::base::config::{Limits, Timeouts, Topology, limits};
+use crate::base::types::{NodeId, ShardId, Slot, SnapshotInfo, Time};
+use crate::paxos::{DurableState, Membership, RejoinCodec, Replica};
+use crate::shard::{CommitList, Replayed, Shard, SnapshotSchedule, Tail};
+use crate::wal::{Recovered, StableLog, StorageError};
+
+fn io_error(source: std::io::Error) -> StorageError {
+    StorageError::Io { file: "the write-ahead log".into(), doing: "reading it back", source }
+}
+
+/// Loads the bank from a server's newest snapshot, or creates a new one if there is none.
+pub(crate) fn load(
+    topology: Topology,
+    id: ShardId,
+    snapshot: Option<SnapshotInfo>,
+    mut read_piece: impl FnMut(Slot, u64) -> std::io::Result<Option<Vec<u8>>>,
+) -> Result<Bank, StorageError> {
+    let Some(info) = snapshot else { return Ok(Bank::new(topology, id)) };
+    let refused = |error| refused_snapshot(info.slot, error);
+    let mut incoming = Incoming::new(info, &topology, id).map_err(refused)?;
+    while let Some(n) = incoming.wanted() {
+        let piece = read_piece(info.slot, n).map_err(io_error)?;
+        if !incoming.push(&piece.unwrap_or_default()) {
+            break;
+        }
+    }
+    incoming.finish().map_err(refused)
+}
+
+/// The error of a disk whose snapshot yields no bank.
+fn refused_snapshot(slot: Slot, error: ImageError) -> StorageError {
+    let (file, what) = (format!("the snapshot of slot {slot}"), error.to_string());
+    match error {
+        ImageError::NewerRules(_) => StorageError::Unusable(what),
+        _ => StorageError::Damaged { file, offset: None, what },
+    }
+}
+
+/// Applies every decided value in the log that the bank does not contain yet. Returns the last
+/// agreed slot and its digest.
+fn replay(
+    bank: &mut Bank,
+    Replayed { snapshot_schedule, commit_list, tail }: &mut Replayed,
+    decided: Slot,
+    ServerConfig { limits: Limits { digest_slots, .. }, journal_held, .. }: ServerConfig,
+    wal: &impl StableLog,
+) -> Result<Option<(Slot, u64)>, StorageError> {
+    let mut effects = Effects::default();
+    let agreed = |bank: &Bank| {
+        let slot = bank.applied();
+        (slot > Slot::ZERO && slot.0.is_multiple_of(digest_slots)).then(|| (slot, bank.digest()))
+    };
+    let mut last = agreed(bank);
+    while bank.applied() < decided {
+        let next = bank.applied().next();
+        let entries = wal.read(next, limits::CATCH_UP_BYTES).map_err(io_error)?;
+        assert!(
+            !entries.is_empty(),
+            "W2: recovery vouched for every slot up to {decided}, {next} is missing"
+        );
+        for (slot, _, value) in entries {
+            if slot <= decided {
+                let head = bank.ledger().head();
+                bank.apply(slot, &value, &mut effects);
+                if let Some(newer_rules) = effects.newer_rules {
+                    return Err(StorageError::Unusable(newer_rules.to_string()));
+                }
+                snapshot_schedule.applied(bank, &value);
+                commit_list.applied(slot, &effects.history);
+                tail.replayed(slot, head, bank.ledger().head(), effects.events.bytes(), journal_held);
+                last = agreed(bank).or(last);
+            }
+        }
+    }
+    Ok(last)
+}
+
+/// The configuration with which a server is restored.
+#[derive(Clone, Copy, Debug)]
+pub struct ServerConfig {
+    pub server: NodeId,
+    pub topology: Topology,
+    pub timeouts: Timeouts,
+    pub limits: Limits,
+    /// The position up to which finished files hold the journal. A restart keeps only the later
+    /// events in memory.
+    pub journal_held: u64,
+}
+
+impl ServerConfig {
+    /// The configuration with the default time-outs and limits.
+    pub fn new(server: NodeId, topology: Topology) -> ServerConfig {
+        ServerConfig {
+            server,
+            topology,
+            timeouts: Timeouts::default(),
+            limits: Limits::default(),
+            journal_held: 0,
+        }
+    }
+}
+
+/// Restores a server from its disk: the bank from its snapshot and the decided slots after it, and
+/// the replica from its promise and votes.
+pub fn restore(
+    config: ServerConfig,
+    now: Time,
+    random: u64,
+    wal: &mut impl StableLog,
+    recovered: Recovered,
+) -> Result<Shard, StorageError> {
+    let ServerConfig { server: me, topology, timeouts, limits, .. } = config;
+    let id = topology.roster().shard_of(me);
+    let mut bank =
+        load(topology, id, recovered.snapshot, |slot, n| wal.read_piece(slot, n))?.with_limits(&limits);
+    bank.check_rules().map_err(|newer_rules| StorageError::Unusable(newer_rules.to_string()))?;
+    let mut replayed = Replayed {
+        snapshot_schedule: SnapshotSchedule::new(&limits, &bank),
+        commit_list: CommitList::new(recovered.noted.max(bank.applied()), limits.digest_slots),
+        tail: Tail::default(),
+    };
+    replayed.tail.jump(Slot::ZERO, bank.ledger().head());
+    let agreed = replay(&mut bank, &mut replayed, recovered.decided, config, wal)?;
+    // P2: the votes of a server follow its decided slot without a gap.
+    let expected = (recovered.decided.0 + 1..).map(Slot);
+    if let Some((slot, ..)) = recovered.votes.iter().zip(expected).find_map(|(v, e)| (v.0 != e).then_some(v))
+    {
+        return Err(StorageError::Damaged {
+            file: "the write-ahead log".into(),
+            offset: None,
+            what: format!("the next vote after slot {} is for slot {slot}", recovered.decided),
+        });
+    }
+    let votes = recovered.votes.into_iter().map(|(_, ballot, value)| (ballot, value)).collect();
+    let servers = topology.roster().servers_of(id).collect();
+    let restored = DurableState { promised: recovered.promised, decided: recovered.decided, votes };
+    let codec = RejoinCodec { read: command::rejoined, write: command::let_in };
+    let disk = Membership::new(me, recovered.incarnation, recovered.origin, codec);
+    let members = bank.members().iter().map(|(server, member)| (*server, *member));
+    let replica = Replica::new(me, servers, timeouts, now, random, restored).with_loss(recovered.loss);
+    let replica = replica.with_membership(disk, members);
+    let shard = Shard::new(me, topology, timeouts, now, replica, bank).with_limits(limits);
+    let shard = shard.with_founding_level(recovered.founding_level);
+    let mut shard = shard.with_log(recovered.snapshot, replayed);
+    if let Some((slot, digest)) = agreed {
+        shard.remember_digest(slot, digest);
+    }
+    Ok(shard)
+}

@@ -1,0 +1,192 @@
+//! Connects the journal, the wall clocks and the copier to the core of a server.
+
+use super::journal::{Excerpt, IndexReport, Orders, Progress};
+use crate::bank::command::{self, MAX_COPY_BYTES, Size, SplitStep};
+use crate::bank::named::Anchor;
+use crate::bank::{Bank, Effects};
+use crate::base::config::rules::Feature;
+use crate::base::config::{Limits, Roster};
+use crate::base::types::{ClientId, NodeId, Slot, Time};
+use crate::shard::hooks::Hooks;
+use crate::shard::leadership::Role;
+use crate::shard::proposing::requests::{KeySearch, ProposalQueue, Requester};
+use crate::shard::proposing::space::own_blocks;
+use crate::shard::{NamedMessage, Output, Shard};
+use crate::two_phase;
+use crate::two_phase::message::{Refusal, Request, Response};
+
+/// Why a leader steps down that cannot find old keys or statements.
+pub(crate) const STEP_DOWN_FOR_INDEX: &str =
+    "its journal is incomplete, and it transfers leadership to another server";
+
+/// The end of the journal and the number of cuts.
+pub(in crate::shard) struct Before {
+    head: Anchor,
+    cuts: usize,
+}
+
+impl Hooks for Shard {
+    type Before = Before;
+
+    fn before_slot(&self) -> Before {
+        Before { head: self.bank.ledger().head(), cuts: self.bank.ledger().map().cuts().len() }
+    }
+
+    fn after_slot(&mut self, Before { head, cuts }: Before, effects: &Effects) {
+        let slot = self.bank.applied();
+        // G4: the child gets the cut only after it is confirmed.
+        if self.bank.ledger().map().cuts().len() > cuts {
+            self.comparison.report(slot, self.bank.digest());
+        }
+        self.services.journal.0.applied(slot, head, self.bank.ledger().head(), effects.events.bytes());
+    }
+
+    fn after_install(&mut self, confirmed: Slot) {
+        self.services.journal.0.jump(confirmed, self.bank.ledger().head());
+    }
+
+    fn synced_events(&self) -> u64 {
+        self.services.journal.0.progress().synced
+    }
+
+    fn serve_without_leader(
+        &mut self,
+        now: Time,
+        from: Requester,
+        request: &Request,
+    ) -> Option<Result<(), Refusal>> {
+        let (&Request::Journal { request, event, position }, Requester::Client(client)) = (request, from)
+        else {
+            return None;
+        };
+        Some(self.serve_child(now, (client, request), event, position).map_or(Ok(()), Err))
+    }
+
+    fn take_remote(&mut self, now: Time, input: two_phase::Input) -> Option<two_phase::Input> {
+        self.services.copier.0.receive(now, input, &self.settings)
+    }
+
+    fn remote_demand(input: &two_phase::Input, limits: &Limits) -> u64 {
+        let two_phase::Input::Response { response: Response::Journal { bytes, .. }, .. } = input else {
+            return 0;
+        };
+        own_blocks(bytes.len(), bytes.len().div_ceil(super::copying::chunk_bytes(limits)))
+    }
+
+    fn key_search(&self, size: &Size) -> Option<KeySearch> {
+        (size.entries > 0 && self.services.journal.0.progress().indexed > 0).then(KeySearch::default)
+    }
+
+    fn wall_time(&self) -> Option<u64> {
+        self.services.wall_clocks.agreed()
+    }
+
+    fn reason_to_step_down(&self, now: Time) -> Option<&'static str> {
+        let is_behind = self.services.journal.0.should_step_down(
+            now,
+            &self.replica,
+            self.bank.ledger(),
+            &self.settings.timeouts,
+        );
+        is_behind.then_some(STEP_DOWN_FOR_INDEX)
+    }
+
+    fn prefers_successor(&self, now: Time, peer: NodeId) -> bool {
+        self.services.journal.0.has_reported_index(now, peer, self.bank.ledger(), &self.settings.timeouts)
+    }
+
+    fn before_proposing(&mut self, now: Time, role: Role, out: &mut Output) {
+        self.report_to_peers(now, out);
+        self.services.wall_clocks.end_turn(now, role, &self.bank, &self.settings, &mut self.requests);
+        self.services.journal.0.follow_index(
+            now,
+            role,
+            self.bank.ledger(),
+            &self.settings,
+            &mut self.requests,
+        );
+        let ledger = self.bank.ledger();
+        let copy = ledger.copy_status().filter(|_| role.is_established && !role.is_stepping_down);
+        let keeps_up =
+            copy.is_some() && self.services.journal.0.index_keeps_up(ledger, &self.settings.limits);
+        self.services.copier.0.end_turn(now, copy, keeps_up, &self.settings, &mut self.requests, out);
+    }
+
+    fn after_turn(&mut self, now: Time) {
+        self.confirm_for_journal(now);
+    }
+}
+
+impl Shard {
+    /// Notes the progress of the keeper, and takes out the work for it and for the reader.
+    pub(crate) fn journal_orders(&mut self, progress: Progress) -> Orders {
+        self.services.journal.0.take_orders(progress, self.confirmed_slot(), &self.snapshot_schedule)
+    }
+
+    pub(in crate::shard) fn on_named_message(&mut self, now: Time, from: NodeId, message: NamedMessage) {
+        match message {
+            NamedMessage::WallTime(wall) => {
+                self.services.wall_clocks.read_peer(now, from, wall, &self.settings)
+            }
+            NamedMessage::Indexed { position, has_cold_files } => {
+                self.services
+                    .journal
+                    .0
+                    .reported(from, IndexReport { at: now, indexed: position, has_cold_files });
+            }
+            NamedMessage::Journal(bytes) => self.services.journal.0.forward(from, bytes),
+        }
+    }
+
+    /// Tells the peers about this server's wall clock and index, if that is due.
+    fn report_to_peers(&mut self, now: Time, out: &mut Output) {
+        let Some(clock) = self.services.wall_clocks.take_report(now, &self.bank, &self.settings) else {
+            return;
+        };
+        for report in [clock].into_iter().chain(self.services.journal.0.index_report(&self.bank)) {
+            let peers = self.settings.topology.roster().peers_of(self.settings.me);
+            out.peers.extend(peers.map(|peer| (peer, report.clone().into())));
+        }
+    }
+
+    /// Asks for a confirmation while the journal is not whole (J2). The events that it needs may
+    /// wait for one, here or at a peer, and an idle bank never reaches the next agreed slot.
+    fn confirm_for_journal(&mut self, now: Time) {
+        let applied = self.bank.applied();
+        if self.confirmed_slot() < applied && !self.has_whole_journal() && self.may_report_digest() {
+            self.comparison.hurry(now, applied, self.bank.digest());
+        }
+    }
+
+    /// Lets the reader send confirmed bytes of the journal (G1). Only a leader can hasten their
+    /// confirmation, so a follower that has none sends the child on.
+    fn serve_child(
+        &mut self,
+        now: Time,
+        (client, request): (ClientId, u64),
+        event: u64,
+        position: u64,
+    ) -> Option<Refusal> {
+        let end = self.services.journal.0.confirmed_end(self.bank.ledger());
+        if self.rollback.stands_aside() || end <= position && self.leading.is_none() {
+            return Some(Refusal::NotLeader(None));
+        }
+        let is_near = end.saturating_sub(position) <= MAX_COPY_BYTES as u64;
+        if is_near && end < self.bank.ledger().head().position && self.leading.is_some() {
+            self.comparison.hurry(now, self.bank.applied(), self.bank.digest());
+        }
+        let tail = self.services.journal.0.unwritten_events().cloned().collect();
+        self.services.journal.0.read_excerpt(Excerpt { client, request, event, position, end, tail });
+        None
+    }
+}
+
+/// Queues a step of a split. Operators repeat it until it has taken effect.
+pub(crate) fn propose_split(step: SplitStep, bank: &Bank, roster: Roster, queue: &mut ProposalQueue) {
+    let is_unknown = matches!(step, SplitStep::Count(clusters) if clusters > roster.clusters());
+    if bank.rules().has(Feature::Splits) && !is_unknown {
+        let mut bytes = Vec::new();
+        command::put_split(&mut bytes, step);
+        queue.push_upkeep(bytes);
+    }
+}
