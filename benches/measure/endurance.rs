@@ -9,10 +9,9 @@ use std::time::Instant;
 use shardpaxosbank::config::{Keep, Limits, Topology};
 use shardpaxosbank::internal::bank::Bank;
 use shardpaxosbank::internal::bank::command::{self, Range};
-use shardpaxosbank::internal::paxos::{self};
-use shardpaxosbank::internal::shard::PeerMessage;
+use shardpaxosbank::internal::paxos;
 use shardpaxosbank::internal::shard::drive::{self, Ports, ServerConfig};
-use shardpaxosbank::internal::shard::{self, Input, Shard};
+use shardpaxosbank::internal::shard::{self, Input, PeerMessage, Shard};
 use shardpaxosbank::internal::two_phase::message::{Request, Response};
 use shardpaxosbank::internal::wal::{
     CommitStats, Disk, DiskFile, Expected, FileDisk, Identity, Retention, Wal,

@@ -12,13 +12,11 @@ use shardpaxosbank::config::{Timeouts, Topology, limits};
 use shardpaxosbank::internal::bank::command::{self, Range};
 use shardpaxosbank::internal::bank::{Bank, Effects};
 use shardpaxosbank::internal::codec::{self, kind};
-use shardpaxosbank::internal::metrics::Latencies;
-use shardpaxosbank::internal::metrics::quantile;
+use shardpaxosbank::internal::metrics::{Latencies, quantile};
 use shardpaxosbank::internal::net;
 use shardpaxosbank::internal::paxos::message::{Accept, Accepted, PreVoteReply, Promise};
 use shardpaxosbank::internal::paxos::{DurableState, Message, Replica};
-use shardpaxosbank::internal::shard::PeerMessage;
-use shardpaxosbank::internal::shard::{Input, Output, Shard};
+use shardpaxosbank::internal::shard::{Input, Output, PeerMessage, Shard};
 use shardpaxosbank::internal::two_phase::message::Request;
 use shardpaxosbank::internal::wal::{FileDisk, Identity, Wal};
 use shardpaxosbank::types::{

@@ -9,8 +9,7 @@
 use std::time::{Duration, Instant};
 
 use shardpaxosbank::config::{Locks, Rules, Topology, limits};
-use shardpaxosbank::internal::bank::command::Intent;
-use shardpaxosbank::internal::bank::command::{self, Keyed, Range};
+use shardpaxosbank::internal::bank::command::{self, Intent, Keyed, Range};
 use shardpaxosbank::internal::bank::{Bank, Effects, Image, Incoming, Verifier, client_id_window};
 use shardpaxosbank::types::{AccountId, Session, ShardId, Transfer, TxnId, Value};
 

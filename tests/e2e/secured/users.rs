@@ -4,8 +4,7 @@ use std::fs;
 use std::io::{BufRead, Write};
 use std::path::PathBuf;
 
-use shardpaxosbank::internal::admin::command::LogDetail;
-use shardpaxosbank::internal::admin::command::{AdminCommand, Report};
+use shardpaxosbank::internal::admin::command::{AdminCommand, LogDetail, Report};
 use shardpaxosbank::internal::admin::connection;
 use shardpaxosbank::internal::net::Line;
 use shardpaxosbank::internal::security::certificate;

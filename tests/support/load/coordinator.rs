@@ -5,8 +5,7 @@ use std::time::Instant;
 
 use crossbeam::channel::RecvTimeoutError;
 use shardpaxosbank::internal::runner::coordinator_thread::{Command, CoordinatorThread, News, Row};
-use shardpaxosbank::internal::two_phase::Detail;
-use shardpaxosbank::internal::two_phase::{Op, Outcome};
+use shardpaxosbank::internal::two_phase::{Detail, Op, Outcome};
 use shardpaxosbank::lab::workload::SplitMix64;
 
 use super::record::{Answer, Entry, Identity, Record, Request};
