@@ -36,7 +36,7 @@ impl Shard {
             committed += effects.commits;
             half_commits += self.half_commits(&effects);
             aborted.append(&mut effects.tally.aborted);
-            // There is none for a slot that this leader found in its election.
+            // No request waits here for a slot that this leader inherited in its election.
             let batch = self.requests.take_batch(slot);
             if self.leading.is_some() {
                 self.note_effects(now, batch.is_some(), &value, &effects);
@@ -52,7 +52,8 @@ impl Shard {
         self.replica.trim();
     }
 
-    /// This shard's part in the commits of a slot, in halves; see [`Event::Applied`].
+    /// This shard's part in the commits of a slot, for the metrics. It counts in halves, because
+    /// two shards share a transfer; see [`Event::Applied`].
     fn half_commits(&self, effects: &Effects) -> u64 {
         let shard = self.settings.shard;
         let of_others =

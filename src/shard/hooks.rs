@@ -2,7 +2,7 @@
 //!
 //! Paxos, two-phase commit and numbered accounts need nothing outside the log. Named accounts need
 //! more: a wall clock, files with their history, and a copy of those when a shard splits. The
-//! folder `named` does that work behind this trait, so the other folders know nothing of it.
+//! folder `named` does that work behind this trait. Only its reads bypass it, in `reads`.
 
 use crate::bank::Effects;
 use crate::bank::command::Size;

@@ -403,7 +403,7 @@ impl World {
                 format!("K{id} {request} memo {} {}", request.memo, outcome_text(&outcome))
             }
             Op::Account(account) => format!("K{id} ({account}) {}", outcome_text(&outcome)),
-            Op::Keyed { owner: None, key, transfers, intent } => {
+            Op::Keyed { key, transfers, intent, .. } => {
                 let key = String::from_utf8_lossy(key);
                 format!("K{id} {intent:?} {key} {transfers:?} {}", outcome_text(&outcome))
             }

@@ -32,7 +32,7 @@ fn operation(client: u32, asked: &Asked, reservations: &Reservations) -> Option<
         Op::Read(account, _) => Call::Read(*account),
         // A request with a key that did not take effect itself. `joint_operation` handles the
         // others.
-        Op::Keyed { owner: None, key, transfers, intent } if asked.was_refused() => {
+        Op::Keyed { key, transfers, intent, .. } if asked.was_refused() => {
             reservations.call(key, transfers, *intent)?
         }
         // `joint_operation` handles transactions whose ids clients chose.

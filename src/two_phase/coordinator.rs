@@ -248,8 +248,8 @@ impl Coordinator {
             Input::Claim(session) => {
                 self.client_sessions.touch_again(now, session, &mut self.admission, &mut self.links, out)
             }
-            Input::Recover { id, name, participants, home } => {
-                let txn = InDoubt { id, name, participants, home };
+            Input::Recover { id, fingerprint, participants, home } => {
+                let txn = InDoubt { id, fingerprint, participants, home };
                 self.recoveries.begin(now, txn, self.limits.recoveries, &mut self.groups, &mut self.links);
             }
             Input::Retire { session, live, expired, clusters } => {

@@ -215,6 +215,7 @@ impl Group {
             Verdict::Keyed(KeyAnswer::Gone) => Outcome::NotReserved,
             Verdict::Keyed(KeyAnswer::Taken) => Outcome::Aborted(Reason::IdReused),
             Verdict::Keyed(KeyAnswer::Pending | KeyAnswer::Late) => Outcome::Unknown,
+            // The account belongs to another shard by now, and the retries have run out (G6).
             Verdict::Keyed(KeyAnswer::Moved) => self.contents.identity(i).unsent(Reason::NoQuorum),
         }
     }

@@ -74,7 +74,7 @@ pub enum Input {
     Recover {
         id: TxnId,
         /// What the id stands for, if a client chose it.
-        name: Option<Fingerprint>,
+        fingerprint: Option<Fingerprint>,
         participants: Vec<ShardId>,
         home: ShardId,
     },

@@ -3,8 +3,12 @@
 //! A server asks its recoverer to finish a transaction that has been in doubt for too long. The
 //! recoverer puts a *fence* into the logs of the other participants, then one into the log of its
 //! own shard, and sends the outcome to all. A fence returns the vote, or writes NO where there is
-//! none. The order matters: only a YES that is younger than the other answers proves that the
-//! transaction was still in doubt when those were given (T7).
+//! none.
+//!
+//! The own shard has to answer last (T7). Suppose that it says YES first. The old coordinator may
+//! then commit everywhere, and the other shard may forget the transaction. Its answer *finished*
+//! would pass for an abort. A YES that is given afterwards rules this out, because no shard forgets
+//! a commit while another one still has it in doubt.
 //!
 //! A shard that does not answer delays only the transactions whose outcome depends on its vote.
 //! Any answer other than an undecided YES shows the outcome, so the recoverer waits for no further
@@ -45,7 +49,7 @@ impl Group {
 /// A transaction that its participant `home` has in doubt.
 pub(super) struct InDoubt {
     pub id: TxnId,
-    pub name: Option<Fingerprint>,
+    pub fingerprint: Option<Fingerprint>,
     pub participants: Vec<ShardId>,
     pub home: ShardId,
 }
@@ -63,12 +67,13 @@ impl Recoveries {
     pub(super) fn begin(
         &mut self,
         now: Time,
-        InDoubt { id, name, participants, home }: InDoubt,
+        InDoubt { id, fingerprint, participants, home }: InDoubt,
         max_per_shard: usize,
         groups: &mut Groups,
         links: &mut Links,
     ) {
-        // T1: a register is written once, so a begun recovery has this name and these participants.
+        // T1: a register is written once, so a begun recovery has this fingerprint and these
+        // participants.
         let begun = self.by_txn.get(&id).copied();
         if begun.is_some_and(|group_id| !groups[&group_id].awaits_others()) {
             return;
@@ -77,7 +82,7 @@ impl Recoveries {
         let has_room = |shard: ShardId| links[shard.index()].group_tasks() < max_per_shard;
         let is_free =
             |shard| has_room(shard) && begun.is_none_or(|group_id| !links.has_task_of(shard, group_id));
-        // The other shards come first, because the answer of `home` has to be younger (T7).
+        // The other shards come first, because the answer of `home` has to be the last (T7).
         let asked: Vec<ShardId> =
             participants.iter().copied().filter(|p| *p != home && is_free(*p)).collect();
         // The server asks again after its next time-out.
@@ -86,7 +91,7 @@ impl Recoveries {
         }
         let group_id = begun.unwrap_or_else(|| {
             let group = Group::new(Range::one(id), participants, Contents::plain(Vec::new()), Vec::new());
-            groups.add(Group { fingerprint: name, home: Some(home), fencing: true, ..group })
+            groups.add(Group { fingerprint, home: Some(home), fencing: true, ..group })
         });
         self.by_txn.insert(id, group_id);
         for shard in asked {
@@ -116,7 +121,7 @@ impl Recoveries {
         match group.votes[group.index(home)].as_ref().map(|votes| votes[0]) {
             None if links.has_task_of(home, group_id) => {}
             None => {
-                // T7: further answers could be younger than that of `home`.
+                // T7: no other shard may answer later than `home`.
                 links.cancel_group(group_id);
                 links.ask(now, home, TaskKind::Fence { group: group_id });
             }

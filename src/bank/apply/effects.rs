@@ -39,7 +39,7 @@ pub struct Effects {
     pub history: Vec<u8>,
     pub tally: Tally,
     /// Everything that has happened to named accounts. Their transactions count in `commits` and
-    /// `transactions` if they move money, but are no part of `history`.
+    /// `tally` if they move money, but are no part of `history`.
     pub events: Events,
     /// Sessions of this shard that were opened or used.
     pub used: Vec<Session>,

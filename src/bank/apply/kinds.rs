@@ -1,5 +1,4 @@
-//! Joins the two kinds of accounts. The rest of the bank reaches them only through this file, and
-//! through the parts of an image.
+//! Joins the two kinds of accounts: it hands each block and each lock to the kind that it concerns.
 
 use std::sync::Arc;
 

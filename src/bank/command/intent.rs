@@ -9,7 +9,7 @@ use crate::base::config::rules::Feature;
 use crate::base::hash::sha256;
 use crate::base::types::Transfer;
 
-/// The time of a shard in milliseconds. Its log advances it (see [`Keys::tick`]), so it stands
+/// The time of a shard in milliseconds. Its log advances it (see `Keys::tick`), so it stands
 /// still while the shard has no leader or remembers no keys.
 pub(crate) type ShardTime = u64;
 

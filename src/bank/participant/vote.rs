@@ -118,7 +118,8 @@ impl<L: Lock> Participant<L> {
     }
 
     /// Returns the vote on each transaction of a fence, and votes NO where there is none yet (T4).
-    /// A request for a vote that arrives later finds that NO.
+    /// A request for a vote that arrives later finds that NO. Its reason is *no quorum*, which
+    /// stands for any request that has not reached its shard in time.
     pub(in crate::bank) fn fence(
         &self,
         range: Range,

@@ -136,7 +136,7 @@ pub(crate) fn may_repeat(op: &Op, outcome: &Outcome) -> bool {
 /// The first wire version whose gateways can decode the operation.
 fn first_version(op: &Op) -> u32 {
     match op {
-        Op::Sequence { calls, .. } if named::has_replay(&calls.0) => 15,
+        Op::Sequence { calls, .. } if named::has_replay(&calls.0) => WireFeature::Replays.version(),
         Op::Ledger { request, .. } if request.is_replayed => WireFeature::Replays.version(),
         Op::Sequence { .. } => WireFeature::Sequences.version(),
         Op::Ledger { request, .. } if !request.labels.is_empty() => WireFeature::Labels.version(),

@@ -231,12 +231,11 @@ pub(crate) fn coordinator_sends(
                     }
                 }
             }
-            Request::Read { request, .. } => {
+            Request::Read { request, .. } | Request::LocalRead { request, .. } => {
                 let tag = coordinator.reader_of(*to, *request);
                 tag.into_iter().for_each(|tag| add(What::Reads { to: *to, request: *request, tag }));
             }
             Request::Status { .. }
-            | Request::LocalRead { .. }
             | Request::Journal { .. }
             | Request::Clock { .. }
             | Request::Account { .. }

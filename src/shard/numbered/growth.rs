@@ -1,4 +1,5 @@
-//! Lets the bank get more accounts (B5) and more shards (G1 to G3).
+//! Lets the bank get more accounts (B5), and stops a server whose configuration lacks a cluster
+//! (G2).
 
 use crate::bank::{Bank, command};
 use crate::base::config::rules::Feature;

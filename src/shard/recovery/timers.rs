@@ -15,7 +15,8 @@ use crate::two_phase;
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct RecoveryTimers {
     in_doubt: InDoubt,
-    /// While this is set, a timer that runs out only starts again.
+    /// While this is set, a timer that runs out only starts again. Set files use that to show the
+    /// locks of a dead coordinator.
     is_paused: bool,
 }
 
@@ -100,9 +101,10 @@ impl RecoveryTimers {
         }
         let id = range.id(range.first);
         let lock = bank.locks().get(&id).expect("T5: only undecided transactions are in doubt");
-        let (participants, name) = (lock.participants().to_vec(), lock.name());
+        let participants = lock.participants().to_vec();
+        let fingerprint = lock.name();
         out.events.push(Event::Recovering { id });
         self.watch(now, range, settings, jitter);
-        Some(two_phase::Input::Recover { id, name, participants, home: settings.shard })
+        Some(two_phase::Input::Recover { id, fingerprint, participants, home: settings.shard })
     }
 }

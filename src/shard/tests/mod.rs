@@ -355,7 +355,7 @@ fn a_recoverer_connects_to_no_peer() {
     let id = TxnId { session: Session::new(ShardId(2), 1), seq: 1 };
     let [one, two] = [ShardId(1), ShardId(2)];
     for (home, connects) in [(two, vec![]), (one, vec![NodeId(4), NodeId(5), NodeId(6)])] {
-        let recover = two_phase::Input::Recover { id, name: None, participants: vec![one, two], home };
+        let recover = two_phase::Input::Recover { id, fingerprint: None, participants: vec![one, two], home };
         let mut out = turn(&mut shard, now, Input::Remote(recover));
         out.connect.sort_unstable();
         assert_eq!(out.connect, connects);

@@ -145,7 +145,12 @@ fn txn(seq: u64) -> TxnId {
 
 /// S1 has this transaction in doubt.
 fn recover(seq: u64) -> Input {
-    Input::Recover { id: txn(seq), name: None, participants: vec![ShardId(1), ShardId(2)], home: ShardId(1) }
+    Input::Recover {
+        id: txn(seq),
+        fingerprint: None,
+        participants: vec![ShardId(1), ShardId(2)],
+        home: ShardId(1),
+    }
 }
 
 /// The blocks of the only request for `to`, and its number.

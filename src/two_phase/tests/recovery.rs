@@ -17,7 +17,7 @@ fn recoverer() -> World {
 
 fn in_doubt(seq: u64, shards: &[u16]) -> Input {
     let participants = shards.iter().copied().map(ShardId).collect();
-    Input::Recover { id: txn(seq), name: None, participants, home: ShardId(1) }
+    Input::Recover { id: txn(seq), fingerprint: None, participants, home: ShardId(1) }
 }
 
 fn receivers(out: &Output) -> Vec<NodeId> {

@@ -400,7 +400,12 @@ fn a_session_lasts_until_a_recoverer_has_finished_its_transfer_in_the_child() {
     assert!(!shards.banks[0].sessions().is_expired(session), "G2");
 
     let participants = vec![ShardId(1), ShardId(2)];
-    shards.step(Input::Recover { id: TxnId { session, seq: 1 }, name: None, participants, home: ShardId(2) });
+    shards.step(Input::Recover {
+        id: TxnId { session, seq: 1 },
+        fingerprint: None,
+        participants,
+        home: ShardId(2),
+    });
     assert_eq!(shards.balance(&y), 110);
     shards.retire(session);
     assert!(shards.banks[..2].iter().all(|bank| bank.sessions().is_expired(session)));
