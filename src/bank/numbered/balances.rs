@@ -105,7 +105,18 @@ impl Balances {
     pub(in crate::bank) fn set(&mut self, index: usize, balance: u64) {
         let before = self.accounts.set_balance(index, balance);
         self.changes.push([self.digest_key(index), before, balance]);
-        if self.changes.len() == CHANGES {
+        if self.changes.len() >= CHANGES {
+            self.flush();
+        }
+    }
+
+    /// Sets the available balances of two different accounts, faster than one after the other.
+    #[inline(always)]
+    pub(in crate::bank) fn set_both(&mut self, [(from, debited), (to, credited)]: [(usize, u64); 2]) {
+        let debit = [self.digest_key(from), self.accounts.set_balance(from, debited), debited];
+        let credit = [self.digest_key(to), self.accounts.set_balance(to, credited), credited];
+        self.changes.extend_from_slice(&[debit, credit]);
+        if self.changes.len() >= CHANGES {
             self.flush();
         }
     }

@@ -88,9 +88,8 @@ impl Block for LocalTransfers<'_> {
     }
 
     #[inline(always)]
-    fn execute(&mut self, _: usize, [(from, debited), (to, credited)]: Self::Plan) -> Vote {
-        self.accounts.balances.set(from, debited);
-        self.accounts.balances.set(to, credited);
+    fn execute(&mut self, _: usize, plan: Self::Plan) -> Vote {
+        self.accounts.balances.set_both(plan);
         Vote::COMMITTED
     }
 

@@ -16,7 +16,8 @@ use crate::base::types::Reason;
 impl<L: Lock> Participant<L> {
     /// Like [`Participant::vote`]. A transfer that succeeds gets the register `success`, which is
     /// either a commit or a YES.
-    #[inline(always)]
+    // Inside a larger function, the loop keeps its variables on the stack, and is slower.
+    #[inline(never)]
     pub(super) fn vote_on_batch<B: Block>(
         &mut self,
         block: &mut B,
