@@ -363,7 +363,7 @@ impl World {
         let packet = if again { state.net[packet].clone() } else { state.net.remove(packet) };
         match Packet::clone(&packet) {
             Packet::Peer { from, to, message } => {
-                self.turn(state, to, vec![Input::Peer { from, message: message.into() }], fault)
+                self.turn(state, to, vec![Input::Peer { from, message }], fault)
             }
             Packet::Request { from, to, request } => {
                 self.turn(state, to, vec![Input::Request { client: from, request }], fault)

@@ -64,7 +64,7 @@ impl From<&AdminCommand> for FrozenCommand {
             AdminCommand::Activity { after } => FrozenCommand::Activity { after: *after },
             AdminCommand::Accounts { at_least } => FrozenCommand::Accounts { at_least: *at_least },
             AdminCommand::Money { about } => FrozenCommand::Money { about: about.clone() },
-            AdminCommand::Audit(question) => FrozenCommand::Audit(question.clone()),
+            AdminCommand::Audit(question) => FrozenCommand::Audit(*question),
             AdminCommand::Backup(question) => FrozenCommand::Backup(question.clone()),
             AdminCommand::Absent(peers) => FrozenCommand::Absent(peers.clone()),
             AdminCommand::Slot(slot) => FrozenCommand::Slot(*slot),

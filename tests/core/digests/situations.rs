@@ -152,11 +152,7 @@ pub fn situations(log: &Log) -> BTreeSet<Situation> {
             let statuses = result.unpack().unwrap_or(vec![Status::Done]);
             let mut notes = result.notes();
             for status in statuses {
-                let cause = if let Some(decline) = notes.next().flatten().and_then(Note::decline) {
-                    Some(decline.cause)
-                } else {
-                    None
-                };
+                let cause = notes.next().flatten().and_then(Note::decline).map(|decline| decline.cause);
                 all.insert(Situation { level, excludes, kind, status: status.code(), cause });
             }
         }
