@@ -124,7 +124,7 @@ pub enum Response {
     /// This server leads, and a majority confirmed it after the probe arrived. Its shard has rules
     /// of this level, or of a higher one by now, and has these cuts in its journal (G6).
     Leading { request: u64, ballot: Ballot, decided: Slot, level: u32, cuts: Vec<Cut> },
-    /// What this shard remembers of a transaction: the code of its [`crate::bank::Status`], or
+    /// This shard's record of a transaction: the code of its [`crate::bank::Status`], or
     /// `None` if no block ever referred to it; its transfer, if a client chose the id; and its
     /// participants while it is in doubt.
     Status { request: u64, status: Option<u8>, name: Option<Fingerprint>, participants: Option<Vec<ShardId>> },

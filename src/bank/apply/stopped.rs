@@ -66,10 +66,9 @@ impl StoppedShards<'_> {
 
     /// Lets the issuer forget a session without locks. The others follow when the bank begins.
     pub(crate) fn expire(&mut self, session: Session) {
-        self.banks
-            .iter_mut()
-            .filter(|bank| bank.shard == session.shard())
-            .for_each(|bank| bank.participant.sessions.forget(session));
+        for bank in self.banks.iter_mut().filter(|bank| bank.shard == session.shard()) {
+            bank.participant.sessions.forget(session);
+        }
     }
 
     /// Gives every shard the rules and the accounts that the most advanced one has, and every
@@ -113,7 +112,9 @@ impl StoppedShards<'_> {
 
     /// Keeps all shards unsettled beyond their present times, or ends that.
     pub(crate) fn await_lost(&mut self, awaits: bool) {
-        self.banks.iter_mut().for_each(|bank| bank.accounts.named.await_lost(awaits));
+        for bank in self.banks.iter_mut() {
+            bank.accounts.named.await_lost(awaits);
+        }
     }
 
     /// Opens those accounts of a lost side that its shard lacks, at stamps that are not taken.

@@ -206,7 +206,7 @@ impl BlockResult {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
 pub enum KeyAnswer {
-    /// The same transaction took effect under this key before.
+    /// This transaction has already taken effect under this key.
     Done = 0x50,
     /// The key stands for other transfers.
     Taken = 0x51,

@@ -6,7 +6,7 @@ use crate::base::types::{NodeId, Time};
 use crate::shard::{Piece, Progress, Shard};
 
 impl Shard {
-    /// What the clock of each server of the cluster shows now, as far as recent readings tell.
+    /// Estimates the present wall time of each server of the cluster from recent readings.
     pub fn wall_clocks(&self, now: Time) -> impl Iterator<Item = (NodeId, u64)> + '_ {
         self.services.wall_clocks.times(now, &self.settings)
     }

@@ -112,7 +112,7 @@ impl WallClocks {
         readings.insert(peer, reading);
     }
 
-    /// What the clock of each server of the cluster shows now, as far as recent readings tell.
+    /// Estimates the present wall time of each server of the cluster from recent readings.
     pub(crate) fn times(&self, now: Time, settings: &Settings) -> impl Iterator<Item = (NodeId, u64)> {
         let lifetime = settings.timeouts.election() * READING_LIFETIME_IN_ELECTIONS;
         let is_recent = move |server: NodeId, at: Time| server == settings.me || now.since(at) <= lifetime;

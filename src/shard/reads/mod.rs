@@ -46,7 +46,7 @@ pub(super) enum Question {
         settled: Option<Stamp>,
         range_code: u16,
     },
-    /// What this shard knows of a transaction.
+    /// The status of a transaction in this shard.
     Status(TxnId),
     /// A question about the past of named accounts.
     Books {

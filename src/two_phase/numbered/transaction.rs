@@ -85,7 +85,7 @@ impl Body {
     }
 }
 
-/// What its client has chosen, so that it can submit the transaction again.
+/// The identity that a client gives a transaction, so that it can submit it again.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum Chosen {
     Nothing,

@@ -41,7 +41,8 @@ proptest! {
     fn locks_are_a_map(
         steps in prop::collection::vec((1u64..4, 0u64..40, prop::option::weighted(0.6, 1i64..9)), 0..200)
     ) {
-        let (mut locks, mut model) = (LockTable::default(), BTreeMap::new());
+        let mut locks = LockTable::default();
+        let mut model = BTreeMap::new();
         for (number, seq, amount) in steps {
             let id = TxnId { session: Session::new(ShardId(1), number), seq };
             prop_assert_eq!(locks.remove(id), model.remove(&id));
@@ -58,7 +59,9 @@ proptest! {
         all.sort_by_key(|(_, lock)| matches!(lock, Lock::Numbered(NumberedLock::General(..))));
         prop_assert!(locks.iter().eq(all));
         let mut anew = LockTable::default();
-        model.into_iter().rev().for_each(|(id, lock)| anew.insert(id, lock));
+        for (id, lock) in model.into_iter().rev() {
+            anew.insert(id, lock);
+        }
         anew.flush();
         prop_assert_eq!(anew, locks);
     }

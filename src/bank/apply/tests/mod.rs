@@ -347,7 +347,9 @@ fn digest_anew(bank: &Bank) -> u64 {
     let mut shares =
         vec![share(ISSUED, 0, bank.participant.sessions.next_number()), share(TRAIL, 0, bank.trail)];
     shares.push(digest_of_balances(bank));
-    bank.participant.locks.iter().for_each(|(id, lock)| shares.push(Part::from((id, lock.clone())).share()));
+    for (id, lock) in bank.participant.locks.iter() {
+        shares.push(Part::from((id, lock.clone())).share());
+    }
     if bank.participant.rules.level > 0 {
         shares.push(share(RULES, bank.participant.rules.level.into(), bank.participant.rules.locks as u64));
     }
