@@ -46,17 +46,21 @@ pub fn with_named_accounts(client: clap::Command) -> clap::Command {
         if client.find_subcommand(page.name).is_none() {
             return client.subcommand(request(page).after_help(format!("The form:\n{details}")));
         }
-        let details = format!("{}. The form for named accounts:\n{details}", page.about);
+        let details = format!("The form for named accounts:\n{details}");
         client.mut_subcommand(page.name, |numbered| numbered.after_help(details))
     })
 }
 
 fn request(page: &'static Page) -> clap::Command {
-    let operands = page.operands.iter().map(|operand| Arg::new(*operand).required(true));
+    let operands = page.operands.iter().map(|operand| Arg::new(operand.as_str()).required(true));
     let flags = page.keywords.iter().filter_map(|Keyword { word, values, flag }| {
-        let same = format!("The same as `{}`", [&[*word], &values[..]].concat().join(" "));
+        let same = format!("The same as `{}`", format!("{word} {}", values.join(" ")).trim_end());
         let flag = Arg::new(*word).long(flag.as_deref()?).help(same);
-        Some(if let [value] = values[..] { flag.value_name(value) } else { flag.action(ArgAction::SetTrue) })
+        Some(if let [value] = &values[..] {
+            flag.value_name(value.as_str())
+        } else {
+            flag.action(ArgAction::SetTrue)
+        })
     });
     let json =
         Arg::new("json").long("json").help("Print JSON, one object per line").action(ArgAction::SetTrue);

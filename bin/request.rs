@@ -1,4 +1,4 @@
-//! The flags and the help of `bank client` for numbered accounts. They fill in the requests of the
+//! The flags of `bank client` for numbered accounts. They fill in the requests of the
 //! grammar.
 
 use clap::Subcommand;
@@ -10,14 +10,17 @@ use shardpaxosbank::testset;
 use shardpaxosbank::types::{AccountId, KeyText, MAX_HISTORY, MAX_RESERVATION_SECONDS, Transfer, TxnId};
 
 use crate::BadValue;
+use shardpaxosbank::internal::cli::request::summary;
 
 const KEY_HELP: &str = "A text of your own, such as the number of an order. Under the same key money moves at most once, \
     however often this is repeated: within 24 hours for numbered accounts, and at any time for named ones";
 
+const EXIT_CODES: &str =
+    "Exit code 0: committed; 1: aborted, with the reason; 3: unknown, it may or may not take effect";
+
 #[derive(Subcommand)]
 pub enum Request {
-    /// Move money. Exit code 0: committed; 1: aborted, with the reason; 3: unknown, it may or may
-    /// not take effect.
+    #[command(about = format!("{}. {EXIT_CODES}", summary("transfer")))]
     Transfer {
         from: u64,
         to: u64,
@@ -41,8 +44,7 @@ pub enum Request {
         #[arg(long, help = KEY_HELP, conflicts_with = "id", value_parser = key)]
         key: Option<KeyText>,
     },
-    /// Reserve money for a transfer. `post` spends it, `void` gives it back, and so does the end of
-    /// its time.
+    #[command(about = summary("hold"))]
     Hold {
         from: u64,
         to: u64,
@@ -54,7 +56,7 @@ pub enum Request {
         #[arg(long, value_parser = clap::value_parser!(u64).range(1..=MAX_RESERVATION_SECONDS))]
         ttl: u64,
     },
-    /// Make a transfer with money that was reserved. A lower amount releases the rest.
+    #[command(about = summary("post"))]
     Post {
         from: u64,
         to: u64,
@@ -64,14 +66,14 @@ pub enum Request {
         #[arg(long, value_parser = key)]
         key: KeyText,
     },
-    /// Give reserved money back to the account that would have paid.
+    #[command(about = summary("void"))]
     Void {
         from: u64,
         /// The key under which the money was reserved.
         #[arg(long, value_parser = key)]
         key: KeyText,
     },
-    /// List the last transfers of an account, newest first, with the balance after each.
+    #[command(about = summary("history"))]
     History {
         account: u64,
         /// How many transfers to list.
@@ -79,16 +81,15 @@ pub enum Request {
         #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_HISTORY)))]
         count: u32,
     },
-    /// Open a session, whose ids can name transfers, and print its name.
+    #[command(about = summary("session"))]
     Session,
-    /// Print the outcome of the transfer with this id: committed, aborted with the reason, in
-    /// doubt, finished, or never seen.
+    #[command(about = summary("txn"))]
     Txn {
         /// SESSION:SEQUENCE
         #[arg(value_parser = transaction)]
         id: TxnId,
     },
-    /// Print the balance of an account.
+    #[command(about = summary("balance"))]
     Balance {
         account: u64,
         /// Read the newest balance, or show what each server has applied.

@@ -24,7 +24,7 @@ use shardpaxosbank::internal::admin::command::AdminCommand;
 use shardpaxosbank::internal::codec::{self, Capabilities, Hello, Opener};
 use shardpaxosbank::internal::net::call::Call;
 use shardpaxosbank::internal::net::{FrameReader, encode};
-use shardpaxosbank::internal::node::http::request;
+use shardpaxosbank::internal::node::http;
 use shardpaxosbank::internal::resp;
 use shardpaxosbank::internal::shard::witness::Testimony;
 use shardpaxosbank::internal::two_phase::Op;
@@ -221,9 +221,9 @@ fn redis(random: &mut SplitMix64) -> bool {
         assert_eq!(resp::decode(&bytes[..cut]), Ok(None), "a part of a request is taken for a whole one");
         match resp::parse(args) {
             Ok(_) => return true,
-            Err(reply) => {
+            Err(failure) => {
                 let mut text = Vec::new();
-                reply.encode(resp::Protocol::Resp3, &mut text);
+                resp::Reply::from(failure).encode(resp::Protocol::Resp3, &mut text);
                 let lines = text.iter().filter(|byte| **byte == b'\n').count();
                 assert!(lines == 1 && text.ends_with(b"\r\n"), "an error has one line: {text:?}");
             }
@@ -261,12 +261,12 @@ fn http(random: &mut SplitMix64) -> bool {
     };
     let (mut bytes, other) = (request(random), request(random));
     damage(random, &mut bytes, &other);
-    let parsed = request::parse(&bytes);
+    let parsed = http::parse_request(&bytes);
     if let Ok(Some(request)) = &parsed {
         let longer = [&bytes, &other[..]].concat();
-        assert!(matches!(request::parse(&longer), Ok(Some(again)) if again == *request));
+        assert!(matches!(http::parse_request(&longer), Ok(Some(again)) if again == *request));
     } else if matches!(parsed, Ok(None)) {
-        assert!(bytes.len() < request::HEAD_BYTES, "a request has no end");
+        assert!(bytes.len() < http::HEAD_BYTES, "a request has no end");
     }
     matches!(parsed, Ok(Some(_)))
 }

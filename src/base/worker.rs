@@ -15,7 +15,7 @@ pub(crate) struct Worker<Job, Output> {
     /// The server and the purpose name the thread, as in `S1 audits`.
     server: Option<NodeId>,
     purpose: &'static str,
-    waker: Arc<Waker>,
+    waker: Option<Arc<Waker>>,
     thread: Option<(Sender<Job>, JoinHandle<()>)>,
     result_sender: Sender<Output>,
     results: Receiver<Output>,
@@ -24,21 +24,28 @@ pub(crate) struct Worker<Job, Output> {
 /// The thread's end of the queue of results.
 pub(crate) struct ResultSender<Output> {
     sender: Sender<Output>,
-    waker: Arc<Waker>,
+    waker: Option<Arc<Waker>>,
 }
 
 impl<Output> ResultSender<Output> {
     pub(crate) fn send(&self, result: Output) {
         // These fail only if the event loop has ended.
         let _ = self.sender.send(result);
-        let _ = self.waker.wake();
+        if let Some(waker) = &self.waker {
+            let _ = waker.wake();
+        }
     }
 }
 
 impl<Job: Send + 'static, Output: Send + 'static> Worker<Job, Output> {
-    pub(crate) fn new(server: Option<NodeId>, purpose: &'static str, waker: Arc<Waker>) -> Self {
+    /// An owner without a waker has to poll for results.
+    pub(crate) fn new(
+        server: Option<NodeId>,
+        purpose: &'static str,
+        waker: impl Into<Option<Arc<Waker>>>,
+    ) -> Self {
         let (result_sender, results) = unbounded();
-        Worker { server, purpose, waker, thread: None, result_sender, results }
+        Worker { server, purpose, waker: waker.into(), thread: None, result_sender, results }
     }
 
     /// Starts the thread unless it runs already. `run` must return once the job queue is closed.

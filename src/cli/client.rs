@@ -13,13 +13,15 @@ use crate::cli::answer::{self, aborted, unknown};
 use crate::cli::prompt::lacks;
 use crate::cli::request::{Begun, Typed};
 use crate::client::config_file::ClusterConfig;
-use crate::client::relay::{Relay, Reply, is_unreached, may_repeat, shuffled_servers};
+use crate::client::relay::{Relay, Reply, shuffled_servers};
+use crate::client::retry::{Attempts, Caller};
+use crate::gateway::failure::Failure;
+use crate::gateway::results::{self, Fetched, Success};
 use crate::net::admin::command::{AdminCommand, Report};
 use crate::net::admin::connection;
 use crate::operate::configuration::{self, advise_start};
 use crate::operate::health::poll::is_down;
-use crate::runner::requests::took_effect;
-use crate::two_phase::{Detail, Op, Outcome};
+use crate::two_phase::{Detail, Op};
 
 /// Longer than the bank's own time-outs together.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -46,13 +48,11 @@ fn execute(path: &Path, request: &ClientRequest) -> Result<Exit, CommandError> {
     let config = configuration::load(path)?;
     let (op, made_up) = match request {
         ClientRequest::Op(op) => (op.clone(), None),
-        ClientRequest::Typed(typed) => {
-            match typed.begin(|op| ask(&config, path, op, |op, outcome, _| answer::reading(op, outcome)))? {
-                Begun::Answer(text) if text.is_empty() => return Ok(Exit::Success),
-                Begun::Answer(text) => return Ok(deliver(text, Exit::Success)),
-                Begun::Operation(op, made_up) => (op, made_up),
-            }
-        }
+        ClientRequest::Typed(typed) => match typed.begin(|op| ask(&config, path, op, answer::reading))? {
+            Begun::Answer(text) if text.is_empty() => return Ok(Exit::Success),
+            Begun::Answer(text) => return Ok(deliver(text, Exit::Success)),
+            Begun::Operation(op, made_up) => (op, made_up),
+        },
         ClientRequest::LocalBalances(account) => {
             return Ok(deliver(local_balances(&config, path, *account)?, Exit::Success));
         }
@@ -64,9 +64,9 @@ fn execute(path: &Path, request: &ClientRequest) -> Result<Exit, CommandError> {
         )));
     }
     made_up.into_iter().for_each(print::note);
-    let text = ask(&config, path, &op, |op, outcome, trouble| match request {
-        ClientRequest::Typed(typed) => typed.describe(op, outcome, trouble),
-        _ => answer::describe(op, outcome, trouble),
+    let text = ask(&config, path, &op, |op, result| match request {
+        ClientRequest::Typed(typed) => typed.describe(op, result),
+        _ => answer::describe(op, result),
     })?;
     if !op.is_transaction() {
         return Ok(deliver(text, Exit::Success));
@@ -76,42 +76,50 @@ fn execute(path: &Path, request: &ClientRequest) -> Result<Exit, CommandError> {
     Ok(Exit::Success)
 }
 
-/// Executes an operation and lets `judge` interpret its outcome. If no server runs, the error says
+/// Executes an operation and lets `show` interpret its result. If no server runs, the error says
 /// so.
 fn ask<T>(
     config: &ClusterConfig,
     path: &Path,
     op: &Op,
-    judge: impl FnOnce(&Op, Outcome, Option<Reason>) -> Result<T, CommandError>,
+    show: impl FnOnce(&Op, Result<Success, Failure>) -> Result<T, CommandError>,
 ) -> Result<T, CommandError> {
-    let reply = submit(config, op.clone())?;
-    let hint = if is_unreached(&reply.outcome) && reply.refusal.is_none() && is_down(&config.context) {
-        format!("\n{}", advise_start(&config.context, path))
-    } else {
-        explain(config, op, &reply.outcome).map_or(String::new(), |why| format!("\n{why}"))
+    let Answer { result, rejection } = submit(config, op)?;
+    let hint = match (&result, rejection) {
+        (Err(failure), Some(why)) if failure.is_unreached() => {
+            let exit = if matches!(failure, Failure::Unknown { .. }) { Exit::Unknown } else { Exit::Usage };
+            return Err(CommandError::new(exit, format!("error: {why}")));
+        }
+        (Err(failure), _) if failure.is_unreached() && is_down(&config.context) => {
+            Some(advise_start(&config.context, path))
+        }
+        (Err(failure), _) => explain(config, op, failure),
+        (Ok(_), _) => None,
     };
-    let judged = check_accepted(&reply).and_then(|()| judge(op, reply.outcome, reply.trouble));
-    judged.map_err(|e| CommandError { message: e.message + &hint, ..e })
+    show(op, result).map_err(|error| match hint {
+        Some(hint) => CommandError { message: format!("{}\n{hint}", error.message), ..error },
+        None => error,
+    })
 }
 
 /// Why a transfer aborted, in numbers.
-fn explain(config: &ClusterConfig, op: &Op, outcome: &Outcome) -> Option<String> {
+fn explain(config: &ClusterConfig, op: &Op, failure: &Failure) -> Option<String> {
     let transfer = match op {
         Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => transfer,
         Op::Keyed { transfers, .. } if transfers.len() == 1 => &transfers[0],
         _ => return None,
     };
-    match outcome {
-        Outcome::Aborted(Reason::InsufficientBalance) => {
-            match submit(config, Op::Read(transfer.from, Detail::Balance)) {
+    match failure {
+        Failure::Aborted(Reason::InsufficientBalance) => {
+            match submit(config, &Op::Read(transfer.from, Detail::Balance)) {
                 // Money may have arrived meanwhile.
-                Ok(Reply { outcome: Outcome::Balance(held), .. }) => {
+                Ok(Answer { result: Ok(Success::Read(Fetched::Balance(held))), .. }) => {
                     (i128::from(held) < i128::from(transfer.amount)).then(|| lacks(transfer, held))
                 }
                 _ => None,
             }
         }
-        Outcome::Aborted(Reason::UnknownAccount) => Some(format!(
+        Failure::Aborted(Reason::UnknownAccount) => Some(format!(
             "the bank began with the accounts 1 to {}, and `bank status` shows whether it has later ones",
             config.context.topology.accounts
         )),
@@ -119,26 +127,31 @@ fn explain(config: &ClusterConfig, op: &Op, outcome: &Outcome) -> Option<String>
     }
 }
 
-/// Executes an operation at one server, and again at another if the first cannot reach a shard.
-fn submit(config: &ClusterConfig, op: Op) -> Result<Reply, CommandError> {
-    let servers = shuffled_servers(&config.context);
-    let reversed = servers.iter().rev().copied().collect();
-    let first = submit_at(config, servers, &op)?;
-    if !is_unreached(&first.outcome) || first.denied.is_some() {
-        return Ok(first);
-    }
-    if first.outcome != Outcome::Unknown {
-        // The abort of a transaction with an id is final.
-        if op.id().is_some() {
-            return Ok(first);
+/// The result of an operation, and the reason if a server has rejected this program.
+struct Answer {
+    result: Result<Success, Failure>,
+    rejection: Option<String>,
+}
+
+/// Executes an operation at one server, and again at another if the retry rule says so.
+fn submit(config: &ClusterConfig, op: &Op) -> Result<Answer, CommandError> {
+    let mut servers = shuffled_servers(&config.context);
+    let mut attempts = Attempts::default();
+    let mut rejection = None;
+    loop {
+        let result = match submit_at(config, servers.clone(), op) {
+            Ok(mut reply) => {
+                rejection = reply.refusal.take().or(rejection);
+                reply.into_result(|outcome, obstacle| results::of_any(op, outcome, obstacle))
+            }
+            Err(_) if attempts.is_unsure() => Err(attempts.unknown(op, None)),
+            Err(error) => return Err(error),
+        };
+        if let Some(result) = attempts.record(Caller::Command, op, result) {
+            return Ok(Answer { result, rejection });
         }
-        let second = submit_at(config, reversed, &op)?;
-        let earlier = first.refusal.filter(|_| is_unreached(&second.outcome));
-        return Ok(Reply { refusal: second.refusal.or(earlier), ..second });
+        servers.reverse();
     }
-    // After an attempt with an unknown outcome, only a success says how that one ended.
-    let second = may_repeat(&op, &first.outcome).then(|| submit_at(config, reversed, &op).ok());
-    Ok(second.flatten().filter(|second| took_effect(&second.outcome)).unwrap_or(first))
 }
 
 /// Executes an operation at the first of these servers that answers.
@@ -154,18 +167,6 @@ fn submit_at(config: &ClusterConfig, servers: Vec<NodeId>, op: &Op) -> Result<Re
             false => CommandError::failure(format!("error: {what}")),
         }
     })
-}
-
-/// Fails if the servers have turned this program or its user away.
-fn check_accepted(Reply { outcome, refusal, denied, .. }: &Reply) -> Result<(), CommandError> {
-    if let Some(why) = denied {
-        return Err(CommandError::failure(format!("not allowed: {why}")));
-    }
-    if let Some(why) = refusal {
-        let exit = if *outcome == Outcome::Unknown { Exit::Unknown } else { Exit::Usage };
-        return Err(CommandError::new(exit, format!("error: {why}")));
-    }
-    Ok(())
 }
 
 fn local_balances(config: &ClusterConfig, path: &Path, account: AccountId) -> Result<String, CommandError> {

@@ -1,17 +1,17 @@
 //! Statements, past balances and the stream of a bank's named accounts.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::base::types::MAX_KEY_BYTES;
-use crate::client::keyed::UNSUPPORTED;
 use crate::client::{Bank, Error};
+use crate::gateway::results::Fetched;
 use crate::ledger::read::Read;
 use crate::ledger::{
-    Account, Balances, Books, Cause, Entry, Invalid, ListCursor, ListedAccount, Page, Query, Reading,
-    Selection, Stamp, Unread,
+    Account, Balances, Books, Entry, Invalid, ListCursor, ListedAccount, Page, Query, Reading, Selection,
+    Stamp,
 };
-use crate::two_phase::{Op, Outcome};
+use crate::two_phase::Op;
 
 impl Bank {
     /// The lines of an account. They include every transaction that was acknowledged before the
@@ -131,9 +131,10 @@ impl Bank {
 
     /// Asks until an answer is whole. Each page has its own time-out.
     fn read_pages(&self, mut read: Read) -> Result<Page, Error> {
-        let (began, mut entries) = (Instant::now(), Vec::new());
+        let began = self.now();
+        let mut entries = Vec::new();
         loop {
-            let page = match self.query(read.question(began.elapsed()))? {
+            let page = match self.query(read.question(self.now() - began))? {
                 Reading::Page(page) => page,
                 other => unreachable!("a gateway answers a question for entries with {other:?}"),
             };
@@ -147,27 +148,10 @@ impl Bank {
 
     /// Repeats a question while it may yet get an answer.
     pub(crate) fn query(&self, query: Query) -> Result<Reading, Error> {
-        let mut obstacle = None;
-        let judge = |outcome| match outcome {
-            Outcome::Read(result) => match *result {
-                Ok(reading) => Some(Ok(reading)),
-                Err(Unread::UnknownAccount(account)) => {
-                    Some(Err(Error::Declined { cause: Cause::UnknownAccount, account }))
-                }
-                Err(why) if why.is_temporary() => {
-                    obstacle = Some(why);
-                    None
-                }
-                Err(why) => Some(Err(Error::Unread(why))),
-            },
-            Outcome::Unsupported => Some(Err(Error::Refused(UNSUPPORTED.into()))),
-            _ => None,
-        };
-        let answer = self.ask_until(&Op::Query(Arc::new(query)), self.deadline(), || true, judge);
-        answer.unwrap_or_else(|last| {
-            let unavailable = obstacle.map_or(Error::Unavailable { reason: None }, Error::Unread);
-            Err(last.refusal.map_or(unavailable, Error::Refused))
-        })
+        match self.ask(Op::Query(Arc::new(query)), self.deadline())? {
+            Fetched::Past(reading) => Ok(*reading),
+            other => unreachable!("a gateway answers a question with {other:?}"),
+        }
     }
 }
 

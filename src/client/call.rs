@@ -1,16 +1,19 @@
-//! Executes one call: passes its operations to the relay, and repeats those with an unknown
-//! outcome until all have an answer or the time-out has passed.
+//! Executes a call of independent operations: passes them to the transport, and repeats them as the
+//! [retry rule](super::retry) says, until all have a result or the timeout has passed.
 
 use std::borrow::Borrow;
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use crossbeam::channel::unbounded;
 
 use crate::base::types::{Reason, Transfer, TxnId};
 use crate::client::relay::{MAX_IN_FLIGHT, Reply};
+use crate::client::retry::{Attempts, Caller};
 use crate::client::schedule::Scheduler;
 use crate::client::{Bank, Error, Receipt};
+use crate::gateway::failure::Failure;
+use crate::gateway::results::{self, Fetched};
 use crate::two_phase::{Op, Outcome};
 
 /// Pause before an operation is repeated. A gateway looks for a majority at about the same pace.
@@ -44,180 +47,157 @@ pub(super) fn check_size(transfers: &[Transfer]) -> Result<(), Error> {
     }
 }
 
-/// Why an operation has no answer, as far as that is known.
-#[derive(Default)]
-pub(super) struct Unanswered {
-    /// The last cause that a server gave for rejecting this client.
-    pub refusal: Option<String>,
-    pub trouble: Option<Reason>,
+/// When a call stops sending.
+#[derive(Clone, Copy)]
+pub(super) struct Expiry {
+    pub deadline: Instant,
+    /// No attempt begins after this wall time. It also passes while the machine sleeps.
+    pub last_attempt: Option<SystemTime>,
+}
+
+impl From<Instant> for Expiry {
+    fn from(deadline: Instant) -> Expiry {
+        Expiry { deadline, last_attempt: None }
+    }
 }
 
 impl Bank {
-    /// Executes an operation that is safe to repeat: a read, the opening of a session, or a
-    /// look-up.
-    pub(super) fn ask(&self, op: Op, deadline: Instant) -> Result<Outcome, Error> {
-        let mut reason = None;
-        let judge = |outcome| {
-            reason = Some(match outcome {
-                Outcome::Aborted(reason @ Reason::UnknownAccount) => {
-                    return Some(Err(Error::Aborted { id: None, reason }));
-                }
-                Outcome::Aborted(why) => why,
-                Outcome::NoAnswer => Reason::NoQuorum,
-                outcome => return Some(Ok(outcome)),
-            });
-            None
-        };
-        let answer = self.ask_until(&op, deadline, || true, judge);
-        answer.unwrap_or_else(|e| Err(e.refusal.map_or(Error::Unavailable { reason }, Error::Refused)))
-    }
-
-    /// Repeats an operation until `judge` takes an outcome for the result, the deadline has passed,
-    /// or `may_send` forbids another attempt.
-    pub(super) fn ask_until<T>(
-        &self,
-        op: &Op,
-        deadline: Instant,
-        may_send: impl Fn() -> bool,
-        mut judge: impl FnMut(Outcome) -> Option<Result<T, Error>>,
-    ) -> Result<Result<T, Error>, Unanswered> {
-        if let Err(e) = self.check() {
-            return Ok(Err(e));
-        }
-        let (to, replies) = unbounded();
-        let mut last = Unanswered::default();
-        let mut is_first = true;
-        while may_send() {
-            self.shared.relay.submit_and_help(vec![(0, op.clone())], &to, deadline);
-            let Ok(reply) = replies.recv_deadline(deadline).map(|mut one| one.remove(0)) else { break };
-            match reply.denied {
-                Some(why) if is_first => return Ok(Err(Error::Denied(why))),
-                // The rights have changed since the first attempt, which may have taken effect.
-                Some(why) => return Err(Unanswered { refusal: Some(why), ..last }),
-                None => is_first = false,
-            }
-            if let Some(answer) = judge(reply.outcome) {
-                return Ok(answer);
-            }
-            last = Unanswered { refusal: reply.refusal.or(last.refusal), trouble: reply.trouble };
-            let again = Instant::now() + PAUSE;
-            if again >= deadline {
-                break;
-            }
-            // Waits for `PAUSE`. No reply is outstanding.
-            let _ = replies.recv_deadline(again);
-        }
-        Err(last)
+    /// Executes a read or a look-up, or opens a session.
+    pub(super) fn ask(&self, op: Op, deadline: Instant) -> Result<Fetched, Error> {
+        self.call(&[op], deadline.into(), |op, outcome, _| results::of_read(op, outcome)).remove(0)
     }
 
     /// Executes orders under their ids; see [`Session::submit_all`](super::Session::submit_all).
     pub(super) fn carry_out(&self, orders: &[ClientIdOp], deadline: Instant) -> Vec<Result<Receipt, Error>> {
         let ops: Vec<&Op> = orders.iter().map(|order| &order.op).collect();
-        let id = |op: &Op| op.id().expect("these operations have ids");
-        let judge = |op: &Op, reply: &Reply, _| result_of(id(op), &reply.outcome);
-        self.carry_out_all(&ops, deadline, judge, |op, refusal| Error::Unknown { id: id(op), refusal })
+        self.call(&ops, deadline.into(), |op, outcome, obstacle| {
+            results::of_write(op, &outcome, obstacle)?;
+            Ok(Receipt { id: op.id().expect("these operations have ids") })
+        })
     }
 
-    /// Executes transactions that are safe to repeat. Those of one numbered account keep their
-    /// order. `judge` turns a reply into a result, or returns `None` for another attempt. It also
-    /// hears whether an earlier attempt may take effect. `unknown` makes the error if none has a
-    /// result.
-    pub(super) fn carry_out_all<T: Clone>(
+    /// Executes operations that are safe to repeat. Those of one numbered account keep their order.
+    /// `interpret` finds the result of an attempt in its outcome and its obstacle.
+    pub(super) fn call<T>(
         &self,
-        orders: &[impl Borrow<Op>],
-        deadline: Instant,
-        judge: impl Fn(&Op, &Reply, bool) -> Option<Result<T, Error>>,
-        unknown: impl Fn(&Op, Option<String>) -> Error,
+        ops: &[impl Borrow<Op>],
+        expiry: Expiry,
+        interpret: impl Fn(&Op, Outcome, Option<Reason>) -> Result<T, Failure>,
     ) -> Vec<Result<T, Error>> {
-        if let Err(e) = self.check() {
-            return vec![Err(e); orders.len()];
+        match self.check() {
+            Ok(()) => self.retry_all(ops, expiry, interpret, Error::of),
+            Err(broken) => ops.iter().map(|_| Err(broken.clone())).collect(),
         }
-        let mut scheduler = Scheduler::new(MAX_IN_FLIGHT);
-        let mut accounts = Vec::new();
-        for order in orders {
-            accounts.clear();
-            accounts.extend(order.borrow().transfers().iter().flat_map(|t| [t.from, t.to]));
-            scheduler.push(&accounts);
-        }
-        let op = |number: usize| (number, orders[number].borrow().clone());
-        let mut results: Vec<Option<Result<T, Error>>> = vec![None; orders.len()];
-        let mut is_unsure = vec![false; orders.len()];
-        let mut left = orders.len();
+    }
+
+    /// Like [`Bank::call`], with the errors that `encode` makes of the failures.
+    pub(super) fn retry_all<T, E>(
+        &self,
+        ops: &[impl Borrow<Op>],
+        Expiry { deadline, last_attempt }: Expiry,
+        interpret: impl Fn(&Op, Outcome, Option<Reason>) -> Result<T, Failure>,
+        encode: impl Fn(&Op, Failure) -> E,
+    ) -> Vec<Result<T, E>> {
+        let transport = &self.shared.transport;
+        let mut scheduler = schedule(ops);
+        let numbered = |number: usize| (number, ops[number].borrow().clone());
+        let mut results: Vec<Option<Result<T, E>>> = ops.iter().map(|_| None).collect();
+        let mut attempts = vec![Attempts::default(); ops.len()];
+        let mut left = ops.len();
         // All pauses have the same length, so the queue is sorted by time.
         let mut paused: VecDeque<(Instant, usize)> = VecDeque::new();
-        let mut refusal = None;
+        let mut rejection = None;
         let (to, replies) = unbounded();
-        let payments = self.shared.lanes.begin(orders.iter().map(Borrow::borrow));
-        let began = Instant::now();
-        // The second half of the time-out is left for a definite answer.
-        let is_own_lock = |op: &Op, reply: &Reply| {
-            matches!((op, &reply.outcome), (Op::Ledger { .. }, Outcome::Aborted(Reason::LockContention)))
-                && began.elapsed() + PAUSE < (deadline - began) / 2
-                && self.shared.lanes.may_have_overtaken(began)
-        };
-        while left > 0 {
-            let now = Instant::now();
-            let mut ops: Vec<_> = std::iter::from_fn(|| scheduler.next()).map(op).collect();
-            payments.iter().for_each(|payments| payments.divert(&mut ops, &to));
-            let retries = std::iter::from_fn(|| paused.pop_front_if(|(until, _)| *until <= now));
-            ops.splice(..0, retries.map(|(_, number)| op(number)));
-            let until = paused.front().map_or(deadline, |(until, _)| deadline.min(*until));
-            match (ops.len(), left) {
-                (0, _) => {}
-                (_, 1) => self.shared.relay.submit_and_help(ops, &to, until),
-                _ => self.shared.relay.submit(ops, &to),
+        let payments =
+            self.shared.lanes.as_ref().and_then(|lanes| lanes.begin(ops.iter().map(Borrow::borrow)));
+        let began = transport.now();
+        while left > 0 && last_attempt.is_none_or(|last| transport.wall_time() <= last) {
+            let now = transport.now();
+            let mut due: Vec<_> = std::iter::from_fn(|| scheduler.next()).map(numbered).collect();
+            if let Some(payments) = &payments {
+                payments.divert(&mut due, &to);
             }
-            let first = replies.recv_deadline(until);
-            if first.is_err() && Instant::now() >= deadline {
+            let retries = std::iter::from_fn(|| paused.pop_front_if(|(until, _)| *until <= now));
+            due.splice(..0, retries.map(|(_, number)| numbered(number)));
+            let until = paused.front().map_or(deadline, |(until, _)| deadline.min(*until));
+            if !due.is_empty() {
+                transport.submit(due, &to, (left == 1).then_some(until));
+            }
+            let first = transport.receive(&replies, until);
+            if first.is_none() && transport.now() >= deadline {
                 break;
             }
-            for reply in first.into_iter().chain(replies.try_iter()).flatten() {
-                let (number, op) = (reply.number, orders[reply.number].borrow());
-                let denied = reply.denied.clone().map(|why| match is_unsure[number] {
-                    // The rights have changed since an attempt that may have taken effect.
-                    true => Err(unknown(op, Some(why))),
-                    false => Err(Error::Denied(why)),
-                });
-                match denied
-                    .or_else(|| judge(op, &reply, is_unsure[number]).filter(|_| !is_own_lock(op, &reply)))
-                {
-                    Some(result) => {
-                        results[number] = Some(result);
+            for mut reply in first.into_iter().chain(replies.try_iter()).flatten() {
+                let number = reply.number;
+                let op = ops[number].borrow();
+                // A lane has returned it unsent.
+                if matches!(reply.outcome, Outcome::Skipped) {
+                    paused.push_front((now, number));
+                    continue;
+                }
+                if reply.refusal.is_some() {
+                    rejection = reply.refusal.take();
+                }
+                if !self.has_met_own_lock(op, &reply, began, deadline) {
+                    let result = reply.into_result(|outcome, obstacle| interpret(op, outcome, obstacle));
+                    if let Some(result) = attempts[number].record(Caller::Independent, op, result) {
+                        results[number] = Some(result.map_err(|failure| encode(op, failure)));
                         scheduler.finish(number);
                         left -= 1;
-                    }
-                    // A lane has returned it unsent.
-                    None if reply.outcome == Outcome::Skipped => paused.push_front((now, number)),
-                    None => {
-                        is_unsure[number] |= reply.outcome == Outcome::Unknown;
-                        refusal = reply.refusal.or(refusal);
-                        paused.push_back((Instant::now() + PAUSE, number));
+                        continue;
                     }
                 }
+                paused.push_back((transport.now() + PAUSE, number));
             }
         }
-        let unknown = |number: usize| Err(unknown(orders[number].borrow(), refusal.clone()));
-        results.into_iter().enumerate().map(|(n, result)| result.unwrap_or_else(|| unknown(n))).collect()
+        let give_up = |number: usize| {
+            let op = ops[number].borrow();
+            Err(encode(op, attempts[number].give_up(Caller::Independent, op, rejection.clone())))
+        };
+        results
+            .into_iter()
+            .enumerate()
+            .map(|(number, result)| result.unwrap_or_else(|| give_up(number)))
+            .collect()
+    }
+
+    /// Whether a payment may have met the lock of an earlier call that took another lane, and is
+    /// therefore repeated. The second half of the timeout is left for a definite answer.
+    #[inline]
+    fn has_met_own_lock(&self, op: &Op, reply: &Reply, began: Instant, deadline: Instant) -> bool {
+        matches!((op, &reply.outcome), (Op::Ledger { .. }, Outcome::Aborted(Reason::LockContention)))
+            && self.now() - began + PAUSE < (deadline - began) / 2
+            && self.shared.lanes.as_ref().is_some_and(|lanes| lanes.may_have_overtaken(began))
+    }
+
+    /// Makes one attempt. Returns `None` if it has no reply at the deadline.
+    pub(super) fn attempt(&self, op: Op, deadline: Instant) -> Option<Reply> {
+        let (to, replies) = unbounded();
+        self.shared.transport.submit(vec![(0, op)], &to, None);
+        drop(to);
+        self.shared.transport.receive(&replies, deadline)?.pop()
+    }
+
+    pub(crate) fn sleep_until(&self, until: Instant) {
+        self.shared.transport.receive(&crossbeam::channel::never(), until);
     }
 
     pub(super) fn check(&self) -> Result<(), Error> {
-        if self.shared.relay.has_ended() {
+        if self.shared.transport.has_ended() {
             return Err(Error::Broken("its thread has ended".into()));
         }
         Ok(())
     }
 }
 
-/// The result that an outcome stands for; `None` if the outcome is unknown.
-fn result_of(id: TxnId, outcome: &Outcome) -> Option<Result<Receipt, Error>> {
-    Some(match *outcome {
-        Outcome::Committed => Ok(Receipt { id }),
-        Outcome::Aborted(reason) => Err(Error::Aborted { id: Some(id), reason }),
-        Outcome::Unknown => return None,
-        Outcome::SessionFull => Err(Error::NoSuchId { id }),
-        Outcome::Unsupported => Err(Error::Unsupported { id }),
-        Outcome::Closed => Err(Error::SessionExpired { id, ruled_out: true }),
-        Outcome::Forgotten => Err(Error::SessionExpired { id, ruled_out: false }),
-        ref other => unreachable!("a gateway answers a transfer with {other:?}"),
-    })
+/// Lets each operation wait for the earlier ones of its numbered accounts.
+fn schedule(ops: &[impl Borrow<Op>]) -> Scheduler {
+    let mut scheduler = Scheduler::new(MAX_IN_FLIGHT);
+    let mut accounts = Vec::new();
+    for op in ops {
+        accounts.clear();
+        accounts.extend(op.borrow().transfers().iter().flat_map(|transfer| [transfer.from, transfer.to]));
+        scheduler.push(&accounts);
+    }
+    scheduler
 }

@@ -3,8 +3,9 @@
 use std::fmt;
 
 use crate::base::types::{MAX_KEY_BYTES, Reason, Transfer, TxnId};
-use crate::client::keyed::{CANCELLED, NOT_RESERVED, UNSUPPORTED};
+use crate::gateway::failure::Failure;
 use crate::ledger::{Account, Cause, Invalid, Unread};
+use crate::two_phase::Op;
 
 /// Why a call has no result. [`Error::is_definite`] tells whether the program may send a transfer
 /// again under another id.
@@ -38,7 +39,7 @@ pub enum Error {
     TransactionSize { transfers: usize },
     /// A cluster still follows the rules of an older release, which has no transactions of several
     /// transfers. This call sent nothing.
-    #[error("{id} was not sent: {UNSUPPORTED}")]
+    #[error("{id} was not sent: {}", Failure::Unsupported)]
     Unsupported { id: TxnId },
     /// Like [`Error::Unknown`], for transfers with a key. Send them again with the same key.
     /// `refusal` may also say why a shard could not answer. The key is empty if an account was to
@@ -58,10 +59,10 @@ pub enum Error {
     KeyRefused(String),
     /// No money is reserved under the key: it never was, it was given back, or its time is over.
     /// Nothing was done.
-    #[error("{NOT_RESERVED}")]
+    #[error("{}", Failure::NotReserved)]
     NotReserved,
     /// The key of a numbered account was ruled out. Nothing was done.
-    #[error("{CANCELLED}")]
+    #[error("{}", Failure::Cancelled)]
     Cancelled,
     /// A request of named accounts, or a part of one, has a mistake. Nothing was sent.
     #[error(transparent)]
@@ -97,6 +98,40 @@ pub enum Error {
 }
 
 impl Error {
+    /// Encodes the final failure of an operation.
+    pub(super) fn of(op: &Op, failure: Failure) -> Error {
+        let id = op.id();
+        match (failure, id) {
+            (Failure::Aborted(reason), _) if op.is_transaction() || reason == Reason::UnknownAccount => {
+                Error::Aborted { id, reason }
+            }
+            (Failure::Aborted(reason), _) => Error::Unavailable { reason: Some(reason) },
+            (Failure::CancelTooLate | Failure::KeySpent, _) => {
+                Error::Aborted { id, reason: Reason::IdReused }
+            }
+            (Failure::Declined { cause, account }, _) => Error::Declined { cause, account },
+            (Failure::ReversedOtherwise(account), _) => Error::Declined { cause: Cause::KeyReused, account },
+            (Failure::Unread(Unread::UnknownAccount(account)), _) => {
+                Error::Declined { cause: Cause::UnknownAccount, account }
+            }
+            (Failure::Unread(why), _) => Error::Unread(why),
+            (Failure::Cancelled, _) => Error::Cancelled,
+            (Failure::NotReserved, _) => Error::NotReserved,
+            (Failure::Denied(why), _) => Error::Denied(why),
+            (Failure::NoAnswer, _) => Error::Unavailable { reason: Some(Reason::NoQuorum) },
+            (Failure::Unreached | Failure::Overloaded(_), _) => Error::Unavailable { reason: None },
+            (Failure::SessionFull { .. }, Some(id)) => Error::NoSuchId { id },
+            (Failure::SessionClosed, Some(id)) => Error::SessionExpired { id, ruled_out: true },
+            (Failure::SessionForgotten, Some(id)) => Error::SessionExpired { id, ruled_out: false },
+            (Failure::Unsupported, Some(id)) => Error::Unsupported { id },
+            (Failure::Unknown { detail, .. }, Some(id)) => Error::Unknown { id, refusal: detail },
+            (Failure::Unknown { obstacle, detail, .. }, None) => unknown_key(op, obstacle, detail),
+            (failure, _) if !op.is_transaction() => Error::Refused(failure.to_string()),
+            (failure, _) if failure.is_definite() => Error::KeyRefused(failure.to_string()),
+            (failure, _) => unknown_key(op, None, Some(failure.to_string())),
+        }
+    }
+
     /// The id of the transfer that failed.
     pub fn id(&self) -> Option<TxnId> {
         match self {
@@ -121,6 +156,15 @@ impl Error {
             _ => true,
         }
     }
+}
+
+fn unknown_key(op: &Op, obstacle: Option<Reason>, detail: Option<String>) -> Error {
+    let key = match op {
+        Op::Keyed { key, .. } => String::from_utf8_lossy(key).into_owned(),
+        Op::Ledger { request, .. } => request.key.as_deref().unwrap_or_default().into(),
+        _ => String::new(),
+    };
+    Error::UnknownKey { key, refusal: detail.or(obstacle.map(|why| why.obstacle().into())) }
 }
 
 /// The cause of an unknown outcome as the end of a message, if it is known.

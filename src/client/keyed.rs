@@ -1,13 +1,14 @@
 //! Transfers with keys of the program's own, which need no session.
 
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 
 use crate::bank::command::{Intent, Ttl};
 use crate::base::types::{AccountId, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
-use crate::client::call::check_size;
+use crate::client::call::{Expiry, check_size};
 use crate::client::{Bank, Error};
+use crate::gateway::results;
 use crate::ledger::grammar::check_numbered;
-use crate::two_phase::{Op, Outcome};
+use crate::two_phase::Op;
 
 /// How far the clock of a machine may be set forward while a transfer is under way. A longer time
 /// counts as sleep.
@@ -139,37 +140,11 @@ impl Bank {
         if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
             return Err(Error::KeyLength { bytes: key.len() });
         }
-        let mut is_unsure = false;
-        let (begun, deadline) = (SystemTime::now(), self.deadline());
-        let remembered = Duration::from_millis(self.shared.config.settings.keep.key_ms());
-        let most = remembered.min(deadline.saturating_duration_since(Instant::now()) + JUMP);
         // Later, the bank may have forgotten the key, and would pay again. The deadline alone does
         // not notice that the machine sleeps.
-        let is_remembered = || !begun.elapsed().is_ok_and(|passed| passed > most);
-        let answer = self.ask_until(op, deadline, is_remembered, |outcome| match outcome {
-            Outcome::Committed => Some(Ok(())),
-            Outcome::NotReserved if op.intent().is_some_and(Intent::takes_key) => Some(Err(Error::Cancelled)),
-            // After an attempt with an unknown outcome, only a success says how that one ended.
-            _ if is_unsure => None,
-            Outcome::Aborted(reason) => Some(Err(Error::Aborted { id: None, reason })),
-            Outcome::NotReserved => Some(Err(Error::NotReserved)),
-            Outcome::KeysFull => Some(Err(Error::KeyRefused(KEYS_FULL.into()))),
-            Outcome::Unsupported => Some(Err(Error::KeyRefused(UNSUPPORTED.into()))),
-            _ => {
-                is_unsure = true;
-                None
-            }
-        });
-        answer.unwrap_or_else(|e| {
-            let refusal = e.refusal.or(e.trouble.map(|why| why.obstacle().into()));
-            Err(Error::UnknownKey { key: String::from_utf8_lossy(key).into_owned(), refusal })
-        })
+        let last_attempt = self.wall_time() + self.shared.key_lifetime.min(self.timeout + JUMP);
+        let expiry = Expiry { deadline: self.deadline(), last_attempt: Some(last_attempt) };
+        let interpret = |op: &Op, outcome, obstacle| results::of_write(op, &outcome, obstacle).map(drop);
+        self.call(&[op], expiry, interpret).remove(0)
     }
 }
-
-/// Why a key was refused.
-pub(crate) const KEYS_FULL: &str =
-    "a shard remembers as many keys as [keep] keys in cluster.toml allows; nothing was done, try again later";
-pub(crate) const UNSUPPORTED: &str = "a cluster still follows the rules of an older release, which does not know this request; all of its servers must be up and run this release";
-pub(crate) const NOT_RESERVED: &str = "no money is reserved under this key: it never was, it was given back, or its time is over; nothing was done";
-pub(crate) const CANCELLED: &str = "this key is ruled out; nothing was done, a new request needs another key";

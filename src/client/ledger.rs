@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use crate::base::types::Reason;
-use crate::client::keyed::UNSUPPORTED;
-use crate::client::relay::Reply;
-use crate::client::{Bank, Error};
-use crate::ledger::{Account, AccountInfo, Cause, Decline, Request, Stamp};
+use crate::client::{Bank, Error, Executed};
+use crate::gateway::failure::Failure;
+use crate::gateway::results::{self, Fetched, Written};
+use crate::ledger::{Account, AccountInfo, Request, Stamp};
 use crate::two_phase::{Op, Outcome};
 
 impl Bank {
@@ -37,11 +37,13 @@ impl Bank {
         let (mut ops, mut mistakes) = (Vec::with_capacity(requests.size_hint().0), BTreeMap::new());
         for (number, request) in requests.enumerate() {
             match request.check() {
-                Ok(()) => ops.push(Op::ledger(with_made_up_key(request))),
+                Ok(()) => ops.push(Op::ledger(with_made_up_key(request, || self.random()))),
                 Err(mistake) => _ = mistakes.insert(number, mistake),
             }
         }
-        let results = self.carry_out_all(&ops, self.deadline(), judge, unknown);
+        let results = self.call(&ops, self.deadline().into(), |op, outcome, obstacle| {
+            executed(op, &outcome, obstacle).map(|executed| executed.stamp)
+        });
         if mistakes.is_empty() {
             return results;
         }
@@ -59,75 +61,24 @@ impl Bank {
     /// [`Error::Declined`] if nobody has opened the account, [`Error::Refused`] if a server runs an
     /// older release, and otherwise those of [`Bank::balance`].
     pub fn account(&self, account: &Account) -> Result<AccountInfo, Error> {
-        match self.ask(Op::Account(account.clone()), self.deadline()) {
-            Ok(Outcome::Account(info)) => Ok(*info),
-            Ok(Outcome::Unsupported) => Err(Error::Refused(UNSUPPORTED.into())),
-            Ok(other) => unreachable!("a gateway answers a read with {other:?}"),
-            Err(Error::Aborted { reason: Reason::UnknownAccount, .. }) => {
-                Err(Error::Declined { cause: Cause::UnknownAccount, account: account.clone() })
-            }
-            Err(error) => Err(error),
+        match self.ask(Op::Account(account.clone()), self.deadline())? {
+            Fetched::Account(info) => Ok(*info),
+            other => unreachable!("a gateway answers a read with {other:?}"),
         }
     }
 }
 
 /// Gives a random key to a request that has none and would be safe to repeat with one.
 #[inline]
-pub(crate) fn with_made_up_key(request: Request) -> Request {
-    if request.lacks_key() { request.key(&format!("{:032x}", rand::random::<u128>())) } else { request }
+pub(crate) fn with_made_up_key(request: Request, random: impl FnOnce() -> u128) -> Request {
+    if request.lacks_key() { request.key(&format!("{:032x}", random())) } else { request }
 }
 
-fn request_of(op: &Op) -> &Request {
-    let Op::Ledger { request, .. } = op else { unreachable!("these operations were made from requests") };
-    request
-}
-
-/// The result that a reply stands for, or `None` if the request has to be sent again. After an
-/// attempt with an unknown outcome, which `is_unsure` reports, only a refusal that lasts for ever
-/// says that this attempt will fail, too.
-fn judge(op: &Op, reply: &Reply, is_unsure: bool) -> Option<Result<Stamp, Error>> {
-    Some(match reply.outcome {
-        Outcome::Stamped(stamp) => Ok(stamp),
-        Outcome::Declined(decline) if !is_unsure || lasts(request_of(op), decline) => Err(Error::Declined {
-            cause: decline.cause,
-            account: request_of(op).account_at(decline.mention).clone(),
-        }),
-        _ if is_unsure => return None,
-        Outcome::Aborted(reason @ Reason::LockContention) => Err(Error::Aborted { id: None, reason }),
-        Outcome::Unsupported => Err(Error::KeyRefused(UNSUPPORTED.into())),
-        _ => return None,
-    })
-}
-
-/// Whether no attempt with this request has taken effect, or ever will. A closed account in another
-/// shard does not show that: an attempt may have paid it after this one had looked at the key.
-pub(super) fn lasts(request: &Request, Decline { cause, mention }: Decline) -> bool {
-    matches!(cause, Cause::Cancelled | Cause::KeyReused | Cause::Exists)
-        || cause == Cause::Closed && request.account_at(mention) == request.account()
-}
-
-fn unknown(op: &Op, refusal: Option<String>) -> Error {
-    Error::UnknownKey { key: request_of(op).key.as_deref().unwrap_or_default().into(), refusal }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::ledger::{Amount, Mention};
-
-    #[test]
-    fn after_an_unknown_attempt_only_a_lasting_refusal_ends_the_call() {
-        let [from, to] = ["a/EUR", "b/EUR"].map(|name| name.parse::<Account>().expect("a name"));
-        let op = Op::ledger(Request::transfer("k", &from, &to, Amount(1)));
-        for (cause, mention, lasts) in [
-            (Cause::Cancelled, Mention::OWNER, true),
-            (Cause::Closed, Mention::sender(0), true),
-            (Cause::Closed, Mention::receiver(0), false),
-            (Cause::Insufficient, Mention::sender(0), false),
-        ] {
-            let outcome = Outcome::Declined(Decline { cause, mention });
-            let reply = Reply { number: 0, outcome, refusal: None, trouble: None, denied: None };
-            assert_eq!([false, true].map(|is_unsure| judge(&op, &reply, is_unsure).is_some()), [true, lasts]);
-        }
+/// The result of one attempt with a request of named accounts.
+#[inline]
+pub(super) fn executed(op: &Op, outcome: &Outcome, obstacle: Option<Reason>) -> Result<Executed, Failure> {
+    match results::of_write(op, outcome, obstacle)? {
+        Written::Stamped { stamp, is_repeated } => Ok(Executed::new(stamp, is_repeated)),
+        Written::Committed => unreachable!("a gateway answers a request of named accounts with a stamp"),
     }
 }

@@ -102,27 +102,32 @@ mod call;
 pub mod config_file;
 pub(crate) mod config_reload;
 mod error;
-pub(crate) mod keyed;
+mod keyed;
 mod lanes;
 pub(crate) mod ledger;
 mod ordered;
 pub(crate) mod relay;
+pub(crate) mod retry;
 mod schedule;
 mod search;
 mod session;
+pub(crate) mod transport;
 pub(crate) mod turns;
 pub(crate) mod window;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
+use crate::base::clock::Clock;
 use crate::base::types::MAX_HISTORY;
 use crate::client::call::ClientIdOp;
 use crate::client::config_reload::ReloadedConfig;
 use crate::client::lanes::Lanes;
 use crate::client::relay::{Relay, Reply};
-use crate::two_phase::{Detail, Op, Outcome};
+use crate::client::transport::{Network, Transport};
+use crate::gateway::results::Fetched;
+use crate::two_phase::{Detail, Op};
 
 pub use crate::bank::numbered::statement::{End as StatementEnd, Movement, Statement};
 pub use crate::base::types::{AccountId, Reason, Transfer, TxnId};
@@ -167,9 +172,12 @@ pub struct Bank {
 }
 
 struct Shared {
-    relay: Relay,
-    lanes: Lanes,
-    config: ClusterConfig,
+    transport: Box<dyn Transport>,
+    lanes: Option<Lanes>,
+    /// The numbered accounts with which the bank began.
+    accounts: u64,
+    /// How long the bank remembers a key of a numbered account.
+    key_lifetime: Duration,
 }
 
 impl Bank {
@@ -210,8 +218,19 @@ impl Bank {
         if let Ok(Reply { refusal: Some(why), .. }) = reply {
             return Err(Error::Refused(why));
         }
-        let lanes = Lanes::new(config, file);
-        Ok(Bank { shared: Arc::new(Shared { relay, lanes, config: config.clone() }), timeout: TIMEOUT })
+        let transport = Box::new(Network { relay, clock: Clock::start() });
+        let shared = Shared {
+            transport,
+            lanes: Some(Lanes::new(config, file)),
+            accounts: config.context.topology.accounts,
+            key_lifetime: Duration::from_millis(config.settings.keep.key_ms()),
+        };
+        Ok(Bank { shared: shared.into(), timeout: TIMEOUT })
+    }
+
+    /// A handle that sends everything through this transport, for the simulator.
+    pub(crate) fn over(transport: Box<dyn Transport>, accounts: u64, key_lifetime: Duration) -> Bank {
+        Bank { shared: Shared { transport, lanes: None, accounts, key_lifetime }.into(), timeout: TIMEOUT }
     }
 
     /// Returns a handle to this bank with another time-out for each call. The longest time-out is
@@ -223,7 +242,7 @@ impl Bank {
     /// The number of accounts with which the bank began. They are numbered from 1. The bank may
     /// have more by now.
     pub fn accounts(&self) -> u64 {
-        self.shared.config.context.topology.accounts
+        self.shared.accounts
     }
 
     /// Opens a session, which gives transfers their ids.
@@ -247,7 +266,7 @@ impl Bank {
     /// account locked; [`Error::Refused`]; [`Error::Broken`].
     pub fn balance(&self, account: AccountId) -> Result<u64, Error> {
         match self.ask(Op::Read(account, Detail::Balance), self.deadline())? {
-            Outcome::Balance(balance) => Ok(balance),
+            Fetched::Balance(balance) => Ok(balance),
             other => unreachable!("a gateway answers a read with {other:?}"),
         }
     }
@@ -259,7 +278,7 @@ impl Bank {
     /// Those of [`Bank::balance`].
     pub fn full_balance(&self, account: AccountId) -> Result<FullBalance, Error> {
         match self.ask(Op::Read(account, Detail::WithReserved), self.deadline())? {
-            Outcome::FullBalance { balance, reserved } => Ok(FullBalance { balance, reserved }),
+            Fetched::FullBalance { balance, reserved } => Ok(FullBalance { balance, reserved }),
             other => unreachable!("a gateway answers a read with {other:?}"),
         }
     }
@@ -273,8 +292,8 @@ impl Bank {
     /// Those of [`Bank::balance`], and [`Error::Refused`] if a server runs an older release.
     pub fn history(&self, account: AccountId, count: u32) -> Result<Statement, Error> {
         match self.ask(Op::Statement(account, count.min(MAX_HISTORY)), self.deadline())? {
-            Outcome::Statement(statement) => Ok(statement),
-            Outcome::Unsupported => Err(Error::Refused(keyed::UNSUPPORTED.into())),
+            Fetched::Statement(statement) => Ok(statement),
+
             other => unreachable!("a gateway answers a question with {other:?}"),
         }
     }
@@ -289,7 +308,7 @@ impl Bank {
     /// [`Error::Broken`].
     pub fn look_up(&self, id: TxnId) -> Result<Found, Error> {
         match self.ask(Op::Lookup(id), self.deadline())? {
-            Outcome::Found(found) => Ok(found),
+            Fetched::Found(found) => Ok(found),
             other => unreachable!("a gateway answers a question with {other:?}"),
         }
     }
@@ -321,6 +340,18 @@ impl Bank {
     }
 
     fn deadline(&self) -> Instant {
-        Instant::now() + self.timeout
+        self.now() + self.timeout
+    }
+
+    pub(crate) fn now(&self) -> Instant {
+        self.shared.transport.now()
+    }
+
+    pub(crate) fn wall_time(&self) -> SystemTime {
+        self.shared.transport.wall_time()
+    }
+
+    pub(crate) fn random(&self) -> u128 {
+        self.shared.transport.random()
     }
 }

@@ -6,14 +6,14 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use crate::base::types::Reason;
 use crate::client::call::PAUSE;
-use crate::client::keyed::UNSUPPORTED;
-use crate::client::ledger::{lasts, with_made_up_key};
+use crate::client::ledger::{executed, with_made_up_key};
 use crate::client::relay::{MAX_IN_FLIGHT, Reply};
+use crate::client::retry::{Attempts, Caller};
 use crate::client::turns::{Effect, overtaken};
 use crate::client::window::Window;
 use crate::client::{Bank, Error};
+use crate::gateway::failure::Failure;
 use crate::ledger::{Request, Stamp};
 use crate::net::call::named::encode_sequence;
 use crate::two_phase::{Op, Outcome, StepOutcome};
@@ -48,10 +48,8 @@ impl Executed {
 /// A request of the call, and what its attempts have shown.
 struct Open {
     number: usize,
-    request: Request,
-    /// Whether an attempt with an unknown outcome may still take effect.
-    is_unsure: bool,
-    is_contended: bool,
+    op: Op,
+    attempts: Attempts,
 }
 
 /// The errors with which a call ends.
@@ -129,9 +127,8 @@ impl<'a> OrderedCall<'a> {
             if results[number].is_none() {
                 open.push_back(Open {
                     number,
-                    request: with_made_up_key(request),
-                    is_unsure: false,
-                    is_contended: false,
+                    op: Op::ledger(with_made_up_key(request, || bank.random())),
+                    attempts: Attempts::default(),
                 });
             } else if until == Until::Refusal {
                 break;
@@ -143,11 +140,11 @@ impl<'a> OrderedCall<'a> {
     fn run(mut self) -> Vec<Result<Executed, Error>> {
         let mut deadline = self.bank.deadline();
         let mut window = Window::new(FIRST_WINDOW, MAX_IN_FLIGHT);
-        while !self.open.is_empty() && Instant::now() < deadline && self.bank.check().is_ok() {
+        while !self.open.is_empty() && self.bank.now() < deadline && self.bank.check().is_ok() {
             let before = self.open.len();
-            let sent = Instant::now();
+            let sent = self.bank.now();
             self.attempt(window.size(), deadline);
-            window.adapt(before - self.open.len(), sent.elapsed());
+            window.adapt(before - self.open.len(), self.bank.now() - sent);
             // In a call that ends at a refusal, no request can overtake a refused one (O4).
             if std::mem::take(&mut self.has_new_doubts) && self.until != Until::Refusal {
                 self.give_up_overtaken(deadline);
@@ -155,30 +152,21 @@ impl<'a> OrderedCall<'a> {
             if self.open.len() < before {
                 deadline = self.bank.deadline();
             } else {
-                std::thread::park_timeout(PAUSE.min(deadline.saturating_duration_since(Instant::now())));
+                self.bank.sleep_until(deadline.min(self.bank.now() + PAUSE));
             }
         }
         while let Some(open) = self.open.pop_front() {
             let error = match self.bank.check() {
-                _ if open.is_unsure => open.unknown(self.refusal.clone()),
-                Err(broken) => broken,
-                Ok(()) if open.is_contended => Error::Aborted { id: None, reason: Reason::LockContention },
-                Ok(()) => open.unknown(self.refusal.clone()),
+                Err(broken) if !open.attempts.is_unsure() => broken,
+                _ => Error::of(
+                    &open.op,
+                    open.attempts.give_up(Caller::Ordered, &open.op, self.refusal.clone()),
+                ),
             };
             self.fail(&open, error);
         }
         self.mark_late();
         self.results.into_iter().flatten().collect()
-    }
-
-    fn finish(&mut self, open: Open, result: Result<Executed, Error>) {
-        match result {
-            Ok(executed) => {
-                self.results[open.number] = Some(Ok(executed));
-                self.done.push((open, executed.stamp));
-            }
-            Err(error) => self.fail(&open, error),
-        }
     }
 
     fn fail(&mut self, failed: &Open, error: Error) {
@@ -191,10 +179,15 @@ impl<'a> OrderedCall<'a> {
             // Requests of other accounts may have taken effect already, and keep their results.
             (Until::Denial, Error::Denied(why)) => {
                 let last_result = self.results.iter().rposition(Option::is_some);
-                let last_doubt = self.open.iter().rfind(|open| open.is_unsure).map(|open| open.number);
+                let last_doubt =
+                    self.open.iter().rfind(|open| open.attempts.is_unsure()).map(|open| open.number);
                 let last = last_result.max(last_doubt).unwrap_or(failed.number);
                 for open in self.open.drain(..).filter(|open| open.number <= last) {
-                    let error = if open.is_unsure { open.unknown(Some(why.clone())) } else { error.clone() };
+                    let error = if open.attempts.is_unsure() {
+                        open.unknown(Some(why.clone()))
+                    } else {
+                        error.clone()
+                    };
                     self.results[open.number] = Some(Err(error));
                 }
             }
@@ -205,7 +198,7 @@ impl<'a> OrderedCall<'a> {
     /// Ends the requests whose answer was lost, and which could now only take effect out of their
     /// turn (O5). Half of the time is left for those about which the bank cannot tell.
     fn give_up_overtaken(&mut self, deadline: Instant) {
-        let unsure: Vec<&Open> = self.open.iter().filter(|open| open.is_unsure).collect();
+        let unsure: Vec<&Open> = self.open.iter().filter(|open| open.attempts.is_unsure()).collect();
         let Some(first) = unsure.first() else { return };
         let mut known: Vec<(&Open, Effect)> = Vec::new();
         for (open, stamp) in self.done.iter().filter(|(open, _)| open.number > first.number) {
@@ -214,8 +207,8 @@ impl<'a> OrderedCall<'a> {
         if unsure.len() == 1 && known.is_empty() {
             return;
         }
-        let now = Instant::now();
-        let requests: Vec<&Request> = unsure.iter().map(|open| &open.request).collect();
+        let now = self.bank.now();
+        let requests: Vec<&Request> = unsure.iter().map(|open| open.request()).collect();
         let effects = self.bank.effects_of(&requests, now + deadline.saturating_duration_since(now) / 2);
         known.extend(unsure.into_iter().zip(effects));
         for (open, effect) in find_overtaken(known) {
@@ -228,52 +221,52 @@ impl<'a> OrderedCall<'a> {
 
     /// Marks the requests that have taken effect out of their turn all the same (O5).
     fn mark_late(&mut self) {
-        if !self.done.iter().any(|(open, _)| open.is_unsure) {
+        if !self.done.iter().any(|(open, _)| open.attempts.is_unsure()) {
             return;
         }
         let known = self.done.iter().map(|(open, stamp)| (open, Effect::At(*stamp))).collect();
         for (open, _) in find_overtaken(known) {
             if let Some(Some(Ok(executed))) = self.results.get_mut(open.number) {
-                executed.is_late = open.is_unsure;
+                executed.is_late = open.attempts.is_unsure();
             }
         }
     }
 
     /// Sends the first requests, at most `window`, and waits for the answer.
     fn attempt(&mut self, window: usize, deadline: Instant) {
-        let (calls, count) = encode_sequence(self.open.iter().take(window).map(|open| &open.request));
+        let (calls, count) = encode_sequence(self.open.iter().take(window).map(Open::request));
         let op = Op::Sequence { calls, stops_at_refusal: self.until == Until::Refusal };
-        match self.bank.shared.relay.ask(op, deadline.saturating_duration_since(Instant::now())) {
-            Ok(Reply { denied: Some(why), .. }) => {
-                let Some(open) = self.open.pop_front() else { return };
-                let error = if open.is_unsure { open.unknown(Some(why)) } else { Error::Denied(why) };
-                self.fail(&open, error);
-            }
-            Ok(Reply { outcome: Outcome::Sequence(steps), .. }) => {
-                let needs_newer_rules = steps.first() == Some(&StepOutcome::Unsupported)
-                    && steps
-                        .iter()
-                        .all(|step| matches!(step, StepOutcome::Unsupported | StepOutcome::Skipped));
-                let is_first_sure = self.open.front().is_some_and(|first| !first.is_unsure);
-                self.take(steps);
-                // The later requests would each wait for newer rules, too.
-                if needs_newer_rules && is_first_sure {
-                    self.give_up_behind_unsupported();
-                }
-            }
-            Ok(Reply { outcome: Outcome::Unsupported, .. }) => self.execute_first(),
+        match self.bank.attempt(op, deadline) {
+            Some(Reply { denied: Some(why), .. }) => self.take([Err(Failure::Denied(why))]),
+            Some(Reply { outcome: Outcome::Sequence(steps), .. }) => self.take_steps(&steps),
+            Some(Reply { outcome: Outcome::Unsupported, .. }) => self.execute_first(),
             lost => {
-                self.refusal = lost.ok().and_then(|reply| reply.refusal).or(self.refusal.take());
-                self.take(vec![StepOutcome::Unknown; count]);
+                self.refusal = lost.and_then(|reply| reply.refusal).or(self.refusal.take());
+                self.take_steps(&vec![StepOutcome::Unknown; count]);
             }
         }
     }
 
-    /// Ends all open requests. The bank has not looked at them, so it may have any of them.
+    /// Takes the outcomes of a sequence.
+    fn take_steps(&mut self, steps: &[StepOutcome]) {
+        self.has_new_doubts |= steps.contains(&StepOutcome::Unknown);
+        let needs_newer_rules = steps.first() == Some(&StepOutcome::Unsupported)
+            && steps.iter().all(|step| matches!(step, StepOutcome::Unsupported | StepOutcome::Skipped));
+        let is_first_sure = self.open.front().is_some_and(|first| !first.attempts.is_unsure());
+        let results =
+            self.open.iter().zip(steps).map(|(open, step)| executed(&open.op, &(*step).into(), None));
+        self.take(results.collect::<Vec<_>>());
+        if needs_newer_rules && is_first_sure {
+            self.give_up_behind_unsupported();
+        }
+    }
+
+    /// Ends all open requests, which would each wait for newer rules, too. The bank has not looked
+    /// at them, so it may have any of them.
     fn give_up_behind_unsupported(&mut self) {
         while let Some(open) = self.open.pop_front() {
-            let error = if open.is_unsure {
-                open.unknown(Some(UNSUPPORTED.into()))
+            let error = if open.attempts.is_unsure() {
+                open.unknown(Some(Failure::Unsupported.to_string()))
             } else {
                 Error::KeyRefused(BEHIND_UNSUPPORTED.into())
             };
@@ -281,16 +274,20 @@ impl<'a> OrderedCall<'a> {
         }
     }
 
-    /// Takes the outcomes of the first requests. Those without a result stay in their order.
-    fn take(&mut self, steps: Vec<StepOutcome>) {
-        self.has_new_doubts |= steps.contains(&StepOutcome::Unknown);
+    /// Takes the results of an attempt with the first requests. Those that have to be sent again
+    /// stay in their order.
+    fn take(&mut self, results: impl IntoIterator<Item = Result<Executed, Failure>>) {
         let mut again = Vec::new();
-        for step in steps {
+        for result in results {
             let Some(mut open) = self.open.pop_front() else { break };
-            match open.judge(step) {
+            match open.attempts.record(Caller::Ordered, &open.op, result) {
+                Some(Ok(executed)) => {
+                    self.results[open.number] = Some(Ok(executed));
+                    self.done.push((open, executed.stamp));
+                }
                 // A refusal counts only if the earlier requests have succeeded.
-                Some(result) if result.is_ok() || again.is_empty() || self.until != Until::Refusal => {
-                    self.finish(open, result)
+                Some(Err(failure)) if again.is_empty() || self.until != Until::Refusal => {
+                    self.fail(&open, Error::of(&open.op, failure))
                 }
                 _ => again.push(open),
             }
@@ -302,8 +299,8 @@ impl<'a> OrderedCall<'a> {
 
     /// Executes one request at a gateway of a release without sequences.
     fn execute_first(&mut self) {
-        let Some(mut open) = self.open.pop_front() else { return };
-        let Request { account, key, .. } = &open.request;
+        let Some(open) = self.open.front() else { return };
+        let Request { account, key, .. } = open.request();
         // Its answer does not tell a repetition.
         let earlier: Vec<Stamp> = match key {
             Some(key) => {
@@ -311,28 +308,16 @@ impl<'a> OrderedCall<'a> {
             }
             None => self.bank.account(account).into_iter().map(|info| info.opened).collect(),
         };
-        let result = self
-            .bank
-            .execute(open.request.clone())
-            .map(|stamp| Executed::new(stamp, earlier.contains(&stamp)));
-        match result {
-            Err(Error::Aborted { .. }) => {
-                open.is_contended = true;
-                self.open.push_front(open);
-            }
-            Err(Error::Declined { .. } | Error::Denied(_)) if open.is_unsure => {
-                self.fail(&open, open.unknown(None))
-            }
-            Ok(_) | Err(Error::Declined { .. } | Error::Denied(_)) => self.finish(open, result),
-            // The others would each wait for the same error.
-            Err(error) => {
-                // Such an error says nothing about an earlier attempt of this call.
-                let is_sure = !open.is_unsure || matches!(error, Error::UnknownKey { .. });
-                self.fail(&open, if is_sure { error } else { open.unknown(Some(error.to_string())) });
-                while let Some(open) = self.open.pop_front() {
-                    self.fail(&open, open.unknown(None));
-                }
-            }
+        let interpret = |op: &Op, outcome, obstacle| {
+            let Executed { stamp, .. } = executed(op, &outcome, obstacle)?;
+            Ok(Executed::new(stamp, earlier.contains(&stamp)))
+        };
+        let results =
+            self.bank.retry_all(&[&open.op], self.bank.deadline().into(), interpret, |_, failure| failure);
+        let needs_newer_rules = results == [Err(Failure::Unsupported)] && !open.attempts.is_unsure();
+        self.take(results);
+        if needs_newer_rules {
+            self.give_up_behind_unsupported();
         }
     }
 }
@@ -340,34 +325,20 @@ impl<'a> OrderedCall<'a> {
 /// Those of these requests that a later one of their accounts has overtaken.
 fn find_overtaken(mut known: Vec<(&Open, Effect)>) -> Vec<(&Open, Effect)> {
     known.sort_unstable_by_key(|(open, _)| open.number);
-    let requests: Vec<_> = known.iter().map(|(open, effect)| (&open.request, *effect)).collect();
+    let requests: Vec<_> = known.iter().map(|(open, effect)| (open.request(), *effect)).collect();
     let verdicts = known.into_iter().zip(overtaken(&requests));
     verdicts.filter_map(|(request, is_overtaken)| is_overtaken.then_some(request)).collect()
 }
 
 impl Open {
-    /// The result that an outcome stands for, or `None` if the request has to be sent again.
-    fn judge(&mut self, step: StepOutcome) -> Option<Result<Executed, Error>> {
-        self.is_unsure |= step == StepOutcome::Unknown;
-        self.is_contended = step == StepOutcome::Aborted(Reason::LockContention);
-        Some(match step {
-            StepOutcome::Stamped { stamp, is_repeated } => Ok(Executed::new(stamp, is_repeated)),
-            StepOutcome::Declined(decline) if !self.is_unsure || lasts(&self.request, decline) => {
-                Err(Error::Declined {
-                    cause: decline.cause,
-                    account: self.request.account_at(decline.mention).clone(),
-                })
-            }
-            StepOutcome::Declined(_) => {
-                Err(self
-                    .unknown(Some("the answer to an attempt was lost, and the next one was refused".into())))
-            }
-            StepOutcome::Unsupported if !self.is_unsure => Err(Error::KeyRefused(UNSUPPORTED.into())),
-            _ => return None,
-        })
+    fn request(&self) -> &Request {
+        let Op::Ledger { request, .. } = &self.op else {
+            unreachable!("these operations were made from requests")
+        };
+        request
     }
 
-    fn unknown(&self, refusal: Option<String>) -> Error {
-        Error::UnknownKey { key: self.request.key.as_deref().unwrap_or_default().into(), refusal }
+    fn unknown(&self, detail: Option<String>) -> Error {
+        Error::of(&self.op, self.attempts.unknown(&self.op, detail))
     }
 }

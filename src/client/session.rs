@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use crate::bank::client_id_window;
-use crate::base::clock::Clock;
 use crate::base::config::Limits;
 use crate::base::types::{self, AccountId, Time, Transfer, TxnId};
 use crate::client::call::ClientIdOp;
 use crate::client::{Bank, Error, Receipt};
+use crate::gateway::results::Fetched;
 use crate::two_phase::{Found, Op, Outcome};
 
 /// Gives transfers their ids and executes them. Clones share the session and never hand out the
@@ -25,8 +25,6 @@ use crate::two_phase::{Found, Op, Outcome};
 pub struct Session {
     bank: Bank,
     ids: Arc<Mutex<Ids>>,
-    /// The bank lets a session expire while this machine sleeps, and this clock goes on, too.
-    clock: Clock,
 }
 
 /// How long to wait for the answer whether a session is still open. A session does not expire while
@@ -47,14 +45,13 @@ struct Ids {
 
 impl Session {
     pub(super) fn open(bank: Bank) -> Result<Session, Error> {
-        let clock = Clock::start();
-        let ids = Ids::open(&bank, clock, bank.deadline())?;
-        Ok(Session { bank, ids: Arc::new(Mutex::new(ids)), clock })
+        let ids = Ids::open(&bank, bank.deadline())?;
+        Ok(Session { bank, ids: Arc::new(Mutex::new(ids)) })
     }
 
     /// The same session with another time-out for each call, up to a day.
     pub fn with_timeout(&self, timeout: Duration) -> Session {
-        Session { bank: self.bank.with_timeout(timeout), ids: self.ids.clone(), clock: self.clock }
+        Session { bank: self.bank.with_timeout(timeout), ids: self.ids.clone() }
     }
 
     /// An id for one transfer, which no other caller gets. This sends nothing unless a new session
@@ -144,7 +141,7 @@ impl Session {
     }
 
     fn carry_out(&self, orders: &[ClientIdOp], deadline: Instant) -> Vec<Result<Receipt, Error>> {
-        let begun = self.clock.now();
+        let begun = self.bank.shared.transport.uptime();
         let results = self.bank.carry_out(orders, deadline);
         let failed = results.iter().find_map(|result| match result {
             Err(Error::SessionExpired { id, .. } | Error::Unknown { id, .. }) => Some(id.session),
@@ -168,10 +165,11 @@ impl Session {
             return Err(Error::Unavailable { reason: None });
         };
         let mut taken = Vec::with_capacity(count);
-        let lives = count == 0 || ids.last < ids.next || ids.lives(&self.bank, self.clock.now());
+        let lives =
+            count == 0 || ids.last < ids.next || ids.lives(&self.bank, self.bank.shared.transport.uptime());
         while taken.len() < count {
             if ids.next > ids.last || !lives && taken.is_empty() {
-                *ids = Ids::open(&self.bank, self.clock, deadline)?;
+                *ids = Ids::open(&self.bank, deadline)?;
             }
             taken.push(TxnId { session: ids.session, seq: ids.next });
             ids.next += 1;
@@ -181,12 +179,12 @@ impl Session {
 }
 
 impl Ids {
-    fn open(bank: &Bank, clock: Clock, deadline: Instant) -> Result<Ids, Error> {
+    fn open(bank: &Bank, deadline: Instant) -> Result<Ids, Error> {
         // Taken before the bank starts counting, so that this side never overestimates the
         // remaining time.
-        let used_at = clock.now();
+        let used_at = bank.shared.transport.uptime();
         match bank.ask(Op::Open, deadline)? {
-            Outcome::Opened(session) => Ok(Ids {
+            Fetched::Session(session) => Ok(Ids {
                 session,
                 next: 1,
                 last: client_id_window(Limits::default().session_window),
@@ -201,7 +199,7 @@ impl Ids {
     /// have recorded the last use up to a sixteenth of the time-out too early.
     fn lives(&self, bank: &Bank, now: Time) -> bool {
         // The program's own configuration may be older than that of the servers.
-        let Some(idle) = bank.shared.relay.gateway_timeouts(SESSION_CHECK_TIMEOUT).session_idle() else {
+        let Some(idle) = bank.shared.transport.gateway_timeouts(SESSION_CHECK_TIMEOUT).session_idle() else {
             return true;
         };
         let unused = now.since(self.used_at);
@@ -211,10 +209,10 @@ impl Ids {
         // The bank may have expired the session early to make room for others.
         unused < idle / 16 || {
             let next = TxnId { session: self.session, seq: self.next };
-            let reply = bank.shared.relay.ask(Op::Lookup(next), SESSION_CHECK_TIMEOUT);
+            let reply = bank.attempt(Op::Lookup(next), bank.now() + SESSION_CHECK_TIMEOUT);
             !matches!(
                 reply.map(|reply| reply.outcome),
-                Ok(Outcome::Found(Found::Finished | Found::Aborted(_)))
+                Some(Outcome::Found(Found::Finished | Found::Aborted(_)))
             )
         }
     }

@@ -7,10 +7,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::client::relay::Reply;
-use crate::client::{Bank, Error};
+use crate::client::Bank;
+use crate::gateway::results;
+use crate::ledger::Page;
 use crate::ledger::{Account, Query, Reading, Request, Stamp};
-use crate::two_phase::{Op, Outcome};
+use crate::two_phase::Op;
 
 /// Whether a request has taken effect, as far as the client knows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -57,21 +58,12 @@ impl Bank {
     /// Looks up the keys of these requests, all at once.
     pub(super) fn effects_of(&self, requests: &[&Request], deadline: Instant) -> Vec<Effect> {
         let lookups: Vec<Op> = requests.iter().filter_map(|request| lookup_for(request)).collect();
-        let judge = |_: &Op, reply: &Reply, _| match &reply.outcome {
-            Outcome::Read(result) => match &**result {
-                Ok(Reading::Page(page)) if !page.is_cut => Some(Ok(Some(page.entries.clone()))),
-                Err(why) if why.is_temporary() => None,
-                _ => Some(Ok(None)),
-            },
-            Outcome::Unsupported => Some(Ok(None)),
-            _ => None,
-        };
-        let unanswered = |_: &Op, _| Error::Unavailable { reason: None };
-        let mut answers = self.carry_out_all(&lookups, deadline, judge, unanswered).into_iter();
+        let read = |op: &Op, outcome, _| results::of_read(op, outcome)?.into_reading();
+        let mut answers = self.call(&lookups, deadline.into(), read).into_iter();
         let mut effects = Vec::new();
         for request in requests {
             let answer = if request.key.is_some() { answers.next() } else { None };
-            let Some(Ok(Some(entries))) = answer else {
+            let Some(Ok(Reading::Page(Page { entries, is_cut: false, .. }))) = answer else {
                 effects.push(Effect::Unknown);
                 continue;
             };

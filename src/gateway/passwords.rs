@@ -68,7 +68,7 @@ pub(crate) struct Passwords {
 
 impl Passwords {
     /// `waker` wakes the owner when a result is there.
-    pub(crate) fn new(waker: Arc<Waker>) -> Passwords {
+    pub(crate) fn new(waker: impl Into<Option<Arc<Waker>>>) -> Passwords {
         Passwords { worker: Worker::new(None, "passwords", waker) }
     }
 

@@ -34,22 +34,6 @@ named_enum! {
 }
 
 impl Cause {
-    /// The word with which the error reply begins.
-    pub(crate) fn word(self) -> &'static str {
-        match self {
-            Cause::Cancelled => "CANCELLED",
-            Cause::KeyReused => "IDREUSED",
-            Cause::NotReserved => "NOHOLD",
-            Cause::UnknownAccount => "UNKNOWNACCOUNT",
-            Cause::Exists => "EXISTS",
-            Cause::Closed => "CLOSED",
-            Cause::Frozen => "FROZEN",
-            Cause::NotEmpty => "NOTEMPTY",
-            Cause::Insufficient => "INSUFFICIENT",
-            Cause::Overflow => "OVERFLOW",
-        }
-    }
-
     /// Says what is wrong with the account, and what to do.
     pub(crate) fn explain(self, account: &Account) -> String {
         let (fault, remedy) = match self {

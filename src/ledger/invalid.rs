@@ -78,21 +78,6 @@ impl Invalid {
     pub(super) fn reference_length(bytes: usize) -> Invalid {
         Invalid::Syntax(format!("a reference has 1 to {} bytes, not {bytes}", Request::MAX_REFERENCE_BYTES))
     }
-
-    /// The word with which the error reply begins.
-    pub(crate) fn word(&self) -> &'static str {
-        match self {
-            Invalid::NoKey => "IDREQUIRED",
-            Invalid::ZeroAmount
-            | Invalid::SameAccount(_)
-            | Invalid::Currencies { .. }
-            | Invalid::Mixed { .. }
-            | Invalid::World(_)
-            | Invalid::NoPayer(_)
-            | Invalid::ForeignReservation { .. } => "INVALID",
-            _ => "ERR",
-        }
-    }
 }
 
 /// The beginning of a user's text, for an error. Control characters appear as escapes.

@@ -7,6 +7,7 @@
 use std::mem::take;
 use std::time::Duration;
 
+use crate::ledger::follow_up::{FollowUp, Posting};
 use crate::ledger::reversal::Reversal;
 use crate::ledger::{Entry, Invalid, List, Listed, Page, Query, Request, Selection, Stamp, Subject};
 
@@ -36,8 +37,7 @@ pub struct Read {
     is_limited: bool,
     /// The items of a list so far.
     list: List,
-    /// The write that follows, if the request is `REVERSE`.
-    reversal: Option<Reversal>,
+    follow_up: Option<FollowUp>,
 }
 
 /// A reply is refused instead of being cut, because its reader would take it for the whole.
@@ -70,7 +70,7 @@ impl Read {
             bytes: 0,
             is_limited: false,
             list: List::empty(Stamp::ZERO),
-            reversal: None,
+            follow_up: None,
         }
     }
 
@@ -90,11 +90,20 @@ impl Read {
     pub(crate) fn reversing(reversal: Reversal) -> Result<Read, Invalid> {
         Request::check_texts(&reversal.memo, &reversal.reference)?;
         let read = Read::new(Subject::Original(reversal.stamp).into());
-        Ok(Read { reversal: Some(reversal), ..read })
+        Ok(Read { follow_up: Some(FollowUp::Reversal(reversal)), ..read })
     }
 
-    pub(crate) fn reversal(&self) -> Option<&Reversal> {
-        self.reversal.as_ref()
+    /// A post that first reads the lines under its key.
+    pub(crate) fn posting(posting: Posting) -> Read {
+        let Request { account, key, .. } = &posting.request;
+        let query =
+            Query::Lookup { account: account.clone(), key: key.as_deref().unwrap_or_default().into() };
+        Read { follow_up: Some(FollowUp::Post(posting)), ..Read::unlimited(query, None) }
+    }
+
+    /// The write that the answer leads to, if the request does more than read.
+    pub(crate) fn follow_up(&self) -> Option<&FollowUp> {
+        self.follow_up.as_ref()
     }
 
     /// `XREAD` from a stamp on, or else from the present.

@@ -30,9 +30,6 @@ pub(crate) fn is_partial_key(key: &[u8]) -> bool {
     stamp.is_some_and(|stamp| stamp.parse::<Stamp>().is_ok())
 }
 
-/// The explanation for a reversal whose key stands for another request.
-pub(crate) const REVERSED_OTHERWISE: &str = "this entry is reversed already; nothing was done: a repetition gets the stamp only if it agrees on FORCE";
-
 /// A `REVERSE` whose entry has yet to be read.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Reversal {
@@ -59,17 +56,6 @@ pub(crate) enum Irreversible {
         "a recovery has lost a part of this entry; nothing was done: settle it by hand, under the key settles:{0}"
     )]
     Partial(Stamp),
-}
-
-impl Irreversible {
-    /// The word with which the error reply begins.
-    pub(crate) fn word(self) -> &'static str {
-        match self {
-            Irreversible::NoEntry(_) => "NOENTRY",
-            Irreversible::MovesNoMoney(_) | Irreversible::Partial(_) => "INVALID",
-            Irreversible::Hidden => "NOPERM",
-        }
-    }
 }
 
 impl Reversal {

@@ -21,16 +21,11 @@ impl Scope {
         self.covers(&transfer.from) || self.covers(&transfer.to)
     }
 
-    /// Whether a user may see the account that owns the key of an entry. `named` are the accounts
-    /// of the transfers that the user sees.
-    pub(crate) fn shows_owner<'a>(&self, owner: &Account, mut named: impl Iterator<Item = &'a str>) -> bool {
-        self.covers(owner) || named.any(|name| name == owner.as_str())
-    }
-
     /// Leaves out the owner of an entry's key if it takes part only in other transfers.
     pub(crate) fn hide_owner(&self, entry: &mut Entry) {
-        let named = entry.transfers.iter().flat_map(|one| [one.from.as_str(), one.to.as_str()]);
-        entry.account.take_if(|owner| !self.shows_owner(owner, named));
+        let takes_part =
+            |owner: &Account| entry.transfers.iter().any(|one| one.from == *owner || one.to == *owner);
+        entry.account.take_if(|owner| !self.covers(owner) && !takes_part(owner));
     }
 
     /// The part of an entry that the statements of these accounts show, if any. The receiver of a

@@ -12,7 +12,7 @@ use crate::base::clock::uptime;
 use crate::base::metrics::{Counts, Served, ServerMetrics};
 use crate::base::os;
 use crate::base::types::{NodeId, Slot, Time, TxnId};
-use crate::gateway::resp::ErrorCounts;
+use crate::gateway::failure::ErrorCounts;
 use crate::net::admin::activity::{Sample, Samples, Tally};
 use crate::net::admin::failures::Failures;
 use crate::net::admin::findings::{Finding, Kind};

@@ -34,7 +34,7 @@ use crate::base::config::Topology;
 use crate::base::exit::{CommandError, Exit, ResultExt};
 use crate::base::print::progress::row_bar;
 use crate::base::types::{AccountId, NodeId, ShardId, Time, Transfer};
-use crate::client::keyed::UNSUPPORTED;
+use crate::gateway::failure::Failure;
 use crate::net::admin::command::{AdminCommand, Report};
 use crate::runner::cluster::{Changed, Fleet};
 use crate::runner::coordinator_thread::{Command as Ask, CoordinatorThread, News};
@@ -456,7 +456,7 @@ impl Runner {
         Ok(match self.op(Op::Statement(account, HISTORY))? {
             Outcome::Statement(statement) => Ok(statement),
             Outcome::Aborted(reason) => Err(reason.to_string()),
-            _ => Err(UNSUPPORTED.into()),
+            _ => Err(Failure::Unsupported.to_string()),
         })
     }
 

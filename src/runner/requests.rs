@@ -49,7 +49,7 @@ impl Runner {
                 News::Op(_) | News::TurnedAway(_) => {}
             }
         }
-        if took_effect(&first) {
+        if matches!(first, Outcome::Committed | Outcome::Stamped(_)) {
             // Earlier attempts of the same request have this outcome, too.
             self.unsure.open.retain(|_, earlier| earlier != op);
         }
@@ -61,9 +61,4 @@ impl Runner {
     pub(crate) fn take_late_outcomes(&mut self) -> Vec<(Op, Outcome)> {
         std::mem::take(&mut self.unsure.late)
     }
-}
-
-/// Whether a transaction has taken effect, now or earlier.
-pub(crate) fn took_effect(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::Committed | Outcome::Stamped(_))
 }

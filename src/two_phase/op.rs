@@ -314,6 +314,20 @@ impl From<Outcome> for StepOutcome {
     }
 }
 
+impl From<StepOutcome> for Outcome {
+    fn from(step: StepOutcome) -> Outcome {
+        match step {
+            StepOutcome::Stamped { stamp, is_repeated: false } => Outcome::Stamped(stamp),
+            StepOutcome::Stamped { stamp, is_repeated: true } => Outcome::Repeated(stamp),
+            StepOutcome::Declined(decline) => Outcome::Declined(decline),
+            StepOutcome::Aborted(reason) => Outcome::Aborted(reason),
+            StepOutcome::Unsupported => Outcome::Unsupported,
+            StepOutcome::Skipped => Outcome::Skipped,
+            StepOutcome::Unknown => Outcome::Unknown,
+        }
+    }
+}
+
 /// The answer to a question about a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum Found {

@@ -6,17 +6,19 @@ use crate::base::print::layout::{Tone, fold, key_text, stack};
 use crate::base::types::Reason;
 use crate::cli::answer;
 use crate::cli::request::{Begun, Typed};
+use crate::gateway::results;
 use crate::runner::Runner;
 use crate::two_phase::{Op, Outcome};
 
 /// Executes a request, and says what came of it.
 pub(super) fn execute(runner: &mut Runner, typed: &Typed) -> Result<String, CommandError> {
-    let (mut op, made_up) = match typed.begin(|op| answer::reading(op, runner.request(op)?)) {
-        Ok(Begun::Operation(op, made_up)) => (op, made_up),
-        Ok(Begun::Answer(text)) => return Ok(text),
-        Err(error) if error.exit == Exit::Interrupted => return Err(error),
-        Err(error) => return Ok(failed(error)),
-    };
+    let (mut op, made_up) =
+        match typed.begin(|op| answer::reading(op, results::of_any(op, runner.request(op)?, None))) {
+            Ok(Begun::Operation(op, made_up)) => (op, made_up),
+            Ok(Begun::Answer(text)) => return Ok(text),
+            Err(error) if error.exit == Exit::Interrupted => return Err(error),
+            Err(error) => return Ok(failed(error)),
+        };
     // The prompt is its own coordinator, so no gateway names its user.
     if let (Op::Ledger { user, .. }, Some(security)) = (&mut op, runner.servers.context().security()) {
         *user = security.user().unwrap_or_default().into();
@@ -27,7 +29,7 @@ pub(super) fn execute(runner: &mut Runner, typed: &Typed) -> Result<String, Comm
         Outcome::Unknown | Outcome::Aborted(Reason::NoQuorum) => runner.servers.health().outages(),
         _ => Vec::new(),
     };
-    let said = shown(&op, &outcome, typed.describe(&op, outcome.clone(), None));
+    let said = shown(&op, &outcome, typed.describe(&op, results::of_any(&op, outcome.clone(), None)));
     Ok(stack([said, fold(&stack(outages))]))
 }
 
@@ -39,7 +41,7 @@ pub(super) fn late_outcomes(runner: &mut Runner) -> String {
             Op::Keyed { key, .. } => format!("the key {}", key_text(key)),
             _ => "an earlier request".into(),
         };
-        let said = shown(&op, &outcome, answer::describe(&op, outcome.clone(), None));
+        let said = shown(&op, &outcome, answer::describe(&op, results::of_any(&op, outcome.clone(), None)));
         format!("{}\n{said}", fold(&format!("Now known: {what}")))
     }))
 }

@@ -1,8 +1,8 @@
-//! The help on each request, made from its form and its texts in the grammar.
+//! The help on each request, made from the table of requests.
 
 use std::sync::LazyLock;
 
-use crate::ledger::grammar::Verb;
+use crate::ledger::grammar::usage::{Access, Arg, REQUESTS, Usage};
 
 /// The help text that applies to all requests of named accounts.
 pub const NOTES: &str = "A named account such as alice/EUR ends in its currency, and amounts are whole minor \
@@ -15,19 +15,23 @@ pub const READING_NOTES: &str = "A time is a stamp, Unix milliseconds, a day in 
     unless ( stands before one. With --json, the answer is JSON.";
 
 /// A page for each request that named accounts have.
-pub static MANUAL: LazyLock<Vec<Page>> =
-    LazyLock::new(|| Verb::ALL.into_iter().filter_map(Page::new).collect());
+pub static MANUAL: LazyLock<Vec<Page>> = LazyLock::new(|| REQUESTS.iter().filter_map(Page::new).collect());
+
+/// One line on the request with this name, without a full stop.
+pub fn summary(name: &str) -> &'static str {
+    Usage::of(name).map_or("", |usage| usage.summary)
+}
 
 /// The help on one request.
 pub struct Page {
     pub name: &'static str,
     /// The words behind the name, such as `account [IN|OUT] [KEY key]`.
-    pub form: &'static str,
+    pub form: String,
     /// One line without a full stop.
     pub about: &'static str,
     pub example: &'static str,
     /// The words of the form before its first keyword.
-    pub operands: Vec<&'static str>,
+    pub operands: Vec<String>,
     pub keywords: Vec<Keyword>,
     /// Whether the request reads the past.
     pub reads_past: bool,
@@ -38,32 +42,49 @@ pub struct Page {
 /// A word such as `KEY`, and the placeholders that follow it.
 pub struct Keyword {
     pub word: &'static str,
-    pub values: Vec<&'static str>,
+    pub values: Vec<String>,
     /// The name of the flag that means the same. A keyword with several values has none.
     pub flag: Option<String>,
 }
 
 impl Page {
-    fn new(verb: Verb) -> Option<Page> {
-        let ((about, example), form) = (verb.help()?, verb.form()[verb.name().len()..].trim_start());
-        let (mut operands, mut keywords) = (Vec::new(), Vec::<(&str, Vec<&str>)>::new());
-        let remarks = if verb.is_read() { "" } else { "MEMO text DATE day REF text" };
-        for word in form.split_whitespace().chain(remarks.split_whitespace()) {
-            let word = word.trim_matches(['[', ']', '.']);
-            if word.starts_with(char::is_uppercase) {
-                keywords.extend(word.split('|').map(|word| (word, Vec::new())));
-            } else {
-                keywords.last_mut().map_or(&mut operands, |(_, values)| values).push(word);
-            }
-        }
-        let keyword = |(word, values): (&'static str, Vec<&'static str>)| Keyword {
-            word,
-            flag: (values.len() <= 1).then(|| word.to_lowercase()),
-            values,
+    fn new(usage: &Usage) -> Option<Page> {
+        let reads_past = usage.access == Access::ReadPast;
+        let mut page = Page {
+            name: usage.name,
+            form: usage.named_form(),
+            about: usage.summary,
+            example: usage.example?,
+            operands: Vec::new(),
+            keywords: Vec::new(),
+            reads_past,
+            has_json: reads_past || usage.name == "account",
         };
-        let keywords = keywords.into_iter().map(keyword).collect();
-        let (reads_past, has_json) = (verb.reads_past(), verb.reads_past() || verb == Verb::Account);
-        Some(Page { name: verb.name(), form, about, example, operands, keywords, reads_past, has_json })
+        for arg in usage.named_args() {
+            page.add(arg);
+        }
+        Some(page)
+    }
+
+    fn add(&mut self, arg: Arg) {
+        match arg {
+            Arg::Optional(inner) | Arg::Many(inner) => self.add(*inner),
+            Arg::Word(word) => self.add_keyword(word, &[]),
+            Arg::After(word, Arg::All(_, values)) => self.add_keyword(word, values),
+            Arg::All(_, [Arg::Word(word), values @ ..]) => self.add_keyword(word, values),
+            Arg::After(word, value) => self.add_keyword(word, &[*value]),
+            Arg::OneOf(_, choices @ [Arg::Word(_), ..]) => {
+                for choice in choices {
+                    self.add(*choice);
+                }
+            }
+            operand => self.operands.push(operand.to_string()),
+        }
+    }
+
+    fn add_keyword(&mut self, word: &'static str, values: &[Arg]) {
+        let flag = (values.len() <= 1).then(|| word.to_lowercase());
+        self.keywords.push(Keyword { word, values: values.iter().map(Arg::to_string).collect(), flag });
     }
 
     /// The page of the request with this name, in any letter case.

@@ -13,19 +13,19 @@ mod words;
 
 use std::sync::Arc;
 
-pub use manual::{Keyword, MANUAL, NOTES, Page, READING_NOTES};
+pub use manual::{Keyword, MANUAL, NOTES, Page, READING_NOTES, summary};
 pub(crate) use words::split;
 
 use crate::base::exit::CommandError;
 use crate::base::print::layout::stack;
-use crate::base::types::Reason;
 use crate::cli::answer;
 use crate::client::ledger::with_made_up_key;
+use crate::gateway::failure::Failure;
+use crate::gateway::results::{self, Fetched, Success};
 use crate::ledger::grammar::{self, Command};
 use crate::ledger::read::Read;
-use crate::ledger::reversal::REVERSED_OTHERWISE;
-use crate::ledger::{Cause, Decline, Invalid, Reading, Request};
-use crate::two_phase::{Op, Outcome};
+use crate::ledger::{Invalid, Reading, Request};
+use crate::two_phase::Op;
 
 /// A request that is valid, at least with a made-up key.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -66,7 +66,7 @@ impl Typed {
     fn with_key(&self) -> (Command, Option<String>) {
         match &self.command {
             Command::Write(request) if request.lacks_key() => {
-                let request = with_made_up_key(Request::clone(request));
+                let request = with_made_up_key(Request::clone(request), rand::random);
                 let key = request.key.as_deref().map(String::from);
                 (Command::Write(Arc::new(request)), key)
             }
@@ -83,33 +83,26 @@ impl Typed {
         let Command::Read(read) = &self.command else {
             return Ok(Begun::Operation(command.into(), key.map(|key| format!("made up the key {key}"))));
         };
-        match read.reversal() {
+        match read.follow_up() {
             None => reading::run(Read::clone(read), self.is_json, ask).map(Begun::Answer),
-            Some(reversal) => {
-                let request = reversal.request(&ask(&command.into())?).map_err(answer::aborted)?;
+            Some(follow_up) => {
+                let request =
+                    results::next_write(follow_up, &ask(&command.into())?).map_err(answer::aborted)?;
                 Ok(Begun::Operation(Op::ledger(request), None))
             }
         }
     }
 
     /// Like [`answer::describe`], for an operation of this request.
-    pub(super) fn describe(
-        &self,
-        op: &Op,
-        outcome: Outcome,
-        trouble: Option<Reason>,
-    ) -> Result<String, CommandError> {
-        match (&self.command, outcome) {
-            (Command::Account(_), Outcome::Account(info)) if self.is_json => {
+    pub(super) fn describe(&self, op: &Op, result: Result<Success, Failure>) -> Result<String, CommandError> {
+        match (&self.command, result) {
+            (Command::Account(_), Ok(Success::Read(Fetched::Account(info)))) if self.is_json => {
                 Ok(serde_json::Value::from_iter(info.fields()).to_string())
             }
-            (Command::Account(_), Outcome::Account(info)) => {
+            (Command::Account(_), Ok(Success::Read(Fetched::Account(info)))) => {
                 Ok(stack(info.fields().map(|(name, value)| format!("{name:11}{value}"))))
             }
-            (Command::Read(_), Outcome::Declined(Decline { cause: cause @ Cause::KeyReused, .. })) => {
-                Err(answer::aborted(format!("{cause}\n{REVERSED_OTHERWISE}")))
-            }
-            (_, outcome) => answer::describe(op, outcome, trouble),
+            (_, result) => answer::describe(op, result),
         }
     }
 }

@@ -64,8 +64,9 @@ pub(super) fn without_flags(words: &[String]) -> (Vec<&str>, bool) {
         } else {
             plain.push(word);
             // A reference may be spelt like a keyword.
-            let is_operand =
-                page.is_some_and(|page| page.operands.get(plain.len() - 2) == Some(&"reference"));
+            let is_operand = page.is_some_and(|page| {
+                page.operands.get(plain.len() - 2).is_some_and(|name| name == "reference")
+            });
             plain.extend(rest.next_if(|_| !is_operand && count_values(word) == Some(1)));
         }
     }

@@ -34,6 +34,7 @@ use crate::base::codec::{OLDEST_VERSION, Opener, VERSION, WireFeature, kind};
 use crate::base::config::{Cut, Timeouts};
 use crate::base::types::{NodeId, Reason, Time};
 use crate::client::config_reload::ReloadedConfig;
+use crate::gateway::failure::Failure;
 use crate::ledger::Query;
 use crate::net::call::named::{self, Stamped};
 use crate::net::call::{Call, CallAnswer, CallResult};
@@ -81,8 +82,22 @@ pub struct Reply {
     pub denied: Option<String>,
 }
 
+impl Reply {
+    /// The result of the attempt, which `interpret` finds in an outcome and its obstacle.
+    #[inline]
+    pub(crate) fn into_result<T>(
+        self,
+        interpret: impl FnOnce(Outcome, Option<Reason>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        match self.denied {
+            Some(why) => Err(Failure::Denied(why)),
+            None => interpret(self.outcome, self.trouble),
+        }
+    }
+}
+
 /// Takes the replies of each turn together.
-pub(super) type ReplyTo = Sender<Vec<Reply>>;
+pub(crate) type ReplyTo = Sender<Vec<Reply>>;
 
 /// Operations with their callers' numbers, and the channel for the replies.
 type Batch = (Vec<(usize, Op)>, ReplyTo);
@@ -120,7 +135,7 @@ pub(crate) fn shuffled_servers(context: &Context) -> Vec<NodeId> {
 }
 
 /// Whether the outcome may be due to a shard that could not be reached.
-pub(crate) fn is_unreached(outcome: &Outcome) -> bool {
+fn is_unreached(outcome: &Outcome) -> bool {
     matches!(
         outcome,
         Outcome::Unknown | Outcome::NoAnswer | Outcome::Aborted(Reason::NoQuorum | Reason::NoSession)
@@ -129,7 +144,7 @@ pub(crate) fn is_unreached(outcome: &Outcome) -> bool {
 
 /// Whether another copy of the operation does no harm after this outcome. It would if the outcome
 /// was an abort, or if nothing identifies the transaction.
-pub(crate) fn may_repeat(op: &Op, outcome: &Outcome) -> bool {
+fn may_repeat(op: &Op, outcome: &Outcome) -> bool {
     !op.is_transaction() || op.is_identified() && *outcome == Outcome::Unknown
 }
 

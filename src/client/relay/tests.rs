@@ -371,7 +371,7 @@ fn a_request_that_may_have_met_the_lock_of_its_own_lane_is_repeated() {
         let bank = Bank::connect_to(&config).expect("a bank").with_timeout(TEST_TIMEOUT);
         let account: Account = "alice/EUR".parse().expect("a name");
         let alone = bank.execute(Request::close(&account));
-        bank.shared.lanes.note_use();
+        bank.shared.lanes.as_ref().expect("lanes").note_use();
         [alone, bank.execute(Request::close(&account))]
     });
     let mut gateway = program.accept(1);

@@ -2,7 +2,7 @@
 //! is announced.
 
 use crate::gateway::api::PREFIX;
-use crate::gateway::api::head::{self, Head, MAX_HEADERS};
+use crate::gateway::api::head::{self, Head, HeadLimits, MAX_HEADERS};
 use crate::gateway::api::problem::Problem;
 use crate::gateway::api::response::Status;
 use crate::gateway::resp::codec::{MAX_INLINE_BYTES, is_page};
@@ -129,7 +129,10 @@ fn take_head(rest: &mut &[u8]) -> Result<Option<(Box<Message>, Expected)>, Probl
     if rest.is_empty() {
         return Ok(None);
     }
-    let Some((head, size)) = Head::parse(rest)? else { return Ok(None) };
+    let Some((head, size)) = Head::parse(rest, HeadLimits::API)? else { return Ok(None) };
+    if head.host.is_none() && !head.is_http_1_0 {
+        return Err(Problem::malformed("the header Host is missing; give it the address of the server"));
+    }
     *rest = &rest[size..];
     let message = Box::new(Message { head, body: Vec::new() });
     let expected =
@@ -169,7 +172,9 @@ impl Message {
             },
             (Expected::Trailers, bytes) => {
                 let headers = &mut [httparse::EMPTY_HEADER; MAX_HEADERS];
-                let trailers = head::within_limits(bytes, |bytes| httparse::parse_headers(bytes, headers))?;
+                let trailers = head::within_limits(bytes, HeadLimits::API, |bytes| {
+                    httparse::parse_headers(bytes, headers)
+                })?;
                 let Some((size, _)) = trailers else { return Ok(None) };
                 (size, Expected::Nothing)
             }

@@ -13,10 +13,10 @@ use crate::gateway::api::problem::Problem;
 use crate::gateway::api::response::{Encoder, Status};
 use crate::gateway::api::routes::{self, Plan};
 use crate::gateway::api::{DESCRIPTION, posting};
+use crate::gateway::failure::Code;
 use crate::ledger::read::Read;
 use crate::ledger::{
-    Account, AccountInfo, Amount, Cause, Entry, EntryKind, Page, Query, Reading, Request, Stamp, Subject,
-    json, reversal,
+    Account, AccountInfo, Entry, EntryKind, Page, Query, Reading, Request, Stamp, Subject, json, reversal,
 };
 
 /// The next thing that the gateway has to do for a request.
@@ -49,9 +49,6 @@ pub(super) enum View {
     ReversalOf(Box<Entry>),
     Page(EntryPage),
     Events(EventStream),
-    /// The lines under a key name the reservation that this request spends. Until they are read,
-    /// its first transfer is a placeholder.
-    Posting(Box<Request>, Option<Amount>),
     /// This post has an idempotency key, and is under way.
     KeyedPost(Arc<Request>),
     /// The shard has taken this post for a repetition, and the line of the first one is being read.
@@ -96,9 +93,13 @@ impl Exchange {
     }
 
     fn write(&mut self, request: Arc<Request>) -> Step {
+        self.expect_write(&request);
+        Step::Write(request)
+    }
+
+    fn expect_write(&mut self, request: &Arc<Request>) {
         let is_keyed_post = request.labels.post_key().is_some();
         self.view = if is_keyed_post { View::KeyedPost(request.clone()) } else { View::Plain };
-        Step::Write(request)
     }
 
     /// The write to send in place of one that needs newer rules than its shards have, if there is
@@ -110,9 +111,10 @@ impl Exchange {
         Some(self.write(request.into()))
     }
 
-    /// A request with the rights of the write that will follow the present read, if one will.
-    pub(crate) fn later_write(&self) -> Option<&Request> {
-        if let View::Posting(request, _) = &self.view { Some(request) } else { None }
+    /// Notes the write that follows the read of this request.
+    pub(crate) fn follow_up(&mut self, request: &Arc<Request>) {
+        self.is_about_path = false;
+        self.expect_write(request);
     }
 
     /// Makes this the last exchange of its connection.
@@ -202,7 +204,7 @@ impl Exchange {
                 }
                 Some(entry) => self.respond(&entry.to_json().to_string()),
                 None => Step::Refuse(Problem::coded(
-                    "NOENTRY",
+                    Code::NoEntry,
                     format!("no entry that you may read has the stamp {stamp}"),
                 )),
             },
@@ -224,13 +226,6 @@ impl Exchange {
                 }
                 self.respond(&object.to_string())
             }
-            View::Posting(request, amount) => {
-                self.is_about_path = false;
-                match posting::complete((**request).clone(), *amount, &page.entries) {
-                    Ok(request) => self.write(request),
-                    Err(problem) => Step::Refuse(problem),
-                }
-            }
             View::RepeatedPost(request) => {
                 let Some(first) = page.entries.first() else {
                     return Some(Step::Refuse(posting::unknown_key()));
@@ -251,7 +246,7 @@ impl Exchange {
                 .into()
         } else if matches!(self.view, View::RepeatedPost(_)) {
             self.encoder.problem(&posting::unknown_key())
-        } else if self.is_about_path && problem.code() == Cause::UnknownAccount.word() {
+        } else if self.is_about_path && problem.code() == Code::UnknownAccount {
             self.encoder.problem(&problem.with_status(Status::NotFound))
         } else {
             self.encoder.problem(&problem)

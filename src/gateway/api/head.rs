@@ -1,4 +1,4 @@
-//! Parses the first line and the headers of a request.
+//! Parses the first line and the headers of a request, for the API and for a server's pages.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -16,12 +16,24 @@ pub(super) const MAX_HEADERS: usize = 100;
 /// More than any user and password take in base64. A connection keeps its last login (Q5).
 const MAX_LOGIN_BYTES: usize = 1024;
 
+/// The size of a head, and the number of its headers, at most.
+#[derive(Clone, Copy)]
+pub(crate) struct HeadLimits {
+    pub bytes: usize,
+    /// At most [`MAX_HEADERS`].
+    pub headers: usize,
+}
+
+impl HeadLimits {
+    pub(super) const API: HeadLimits = HeadLimits { bytes: MAX_HEAD_BYTES, headers: MAX_HEADERS };
+}
+
 /// The parts of a head that matter.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Head {
-    pub(super) method: SmolStr,
+pub struct Head {
+    pub method: SmolStr,
     /// The path, and the query behind a question mark.
-    pub(super) target: SmolStr,
+    pub target: SmolStr,
     pub(super) is_http_1_0: bool,
     /// `None` if the body comes in chunks.
     pub(super) length: Option<u64>,
@@ -50,10 +62,12 @@ pub(crate) enum Authorization {
 
 impl Head {
     /// Returns the head and its size, or `None` if it is incomplete.
-    pub(super) fn parse(arrived: &[u8]) -> Result<Option<(Head, usize)>, Problem> {
+    pub(crate) fn parse(arrived: &[u8], limits: HeadLimits) -> Result<Option<(Head, usize)>, Problem> {
         let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
-        let mut request = httparse::Request::new(&mut headers);
-        let Some(size) = within_limits(arrived, |bytes| request.parse(bytes))? else { return Ok(None) };
+        let mut request = httparse::Request::new(&mut headers[..limits.headers]);
+        let Some(size) = within_limits(arrived, limits, |bytes| request.parse(bytes))? else {
+            return Ok(None);
+        };
         let headers = Headers(request.headers);
         let is_http_1_0 = request.version == Some(0);
         let is_plain = headers.items("Content-Encoding").all(|coding| is_word(coding, "identity"));
@@ -81,14 +95,17 @@ impl Head {
             },
             bytes: size,
         };
-        if head.host.is_none() && !is_http_1_0 {
-            return Err(Problem::malformed("the header Host is missing; give it the address of the server"));
-        }
+
         Ok(Some((head, size)))
     }
 
     pub(crate) fn authorization(&self) -> &Authorization {
         &self.authorization
+    }
+
+    /// The user and the password, if there are any.
+    pub(crate) fn credentials(&self) -> Option<&Credentials> {
+        if let Authorization::Basic(credentials) = &self.authorization { Some(credentials) } else { None }
     }
 
     pub(crate) fn host(&self) -> Option<&str> {
@@ -98,7 +115,7 @@ impl Head {
 
 /// Divides a target in absolute form into its host and the rest. That host replaces the header
 /// `Host`; see RFC 9112. Any other target has none.
-pub(crate) fn split_target(target: &str) -> (Option<&str>, &str) {
+fn split_target(target: &str) -> (Option<&str>, &str) {
     match target.split_once("://") {
         Some((scheme, rest)) if is_word(scheme.as_bytes(), "http") || is_word(scheme.as_bytes(), "https") => {
             let (host, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
@@ -111,16 +128,15 @@ pub(crate) fn split_target(target: &str) -> (Option<&str>, &str) {
 /// Runs a parser of headers on as many bytes as they may have. Returns `None` if it needs more.
 pub(super) fn within_limits<'a, T>(
     arrived: &'a [u8],
+    HeadLimits { bytes, headers }: HeadLimits,
     parse: impl FnOnce(&'a [u8]) -> httparse::Result<T>,
 ) -> Result<Option<T>, Problem> {
-    match parse(&arrived[..arrived.len().min(MAX_HEAD_BYTES)]) {
+    match parse(&arrived[..arrived.len().min(bytes)]) {
         Ok(httparse::Status::Complete(parsed)) => Ok(Some(parsed)),
-        Ok(httparse::Status::Partial) if arrived.len() < MAX_HEAD_BYTES => Ok(None),
+        Ok(httparse::Status::Partial) if arrived.len() < bytes => Ok(None),
         Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => Err(Problem::new(
             Status::HeadTooLarge,
-            format!(
-                "a request has at most {MAX_HEADERS} headers, and {MAX_HEAD_BYTES} bytes of URL and headers"
-            ),
+            format!("a request has at most {headers} headers, and {bytes} bytes of URL and headers"),
         )),
         Err(e @ (httparse::Error::Version | httparse::Error::Token)) => Err(Problem::malformed(format!(
             "the first line has an {e}; use HTTP/1.1, and percent-encode the URL"
@@ -186,7 +202,7 @@ fn unquoted(key: &str) -> SmolStr {
 }
 
 /// Decodes `Basic` and the base64 of `user:password`; see RFC 7617.
-pub(crate) fn basic(value: &[u8]) -> Option<Credentials> {
+fn basic(value: &[u8]) -> Option<Credentials> {
     let (scheme, encoded) = std::str::from_utf8(value).ok()?.trim().split_once(' ')?;
     if !scheme.eq_ignore_ascii_case("basic") || encoded.len() > MAX_LOGIN_BYTES {
         return None;

@@ -5,7 +5,7 @@
 //! * [`routes`] turns a message into the command that a Redis client would have sent. It reads the
 //!   [`fields`] of the query string or of the [`json`] in the body.
 //! * [`exchange`] turns the results of the command into a [`response`], a page of a [`list`],
-//!   [`events`], or a [`problem`]. [`posting`] a reservation may take several commands.
+//!   [`events`], or a [`problem`]. [`posting`] tells a repeated post from a second one.
 //!
 //! `openapi.json` describes the routes. Tests compare it with their table, and with the responses
 //! of a server.

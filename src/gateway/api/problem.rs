@@ -1,18 +1,18 @@
-//! Errors, in the form of RFC 9457. Their codes and texts are those of RESP.
+//! Encodes a [`Failure`] as a problem in the form of RFC 9457.
 
 use std::fmt::Display;
 
 use serde_json::{Value, json};
 
 use crate::gateway::api::response::Status;
+use crate::gateway::failure::{Code, Failure};
 use crate::ledger::Invalid;
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{detail}")]
+#[error("{failure}")]
 pub(crate) struct Problem {
     status: Status,
-    code: String,
-    detail: String,
+    failure: Box<Failure>,
     /// The methods that the path has, if the request had another one.
     allowed: Option<String>,
 }
@@ -20,7 +20,11 @@ pub(crate) struct Problem {
 impl Problem {
     /// A problem with the general code `ERR`.
     pub(crate) fn new(status: Status, detail: impl Display) -> Problem {
-        Problem { status, code: "ERR".into(), detail: detail.to_string(), allowed: None }
+        Problem::coded(Code::Err, detail).with_status(status)
+    }
+
+    pub(crate) fn coded(code: Code, detail: impl Display) -> Problem {
+        Failure::new(code, detail).into()
     }
 
     pub(super) fn malformed(detail: impl Display) -> Problem {
@@ -33,53 +37,26 @@ impl Problem {
     }
 
     pub(crate) fn forbidden(detail: impl Display) -> Problem {
-        Problem::coded("NOPERM", detail)
-    }
-
-    pub(crate) fn busy(detail: impl Display) -> Problem {
-        Problem::coded("BUSY", detail)
+        Problem::coded(Code::NoPerm, detail)
     }
 
     pub(crate) fn no_login() -> Problem {
         Problem::coded(
-            "NOAUTH",
+            Code::NoAuth,
             "log in with basic authentication, as in curl -u user, or with a certificate",
         )
     }
 
-    /// Translates the text of an error reply, which begins with its code.
-    pub(crate) fn from_reply(text: &str) -> Problem {
-        let (code, detail) = text.split_once(' ').unwrap_or((text, ""));
-        Problem::coded(code, detail)
-    }
-
-    pub(super) fn coded(code: &str, detail: impl Display) -> Problem {
-        let status = match code {
-            "ERR" | "INVALID" | "IDREQUIRED" => Status::BadRequest,
-            "NOAUTH" | "WRONGPASS" => Status::Unauthorized,
-            "NOPERM" => Status::Forbidden,
-            "NOENTRY" => Status::NotFound,
-            "IDREUSED" | "CANCELLED" | "EXISTS" => Status::Conflict,
-            "UNKNOWNACCOUNT" | "INSUFFICIENT" | "FROZEN" | "CLOSED" | "NOTEMPTY" | "NOHOLD" | "OVERFLOW" => {
-                Status::Declined
-            }
-            "BUSY" | "LOCKED" | "NOQUORUM" | "STORAGEFULL" | "UNAVAILABLE" => Status::Unavailable,
-            // A3: only the codes above promise that nothing was done.
-            _ => Status::OutcomeUnknown,
-        };
-        Problem { code: code.into(), ..Problem::new(status, detail) }
-    }
-
-    pub(crate) fn with_status(self, status: Status) -> Problem {
+    pub(super) fn with_status(self, status: Status) -> Problem {
         Problem { status, ..self }
     }
 
-    pub(super) fn status(&self) -> Status {
+    pub(crate) fn status(&self) -> Status {
         self.status
     }
 
-    pub(crate) fn code(&self) -> &str {
-        &self.code
+    pub(crate) fn code(&self) -> Code {
+        self.failure.code()
     }
 
     /// The header that tells a client how to go on.
@@ -95,9 +72,9 @@ impl Problem {
         json!({
             "status": self.status as u16,
             "title": self.status.name(),
-            "code": self.code,
-            "detail": self.detail,
-            "outcome": if self.status == Status::OutcomeUnknown { "unknown" } else { "not-done" },
+            "code": self.code().name(),
+            "detail": self.failure.to_string(),
+            "outcome": if self.failure.is_definite() { "not-done" } else { "unknown" },
         })
     }
 }
@@ -107,8 +84,43 @@ impl From<Invalid> for Problem {
         const NO_KEY: &str = "this request needs a key, so that it is safe to repeat; add the header Idempotency-Key \
                               with a text such as an order number";
         match mistake {
-            Invalid::NoKey => Problem::coded(mistake.word(), NO_KEY),
-            _ => Problem::coded(mistake.word(), mistake),
+            Invalid::NoKey => Problem::coded(Code::IdRequired, NO_KEY),
+            _ => Failure::from(mistake).into(),
         }
+    }
+}
+
+impl From<Failure> for Problem {
+    fn from(failure: Failure) -> Problem {
+        Problem { status: status_of(&failure), failure: failure.into(), allowed: None }
+    }
+}
+
+fn status_of(failure: &Failure) -> Status {
+    // A3: every other status promises that nothing was done.
+    if !failure.is_definite() {
+        return Status::OutcomeUnknown;
+    }
+    match failure.code() {
+        // Its code is that of a mistake, but it passes with the upgrade.
+        _ if *failure == Failure::Unsupported => Status::Unavailable,
+        Code::Err | Code::Invalid | Code::IdRequired | Code::ExecAbort | Code::NoProto => Status::BadRequest,
+        Code::NoAuth | Code::WrongPass => Status::Unauthorized,
+        Code::NoPerm => Status::Forbidden,
+        Code::NoEntry => Status::NotFound,
+        Code::IdReused | Code::Cancelled | Code::Exists | Code::Expired | Code::SessionFull => {
+            Status::Conflict
+        }
+        Code::UnknownAccount
+        | Code::Insufficient
+        | Code::Frozen
+        | Code::Closed
+        | Code::NotEmpty
+        | Code::NoHold
+        | Code::Overflow => Status::Declined,
+        Code::Busy | Code::Locked | Code::NoQuorum | Code::StorageFull | Code::Unavailable => {
+            Status::Unavailable
+        }
+        Code::Unknown => Status::OutcomeUnknown,
     }
 }

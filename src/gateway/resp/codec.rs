@@ -7,6 +7,7 @@
 
 use std::borrow::Cow;
 
+use crate::gateway::failure::{Code, Failure};
 use crate::ledger::grammar::word::{is_word, number};
 
 /// Maximum number of arguments of a request, its name included.
@@ -69,10 +70,16 @@ pub enum ProtocolError {
     NoRoom,
 }
 
-/// The last reply on a connection.
-impl From<ProtocolError> for Reply {
-    fn from(error: ProtocolError) -> Reply {
-        Reply::Error(format!("ERR Protocol error: {error}"))
+/// The last failure on a connection.
+impl From<ProtocolError> for Failure {
+    fn from(error: ProtocolError) -> Failure {
+        Failure::new(Code::Err, format_args!("Protocol error: {error}"))
+    }
+}
+
+impl From<Failure> for Reply {
+    fn from(failure: Failure) -> Reply {
+        Reply::Error(format!("{} {failure}", failure.code()))
     }
 }
 

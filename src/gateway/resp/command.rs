@@ -7,10 +7,11 @@
 use std::fmt;
 
 use crate::base::types::TxnId;
-use crate::gateway::resp::catalog::{self, Query, REQUESTS};
-use crate::gateway::resp::codec::{MAX_WORD_BYTES, Protocol, Reply};
-use crate::gateway::resp::outcome;
+use crate::gateway::failure::{Code, Failure};
+use crate::gateway::resp::catalog::{self, Query};
+use crate::gateway::resp::codec::{MAX_WORD_BYTES, Protocol};
 use crate::ledger::grammar::numbered::{self, Numbered, SyntaxError};
+use crate::ledger::grammar::usage::Usage;
 use crate::ledger::grammar::word::{SHOWN_BYTES, is_word, number, show};
 use crate::ledger::grammar::{self, Verb};
 
@@ -79,15 +80,15 @@ pub enum Client {
     SetInfo,
 }
 
-/// Parses a request. After an error reply, the connection continues.
+/// Parses a request. After a failure, the connection continues.
 ///
 /// The parser checks only the form of an ID. The caller knows whether the shard exists, whether the
 /// session was opened, and which sequences it may use.
-pub fn parse(args: &[&[u8]]) -> Result<Command, Reply> {
+pub fn parse(args: &[&[u8]]) -> Result<Command, Failure> {
     let Some((&name, rest)) = args.split_first() else { return Err(unknown_command(b"", &[])) };
     if let Some(command) = grammar::parse(args) {
         let checked = command.and_then(|command| command.check().map(|()| command));
-        return checked.map(Command::Ledger).map_err(|mistake| outcome::invalid(&mistake));
+        return checked.map(Command::Ledger).map_err(Failure::from);
     }
     if let Some(remedy) = absent_stream_request(name) {
         return Err(error(&format!("the bank has no {}; {remedy}", show(name).to_uppercase())));
@@ -100,9 +101,7 @@ pub fn parse(args: &[&[u8]]) -> Result<Command, Reply> {
     }
     match (lower(name).as_str(), rest) {
         ("session", []) => Ok(Command::Session),
-        ("txn", [id]) => {
-            numbered::parse_id(id).map(Command::Txn).map_err(|mistake| outcome::invalid(&mistake))
-        }
+        ("txn", [id]) => numbered::parse_id(id).map(Command::Txn).map_err(Failure::from),
         ("ping", []) => Ok(Command::Ping(None)),
         ("ping", [message]) => Ok(Command::Ping(Some(message.to_vec()))),
         ("hello", []) => Ok(Command::Hello { protocol: None, credentials: None, name: None }),
@@ -134,7 +133,7 @@ pub fn parse(args: &[&[u8]]) -> Result<Command, Reply> {
         ("watch", _) => {
             Err(error("nothing can be watched; a transfer refuses by itself what the balance does not allow"))
         }
-        (name, _) if REQUESTS.iter().any(|request| request.name == name) => Err(wrong_count(name)),
+        (name, _) if catalog::all().any(|(_, usage)| usage.name == name) => Err(wrong_count(name)),
         _ => Err(unknown_command(name, rest)),
     }
 }
@@ -156,12 +155,12 @@ fn absent_stream_request(name: &[u8]) -> Option<&'static str> {
     }
 }
 
-fn hello(version: &[u8], options: &[&[u8]]) -> Result<Command, Reply> {
+fn hello(version: &[u8], options: &[&[u8]]) -> Result<Command, Failure> {
     let protocol = match number(version) {
         Some(2) => Protocol::Resp2,
         Some(3) => Protocol::Resp3,
         // Libraries look for this code and then use RESP2.
-        Some(_) => return Err(Reply::Error("NOPROTO unsupported protocol version".into())),
+        Some(_) => return Err(Failure::new(Code::NoProto, "unsupported protocol version")),
         None => return Err(error("Protocol version is not an integer or out of range")),
     };
     let (mut login, mut name) = (None, None);
@@ -188,7 +187,7 @@ fn credentials(user: &[u8], password: &[u8]) -> Credentials {
     Credentials { user: String::from_utf8_lossy(user).into(), password: password.to_vec() }
 }
 
-fn client(what: &[u8], rest: &[&[u8]]) -> Result<Command, Reply> {
+fn client(what: &[u8], rest: &[&[u8]]) -> Result<Command, Failure> {
     let client = match (lower(what).as_str(), rest) {
         ("id", []) => Client::Id,
         ("getname", []) => Client::GetName,
@@ -202,7 +201,7 @@ fn client(what: &[u8], rest: &[&[u8]]) -> Result<Command, Reply> {
     Ok(Command::Client(client))
 }
 
-fn query(asked: &[&[u8]]) -> Result<Query, Reply> {
+fn query(asked: &[&[u8]]) -> Result<Query, Failure> {
     let Some((what, names)) = asked.split_first() else { return Ok(Query::Info(Vec::new())) };
     let names: Vec<String> = names.iter().map(|name| lower(name)).collect();
     match lower(what).as_str() {
@@ -218,7 +217,7 @@ fn query(asked: &[&[u8]]) -> Result<Query, Reply> {
 // ---- Arguments --------------------------------------------------------------------------------
 
 /// Checks a name by the rule of Redis: lists show one client per line with its name.
-fn parse_name(word: &[u8]) -> Result<String, Reply> {
+fn parse_name(word: &[u8]) -> Result<String, Failure> {
     let name = String::from_utf8(word.to_vec()).ok();
     name.filter(|name| name.bytes().all(|byte| byte.is_ascii_graphic()))
         .ok_or_else(|| error("Client names cannot contain spaces, newlines or special characters."))
@@ -230,35 +229,39 @@ fn lower(word: &[u8]) -> String {
 
 // ---- Errors --------------------------------------------------------------------------------
 
-fn error(text: &str) -> Reply {
-    Reply::Error(format!("ERR {text}"))
+fn error(text: &str) -> Failure {
+    Failure::new(Code::Err, text)
 }
 
-/// The whole form of a request for money, as part of an error.
+/// The whole form of a request for numbered accounts, as part of an error. The requests of Redis
+/// have none, because their errors keep the words that libraries know.
 fn form(name: &str) -> String {
-    catalog::form(name).map_or(String::new(), |form| format!("; the form is {form}"))
+    match Usage::of(name).filter(|usage| !usage.args.is_empty()) {
+        Some(usage) => format!("; the form is {} {}", name.to_uppercase(), usage.numbered_form()),
+        None => String::new(),
+    }
 }
 
-fn syntax_error(name: &str, mistake: SyntaxError) -> Reply {
+fn syntax_error(name: &str, mistake: SyntaxError) -> Failure {
     match mistake {
         SyntaxError::ArgumentCount => wrong_count(name),
         SyntaxError::Keyword { expected, found } => {
             error(&format!("syntax error: expected {expected}, not '{found}'{}", form(name)))
         }
-        SyntaxError::Value(invalid) => outcome::invalid(&invalid),
+        SyntaxError::Value(invalid) => invalid.into(),
     }
 }
 
-fn wrong_count(name: &str) -> Reply {
+fn wrong_count(name: &str) -> Failure {
     error(&format!("wrong number of arguments for '{name}' command{}", form(name)))
 }
 
-fn unknown_subcommand(word: &[u8], command: &str, known: &str) -> Reply {
+fn unknown_subcommand(word: &[u8], command: &str, known: &str) -> Failure {
     error(&format!("unknown subcommand '{}' of {command}, which has {known}", show(word)))
 }
 
 /// Uses the words of Redis, up to the final space, because libraries look for them.
-fn unknown_command(name: &[u8], args: &[&[u8]]) -> Reply {
+fn unknown_command(name: &[u8], args: &[&[u8]]) -> Failure {
     let mut shown = String::new();
     for arg in args {
         let room = SHOWN_BYTES.saturating_sub(shown.len());

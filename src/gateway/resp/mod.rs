@@ -5,12 +5,10 @@
 //! begins with RESP2. `HELLO 3` changes the form of replies, but not of requests.
 //!
 //! * [`codec`] decodes bytes into the arguments of a request, and encodes a [`Reply`].
-//! * [`command`] parses arguments into a [`Command`], or returns the error reply that explains the
+//! * [`command`] parses arguments into a [`Command`], or returns the failure that explains the
 //!   mistake.
 //! * [`transaction`] gathers the transfers between `MULTI` and `EXEC`.
 //! * [`catalog`] answers `COMMAND`, and [`parameters`] answers `CONFIG GET`.
-//! * [`outcome`] has the replies with the outcome of a request. An error begins with a code in
-//!   capitals for programs, by which [`errors`] counts it.
 //! * [`reading`] has the replies with entries of the journal, and with balances of the past.
 //! * [`reply_reader`] is the client's side: it turns bytes back into replies.
 //!
@@ -26,22 +24,20 @@
 pub(crate) mod catalog;
 pub mod codec;
 pub mod command;
-pub(crate) mod errors;
-pub(crate) mod outcome;
 pub(crate) mod parameters;
 pub(crate) mod reading;
 pub mod reply_reader;
 pub(crate) mod transaction;
 
+use crate::gateway::failure::Failure;
 pub(crate) use codec::ProtocolError;
 pub use codec::{Protocol, Reply, decode};
 pub use command::{Client, Command, parse};
-pub(crate) use errors::ErrorCounts;
 pub(crate) use transaction::Transaction;
 
-/// A request as it has arrived: a command, the reply that explains its mistake, or a protocol
+/// A request as it has arrived: a command, the failure that explains its mistake, or a protocol
 /// error, after which nothing more follows.
-pub(crate) type Request = Result<Result<Command, Reply>, ProtocolError>;
+pub(crate) type Request = Result<Result<Command, Failure>, ProtocolError>;
 
 #[cfg(test)]
 mod tests;

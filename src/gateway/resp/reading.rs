@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use crate::gateway::resp::codec::{Protocol, Reply, put_length};
 use crate::ledger::read::JOURNAL;
-use crate::ledger::{Account, Balances, Books, Entry, Listed, Unread};
+use crate::ledger::{Account, Balances, Books, Entry, Listed};
 
 fn bulk(text: impl ToString) -> Reply {
     Reply::Bulk(text.to_string().into_bytes())
@@ -45,27 +45,6 @@ pub(crate) fn list(page: &Listed) -> Reply {
 fn stream_entry(entry: &Entry) -> Reply {
     let fields = entry.fields().into_iter().flat_map(|(name, text)| [name.into(), text.into_bytes()]);
     Reply::Array(vec![bulk(entry.stamp), Reply::Array(fields.map(Reply::Bulk).collect())])
-}
-
-/// A question has no answer.
-pub(crate) fn unread(why: &Unread) -> Reply {
-    let word = match why {
-        Unread::UnknownAccount(_) => "UNKNOWNACCOUNT",
-        Unread::Busy(_) => "BUSY",
-        _ if why.is_temporary() => "UNAVAILABLE",
-        _ => "ERR",
-    };
-    Reply::Error(format!("{word} {why}"))
-}
-
-/// A shard did not answer a question at all.
-pub(crate) fn unreached() -> Reply {
-    Reply::Error("UNAVAILABLE too few servers of a shard are up to answer; ask again later".into())
-}
-
-/// The server ends a wait, because it was told to stop.
-pub(crate) fn stopping() -> Reply {
-    Reply::Error("UNAVAILABLE this server is stopping; send the same request to another one".into())
 }
 
 /// A reply with entries, which grows page by page. It is kept as bytes, since a tree of replies
@@ -115,6 +94,8 @@ impl Listing {
 mod tests {
     use super::*;
     use crate::base::types::ShardId;
+    use crate::gateway::failure::Failure;
+    use crate::ledger::Unread;
     use crate::ledger::{Amount, EntryKind, Limit, NamedTransfer, Stamp, State, Totals};
 
     const AT: &str = "1798236286123-145600000002";
@@ -193,7 +174,7 @@ mod tests {
             (Unread::Unsettled(ShardId(2)), "-UNAVAILABLE "),
             (Unread::Busy(ShardId(2)), "-BUSY "),
         ] {
-            assert!(shown(unread(&why)).starts_with(word), "{why}");
+            assert!(shown(Failure::Unread(why.clone()).into()).starts_with(word), "{why}");
         }
     }
 }

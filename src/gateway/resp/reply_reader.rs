@@ -1,4 +1,4 @@
-//! Reads replies of RESP2 and RESP3, for the console, the benchmarks and the tests.
+//! Reads replies of RESP2 and RESP3, for the simulator, the benchmarks and the tests.
 //!
 //! Memory grows with the bytes that arrive, never with an announced length. A caller limits it with
 //! [`io::Read::take`].

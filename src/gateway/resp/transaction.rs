@@ -6,6 +6,7 @@
 //! too: it would have to be read at the very moment at which the transfers take effect.
 
 use crate::base::types::{KeyText, Transfer, TxnId};
+use crate::gateway::failure::{Code, Failure};
 use crate::gateway::resp::codec::Reply;
 use crate::gateway::resp::command::Command;
 use crate::ledger::grammar;
@@ -23,7 +24,7 @@ const ONE_KEY: &str =
 pub(crate) enum Step {
     /// Carry it out, because it stands outside of a transaction.
     Single,
-    Answer(Reply),
+    Answer(Result<Reply, Failure>),
     /// Carry out these transfers together.
     Transaction {
         id: Option<TxnId>,
@@ -49,13 +50,16 @@ struct Queue {
     is_spoilt: bool,
 }
 
-fn refuse(text: &str) -> Step {
-    Step::Answer(Reply::Error(text.into()))
+fn refuse(code: Code, message: &str) -> Step {
+    Step::Answer(Err(Failure::new(code, message)))
 }
 
 /// Refuses a request behind `MULTI`, which its client may have sent without knowing it.
-fn misplaced(why: &str) -> Reply {
-    Reply::Error(format!("ERR {why}; for a plain pipeline in redis-py, use pipeline(transaction=False)"))
+fn misplaced(why: &str) -> Failure {
+    Failure::new(
+        Code::Err,
+        format_args!("{why}; for a plain pipeline in redis-py, use pipeline(transaction=False)"),
+    )
 }
 
 /// Answers the end of a transaction that did not begin on this connection. A library may have
@@ -63,20 +67,23 @@ fn misplaced(why: &str) -> Reply {
 /// may have arrived, or some transfers were carried out alone, so the reply must not claim that
 /// nothing was done.
 fn stray(name: &str) -> Step {
-    refuse(&format!(
-        "UNKNOWN {name} without MULTI; if the connection broke after MULTI, all or some of the transfers may have taken \
+    refuse(
+        Code::Unknown,
+        &format!(
+            "{name} without MULTI; if the connection broke after MULTI, all or some of the transfers may have taken \
          effect: look at HISTORY before you send them again, and then keep their KEY or ID"
-    ))
+        ),
+    )
 }
 
 impl Transaction {
-    /// Decides what happens to a request. An error is the reply that refuses a malformed one.
-    pub(crate) fn step(&mut self, request: &Result<Command, Reply>) -> Step {
+    /// Decides what happens to a request. A malformed one comes as its failure.
+    pub(crate) fn step(&mut self, request: &Result<Command, Failure>) -> Step {
         let Some(queue) = &mut self.queue else {
             return match request {
                 Ok(Command::Multi) => {
                     self.queue = Some(Queue::default());
-                    Step::Answer(Reply::OK)
+                    Step::Answer(Ok(Reply::OK))
                 }
                 Ok(Command::Exec) => stray("EXEC"),
                 Ok(Command::Discard) => stray("DISCARD"),
@@ -90,10 +97,10 @@ impl Transaction {
                 Step::Single
             }
             // Redis continues the transaction after this error.
-            Ok(Command::Multi) => refuse("ERR MULTI calls can not be nested"),
+            Ok(Command::Multi) => refuse(Code::Err, "MULTI calls can not be nested"),
             Ok(Command::Discard) => {
                 self.queue = None;
-                Step::Answer(Reply::OK)
+                Step::Answer(Ok(Reply::OK))
             }
             Ok(Command::Exec) => self.queue.take().map_or(Step::Single, Queue::finish),
             Ok(Command::Numbered(Numbered::Transfer { transfer, id, key })) => {
@@ -103,39 +110,46 @@ impl Transaction {
                 Step::Answer(queue.spoil(misplaced(NOT_QUEUED)))
             }
             Ok(_) => Step::Answer(queue.spoil(misplaced(ONLY_TRANSFER))),
-            Err(reply) => Step::Answer(queue.spoil(reply.clone())),
+            Err(failure) => Step::Answer(queue.spoil(failure.clone())),
         }
     }
 }
 
 impl Queue {
-    fn add(&mut self, transfer: Transfer, id: Option<TxnId>, key: &Option<KeyText>) -> Reply {
+    fn add(
+        &mut self,
+        transfer: Transfer,
+        id: Option<TxnId>,
+        key: &Option<KeyText>,
+    ) -> Result<Reply, Failure> {
         if (id.is_some() || key.is_some()) && !self.transfers.is_empty() {
             return self.spoil(misplaced(ONE_KEY));
         }
         if self.transfers.len() == Transfer::MAX_PER_TRANSACTION {
-            return self.spoil(Reply::Error(format!(
-                "ERR a transaction has at most {} transfers",
-                Transfer::MAX_PER_TRANSACTION
-            )));
+            return self.spoil(Failure::new(
+                Code::Err,
+                format_args!("a transaction has at most {} transfers", Transfer::MAX_PER_TRANSACTION),
+            ));
         }
         if self.transfers.is_empty() {
             (self.id, self.key) = (id, key.clone());
         }
         self.transfers.push(transfer);
-        Reply::Simple("QUEUED".into())
+        Ok(Reply::Simple("QUEUED".into()))
     }
 
-    fn spoil(&mut self, reply: Reply) -> Reply {
+    fn spoil(&mut self, failure: Failure) -> Result<Reply, Failure> {
         self.is_spoilt = true;
-        reply
+        Err(failure)
     }
 
     fn finish(self) -> Step {
         let Queue { transfers, id, key, is_spoilt } = self;
         match is_spoilt {
-            true => refuse("EXECABORT Transaction discarded because of previous errors; nothing was done"),
-            false if transfers.is_empty() => Step::Answer(Reply::Array(Vec::new())),
+            true => {
+                refuse(Code::ExecAbort, "Transaction discarded because of previous errors; nothing was done")
+            }
+            false if transfers.is_empty() => Step::Answer(Ok(Reply::Array(Vec::new()))),
             false => Step::Transaction { id, key, transfers },
         }
     }

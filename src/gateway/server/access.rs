@@ -4,13 +4,16 @@
 //! together with the login.
 
 use crate::base::types::Time;
-use crate::gateway::passwords::{UNCHECKED, Verdict};
+use crate::gateway::failure::Failure;
+use crate::gateway::passwords::Verdict;
 use crate::gateway::resp::codec::MAX_WORD_BYTES;
 use crate::gateway::resp::command::Credentials;
-use crate::gateway::resp::{Command, Reply, outcome};
+use crate::gateway::resp::{Command, Reply};
+use crate::gateway::server::Sockets;
+use crate::gateway::server::own_failures;
 use crate::gateway::server::{Gateway, RequestId};
 use crate::net::connections::login::{Denied, Login};
-use crate::net::connections::{Conns, refusals};
+use crate::net::connections::refusals;
 use crate::net::security::users::PASSWORD_BYTES;
 use crate::shard::Shard;
 use crate::two_phase::Op;
@@ -29,26 +32,26 @@ pub(super) struct LoggingIn {
 }
 
 impl Gateway {
-    /// Returns the reply to a request that needs a login, if there was none.
-    pub(super) fn bar(login: &Login, request: &Result<Command, Reply>) -> Option<Reply> {
+    /// Refuses a request that needs a login, if there was none.
+    pub(super) fn bar(login: &Login, request: &Result<Command, Failure>) -> Option<Failure> {
         use Command::{Auth, Hello, Quit, Reset};
         let needs_none = matches!(request, Ok(Auth(_) | Hello { credentials: Some(_), .. } | Quit | Reset));
-        (*login == Login::Missing && !needs_none).then(outcome::no_login)
+        (*login == Login::Missing && !needs_none).then(own_failures::no_login)
     }
 
-    /// Checks a password. Returns the reply if it is known at once.
+    /// Checks a password. Returns the failure if that is known at once.
     pub(super) fn log_in(
         &mut self,
         from: RequestId,
         credentials: Credentials,
         hello: Option<Command>,
-    ) -> Option<Reply> {
-        let Some(security) = &self.security else { return Some(outcome::no_users()) };
+    ) -> Option<Failure> {
+        let Some(security) = &self.security else { return Some(own_failures::no_users()) };
         let users = match security.users() {
             Ok(users) => users,
             Err(e) => {
                 log::error!("nobody can log in: {e}");
-                return Some(outcome::wrong_password());
+                return Some(own_failures::wrong_password());
             }
         };
         let client = self.clients.entry(from.token).or_default();
@@ -61,13 +64,13 @@ impl Gateway {
             Err(e) => {
                 log::error!("no thread for passwords: {e}");
                 client.logging_in = None;
-                Some(outcome::overloaded(None))
+                Some(Failure::Overloaded(None))
             }
         }
     }
 
     /// Answers the logins whose passwords are checked, and continues with the requests behind them.
-    pub(super) fn finish_logins(&mut self, now: Time, conns: &mut Conns, shard: &Shard) {
+    pub(super) fn finish_logins(&mut self, now: Time, conns: &mut dyn Sockets, shard: &Shard) {
         for (token, verdict) in self.passwords.results() {
             let Some(client) = self.clients.get_mut(&token) else { continue };
             let Some(LoggingIn { number, user, hash, hello }) = client.logging_in.take() else { continue };
@@ -89,10 +92,10 @@ impl Gateway {
                     }
                     let reply = hello.map_or(Reply::OK, |hello| client.answer_locally(token, hello));
                     client.answer_in_new_form(number);
-                    reply
+                    Ok(reply)
                 }
-                (None, _) if verdict == Verdict::Unchecked => outcome::unchecked_password(UNCHECKED),
-                (None, _) => outcome::wrong_password(),
+                (None, _) if verdict == Verdict::Unchecked => Err(own_failures::unchecked_password()),
+                (None, _) => Err(own_failures::wrong_password()),
             };
             self.answer(token, number, reply);
             while let Some(client) = self.clients.get_mut(&token)
@@ -104,18 +107,18 @@ impl Gateway {
         }
     }
 
-    /// The reply to an operation that the client may not submit.
-    pub(super) fn forbid(&mut self, token: usize, op: &Op) -> Option<Reply> {
+    /// Refuses an operation that the client may not submit.
+    pub(super) fn forbid(&mut self, token: usize, op: &Op) -> Option<Failure> {
         let client = self.clients.get(&token)?;
         let Err(denied) = client.login.check(op) else {
-            return self.security.as_ref()?.is_unconfirmed().then(outcome::unconfirmed_users);
+            return self.security.as_ref()?.is_unconfirmed().then(own_failures::unconfirmed_users);
         };
         let remote = client.remote.map_or(String::new(), |remote| format!(" at {remote}"));
         let who = format!("{}{remote}", client.login.name());
         refusals::LOGINS.log(format_args!("refused {who}: {denied}"));
         Some(match denied {
-            Denied::NotLoggedIn => outcome::no_login(),
-            denied => outcome::no_permission(&denied.to_string()),
+            Denied::NotLoggedIn => own_failures::no_login(),
+            denied => Failure::Denied(denied.to_string()),
         })
     }
 }

@@ -2,18 +2,17 @@
 
 use std::sync::Arc;
 
-use zerocopy::IntoBytes;
-
 use crate::bank::command::{Intent, Ttl};
-use crate::base::codec::{VERSION, kind};
+use crate::base::codec::VERSION;
 use crate::base::types::{MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Time, Transfer};
+use crate::gateway::server::Sockets;
 use crate::gateway::server::{Form, Gateway, Requester};
 use crate::ledger::read::MAX_WAIT_MS;
 use crate::ledger::{Query, grammar};
 use crate::net::call::named::{MAX_STAMPS, NamedCall, Stamped};
 use crate::net::call::{Call, CallAnswer, CallResult};
 use crate::net::connections::login::{Login, LoginError};
-use crate::net::connections::{Conns, refusals};
+use crate::net::connections::refusals;
 use crate::two_phase::{Input, Op, Outcome};
 
 /// The stamps that wait for a frame to one program.
@@ -25,7 +24,7 @@ pub(super) struct Stamps {
 
 impl Stamps {
     #[inline]
-    fn push(&mut self, conns: &mut Conns, token: usize, stamped: Stamped) {
+    fn push(&mut self, conns: &mut dyn Sockets, token: usize, stamped: Stamped) {
         if self.token != token || self.all.len() == MAX_STAMPS {
             self.send(conns);
             self.token = token;
@@ -33,24 +32,18 @@ impl Stamps {
         self.all.push(stamped);
     }
 
-    pub(super) fn send(&mut self, conns: &mut Conns) {
-        let write = |out: &mut Vec<u8>| out.extend_from_slice(self.all.as_bytes());
-        if !self.all.is_empty() && !conns.send_with(self.token, kind::STAMPS, write) {
-            hang_up(conns, self.token);
+    pub(super) fn send(&mut self, conns: &mut dyn Sockets) {
+        if !self.all.is_empty() {
+            conns.answer_stamps(self.token, &self.all);
         }
         self.all.clear();
     }
 }
 
-/// Closes the connection of a program, which then knows that an answer is lost.
-pub(super) fn hang_up(conns: &mut Conns, token: usize) {
-    conns.close(token, "it does not read its answers", &mut Vec::new());
-}
-
 impl Gateway {
     /// Carries out an operation for a program.
-    pub(crate) fn call(&mut self, now: Time, conns: &mut Conns, token: usize, call: Call) {
-        let login = conns.login(token).cloned();
+    pub(crate) fn call(&mut self, now: Time, conns: &mut dyn Sockets, token: usize, call: Call) {
+        let login = conns.login(token);
         match call.op {
             Op::Sequence { calls, stops_at_refusal } => {
                 self.call_sequence(now, conns, (token, call.tag), &calls.0, stops_at_refusal)
@@ -60,8 +53,14 @@ impl Gateway {
     }
 
     /// Carries out transactions of named accounts for a program.
-    pub(crate) fn call_named(&mut self, now: Time, conns: &mut Conns, token: usize, calls: Vec<NamedCall>) {
-        let login = conns.login(token).cloned();
+    pub(crate) fn call_named(
+        &mut self,
+        now: Time,
+        conns: &mut dyn Sockets,
+        token: usize,
+        calls: Vec<NamedCall>,
+    ) {
+        let login = conns.login(token);
         for (tag, request) in calls {
             self.call_as(now, conns, (token, &login), Call { tag, op: Op::ledger(request) });
         }
@@ -71,7 +70,7 @@ impl Gateway {
     fn call_as(
         &mut self,
         now: Time,
-        conns: &mut Conns,
+        conns: &mut dyn Sockets,
         (token, login): (usize, &Result<Login, LoginError>),
         call: Call,
     ) {
@@ -79,7 +78,7 @@ impl Gateway {
         if let Some(result) =
             self.begin_call(now, conns, (token, login), call, Requester::Program { token, tag })
         {
-            conns.send(token, kind::CALL_ANSWER, &CallAnswer { tag, result });
+            conns.answer_call(token, CallAnswer { tag, result });
         }
     }
 
@@ -88,7 +87,7 @@ impl Gateway {
     pub(super) fn begin_call(
         &mut self,
         now: Time,
-        conns: &mut Conns,
+        conns: &mut dyn Sockets,
         (token, login): (usize, &Result<Login, LoginError>),
         Call { tag, mut op }: Call,
         from: Requester,
@@ -104,7 +103,7 @@ impl Gateway {
                 }
                 Ok(()) if tag == Call::PING.tag => CallResult::Version(VERSION, self.settings.timeouts),
                 Ok(()) if tag == Call::ROLE.tag && !self.is_dismissed && !conns.is_unconfirmed(token) => {
-                    CallResult::Leads(self.leads, self.io.coordinator.map().cuts().to_vec())
+                    CallResult::Leads(self.leads, self.coordinator.map().cuts().to_vec())
                 }
                 // Programs send these two only to learn that this server serves them. A search for
                 // all leaders would hold up the transfers of others.
@@ -125,7 +124,7 @@ impl Gateway {
     }
 
     fn has_room(&self, token: usize, op: &Op) -> bool {
-        self.programs.may_begin(token, op, self.pending.len(), self.statements)
+        self.programs.may_begin(token, op, self.budget.allowance(self.pending.len()), self.statements)
             && self.has_room_for_names(op)
             && self.questions.have_room_for(op)
     }
@@ -135,7 +134,7 @@ impl Gateway {
     pub(super) fn answer_call(
         &mut self,
         now: Time,
-        conns: &mut Conns,
+        conns: &mut dyn Sockets,
         (token, tag): (usize, u64),
         (op, mut outcome): (&Op, Outcome),
     ) {
@@ -144,18 +143,15 @@ impl Gateway {
             return self.stamps.push(conns, token, Stamped::new(tag, stamp));
         }
         if let Outcome::Opened(session) = outcome {
-            self.io.coordinator.step(now, Input::Claim(session), &mut self.out);
+            self.coordinator.step(now, Input::Claim(session), &mut self.out);
         }
         // Without a login, the connection has closed.
         if let Ok(login) = conns.login(token) {
             login.redact(&mut outcome);
         }
-        let is_unknown = outcome == Outcome::Unknown;
-        let trouble = is_unknown.then(|| self.io.coordinator.trouble(now, op)).flatten();
+        let trouble = self.obstacle(now, op, &outcome);
         let result = CallResult::Done(outcome, trouble);
-        if !conns.send(token, kind::CALL_ANSWER, &CallAnswer { tag, result }) {
-            hang_up(conns, token);
-        }
+        conns.answer_call(token, CallAnswer { tag, result });
     }
 }
 

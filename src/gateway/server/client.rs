@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 use crate::base::types::Time;
 use crate::gateway::resp::{self, Command, Protocol, Reply, Transaction};
 use crate::gateway::server::GRANTED;
+use crate::gateway::server::Sockets;
 use crate::gateway::server::access::LoggingIn;
 use crate::gateway::server::http::HttpState;
 use crate::gateway::server::info::REDIS_ROLE;
 use crate::gateway::server::reads::Reads;
-use crate::net::connections::Conns;
 use crate::net::connections::login::{Login, LoginError};
 use crate::net::security::Security;
 
@@ -155,7 +155,7 @@ impl Client {
 
     /// Whether the next reply is known, and the connection has room for it. Long replies stay here
     /// until the socket takes them, so that they count against their limits (Q4).
-    pub(crate) fn may_send(&self, conns: &Conns, token: usize) -> bool {
+    pub(crate) fn may_send(&self, conns: &dyn Sockets, token: usize) -> bool {
         let is_long = !self.parts.is_empty() || self.statement_lines > 0;
         self.has_reply() && conns.takes_replies(token) && (!is_long || conns.unread_bytes(token) == 0)
     }

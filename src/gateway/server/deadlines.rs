@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::base::types::{Reason, Time};
+use crate::gateway::server::Sockets;
 use crate::gateway::server::{Gateway, Requester};
 use crate::net::admin::findings::{Finding, Kind};
-use crate::net::connections::Conns;
 use crate::two_phase::{Input, Op, Outcome};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -33,7 +33,7 @@ fn timed_out(op: &Op) -> Outcome {
 impl Gateway {
     /// Answers the requests whose time is over. They keep their places until the coordinator is
     /// done with them.
-    pub(super) fn answer_overdue(&mut self, now: Time, conns: &mut Conns) {
+    pub(super) fn answer_overdue(&mut self, now: Time, conns: &mut dyn Sockets) {
         if now < self.progress.next_check {
             return;
         }
@@ -44,7 +44,7 @@ impl Gateway {
         let mut oldest = now;
         for (tag, pending) in self.pending.iter_mut() {
             // A client that does not read its statement holds its own requests up.
-            if pending.since < oldest && !self.io.coordinator.is_behind_others(tag) {
+            if pending.since < oldest && !self.coordinator.is_behind_others(tag) {
                 oldest = pending.since;
             }
             // A long pipeline may take a round for each request (O1).
@@ -69,7 +69,7 @@ impl Gateway {
             return;
         }
         log::warn!("gateway: gives up {} requests that have had no answer for {limit:?}", overdue.len());
-        self.io.coordinator.step(now, Input::GiveUp(tags), &mut self.out);
+        self.coordinator.step(now, Input::GiveUp(tags), &mut self.out);
         for (from, op, form) in overdue {
             self.deliver(now, conns, from, (&op, form), timed_out(&op));
         }

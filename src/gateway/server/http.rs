@@ -1,20 +1,21 @@
 //! Serves the clients of the HTTP API. Their requests pass the same logins, rights, limits and
-//! deadlines as those of Redis clients, and an error reply becomes a problem on its way out.
+//! deadlines as those of Redis clients, and a failure becomes a problem on its way out.
 
 use crate::base::types::Time;
 use crate::gateway::api::decoder::Message;
 use crate::gateway::api::exchange::{Exchange, Step};
 use crate::gateway::api::head::{Authorization, Head};
 use crate::gateway::api::problem::Problem;
-use crate::gateway::api::response::Status;
 use crate::gateway::api::{self, guards};
+use crate::gateway::failure::{Code, Failure};
 use crate::gateway::resp::command::Credentials;
-use crate::gateway::resp::{Reply, outcome};
+use crate::gateway::results::{Fetched, Success, Written};
+use crate::gateway::server::Sockets;
 use crate::gateway::server::client::Client;
 use crate::gateway::server::{Form, Gateway, RequestId};
 use crate::net::connections::login::{Login, LoginError, Visitor};
-use crate::net::connections::{Conns, refusals};
-use crate::two_phase::{Op, Outcome};
+use crate::net::connections::refusals;
+use crate::two_phase::Op;
 
 /// Further event streams are refused before they begin. One that has begun keeps its place.
 const MAX_EVENT_STREAMS: usize = 1024;
@@ -31,28 +32,18 @@ pub(super) struct HttpState {
 }
 
 impl HttpState {
-    /// The step for an outcome, unless its error reply says all that there is to say.
-    pub(super) fn conclude(&mut self, outcome: &Outcome) -> Option<Step> {
-        Some(match outcome {
-            Outcome::Stamped(stamp) => self.exchange.take_stamp(*stamp, false),
-            Outcome::Repeated(stamp) => self.exchange.take_stamp(*stamp, true),
-            Outcome::Account(info) => self.exchange.take_account(info),
-            Outcome::Unsupported if let Some(step) = self.exchange.write_for_older_rules() => step,
-            // Its code is that of a mistake, but it passes with the upgrade.
-            Outcome::Unsupported => {
-                Step::Refuse(problem_of(&outcome::unsupported()).with_status(Status::Unavailable))
+    /// The step that follows the result of a write, or of a read of an account.
+    pub(super) fn conclude(&mut self, result: Result<Success, Failure>) -> Step {
+        match result {
+            Ok(Success::Write(Written::Stamped { stamp, is_repeated })) => {
+                self.exchange.take_stamp(stamp, is_repeated)
             }
-            _ => return None,
-        })
+            Ok(Success::Read(Fetched::Account(info))) => self.exchange.take_account(&info),
+            Ok(other) => unreachable!("no route asks for {other:?}"),
+            Err(Failure::Unsupported) if let Some(step) = self.exchange.write_for_older_rules() => step,
+            Err(failure) => Step::Refuse(failure.into()),
+        }
     }
-}
-
-/// Translates a reply that the shared path has given in place of a result.
-pub(super) fn problem_of(reply: &Reply) -> Problem {
-    let Reply::Error(text) = reply else {
-        unreachable!("an exchange encodes its own results, and got {reply:?}")
-    };
-    Problem::from_reply(text)
 }
 
 impl Client {
@@ -72,7 +63,13 @@ impl Client {
 
 impl Gateway {
     /// Handles a request, or the problem that ends its connection.
-    pub(crate) fn http_request(&mut self, now: Time, conns: &mut Conns, token: usize, request: api::Request) {
+    pub(crate) fn http_request(
+        &mut self,
+        now: Time,
+        conns: &mut dyn Sockets,
+        token: usize,
+        request: api::Request,
+    ) {
         let Visitor { remote, login, .. } = conns.visitor(token);
         let client = self.clients.entry(token).or_insert_with(|| {
             self.connected += 1;
@@ -121,7 +118,7 @@ impl Gateway {
                 client.logged_in = None;
                 client.http_state().waiting = Some(message);
                 if let Some(refusal) = self.log_in(from, credentials, None) {
-                    self.refuse_http(from.token, problem_of(&refusal));
+                    self.refuse_http(from.token, refusal.into());
                 }
             }
         }
@@ -140,18 +137,15 @@ impl Gateway {
         client.login = login;
         let exchange = &mut client.http_state().exchange;
         let step = exchange.begin(message);
-        let later = exchange.later_write().cloned();
+
         if exchange.is_for_events() && self.count_event_streams() > MAX_EVENT_STREAMS {
             self.served.refused += 1;
             let detail = format!(
                 "this server has {MAX_EVENT_STREAMS} event streams; use another one, or try again later"
             );
-            return self.refuse_http(from.token, Problem::busy(detail));
+            return self.refuse_http(from.token, Problem::coded(Code::Busy, detail));
         }
-        match later.and_then(|request| self.forbid(from.token, &Op::ledger(request))) {
-            Some(refusal) => self.refuse_http(from.token, problem_of(&refusal)),
-            None => self.take_step(now, from, step),
-        }
+        self.take_step(now, from, step);
     }
 
     fn count_event_streams(&self) -> usize {
@@ -174,12 +168,12 @@ impl Gateway {
             Step::Refuse(problem) => return self.refuse_http(from.token, problem),
         };
         if let Some(refusal) = refusal {
-            self.refuse_http(from.token, problem_of(&refusal));
+            self.refuse_http(from.token, refusal.into());
         }
     }
 
     pub(super) fn refuse_http(&mut self, token: usize, problem: Problem) {
-        self.errors.count_word(problem.code());
+        self.errors.count(problem.code());
         let client = self.clients.entry(token).or_default();
 
         let response = client.http_state().exchange.refuse(problem);
@@ -198,16 +192,14 @@ impl Gateway {
 
 /// Returns the login of the connection itself, unless the request may not reach the bank at all.
 fn admit(
-    conns: &Conns,
+    conns: &dyn Sockets,
     token: usize,
     head: &Head,
     login: Result<Login, LoginError>,
 ) -> Result<Login, Problem> {
     let login = login.map_err(Problem::forbidden)?;
     guards::check_origin(head)?;
-    if !conns.is_encrypted(token) {
-        guards::check_host(head.host(), conns.context.host_names())?;
-    }
+    conns.check_host(token, head.host())?;
     Ok(login)
 }
 

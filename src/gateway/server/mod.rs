@@ -6,44 +6,49 @@
 //! after the reply *unknown*. Without an id, a repeated transfer is a new transfer. With an id it
 //! is the same one, at any server.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mio::Waker;
-use mio::event::Event;
 
 use crate::bank::command::Intent;
 use crate::base::clock::uptime;
-use crate::base::config::{Settings, Topology};
+use crate::base::config::{Limits, Settings, Topology};
 use crate::base::hash::DenseMap;
 use crate::base::metrics::Served;
-use crate::base::types::{AccountId, NodeId, Time};
+use crate::base::types::{AccountId, Reason, Time};
+use crate::gateway::failure::ErrorCounts;
+use crate::gateway::failure::{Code, Failure};
 use crate::gateway::passwords::Passwords;
 use crate::gateway::resp::transaction::Step;
-use crate::gateway::resp::{self, Command, ErrorCounts, Reply};
+use crate::gateway::resp::{self, Command, Reply};
+use crate::gateway::results::{self};
 use crate::ledger::grammar;
 use crate::ledger::grammar::numbered::Numbered;
 use crate::net::admin::failures::Failures;
-use crate::net::connections::coordinator_io::{CoordinatorIo, Refusals};
+use crate::net::connections::Context;
+use crate::net::connections::coordinator_io::{self, Links};
 use crate::net::connections::login::Visitor;
 use crate::net::connections::tagged::Tagged;
-use crate::net::connections::{Conns, Endpoints, Item, Role};
 use crate::net::security::Security;
 use crate::shard::Shard;
 use crate::two_phase::{Coordinator, Detail, Input, Op, Outcome, Output, PipelineId, PipelineMode};
 
 mod access;
+mod budget;
 mod calls;
 mod client;
 mod deadlines;
 mod http;
 mod info;
+mod own_failures;
 mod program_quotas;
 mod reads;
 mod replies;
 mod sequences;
+mod sockets;
 mod timing;
 
+pub(crate) use budget::Budget;
 use calls::Stamps;
 use client::Client;
 use deadlines::Progress;
@@ -51,16 +56,11 @@ use info::Load;
 use program_quotas::Programs;
 use reads::Questions;
 use sequences::Sequences;
+pub(crate) use sockets::Sockets;
 use timing::Timing;
 
-/// The maximum number of transfers and reads in progress, over all connections. Above it, a
-/// connection is not read until some of its own requests are answered.
-const IN_FLIGHT: usize = 16 * 1024;
 /// Requests that each connection may have in progress, whatever the others do.
 const GRANTED: usize = 16;
-/// The number of requests in progress above which further ones are refused with `BUSY`. It is
-/// higher than [`IN_FLIGHT`], because many connections may use their share in the same turn.
-const MAX_PENDING: usize = 2 * IN_FLIGHT;
 /// Requests for statements in progress, over all connections. Servers read one after the other.
 const STATEMENTS: usize = 1024;
 /// Lines of statements that all connections may have asked for and not received, beyond one
@@ -80,12 +80,6 @@ fn names_bytes(op: &Op) -> usize {
         }
         op => size_of_val(op.transfers()),
     }
-}
-
-/// How many requests each connection may have in progress while all connections together have
-/// `all`: as many as are still free, so that busy clients leave room for each other.
-fn allowance(all: usize) -> usize {
-    IN_FLIGHT.saturating_sub(all).max(GRANTED)
 }
 
 /// One request of one connection.
@@ -143,8 +137,9 @@ enum Form {
 
 /// The coordinator inside a server, and the clients that use it.
 pub(crate) struct Gateway {
-    io: CoordinatorIo,
+    coordinator: Coordinator,
     settings: Settings,
+    budget: Budget,
     clients: DenseMap<usize, Client>,
     /// The requests that the coordinator is executing, by tag.
     pending: Tagged<Pending>,
@@ -165,7 +160,7 @@ pub(crate) struct Gateway {
     ready: Vec<usize>,
     /// Such connections whose clients have to read earlier replies first.
     unread: Vec<usize>,
-    rejections: Refusals,
+
     security: Option<Arc<Security>>,
     passwords: Passwords,
     /// No more requests are accepted.
@@ -183,33 +178,38 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    /// `conns` carries the connections that the gateway itself dials. `waker` wakes the server's
-    /// loop.
-    pub(crate) fn new(conns: Conns, waker: Arc<Waker>, settings: Settings, now: Time) -> Gateway {
-        let topology = conns.context.topology;
+    /// `waker` wakes the server's loop when a password is checked.
+    pub(crate) fn new(
+        context: &Context,
+        settings: Settings,
+        waker: Option<Arc<Waker>>,
+        now: Time,
+    ) -> Gateway {
+        let topology = context.topology;
         let coordinator =
-            Coordinator::hosted(topology, settings.timeouts, now).with_roster(conns.context.roster(), now);
+            Coordinator::hosted(topology, settings.timeouts, now).with_roster(context.roster(), now);
         Gateway {
-            security: conns.context.security().cloned(),
+            security: context.security().cloned(),
             passwords: Passwords::new(waker),
+            budget: Budget::default(),
             is_dismissed: false,
             leads: false,
             programs: Programs::default(),
             sequences: Sequences::default(),
             stamps: Stamps::default(),
             progress: Progress::default(),
-            io: CoordinatorIo { conns, coordinator },
+            coordinator,
             settings,
             clients: DenseMap::default(),
             pending: Tagged::new(),
             statements: 0,
             names_bytes: 0,
-            questions: Questions::default(),
+            questions: Questions::within(Budget::default()),
             reading: Vec::new(),
             out: Output::default(),
             ready: Vec::new(),
             unread: Vec::new(),
-            rejections: Refusals::default(),
+
             topology,
             served: Served::default(),
             errors: ErrorCounts::default(),
@@ -224,7 +224,7 @@ impl Gateway {
         Served {
             connections: self.clients.len() as u64,
             under_way: self.pending.len() as u64,
-            repeated: self.io.coordinator.repetitions(),
+            repeated: self.coordinator.repetitions(),
             ..self.served
         }
     }
@@ -234,17 +234,22 @@ impl Gateway {
         self.errors
     }
 
-    /// Handles an event for one of the gateway's own connections.
-    pub(crate) fn wake(&mut self, event: &Event) {
-        self.io.conns.wake(event);
+    /// Gives the gateway small limits, so that the simulator reaches them.
+    pub(crate) fn with_limits(self, budget: Budget, limits: Limits) -> Gateway {
+        let questions = Questions::within(budget);
+        Gateway { budget, questions, coordinator: self.coordinator.with_limits(limits), ..self }
+    }
+
+    /// Handles the response of a server, or a change of the connection to it.
+    pub(crate) fn receive(&mut self, now: Time, input: Input) {
+        self.coordinator.step(now, input, &mut self.out);
     }
 
     /// Whether there is work that waits for no event.
-    pub(crate) fn has_more(&self, conns: &Conns) -> bool {
+    pub(crate) fn has_more(&self, conns: &dyn Sockets) -> bool {
         let may_send =
             |token: &usize| self.clients.get(token).is_some_and(|client| client.may_send(conns, *token));
-        self.io.conns.has_more()
-            || self.unread.iter().any(may_send)
+        self.unread.iter().any(may_send)
             || !self.ready.is_empty()
             || !self.reading.is_empty()
             || !self.out.answers.is_empty()
@@ -252,12 +257,7 @@ impl Gateway {
 
     /// When the next turn is due if no event arrives.
     pub(crate) fn next_deadline(&self) -> Option<Time> {
-        self.io.coordinator.next_deadline()
-    }
-
-    /// Bytes received and sent on the gateway's own connections.
-    pub(crate) fn bytes(&self) -> (u64, u64) {
-        self.io.conns.bytes()
+        self.coordinator.next_deadline()
     }
 
     /// Accepts no more requests. Each connection closes after the replies to its earlier requests.
@@ -280,29 +280,15 @@ impl Gateway {
         self.clients
             .remove(&token)
             .into_iter()
-            .for_each(|client| client.reads.abandon(&mut self.io.coordinator));
+            .for_each(|client| client.reads.abandon(&mut self.coordinator));
         self.programs.disconnected(token);
-    }
-
-    /// Dials these addresses from now on.
-    pub(crate) fn move_to(&mut self, now: Time, addresses: &BTreeMap<NodeId, Endpoints>) {
-        let mut closed = Vec::new();
-        self.io.conns.move_to(addresses, &mut closed);
-        for item in closed {
-            self.io.take(now, item, &mut self.out);
-        }
     }
 
     /// Drops all clients, because an operator disconnects the server. Their requests stay
     /// unanswered.
-    pub(crate) fn cut_off(&mut self, now: Time) {
-        std::mem::take(&mut self.clients)
-            .into_values()
-            .for_each(|client| client.reads.abandon(&mut self.io.coordinator));
-        let mut closed = Vec::new();
-        self.io.conns.close_all(&mut closed);
-        for item in closed {
-            self.io.take(now, item, &mut self.out);
+    pub(crate) fn cut_off(&mut self) {
+        for client in std::mem::take(&mut self.clients).into_values() {
+            client.reads.abandon(&mut self.coordinator);
         }
     }
 
@@ -322,28 +308,37 @@ impl Gateway {
         let login = client.present_login(self.security.as_deref(), login);
         self.requests += 1;
         let from = RequestId { token, number: client.next_number() };
-        let reply = match (request, login) {
+        let result = match (request, login) {
             (Err(e), _) => {
                 client.is_closing = true;
-                Some(e.into())
+                Some(Err(e.into()))
             }
             (_, Err(why)) => {
                 client.is_closing = true;
-                Some(Reply::Error(format!("ERR {why}")))
+                Some(Err(Failure::new(Code::Err, why)))
             }
             (Ok(request), Ok(login)) => match Gateway::bar(&login, &request) {
                 None => {
                     client.login = login;
                     self.follow(now, from, request, shard)
                 }
-                refusal => refusal,
+                Some(refusal) => Some(Err(refusal)),
             },
         };
-        if let Some(reply) = &reply {
-            self.errors.count(reply);
+        if result.is_some() {
             self.ready.push(token);
         }
+        let reply = result.map(|result| self.encode(result));
         self.clients.entry(token).or_default().queue(reply);
+    }
+
+    /// Turns a failure into its reply, and counts it.
+    #[inline]
+    fn encode(&mut self, result: Result<Reply, Failure>) -> Reply {
+        result.unwrap_or_else(|failure| {
+            self.errors.count(failure.code());
+            failure.into()
+        })
     }
 
     /// Returns the reply to a request, or `None` if it follows later.
@@ -352,19 +347,20 @@ impl Gateway {
         &mut self,
         now: Time,
         from: RequestId,
-        request: Result<Command, Reply>,
+        request: Result<Command, Failure>,
         shard: &Shard,
-    ) -> Option<Reply> {
+    ) -> Option<Result<Reply, Failure>> {
         let client = self.clients.entry(from.token).or_default();
         match (client.transaction.step(&request), request) {
-            (Step::Answer(reply), _) | (Step::Single, Err(reply)) => Some(reply),
+            (Step::Answer(result), _) => Some(result),
+            (Step::Single, Err(failure)) => Some(Err(failure)),
             // The most frequent request is spared the moves of the general path.
             (Step::Single, Ok(Command::Ledger(grammar::Command::Write(request)))) => {
-                self.submit(now, from, Op::ledger(request), Form::One)
+                self.submit(now, from, Op::ledger(request), Form::One).map(Err)
             }
             (Step::Single, Ok(command)) => self.carry_out(now, from, command, shard),
             (Step::Transaction { id: None, key: None, .. }, _) if self.settings.require_id => {
-                Some(resp::outcome::id_required())
+                Some(Err(own_failures::id_required()))
             }
             (Step::Transaction { id, key, transfers }, _) => {
                 let transfers = transfers.into();
@@ -372,36 +368,43 @@ impl Gateway {
                     Some(key) => Op::Keyed { owner: None, key, transfers, intent: Intent::Pay },
                     None => Op::Transaction { id, transfers },
                 };
-                self.submit(now, from, op, Form::Each)
+                self.submit(now, from, op, Form::Each).map(Err)
             }
         }
     }
 
     /// Returns the reply, or `None` if the coordinator executes the request.
-    fn carry_out(&mut self, now: Time, from: RequestId, command: Command, shard: &Shard) -> Option<Reply> {
+    fn carry_out(
+        &mut self,
+        now: Time,
+        from: RequestId,
+        command: Command,
+        shard: &Shard,
+    ) -> Option<Result<Reply, Failure>> {
         match command {
             Command::Numbered(Numbered::Transfer { id: None, key: None, .. }) if self.settings.require_id => {
-                Some(resp::outcome::id_required())
+                Some(Err(own_failures::id_required()))
             }
             Command::Numbered(Numbered::History { account, count }) => {
-                self.submit_history(now, from, account, count)
+                self.submit_history(now, from, account, count).map(Err)
             }
             Command::Numbered(Numbered::Balance { account, local: true }) => self
                 .forbid(from.token, &Op::Read(account, Detail::Balance))
+                .map(Err)
                 .or_else(|| Some(replies::local_balance(account, shard))),
-            Command::Numbered(request) => self.submit(now, from, request.into(), Form::One),
-            Command::Ledger(grammar::Command::Read(read)) => self.queue_read(from, *read),
+            Command::Numbered(request) => self.submit(now, from, request.into(), Form::One).map(Err),
+            Command::Ledger(grammar::Command::Read(read)) => self.queue_read(from, *read).map(Err),
             Command::Ledger(command) => {
                 let form =
                     if matches!(command, grammar::Command::Account(_)) { Form::Each } else { Form::One };
-                self.submit(now, from, command.into(), form)
+                self.submit(now, from, command.into(), form).map(Err)
             }
-            Command::Session => self.submit(now, from, Op::Open, Form::One),
-            Command::Txn(id) => self.submit(now, from, Op::Lookup(id), Form::One),
-            Command::Auth(credentials) => self.log_in(from, credentials, None),
-            Command::Hello { credentials: Some(credentials), protocol, name } => {
-                self.log_in(from, credentials, Some(Command::Hello { credentials: None, protocol, name }))
-            }
+            Command::Session => self.submit(now, from, Op::Open, Form::One).map(Err),
+            Command::Txn(id) => self.submit(now, from, Op::Lookup(id), Form::One).map(Err),
+            Command::Auth(credentials) => self.log_in(from, credentials, None).map(Err),
+            Command::Hello { credentials: Some(credentials), protocol, name } => self
+                .log_in(from, credentials, Some(Command::Hello { credentials: None, protocol, name }))
+                .map(Err),
             Command::Info(sections) => {
                 let load = Load {
                     uptime: uptime(now),
@@ -410,28 +413,28 @@ impl Gateway {
                     connected: self.connected,
                     requests: self.requests,
                 };
-                Some(Reply::Bulk(info::text(&sections, shard, &load).into_bytes()))
+                Some(Ok(Reply::Bulk(info::text(&sections, shard, &load).into_bytes())))
             }
             Command::ConfigGet(patterns) => {
-                Some(resp::parameters::matching(&patterns, &info::parameters(&self.settings)))
+                Some(Ok(resp::parameters::matching(&patterns, &info::parameters(&self.settings))))
             }
             command => {
                 let (token, client) = (from.token, self.clients.entry(from.token).or_default());
-                Some(client.answer_locally(token, command))
+                Some(Ok(client.answer_locally(token, command)))
             }
         }
     }
 
-    /// Passes an operation to the coordinator, or returns the reply that refuses it.
-    fn submit(&mut self, now: Time, from: RequestId, mut op: Op, form: Form) -> Option<Reply> {
+    /// Passes an operation to the coordinator, or returns the failure that refuses it.
+    fn submit(&mut self, now: Time, from: RequestId, mut op: Op, form: Form) -> Option<Failure> {
         if let Some(refusal) = self.forbid(from.token, &op) {
             return Some(refusal);
         }
         let has_room = self.has_room_for_names(&op);
         let client = self.clients.entry(from.token).or_default();
-        if client.under_way >= GRANTED && self.pending.len() >= MAX_PENDING || !has_room {
+        if self.budget.refuses(client.under_way, self.pending.len()) || !has_room {
             self.served.refused += 1;
-            return Some(resp::outcome::overloaded(op.id()));
+            return Some(Failure::Overloaded(op.id()));
         }
         client.under_way += 1;
         client.login.sign(&mut op);
@@ -446,12 +449,12 @@ impl Gateway {
         from: RequestId,
         account: AccountId,
         count: u32,
-    ) -> Option<Reply> {
+    ) -> Option<Failure> {
         let is_full = self.statements >= STATEMENTS || self.has_unread_statements(from.token);
         let client = self.clients.entry(from.token).or_default();
         if is_full || !client.expects(count, self.statements >= STATEMENTS / 2) {
             self.served.refused += 1;
-            return Some(resp::outcome::overloaded(None));
+            return Some(Failure::Overloaded(None));
         }
         self.submit(now, from, Op::Statement(account, count), Form::One)
     }
@@ -472,10 +475,10 @@ impl Gateway {
     fn begin(&mut self, now: Time, from: Requester, op: Op, form: Form) {
         self.statements += usize::from(matches!(op, Op::Statement(..)));
         let (timing, names_bytes) =
-            (Timing::of(&self.topology, self.io.coordinator.map(), &op), names_bytes(&op));
+            (Timing::of(&self.topology, self.coordinator.map(), &op), names_bytes(&op));
         self.names_bytes += names_bytes;
         self.questions.count_of(&op).into_iter().for_each(|count| *count += 1);
-        let (tag, coordinator) = (self.pending.next_tag(), &mut self.io.coordinator);
+        let (tag, coordinator) = (self.pending.next_tag(), &mut self.coordinator);
         let pipeline = match from {
             Requester::Resp(request) => Some(request.pipeline()),
             Requester::Sequence { pipeline, .. } => Some(pipeline),
@@ -498,38 +501,57 @@ impl Gateway {
         self.pending.insert(Pending { from, op, form, since: now, timing, names_bytes });
     }
 
-    fn answer(&mut self, token: usize, number: u64, reply: Reply) {
-        let client = self.clients.get_mut(&token);
-        if client.as_ref().is_some_and(|client| client.http.is_some()) {
-            return self.refuse_http(token, http::problem_of(&reply));
-        }
-        self.errors.count(&reply);
-        if client.is_some_and(|client| client.answer(number, reply)) {
+    fn answer(&mut self, token: usize, number: u64, result: Result<Reply, Failure>) {
+        let is_http = self.clients.get(&token).is_some_and(|client| client.http.is_some());
+        let reply = match result {
+            Err(failure) if is_http => return self.refuse_http(token, failure.into()),
+            result => self.encode(result),
+        };
+        if self.clients.get_mut(&token).is_some_and(|client| client.answer(number, reply)) {
             self.ready.push(token);
         }
     }
 
-    /// Handles the answers of servers, and passes replies to `conns`, which has the connections of
-    /// clients. Returns the connections to close once these replies are sent.
-    pub(crate) fn turn(&mut self, now: Time, conns: &mut Conns, shard: &Shard) -> Vec<usize> {
-        self.leads = shard.replica().is_leader();
-        self.io.coordinator.learn(shard.bank().ledger().map().cuts());
-        self.finish_logins(now, conns, shard);
-        self.ask_questions(now, conns);
-        let mut received: Vec<Item> = Vec::new();
-        self.io.conns.dial_resolved(now);
-        self.io.conns.receive(now, &mut received);
-        for item in received.drain(..) {
-            let role = item.role;
-            if let Some(why) = self.io.take(now, item, &mut self.out)
-                && let Role::Dialled(from) = role
-                && self.rejections.is_news(from, &why)
-            {
-                log::error!("gateway: {why}");
+    /// Answers a request in RESP with the outcome of its operation, or continues one in HTTP.
+    #[inline(always)]
+    fn conclude(&mut self, now: Time, from: RequestId, op: &Op, form: Form, outcome: Outcome) {
+        let obstacle = self.obstacle(now, op, &outcome);
+        let result = results::of_any(op, outcome, obstacle);
+        match self.clients.get_mut(&from.token).and_then(|client| client.http.as_mut()) {
+            Some(http) => {
+                let step = http.conclude(result);
+                self.take_step(now, from, step);
+            }
+            None => {
+                let reply = result.and_then(|success| replies::of_success(op, form, success));
+                self.answer(from.token, from.number, reply);
             }
         }
+    }
+
+    /// The reason why a shard cannot answer, if the outcome is unknown and the reason is known.
+    #[inline]
+    fn obstacle(&self, now: Time, op: &Op, outcome: &Outcome) -> Option<Reason> {
+        if matches!(outcome, Outcome::Unknown) { self.coordinator.trouble(now, op) } else { None }
+    }
+
+    /// Sends requests to servers through `links`, and replies to clients through `conns`. Returns
+    /// the connections to close once these replies are sent.
+    pub(crate) fn turn(
+        &mut self,
+        now: Time,
+        conns: &mut dyn Sockets,
+        links: &mut dyn Links,
+        shard: &Shard,
+    ) -> Vec<usize> {
+        self.leads = shard.replica().is_leader();
+        self.coordinator.learn(shard.bank().ledger().map().cuts());
+        self.finish_logins(now, conns, shard);
+        self.ask_questions(now, conns);
+
         loop {
-            let mut answers = self.io.end_turn(now, &mut self.out);
+            let mut answers =
+                coordinator_io::end_turn(now, &mut self.coordinator, links, &mut self.out, |_, _| {});
             if answers.is_empty() && self.out.answers.is_empty() {
                 self.out.reuse(answers);
                 break;
@@ -557,12 +579,9 @@ impl Gateway {
         }
         self.answer_overdue(now, conns);
         self.stamps.send(conns);
-        self.io.conns.flush(&mut received);
-        for item in received {
-            self.io.take(now, item, &mut self.out);
-        }
+
         let leaving = self.release(now, conns);
-        conns.set_pipeline(allowance(self.pending.len()));
+        conns.set_pipeline(self.budget.allowance(self.pending.len()));
         leaving
     }
 
@@ -571,7 +590,7 @@ impl Gateway {
     fn deliver(
         &mut self,
         now: Time,
-        conns: &mut Conns,
+        conns: &mut dyn Sockets,
         to: Requester,
         (op, form): (&Op, Form),
         outcome: Outcome,
@@ -579,15 +598,10 @@ impl Gateway {
         self.failures.count(op, &outcome);
         match to {
             Requester::Resp(from) | Requester::Http(from) => {
-                let RequestId { token, number } = from;
-                if let Some(client) = self.clients.get_mut(&token) {
+                if let Some(client) = self.clients.get_mut(&from.token) {
                     client.under_way -= 1;
-                    if let Some(step) = client.http.as_mut().and_then(|http| http.conclude(&outcome)) {
-                        return self.take_step(now, from, step);
-                    }
                 }
-                let reply = replies::to_outcome(&self.io.coordinator, now, op, form, outcome);
-                self.answer(token, number, reply);
+                self.conclude(now, from, op, form, outcome);
             }
             Requester::Reader(from) => self.take_reading(now, conns, from, op, outcome),
             Requester::Program { token, tag } => self.answer_call(now, conns, (token, tag), (op, outcome)),
@@ -599,7 +613,7 @@ impl Gateway {
     }
 
     /// Sends each reply that has no missing reply before it.
-    fn release(&mut self, now: Time, conns: &mut Conns) -> Vec<usize> {
+    fn release(&mut self, now: Time, conns: &mut dyn Sockets) -> Vec<usize> {
         let mut leaving = Vec::new();
         let mut ready = std::mem::take(&mut self.ready);
         ready.append(&mut self.unread);
@@ -625,34 +639,5 @@ impl Gateway {
             }
         }
         leaving
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn admits(own: usize, all: usize) -> bool {
-        own < allowance(all)
-    }
-
-    /// Without a fair share, four busy connections keep all others out.
-    #[test]
-    fn a_connection_gets_in_whatever_the_others_ask_for() {
-        let mut under_way = [0_usize; 200];
-        for _ in 0..IN_FLIGHT {
-            for i in 0..100 {
-                let all = under_way.iter().sum();
-                under_way[i] += usize::from(admits(under_way[i], all));
-            }
-            if under_way[..100].iter().all(|own| !admits(*own, under_way.iter().sum())) {
-                break;
-            }
-        }
-        assert!(under_way[..100].iter().all(|own| (GRANTED..=IN_FLIGHT / 50).contains(own)), "{under_way:?}");
-        let all: usize = under_way.iter().sum();
-        assert!(all <= IN_FLIGHT + 100 * GRANTED, "{all}");
-        assert!(admits(GRANTED - 1, IN_FLIGHT) && admits(0, 10 * IN_FLIGHT), "for those who come later");
-        assert!(admits(4095, 4095) && !admits(GRANTED, IN_FLIGHT));
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::base::hash::DenseMap;
 use crate::gateway::server::reads::waits;
-use crate::gateway::server::{GRANTED, STATEMENTS, allowance};
+use crate::gateway::server::{GRANTED, STATEMENTS};
 use crate::two_phase::Op;
 
 #[derive(Clone, Copy, Default)]
@@ -25,12 +25,12 @@ pub(super) struct Programs {
 }
 
 impl Programs {
-    /// Whether a connection may have this operation in progress, besides its others. All clients
-    /// together have so many operations and requests for statements in progress.
-    pub(crate) fn may_begin(&self, token: usize, op: &Op, all: usize, statements: usize) -> bool {
+    /// Whether a connection may have this operation in progress, besides its others. It may have
+    /// `allowance` operations, and all clients together have `statements` requests for statements.
+    pub(crate) fn may_begin(&self, token: usize, op: &Op, allowance: usize, statements: usize) -> bool {
         let own = self.open.get(&token).copied().unwrap_or_default();
         let has_turn = !matches!(op, Op::Statement(..)) || statements < STATEMENTS;
-        own.all < allowance(all) && has_turn && (!is_long(op) || own.long < GRANTED)
+        own.all < allowance && has_turn && (!is_long(op) || own.long < GRANTED)
     }
 
     pub(crate) fn begun(&mut self, token: usize, op: &Op) {
@@ -64,6 +64,7 @@ impl Programs {
 mod tests {
     use super::*;
     use crate::base::types::AccountId;
+    use crate::gateway::server::Budget;
     use crate::ledger::{Query, Selection};
     use crate::two_phase::Detail;
 
@@ -72,12 +73,12 @@ mod tests {
         let op = Op::Query(Query::Stream { selection: Selection::ALL, wait_ms: 1000 }.into());
         let mut programs = Programs::default();
         for _ in 0..GRANTED {
-            assert!(programs.may_begin(1, &op, 0, STATEMENTS));
+            assert!(programs.may_begin(1, &op, Budget::default().allowance(0), STATEMENTS));
             programs.begun(1, &op);
         }
-        assert!(!programs.may_begin(1, &op, 0, 0) && !programs.wait());
+        assert!(!programs.may_begin(1, &op, Budget::default().allowance(0), 0) && !programs.wait());
         programs.ended(1, &op);
-        assert!(programs.may_begin(1, &op, 0, 0) && !programs.wait());
+        assert!(programs.may_begin(1, &op, Budget::default().allowance(0), 0) && !programs.wait());
     }
 
     /// Somebody who may only read asks as often as possible, and connects again and again.
@@ -86,11 +87,11 @@ mod tests {
         let (read, statement) = (Op::Read(AccountId(1), Detail::Balance), Op::Statement(AccountId(1), 1000));
         let (mut programs, mut all, mut statements) = (Programs::default(), 0, 0);
         for token in 1..=50 {
-            while programs.may_begin(token, &statement, all, statements) {
+            while programs.may_begin(token, &statement, Budget::default().allowance(all), statements) {
                 programs.begun(token, &statement);
                 (all, statements) = (all + 1, statements + 1);
             }
-            while programs.may_begin(token, &read, all, statements) {
+            while programs.may_begin(token, &read, Budget::default().allowance(all), statements) {
                 programs.begun(token, &read);
                 all += 1;
             }
@@ -98,12 +99,14 @@ mod tests {
         }
         assert_eq!(statements, 50 * GRANTED);
         for _ in 0..GRANTED {
-            assert!(programs.may_begin(99, &read, all, statements));
-            assert!(programs.may_begin(99, &statement, all, statements));
+            assert!(programs.may_begin(99, &read, Budget::default().allowance(all), statements));
+            assert!(programs.may_begin(99, &statement, Budget::default().allowance(all), statements));
             programs.begun(99, &statement);
         }
-        assert!(!programs.may_begin(99, &read, all, statements));
+        assert!(!programs.may_begin(99, &read, Budget::default().allowance(all), statements));
         programs.ended(99, &statement);
-        assert!(programs.may_begin(99, &read, all, statements) && programs.wait());
+        assert!(
+            programs.may_begin(99, &read, Budget::default().allowance(all), statements) && programs.wait()
+        );
     }
 }

@@ -5,7 +5,8 @@
 //! a place in the pipeline, so that it misses the writes behind it (O1). A blocked `XREAD` is a
 //! series of short waits, between which the gateway looks at its client again.
 //!
-//! `REVERSE` is such a read that ends with a write, and keeps its place until that is answered.
+//! A read may end with a [write](FollowUp), as `REVERSE` does. It keeps its place until that is
+//! answered.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,14 +14,20 @@ use std::time::Duration;
 
 use crate::base::types::Time;
 use crate::gateway::api::exchange::Step;
+use crate::gateway::failure::{Code, Failure};
+use crate::gateway::resp::Reply;
 use crate::gateway::resp::reading::{self, Listing};
-use crate::gateway::resp::{Reply, outcome};
+use crate::gateway::results::{self, Fetched};
+use crate::gateway::server::Budget;
+use crate::gateway::server::Sockets;
 use crate::gateway::server::client::Client;
-use crate::gateway::server::{Form, Gateway, RequestId, Requester, replies};
+use crate::gateway::server::own_failures;
+use crate::gateway::server::{Form, Gateway, RequestId, Requester};
+use crate::ledger::follow_up::FollowUp;
 use crate::ledger::read::Read;
-use crate::ledger::{Cause, Query, Reading, Request, Unread};
+use crate::ledger::{Query, Reading, Request, Unread};
 use crate::net::connections::login::{Login, LoginError};
-use crate::net::connections::{Conns, refusals};
+use crate::net::connections::refusals;
 use crate::two_phase::{Coordinator, Op, Outcome, Place};
 
 /// The accounts in the reads that wait on one connection, at most.
@@ -32,18 +39,20 @@ const MAX_LISTED_BYTES: usize = 256 * 1024 * 1024;
 /// The questions that are in progress, over all connections and programs. Those that wait for an
 /// entry have places of their own, so that consumers keep no statement out. So have those about
 /// single accounts, which may wait for a lock (Q3).
-#[derive(Default)]
 pub(super) struct Questions {
+    max_prompt: usize,
     prompt: usize,
     waiting: usize,
     of_accounts: usize,
 }
 
 impl Questions {
-    /// Each may hold a page of every shard.
-    const MAX_PROMPT: usize = 256;
     const MAX_WAITING: usize = 1024;
     const MAX_OF_ACCOUNTS: usize = 4096;
+
+    pub(super) fn within(budget: Budget) -> Questions {
+        Questions { max_prompt: budget.prompt_questions, prompt: 0, waiting: 0, of_accounts: 0 }
+    }
 
     /// The number of questions of this kind, if the operation is one.
     pub(super) fn count_of(&mut self, op: &Op) -> Option<&mut usize> {
@@ -58,7 +67,7 @@ impl Questions {
         match op {
             Op::Query(query) if query.accounts().is_some() => self.of_accounts < Questions::MAX_OF_ACCOUNTS,
             Op::Query(_) if waits(op) => self.waiting < Questions::MAX_WAITING,
-            Op::Query(_) => self.prompt < Questions::MAX_PROMPT,
+            Op::Query(_) => self.prompt < self.max_prompt,
             _ => true,
         }
     }
@@ -90,7 +99,7 @@ struct Job {
     /// Whether the coordinator has a question of it.
     is_asking: bool,
     /// `None` if it or an earlier read may block. That read might wait for a later request of its
-    /// own connection. A reversal always has one.
+    /// own connection. A read that ends with a write always has one.
     place: Option<Place>,
 }
 
@@ -106,10 +115,10 @@ impl Reads {
         self.jobs.front().is_some_and(|job| job.number == number && !job.is_asking)
     }
 
-    /// Frees the places of a connection that has closed. Its reversals are dropped, so the requests
-    /// behind them must not run.
+    /// Frees the places of a connection that has closed. The writes of its reads are dropped, so
+    /// the requests behind them must not run.
     pub(super) fn abandon(self, coordinator: &mut Coordinator) {
-        if let Some(place) = self.jobs.iter().find_map(|job| job.read.reversal().and(job.place)) {
+        if let Some(place) = self.jobs.iter().find_map(|job| job.read.follow_up().and(job.place)) {
             coordinator.stop_pipeline(place);
         }
         self.jobs.into_iter().filter_map(|job| job.place).for_each(|place| coordinator.release(place));
@@ -137,8 +146,14 @@ impl Reads {
 }
 
 impl Gateway {
-    /// Accepts a read, or returns the reply that refuses it.
-    pub(super) fn queue_read(&mut self, from: RequestId, read: Read) -> Option<Reply> {
+    /// Accepts a read, or returns the failure that refuses it.
+    pub(super) fn queue_read(&mut self, from: RequestId, read: Read) -> Option<Failure> {
+        // The transfers of a reversal are not known yet, so its rights are checked later.
+        if let Some(FollowUp::Post(posting)) = read.follow_up()
+            && let Some(refusal) = self.forbid(from.token, &Op::ledger(posting.request.clone()))
+        {
+            return Some(refusal);
+        }
         let op = Op::Query(Arc::new(read.query().clone()));
         if let Some(refusal) = self.forbid(from.token, &op) {
             return Some(refusal);
@@ -148,28 +163,28 @@ impl Gateway {
     }
 
     /// Like [`Gateway::queue_read`], for a login that may ask this.
-    pub(super) fn queue_read_as(&mut self, from: RequestId, read: Read, login: Login) -> Option<Reply> {
+    pub(super) fn queue_read_as(&mut self, from: RequestId, read: Read, login: Login) -> Option<Failure> {
         let op = Op::Query(Arc::new(read.query().clone()));
         let client = self.clients.entry(from.token).or_default();
         let job = Job { number: from.number, read, login, began: None, is_asking: false, place: None };
         if !client.reads.push(job) {
             self.served.refused += 1;
-            return Some(outcome::overloaded(None));
+            return Some(Failure::Overloaded(None));
         }
         let Reads { jobs, last_blocking, .. } = &mut client.reads;
         if jobs.back().is_some_and(|job| job.read.may_block()) {
             *last_blocking = Some(from.number);
         }
         let is_prompt = *last_blocking < jobs.front().map(|job| job.number);
-        if let Some(job) = jobs.back_mut().filter(|job| is_prompt || job.read.reversal().is_some()) {
-            job.place = Some(self.io.coordinator.reserve(from.pipeline(), &op));
+        if let Some(job) = jobs.back_mut().filter(|job| is_prompt || job.read.follow_up().is_some()) {
+            job.place = Some(self.coordinator.reserve(from.pipeline(), &op));
         }
         self.reading.push(from.token);
         None
     }
 
     /// Passes the next question of each read that is ready for one to the coordinator.
-    pub(super) fn ask_questions(&mut self, now: Time, conns: &Conns) {
+    pub(super) fn ask_questions(&mut self, now: Time, conns: &dyn Sockets) {
         for token in std::mem::take(&mut self.reading) {
             let Some(client) = self.clients.get_mut(&token).filter(|client| client.has_due_read()) else {
                 continue;
@@ -190,7 +205,7 @@ impl Gateway {
                 self.begin(now, from, op, Form::One);
             } else {
                 self.served.refused += 1;
-                self.end_read(token, outcome::overloaded(None));
+                self.end_read(token, Err(Failure::Overloaded(None)));
             }
         }
     }
@@ -199,7 +214,7 @@ impl Gateway {
     pub(super) fn take_reading(
         &mut self,
         now: Time,
-        conns: &Conns,
+        conns: &dyn Sockets,
         from @ RequestId { token, number }: RequestId,
         op: &Op,
         mut outcome: Outcome,
@@ -207,121 +222,124 @@ impl Gateway {
         let Some(client) = self.clients.get_mut(&token) else { return };
         let Some(job) = client.reads.jobs.front_mut().filter(|job| job.number == number) else { return };
         job.is_asking = false;
-        if let Some(step) = client.http.as_mut().and_then(|http| http.conclude(&outcome)) {
-            self.pop_read(token);
-            return self.take_step(now, from, step);
-        }
         if op.is_transaction() {
-            return self.end_reversal(now, token, op, outcome);
+            self.pop_read(token);
+            return self.conclude(now, from, op, Form::One, outcome);
         }
         let users = self.security.as_ref().and_then(|security| security.users().ok());
         if users.is_some_and(|users| job.login.is_outdated(&users)) {
             client.close();
-            let code = if client.http.is_some() { "NOPERM" } else { "ERR" };
-            return self.end_read(token, Reply::Error(format!("{code} {}", LoginError::Outdated)));
+            let code = if client.http.is_some() { Code::NoPerm } else { Code::Err };
+            return self.end_read(token, Err(Failure::new(code, LoginError::Outdated)));
         }
         job.login.redact(&mut outcome);
+        let is_leaving = client.is_closing || conns.has_hung_up(token);
         let is_consumer =
             job.read.may_block() || client.http.as_ref().is_some_and(|http| http.exchange.is_streaming());
-        let page = match outcome {
-            Outcome::Read(result) => match *result {
-                Ok(original) if let Some(reversal) = job.read.reversal() => match reversal.request(&original)
-                {
-                    Ok(request) => {
-                        job.is_asking = true;
-                        let login = job.login.clone();
-                        return self.begin_reversal(now, from, &login, request);
-                    }
-                    Err(why) => Err(outcome::irreversible(why)),
-                },
-                Ok(reading) if let Some(http) = &mut client.http => {
-                    let is_cut = matches!(&reading, Reading::Page(page) if page.is_cut);
-                    let step = match http.exchange.take_reading(&mut job.read, reading) {
-                        Some(Step::Stream(piece, _)) if client.is_closing || conns.has_hung_up(token) => {
-                            Some(http.exchange.end_stream(piece))
-                        }
-                        step => step,
-                    };
-                    return self.continue_exchange(now, conns, from, step, is_cut);
-                }
-                Ok(Reading::List(list)) => match job.read.collect(list) {
-                    Some(page) => Err(reading::list(&page)),
-                    None => return self.reading.push(token),
-                },
-                Ok(Reading::Page(page)) => Ok(page),
-                Ok(Reading::Balances(all)) => {
-                    Err(reading::balances(job.read.query().accounts().unwrap_or(&[]), &all))
-                }
-                Ok(Reading::Books(books)) if job.read.query().is_sum() => Err(reading::sums(&books)),
-                Ok(Reading::Books(books)) => Err(reading::books(&books)),
-                Ok(Reading::Accounts { .. } | Reading::Hidden | Reading::Partial(..)) => {
-                    unreachable!("no such question was asked")
-                }
-                // One entry wakes all consumers, and they are more than a shard's reader queues.
-                Err(Unread::Busy(_)) if is_consumer && !client.is_closing && !conns.has_hung_up(token) => {
-                    return self.reading.push(token);
-                }
-                Err(why) => Err(reading::unread(&why)),
-            },
-            Outcome::Unsupported => Err(outcome::unsupported()),
-            _ => Err(reading::unreached()),
-        };
-        let page = match page {
-            Ok(page) => page,
-            Err(reply) => return self.end_read(token, reply),
-        };
-        client.reads.listing.add(&page.entries);
-        match job.read.advance(&page) {
-            Err(why) => self.end_read(token, Reply::Error(format!("ERR {why}"))),
-            Ok(_) if self.lacks_room(conns, token, page.is_cut) => {
-                self.served.refused += 1;
-                self.end_read(token, outcome::overloaded(None));
+        let reading = match results::of_read(op, outcome).and_then(Fetched::into_reading) {
+            Ok(reading) => reading,
+            // One entry wakes all consumers, and they are more than a shard's reader queues.
+            Err(Failure::Unread(Unread::Busy(_))) if is_consumer && !is_leaving => {
+                return self.reading.push(token);
             }
-            Ok(true) => self.reading.push(token),
-            Ok(false) => self.send_listing(token),
+            Err(failure) => return self.end_read(token, Err(failure)),
+        };
+        if let Some(follow_up) = job.read.follow_up() {
+            let login = job.login.clone();
+            let request = results::next_write(follow_up, &reading);
+            if let Err(failure) = request.and_then(|request| self.begin_follow_up(now, from, &login, request))
+            {
+                self.end_read(token, Err(failure));
+            }
+        } else if let Some(http) = &mut client.http {
+            let is_cut = matches!(&reading, Reading::Page(page) if page.is_cut);
+            let step = match http.exchange.take_reading(&mut job.read, reading) {
+                Some(Step::Stream(piece, _)) if is_leaving => Some(http.exchange.end_stream(piece)),
+                step => step,
+            };
+            self.continue_exchange(now, conns, from, step, is_cut);
+        } else {
+            self.continue_reply(conns, token, reading);
         }
+    }
+
+    /// Ends a read for RESP with this answer, or else lets the read ask again.
+    fn continue_reply(&mut self, conns: &dyn Sockets, token: usize, answer: Reading) {
+        let Some(Client { reads, .. }) = self.clients.get_mut(&token) else { return };
+        let Some(Job { read, .. }) = reads.jobs.front_mut() else { return };
+        let reply = match answer {
+            Reading::Page(page) => {
+                reads.listing.add(&page.entries);
+                return match read.advance(&page) {
+                    Err(why) => self.end_read(token, Err(Failure::new(Code::Err, why))),
+                    Ok(_) if self.lacks_room(conns, token, page.is_cut) => {
+                        self.served.refused += 1;
+                        self.end_read(token, Err(Failure::Overloaded(None)));
+                    }
+                    Ok(true) => self.reading.push(token),
+                    Ok(false) => self.send_listing(token),
+                };
+            }
+            Reading::List(list) => match read.collect(list) {
+                Some(page) => reading::list(&page),
+                None => return self.reading.push(token),
+            },
+            Reading::Balances(all) => reading::balances(read.query().accounts().unwrap_or(&[]), &all),
+            Reading::Books(books) if read.query().is_sum() => reading::sums(&books),
+            Reading::Books(books) => reading::books(&books),
+            Reading::Accounts { .. } | Reading::Hidden | Reading::Partial(..) => {
+                unreachable!("no such question was asked")
+            }
+        };
+        self.end_read(token, Ok(reply));
     }
 
     /// Takes the step that ends a read for HTTP, or else lets the read ask again.
     fn continue_exchange(
         &mut self,
         now: Time,
-        conns: &Conns,
+        conns: &dyn Sockets,
         from: RequestId,
         step: Option<Step>,
         is_cut: bool,
     ) {
         if self.lacks_room(conns, from.token, is_cut) {
             self.served.refused += 1;
-            return self.end_read(from.token, outcome::overloaded(None));
+            return self.end_read(from.token, Err(Failure::Overloaded(None)));
         }
         let Some(step) = step else { return self.reading.push(from.token) };
         self.pop_read(from.token);
         self.take_step(now, from, step);
     }
 
-    /// Submits the transaction of a `REVERSE`, under the login with which that was accepted.
-    fn begin_reversal(&mut self, now: Time, from: RequestId, login: &Login, request: Request) {
+    /// Submits the write that follows a read, under the login with which that was accepted.
+    fn begin_follow_up(
+        &mut self,
+        now: Time,
+        from: RequestId,
+        login: &Login,
+        request: Request,
+    ) -> Result<(), Failure> {
+        let request = Arc::new(request);
+        let client = self.clients.entry(from.token).or_default();
+        if let Some(http) = &mut client.http {
+            http.exchange.follow_up(&request);
+        }
+        if let Some(job) = client.reads.jobs.front_mut() {
+            job.is_asking = true;
+        }
         let mut op = Op::ledger(request);
         if let Err(denied) = login.check(&op) {
             refusals::LOGINS.log(format_args!("refused {}: {denied}", login.name()));
-            return self.end_read(from.token, outcome::no_permission(&denied.to_string()));
+            return Err(Failure::Denied(denied.to_string()));
         }
         if !self.has_room_for_names(&op) {
             self.served.refused += 1;
-            return self.end_read(from.token, outcome::overloaded(None));
+            return Err(Failure::Overloaded(None));
         }
         login.sign(&mut op);
         self.begin(now, Requester::Reader(from), op, Form::One);
-    }
-
-    fn end_reversal(&mut self, now: Time, token: usize, op: &Op, outcome: Outcome) {
-        let reply = match outcome {
-            Outcome::Unknown => outcome::unknown_reversal(self.io.coordinator.trouble(now, op)),
-            Outcome::Declined(decline) if decline.cause == Cause::KeyReused => outcome::reversed_otherwise(),
-            outcome => replies::to_outcome(&self.io.coordinator, now, op, Form::One, outcome),
-        };
-        self.end_read(token, reply);
+        Ok(())
     }
 
     /// Ends all waits for entries, because the server stops.
@@ -330,16 +348,16 @@ impl Gateway {
         let blocked =
             self.clients.iter().filter(|(_, client)| client.reads.jobs.front().is_some_and(is_blocked));
         for token in blocked.map(|(token, _)| *token).collect::<Vec<_>>() {
-            self.end_read(token, reading::stopping());
+            self.end_read(token, Err(own_failures::stopping()));
         }
     }
 
     /// Whether a reply has to be refused, because it is long or its client does not read (Q4).
-    fn lacks_room(&self, conns: &Conns, token: usize, is_long: bool) -> bool {
+    fn lacks_room(&self, conns: &dyn Sockets, token: usize, is_long: bool) -> bool {
         (is_long || conns.unread_bytes(token) > 0) && self.listed_bytes(conns) > MAX_LISTED_BYTES
     }
 
-    fn listed_bytes(&self, conns: &Conns) -> usize {
+    fn listed_bytes(&self, conns: &dyn Sockets) -> usize {
         let own = |(token, client): (&usize, &Client)| {
             client.reads.listing.bytes() + client.unsent_bytes() + conns.buffer_bytes(*token)
         };
@@ -349,7 +367,7 @@ impl Gateway {
     /// Removes the first read of a connection, and frees its place.
     fn pop_read(&mut self, token: usize) -> Option<(Job, Listing)> {
         let (job, listing) = self.clients.get_mut(&token)?.reads.pop()?;
-        job.place.into_iter().for_each(|place| self.io.coordinator.release(place));
+        job.place.into_iter().for_each(|place| self.coordinator.release(place));
         Some((job, listing))
     }
 
@@ -362,9 +380,9 @@ impl Gateway {
     }
 
     /// Answers the first read of a connection without entries.
-    fn end_read(&mut self, token: usize, reply: Reply) {
+    fn end_read(&mut self, token: usize, result: Result<Reply, Failure>) {
         if let Some((job, _)) = self.pop_read(token) {
-            self.answer(token, job.number, reply);
+            self.answer(token, job.number, result);
         }
     }
 }
@@ -385,10 +403,10 @@ mod tests {
     fn consumers_and_other_readers_have_places_of_their_own() {
         let op = |line| Op::Query(Arc::new(read(line).question(Duration::ZERO)));
         let (blocked, prompt) = (op("XREAD BLOCK 0 STREAMS journal 0"), op("XREAD STREAMS journal 0"));
-        let mut questions = Questions::default();
+        let mut questions = Questions::within(Budget::default());
         for (op, most) in [
             (&blocked, Questions::MAX_WAITING),
-            (&prompt, Questions::MAX_PROMPT),
+            (&prompt, Budget::default().prompt_questions),
             (&op("STATEMENT a/EUR"), Questions::MAX_OF_ACCOUNTS),
         ] {
             for _ in 0..most {

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::codec::kind;
 use crate::base::types::Time;
-use crate::gateway::server::calls::hang_up;
+use crate::gateway::server::Sockets;
 use crate::gateway::server::{Gateway, Requester};
 use crate::net::call::{Call, CallAnswer, CallResult, named};
-use crate::net::connections::Conns;
 use crate::two_phase::{Op, Outcome, PipelineId, PipelineMode, StepOutcome};
 
 /// The pipelines of RESP connections have lower numbers.
@@ -40,14 +38,14 @@ impl Gateway {
     pub(super) fn call_sequence(
         &mut self,
         now: Time,
-        conns: &mut Conns,
+        conns: &mut dyn Sockets,
         (token, tag): (usize, u64),
         calls: &[u8],
         stops_at_refusal: bool,
     ) {
         let mode = if stops_at_refusal { PipelineMode::UntilRefused } else { PipelineMode::UntilUnknown };
         let pipeline = self.sequences.new_pipeline(mode);
-        let login = conns.login(token).cloned();
+        let login = conns.login(token);
         let mut begun = 0;
         let refusal = named::decode_calls(calls).into_iter().flatten().find_map(|(_, request)| {
             let from = Requester::Sequence { pipeline, index: begun as u32 };
@@ -58,7 +56,7 @@ impl Gateway {
         });
         if begun == 0 {
             let result = refusal.unwrap_or_else(|| CallResult::Denied("no such operation exists".into()));
-            conns.send(token, kind::CALL_ANSWER, &CallAnswer { tag, result });
+            conns.answer_call(token, CallAnswer { tag, result });
             return;
         }
         let outcomes = vec![StepOutcome::Unknown; begun];
@@ -68,7 +66,7 @@ impl Gateway {
     /// Stores the outcome of one transaction, and answers the program after the last one.
     pub(super) fn answer_step(
         &mut self,
-        conns: &mut Conns,
+        conns: &mut dyn Sockets,
         (pipeline, index): (PipelineId, u32),
         op: &Op,
         outcome: Outcome,
@@ -81,9 +79,7 @@ impl Gateway {
             && let Some(Sequence { token, tag, outcomes, .. }) = self.sequences.open.remove(&pipeline.number)
         {
             let result = CallResult::Done(Outcome::Sequence(outcomes), None);
-            if !conns.send(token, kind::CALL_ANSWER, &CallAnswer { tag, result }) {
-                hang_up(conns, token);
-            }
+            conns.answer_call(token, CallAnswer { tag, result });
         }
     }
 }

@@ -8,6 +8,7 @@ mod read;
 mod search;
 #[cfg(test)]
 mod tests;
+pub(crate) mod usage;
 pub(crate) mod word;
 
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use crate::base::types::{AccountId, KeyText, Transfer, Transfers, digits, named_enum};
+use crate::ledger::grammar::usage::{Access, REQUESTS, Usage};
 use crate::ledger::grammar::word::is_word;
 use crate::ledger::invalid::shown;
 use crate::ledger::read::Read;
@@ -61,132 +63,25 @@ impl Verb {
         Verb::ALL.into_iter().find(|verb| is_word(word, verb.name()))
     }
 
-    /// The form of the request for named accounts, without the memo, date and reference that may
-    /// follow.
-    pub(crate) fn form(self) -> &'static str {
-        match self {
-            Verb::Transfer => "TRANSFER from to amount KEY key [FORCE]",
-            Verb::Balance => "BALANCE account",
-            Verb::Open => "OPEN account [LIMIT n|NONE]",
-            Verb::Deposit => "DEPOSIT account amount KEY key",
-            Verb::Withdraw => "WITHDRAW account amount KEY key [FORCE]",
-            Verb::Transact => {
-                "TRANSACT account KEY key [POST from to amount] [TRANSFER from to amount]... [FORCE]"
-            }
-            Verb::Hold => "HOLD from to amount KEY key TTL seconds",
-            Verb::Post => "POST from to amount KEY key",
-            Verb::Void => "VOID account KEY key",
-            Verb::Cancel => "CANCEL account KEY key",
-            Verb::Reverse => "REVERSE stamp [FORCE]",
-            Verb::Limit => "LIMIT account n|NONE [KEY key]",
-            Verb::Freeze => "FREEZE account [IN|OUT] [KEY key]",
-            Verb::Unfreeze => "UNFREEZE account [KEY key]",
-            Verb::Close => "CLOSE account [KEY key]",
-            Verb::Account => "ACCOUNT account",
-            Verb::Statement | Verb::History => "STATEMENT account [FROM time] [TO time] [COUNT n] [REV]",
-            Verb::Balances => "BALANCES account... [AT time]",
-            Verb::Books => "BOOKS [AT time] [CURRENCY code]",
-            Verb::Find => "FIND reference [FROM time] [COUNT n]",
-            Verb::Accounts => "ACCOUNTS [PREFIX text] [CURRENCY code] [AT time] [COUNT n] [CURSOR next]",
-            Verb::Holds => "HOLDS [ACCOUNT payer] [COUNT n] [CURSOR next]",
-            Verb::Sum => "SUM PREFIX text [AT time]",
-            Verb::Lookup => "LOOKUP account KEY key",
-            Verb::Xrange => "XRANGE stream from to [COUNT n]",
-            Verb::Xrevrange => "XREVRANGE stream to from [COUNT n]",
-            Verb::Xread => "XREAD [COUNT n] [BLOCK ms] STREAMS journal stamp",
-        }
+    fn usage(self) -> &'static Usage {
+        &REQUESTS[self as usize]
     }
 
-    /// What the request does and an example, for the help of `bank client` and the prompts. `None`
-    /// if named accounts have no such request.
-    pub(crate) fn help(self) -> Option<(&'static str, &'static str)> {
-        Some(match self {
-            Verb::Transfer => (
-                "Move money between two accounts of one currency",
-                r#"transfer alice/EUR bob/EUR 300 KEY order-1 MEMO "rent for May""#,
-            ),
-            Verb::Balance => ("Show the balance, which includes reserved money", "balance alice/EUR"),
-            Verb::Open => ("Open an account, with an overdraft up to its limit", "open alice/EUR LIMIT 500"),
-            Verb::Deposit => ("Bring money into the bank", "deposit alice/EUR 5000 KEY salary-5"),
-            Verb::Withdraw => ("Take money out of the bank", "withdraw alice/EUR 2000 KEY payout-1"),
-            Verb::Transact => (
-                "Make transfers of named or of numbered accounts, all or none",
-                "transact a/EUR KEY k TRANSFER a/EUR b/EUR 95 TRANSFER a/EUR fees/EUR 5",
-            ),
-            Verb::Hold => ("Reserve money for a transfer", "hold alice/EUR bob/EUR 500 KEY table-4 TTL 60"),
-            Verb::Post => {
-                ("Spend reserved money, and release the rest", "post alice/EUR bob/EUR 450 KEY table-4")
-            }
-            Verb::Void => ("Release reserved money", "void alice/EUR KEY table-4"),
-            Verb::Cancel => {
-                ("Rule out an unused key of a named or numbered account", "cancel alice/EUR KEY order-2")
-            }
-            Verb::Reverse => {
-                ("Undo all transfers of an entry, at most once", "reverse 1798236286123-145600000002")
-            }
-            Verb::Limit => ("Change the overdraft of an account", "limit alice/EUR 10000"),
-            Verb::Freeze => ("Stop the credits of an account, its debits, or both", "freeze alice/EUR OUT"),
-            Verb::Unfreeze => ("Lift every freeze of an account", "unfreeze alice/EUR"),
-            Verb::Close => ("Close an empty account for good", "close alice/EUR"),
-            Verb::Account => ("Show the money, limit and state of an account", "account alice/EUR"),
-            Verb::Statement => (
-                "List the lines of an account, with the balance after each",
-                "statement alice/EUR FROM 2026-11-01 TO 2026-11-30",
-            ),
-            Verb::Balances => (
-                "Show the balances of accounts at one moment, now or in the past",
-                "balances alice/EUR bob/EUR AT 2026-11-30",
-            ),
-            Verb::Books => ("Compare the money from world with the sum of all accounts", "books"),
-            Verb::Lookup => ("Show what has happened under a key", "lookup alice/EUR KEY order-1"),
-            Verb::Find => ("List the entries that have a reference", "find order-17"),
-            Verb::Accounts => {
-                ("List named accounts with their balances, in pages", "accounts PREFIX seller: COUNT 20")
-            }
-            Verb::Holds => ("List open reservations, in pages", "holds ACCOUNT alice/EUR"),
-            Verb::Sum => {
-                ("Add up the accounts whose names have a prefix", "sum PREFIX seller: AT 2026-11-30")
-            }
-            Verb::Xrange => (
-                "List entries of the stream journal or of an account, oldest first",
-                "xrange journal - + COUNT 20",
-            ),
-            Verb::Xrevrange => (
-                "List entries of the stream journal or of an account, newest first",
-                "xrevrange journal + - COUNT 20",
-            ),
-            Verb::Xread => (
-                "List the entries of the journal behind a stamp, or wait for some",
-                "xread COUNT 100 BLOCK 5000 STREAMS journal 0",
-            ),
-            Verb::History => return None,
-        })
+    /// The whole form of the request for named accounts.
+    fn form(self) -> String {
+        // Named accounts have a statement in place of a history.
+        let usage = if self == Verb::History { Verb::Statement } else { self }.usage();
+        format!("{} {}", usage.name.to_uppercase(), usage.named_form())
     }
 
     /// Whether the request only reads, and so takes no memo, date or reference.
-    pub(crate) fn is_read(self) -> bool {
-        matches!(self, Verb::Balance | Verb::Account | Verb::History) || self.reads_past()
+    fn is_read(self) -> bool {
+        self.usage().access != Access::Write
     }
 
     /// Whether the request reads the journal, and changes nothing.
-    pub(crate) fn reads_past(self) -> bool {
-        use Verb::{
-            Accounts, Balances, Books, Find, Holds, Lookup, Statement, Sum, Xrange, Xread, Xrevrange,
-        };
-        matches!(
-            self,
-            Statement
-                | Balances
-                | Books
-                | Lookup
-                | Find
-                | Accounts
-                | Holds
-                | Sum
-                | Xrange
-                | Xrevrange
-                | Xread
-        )
+    fn reads_past(self) -> bool {
+        self.usage().access == Access::ReadPast
     }
 
     /// Whether the request is one for [`numbered::parse`].

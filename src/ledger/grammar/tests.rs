@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::*;
+use crate::gateway::failure::Failure;
 use crate::ledger::{AccountCursor, HoldCursor, Moment, Query, Selection, Stamp};
 
 fn parsed(line: &str) -> Option<Result<Command, Invalid>> {
@@ -104,7 +105,11 @@ fn a_mistake_gets_its_cause_and_a_remedy() {
         (&long_key, "ERR", "not 129"),
     ] {
         let error = checked(line).expect_err(line);
-        assert!(error.word() == word && error.to_string().contains(part), "{line}: {} {error}", error.word());
+        assert!(
+            Failure::from(error.clone()).code().name() == word && error.to_string().contains(part),
+            "{line}: {} {error}",
+            Failure::from(error.clone()).code().name()
+        );
     }
 }
 
@@ -189,7 +194,11 @@ fn a_mistake_in_a_read_gets_its_cause_and_a_remedy() {
         ("XREAD STREAMS journal +", "ERR", "XREVRANGE journal + - COUNT 1"),
     ] {
         let error = checked(line).expect_err(line);
-        assert!(error.word() == word && error.to_string().contains(part), "{line}: {} {error}", error.word());
+        assert!(
+            Failure::from(error.clone()).code().name() == word && error.to_string().contains(part),
+            "{line}: {} {error}",
+            Failure::from(error.clone()).code().name()
+        );
     }
 }
 

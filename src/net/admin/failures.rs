@@ -6,9 +6,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::bank::command::Intent;
 use crate::base::types::Reason;
-use crate::ledger::Cause;
+use crate::gateway::results;
 use crate::two_phase::{Op, Outcome};
 
 /// The reasons for which a transaction aborts, besides those of [`Reason`].
@@ -42,21 +41,13 @@ impl Failures {
     /// Counts the first answer to an operation, if that is a transaction and did not commit.
     #[inline]
     pub fn count(&mut self, op: &Op, outcome: &Outcome) {
-        let other = |place: usize| Reason::ALL.len() + place;
-        let counter = match outcome {
-            Outcome::Committed | Outcome::Stamped(_) | Outcome::Repeated(_) | Outcome::Skipped => return,
-            _ if !op.is_transaction() => return,
-            Outcome::Declined(decline) => &mut self.aborted[place_of(decline.cause)],
-            Outcome::NotReserved if op.intent().is_some_and(Intent::takes_key) => {
-                &mut self.aborted[place_of(Cause::Cancelled)]
-            }
-            Outcome::Aborted(reason) => &mut self.aborted[*reason as usize - 1],
-            Outcome::NotReserved => &mut self.aborted[other(0)],
-            Outcome::KeysFull => &mut self.aborted[other(1)],
-            Outcome::Unsupported => &mut self.aborted[other(2)],
-            Outcome::Closed => &mut self.aborted[other(3)],
-            Outcome::SessionFull => &mut self.aborted[other(4)],
-            _ => &mut self.unknown,
+        if matches!(outcome, Outcome::Skipped) || !op.is_transaction() {
+            return;
+        }
+        let Err(failure) = results::of_write(op, outcome, None) else { return };
+        let counter = match failure.reason() {
+            Some(reason) => &mut self.aborted[place_of(reason)],
+            None => &mut self.unknown,
         };
         *counter = counter.saturating_add(1);
     }
@@ -88,8 +79,8 @@ fn reasons() -> impl Iterator<Item = &'static str> {
     Reason::ALL.into_iter().map(Reason::name).chain(OTHER_REASONS)
 }
 
-fn place_of(cause: Cause) -> usize {
-    reasons().position(|name| name == cause.name()).expect("every cause has a counter")
+fn place_of(reason: &str) -> usize {
+    reasons().position(|name| name == reason).expect("every reason has a counter")
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::codec::WireFeature;
 use crate::base::metrics::{Latencies, ServerMetrics};
 use crate::base::types::{Ballot, NodeId, Slot, named_enum};
-use crate::gateway::resp::ErrorCounts;
+use crate::gateway::failure::ErrorCounts;
 use crate::net::admin::findings::Finding;
 use crate::net::admin::growth::GrowthStatus;
 use crate::shard::Shard;

@@ -11,6 +11,7 @@ use crate::base::types::NodeId;
 use crate::gateway::api::decoder::is_http;
 use crate::gateway::api::exchange::Exchange;
 use crate::gateway::api::problem::Problem;
+use crate::gateway::failure::Code;
 use crate::net::connections::{Audience, Conn, Conns, Item, Role};
 
 /// Connections at a listener for peers only. A cluster has at most eight other servers.
@@ -92,7 +93,8 @@ impl Conns {
         let reply = if is_http(&arrived[..count]) == Some(true) {
             let mut exchange = Exchange::default();
             exchange.close();
-            exchange.refuse(Problem::busy("the server has as many connections as it may; try again"))
+            exchange
+                .refuse(Problem::coded(Code::Busy, "the server has as many connections as it may; try again"))
         } else {
             FULL.to_vec()
         };

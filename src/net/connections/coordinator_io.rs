@@ -18,16 +18,12 @@ pub(crate) struct CoordinatorIo {
 impl CoordinatorIo {
     /// Passes one item to the coordinator. Returns the reason if a server rejected this client.
     pub(crate) fn take(&mut self, now: Time, item: Item, out: &mut Output) -> Option<String> {
-        // The coordinator accepts no connections.
-        let Role::Dialled(from) = item.role else { return None };
-        let input = match item.received {
-            Received::Established(server) => Input::Connected(server),
-            Received::Closed => Input::Disconnected(from),
-            Received::Response(response) => Input::Response { from, response },
-            Received::Reject(why) => return Some(why),
-            _ => return None,
-        };
-        self.coordinator.step(now, input, out);
+        if let (Role::Dialled(_), Received::Reject(why)) = (item.role, &item.received) {
+            return Some(why.clone());
+        }
+        if let Some(input) = input_of(item) {
+            self.coordinator.step(now, input, out);
+        }
         None
     }
 
@@ -44,20 +40,63 @@ impl CoordinatorIo {
         out: &mut Output,
         see: impl FnOnce(&Coordinator, &[(NodeId, Request)]),
     ) -> Vec<Answer> {
-        self.coordinator.step(now, Input::TurnEnd, out);
-        let turn = std::mem::take(out);
-        see(&self.coordinator, &turn.send);
-        turn.events.iter().for_each(|event| log::debug!("coordinator: {event:?}"));
-        for (to, request) in turn.send {
-            if let Err(failure) = self.conns.send_request(to, &request) {
-                self.coordinator.step(now, *failure, out);
-            }
-        }
-        for server in turn.connect {
-            self.conns.dial(now, server, Opener::Client);
-        }
-        turn.answers
+        end_turn(now, &mut self.coordinator, &mut self.conns, out, see)
     }
+}
+
+/// The connections that a coordinator dials. The simulator has its own.
+pub(crate) trait Links {
+    /// Queues a request, or returns the input that tells the coordinator why it was not sent.
+    fn send(&mut self, to: NodeId, request: Request) -> Result<(), Box<Input>>;
+
+    /// Begins a connection, unless there is one.
+    fn connect(&mut self, now: Time, to: NodeId);
+}
+
+impl Links for Conns {
+    fn send(&mut self, to: NodeId, request: Request) -> Result<(), Box<Input>> {
+        self.send_request(to, &request)
+    }
+
+    fn connect(&mut self, now: Time, to: NodeId) {
+        self.dial(now, to, Opener::Client);
+    }
+}
+
+/// The input of a coordinator for an item, if it has one. A coordinator accepts no connections.
+pub(crate) fn input_of(item: Item) -> Option<Input> {
+    let Role::Dialled(from) = item.role else { return None };
+    match item.received {
+        Received::Established(server) => Some(Input::Connected(server)),
+        Received::Closed => Some(Input::Disconnected(from)),
+        Received::Response(response) => Some(Input::Response { from, response }),
+        _ => None,
+    }
+}
+
+/// Like [`CoordinatorIo::end_turn_seen`], on any links.
+pub(crate) fn end_turn(
+    now: Time,
+    coordinator: &mut Coordinator,
+    links: &mut dyn Links,
+    out: &mut Output,
+    see: impl FnOnce(&Coordinator, &[(NodeId, Request)]),
+) -> Vec<Answer> {
+    coordinator.step(now, Input::TurnEnd, out);
+    let turn = std::mem::take(out);
+    see(coordinator, &turn.send);
+    for event in &turn.events {
+        log::debug!("coordinator: {event:?}");
+    }
+    for (to, request) in turn.send {
+        if let Err(failure) = links.send(to, request) {
+            coordinator.step(now, *failure, out);
+        }
+    }
+    for server in turn.connect {
+        links.connect(now, server);
+    }
+    turn.answers
 }
 
 impl Conns {

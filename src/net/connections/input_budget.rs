@@ -13,6 +13,7 @@ use crate::base::types::Time;
 use crate::gateway::api::decoder::MAX_BODY_BYTES;
 use crate::gateway::api::head::{Authorization, MAX_HEAD_BYTES};
 use crate::gateway::api::problem::Problem;
+use crate::gateway::failure::Code;
 use crate::gateway::resp::ProtocolError;
 use crate::gateway::resp::codec::MAX_REQUEST_BYTES;
 use crate::net::connections::login::Login;
@@ -307,7 +308,7 @@ impl Conns {
             _ if conn.ended => self.end_input(token, |_| {}),
             Role::Http if conn.unanswered == 0 => {
                 let problem = match why {
-                    Refusal::NoRoom => Problem::busy(error),
+                    Refusal::NoRoom => Problem::coded(Code::Busy, error),
                     Refusal::Overdue => http::overdue(),
                     Refusal::NoLogin => Problem::no_login(),
                 };

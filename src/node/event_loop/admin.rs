@@ -155,7 +155,8 @@ impl<D: SharedDisk> Node<D> {
                     self.record_change(What::Down);
                     // The core does not run while the server is disconnected. `Recover` tells it.
                     self.conns.close_all(&mut Vec::new());
-                    self.gateway.cut_off(now);
+                    self.gateway.cut_off();
+                    self.gateway_links.close_all(now, &mut self.gateway);
                     self.probes.iter_mut().for_each(|probes| probes.conns.close_all(&mut Vec::new()));
                     inputs.clear();
                 }

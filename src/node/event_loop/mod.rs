@@ -15,6 +15,7 @@ mod backups;
 mod clocks;
 mod completeness;
 mod findings;
+mod gateway_links;
 mod graceful_shutdown;
 mod journal;
 mod listing;
@@ -51,6 +52,7 @@ use crate::net::admin::status::Status;
 use crate::net::admin::users::{UsersAnswer, UsersNote, UsersRequest};
 use crate::net::connections::coordinator_io::Refusals;
 use crate::net::connections::{Audience, Conns, Context, Item, Received, Role, refusals};
+use crate::node::event_loop::gateway_links::GatewayLinks;
 use crate::node::handshake::{Handshake, Rejection};
 use crate::node::listeners::Listeners;
 use crate::node::turn_log::{Damage, LoopState, StatusPublisher};
@@ -142,6 +144,7 @@ struct Node<D: SharedDisk> {
     _journal_threads: JournalThreads,
     conns: Conns,
     gateway: Gateway,
+    gateway_links: GatewayLinks,
     clock: Clock,
     listeners: Listeners,
     rejections: Refusals,
@@ -239,7 +242,8 @@ impl<D: SharedDisk> Node<D> {
             users: UserKeeper::start(now, opener, shard, &mut conns),
             peers: topology.roster().peers_of(me).collect(),
             opener,
-            gateway: Gateway::new(gateway_conns, gateway_waker, settings, now),
+            gateway: Gateway::new(&conns.context, settings, Some(gateway_waker), now),
+            gateway_links: GatewayLinks::new(gateway_conns),
             clocks: Clocks::new(&conns.context.timeouts),
             other_timeouts: OtherTimeouts::default(),
             config_news: None,
@@ -294,7 +298,7 @@ impl<D: SharedDisk> Node<D> {
                     Token(token) if token >= FIRST_PROBE => {
                         self.probes.iter_mut().for_each(|probes| probes.conns.wake(event));
                     }
-                    Token(token) if token >= GATEWAY_FIRST_CONN => self.gateway.wake(event),
+                    Token(token) if token >= GATEWAY_FIRST_CONN => self.gateway_links.conns.wake(event),
                     _ => self.conns.wake(event),
                 }
             }
@@ -318,7 +322,11 @@ impl<D: SharedDisk> Node<D> {
                 inputs.extend(
                     self.users.as_mut().and_then(|users| users.tend(now, &state.shard, &mut self.conns)),
                 );
-                for token in self.gateway.turn(now, &mut self.conns, &state.shard) {
+                self.gateway_links.receive(now, &mut self.gateway);
+                let leaving =
+                    self.gateway.turn(now, &mut self.conns, &mut self.gateway_links.conns, &state.shard);
+                self.gateway_links.flush(now, &mut self.gateway);
+                for token in leaving {
                     self.conns.drain(token, "the client asked for that", &mut received);
                 }
                 self.conns.close_silent_peers(now, &self.peers, &mut received);
@@ -345,7 +353,11 @@ impl<D: SharedDisk> Node<D> {
     fn timeout(&self, state: &State<D>) -> Duration {
         let now = self.clock.now();
         let work = state.shard.has_backlog() || state.wal.has_work() || !self.unsent.is_empty();
-        let backlog = !self.failed && (work || self.journal.has_work() || self.gateway.has_more(&self.conns));
+        let backlog = !self.failed
+            && (work
+                || self.journal.has_work()
+                || self.gateway.has_more(&self.conns)
+                || self.gateway_links.conns.has_more());
         if backlog || self.pending.has_work() || self.conns.has_more() {
             return Duration::ZERO;
         }
@@ -421,7 +433,8 @@ impl<D: SharedDisk> Node<D> {
     }
 
     fn publish(&mut self, state: &mut State<D>, now: Time) {
-        let ((bytes_in, bytes_out), (own_in, own_out)) = (self.conns.bytes(), self.gateway.bytes());
+        let ((bytes_in, bytes_out), (own_in, own_out)) =
+            (self.conns.bytes(), self.gateway_links.conns.bytes());
         self.publisher.turn().damage.extend(state.damage.drain(..).map(Damage::Other));
         let figures = LoopState {
             uptime: uptime(self.clock.now()),

@@ -77,7 +77,7 @@ impl<D: SharedDisk> Node<D> {
             let mut closed = Vec::new();
             self.conns.move_to(&news.addresses, &mut closed);
             closed.into_iter().for_each(|item| self.take(state, now, item, inputs));
-            self.gateway.move_to(now, &news.addresses);
+            self.gateway_links.move_to(now, &news.addresses, &mut self.gateway);
             let mut probing = self.probes.take().map(|probes| probes.conns);
             probing.iter_mut().for_each(|conns| conns.move_to(&news.addresses, &mut Vec::new()));
             let conns = || probing.map_or_else(|| self.conns.sibling(FIRST_PROBE), Ok);

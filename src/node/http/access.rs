@@ -5,12 +5,12 @@
 use std::sync::Arc;
 
 use crate::gateway::api::guards::check_host;
+use crate::gateway::api::head::Head;
 use crate::gateway::resp::command::Credentials;
 use crate::net::Connection;
 use crate::net::connections::login::{Login, LoginError};
 use crate::net::security::Security;
 use crate::node::http::pages::{Answer, Pages};
-use crate::node::http::request::Request;
 
 pub(super) const PROBES: [&str; 2] = ["/livez", "/readyz"];
 
@@ -23,7 +23,7 @@ pub(super) enum Access {
 }
 
 /// Identifies the user of a request by its certificate or its login.
-pub(super) fn authenticate(pages: &Pages, connection: &Connection, request: &Request) -> Access {
+pub(super) fn authenticate(pages: &Pages, connection: &Connection, request: &Head) -> Access {
     if PROBES.contains(&path_of(request)) {
         return Access::Granted(Login::Missing);
     }
@@ -34,7 +34,7 @@ pub(super) fn authenticate(pages: &Pages, connection: &Connection, request: &Req
         Ok(_)
             if path_of(request) == "/console.json"
                 && !connection.is_encrypted()
-                && let Err(problem) = check_host(request.host.as_deref(), pages.host_names()) =>
+                && let Err(problem) = check_host(request.host(), pages.host_names()) =>
         {
             return Access::Refused(Answer::new(403, &problem.to_string()));
         }
@@ -44,13 +44,13 @@ pub(super) fn authenticate(pages: &Pages, connection: &Connection, request: &Req
         }
         Err(why) => return Access::Refused(Answer::new(403, &why.to_string())),
     }
-    match &request.credentials {
+    match request.credentials() {
         Some(credentials) => Access::CheckPassword(credentials.clone()),
         None => Access::Refused(no_login()),
     }
 }
 
-fn path_of(request: &Request) -> &str {
+fn path_of(request: &Head) -> &str {
     request.target.split('?').next().unwrap_or_default()
 }
 

@@ -24,6 +24,7 @@ use std::time::{Duration, Instant, SystemTime};
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Registry, Token, Waker};
 
+use crate::gateway::api::head::{Head, HeadLimits};
 use crate::gateway::passwords::{LONGEST_PAUSE, Passwords, UNCHECKED, Verdict};
 use crate::net::{Accepted, Connection, Limits, ReadStatus, accept, listen};
 
@@ -32,16 +33,17 @@ mod console;
 mod exposition;
 mod pages;
 pub(crate) mod readyz;
-pub mod request;
-
 use access::Access;
 use pages::Answer;
 pub(crate) use pages::{Pages, Unready, describe, describe_finding, readiness};
-use request::{HEAD_BYTES, Request};
 
 const LISTENER: Token = Token(0);
 const WAKER: Token = Token(1);
 const FIRST_CONN: usize = 2;
+
+/// The maximum size of a request, which is its first line and its headers.
+pub const HEAD_BYTES: usize = 8192;
+const HEADERS: usize = 64;
 
 /// The maximum number of open connections.
 const CONNECTIONS: usize = 16;
@@ -138,7 +140,7 @@ enum Stage {
     /// The request arrives.
     Asking,
     /// Its password is being compared with this hash.
-    LoggingIn(Request, Option<String>),
+    LoggingIn(Head, Option<String>),
     /// The response leaves.
     Answering,
     /// Bytes discarded since the response was sent.
@@ -227,7 +229,7 @@ impl Server {
         let Some(conn) = self.conns.get_mut(&token) else { return Ok(false) };
         if let Stage::Asking = conn.stage {
             let status = conn.connection.fill()?;
-            match request::parse(conn.connection.pending()) {
+            match parse_request(conn.connection.pending()) {
                 Ok(None) if status == ReadStatus::Eof => return Ok(false),
                 Ok(None) => {}
                 Ok(Some(request)) => self.admit(token, now, request)?,
@@ -253,7 +255,7 @@ impl Server {
     }
 
     /// Answers a request, or begins to check its password.
-    fn admit(&mut self, token: usize, now: Instant, request: Request) -> io::Result<()> {
+    fn admit(&mut self, token: usize, now: Instant, request: Head) -> io::Result<()> {
         let Some(conn) = self.conns.get_mut(&token) else { return Ok(()) };
         let security = self.pages.security();
         let answer = match access::authenticate(&self.pages, &conn.connection, &request) {
@@ -276,7 +278,7 @@ impl Server {
         for (token, verdict) in self.passwords.results() {
             let Some(conn) = self.conns.get_mut(&token) else { continue };
             let Stage::LoggingIn(request, hash) = &conn.stage else { continue };
-            let user = request.credentials.as_ref().map_or("", |credentials| &credentials.user);
+            let user = request.credentials().map_or("", |credentials| &credentials.user);
             let login = access::login_of(self.pages.security(), user, hash.as_deref());
             let login = login.filter(|_| verdict == Verdict::Right);
             if let Some(security) = self.pages.security().filter(|_| login.is_none()) {
@@ -301,11 +303,23 @@ impl Conn {
     }
 }
 
+/// Parses the bytes that have arrived. Returns `None` if the request is incomplete.
+///
+/// # Errors
+///
+/// The answer that explains what is wrong.
+pub fn parse_request(arrived: &[u8]) -> Result<Option<Head>, Answer> {
+    match Head::parse(arrived, HeadLimits { bytes: HEAD_BYTES, headers: HEADERS }) {
+        Ok(parsed) => Ok(parsed.map(|(head, _)| head)),
+        Err(problem) => Err(Answer::new(problem.status() as u16, &problem.to_string())),
+    }
+}
+
 fn encode(answer: &Answer, head_only: bool) -> Vec<u8> {
     let Answer { code, content_type, body } = answer;
     let (reason, more) = match code {
         200 => ("OK", ""),
-        400 => ("Bad Request", ""),
+        400 => ("Bad Head", ""),
         401 => ("Unauthorized", "WWW-Authenticate: Basic realm=\"bank\", charset=\"UTF-8\"\r\n"),
         403 => ("Forbidden", ""),
         404 => ("Not Found", ""),

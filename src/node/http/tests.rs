@@ -8,8 +8,8 @@ use crossbeam::channel::{Sender, bounded, unbounded};
 use parking_lot::Mutex;
 use prometheus_parse::{Sample, Scrape, Value};
 
+use super::HEADERS;
 use super::pages::{describe, liveness, readiness};
-use super::request::HEADERS;
 use super::*;
 use crate::base::clock::Clock;
 use crate::base::config::{Timeouts, Topology};

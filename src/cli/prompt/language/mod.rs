@@ -276,7 +276,8 @@ impl Language {
         }
         let spec = find(name).filter(|spec| self.offers(spec))?;
         let given = words(argument);
-        let left = spec.arguments().get(given.len()..).filter(|left| !left.is_empty());
+        let arguments = spec.arguments();
+        let left = arguments.get(given.len()..).filter(|left| !left.is_empty());
         // An option is the last argument.
         let left = left.filter(|_| !given.iter().any(|word| word.starts_with("--")))?;
         let space = if typed.ends_with([' ', '(', ',']) { "" } else { " " };

@@ -92,13 +92,13 @@ impl Spec {
     pub(crate) fn usage(&self) -> String {
         match self.takes {
             Takes::Request(page) => page.usage(),
-            _ => [&[self.name], self.arguments()].concat().join(" "),
+            _ => [vec![self.name], self.arguments()].concat().join(" "),
         }
     }
 
     /// The placeholders that hints show.
-    pub(crate) fn arguments(&self) -> &'static [&'static str] {
-        match self.takes {
+    pub(crate) fn arguments(&self) -> Vec<&'static str> {
+        let words: &[&str] = match self.takes {
             Takes::Nothing(_) => &[],
             Takes::Accounts(_) => &["A…"],
             Takes::Servers(Change::Restart) => &["S…", "[--rejoin]"],
@@ -111,8 +111,9 @@ impl Spec {
             Takes::File(_) => &["FILE"],
             Takes::Directory(..) => &["[DIR]"],
             Takes::Topic => &["[COMMAND]"],
-            Takes::Request(page) => &page.operands,
-        }
+            Takes::Request(page) => return page.operands.iter().map(String::as_str).collect(),
+        };
+        words.to_vec()
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> + use<> {

@@ -5,9 +5,11 @@ use crate::base::types::MAX_RESERVATION_SECONDS;
 use crate::gateway::api::exchange::View;
 use crate::gateway::api::fields::Fields;
 use crate::gateway::api::problem::Problem;
+use crate::gateway::failure::Code;
+use crate::ledger::follow_up::Posting;
 use crate::ledger::read::Read;
 use crate::ledger::reversal::Reversal;
-use crate::ledger::{Amount, Direction, Invalid, Kind, Limit, NamedTransfer, PostKey, Query, Request};
+use crate::ledger::{Amount, Direction, Invalid, Kind, Limit, NamedTransfer, PostKey, Request};
 
 pub(super) fn transact(input: &Input<'_>) -> Planned {
     let fields = &input.fields;
@@ -48,8 +50,8 @@ pub(super) fn post(input: &Input<'_>) -> Planned {
     let mut request = Request::post(&key, &account, &account.world(), amount.unwrap_or(Amount(1)));
     request.transfers.extend(transfers(&input.fields)?);
     request.labels.set_post_key(post_key);
-    let view = View::Posting(complete(input, request)?.into(), amount);
-    Ok(Plan::query(Query::Lookup { account, key }, view))
+    let posting = Posting { request: complete(input, request)?, amount };
+    Ok(Plan::Read(Read::posting(posting).into(), View::Plain))
 }
 
 pub(super) fn reverse(input: &Input<'_>) -> Planned {
@@ -120,10 +122,10 @@ fn transfer(fields: &Fields<'_>) -> Result<NamedTransfer, Problem> {
     let to = fields.require("to", Fields::get)?;
     match fields.require("amount", Fields::number)? {
         // The other mistakes of a transfer name its accounts, but this one needs its place.
-        Amount(0) => {
-            let mistake = Invalid::ZeroAmount;
-            Err(Problem::coded(mistake.word(), format!("{}: {mistake}", fields.place_of("amount"))))
-        }
+        Amount(0) => Err(Problem::coded(
+            Code::Invalid,
+            format!("{}: {}", fields.place_of("amount"), Invalid::ZeroAmount),
+        )),
         amount => Ok(NamedTransfer { from, to, amount }),
     }
 }

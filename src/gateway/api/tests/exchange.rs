@@ -6,7 +6,8 @@ use super::begin;
 use crate::base::types::{Reason, ShardId};
 use crate::gateway::api::exchange::Step;
 use crate::gateway::api::problem::Problem;
-use crate::gateway::resp::{Reply, outcome};
+use crate::gateway::api::response::Status;
+use crate::gateway::failure::{Advice, Failure};
 use crate::ledger::read::Read;
 use crate::ledger::{Cause, Entry, EntryKind, Page, Reading, Stamp};
 
@@ -85,23 +86,22 @@ fn an_event_stream_goes_on_directly_behind_its_last_event() {
     assert_eq!(Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("id: "))), all[1..]);
     assert!(text.ends_with("3\r\n:\n\n\r\n"), "an idle stream gets a comment: {text}");
     assert!(
-        exchange.refuse(Problem::from_reply("BUSY now")).ends_with(b"}\n\n\r\n0\r\n\r\n")
+        exchange.refuse(Failure::Overloaded(None).into()).ends_with(b"}\n\n\r\n0\r\n\r\n")
             && exchange.is_last()
     );
 }
 
 #[test]
 fn only_a_definite_refusal_says_that_nothing_was_done() {
-    let outcome_of = |reply: Reply| {
-        let Reply::Error(text) = reply else { panic!("{reply:?}") };
-        Problem::from_reply(&text).to_json()["outcome"].clone()
-    };
-    let account = "a/EUR".parse().expect("a name");
-    let declines = Cause::ALL.map(|cause| outcome::declined(cause, &account));
-    for reply in declines.into_iter().chain(Reason::ALL.map(outcome::refused)) {
-        assert_eq!(outcome_of(reply), "not-done");
+    let outcome_of = |failure: Failure| Problem::from(failure).to_json()["outcome"].clone();
+    let account = || "a/EUR".parse().expect("a name");
+    let declines = Cause::ALL.map(|cause| Failure::Declined { cause, account: account() });
+    for failure in declines.into_iter().chain(Reason::ALL.map(Failure::Aborted)) {
+        assert_eq!(outcome_of(failure), "not-done");
     }
-    for reply in [outcome::unknown(None, true, None), outcome::unknown_reversal(None), outcome::forgotten()] {
-        assert_eq!(outcome_of(reply), "unknown");
+    let unknown = Failure::Unknown { advice: Advice::SameKey, obstacle: None, detail: None };
+    for failure in [unknown, Failure::NoAnswer, Failure::SessionForgotten] {
+        assert_eq!(Problem::from(failure.clone()).status(), Status::OutcomeUnknown);
+        assert_eq!(outcome_of(failure), "unknown");
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::begin;
 use crate::gateway::api::exchange::{Exchange, Step};
-use crate::gateway::api::problem::Problem;
+use crate::gateway::failure::Failure;
 use crate::ledger::{Entry, EntryKind, Page, Reading, Request, Stamp};
 
 fn stamp() -> Stamp {
@@ -52,7 +52,7 @@ fn a_second_post_conflicts_only_if_both_have_keys_that_differ() {
 fn the_outcome_is_unknown_if_the_first_post_cannot_be_read() {
     let (mut exchange, _) = post("one");
     assert!(matches!(exchange.take_stamp(stamp(), true), Step::ReadAsServer(_)));
-    assert_eq!(status(&exchange.refuse(Problem::from_reply("UNAVAILABLE no majority"))), "504", "A3");
+    assert_eq!(status(&exchange.refuse(Failure::Unreached.into())), "504", "A3");
 }
 
 #[test]

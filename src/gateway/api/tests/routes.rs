@@ -13,7 +13,7 @@ fn assert_means(request: &str, headers: &str, words: &str) {
     match (begin(request, headers).1, grammar::parse(&words)) {
         (Step::Write(own), Some(Ok(Command::Write(other)))) => assert_eq!(own, other),
         (Step::Read(own), Some(Ok(Command::Read(other)))) => {
-            assert_eq!((own.query(), own.reversal()), (other.query(), other.reversal()));
+            assert_eq!((own.query(), own.follow_up()), (other.query(), other.follow_up()));
         }
         other => panic!("{request}: {other:?}"),
     }

@@ -1,8 +1,9 @@
 //! Tests that `COMMAND` describes the requests that the parser accepts.
 
 use super::{parse, words};
-use crate::gateway::resp::catalog::{Arg, REQUESTS, answer};
+use crate::gateway::resp::catalog::{all, answer};
 use crate::gateway::resp::{Command, Protocol};
+use crate::ledger::grammar::usage::Arg;
 
 /// All spellings of an argument, with a valid example for each value.
 fn spellings(arg: Arg) -> Vec<String> {
@@ -14,11 +15,12 @@ fn spellings(arg: Arg) -> Vec<String> {
         Arg::Number(_) => vec!["2".into()],
         Arg::Text("from" | "account" | "payer") => vec!["a/EUR".into()],
         Arg::Text("to") => vec!["b/EUR".into()],
-        Arg::Text("date") => vec!["2026-11-30".into()],
+        Arg::Text("day") => vec!["2026-11-30".into()],
         Arg::Text("stream" | "journal") => vec!["journal".into()],
         Arg::Text("time" | "start" | "end" | "stamp") => vec!["1798236286123-145600000002".into()],
         Arg::Text("code") => vec!["EUR".into()],
         Arg::Text(_) => vec!["D1-2:7".into()],
+        Arg::ByKind { .. } => spellings(arg.widest()),
         Arg::Word(word) => vec![word.into()],
         Arg::After(keyword, value) => product(vec![keyword.into()], spellings(*value)),
         Arg::Optional(inner) => [vec![String::new()], spellings(*inner)].concat(),
@@ -39,7 +41,7 @@ fn ask(line: &str) -> String {
 
 #[test]
 fn every_described_form_is_accepted() {
-    for request in REQUESTS {
+    for (_, request) in all() {
         for rest in spellings(Arg::All("", request.args)) {
             let line = format!("{} {rest}", request.name);
             let numbered = line.replace("a/EUR", "1").replace("b/EUR", "2");
@@ -56,14 +58,14 @@ fn every_described_form_is_accepted() {
 
 #[test]
 fn requests_are_described_as_redis_describes_its_own() {
-    let count = REQUESTS.len();
+    let count = all().count();
     assert_eq!(ask("COMMAND COUNT"), format!(":{count}"));
-    assert!(ask("COMMAND LIST").starts_with(&format!("*{count} transfer hold ")));
+    assert!(ask("COMMAND LIST").starts_with(&format!("*{count} transfer balance ")));
     assert!(ask("COMMAND").starts_with(&format!("*{count} *10 transfer :-4 *1 +write ")));
     assert!(ask("COMMAND DOCS").starts_with(&format!("%{count} transfer %3 summary ")));
     assert_eq!(ask("COMMAND INFO get TXN"), "*2 _ *10 txn :2 *1 +readonly :0 :0 :0 *0 *0 *0 *0");
     let docs = ask("command docs get History");
     let arguments = "group bank arguments *2 %2 name account type string \
                      %4 name n type integer token COUNT flags *1 +optional";
-    assert!(docs.starts_with("%1 history %3 summary Lists ") && docs.ends_with(arguments), "{docs}");
+    assert!(docs.starts_with("%1 history %3 summary List ") && docs.ends_with(arguments), "{docs}");
 }

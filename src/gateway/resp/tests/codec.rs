@@ -7,6 +7,7 @@ use redis_protocol::resp2::types::Resp2Frame;
 use redis_protocol::{resp2, resp3};
 
 use super::{Args, decode, error, words};
+use crate::gateway::failure::Failure;
 use crate::gateway::resp::codec::{
     MAX_ARG_BYTES, MAX_ARGS, MAX_INLINE_BYTES, MAX_REQUEST_BYTES, MAX_WORD_BYTES,
 };
@@ -126,7 +127,7 @@ fn an_error_becomes_the_last_reply() {
         (ProtocolError::Http, "this is not a web server"),
     ];
     for (refused, text) in table {
-        assert_eq!(Reply::from(refused), error(&format!("ERR Protocol error: {text}")));
+        assert_eq!(Reply::from(Failure::from(refused)), error(&format!("ERR Protocol error: {text}")));
     }
 }
 

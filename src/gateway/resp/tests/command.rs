@@ -6,9 +6,10 @@ use proptest::prelude::*;
 
 use super::{error, parse, words};
 use crate::base::types::{AccountId, Reason, Session, ShardId, Transfer, TxnId};
+use crate::gateway::failure::{Advice, Failure};
 use crate::gateway::resp::catalog::Query;
 use crate::gateway::resp::command::Credentials;
-use crate::gateway::resp::{Client, Command, Protocol, Reply, outcome};
+use crate::gateway::resp::{Client, Command, Protocol, Reply};
 use crate::ledger::grammar::numbered::Numbered;
 
 const SESSION: Session = Session(1 << 48 | 2);
@@ -178,8 +179,9 @@ fn errors_show_the_right_form() {
         let Err(Reply::Error(text)) = parse(&words(line)) else { panic!("{line} is right") };
         let (_, form) = text.split_once("; the form is ").unwrap_or_else(|| panic!("{text}"));
         let keywords = |text: &str| -> Vec<String> {
-            let upper =
-                text.split([' ', '[', ']']).filter(|word| word.len() > 1 && *word == word.to_uppercase());
+            let upper = text
+                .split([' ', '[', '|', ']'])
+                .filter(|word| word.len() > 1 && *word == word.to_uppercase());
             upper
                 .filter(|word| word.bytes().all(|byte| byte.is_ascii_uppercase()))
                 .map(String::from)
@@ -208,7 +210,7 @@ fn arguments_of_the_wrong_kind() {
         ("TRANSFER 1 2 3 AS D1-2:7", "syntax error: expected ID or KEY, not 'AS'; the form is TRANSFER from to amount [ID session:seq | KEY key]".into()),
         ("TRANSFER 1 2 3 ID 7", format!("{id} '7'")),
         ("BALANCE account", "'account' has no currency; write an account as in alice/EUR, or as a whole number".into()),
-        ("BALANCE 1 REMOTE", "syntax error: expected FULL or LOCAL, not 'REMOTE'; the form is BALANCE account [FULL | LOCAL]".into()),
+        ("BALANCE 1 REMOTE", "syntax error: expected FULL or LOCAL, not 'REMOTE'; the form is BALANCE account [FULL|LOCAL]".into()),
         ("TXN D1-2", format!("{id} 'D1-2'")),
         ("TXN D1-2:", format!("{id} 'D1-2:'")),
         ("TXN D1-2:0", format!("{id} 'D1-2:0'")),
@@ -290,29 +292,31 @@ proptest! {
 
 #[test]
 fn codes_of_outcomes() {
+    let with_id = Failure::Unknown { advice: Advice::SameId(ID), obstacle: None, detail: None };
+    let with_key =
+        Failure::Unknown { advice: Advice::SameKey, obstacle: Some(Reason::StorageFull), detail: None };
     let table = [
-        (outcome::refused(Reason::InvalidAmount), "INVALID"),
-        (outcome::refused(Reason::SameAccount), "INVALID"),
-        (outcome::refused(Reason::UnknownAccount), "UNKNOWNACCOUNT"),
-        (outcome::refused(Reason::NoQuorum), "NOQUORUM"),
-        (outcome::refused(Reason::StorageFull), "STORAGEFULL"),
-        (outcome::refused(Reason::LockContention), "LOCKED"),
-        (outcome::refused(Reason::InsufficientBalance), "INSUFFICIENT"),
-        (outcome::unknown(Some(ID), false, None), "UNKNOWN"),
-        (outcome::unknown(None, true, Some(Reason::StorageFull)), "UNKNOWN"),
-        (outcome::overloaded(None), "BUSY"),
-        (outcome::overloaded(Some(ID)), "BUSY"),
-        (outcome::no_answer(), "UNAVAILABLE"),
-        (outcome::id_required(), "IDREQUIRED"),
-        (outcome::disputed(), "BUSY"),
+        (Failure::Aborted(Reason::InvalidAmount), "INVALID"),
+        (Failure::Aborted(Reason::SameAccount), "INVALID"),
+        (Failure::Aborted(Reason::UnknownAccount), "UNKNOWNACCOUNT"),
+        (Failure::Aborted(Reason::NoQuorum), "NOQUORUM"),
+        (Failure::Aborted(Reason::StorageFull), "STORAGEFULL"),
+        (Failure::Aborted(Reason::LockContention), "LOCKED"),
+        (Failure::Aborted(Reason::InsufficientBalance), "INSUFFICIENT"),
+        (with_id.clone(), "UNKNOWN"),
+        (with_key.clone(), "UNKNOWN"),
+        (Failure::Overloaded(None), "BUSY"),
+        (Failure::Overloaded(Some(ID)), "BUSY"),
+        (Failure::NoAnswer, "UNAVAILABLE"),
     ];
-    for (reply, code) in table {
+    for (failure, code) in table {
+        let reply = Reply::from(failure);
         let Reply::Error(text) = reply else { panic!("no error: {reply:?}") };
         assert!(text.strip_prefix(code).is_some_and(|rest| rest.starts_with(' ')), "{text}");
         assert!(!text.contains(['\r', '\n']), "{text}");
     }
     let ask = "UNKNOWN it may or may not take effect; send it again with ID D1-2:7, or ask with TXN D1-2:7; never send it under another ID";
-    assert_eq!(outcome::unknown(Some(ID), false, None), error(ask));
+    assert_eq!(Reply::from(with_id), error(ask));
     let again = "UNKNOWN it may or may not take effect while the disks of a shard are full; send it again with the same KEY";
-    assert_eq!(outcome::unknown(None, true, Some(Reason::StorageFull)), error(again));
+    assert_eq!(Reply::from(with_key), error(again));
 }

@@ -17,7 +17,7 @@ fn decode(received: &[u8]) -> Result<Option<(Args, usize)>, ProtocolError> {
 }
 
 fn parse(args: &[Vec<u8>]) -> Result<Command, Reply> {
-    super::parse(&args.iter().map(Vec::as_slice).collect::<Vec<_>>())
+    super::parse(&args.iter().map(Vec::as_slice).collect::<Vec<_>>()).map_err(Reply::from)
 }
 
 /// Splits a line into words, as arguments.

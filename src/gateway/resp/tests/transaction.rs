@@ -1,7 +1,7 @@
 //! Tests transactions with the requests that libraries send.
 
-use super::{parse, words};
 use crate::base::types::Transfer;
+use crate::gateway::resp;
 use crate::gateway::resp::transaction::Step;
 use crate::gateway::resp::{Reply, Transaction};
 
@@ -9,15 +9,17 @@ use crate::gateway::resp::{Reply, Transaction};
 /// carried out alone, and the number of transfers that are carried out together.
 fn answers(lines: &str) -> Vec<String> {
     let mut transaction = Transaction::default();
-    let one = |line: &str| match transaction.step(&parse(&words(line))) {
+    let one = |line: &str| match transaction
+        .step(&resp::parse(&line.split_whitespace().map(str::as_bytes).collect::<Vec<_>>()))
+    {
         Step::Single => "-".into(),
         Step::Transaction { id, key, transfers } => {
             let named = if id.is_some() { "!" } else { "" };
             format!("{}{named}{}", transfers.len(), if key.is_some() { "*" } else { "" })
         }
-        Step::Answer(Reply::Simple(text)) => text.into_owned(),
-        Step::Answer(Reply::Error(text)) => text.split(' ').next().map(String::from).unwrap_or_default(),
-        Step::Answer(Reply::Array(all)) => format!("[{}]", all.len()),
+        Step::Answer(Ok(Reply::Simple(text))) => text.into_owned(),
+        Step::Answer(Err(failure)) => failure.code().to_string(),
+        Step::Answer(Ok(Reply::Array(all))) => format!("[{}]", all.len()),
         Step::Answer(other) => panic!("{line}: {other:?}"),
     };
     lines.split(',').map(one).collect()

@@ -1,33 +1,29 @@
 //! The questions of the console to one server. Each blocks for a limited time, on a thread of its
 //! own.
 
-use std::io::{self, BufReader, Read, Write};
 use std::time::Duration;
 
-use serde_json::Value;
-
 use super::Sought;
-use crate::base::codec::Opener;
+use super::books::Answer;
 use crate::base::types::{AccountId, NodeId};
-use crate::gateway::resp::Reply;
-use crate::gateway::resp::reply_reader::{malformed, read_reply};
-use crate::net::Line;
+use crate::client::relay::Relay;
+use crate::gateway::failure::{Code, Failure};
+use crate::gateway::results::{self, Fetched};
 use crate::net::admin::activity::{Activity, Sample};
 use crate::net::admin::command::{AdminCommand, Report};
 use crate::net::admin::connection::{AdminConnection, AskError};
 use crate::net::admin::status::Status;
 use crate::net::connections::Context;
+use crate::two_phase::Op;
 
 /// How long a connection, and each answer, may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same limit for a look-up. The gateway may ask every shard, and waits for those that have no
 /// leader.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
-/// The maximum size of a reply. It suffices for a page of the largest transactions.
-const REPLY_BYTES: u64 = 16 << 20;
 
-/// A gateway's reply, made of texts and arrays, or what was derived from its replies.
-pub(super) type Found = Result<Value, AskError>;
+/// The answer to a look-up, or the reason why there is none.
+pub(super) type Found = Result<Answer, Failure>;
 
 /// The answers of one server.
 pub(super) struct Answers {
@@ -71,50 +67,28 @@ pub(super) fn ask(
     Ok(Answers { status, activity, balances })
 }
 
-/// Asks the first of these servers that answers, as Redis clients do. An error is for people.
+/// Asks the gateway of the first of these servers that answers, as programs do.
 pub(super) fn look_up(context: &Context, servers: &[NodeId], sought: &Sought) -> Found {
-    let mut found = Err(AskError::Unreachable("no server answers".into()));
-    for server in servers {
-        found = look_up_at(context, *server, sought);
-        if !matches!(found, Err(AskError::Unreachable(_))) {
-            break;
+    let relay = Relay::start_at(context, servers.to_vec()).map_err(|e| Failure::new(Code::Err, e))?;
+    let fetch = |op: Op| {
+        let reply = relay.ask(op.clone(), LOOKUP_TIMEOUT).map_err(|_| Failure::Unreached)?;
+        reply.into_result(|outcome, _| results::of_read(&op, outcome))
+    };
+    let op = match sought {
+        Sought::Txn(id) => Op::Lookup(*id),
+        Sought::Named(account) => Op::Account(account.clone()),
+        Sought::Past(question) => {
+            return question.ask(&|query| fetch(Op::Query(query.into()))?.into_reading());
         }
-    }
-    found
-}
-
-fn look_up_at(context: &Context, server: NodeId, sought: &Sought) -> Found {
-    let broken = |e: io::Error| AskError::Unreachable(format!("{server}: {e}"));
-    let mut gateway = connect(context, server).map_err(broken)?;
-    let mut request = |words: &[&str]| exchange(&mut gateway, words).map_err(broken)?;
-    match sought {
-        Sought::Txn(id) => request(&["TXN", &id.to_string()]),
-        Sought::Named(account) => request(&["ACCOUNT", account.as_str()]),
-        Sought::Past(question) => question.ask(request),
+    };
+    match fetch(op)? {
+        Fetched::Found(found) => Ok(Answer::plain(found.to_string().into())),
+        Fetched::Account(info) => Ok(Answer::plain(info.fields().into_iter().collect())),
+        _ => Err(results::misplaced()),
     }
 }
 
-fn connect(context: &Context, server: NodeId) -> io::Result<BufReader<Line>> {
-    let address = context.address(server, &Opener::Client).ok_or(io::ErrorKind::NotFound)?;
-    let stream = Line::open(address, server, REQUEST_TIMEOUT)?;
-    stream.set_read_timeout(LOOKUP_TIMEOUT)?;
-    Ok(BufReader::new(stream))
-}
-
-/// Sends a request to a gateway, and reads its reply.
-fn exchange(gateway: &mut BufReader<Line>, words: &[&str]) -> io::Result<Found> {
-    let bulks: String = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
-    gateway.get_mut().write_all(format!("*{}\r\n{bulks}", words.len()).as_bytes())?;
-    to_json(read_reply(&mut gateway.take(REPLY_BYTES))?)
-}
-
-fn to_json(reply: Reply) -> io::Result<Found> {
-    match reply {
-        Reply::Error(refusal) => Ok(Err(AskError::Refused(refusal))),
-        Reply::Null => Ok(Ok(Value::Null)),
-        Reply::Simple(text) => Ok(Ok(text.into())),
-        Reply::Bulk(bytes) => Ok(Ok(String::from_utf8(bytes).map_err(|_| malformed())?.into())),
-        Reply::Array(items) => items.into_iter().map(to_json).collect(),
-        _ => Err(malformed()),
-    }
+/// A failure as the page shows it.
+pub(super) fn trouble(failure: &Failure) -> String {
+    format!("{} {failure}", failure.code())
 }

@@ -4,11 +4,16 @@
 
 use std::sync::Arc;
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::ask::Found;
-use crate::ledger::{Account, Entry, EntryKind, NamedTransfer, Query, Scope, Selection, Stamp, reversal};
-use crate::net::admin::connection::AskError;
+use crate::gateway::failure::{Code, Failure};
+use crate::gateway::results::misplaced;
+use crate::ledger::read::Read;
+use crate::ledger::{
+    Account, AccountCursor, Entry, EntryKind, Filter, HoldCursor, Invalid, Listed, Query, Reading, Scope,
+    Selection, Stamp, Subject, reversal,
+};
 use crate::two_phase::Op;
 
 /// The rows on a page of a statement or a list.
@@ -74,174 +79,209 @@ impl Question {
         }))
     }
 
-    /// Gets the answer through `request`, which sends words to a gateway and returns its reply.
-    pub(super) fn ask(&self, mut request: impl FnMut(&[&str]) -> Found) -> Found {
-        match self {
+    /// Gets the answer from a gateway.
+    pub(super) fn ask(&self, gateway: Gateway<'_>) -> Found {
+        let newest = Selection::ALL.reversed();
+        match self.clone() {
             Question::Statement(account, to) => {
                 // One more line tells whether another page follows.
-                let (to, count) = (to.to_string(), (LINES + 1).to_string());
-                let reply = request(&["STATEMENT", account.as_str(), "TO", &to, "COUNT", &count, "REV"])?;
-                let mut lines = entries(&reply, LISTED_TRANSFERS);
-                let older = lines.get(LINES).map(|line| line["stamp"].clone());
+                let mut lines = entries(
+                    gateway,
+                    Query::Statement { account, selection: newest.to(to).count(LINES + 1) },
+                )?;
+                let older = lines.get(LINES).map(|line| line.stamp.to_string());
                 lines.truncate(LINES);
-                Ok(json!({"entries": lines, "older": older}))
+                Ok(Answer::list(lines, json!({"older": older})))
             }
-            Question::Curve(account) => curve(account.as_str(), request),
+            Question::Curve(account) => curve(gateway, &account),
             Question::Key(account, key) => {
-                let mut lines = entries(&request(&["LOOKUP", account.as_str(), "KEY", key])?, usize::MAX);
-                for line in lines.iter_mut().filter(|line| moves_money(line)) {
-                    // A line lacks the transfers of other accounts.
-                    let whole = entry_at(line["stamp"].as_str().unwrap_or_default(), &mut request);
-                    note_reversal(line, whole.and_then(|whole| find_reversal(&whole, &mut request)));
+                let mut rows = Vec::new();
+                for line in entries(gateway, Query::Lookup { account, key })? {
+                    let reversal = if line.kind.moves_money() {
+                        // A line lacks the transfers of other accounts.
+                        entry_at(gateway, line.stamp).and_then(|whole| find_reversal(gateway, whole.as_ref()))
+                    } else {
+                        Ok(None)
+                    };
+                    rows.push(Row::whole(line, reversal));
                 }
-                Ok(json!({"entries": lines}))
+                Ok(Answer { fields: json!({}), rows: Some(rows) })
             }
             Question::Stamp(stamp) => {
-                let mut entry = entry_at(&stamp.to_string(), &mut request)?;
-                let reversal = find_reversal(&entry, &mut request);
-                note_reversal(&mut entry, reversal);
-                Ok(json!({"entries": Vec::from_iter(entry.as_object())}))
+                let entry = entry_at(gateway, stamp)?;
+                let reversal = find_reversal(gateway, entry.as_ref());
+                Ok(Answer {
+                    fields: json!({}),
+                    rows: Some(Vec::from_iter(entry.map(|entry| Row::whole(entry, reversal)))),
+                })
             }
             Question::Reference(text) => {
-                let mut found = entries(
-                    &request(&["FIND", text, "COUNT", &(REFERENCED + 1).to_string()])?,
-                    LISTED_TRANSFERS,
-                );
+                let selection = Selection::ALL.count(REFERENCED + 1);
+                let mut found = entries(gateway, Subject::Reference { text, selection }.into())?;
                 let is_cut = found.len() > REFERENCED;
                 found.truncate(REFERENCED);
-                Ok(json!({"entries": found, "is_cut": is_cut}))
+                Ok(Answer::list(found, json!({"is_cut": is_cut})))
             }
             Question::Accounts { prefix, cursor } => {
-                let reply = list(&["ACCOUNTS", "PREFIX", prefix], cursor.as_deref(), request)?;
-                Ok(json!({"rows": reply[1], "next": reply[0]}))
+                let cursor =
+                    AccountCursor::resume(cursor.as_deref(), Filter { prefix, ..Filter::default() })?;
+                list(gateway, Subject::Accounts { cursor, count: LINES })
             }
-            Question::Holds { cursor } => {
-                let reply = list(&["HOLDS"], cursor.as_deref(), request)?;
-                Ok(json!({"entries": entries(&reply[1], LISTED_TRANSFERS), "next": reply[0]}))
-            }
+            Question::Holds { cursor } => list(
+                gateway,
+                Subject::Holds { cursor: HoldCursor::resume(cursor.as_deref(), None)?, count: LINES },
+            ),
             Question::Books => {
-                let reply = request(&["BOOKS"])?;
-                let row = |row: &Value| json!({"currency": row[0], "issued": row[1], "held": row[2]});
-                Ok(json!({"at": reply[0], "currencies": items(&reply[1]).iter().map(row).collect::<Value>()}))
+                let Reading::Books(books) = gateway(Query::Books)? else { return Err(misplaced()) };
+                let rows = books.currencies.iter().map(|(currency, totals)| {
+                    json!({"currency": currency, "issued": totals.issued.to_string(), "held": totals.held.to_string()})
+                });
+                Ok(Answer::plain(json!({"at": books.at.to_string(), "currencies": rows.collect::<Value>()})))
             }
             Question::Latest => {
-                let reply = request(&["XREVRANGE", "journal", "+", "-", "COUNT", &LATEST.to_string()])?;
-                Ok(json!({"entries": entries(&reply, LISTED_TRANSFERS)}))
+                let latest = entries(gateway, Query::Stream { selection: newest.count(LATEST), wait_ms: 0 })?;
+                Ok(Answer::list(latest, json!({})))
             }
         }
     }
 }
 
-/// Removes the owners of keys that a visitor may not see from a shared answer (U3).
-pub(super) fn hide_owners(answer: &str, scope: &Scope) -> Value {
-    let mut answer: Value = serde_json::from_str(answer).unwrap_or_default();
-    let entries = answer.get_mut("entries").and_then(Value::as_array_mut);
-    for entry in entries.into_iter().flatten() {
-        let Some(owner) = entry["account"].as_str().and_then(|name| name.parse::<Account>().ok()) else {
-            continue;
+/// Sends one question to a gateway.
+type Gateway<'a> = &'a dyn Fn(Query) -> Result<Reading, Failure>;
+
+/// An answer that all visitors share. Its entries become JSON for each visitor, since a visitor may
+/// not see every owner of a key (U3).
+pub(super) struct Answer {
+    pub fields: Value,
+    rows: Option<Vec<Row>>,
+}
+
+/// An entry as the page shows it.
+struct Row {
+    entry: Entry,
+    /// The number of transfers that the page does not list.
+    more: usize,
+    /// The stamp of the transaction that has undone it, if the bank could tell.
+    reversal: Result<Option<Stamp>, Failure>,
+}
+
+impl Answer {
+    /// An answer without entries.
+    pub(super) fn plain(fields: Value) -> Answer {
+        Answer { fields, rows: None }
+    }
+
+    /// A list of entries, each with its first transfers.
+    fn list(entries: Vec<Entry>, fields: Value) -> Answer {
+        let shorten = |mut entry: Entry| {
+            let more = entry.transfers.len().saturating_sub(LISTED_TRANSFERS);
+            entry.transfers.truncate(LISTED_TRANSFERS);
+            Row { entry, more, reversal: Ok(None) }
         };
-        let named = items(&entry["transfers"]).iter().flat_map(|one| [&one["from"], &one["to"]]);
-        if !scope.shows_owner(&owner, named.filter_map(Value::as_str))
-            && let Some(fields) = entry.as_object_mut()
-        {
-            fields.remove("account");
+        Answer { fields, rows: Some(entries.into_iter().map(shorten).collect()) }
+    }
+
+    pub(super) fn to_json(&self, scope: Option<&Scope>) -> Value {
+        let mut object = self.fields.clone();
+        if let Some(rows) = &self.rows {
+            object["entries"] = rows.iter().map(|row| row.to_json(scope)).collect();
+        }
+        object
+    }
+}
+
+impl Row {
+    fn whole(entry: Entry, reversal: Result<Option<Stamp>, Failure>) -> Row {
+        Row { entry, more: 0, reversal }
+    }
+
+    fn to_json(&self, scope: Option<&Scope>) -> Value {
+        let mut entry = self.entry.clone();
+        if let Some(scope) = scope {
+            scope.hide_owner(&mut entry);
+        }
+        let mut object: Value = entry.fields().into_iter().collect();
+        object["more"] = self.more.into();
+        object["stamp"] = entry.stamp.to_string().into();
+        object["transfers"] = entry.transfers_as_json();
+        match self.reversal {
+            Ok(None) => {}
+            Ok(Some(stamp)) => object["reversed_by"] = stamp.to_string().into(),
+            // The entry is shown even while another shard is down. The failure may name accounts
+            // that the visitor does not see, so its message is left out.
+            Err(_) => object["is_reversal_unknown"] = true.into(),
+        }
+        object
+    }
+}
+
+/// The entries that answer a question, over all its pages.
+fn entries(gateway: Gateway<'_>, query: Query) -> Result<Vec<Entry>, Failure> {
+    if let Query::Statement { account, .. } | Query::Lookup { account, .. } = &query
+        && account.is_world()
+    {
+        return Err(Invalid::World(account.clone()).into());
+    }
+    let mut read = Read::unlimited(query, None);
+    let mut entries = Vec::new();
+    loop {
+        let Reading::Page(page) = gateway(read.query().clone())? else { return Err(misplaced()) };
+        let goes_on = read.advance(&page) == Ok(true);
+        entries.extend(page.entries);
+        if !goes_on {
+            return Ok(entries);
         }
     }
-    answer
 }
 
-/// The whole entry with this stamp, or null.
-fn entry_at(stamp: &str, mut request: impl FnMut(&[&str]) -> Found) -> Found {
-    Ok(entries(&request(&["XRANGE", "journal", stamp, stamp])?, usize::MAX).pop().into())
+/// The whole entry with this stamp, if there is one.
+fn entry_at(gateway: Gateway<'_>, stamp: Stamp) -> Result<Option<Entry>, Failure> {
+    Ok(entries(gateway, Query::Stream { selection: Selection::ALL.from(stamp).to(stamp), wait_ms: 0 })?.pop())
 }
 
-fn kind_of(entry: &Value) -> Option<EntryKind> {
-    EntryKind::from_name(entry["type"].as_str()?)
+/// The stamp of the transaction that has undone a whole entry, if one has.
+fn find_reversal(gateway: Gateway<'_>, entry: Option<&Entry>) -> Result<Option<Stamp>, Failure> {
+    let Some((account, key)) = entry.and_then(reversal::key_of) else { return Ok(None) };
+    let lines = entries(gateway, Query::Lookup { account, key })?;
+    Ok(lines.iter().find(|line| line.kind == EntryKind::Transfer).map(|line| line.stamp))
 }
 
-fn moves_money(entry: &Value) -> bool {
-    kind_of(entry).is_some_and(EntryKind::moves_money)
-}
-
-/// The stamp of the transaction that has undone a whole entry, or null.
-fn find_reversal(entry: &Value, mut request: impl FnMut(&[&str]) -> Found) -> Found {
-    let Some((account, key)) = parse_payment(entry).as_ref().and_then(reversal::key_of) else {
-        return Ok(Value::Null);
+/// One page of accounts or reservations.
+fn list(gateway: Gateway<'_>, subject: Subject) -> Found {
+    let mut read = Read::search(subject)?;
+    let page = loop {
+        let Reading::List(part) = gateway(read.query().clone())? else { return Err(misplaced()) };
+        if let Some(page) = read.collect(part) {
+            break page;
+        }
     };
-    let lines = entries(&request(&["LOOKUP", account.as_str(), "KEY", &key])?, 0);
-    let reversal = lines.iter().find(|line| kind_of(line) == Some(EntryKind::Transfer));
-    Ok(reversal.map(|line| line["stamp"].clone()).into())
-}
-
-/// The fields of an entry from which the key of its reversal follows.
-fn parse_payment(object: &Value) -> Option<Entry> {
-    let mut entry = Entry::new(object["stamp"].as_str()?.parse().ok()?, kind_of(object)?);
-    entry.account = object["account"].as_str()?.parse().ok();
-    entry.key = object["key"].as_str()?.into();
-    for transfer in items(&object["transfers"]) {
-        entry.transfers.push(NamedTransfer {
-            from: transfer["from"].as_str()?.parse().ok()?,
-            to: transfer["to"].as_str()?.parse().ok()?,
-            amount: transfer["amount"].as_str()?.parse().ok()?,
-        });
-    }
-    Some(entry)
-}
-
-/// Adds the result of [`find_reversal`] to an entry. That is shown even while another shard is
-/// down. An error may name accounts that the visitor does not see, so its text is left out.
-fn note_reversal(entry: &mut Value, reversal: Found) {
-    match reversal {
-        Ok(Value::Null) => {}
-        Ok(stamp) => entry["reversed_by"] = stamp,
-        Err(_) => entry["is_reversal_unknown"] = true.into(),
-    }
-}
-
-fn list(words: &[&str], cursor: Option<&str>, mut request: impl FnMut(&[&str]) -> Found) -> Found {
-    let cursor = cursor.map(|cursor| ["CURSOR", cursor]);
-    request(&[words, &["COUNT", &LINES.to_string()], cursor.as_slice().as_flattened()].concat())
+    let next = page.next();
+    Ok(match page {
+        Listed::Accounts(accounts, _) => {
+            let rows: Vec<_> = accounts.iter().map(|account| account.texts()).collect();
+            Answer::plain(json!({"rows": rows, "next": next}))
+        }
+        Listed::Holds(holds, _) => Answer::list(holds, json!({"next": next})),
+    })
 }
 
 /// Reads past balances instead of all lines, so a busy account costs no more than a quiet one.
-fn curve(account: &str, mut request: impl FnMut(&[&str]) -> Found) -> Found {
-    let mut end = |order: &[&str]| {
-        let reply = request(&[&["STATEMENT", account, "COUNT", "1"], order].concat())?;
-        let stamp = reply[0][0].as_str().and_then(|stamp| stamp.parse::<Stamp>().ok());
-        stamp.ok_or_else(|| AskError::Refused(format!("{account} has no line yet")))
+fn curve(gateway: Gateway<'_>, account: &Account) -> Found {
+    let end = |selection: Selection| {
+        let lines =
+            entries(gateway, Query::Statement { account: account.clone(), selection: selection.count(1) })?;
+        let missing = || Failure::new(Code::NoEntry, format_args!("{account} has no line yet"));
+        lines.first().map(|line| line.stamp).ok_or_else(missing)
     };
-    let (first, last) = (end(&[])?, end(&["REV"])?);
+    let first = end(Selection::ALL)?;
+    let last = end(Selection::ALL.reversed())?;
     let step = last.nanos().saturating_sub(first.nanos()) / STEPS;
     let earlier = (0..STEPS).map(|steps| Stamp::last_of(first.nanos() + steps * step).min(last));
-    let point = |at: Stamp| {
-        let at = at.to_string();
-        Ok(json!([at, request(&["BALANCES", account, "AT", &at])?[1][1]]))
-    };
-    let points = earlier.chain([last]).map(point).collect::<Result<Vec<_>, AskError>>()?;
-    Ok(json!({"points": points}))
-}
-
-fn items(array: &Value) -> &[Value] {
-    array.as_array().map_or(&[], Vec::as_slice)
-}
-
-/// Turns an array of names, each followed by its value, into an object.
-pub(super) fn fields(array: &Value) -> Map<String, Value> {
-    let field = |[name, value]: &[Value; 2]| Some((name.as_str()?.to_string(), value.clone()));
-    items(array).as_chunks().0.iter().filter_map(field).collect()
-}
-
-/// The entries of a reply as objects. Each has at most so many `transfers`, and counts the `more`
-/// that it has.
-fn entries(reply: &Value, max_transfers: usize) -> Vec<Value> {
-    let entry = |entry: &Value| {
-        let mut object = Value::from(fields(&entry[1]));
-        let mut transfers: Vec<Value> =
-            object["transfers"].as_str().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-        object["more"] = transfers.len().saturating_sub(max_transfers).into();
-        transfers.truncate(max_transfers);
-        (object["stamp"], object["transfers"]) = (entry[0].clone(), transfers.into());
-        object
-    };
-    items(reply).iter().map(entry).collect()
+    let mut points = Vec::new();
+    for at in earlier.chain([last]) {
+        let query = Query::Balances { accounts: vec![account.clone()], at: Some(at) };
+        let Reading::Balances(found) = gateway(query)? else { return Err(misplaced()) };
+        points.push(json!([at.to_string(), found.balances.first().map(i128::to_string)]));
+    }
+    Ok(Answer::plain(json!({"points": points})))
 }

@@ -15,8 +15,8 @@ use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use parking_lot::Mutex;
 use serde_json::json;
 
-use super::ask::{Answers, Found, look_up};
-use super::books::Question;
+use super::ask::{Answers, Found, look_up, trouble};
+use super::books::{Answer, Question};
 use super::time_series::{Course, Seconds};
 use super::{Rights, Search, Sought, overview};
 use crate::base::types::{AccountId, NodeId, ShardId, Transfer, TxnId};
@@ -24,7 +24,6 @@ use crate::net::admin::config_changes::ConfigNews;
 use crate::net::admin::connection::AskError;
 use crate::net::admin::status::{Status, Won};
 use crate::net::connections::Context;
-use crate::node::http::console::books;
 
 /// The time between two questions to a server.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -59,12 +58,12 @@ enum Event {
     End,
 }
 
-/// What visitors see, as JSON.
+/// What visitors see.
 #[derive(Default)]
 struct Published {
     bank: Option<String>,
     accounts: BTreeMap<AccountId, String>,
-    found: BTreeMap<Sought, String>,
+    found: BTreeMap<Sought, Answer>,
 }
 
 /// A handle to the thread, which ends when the handle is dropped.
@@ -121,9 +120,8 @@ impl Gatherer {
         let bank = or_null(published.bank.as_ref().filter(|_| overview));
         let mut found = BTreeMap::from([("txn", None), ("named", None)]);
         found.extend(search.sought.iter().map(|sought| (sought.field(), published.found.get(sought))));
-        let field = |(name, text): (&str, Option<&String>)| match (text, &scope) {
-            (Some(text), Some(scope)) => format!("\"{name}\":{}", books::hide_owners(text, scope)),
-            _ => format!("\"{name}\":{}", or_null(text)),
+        let field = |(name, answer): (&str, Option<&Answer>)| {
+            format!("\"{name}\":{}", answer.map(|answer| answer.to_json(scope.as_ref())).unwrap_or_default())
         };
         let found = found.into_iter().map(field).collect::<Vec<_>>().join(",");
         let may = json!({"overview": overview, "journal": journal});
@@ -375,11 +373,13 @@ impl Worker {
         let pause = if is_costly { lookup.ask_at.elapsed() * BOOKS_PAUSE } else { Duration::ZERO };
         lookup.ask_at = Instant::now() + pause.max(RETRY);
         let shown = match &sought {
-            Sought::Txn(id) => overview::transaction(*id, &found),
-            Sought::Named(account) => overview::named_account(&self.context, account, &found, &self.servers),
-            Sought::Past(_) => found.unwrap_or_else(|why| json!({"trouble": why.to_string()})),
+            Sought::Txn(id) => Answer::plain(overview::transaction(*id, &found)),
+            Sought::Named(account) => {
+                Answer::plain(overview::named_account(&self.context, account, &found, &self.servers))
+            }
+            Sought::Past(_) => found.unwrap_or_else(|why| Answer::plain(json!({"trouble": trouble(&why)}))),
         };
-        self.published.lock().found.insert(sought, shown.to_string());
+        self.published.lock().found.insert(sought, shown);
     }
 
     fn publish(&mut self, now: Instant) {

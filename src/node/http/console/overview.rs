@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::ask::Found;
-use super::books;
+use super::ask::trouble;
 use super::gatherer::{Doubt, Known};
 use super::time_series::{self, Change, Seconds, quantile};
 use crate::base::types::{AccountId, NodeId, ShardId, TxnId};
@@ -321,21 +321,21 @@ fn staleness((status, balance): (&Status, u64), current: Option<(&Status, u64)>)
 
 /// What became of a transaction.
 pub(super) fn transaction(id: TxnId, found: &Found) -> Value {
-    let end = found.as_ref().ok();
-    json!({"id": id.to_string(), "found": end, "trouble": found.as_ref().err().map(AskError::to_string)})
+    let end = found.as_ref().ok().map(|answer| &answer.fields);
+    json!({"id": id.to_string(), "found": end, "trouble": found.as_ref().err().map(trouble)})
 }
 
-/// The reply to `ACCOUNT`. Amounts stay text, because the page would round large numbers.
+/// The state of a named account. Amounts stay text, because the page would round large numbers.
 pub(super) fn named_account(context: &Context, account: &Account, found: &Found, servers: &Servers) -> Value {
     let mut map = context.placement().founding_map();
     for growth in servers.values().filter_map(|known| known.status()?.growth.as_ref()) {
         map.learn(growth.split.map.cuts());
     }
-    let fields = found.as_ref().ok().map(books::fields);
+    let fields = found.as_ref().ok().map(|answer| &answer.fields);
     json!({
         "account": account.as_str(),
         "cluster": account.home_in(&map).map(|shard| format!("C{}", shard.0)),
         "fields": fields,
-        "trouble": found.as_ref().err().map(AskError::to_string),
+        "trouble": found.as_ref().err().map(trouble),
     })
 }

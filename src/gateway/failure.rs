@@ -1,0 +1,360 @@
+//! Why a request has no result.
+//!
+//! A [`Failure`] has a [`Code`] for programs and a message for people, and knows whether it is
+//! definite. RESP, HTTP, the library, the command line and the metrics only encode it. None of them
+//! decides anything by reading a message.
+
+use std::fmt::{self, Display};
+
+use crate::base::types::{Reason, TxnId, named_enum};
+use crate::ledger::reversal::Irreversible;
+use crate::ledger::{Account, Cause, Invalid, Unread};
+
+named_enum! {
+    /// The first word of an error reply in RESP, and the field `code` of a problem in HTTP.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+    pub enum Code {
+        Err => "ERR",
+        Busy => "BUSY",
+        Cancelled => "CANCELLED",
+        Closed => "CLOSED",
+        ExecAbort => "EXECABORT",
+        Exists => "EXISTS",
+        Expired => "EXPIRED",
+        Frozen => "FROZEN",
+        IdRequired => "IDREQUIRED",
+        IdReused => "IDREUSED",
+        Insufficient => "INSUFFICIENT",
+        Invalid => "INVALID",
+        Locked => "LOCKED",
+        NoAuth => "NOAUTH",
+        NoEntry => "NOENTRY",
+        NoHold => "NOHOLD",
+        NoPerm => "NOPERM",
+        NoProto => "NOPROTO",
+        NoQuorum => "NOQUORUM",
+        NotEmpty => "NOTEMPTY",
+        Overflow => "OVERFLOW",
+        SessionFull => "SESSIONFULL",
+        StorageFull => "STORAGEFULL",
+        Unavailable => "UNAVAILABLE",
+        Unknown => "UNKNOWN",
+        UnknownAccount => "UNKNOWNACCOUNT",
+        WrongPass => "WRONGPASS",
+    }
+}
+
+/// Why a request has no result. It is displayed as its message, which names the remedy.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Failure {
+    Aborted(Reason),
+    /// A named account, or its key, stands in the way.
+    Declined {
+        cause: Cause,
+        account: Account,
+    },
+    /// This account has used the key of a reversal, and only `FORCE` can differ under it.
+    ReversedOtherwise(Account),
+    /// The key of a numbered account was cancelled.
+    Cancelled,
+    /// The key of a numbered account cannot be cancelled any more.
+    CancelTooLate,
+    /// A request for a reservation of a numbered account does not fit what its key stands for.
+    KeySpent,
+    /// A numbered account has no reservation under the key.
+    NotReserved,
+    /// The shard of the payer remembers as many keys as it may.
+    KeysFull,
+    /// A shard or a gateway belongs to a release that lacks the request.
+    Unsupported,
+    /// The sequence number of an id is beyond the last one of a session.
+    SessionFull {
+        last: u64,
+    },
+    /// The session of an id was closed before the transfer arrived.
+    SessionClosed,
+    /// No shard knows the session of an id, or what became of its transfers.
+    SessionForgotten,
+    /// A write may or may not take effect.
+    Unknown {
+        advice: Advice,
+        /// The reason why a shard cannot answer, if it is known.
+        obstacle: Option<Reason>,
+        /// The reason why a client has stopped retrying, if that was not its timeout.
+        detail: Option<String>,
+    },
+    /// A shard could not be asked about an id, so the outcome of that transfer stays unknown (T8).
+    NoAnswer,
+    /// A shard did not answer a question about the past.
+    Unreached,
+    /// A shard has refused a question about the past.
+    Unread(Unread),
+    /// The user lacks a right, which the text names.
+    Denied(String),
+    /// The gateway did not take the request. An earlier one with this id may still take effect.
+    Overloaded(Option<TxnId>),
+    /// A server has rejected a program that belongs to another bank or has another configuration.
+    Rejected(String),
+    /// A failure that callers tell apart by its code alone.
+    Other {
+        code: Code,
+        message: String,
+    },
+}
+
+/// How a client learns the outcome of a write without moving the money twice.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Advice {
+    SameKey,
+    SameId(TxnId),
+    SameReversal,
+    /// The write changes a named account and has no key.
+    CheckAccount,
+    /// Nothing identifies the transfer, so another copy would be another transfer.
+    CheckBalances,
+}
+
+impl Failure {
+    pub(crate) fn new(code: Code, message: impl Display) -> Failure {
+        Failure::Other { code, message: message.to_string() }
+    }
+
+    pub fn code(&self) -> Code {
+        match self {
+            Failure::Aborted(reason) => describe_abort(*reason).0,
+            Failure::Declined { cause, .. } => Code::from(*cause),
+            Failure::ReversedOtherwise(_) | Failure::CancelTooLate | Failure::KeySpent => Code::IdReused,
+            Failure::Cancelled => Code::Cancelled,
+            Failure::NotReserved => Code::NoHold,
+            Failure::KeysFull | Failure::Overloaded(_) | Failure::Unread(Unread::Busy(_)) => Code::Busy,
+            Failure::SessionFull { .. } => Code::SessionFull,
+            Failure::SessionClosed | Failure::SessionForgotten => Code::Expired,
+            Failure::Unknown { .. } => Code::Unknown,
+            Failure::NoAnswer | Failure::Unreached => Code::Unavailable,
+            Failure::Unread(Unread::UnknownAccount(_)) => Code::UnknownAccount,
+            Failure::Unread(why) if why.is_temporary() => Code::Unavailable,
+            Failure::Unread(_) | Failure::Unsupported | Failure::Rejected(_) => Code::Err,
+            Failure::Denied(_) => Code::NoPerm,
+            Failure::Other { code, .. } => *code,
+        }
+    }
+
+    /// Whether this attempt has changed nothing and never will. That says nothing about an earlier
+    /// attempt with the same key.
+    pub fn is_definite(&self) -> bool {
+        !matches!(self, Failure::SessionForgotten | Failure::NoAnswer) && self.code() != Code::Unknown
+    }
+
+    /// Whether the cause may be a shard that the gateway could not reach.
+    pub(crate) fn is_unreached(&self) -> bool {
+        matches!(
+            self,
+            Failure::Unknown { .. }
+                | Failure::NoAnswer
+                | Failure::Unreached
+                | Failure::Aborted(Reason::NoQuorum | Reason::NoSession)
+        )
+    }
+
+    /// The name of the reason in metrics and in `bank client`, if a shard has refused a write.
+    pub(crate) fn reason(&self) -> Option<&'static str> {
+        Some(match self {
+            Failure::Aborted(reason) => reason.name(),
+            Failure::Declined { cause, .. } => cause.name(),
+            Failure::ReversedOtherwise(_) | Failure::CancelTooLate | Failure::KeySpent => {
+                Reason::IdReused.name()
+            }
+            Failure::Cancelled => Cause::Cancelled.name(),
+            Failure::NotReserved => Cause::NotReserved.name(),
+            Failure::KeysFull => "keys-full",
+            Failure::Unsupported => "older-rules",
+            Failure::SessionClosed => "session-closed",
+            Failure::SessionFull { .. } => "session-full",
+            _ => return None,
+        })
+    }
+}
+
+impl Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Failure::Aborted(reason) => f.write_str(describe_abort(*reason).1),
+            Failure::Declined { cause, account } => f.write_str(&cause.explain(account)),
+            Failure::ReversedOtherwise(_) => f.write_str(
+                "this entry is reversed already; nothing was done: a repetition gets the stamp only if it agrees on \
+                 FORCE",
+            ),
+            Failure::Cancelled => f.write_str("this KEY is ruled out; nothing was done: a new request needs another KEY"),
+            Failure::CancelTooLate => {
+                f.write_str("a request with this KEY has taken effect, so CANCEL came too late; nothing was done")
+            }
+            Failure::KeySpent => f.write_str(
+                "this KEY does not stand for that: less is reserved, for another account, or it was spent or given \
+                 back, or its time is over; nothing was done",
+            ),
+            Failure::NotReserved => f.write_str(
+                "no money is reserved under this KEY: it never was, it was given back, or its time is over; nothing \
+                 was done",
+            ),
+            Failure::KeysFull => f.write_str(
+                "the bank remembers as many keys as [keep] keys in cluster.toml allows; this request was not taken, \
+                 send it again later with the same KEY",
+            ),
+            Failure::Unsupported => f.write_str(
+                "a cluster still follows the rules of an older release, which does not know this request; nothing was \
+                 done, all of its servers must be up and run this release",
+            ),
+            Failure::SessionFull { last } => {
+                write!(f, "a session has the IDs 1 to {last}; nothing was done, open another one with SESSION")
+            }
+            Failure::SessionClosed => {
+                f.write_str("the session is closed; nothing was done, open another one with SESSION")
+            }
+            Failure::SessionForgotten => f.write_str(
+                "the session was never opened, or nobody used it for so long that the bank has forgotten it and what \
+                 became of its transfers; look at the balances, and open another one with SESSION",
+            ),
+            Failure::Unknown { advice, obstacle: None, .. } => write!(f, "it may or may not take effect; {advice}"),
+            Failure::Unknown { advice, obstacle: Some(reason), .. } => {
+                write!(f, "it may or may not take effect while {}; {advice}", reason.obstacle())
+            }
+            Failure::NoAnswer => f.write_str(
+                "too few servers of a shard are up to tell what became of it; ask again later, and never send it \
+                 under another ID before",
+            ),
+            Failure::Unreached => f.write_str("too few servers of a shard are up to answer; ask again later"),
+            Failure::Unread(why) => why.fmt(f),
+            Failure::Denied(why) => write!(f, "{why}; nothing was done"),
+            Failure::Overloaded(id) => {
+                f.write_str("too many requests are under way; this one was not taken, send it again later")?;
+                match id {
+                    Some(id) => write!(f, ", with ID {id}"),
+                    None => Ok(()),
+                }
+            }
+            Failure::Rejected(message) | Failure::Other { message, .. } => f.write_str(message),
+        }
+    }
+}
+
+impl Display for Advice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Advice::SameKey => f.write_str("send it again with the same KEY"),
+            Advice::SameId(id) => {
+                write!(f, "send it again with ID {id}, or ask with TXN {id}; never send it under another ID")
+            }
+            Advice::SameReversal => f.write_str("send the same REVERSE again"),
+            Advice::CheckAccount => f.write_str("send it again, or look at the account with ACCOUNT"),
+            Advice::CheckBalances => f.write_str("look at the balances before you send it again"),
+        }
+    }
+}
+
+/// The code and the message for an abort. A transfer with an id gets the same abort again, so its
+/// retry needs a new id.
+fn describe_abort(reason: Reason) -> (Code, &'static str) {
+    match reason {
+        Reason::InvalidAmount => (Code::Invalid, "the amount must be at least 1"),
+        Reason::SameAccount => (Code::Invalid, "sender and receiver must be two accounts"),
+        Reason::UnknownAccount => (Code::UnknownAccount, "the bank has no such account, choose another one"),
+        Reason::NoQuorum => (
+            Code::NoQuorum,
+            "too few servers of a shard are up; nothing was done, try later: with the same KEY, or a new ID",
+        ),
+        Reason::StorageFull => (
+            Code::StorageFull,
+            "the disks of a shard are full; nothing was done, try when there is space: with the same KEY, or a new ID",
+        ),
+        Reason::LockContention => (
+            Code::Locked,
+            "undecided transfers are in the way; nothing was done, try again: with the same KEY, or a new ID",
+        ),
+        Reason::InsufficientBalance => {
+            (Code::Insufficient, "the sender has less than the amount; nothing was done, choose a lower one")
+        }
+        Reason::IdReused => (
+            Code::IdReused,
+            "this ID or KEY belongs to another transfer; nothing was done, send this one under one of its own",
+        ),
+        Reason::NoSession => (
+            Code::Busy,
+            "as many sessions are open as the bank keeps; nothing was done, send a new request later",
+        ),
+    }
+}
+
+impl From<Cause> for Code {
+    fn from(cause: Cause) -> Code {
+        match cause {
+            Cause::Cancelled => Code::Cancelled,
+            Cause::KeyReused => Code::IdReused,
+            Cause::NotReserved => Code::NoHold,
+            Cause::UnknownAccount => Code::UnknownAccount,
+            Cause::Exists => Code::Exists,
+            Cause::Closed => Code::Closed,
+            Cause::Frozen => Code::Frozen,
+            Cause::NotEmpty => Code::NotEmpty,
+            Cause::Insufficient => Code::Insufficient,
+            Cause::Overflow => Code::Overflow,
+        }
+    }
+}
+
+impl From<Invalid> for Failure {
+    fn from(mistake: Invalid) -> Failure {
+        let code = match mistake {
+            Invalid::NoKey => Code::IdRequired,
+            Invalid::ZeroAmount
+            | Invalid::SameAccount(_)
+            | Invalid::Currencies { .. }
+            | Invalid::Mixed { .. }
+            | Invalid::World(_)
+            | Invalid::NoPayer(_)
+            | Invalid::ForeignReservation { .. } => Code::Invalid,
+            _ => Code::Err,
+        };
+        Failure::new(code, mistake)
+    }
+}
+
+impl From<Irreversible> for Failure {
+    fn from(why: Irreversible) -> Failure {
+        let code = match why {
+            Irreversible::NoEntry(_) => Code::NoEntry,
+            Irreversible::MovesNoMoney(_) | Irreversible::Partial(_) => Code::Invalid,
+            Irreversible::Hidden => Code::NoPerm,
+        };
+        Failure::new(code, why)
+    }
+}
+
+/// The number of error replies with each code.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct ErrorCounts([u64; Code::ALL.len()]);
+
+impl ErrorCounts {
+    pub fn count(&mut self, code: Code) {
+        self.0[code as usize] += 1;
+    }
+
+    /// The name of every code with its count, also if that is 0.
+    pub fn iter(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
+        Code::ALL.map(Code::name).into_iter().zip(self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_count_under_their_codes() {
+        let mut counts = ErrorCounts::default();
+        for code in [Code::Unknown, Failure::Aborted(Reason::UnknownAccount).code(), Code::Unknown] {
+            counts.count(code);
+        }
+        let counted: Vec<_> = counts.iter().filter(|(_, count)| *count > 0).collect();
+        assert_eq!(counted, [("UNKNOWN", 2), ("UNKNOWNACCOUNT", 1)]);
+    }
+}

@@ -1,0 +1,167 @@
+//! The results of writes and of reads, as clients get them.
+//!
+//! A coordinator reports every operation as an [`Outcome`], which is also what travels between a
+//! gateway and a program. This module is the one place that says what an outcome means for its
+//! operation.
+
+use crate::bank::client_id_window;
+use crate::bank::command::Intent;
+use crate::bank::numbered::statement::Statement;
+use crate::base::config::Limits;
+use crate::base::types::{Reason, Session};
+use crate::gateway::failure::{Advice, Code, Failure};
+use crate::ledger::follow_up::FollowUp;
+use crate::ledger::{AccountInfo, Cause, Reading, Request, Stamp};
+use crate::two_phase::{Found, Op, Outcome};
+
+/// The result of a write that has taken effect, now or earlier.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Written {
+    /// A transaction of numbered accounts.
+    Committed,
+    /// A transaction of named accounts. Only a pipeline that can stop tells a repetition.
+    Stamped { stamp: Stamp, is_repeated: bool },
+}
+
+/// The result of an operation that changes no account and no key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Fetched {
+    Balance(u64),
+    FullBalance {
+        balance: u64,
+        reserved: u64,
+    },
+    Statement(Statement),
+    Account(Box<AccountInfo>),
+    /// The answer to a question about the past of named accounts.
+    Past(Box<Reading>),
+    Found(Found),
+    Session(Session),
+}
+
+/// The result of any operation, for callers that run writes and reads alike.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Success {
+    Write(Written),
+    Read(Fetched),
+}
+
+/// The result of any operation. `obstacle` is the reason why a shard cannot answer, if it is known.
+#[inline]
+pub(crate) fn of_any(op: &Op, outcome: Outcome, obstacle: Option<Reason>) -> Result<Success, Failure> {
+    if op.is_transaction() {
+        of_write(op, &outcome, obstacle).map(Success::Write)
+    } else {
+        of_read(op, outcome).map(Success::Read)
+    }
+}
+
+/// The result of a transaction. An outcome that does not fit it proves nothing, and is unknown.
+#[inline]
+pub(crate) fn of_write(op: &Op, outcome: &Outcome, obstacle: Option<Reason>) -> Result<Written, Failure> {
+    match *outcome {
+        Outcome::Committed => Ok(Written::Committed),
+        Outcome::Stamped(stamp) => Ok(Written::Stamped { stamp, is_repeated: false }),
+        Outcome::Repeated(stamp) => Ok(Written::Stamped { stamp, is_repeated: true }),
+        _ => Err(refusal(op, outcome).unwrap_or(Failure::Unknown {
+            advice: advice(op),
+            obstacle,
+            detail: None,
+        })),
+    }
+}
+
+/// The failure of a transaction, unless its outcome is unknown.
+fn refusal(op: &Op, outcome: &Outcome) -> Option<Failure> {
+    Some(match *outcome {
+        Outcome::Declined(decline) if let Op::Ledger { request, .. } = op => {
+            let account = request.account_at(decline.mention).clone();
+            if decline.cause == Cause::KeyReused && request.labels.reverses().is_some() {
+                Failure::ReversedOtherwise(account)
+            } else {
+                Failure::Declined { cause: decline.cause, account }
+            }
+        }
+        Outcome::Aborted(Reason::IdReused) => match op.intent() {
+            None | Some(Intent::Pay) => Failure::Aborted(Reason::IdReused),
+            Some(Intent::Cancel) => Failure::CancelTooLate,
+            Some(_) => Failure::KeySpent,
+        },
+        Outcome::Aborted(reason) => Failure::Aborted(reason),
+        Outcome::NotReserved if op.intent().is_some_and(Intent::takes_key) => Failure::Cancelled,
+        Outcome::NotReserved => Failure::NotReserved,
+        Outcome::KeysFull => Failure::KeysFull,
+        Outcome::Unsupported => Failure::Unsupported,
+        Outcome::SessionFull => {
+            Failure::SessionFull { last: client_id_window(Limits::default().session_window) }
+        }
+        Outcome::Closed => Failure::SessionClosed,
+        Outcome::Forgotten => Failure::SessionForgotten,
+        Outcome::Skipped => Failure::Overloaded(op.id()),
+        _ => return None,
+    })
+}
+
+/// The safe way to go on after a transaction whose outcome is unknown.
+pub(crate) fn advice(op: &Op) -> Advice {
+    match op {
+        _ if let Some(id) = op.id() => Advice::SameId(id),
+        Op::Ledger { request, .. } if request.labels.reverses().is_some() => Advice::SameReversal,
+        _ if op.has_key() => Advice::SameKey,
+        Op::Ledger { .. } => Advice::CheckAccount,
+        _ => Advice::CheckBalances,
+    }
+}
+
+/// The result of an operation that is not a transaction.
+pub(crate) fn of_read(op: &Op, outcome: Outcome) -> Result<Fetched, Failure> {
+    match outcome {
+        Outcome::Balance(balance) => Ok(Fetched::Balance(balance)),
+        Outcome::FullBalance { balance, reserved } => Ok(Fetched::FullBalance { balance, reserved }),
+        Outcome::Statement(statement) => Ok(Fetched::Statement(statement)),
+        Outcome::Account(info) => Ok(Fetched::Account(info)),
+        Outcome::Read(answer) => answer.map(|reading| Fetched::Past(reading.into())).map_err(Failure::Unread),
+        Outcome::Found(found) => Ok(Fetched::Found(found)),
+        Outcome::Opened(session) => Ok(Fetched::Session(session)),
+        Outcome::Unsupported => Err(Failure::Unsupported),
+        Outcome::Skipped => Err(Failure::Overloaded(None)),
+        Outcome::Aborted(Reason::UnknownAccount) if let Op::Account(account) = op => {
+            Err(Failure::Declined { cause: Cause::UnknownAccount, account: account.clone() })
+        }
+        _ if matches!(op, Op::Query(_)) => Err(Failure::Unreached),
+        Outcome::Aborted(reason) => Err(Failure::Aborted(reason)),
+        Outcome::NoAnswer => Err(Failure::NoAnswer),
+        Outcome::Unknown => Err(Failure::Unreached),
+        _ => Err(misplaced()),
+    }
+}
+
+/// The write that follows a read, given the answer to that read.
+pub(crate) fn next_write(follow_up: &FollowUp, reading: &Reading) -> Result<Request, Failure> {
+    match follow_up {
+        FollowUp::Reversal(reversal) => Ok(reversal.request(reading)?),
+        FollowUp::Post(posting) => {
+            let request = posting.request(reading).ok_or_else(|| Failure::Declined {
+                cause: Cause::NotReserved,
+                account: posting.request.account().clone(),
+            })?;
+            request.check()?;
+            Ok(request)
+        }
+    }
+}
+
+impl Fetched {
+    /// The answer to a question about the past.
+    pub(crate) fn into_reading(self) -> Result<Reading, Failure> {
+        match self {
+            Fetched::Past(reading) => Ok(*reading),
+            _ => Err(misplaced()),
+        }
+    }
+}
+
+/// The failure for a result that does not fit its operation.
+pub(crate) fn misplaced() -> Failure {
+    Failure::new(Code::Err, "an answer to another question")
+}

@@ -1,0 +1,64 @@
+//! How many requests a gateway has in progress, and how its connections share them.
+
+use crate::gateway::server::GRANTED;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Budget {
+    /// The transfers and reads in progress, over all connections. Above it, a connection is not
+    /// read until some of its own requests are answered.
+    pub in_flight: usize,
+    /// The requests that each connection may have in progress, whatever the others do.
+    pub granted: usize,
+    /// The questions about the whole bank that do not wait. Each may hold a page of every shard.
+    pub prompt_questions: usize,
+}
+
+impl Default for Budget {
+    fn default() -> Budget {
+        Budget { in_flight: 16 * 1024, granted: GRANTED, prompt_questions: 256 }
+    }
+}
+
+impl Budget {
+    /// How many requests each connection may have in progress while all connections together have
+    /// `all`: as many as are still free, so that busy clients leave room for each other.
+    pub(super) fn allowance(self, all: usize) -> usize {
+        self.in_flight.saturating_sub(all).max(self.granted)
+    }
+
+    /// Whether a connection with `own` of `all` requests gets `BUSY` for a further one. That begins
+    /// well above `in_flight`, because many connections may use their share in the same turn.
+    pub(super) fn refuses(self, own: usize, all: usize) -> bool {
+        own >= self.granted && all >= 2 * self.in_flight
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn admits(own: usize, all: usize) -> bool {
+        own < Budget::default().allowance(all)
+    }
+
+    /// Without a fair share, four busy connections keep all others out.
+    #[test]
+    fn a_connection_gets_in_whatever_the_others_ask_for() {
+        let in_flight = Budget::default().in_flight;
+        let mut under_way = [0_usize; 200];
+        for _ in 0..in_flight {
+            for i in 0..100 {
+                let all = under_way.iter().sum();
+                under_way[i] += usize::from(admits(under_way[i], all));
+            }
+            if under_way[..100].iter().all(|own| !admits(*own, under_way.iter().sum())) {
+                break;
+            }
+        }
+        assert!(under_way[..100].iter().all(|own| (GRANTED..=in_flight / 50).contains(own)), "{under_way:?}");
+        let all: usize = under_way.iter().sum();
+        assert!(all <= in_flight + 100 * GRANTED, "{all}");
+        assert!(admits(GRANTED - 1, in_flight) && admits(0, 10 * in_flight), "for those who come later");
+        assert!(admits(4095, 4095) && !admits(GRANTED, in_flight));
+    }
+}

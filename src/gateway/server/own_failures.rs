@@ -1,0 +1,63 @@
+//! The failures that a gateway finds by itself, without an outcome from a shard.
+
+use crate::gateway::failure::{Code, Failure};
+use crate::gateway::passwords::UNCHECKED;
+
+/// The client has to log in first. Libraries look for the code.
+pub(super) fn no_login() -> Failure {
+    Failure::new(Code::NoAuth, "log in first: AUTH user password, or HELLO 3 AUTH user password")
+}
+
+/// The user is unknown, or the password is not the user's.
+pub(super) fn wrong_password() -> Failure {
+    Failure::new(Code::WrongPass, "this bank has no user with this name and password")
+}
+
+pub(super) fn unchecked_password() -> Failure {
+    Failure::new(Code::Busy, format_args!("{UNCHECKED}; log in again later"))
+}
+
+/// The server cannot tell yet whether the user was removed while it was away.
+pub(super) fn unconfirmed_users() -> Failure {
+    Failure::new(
+        Code::Busy,
+        "this server has heard from no leader since it started, so it cannot check its users; nothing was done, ask \
+         again later or ask another server",
+    )
+}
+
+/// The server asks nobody for a password.
+pub(super) fn no_users() -> Failure {
+    Failure::new(Code::Err, "there are no users and passwords here; leave AUTH out")
+}
+
+/// The server found no transfer of an account before its time for reading the log was over.
+pub(super) fn history_timed_out() -> Failure {
+    Failure::new(
+        Code::Busy,
+        "the time for reading the log ran out before a transfer of this account was found; send HISTORY again, and \
+         the server skips what it has read",
+    )
+}
+
+/// A transfer has neither a key nor an id, but the server's configuration requires one.
+pub(super) fn id_required() -> Failure {
+    Failure::new(
+        Code::IdRequired,
+        "transfers need a KEY or an ID here (require_id in cluster.toml); nothing was done: send TRANSFER from to \
+         amount KEY and a text of its own, such as the number of an order, or open a SESSION for IDs",
+    )
+}
+
+/// Other servers contradict this server's state, so it answers nothing from it (P4).
+pub(super) fn disputed() -> Failure {
+    Failure::new(
+        Code::Busy,
+        "other servers have another state, and it is not known yet who is right; ask again later",
+    )
+}
+
+/// The server ends a wait, because it was told to stop.
+pub(super) fn stopping() -> Failure {
+    Failure::new(Code::Unavailable, "this server is stopping; send the same request to another one")
+}

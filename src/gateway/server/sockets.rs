@@ -1,0 +1,136 @@
+//! The connections of a gateway's clients. A server has real sockets, and the simulator has its
+//! own, so both run the same gateway.
+
+use zerocopy::IntoBytes;
+
+use crate::base::codec::kind;
+use crate::gateway::api::guards;
+use crate::gateway::api::problem::Problem;
+use crate::net::call::CallAnswer;
+use crate::net::call::named::Stamped;
+use crate::net::connections::Conns;
+use crate::net::connections::login::{Login, LoginError, Visitor};
+
+/// The connections of clients, each of which is known by its token.
+pub(crate) trait Sockets {
+    /// The other end of a connection, for logs.
+    fn name(&self, token: usize) -> String;
+
+    /// The identity that the other end has proved with its certificate.
+    fn login(&mut self, token: usize) -> Result<Login, LoginError>;
+
+    fn visitor(&mut self, token: usize) -> Visitor;
+
+    /// Lifts the limits for strangers from a client that has logged in.
+    fn admit(&mut self, token: usize);
+
+    /// Whether a user asks on this connection, and may have been removed unnoticed (U2).
+    fn is_unconfirmed(&mut self, token: usize) -> bool;
+
+    /// Refuses an HTTP request for a host name that is not this server's (A2).
+    fn check_host(&self, token: usize, host: Option<&str>) -> Result<(), Problem>;
+
+    /// Notes that the gateway no longer holds the bytes of an HTTP request.
+    fn release_request(&mut self, token: usize);
+
+    /// Sets how many unanswered requests each Redis client may have.
+    fn set_pipeline(&mut self, requests: usize);
+
+    /// Whether the other end is gone, or has at least closed its side of the connection.
+    fn has_hung_up(&self, token: usize) -> bool;
+
+    fn takes_replies(&self, token: usize) -> bool;
+
+    /// The bytes that wait for the socket of a connection.
+    fn unread_bytes(&self, token: usize) -> usize;
+
+    /// The memory that the buffers of a connection occupy.
+    fn buffer_bytes(&self, token: usize) -> usize;
+
+    /// The bytes that closed connections have yet to send.
+    fn draining_bytes(&self) -> usize;
+
+    /// Queues `count` replies in RESP or HTTP, encoded in `bytes`.
+    fn reply(&mut self, token: usize, count: usize, bytes: &[u8]);
+
+    /// Queues an answer for a program. If there is no room, the connection is closed, so that the
+    /// program knows that an answer is lost.
+    fn answer_call(&mut self, token: usize, answer: CallAnswer);
+
+    /// Like [`Sockets::answer_call`], for many transactions that have taken effect.
+    fn answer_stamps(&mut self, token: usize, stamps: &[Stamped]);
+}
+
+impl Sockets for Conns {
+    fn name(&self, token: usize) -> String {
+        Conns::name(self, token)
+    }
+
+    fn login(&mut self, token: usize) -> Result<Login, LoginError> {
+        Conns::login(self, token).cloned()
+    }
+
+    fn visitor(&mut self, token: usize) -> Visitor {
+        Conns::visitor(self, token)
+    }
+
+    fn admit(&mut self, token: usize) {
+        Conns::admit(self, token);
+    }
+
+    fn is_unconfirmed(&mut self, token: usize) -> bool {
+        Conns::is_unconfirmed(self, token)
+    }
+
+    fn check_host(&self, token: usize, host: Option<&str>) -> Result<(), Problem> {
+        if self.is_encrypted(token) { Ok(()) } else { guards::check_host(host, self.context.host_names()) }
+    }
+
+    fn release_request(&mut self, token: usize) {
+        Conns::release_request(self, token);
+    }
+
+    fn set_pipeline(&mut self, requests: usize) {
+        Conns::set_pipeline(self, requests);
+    }
+
+    fn has_hung_up(&self, token: usize) -> bool {
+        Conns::has_hung_up(self, token)
+    }
+
+    fn takes_replies(&self, token: usize) -> bool {
+        Conns::takes_replies(self, token)
+    }
+
+    fn unread_bytes(&self, token: usize) -> usize {
+        Conns::unread_bytes(self, token)
+    }
+
+    fn buffer_bytes(&self, token: usize) -> usize {
+        Conns::buffer_bytes(self, token)
+    }
+
+    fn draining_bytes(&self) -> usize {
+        Conns::draining_bytes(self)
+    }
+
+    fn reply(&mut self, token: usize, count: usize, bytes: &[u8]) {
+        Conns::reply(self, token, count, bytes);
+    }
+
+    fn answer_call(&mut self, token: usize, answer: CallAnswer) {
+        if !self.send(token, kind::CALL_ANSWER, &answer) {
+            hang_up(self, token);
+        }
+    }
+
+    fn answer_stamps(&mut self, token: usize, stamps: &[Stamped]) {
+        if !self.send_with(token, kind::STAMPS, |out| out.extend_from_slice(stamps.as_bytes())) {
+            hang_up(self, token);
+        }
+    }
+}
+
+fn hang_up(conns: &mut Conns, token: usize) {
+    conns.close(token, "it does not read its answers", &mut Vec::new());
+}
