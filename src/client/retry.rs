@@ -5,7 +5,8 @@
 //! again under another key. Only a success counts then, or a refusal that lasts for ever.
 //!
 //! [`Attempts`] is a pure state machine. Single calls, batches, ordered calls, imports and
-//! `bank client` all pass their results through it. They decide only when and where to send.
+//! `bank client` all pass their results through it. They decide when and where to send, and
+//! may stop early: with an unknown outcome, if [`Attempts::is_unsure`] says so.
 
 use crate::base::types::Reason;
 use crate::gateway::failure::Failure;

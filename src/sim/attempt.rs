@@ -10,9 +10,10 @@ use std::sync::Once;
 use serde::{Deserialize, Serialize};
 
 use crate::runner::trace::Recorder;
-use crate::sim::chaos::{Summary, run_recorded};
+use crate::sim::chaos::{self, Summary};
+use crate::sim::edge;
 use crate::sim::plan::Plan;
-use crate::sim::trace::Trace;
+use crate::sim::world::trace::Trace;
 
 /// The number of log lines in a report: of the whole world, and of each server.
 const LAST_LINES: usize = 60;
@@ -99,6 +100,24 @@ fn catch_panics_of_runs() {
             CAUGHT.set(Some((text.unwrap_or_else(|| "a panic without a message".into()), place)));
         }));
     });
+}
+
+/// Runs a seed to its end. Panics with the number of the violated rule.
+pub fn run(seed: u64, trace: Trace) -> Summary {
+    run_recorded(seed, trace, None)
+}
+
+/// Like [`run`]. The recorder sees every message of the seed's first bank.
+fn run_recorded(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> Summary {
+    let mut summary = chaos::run_recorded(seed, trace.clone(), recorder);
+    if edge::is_due(seed) {
+        for other in edge::run(seed, &trace) {
+            summary.hash = summary.hash.rotate_left(1) ^ other.hash;
+            summary.judged &= other.judged;
+            summary.coverage.merge(&other.coverage);
+        }
+    }
+    summary
 }
 
 /// Runs a seed. A panic during the run is a violation.

@@ -7,26 +7,26 @@ use crate::base::config::Limits;
 use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, NodeId, Reason, ShardId, Time, Transfer, TxnId, Value};
 use crate::runner::trace::Recorder;
+use crate::sim::checks::recovery::Disasters;
 use crate::sim::coverage::{Coverage, Seen};
-use crate::sim::fault_scenarios::Plot;
-use crate::sim::hold_lists::HoldList;
-use crate::sim::keys::KeyedOp;
-use crate::sim::ledger::LedgerLoad;
-use crate::sim::network::{Place, Weather};
-use crate::sim::pipelines::PipelineLoad;
+use crate::sim::faults::scenarios::Plot;
+use crate::sim::load::hold_lists::HoldList;
+use crate::sim::load::keys::KeyedOp;
+use crate::sim::load::ledger::LedgerLoad;
+use crate::sim::load::pipelines::PipelineLoad;
+use crate::sim::load::readers::Readers;
+use crate::sim::load::splits::Operator;
 use crate::sim::plan::{FAST_US, FORGETFUL_MS, Plan};
-use crate::sim::readers::Readers;
-use crate::sim::recovery::Disasters;
 use crate::sim::serializability::ledger::Transcript;
-use crate::sim::splits::Operator;
-use crate::sim::trace::Trace;
+use crate::sim::world::network::{Place, Weather};
+use crate::sim::world::trace::Trace;
 use crate::sim::world::{Options, World};
 use crate::two_phase::{Detail, Op, Outcome};
 
 /// Virtual time within which everything must come to rest after the world has healed.
-pub(super) const REST_LIMIT_US: u64 = 60_000_000;
+pub(crate) const REST_LIMIT_US: u64 = 60_000_000;
 /// The maximum number of open operations of one coordinator.
-pub(super) const OPEN_MAX: usize = 40;
+pub(crate) const OPEN_MAX: usize = 40;
 
 /// Statistics of one run.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -47,7 +47,7 @@ pub struct Summary {
 }
 
 /// A server that hears its peers with ever more delay.
-pub(super) struct Clogged {
+pub(crate) struct Clogged {
     pub server: NodeId,
     /// The additional delay of each step, small enough that the server still believes it is the
     /// leader.
@@ -56,11 +56,11 @@ pub(super) struct Clogged {
     pub steps: u64,
 }
 
-pub(super) struct Run {
+pub(crate) struct Run {
     pub world: World,
     pub plan: Plan,
     /// All transfers of each client; a client never submits the same transfer twice.
-    pub(super) used: BTreeSet<(u32, u64, u64, i64)>,
+    pub(crate) used: BTreeSet<(u32, u64, u64, i64)>,
     /// Links that keep failing and recovering.
     pub flapping: Vec<(Place, Place)>,
     pub clogged: Option<Clogged>,
@@ -79,12 +79,7 @@ pub(super) struct Run {
     away: BTreeSet<NodeId>,
 }
 
-/// Runs a seed to its end. Panics with the number of the violated rule.
-pub fn run(seed: u64, trace: Trace) -> Summary {
-    run_recorded(seed, trace, None)
-}
-
-/// Like [`run`]. The recorder sees every message.
+/// Plays and judges the run of a seed. The recorder sees every message.
 pub(crate) fn run_recorded(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> Summary {
     let (run, rest_us) = play(seed, trace, recorder);
     let judged = run.world.judge();
@@ -105,33 +100,7 @@ pub fn ledger_transcript(seed: u64) -> Transcript {
 
 /// Plays all phases of a run. Returns it together with the virtual time from healing to rest.
 fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
-    let plan = Plan::draw(seed);
-    let mut world = World::new(Options { trace, ..plan.options.clone() });
-    (world.chatter, world.thread_lag_us) = (true, plan.thread_lag_us);
-    world.buffer_bytes = plan.buffer_bytes;
-    world.reads_back = plan.swarm.queries > 0;
-    recorder.into_iter().for_each(|recorder| world.record(recorder));
-    for _ in 0..plan.coordinators {
-        world.add_client();
-    }
-    let mut run = Run {
-        world,
-        plan,
-        used: BTreeSet::new(),
-        flapping: Vec::new(),
-        clogged: None,
-        plot: None,
-        named: Vec::new(),
-        keyed: Vec::new(),
-        ledger: LedgerLoad::default(),
-        readers: Readers::default(),
-        hold_list: None,
-        disasters: Disasters::new(seed),
-        pipelines: PipelineLoad::new(seed),
-        operator: Operator::default(),
-        away: BTreeSet::new(),
-    };
-    run.set_wall_clocks();
+    let mut run = Run::new(Plan::draw(seed), trace, recorder);
     run.world.has_pipelines = run.pipelines.is_on();
     run.chaos();
     run.world.has_pipelines = false;
@@ -154,20 +123,51 @@ fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
 }
 
 impl Run {
-    pub(super) fn below(&mut self, bound: u64) -> u64 {
+    pub(crate) fn new(plan: Plan, trace: Trace, recorder: Option<&Recorder>) -> Run {
+        let seed = plan.options.seed;
+        let mut world = World::new(Options { trace, ..plan.options.clone() });
+        (world.chatter, world.thread_lag_us) = (true, plan.thread_lag_us);
+        world.buffer_bytes = plan.buffer_bytes;
+        world.reads_back = plan.swarm.queries > 0;
+        recorder.into_iter().for_each(|recorder| world.record(recorder));
+        for _ in 0..plan.coordinators {
+            world.add_client();
+        }
+        let mut run = Run {
+            world,
+            plan,
+            used: BTreeSet::new(),
+            flapping: Vec::new(),
+            clogged: None,
+            plot: None,
+            named: Vec::new(),
+            keyed: Vec::new(),
+            ledger: LedgerLoad::default(),
+            readers: Readers::default(),
+            hold_list: None,
+            disasters: Disasters::new(seed),
+            pipelines: PipelineLoad::new(seed),
+            operator: Operator::default(),
+            away: BTreeSet::new(),
+        };
+        run.set_wall_clocks();
+        run
+    }
+
+    pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.world.rng.below(bound)
     }
 
-    pub(super) fn chance(&mut self, per_thousand: u64) -> bool {
+    pub(crate) fn chance(&mut self, per_thousand: u64) -> bool {
         self.world.rng.below(1000) < per_thousand
     }
 
-    pub(super) fn any_server(&mut self) -> NodeId {
+    pub(crate) fn any_server(&mut self) -> NodeId {
         NodeId(self.world.rng.below(self.world.servers.len() as u64) as u16 + 1)
     }
 
     /// A server that believes it is the leader, or any server if there is none.
-    pub(super) fn any_leader(&mut self) -> NodeId {
+    pub(crate) fn any_leader(&mut self) -> NodeId {
         let all: Vec<NodeId> = self.world.servers.values().filter(|s| s.leads()).map(|s| s.id).collect();
         match all.len() {
             0 => self.any_server(),
@@ -175,12 +175,12 @@ impl Run {
         }
     }
 
-    pub(super) fn any_client(&mut self) -> Option<u32> {
+    pub(crate) fn any_client(&mut self) -> Option<u32> {
         let all: Vec<u32> = self.world.clients.keys().copied().collect();
         (!all.is_empty()).then(|| all[self.world.rng.below(all.len() as u64) as usize])
     }
 
-    pub(super) fn any_place(&mut self) -> Place {
+    pub(crate) fn any_place(&mut self) -> Place {
         let id = self.any_server();
         match self.any_client() {
             Some(client) if self.world.rng.one_in(4) => Place::Client(client),
@@ -195,19 +195,24 @@ impl Run {
         }
         while self.world.now.0 < self.plan.chaos_us {
             self.world.run_until(Time(self.world.now.0 + 10_000));
-            self.harm();
-            self.relieve();
-            self.grow();
-            self.flap();
-            self.clog();
-            self.go_on_plotting();
-            self.go_on_splitting();
+            self.disturb();
             self.work();
         }
     }
 
+    /// Takes one step with the faults and with the operator.
+    pub(crate) fn disturb(&mut self) {
+        self.harm();
+        self.relieve();
+        self.grow();
+        self.flap();
+        self.clog();
+        self.go_on_plotting();
+        self.go_on_splitting();
+    }
+
     /// Lets the clients take one step.
-    pub(super) fn work(&mut self) {
+    pub(crate) fn work(&mut self) {
         self.go_on_reading();
         self.go_on_listing_holds();
         self.go_on_pipelining();
@@ -259,7 +264,7 @@ impl Run {
         }
     }
 
-    pub(super) fn ask(&mut self, client: u32) {
+    pub(crate) fn ask(&mut self, client: u32) {
         let open = self.world.clients[&client].asked.values().filter(|a| !a.is_answered()).count();
         if open >= OPEN_MAX {
             return;
@@ -309,7 +314,7 @@ impl Run {
     }
 
     /// An account that the bank has from the beginning, or gets later.
-    pub(super) fn any_account(&mut self) -> AccountId {
+    pub(crate) fn any_account(&mut self) -> AccountId {
         let first = self.world.options.topology.accounts;
         match self.world.rng.below(first + self.plan.later.len() as u64) {
             number if number < first => AccountId(1 + number),
@@ -318,7 +323,7 @@ impl Run {
     }
 
     /// A transfer that this client has not asked for before.
-    pub(super) fn new_transfer(&mut self, client: u32) -> Option<Transfer> {
+    pub(crate) fn new_transfer(&mut self, client: u32) -> Option<Transfer> {
         for _ in 0..20 {
             let (from, to) = (self.any_account(), self.any_account());
             let amount = (self.plan.unit * (1 + self.world.rng.below(12))) as i64;
@@ -347,7 +352,7 @@ impl Run {
 
     /// Repairs everything. In half of the runs, a minority of each cluster stays down, including
     /// the servers that are lost for good.
-    fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         self.world.note(|| "healing".into());
         let roster = self.world.options.roster();
         roster.servers().for_each(|id| self.world.give_up_rollback(id));
@@ -453,7 +458,7 @@ impl Run {
 
     /// Lets time pass in the healed world, and restarts a server that dies of a fault armed
     /// earlier.
-    pub(super) fn calm(&mut self, length_us: u64) {
+    pub(crate) fn calm(&mut self, length_us: u64) {
         self.world.run_until(Time(self.world.now.0 + length_us));
         for id in self.world.options.roster().servers() {
             if self.world.servers[&id].running.is_none() && !self.away.contains(&id) {
@@ -464,7 +469,7 @@ impl Run {
 
     /// Waits until no operation is open, and returns how long that took. Meanwhile, the last old
     /// frames are repeated.
-    pub(super) fn rest(&mut self) -> u64 {
+    pub(crate) fn rest(&mut self) -> u64 {
         let failures =
             |world: &World| world.coverage.count(Seen::WriteFailed) + world.coverage.count(Seen::SyncFailed);
         let (healed, failed_before) = (self.world.now, failures(&self.world));
@@ -527,7 +532,7 @@ impl Run {
 
     /// Slow packets of the past are still on their way. New connections wait behind them, however
     /// often a client retries, and the client may still believe that a cluster has no majority.
-    pub(super) fn await_calm_network(&mut self) {
+    pub(crate) fn await_calm_network(&mut self) {
         let arrived = self.world.network.last_arrival();
         while self.world.now < arrived {
             self.calm(500_000);
@@ -537,7 +542,7 @@ impl Run {
         }
     }
 
-    pub(super) fn ask_and_wait(&mut self, client: u32, op: Op) -> Vec<Outcome> {
+    pub(crate) fn ask_and_wait(&mut self, client: u32, op: Op) -> Vec<Outcome> {
         let mut end = Time(self.world.now.0 + 5_000_000);
         // A request with labels first waits for newer rules, while some shard lacks them.
         if matches!(&op, Op::Ledger { request, .. } if !request.labels.is_empty())
@@ -596,7 +601,7 @@ impl Run {
 
     /// Checks that every reservation of a named account ends whose deadline all clocks of its
     /// cluster have reached (L4), and waits until no transaction of such accounts is in doubt.
-    fn finish_ledger(&mut self) {
+    pub(crate) fn finish_ledger(&mut self) {
         let roster = self.world.options.roster();
         let reached = |shard| {
             let present = roster.servers_of(shard).filter(|id| !self.away.contains(id));
@@ -612,7 +617,7 @@ impl Run {
         }
     }
 
-    fn summary(self, seed: u64, rest_us: u64, judged: bool) -> Summary {
+    pub(crate) fn summary(self, seed: u64, rest_us: u64, judged: bool) -> Summary {
         let World { now, clients, departed, checker, network, mut coverage, mut hash, servers, .. } =
             self.world;
         coverage.merge(&checker.coverage);

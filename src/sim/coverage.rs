@@ -293,6 +293,22 @@ situations! {
     RecoveryCutChild "a recovery gave a child the cut that it lacked (G10)",
     RecoveryEmptiedChild "a recovery emptied a child whose cut nobody had (G10)",
     RecoveryOverruled "a recovery began with a vote for a value that was never decided (R1)",
+    // Gateways and their clients.
+    GatewayDied "a gateway died with requests in progress",
+    AnswerLost "a connection broke while a gateway answered",
+    RequestLate "a gateway read a request after its connection had broken",
+    GatewayBusy "a gateway refused a request, because its budget was full",
+    UnknownTookEffect "a request took effect although its client heard unknown",
+    TurnMissed "an ordered call left a request unknown, and executed a later one (O5)",
+    PredictedWrite "the answer to a write through a gateway was predicted (O1)",
+    PredictedNumbered "the answer to a request of numbered accounts was predicted (O1)",
+    PredictedReversal "the answer to a reversal was predicted (O1, L8)",
+    PredictedPost "the answer to a post that began with a read was predicted (L5)",
+    PredictedPast "a sum, a list or another read of the past was predicted (O1)",
+    ImportRepeated "an import failed, and was run again",
+    PostAfterExpiry "an import posted a reservation that had expired in the copy (L9)",
+    FreezeOvertook "an import copied a payment behind a freeze that had overtaken it (L9)",
+    CopyAnswered "a copy answered repetitions and reversals as its original did (L9)",
 }
 
 const COUNT: usize = Seen::ALL.len();

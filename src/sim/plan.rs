@@ -9,13 +9,13 @@ use crate::base::config::limits::CLIENT_BUFFER_BYTES;
 use crate::base::config::rules::{LEVEL_OF_0_2, LEVEL_OF_0_3};
 use crate::base::config::{Limits, Timeouts, Topology};
 use crate::base::types::AccountId;
-use crate::sim::network::Weather;
-use crate::sim::releases::Releases;
-use crate::sim::splits::PlannedSplit;
-use crate::sim::trace::Trace;
-use crate::sim::wall_clocks::WallFaults;
+use crate::sim::faults::wall_clocks::WallFaults;
+use crate::sim::load::splits::PlannedSplit;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::Options;
+use crate::sim::world::network::Weather;
+use crate::sim::world::releases::Releases;
+use crate::sim::world::trace::Trace;
 use crate::wal::Retention;
 
 /// The frequency of each fault, as a probability per thousand in each step of ten milliseconds.

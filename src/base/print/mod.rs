@@ -14,6 +14,7 @@ pub mod layout;
 pub(crate) mod progress;
 pub mod queue;
 
+use std::cell::Cell;
 use std::fmt::Display;
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, StdoutLock, Write};
 use std::sync::OnceLock;
@@ -153,8 +154,20 @@ pub(crate) fn buffered() -> BufWriter<StdoutLock<'static>> {
     BufWriter::new(io::stdout().lock())
 }
 
+thread_local! {
+    static IS_MUTED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Drops the notes and progress bars of this thread from now on.
+pub(crate) fn mute_thread() {
+    IS_MUTED.set(true);
+}
+
 /// Writes a line to standard error. An error is ignored, because no place is left to report it.
 pub fn note(text: impl Display) {
+    if IS_MUTED.get() {
+        return;
+    }
     let text = text.to_string();
     let record = json_record(Level::Error, None, text.strip_prefix("error: ").unwrap_or(&text));
     // A single write keeps the lines of several processes apart.
@@ -179,9 +192,9 @@ pub(crate) fn out_is_terminal() -> bool {
     io::stdout().is_terminal()
 }
 
-/// Whether standard error is a terminal.
+/// Whether the notes of this thread go to a terminal.
 pub(crate) fn notes_are_seen() -> bool {
-    io::stderr().is_terminal()
+    !IS_MUTED.get() && io::stderr().is_terminal()
 }
 
 #[cfg(test)]

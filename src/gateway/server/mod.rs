@@ -12,7 +12,7 @@ use mio::Waker;
 
 use crate::bank::command::Intent;
 use crate::base::clock::uptime;
-use crate::base::config::{Limits, Settings, Topology};
+use crate::base::config::{Settings, Topology};
 use crate::base::hash::DenseMap;
 use crate::base::metrics::Served;
 use crate::base::types::{AccountId, Reason, Time};
@@ -178,19 +178,20 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    /// `waker` wakes the server's loop when a password is checked.
-    pub(crate) fn new(
-        context: &Context,
-        settings: Settings,
-        waker: Option<Arc<Waker>>,
-        now: Time,
-    ) -> Gateway {
+    /// The gateway of a server. `waker` wakes its loop when a password is checked.
+    pub(crate) fn of_server(context: &Context, settings: Settings, waker: Arc<Waker>, now: Time) -> Gateway {
         let topology = context.topology;
         let coordinator =
             Coordinator::hosted(topology, settings.timeouts, now).with_roster(context.roster(), now);
+        let open = Gateway::new(coordinator, topology, settings);
+        Gateway { security: context.security().cloned(), passwords: Passwords::new(waker), ..open }
+    }
+
+    /// A gateway that asks nobody for a login.
+    pub(crate) fn new(coordinator: Coordinator, topology: Topology, settings: Settings) -> Gateway {
         Gateway {
-            security: context.security().cloned(),
-            passwords: Passwords::new(waker),
+            security: None,
+            passwords: Passwords::new(None),
             budget: Budget::default(),
             is_dismissed: false,
             leads: false,
@@ -234,10 +235,9 @@ impl Gateway {
         self.errors
     }
 
-    /// Gives the gateway small limits, so that the simulator reaches them.
-    pub(crate) fn with_limits(self, budget: Budget, limits: Limits) -> Gateway {
-        let questions = Questions::within(budget);
-        Gateway { budget, questions, coordinator: self.coordinator.with_limits(limits), ..self }
+    /// Gives the gateway another budget, so that the simulator reaches its end.
+    pub(crate) fn with_budget(self, budget: Budget) -> Gateway {
+        Gateway { budget, questions: Questions::within(budget), ..self }
     }
 
     /// Handles the response of a server, or a change of the connection to it.

@@ -27,7 +27,7 @@ impl Format {
     }
 
     /// The rows of an entry, each with its line end.
-    pub(super) fn entry(self, entry: &Entry) -> String {
+    pub(crate) fn entry(self, entry: &Entry) -> String {
         match self {
             Format::Csv if entry.kind.moves_money() => transfer_rows(entry),
             Format::Csv => String::new(),

@@ -45,6 +45,8 @@ mod unread;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crossbeam::channel::{Receiver, never};
+
 use crate::base::exit::{CommandError, Exit, ResultExt};
 use crate::base::print;
 use crate::base::print::layout::Tone;
@@ -109,7 +111,7 @@ pub fn import(args: &ImportArgs) -> Result<Exit, CommandError> {
         return Err(CommandError::usage(advise_start(&config.context, &args.config)));
     }
     let bank = Bank::connect_to(&config).map_err(CommandError::usage)?;
-    let tally = execute(&bank, &mut plan, args).map_err(|e| e.about(&name))?;
+    let tally = execute(&bank, &mut plan, args, interrupt_or_exit).map_err(|e| e.about(&name))?;
     let total = plan.contents.counted(plan.total());
     print::remark(Tone::Good.paint(format!("the bank has the {total} of {name}: {tally}")));
     Ok(Exit::Success)
@@ -122,32 +124,59 @@ fn plan_of(source: &Source, layout: &Layout) -> Result<Plan, Mistakes> {
     requests::plan(source, layout).map_err(|mistakes| mistakes.with_advice(proposal::advice(source, layout)))
 }
 
-fn execute(bank: &Bank, plan: &mut Plan, args: &ImportArgs) -> Result<Tally, CommandError> {
+/// Imports the text of a file as `bank import` does without flags. The simulator runs this.
+pub(crate) fn import_text(bank: &Bank, text: &str) -> Result<(), CommandError> {
+    let args = ImportArgs {
+        config: PathBuf::new(),
+        file: "text".into(),
+        layout: Layout::default(),
+        open_missing: None,
+        keeps_going: false,
+        is_dry_run: false,
+    };
+    let source = Source::copy(text.as_bytes()).map_err(CommandError::usage)?;
+    let mut plan = plan_of(&source, &args.layout).map_err(CommandError::usage)?;
+    execute(bank, &mut plan, &args, || Ok(never())).map(drop)
+}
+
+/// Sends a plan to a bank. `watch` begins to watch for an interrupt.
+fn execute(
+    bank: &Bank,
+    plan: &mut Plan,
+    args: &ImportArgs,
+    watch: fn() -> Result<Receiver<()>, CommandError>,
+) -> Result<Tally, CommandError> {
     plan.skip_known(repetitions::own_lines(bank, plan)?);
     let mut replays = Replays::prepare(bank, plan, args).or_usage(UNREADABLE)?;
     accounts::prepare(bank, &plan.needed_accounts(), args)?;
     let mut comparison = Comparison::new(bank.with_timeout(CHECK_TIMEOUT));
     let mut out_of_order = OutOfOrder::default();
     let mut originals = Originals::of(plan);
-    let tally = send::send(plan, args.keeps_going, &interrupt_or_exit()?, |steps: &[Step]| {
-        let results = originals.execute(
-            steps,
-            |error| args.keeps_going && send::may_pass(plan, error),
-            |requests| {
-                replays.execute(requests, |requests| match args.keeps_going {
-                    true if plan.contents == Contents::Journal => bank.execute_until_denied(requests),
-                    true => bank.execute_in_order(requests),
-                    false => bank.execute_until_refused(requests),
-                })
-            },
-        );
-        comparison.add(steps, &results);
-        // A reservation of a journal may have ended here before the lines above its end.
-        if plan.contents != Contents::Journal {
-            out_of_order.add(steps, &results);
-        }
-        results
-    });
+    let tally = send::send(
+        || bank.wall_time(),
+        plan,
+        args.keeps_going,
+        &watch()?,
+        |steps: &[Step]| {
+            let results = originals.execute(
+                steps,
+                |error| args.keeps_going && send::may_pass(plan, error),
+                |requests| {
+                    replays.execute(requests, |requests| match args.keeps_going {
+                        true if plan.contents == Contents::Journal => bank.execute_until_denied(requests),
+                        true => bank.execute_in_order(requests),
+                        false => bank.execute_until_refused(requests),
+                    })
+                },
+            );
+            comparison.add(steps, &results);
+            // A reservation of a journal may have ended here before the lines above its end.
+            if plan.contents != Contents::Journal {
+                out_of_order.add(steps, &results);
+            }
+            results
+        },
+    );
     replays.report(args);
     comparison.report(args);
     if let Some(warning) = out_of_order.warning() {

@@ -168,7 +168,7 @@ impl Plan {
         let mut file = self.file.get_ref();
         file.rewind()?;
         let input = BufReader::with_capacity(BUFFER_BYTES, file);
-        Ok(Steps { plan: self, input, encoded: Vec::new(), chunk: Vec::new() })
+        Ok(Steps { plan: self, input, encoded: Vec::new(), chunk: Vec::new(), now: SystemTime::now() })
     }
 }
 
@@ -178,6 +178,8 @@ pub(super) struct Steps<'a> {
     input: BufReader<&'a File>,
     encoded: Vec<u8>,
     chunk: Vec<Step>,
+    /// The time from which the rest of an open reservation counts.
+    now: SystemTime,
 }
 
 impl Steps<'_> {
@@ -192,7 +194,7 @@ impl Steps<'_> {
             if let Kind::Hold { seconds } = &mut step.request.kind
                 && let Some(expiry) = self.plan.expiries.get(&step.line)
             {
-                let left = expiry.duration_since(SystemTime::now()).unwrap_or_default();
+                let left = expiry.duration_since(self.now).unwrap_or_default();
                 *seconds = (left.as_secs() + 1).min(MAX_RESERVATION_SECONDS);
             }
             if self.plan.sends(step.line) {
@@ -203,7 +205,8 @@ impl Steps<'_> {
     }
 
     /// Returns the next steps, with about `size` transfers in all, or none at the end.
-    pub(super) fn next_chunk(&mut self, size: usize) -> io::Result<&[Step]> {
+    pub(super) fn next_chunk(&mut self, size: usize, now: SystemTime) -> io::Result<&[Step]> {
+        self.now = now;
         self.chunk.clear();
         let mut transfers = 0;
         while transfers < size

@@ -162,7 +162,7 @@ impl<'a> Replays<'a> {
 
 /// Says why the bank takes no replays. The question is a replay that has no effect.
 fn find_obstacle(bank: &Bank, account: &Account) -> Result<Option<String>, Error> {
-    let unused_key = format!("{:032x}", rand::random::<u128>());
+    let unused_key = format!("{:032x}", bank.random());
     match bank.execute(Request::void(&unused_key, account).replayed()) {
         Ok(_) | Err(Error::Declined { .. }) => Ok(None),
         Err(Error::Denied(_)) => {

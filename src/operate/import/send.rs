@@ -1,7 +1,7 @@
 //! Executes the steps of a plan in their order, a chunk at a time, and counts the results.
 
 use std::fmt;
-use std::time::{Duration, Instant};
+use std::time::{Duration, SystemTime};
 
 use crossbeam::channel::Receiver;
 
@@ -65,8 +65,9 @@ impl fmt::Display for Tally {
 }
 
 /// Passes the steps to `execute`, until an interrupt or an error. With `keeps_going`, a refusal is
-/// only listed.
+/// only listed. `now` reads the wall clock.
 pub(super) fn send(
+    now: impl Fn() -> SystemTime,
     plan: &Plan,
     keeps_going: bool,
     interrupt: &Receiver<()>,
@@ -83,17 +84,18 @@ pub(super) fn send(
             format!("line {line}: {cause}\n{state}; {behind}\n{remedy}, {RUN_AGAIN}{caveat}"),
         )
     };
-    let began = Instant::now();
+    let since = |earlier| now().duration_since(earlier).unwrap_or_default();
+    let began = now();
     let mut steps = plan.steps().map_err(CommandError::failure)?;
     let mut tally = Tally { repeated: plan.known(), ..Tally::default() };
     let mut window = Window::new(if keeps_going { FIRST_PIPELINED_CHUNK } else { FIRST_CHUNK }, FULL_CHUNK);
     let mut may_advise = !keeps_going;
-    while let chunk @ [first, ..] = steps.next_chunk(window.size()).map_err(CommandError::failure)? {
+    while let chunk @ [first, ..] = steps.next_chunk(window.size(), now()).map_err(CommandError::failure)? {
         if !interrupt.is_empty() {
             let interrupted = (Exit::Interrupted, "interrupted".into(), "to continue");
             return Err(stop(first.line, tally, "this run has sent nothing from that line on", interrupted));
         }
-        let sent = Instant::now();
+        let sent = now();
         let mut remarks = Vec::new();
         let mut failure = None;
         let mut unknown = 0;
@@ -138,8 +140,8 @@ pub(super) fn send(
         }
         let done = tally.new + tally.repeated + tally.refused;
         bar.set_position(done);
-        window.adapt(window.size(), sent.elapsed());
-        if began.elapsed() > SLOW_AFTER && done < plan.total() / 2 && std::mem::take(&mut may_advise) {
+        window.adapt(window.size(), since(sent));
+        if since(began) > SLOW_AFTER && done < plan.total() / 2 && std::mem::take(&mut may_advise) {
             bar.suspend(|| print::note(
                 "note: this import waits between rows, so that it can stop at a refusal; --keep-going runs at full \
                  speed and lists the refused rows, and it is safe to interrupt the command and add that flag"

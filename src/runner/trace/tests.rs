@@ -15,7 +15,7 @@ use crate::bank::{KeyAnswer, Status};
 use crate::base::config::{Limits, Locks, Timeouts, Topology};
 use crate::base::types::{AccountId, ClientId, NodeId, Reason, ShardId, Time, Transfer};
 use crate::ledger::{Account, Amount, Limit, Request};
-use crate::sim::releases::Releases;
+use crate::sim::world::releases::Releases;
 use crate::sim::{self, Options, Trace, Weather, World};
 use crate::two_phase::message::{self, Response};
 use crate::two_phase::{Detail, Op, Outcome};

@@ -40,9 +40,12 @@ const LAYERS: &[&[&str]] = &[
     &["client", "base::print"],
     &["node"],
     &["base::exit", "operate::health"],
-    &["base::signals", "base::parallel", "sim::soak"],
+    &["base::signals", "base::parallel"],
     &["runner", "base"],
     &["operate"],
+    &["sim::edge"],
+    &["sim::attempt"],
+    &["sim::soak"],
     &["cli"],
     &["bench"],
 ];
@@ -156,7 +159,9 @@ fn check_purity(source: &Source) -> Vec<String> {
         let banned = banned.filter(|word| !(may_hash && word.starts_with("Hash")));
         complaints.extend(bans(source, &banned.collect::<Vec<_>>()));
     }
-    if part == "sim" {
+    // A program blocks on a thread of its own, and the library takes its times from there.
+    let is_simulated = ["sim", "sim::edge", "sim::attempt"].contains(&part);
+    if is_simulated && !source.is_in("src/sim/edge/program.rs") {
         complaints.extend(bans(source, NOT_IN_SIM));
     }
     if source.is_in("bin/") {

@@ -275,9 +275,10 @@ fn send_sample(keeps_going: bool, third: &Error) -> (CommandError, Vec<usize>) {
         if step.line == 4 { Err(third.clone()) } else { Ok(Executed::new(Stamp::ZERO, step.line == 2)) }
     };
     let plan = valid(SAMPLE, &Layout::default());
-    let sent = send::send(&plan, keeps_going, &crossbeam::channel::never(), |steps| {
-        steps.iter().map(&mut answer).collect()
-    });
+    let sent =
+        send::send(std::time::SystemTime::now, &plan, keeps_going, &crossbeam::channel::never(), |steps| {
+            steps.iter().map(&mut answer).collect()
+        });
     (sent.expect_err("it fails"), lines)
 }
 
@@ -302,8 +303,9 @@ fn only_refusals_are_passed_and_only_on_request() {
 fn a_row_that_was_booked_out_of_its_turn_fails_the_import() {
     let answer = |step: &Step| Ok(Executed { is_late: step.line == 3, ..Executed::new(Stamp::ZERO, false) });
     let plan = valid(SAMPLE, &Layout::default());
-    let sent =
-        send::send(&plan, true, &crossbeam::channel::never(), |steps| steps.iter().map(answer).collect());
+    let sent = send::send(std::time::SystemTime::now, &plan, true, &crossbeam::channel::never(), |steps| {
+        steps.iter().map(answer).collect()
+    });
     let stop = sent.expect_err("it fails");
     assert!(stop.exit == Exit::Failure && stop.message.contains("1 of the booked out of order"), "{stop}");
 }
@@ -315,8 +317,14 @@ fn an_interrupted_import_says_how_far_it_has_got() {
         signal.send(()).expect("the import listens");
         vec![Ok(Executed::new(Stamp::ZERO, false)); steps.len()]
     };
-    let stop =
-        send::send(&valid(SAMPLE, &Layout::default()), false, &interrupt, execute).expect_err("it stops");
+    let stop = send::send(
+        std::time::SystemTime::now,
+        &valid(SAMPLE, &Layout::default()),
+        false,
+        &interrupt,
+        execute,
+    )
+    .expect_err("it stops");
     assert!(stop.exit == Exit::Interrupted && stop.message.contains("line 6: 3 of 5 transactions"), "{stop}");
 }
 

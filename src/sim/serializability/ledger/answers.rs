@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::model::repeats;
 use super::states::States;
 use super::{Broken, Read, Reply, Transaction, Transactions, Transcript, Write};
 use crate::base::config::BucketMap;
@@ -32,15 +33,7 @@ impl Transaction<'_> {
         if self.is_expiry {
             return request.kind == Kind::Void && self.shares_key(request);
         }
-        let is_repeatable = request.key.is_some() || matches!(request.kind, Kind::Open(_));
-        let unlabelled = |request: &Request| Request {
-            memo: "".into(),
-            date: None,
-            is_replayed: false,
-            labels: Default::default(),
-            ..request.clone()
-        };
-        self.request == request || is_repeatable && unlabelled(self.request) == unlabelled(request)
+        self.request == request || repeats(request, self.request)
     }
 
     fn shares_key(&self, request: &Request) -> bool {

@@ -32,13 +32,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::config::BucketMap;
 use crate::base::types::ShardId;
+use crate::ledger::reversal::Reversal;
 use crate::ledger::{
     Account, AccountInfo, Decline, Kind, NamedTransfer, Query, Reading, Request, Stamp, Unread,
 };
-use model::Books;
+use crate::ledger::{Entry, EntryKind, Page};
 use readings::Past;
 use states::States;
 
+pub use model::{Expected, Model};
 pub use readings::expected_kind;
 
 /// An account in the shard that has it at the end, or the part of `world` beside such accounts. So
@@ -56,6 +58,20 @@ fn owner_at(map: &BucketMap, home: ShardId, at: Stamp) -> ShardId {
 /// The shard that had an account at a stamp. `world` has none.
 pub(crate) fn home_at(map: &BucketMap, account: &Account, at: Stamp) -> Option<ShardId> {
     account.home_in(map).map(|home| owner_at(map, home, at))
+}
+
+/// The transaction that a bank makes of the reversal of a payment with this stamp, and its key.
+pub fn reversal_of(stamp: Stamp, payment: &Request) -> Option<(Request, String)> {
+    let entry = Entry {
+        account: Some(payment.account.clone()),
+        key: payment.key.as_deref()?.into(),
+        transfers: payment.transfers.to_vec(),
+        ..Entry::new(stamp, EntryKind::Transfer)
+    };
+    let page = Page { entries: vec![entry], settled: stamp, is_cut: false };
+    let reversal = Reversal::of(stamp).request(&Reading::Page(page)).ok()?;
+    let key = reversal.key.as_deref()?.into();
+    Some((reversal, key))
 }
 
 /// A violated rule.
@@ -157,6 +173,11 @@ impl Transaction<'_> {
     fn event(&self, map: &BucketMap, home: ShardId) -> &Event {
         self.events[&owner_at(map, home, self.stamp)]
     }
+
+    /// The stamp of the vote for those accounts. Without events, that of the transaction counts.
+    fn vote(&self, map: &BucketMap, home: ShardId) -> Stamp {
+        if self.events.is_empty() { self.stamp } else { self.event(map, home).vote.stamp }
+    }
 }
 
 type Transactions<'a> = BTreeMap<Stamp, Transaction<'a>>;
@@ -167,11 +188,11 @@ impl Transcript {
     /// The first rule that the run has violated.
     pub fn check(&self) -> Result<(), Broken> {
         let transactions = self.transactions()?;
-        let mut books = Books::new(self.map.clone());
+        let mut model = Model::with_shards(self.map.clone());
         let mut changes = BTreeMap::new();
         for transaction in transactions.values() {
             self.check_participants(transaction)?;
-            changes.insert(transaction.stamp, books.apply(transaction)?);
+            changes.insert(transaction.stamp, model.apply(transaction)?);
         }
         let states = States::of(&self.map, &self.events, &changes)?;
         states.check_end(&self.accounts)?;

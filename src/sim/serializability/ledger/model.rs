@@ -1,13 +1,19 @@
-//! One bank of named accounts that does one thing at a time, and calls none of the product's rules.
+//! The sequential model of named accounts: one bank that does one thing at a time, and calls none
+//! of the product's rules. It judges the simulator's runs and the loads on real servers, and
+//! predicts the answers in pipelines.
 //!
 //! It has no locks, so it knows of undecided transactions only that a YES stands: a transaction is
-//! judged by the limit and the freezing that its vote found.
+//! judged by the limit and the freezing that its vote found. Without the events of the shards, each
+//! vote counts as cast at the transaction's stamp, and no deadline is checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Broken, Part, Transaction, Vote};
-use crate::base::config::BucketMap;
-use crate::ledger::{Account, Amount, Direction, Kind, Limit, NamedTransfer, Stamp, State};
+use super::{Broken, Part, Transaction};
+use crate::base::config::{BucketMap, Topology};
+use crate::base::types::ShardId;
+use crate::ledger::{
+    Account, AccountInfo, Amount, Direction, Kind, Limit, NamedTransfer, Request, Stamp, State,
+};
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
@@ -47,6 +53,7 @@ pub(super) struct Change {
 pub(super) type Changes = BTreeMap<Part, Change>;
 
 /// An account other than `world`.
+#[derive(Clone)]
 struct Holder {
     balance: i128,
     reserved: i128,
@@ -75,23 +82,120 @@ impl Holder {
     }
 }
 
+#[derive(Clone)]
 struct Reservation {
     transfer: NamedTransfer,
-    until: u64,
+    until: Option<u64>,
 }
 
-pub(super) struct Books {
+/// The answer of the model to a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Expected {
+    New,
+    Repeated,
+    Declined,
+}
+
+/// Whether a request is a repetition of an earlier one, whatever their texts and times are (L5).
+pub(super) fn repeats(request: &Request, earlier: &Request) -> bool {
+    let bare = |request: &Request| {
+        let kind =
+            if let Kind::Hold { .. } = request.kind { Kind::Hold { seconds: 0 } } else { request.kind };
+        Request {
+            kind,
+            memo: "".into(),
+            date: None,
+            is_replayed: false,
+            labels: Default::default(),
+            ..request.clone()
+        }
+    };
+    let is_repeatable = request.key.is_some() || matches!(request.kind, Kind::Open(_));
+    is_repeatable && request.account == earlier.account && bare(request) == bare(earlier)
+}
+
+#[derive(Clone)]
+pub struct Model {
     map: BucketMap,
     holders: BTreeMap<Account, Holder>,
+    /// The balance of `world` in each currency.
+    worlds: BTreeMap<Account, i128>,
     /// The keys that are used, by their accounts. Those of open reservations have one.
     keys: BTreeMap<(Account, String), Option<Reservation>>,
     /// The keys whose reservations have ended without a payment.
     released: BTreeSet<(Account, String)>,
+    /// The requests to which [`Model::execute`] has given effect.
+    executed: Vec<Request>,
 }
 
-impl Books {
-    pub(super) fn new(map: BucketMap) -> Books {
-        Books { map, holders: BTreeMap::new(), keys: BTreeMap::new(), released: BTreeSet::new() }
+/// A bank without accounts, for callers that know nothing of shards.
+impl Default for Model {
+    fn default() -> Model {
+        let topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 1, initial_balance: 0 };
+        Model::with_shards(topology.placement().founding_map())
+    }
+}
+
+impl Model {
+    pub(super) fn with_shards(map: BucketMap) -> Model {
+        Model {
+            map,
+            holders: BTreeMap::new(),
+            worlds: BTreeMap::new(),
+            keys: BTreeMap::new(),
+            released: BTreeSet::new(),
+            executed: Vec::new(),
+        }
+    }
+
+    /// Carries out a request that has taken effect with the next stamp.
+    ///
+    /// # Errors
+    ///
+    /// The rule that forbids it. The request may have changed the model in part.
+    pub fn book(&mut self, stamp: Stamp, request: &Request) -> Result<(), Broken> {
+        self.apply(&Transaction { stamp, request, is_expiry: false, events: BTreeMap::new() }).map(drop)
+    }
+
+    /// Answers a request, and carries it out if the rules allow that.
+    pub fn execute(&mut self, request: &Request) -> Expected {
+        if self.executed.iter().any(|earlier| repeats(request, earlier)) {
+            return Expected::Repeated;
+        }
+        let mut next = self.clone();
+        if next.book(Stamp::new(1 + self.executed.len() as u64, ShardId(0)), request).is_err() {
+            return Expected::Declined;
+        }
+        *self = next;
+        self.executed.push(request.clone());
+        Expected::New
+    }
+
+    /// The state of an account, or `None` if nobody has opened it.
+    pub fn account(&self, account: &Account) -> Option<AccountInfo> {
+        if account.is_world() {
+            let balance = self.worlds.get(account).copied().unwrap_or_default();
+            return Some(AccountInfo { balance, ..AccountInfo::WORLD });
+        }
+        let holder @ &Holder { balance, reserved, .. } = self.holders.get(account)?;
+        let terms = holder.present_terms();
+        Some(AccountInfo {
+            balance,
+            reserved,
+            limit: terms.limit,
+            state: terms.state(),
+            opened: holder.terms[0].0,
+        })
+    }
+
+    /// The accounts that were opened, in the order of their names.
+    pub fn accounts(&self) -> impl Iterator<Item = &Account> {
+        self.holders.keys()
+    }
+
+    /// The number of open reservations of an account.
+    pub fn reservations(&self, account: &Account) -> usize {
+        self.keys.iter().filter(|((owner, _), reservation)| owner == account && reservation.is_some()).count()
     }
 
     /// Carries out the transaction with the next stamp, and returns its effect on each account.
@@ -136,7 +240,7 @@ impl Books {
             }
             _ => changes.entry(owner).or_default().terms = self.new_terms(transaction)?,
         }
-        changes.iter().try_for_each(|(part, change)| self.book(transaction, part, *change))?;
+        changes.iter().try_for_each(|(part, change)| self.change(transaction, part, *change))?;
         Ok(changes)
     }
 
@@ -148,7 +252,7 @@ impl Books {
 
     /// An account that was opened before its shard voted on the transaction.
     fn holder(&self, transaction: &Transaction<'_>, (shard, account): &Part) -> Result<&Holder, Broken> {
-        let vote = transaction.event(&self.map, *shard).vote.stamp;
+        let vote = transaction.vote(&self.map, *shard);
         let is_open = self.holders.get(account).is_some_and(|holder| holder.terms[0].0 < vote);
         ensure!(is_open, "L3", "{} has its vote at {vote}, before {account} is opened", transaction.request);
         Ok(&self.holders[account])
@@ -162,23 +266,15 @@ impl Books {
     ) -> Result<Option<NamedTransfer>, Broken> {
         let Transaction { stamp, request, is_expiry, .. } = *transaction;
         let Some(key) = &request.key else { return Ok(None) };
-        let (key, event) =
-            ((request.account.clone(), key.to_string()), transaction.event(&self.map, owner.0));
-        let Vote { wall, .. } = event.vote;
+        let key = (request.account.clone(), key.to_string());
+        let event = (!transaction.events.is_empty()).then(|| transaction.event(&self.map, owner.0));
+        let wall = event.map(|event| event.vote.wall);
         if !is_expiry && !matches!(request.kind, Kind::Post | Kind::Void) {
-            let until = if let Kind::Hold { seconds } = request.kind {
-                Some(wall + seconds * NANOS_PER_SECOND)
-            } else {
-                None
-            };
-            ensure!(
-                event.until == until,
-                "L4",
-                "{request} at the wall time {wall} ends at {:?}",
-                event.until
-            );
-            let reservation =
-                until.map(|until| Reservation { transfer: request.transfers[0].clone(), until });
+            let seconds = if let Kind::Hold { seconds } = request.kind { Some(seconds) } else { None };
+            let until = wall.zip(seconds).map(|(wall, seconds)| wall + seconds * NANOS_PER_SECOND);
+            let found = event.and_then(|event| event.until);
+            ensure!(found == until, "L4", "{request} at the wall time {wall:?} ends at {found:?}");
+            let reservation = seconds.map(|_| Reservation { transfer: request.transfers[0].clone(), until });
             ensure!(
                 self.keys.insert(key, reservation).is_none(),
                 "L5",
@@ -196,7 +292,13 @@ impl Books {
             return Err(Broken { rule: "L5", text: format!("{request} at {stamp} ends no reservation") });
         };
         let what = if is_expiry { "expires" } else { "takes effect" };
-        ensure!(is_expiry == (until <= wall), "L4", "{request} {what} at {wall}, with the deadline {until}");
+        if let (Some(until), Some(wall)) = (until, wall) {
+            ensure!(
+                is_expiry == (until <= wall),
+                "L4",
+                "{request} {what} at {wall}, with the deadline {until}"
+            );
+        }
         let is_covered =
             |t: &NamedTransfer| (&t.from, &t.to) == (&held.from, &held.to) && t.amount <= held.amount;
         ensure!(
@@ -218,8 +320,7 @@ impl Books {
         let Transaction { stamp, request, .. } = *transaction;
         let part = self.part(account, other);
         if !account.is_world() {
-            let (holder, vote) =
-                (self.holder(transaction, &part)?, transaction.event(&self.map, part.0).vote.stamp);
+            let (holder, vote) = (self.holder(transaction, &part)?, transaction.vote(&self.map, part.0));
             ensure!(
                 !holder.present_terms().is_closed,
                 "L6",
@@ -265,14 +366,17 @@ impl Books {
     }
 
     /// Changes an account. Only its net change has to keep the limit.
-    fn book(
+    fn change(
         &mut self,
         transaction: &Transaction<'_>,
         (shard, account): &Part,
         change: Change,
     ) -> Result<(), Broken> {
         let Transaction { stamp, request, .. } = *transaction;
-        let Some(holder) = self.holders.get_mut(account) else { return Ok(()) };
+        let Some(holder) = self.holders.get_mut(account) else {
+            *self.worlds.entry(account.clone()).or_default() += change.balance;
+            return Ok(());
+        };
         holder.balance += change.balance;
         holder.reserved += change.reserved;
         holder.terms.extend(change.terms.map(|terms| (stamp, terms)));
@@ -282,7 +386,7 @@ impl Books {
             if request.is_forced || request.is_replayed {
                 holder.forced = stamp;
             }
-            let floor = holder.floor(transaction.event(&self.map, *shard).vote.stamp);
+            let floor = holder.floor(transaction.vote(&self.map, *shard));
             ensure!(
                 available >= floor,
                 "L1",

@@ -10,7 +10,7 @@ use super::model::{Change, Changes};
 use super::{Broken, Question, Transaction, Transactions, home_at, owner_at};
 use crate::base::config::BucketMap;
 use crate::ledger::{
-    Account, Direction, Entry, EntryKind, Kind, ListCursor, ListedAccount, Query, Reading, Request,
+    Account, Direction, Entry, EntryKind, Kind, ListCursor, ListedAccount, Page, Query, Reading, Request,
     Selection, Stamp, State, Subject, Totals, Unread,
 };
 
@@ -102,7 +102,16 @@ impl Past<'_> {
     fn check_contents(&self, query: &Query, reading: &Reading, at: Stamp) -> Result<(), Broken> {
         match (query, reading) {
             (_, Reading::Page(page)) => {
-                let expected = self.entries(query, at);
+                let mut expected = self.entries(query, at);
+                if page.is_cut {
+                    let is_long = expected.iter().map(Entry::bytes).sum::<usize>() > Page::MAX_BYTES;
+                    ensure!(
+                        is_long && !page.entries.is_empty(),
+                        "J4",
+                        "{query:?} is cut, although its entries fit"
+                    );
+                    expected.truncate(page.entries.len());
+                }
                 let pairs = (0..=expected.len()).map(|n| (page.entries.get(n), expected.get(n)));
                 for (found, expected) in pairs {
                     let fits = found == expected
@@ -111,7 +120,6 @@ impl Past<'_> {
                             .is_some_and(|line| found == Some(&line));
                     ensure!(fits, "J4", "{query:?} up to {at} has {found:?}, not {expected:?}");
                 }
-                ensure!(!page.is_cut, "J4", "{query:?} is cut, although its entries fit");
             }
             (Query::Balances { accounts, .. }, Reading::Balances(found)) => {
                 let expected: Vec<i128> = accounts.iter().map(|account| self.balance(account, at)).collect();

@@ -1,0 +1,135 @@
+//! The one journal that the servers of a shard may have (J1), and the blocks and answers that
+//! concern it.
+
+use std::collections::BTreeMap;
+
+use zerocopy::IntoBytes;
+
+use crate::bank::Effects;
+use crate::bank::command::{self, Command, Finding};
+use crate::bank::named::Anchor;
+use crate::base::config::rules::Feature;
+use crate::base::types::{ShardId, Slot, Value};
+use crate::ledger::{Account, Query, Reading};
+use crate::shard::Shard;
+use crate::sim::checks::checker::Checker;
+use crate::sim::coverage::Seen;
+use crate::sim::serializability::ledger::home_at;
+
+/// A reader finds an event only through the index if the shard's time had passed it by so much.
+const LATE_NANOS: u64 = 100_000_000;
+
+/// The journal of one shard, as the checker derives it from the log.
+#[derive(Default)]
+pub(super) struct Journal {
+    bytes: Vec<u8>,
+    head: Anchor,
+    /// The hash behind each event, by position.
+    hashes: BTreeMap<u64, [u8; 32]>,
+    /// Its length after slots 1, 2, …
+    ends: Vec<u64>,
+    /// The time of the shard after the last slot, and the position before which it had no keys.
+    time: u64,
+    forgotten: u64,
+}
+
+impl Checker {
+    /// Follows a slot that the bank of its shard has just applied.
+    pub(super) fn follow_journal(&mut self, shard: ShardId, value: &Value, effects: &Effects) {
+        for block in command::blocks(&value.0).flatten() {
+            self.check_journal_block(shard, block);
+        }
+        let log = &mut self.logs[shard.index()];
+        let (journal, ledger) = (&mut log.journal, log.bank.ledger());
+        for event in effects.events.iter() {
+            journal.bytes.extend_from_slice(event.bytes);
+            journal.head = journal.head.after(event.bytes);
+            journal.hashes.insert(journal.head.position, journal.head.hash);
+            self.coverage.see_if(event.shard_time > event.stamp.nanos() + LATE_NANOS, Seen::LateEvent);
+        }
+        assert_eq!(ledger.head(), journal.head, "J1: the events of {shard} lead to its hash");
+        self.coverage.see_if(ledger.forgotten() > journal.forgotten, Seen::KeysLeftState);
+        journal.ends.push(journal.head.position);
+        (journal.time, journal.forgotten) = (ledger.time(), ledger.forgotten());
+    }
+
+    fn check_journal_block(&mut self, shard: ShardId, block: Command<'_>) {
+        match block {
+            Command::Raise(time) => {
+                let by_shard = self.logs.iter().any(|log| log.journal.time >= time);
+                let by_clocks = self.roster.shards().any(|any| self.clocks_have_reached(any, time));
+                assert!(
+                    by_shard || by_clocks,
+                    "J4: {shard} is raised to {time}, beyond all shards and clocks"
+                );
+                self.coverage.see(if by_shard { Seen::RaisedToShard } else { Seen::RaisedToClock });
+                self.raises += 1;
+            }
+            Command::Ledger(block) => {
+                let is_outdated = block.searched < self.logs[shard.index()].journal.forgotten;
+                let is_uncertain = |finding: &Finding| *finding == Finding::uncertain();
+                let is_hit = |finding: &Finding| finding.as_bytes()[0] != 0;
+                self.coverage.see_if(is_outdated, Seen::SearchOutdated);
+                for finding in block.findings.iter().filter(|finding| is_hit(finding)) {
+                    self.coverage.see(if is_uncertain(finding) {
+                        Seen::SearchFailed
+                    } else {
+                        Seen::OldKeyFound
+                    });
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether all shards follow rules with named accounts.
+    pub(crate) fn has_named_accounts_everywhere(&self) -> bool {
+        self.logs.iter().all(|log| log.bank.rules().has(Feature::NamedAccounts))
+    }
+
+    /// The bytes of all events that a shard has decided.
+    pub(crate) fn journal(&self, shard: ShardId) -> &[u8] {
+        &self.logs[shard.index()].journal.bytes
+    }
+
+    /// The length of a shard's journal after a decided slot.
+    pub(crate) fn journal_end(&self, shard: ShardId, slot: Slot) -> u64 {
+        slot.0.checked_sub(1).map_or(0, |n| self.logs[shard.index()].journal.ends[n as usize])
+    }
+
+    pub(crate) fn has_anchor(&self, shard: ShardId, anchor: Anchor) -> bool {
+        let hashes = &self.logs[shard.index()].journal.hashes;
+        anchor == Anchor::default() || hashes.get(&anchor.position) == Some(&anchor.hash)
+    }
+
+    /// Checks the bytes that a server appends to a file of its journal (J2).
+    pub(crate) fn appended(&self, server: &Shard, position: u64, bytes: &[u8]) {
+        let (id, shard, end) = (server.id(), server.shard(), position + bytes.len() as u64);
+        let is_right = self.journal(shard).get(position as usize..end as usize) == Some(bytes);
+        assert!(is_right, "J2: {id} writes wrong events from {position} to {end}");
+        let slot = server.confirmed_digest().map_or(Slot::ZERO, |(slot, _)| slot);
+        let is_confirmed = end <= self.journal_end(shard, slot);
+        assert!(is_confirmed, "J2: {id} writes events up to {end}, but only slot {slot} is confirmed");
+    }
+
+    /// Checks that the accounts of a question are settled up to the time of its answer (J4). The
+    /// contents are compared at the end of the run, when no event can be missing.
+    pub(crate) fn told_reading(&self, query: &Query, reading: &Reading) {
+        let at = reading.at();
+        for shard in self.map.owners().filter(|shard| !self.map.buckets_at(at.nanos(), *shard).is_empty()) {
+            let ledger = self.logs[shard.index()].bank.ledger();
+            let is_here =
+                |account: &&Account| home_at(&self.map, account, at).is_none_or(|home| home == shard);
+            let of = |account| ledger.position(account).map_or(ledger.time(), |own| ledger.settled(own));
+            let settled = match (query, query.accounts()) {
+                (Query::Accounts { first, .. }, _) if first.shard != shard => None,
+                (_, Some(accounts)) => accounts.iter().filter(is_here).map(of).min(),
+                (_, None) => Some(ledger.all_settled()),
+            };
+            assert!(
+                settled.is_none_or(|settled| settled >= at.nanos()),
+                "J4: {query:?} is answered for {at}, but {shard} is settled only up to {settled:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! The keys of transactions: under one key money moves at most once (B4).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::bank::command::{Intent, Keyed, ShardTime, hash_contents};
+use crate::bank::numbered::keys::hash_key;
+use crate::bank::numbered::transaction;
+use crate::bank::{KeyAnswer, Status};
+use crate::base::types::{AccountId, ShardId, TxnId};
+use crate::sim::checks::checker::Checker;
+use crate::sim::coverage::Seen;
+use crate::sim::world::clients::WithKey;
+use crate::two_phase::Outcome;
+
+type Key = (AccountId, Vec<u8>);
+
+fn key_of(key: &Keyed<'_>) -> Key {
+    (key.account, key.text.to_vec())
+}
+
+struct Attempt {
+    shard: ShardId,
+    key: Key,
+    contents: u128,
+    pays: bool,
+}
+
+/// What clients did with keys, and what came of it.
+#[derive(Default)]
+pub(super) struct Keys {
+    /// How often each client asked with each key.
+    asked: BTreeMap<(u32, Key), u32>,
+    /// The attempts that each client sent.
+    sent: BTreeMap<(u32, Key), BTreeSet<TxnId>>,
+    /// Each attempt that was decided in the shard of its key.
+    attempts: BTreeMap<TxnId, Attempt>,
+    /// The attempt that took effect, with the time of its shard.
+    effects: BTreeMap<Key, (TxnId, ShardId, ShardTime)>,
+    /// The keys under which money was reserved.
+    reserved: BTreeSet<Key>,
+    /// The keys that were ruled out.
+    cancelled: BTreeSet<Key>,
+    /// The attempts of the present slot that heard that their key stands for something else.
+    refused: Vec<TxnId>,
+}
+
+impl Keys {
+    pub(crate) fn sent(&mut self, client: u32, id: TxnId, key: &Keyed<'_>) {
+        self.sent.entry((client, key_of(key))).or_default().insert(id);
+    }
+
+    pub(crate) fn took_effect(&mut self, shard: ShardId, id: TxnId, time: ShardTime) {
+        let Some(attempt) = self.attempts.get(&id).filter(|attempt| attempt.shard == shard) else { return };
+        let before = self.effects.insert(attempt.key.clone(), (id, shard, time));
+        assert_eq!(before, None, "B4: {id} took effect with a key that another transaction had used");
+        assert!(!self.cancelled.contains(&attempt.key), "B4: {id} took effect with a key that was ruled out");
+    }
+
+    /// Checks the refusals of a slot.
+    pub(crate) fn end_slot(&mut self) {
+        for id in self.refused.drain(..) {
+            let key = &self.attempts[&id].key;
+            let is_used = self.effects.contains_key(key) || self.reserved.contains(key);
+            assert!(is_used, "B4: {id} was refused for good, although nothing took effect under its key");
+        }
+    }
+}
+
+impl Checker {
+    /// The time of the shard to which the keys of this account belong.
+    pub(crate) fn shard_time(&self, account: AccountId) -> ShardTime {
+        let shard = self.topology.placement().home_of(account).expect("a possible account");
+        self.logs[shard.index()].bank.keys().clock().now
+    }
+
+    pub(crate) fn asked_with_key(&mut self, client: u32, op: WithKey<'_>) {
+        *self.keys.asked.entry((client, (op.account, op.key.to_vec()))).or_default() += 1;
+    }
+
+    /// Whether these transfers were made under this key, and the bank still knows that.
+    pub(crate) fn has_paid(&self, WithKey { account, key, transfers, .. }: WithKey<'_>) -> bool {
+        let key = (account, key.to_vec());
+        let Some((id, shard, time)) = self.keys.effects.get(&key) else { return false };
+        let attempt = &self.keys.attempts[id];
+        let forgotten = self.logs[shard.index()].bank.keys().clock().forgotten;
+        attempt.pays && attempt.contents == hash_contents(transfers) && *time >= forgotten
+    }
+
+    /// Records an attempt that was decided in the shard of its key.
+    pub(super) fn attempted(&mut self, shard: ShardId, id: TxnId, key: &Keyed<'_>, statuses: &[Status]) {
+        let pays = key.intent == Intent::Pay;
+        let attempt = Attempt { shard, key: key_of(key), contents: key.contents, pays };
+        let is_first = self.keys.attempts.insert(id, attempt).is_none();
+        match (statuses, key.intent) {
+            ([Status::Keyed(KeyAnswer::Taken)], _) if is_first => self.keys.refused.push(id),
+            ([Status::Keyed(KeyAnswer::Done)], Intent::Hold(_)) => _ = self.keys.reserved.insert(key_of(key)),
+            ([Status::Keyed(KeyAnswer::Done)], Intent::Cancel) => {
+                let is_unused = !self.keys.effects.contains_key(&key_of(key));
+                assert!(is_unused, "B4: {id} rules out a key under which money has moved");
+                self.keys.cancelled.insert(key_of(key));
+            }
+            _ => {}
+        }
+        let is_both = self.keys.cancelled.contains(&key_of(key)) && self.keys.reserved.contains(&key_of(key));
+        assert!(!is_both, "B4: the key of {id} is ruled out, and money was reserved under it");
+        for status in statuses {
+            let reservation =
+                self.logs[shard.index()].bank.reservations().get(hash_key(key.account, key.text));
+            let has_rest = reservation.is_some_and(|r| hash_contents(&[r.transfer]) != key.contents);
+            self.coverage.see_if(*status == Status::Yes && has_rest, Seen::PostedInPart);
+            let Status::Keyed(answer) = status else { continue };
+            let is_new = matches!(key.intent, Intent::Hold(_)) && reservation.is_some();
+            self.coverage.see_if(is_new && *answer == KeyAnswer::Done, Seen::Reserved);
+            self.coverage.see(match answer {
+                KeyAnswer::Done => Seen::KeyDone,
+                KeyAnswer::Taken => Seen::KeyTaken,
+                KeyAnswer::Pending | KeyAnswer::Moved => Seen::KeyPending,
+                KeyAnswer::Late => Seen::KeyLate,
+                KeyAnswer::Gone => Seen::NotReserved,
+            });
+        }
+    }
+
+    pub(super) fn forgets(&mut self, shard: ShardId, forgotten: ShardTime) {
+        let mut effects = self.keys.effects.values();
+        let forgets = effects.any(|(_, other, time)| *other == shard && *time < forgotten);
+        self.coverage.see_if(forgets, Seen::KeyForgotten);
+    }
+
+    /// Checks the outcome of a transaction with a key.
+    pub(crate) fn told_keyed(&mut self, client: u32, op: WithKey<'_>, outcome: &Outcome) {
+        let WithKey { account, key, transfers, intent } = op;
+        let key = (account, key.to_vec());
+        match outcome {
+            Outcome::Committed if intent == Intent::Cancel => {
+                assert!(
+                    self.keys.cancelled.contains(&key),
+                    "B4: K{client} was told that {key:?} is ruled out"
+                );
+                self.coverage.see(Seen::KeyCancelled);
+            }
+            // Nothing took effect yet, or never will.
+            Outcome::Committed if intent.is_local() => {}
+            Outcome::Committed => {
+                let contents = hash_contents(transfers);
+                let attempts = self
+                    .keys
+                    .attempts
+                    .iter()
+                    .filter(|(_, attempt)| attempt.key == key && attempt.contents == contents);
+                let parts = transaction::participants(&self.topology, transfers).expect("it committed");
+                let mut txns = attempts.filter_map(|(id, _)| self.txns.get(&(*id, None)));
+                let committed = txns.any(|txn| parts.iter().all(|part| txn.votes.get(part) == Some(&true)));
+                assert!(committed, "B4: K{client} was told that {key:?} {transfers:?} committed");
+                self.coverage.see_if(account != transaction::payer(transfers), Seen::KeyOfOtherPayer);
+                self.coverage.see_if(intent == Intent::Post && transfers.len() > 1, Seen::PostedWithFurther);
+            }
+            // If the client asked only once, nothing that its coordinator sent may take effect.
+            Outcome::Aborted(_) if self.keys.asked.get(&(client, key.clone())) == Some(&1) => {
+                for id in self.keys.sent.remove(&(client, key)).unwrap_or_default() {
+                    let txn = self.txns.entry((id, None)).or_default();
+                    assert!(
+                        txn.committed.is_empty(),
+                        "T8: {id} reported aborted, committed in a log: {txn:?}"
+                    );
+                    txn.told = Some(false);
+                }
+            }
+            _ => {}
+        }
+    }
+}

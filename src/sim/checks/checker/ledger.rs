@@ -1,0 +1,248 @@
+//! Follows the named accounts of each shard slot by slot: stamps rise, and what is settled stays so
+//! (L3). It keeps the events, which [`crate::sim::serializability::ledger`] judges at the end of a
+//! run.
+
+use std::collections::BTreeMap;
+
+use crate::bank::command::{self, Command};
+use crate::bank::{self, Bank, Effects, Status};
+use crate::base::config::{BucketMap, Cut};
+use crate::base::types::{ShardId, TxnId, Value};
+use crate::ledger::{Account, AccountInfo, Kind, Request, Stamp};
+use crate::sim::checks::checker::Checker;
+use crate::sim::coverage::{Coverage, Seen};
+use crate::sim::faults::wall_clocks::YEAR_NANOS;
+use crate::sim::serializability::ledger::{Event, Part, Vote};
+
+/// An undecided YES.
+struct Lock {
+    vote: Vote,
+    request: Request,
+}
+
+/// The state of one shard's named accounts, as the checker derives it from the log.
+#[derive(Default)]
+pub(super) struct Followed {
+    locks: BTreeMap<TxnId, Lock>,
+    /// The nanoseconds of the highest stamp of all votes and events.
+    time: u64,
+    /// The time up to which the shard has called each account settled, and all of them.
+    settled: BTreeMap<Account, u64>,
+    all_settled: u64,
+    /// The stamp of the last change of each account's limit or freezing.
+    changed: BTreeMap<Account, Stamp>,
+    /// The deadlines of the open reservations, by account and key.
+    deadlines: BTreeMap<(Account, Vec<u8>), u64>,
+}
+
+impl Followed {
+    /// Checks a stamp that the shard issues itself, when it has reached the time `before`.
+    fn check_issued(Vote { stamp, wall }: Vote, before: u64) {
+        assert!(stamp.nanos() > before, "L3: {stamp} is issued after a vote or an event at {before}");
+        assert!(stamp.nanos() >= wall, "L3: {stamp} is issued at the wall time {wall}");
+    }
+
+    fn settle(&mut self, account: &Account, time: u64) {
+        let before = self.settled.insert(account.clone(), time).unwrap_or_default();
+        assert!(before <= time, "L3: {account} was settled up to {before}, and is now only up to {time}");
+    }
+
+    fn settle_all(&mut self, time: u64) {
+        let before = std::mem::replace(&mut self.all_settled, time);
+        assert!(before <= time, "L3: a shard was settled up to {before}, and is now only up to {time}");
+    }
+
+    fn follow_event(&mut self, event: &bank::named::Event<'_>, request: &Request) {
+        let stamp = event.stamp;
+        for (account, line) in lines(event) {
+            let settled = self.settled.get(&account).copied().unwrap_or_default().max(self.all_settled);
+            assert!(settled < stamp.nanos(), "L3: {account} gets {stamp}, but was settled up to {settled}");
+            self.settle(&account, line.settled);
+        }
+        self.settle_all(event.shard_settled);
+        self.time = self.time.max(stamp.nanos());
+        let key = (request.account.clone(), request.key.as_deref().unwrap_or_default().into());
+        match (event.details.until, request.kind) {
+            (Some(until), _) => _ = self.deadlines.insert(key, until),
+            (None, Kind::Hold { .. } | Kind::Post | Kind::Void) => _ = self.deadlines.remove(&key),
+            (None, Kind::Freeze(_) | Kind::Limit(_)) => _ = self.changed.insert(key.0, stamp),
+            _ => {}
+        }
+    }
+
+    /// Follows a cut of which this shard is the parent or the child.
+    fn follow_cut(&mut self, shard: ShardId, cut: Cut, map: &BucketMap, coverage: &mut Coverage) {
+        assert!(cut.nanos > self.time.max(self.all_settled), "G4: {cut:?} lies in the past of {shard}");
+        coverage.see_if(self.all_settled > self.time && shard == cut.parent, Seen::CutAfterRaise);
+        self.time = cut.nanos;
+        self.settle_all(cut.nanos);
+        self.deadlines.retain(|(account, _), _| account.home_in(map) == Some(shard));
+        coverage.see_if(!self.deadlines.is_empty() && shard == cut.child, Seen::ReservationMoved);
+    }
+
+    /// Takes over the locks and the settled times after a slot that began at the time `before`.
+    fn follow_state(&mut self, bank: &Bank, wall: u64, before: u64) {
+        self.locks.retain(|id, _| bank.locks().get(id).is_some());
+        for (id, lock) in bank.locks().iter().filter_map(|(id, lock)| Some((id, lock.ledger()?))) {
+            self.time = self.time.max(lock.vote.nanos());
+            self.locks.entry(id).or_insert_with(|| {
+                let vote = Vote { stamp: lock.vote, wall };
+                Followed::check_issued(vote, before);
+                Lock { vote, request: lock.entry().to_request() }
+            });
+        }
+        let ledger = bank.ledger();
+        for (account, _) in ledger.accounts() {
+            let position = ledger.position(account).expect("G8: a shard finds the accounts that it lists");
+            self.settle(account, ledger.settled(position));
+        }
+        self.settle_all(ledger.all_settled());
+    }
+
+    /// Counts the situations of an event before it is followed.
+    fn see(&self, event: &bank::named::Event<'_>, request: &Request, vote: Vote, coverage: &mut Coverage) {
+        let is_overtaken = |(account, _)| self.changed.get(&account).is_some_and(|at| *at > vote.stamp);
+        coverage.see_if(lines(event).any(is_overtaken), Seen::YesStood);
+        coverage.see_if(event.stamp.nanos() > self.time && event.stamp != vote.stamp, Seen::TimeRaised);
+        coverage.see_if(event.stamp.nanos() < self.time, Seen::AppliedOutOfOrder);
+        coverage.see_if(event.details.is_expiry, Seen::ClientIdExpired);
+        coverage.see_if(
+            event.details.is_expiry && event.stamp.nanos() > vote.wall + YEAR_NANOS,
+            Seen::ExpiredYearsAhead,
+        );
+        coverage.see_if(request.is_forced, Seen::Forced);
+        coverage.see_if(request.kind == Kind::Close, Seen::AccountClosed);
+        coverage.see_if(request.kind == Kind::Post && request.transfers.len() > 1, Seen::PostedWithMore);
+    }
+}
+
+fn lines<'a>(event: &bank::named::Event<'a>) -> impl Iterator<Item = (Account, bank::named::Line)> + use<'a> {
+    event
+        .named_lines()
+        .map(|(name, line)| (Account::from_bytes(name).expect("P4: an event has valid names"), line))
+}
+
+/// The transactions of named accounts that a slot has executed in one shard, now or earlier. Panics
+/// if the shard has refused a stamp.
+fn executed(shard: ShardId, value: &Value, effects: &Effects) -> Vec<TxnId> {
+    let mut all = Vec::new();
+    for (block, result) in command::blocks(&value.0).flatten().zip(&effects.results) {
+        match block {
+            Command::Ledger(block) => {
+                let statuses = block.range.seqs().zip(result.unpack().unwrap_or_default());
+                all.extend(
+                    statuses.filter(|(_, s)| *s == Status::Committed).map(|(seq, _)| block.range.id(seq)),
+                );
+            }
+            Command::Outcome { range, stamps: [_, ..], .. } => {
+                assert!(!result.has(Status::Invalid), "L3: {shard} refuses the stamped outcome of {range:?}");
+            }
+            _ => {}
+        }
+    }
+    all
+}
+
+impl Checker {
+    /// Follows a slot that the bank of its shard has just applied. Returns the transactions of
+    /// named accounts that have taken effect in it.
+    pub(super) fn follow_ledger(&mut self, shard: ShardId, value: &Value, effects: &Effects) -> Vec<TxnId> {
+        let wall = self.check_wall_time(shard, value).unwrap_or_default();
+        let log = &mut self.logs[shard.index()];
+        let followed = &mut log.ledger;
+        if log.bank.ledger().time() == 0 {
+            return Vec::new();
+        }
+        let mut done = executed(shard, value, effects);
+        let is_new =
+            |id: &TxnId| self.txns.get(&(*id, None)).is_none_or(|txn| !txn.committed.contains(&shard));
+        done.retain(is_new);
+        // A slot may have several copies of one block.
+        done.sort_unstable();
+        done.dedup();
+        let ended = effects.tally.transactions.iter().filter_map(|(id, _)| followed.locks.remove_entry(id));
+        let (ended, before): (Vec<(TxnId, Lock)>, u64) = (ended.collect(), followed.time);
+        done.extend(ended.iter().map(|(id, _)| *id));
+        for event in effects.events.iter() {
+            if let Some(cut) = event.cut() {
+                if [cut.parent, cut.child].contains(&shard) {
+                    followed.follow_cut(shard, cut, &self.map, &mut self.coverage);
+                }
+                continue;
+            }
+            let bank::named::Event { stamp, details: bank::named::Details { is_expiry, until, .. }, .. } =
+                event;
+            let request = event.entry.expect("only a restore has no request").to_request();
+            // A copied event counts only in the shard that made it.
+            if self.map.buckets_at(followed.time + 1, shard).is_empty() {
+                followed.follow_event(&event, &request);
+                continue;
+            }
+            let lock = ended.iter().find(|(_, lock)| lock.request == request);
+            let vote = lock.map_or(Vote { stamp, wall }, |(_, lock)| lock.vote);
+            if lock.is_none() {
+                Followed::check_issued(vote, followed.time);
+            }
+            followed.see(&event, &request, vote, &mut self.coverage);
+            followed.follow_event(&event, &request);
+            let lines = lines(&event).map(|(account, line)| (account, (line.change, line.balance))).collect();
+            self.events.push(Event {
+                shard,
+                moment: self.moment,
+                stamp,
+                vote,
+                request,
+                is_expiry,
+                until,
+                lines,
+            });
+        }
+        if log.bank.ledger().has_buckets() {
+            followed.follow_state(&log.bank, wall, before);
+        }
+        done
+    }
+
+    /// Checks that a client hears of a freeze or a new limit only when every earlier YES on the
+    /// account is decided (L6).
+    pub(crate) fn told_stamp(&self, request: &Request, stamp: Stamp) {
+        let (Kind::Freeze(_) | Kind::Limit(_), account) = (request.kind, &request.account) else { return };
+        let Some(home) = account.home_in(&self.map) else { return };
+        for (id, Lock { vote, request: other }) in &self.logs[home.index()].ledger.locks {
+            let takes_part = other.transfers.iter().any(|t| t.from == *account || t.to == *account);
+            assert!(
+                !takes_part || vote.stamp > stamp,
+                "L6: {request} at {stamp} is answered while {id} {other} is undecided"
+            );
+        }
+    }
+
+    /// A named account after everything that was decided.
+    pub(crate) fn named_account(&self, account: &Account) -> Option<AccountInfo> {
+        self.logs[account.home_in(&self.map)?.index()].bank.ledger().account(account)
+    }
+
+    /// All named accounts and parts of `world` after everything that was decided.
+    pub(crate) fn named_accounts(&self) -> BTreeMap<Part, AccountInfo> {
+        let of_shard = |shard: ShardId| {
+            let bank = self.completed_bank(shard);
+            bank.ledger()
+                .accounts()
+                .map(|(account, info)| ((shard, account.clone()), info))
+                .collect::<Vec<_>>()
+        };
+        self.roster.shards().flat_map(of_shard).collect()
+    }
+
+    /// Describes a lock on named accounts of a shard, or a reservation that should have ended at
+    /// this wall time.
+    pub(crate) fn unfinished_in_ledger(&self, shard: ShardId, wall: u64) -> Option<String> {
+        let Followed { locks, deadlines, .. } = &self.logs[shard.index()].ledger;
+        let lock =
+            locks.iter().next().map(|(id, lock)| format!("T5: {id} {} is still in doubt", lock.request));
+        let overdue = deadlines.iter().find(|(_, until)| **until <= wall && self.ledger(shard).has_buckets());
+        lock.or(
+            overdue.map(|((account, _), until)| format!("L4: a reservation of {account} outlasts {until}"))
+        )
+    }
+}

@@ -1,0 +1,160 @@
+//! What the decided commands of a shard say about transactions and sessions: each register is
+//! written once (T1), and the outcomes follow from the votes (T2).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::bank::Status;
+use crate::bank::command::{self, Command, Range};
+use crate::base::types::{Reason, Session, ShardId, TxnId};
+use crate::sim::checks::checker::Checker;
+use crate::sim::coverage::{Coverage, Seen};
+
+/// Everything that the logs and the clients say about one transaction.
+#[derive(Default, Debug)]
+pub(super) struct Txn {
+    pub participants: Vec<ShardId>,
+    /// For each shard, whether the first decided reference to the transaction set its vote to YES
+    /// (T1).
+    pub votes: BTreeMap<ShardId, bool>,
+    pub committed: BTreeSet<ShardId>,
+    pub aborted: BTreeSet<ShardId>,
+    /// Shards in which a fence set the register.
+    pub fenced: BTreeSet<ShardId>,
+    /// The final answer to its client: whether it committed.
+    pub told: Option<bool>,
+}
+
+impl Txn {
+    /// Counts the situations in which a command met this transaction. `is_named` says that a client
+    /// gave the id.
+    fn see(
+        &self,
+        shard: ShardId,
+        command: &Command<'_>,
+        is_named: bool,
+        status: Status,
+        coverage: &mut Coverage,
+    ) {
+        let vote = self.votes.get(&shard).copied();
+        let asks = matches!(
+            command,
+            Command::Transfers { .. } | Command::Prepare { .. } | Command::Transaction { .. }
+        );
+        let is_fence = matches!(command, Command::Fence { .. });
+        let was_fenced = vote == Some(false) && self.fenced.contains(&shard);
+        coverage.see_if(status == Status::Aborted(Reason::IdReused), Seen::IdReused);
+        coverage.see_if(asks && status == Status::Closed, Seen::ClosedRefused);
+        coverage.see_if(status == Status::Expired, Seen::AfterExpiry);
+        coverage.see_if(asks && was_fenced, Seen::FenceFirst);
+        coverage.see_if(asks && vote.is_some(), Seen::RetryRecorded);
+        let refuses = matches!(command, Command::Transaction { .. }) && matches!(status, Status::Aborted(_));
+        coverage.see_if(refuses && self.votes.values().any(|yes| *yes), Seen::TransactionRefused);
+        coverage.see_if(asks && vote.is_some() && is_named, Seen::ClientIdAgain);
+        coverage.see_if(is_fence && vote == Some(true), Seen::FenceAfterYes);
+        coverage.see_if(status == Status::Finished, Seen::Finished);
+        coverage.see_if(status == Status::Busy, Seen::BeyondWindow);
+    }
+
+    /// Returns the vote of a shard that the result of a command implies, if it implies one.
+    /// `commits` is the outcome in the command.
+    fn implied_vote(
+        &mut self,
+        id: TxnId,
+        shard: ShardId,
+        status: Status,
+        commits: Option<bool>,
+    ) -> Option<bool> {
+        match (status, commits) {
+            (Status::Invalid, _) => {
+                panic!("T2: {shard} got an outcome for {id} that contradicts {self:?}")
+            }
+            (Status::Finished | Status::Expired | Status::Busy, _) => None,
+            (Status::Done, Some(false)) => {
+                let vote = *self.votes.entry(shard).or_insert(false);
+                let no = self.votes.values().any(|yes| !yes);
+                assert!(no, "T2: {id} is aborted in {shard}, and nobody voted NO: {self:?}");
+                self.aborted.insert(shard);
+                Some(vote)
+            }
+            (Status::Aborted(_) | Status::Contended | Status::Closed, _) => Some(false),
+            (Status::Keyed(_) | Status::Declined, _) => Some(false),
+            _ => Some(true),
+        }
+    }
+}
+
+impl Checker {
+    /// Records what a decided command and its results say. `statuses` has one for each transaction
+    /// or session that the command names.
+    pub(super) fn mentions(&mut self, shard: ShardId, block: Command<'_>, statuses: &[Status]) {
+        block.session().into_iter().for_each(|session| self.sessions.named(shard, session));
+        let (range, participants, commits) = match block {
+            Command::Open { .. } | Command::Rejoin { .. } | Command::Level { .. } | Command::MoreSessions => {
+                return;
+            }
+            Command::Clock { forgotten, .. } => return self.forgets(shard, forgotten),
+            Command::Split { .. } | Command::Copy { .. } => return,
+            Command::Grow { .. } => return self.coverage.see(Seen::Grown),
+            Command::Touch { session } => {
+                statuses.iter().for_each(|status| self.sessions.touched(shard, session, *status));
+                let known = self.logs[shard.index()].bank.sessions().known().any(|s| s == session);
+                return self.coverage.see_if(known && statuses == [Status::Expired], Seen::NotForNames);
+            }
+            Command::Mark { session, mark } => {
+                let id = TxnId { session, seq: mark };
+                return statuses.iter().for_each(|s| self.sessions.mentioned(shard, id, *s, false));
+            }
+            Command::Close { .. } if statuses == [Status::Busy] => return,
+            Command::Close { session, .. } => {
+                self.sessions.counts_at_close(shard, session, self.logs[shard.index()].lineage.added);
+                let coverage = &mut self.coverage;
+                return statuses.iter().for_each(|s| self.sessions.close(shard, session, *s, coverage));
+            }
+            Command::Expire { session, live, expired } => {
+                self.sessions.span(session, expired);
+                let several = expired.is_some_and(|span| span.first < span.last);
+                self.coverage.see_if(several && shard != session.shard(), Seen::SpanExpired);
+                let live = live.iter().map(|number| Session::new(session.shard(), number.get()));
+                live.for_each(|session| self.sessions.named(shard, session));
+                return statuses.iter().for_each(|s| self.expired(shard, session, *s));
+            }
+            Command::Transfers { range, .. } => (range, vec![shard], None),
+            Command::Prepare { range, participants, .. } => (range, participants.to_vec(), None),
+            Command::Transaction { id, transaction, .. } => {
+                (Range::one(id), transaction.participants().collect(), None)
+            }
+            Command::Ledger(block) => (block.range, block.participants().collect(), None),
+            Command::WallTime(_) | Command::Raise(_) | Command::Forget(_) | Command::Users(_) => return,
+            Command::Guards(block) => {
+                self.coverage.see_if(block.not_before > 0, Seen::GateOpened);
+                self.coverage
+                    .see_if(block.guards.iter().any(|guard| guard.distance() == 0), Seen::GateRefused);
+                return self.coverage.see(Seen::Guarded);
+            }
+            Command::Fence { range, .. } => (range, Vec::new(), None),
+            Command::Outcome { range, commits, .. } => (range, Vec::new(), Some(commits)),
+        };
+        if let Command::Transaction { id, transaction, .. } = &block {
+            transaction.key.iter().for_each(|key| self.attempted(shard, *id, key, statuses));
+        }
+        for (i, (seq, status)) in range.seqs().zip(statuses).enumerate() {
+            let id = TxnId { session: range.session, seq };
+            let name = block.name(i);
+            self.client_ids.extend(name.map(|_| id));
+            let txn = self.txns.entry((id, name)).or_default();
+            if txn.participants.is_empty() {
+                txn.participants = participants.clone();
+            }
+            let is_first = !txn.votes.contains_key(&shard);
+            self.sessions.mentioned(shard, id, *status, is_first);
+            txn.see(shard, &block, name.is_some(), *status, &mut self.coverage);
+            let commits = commits.map(|commits| command::bit(commits, i));
+            let Some(vote) = txn.implied_vote(id, shard, *status, commits) else { continue };
+            if is_first && matches!(block, Command::Fence { .. }) {
+                txn.fenced.insert(shard);
+            }
+            let first = *txn.votes.entry(shard).or_insert(vote);
+            assert_eq!(first, vote, "T1: the register of {id} in {shard} changed: {txn:?}");
+        }
+    }
+}

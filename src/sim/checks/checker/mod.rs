@@ -1,0 +1,656 @@
+//! Sees every server and every client at once, and panics with the number of the violated rule.
+//!
+//! For each shard, the checker keeps the one log that may exist and a bank that applies it, and
+//! compares servers with both after every turn. It compares the answers that clients got with the
+//! logs, at once and for the rest of the run.
+
+mod expiry;
+mod growth;
+mod journal;
+mod keys;
+mod ledger;
+mod lookups;
+mod mentions;
+mod splits;
+mod votes;
+mod wall_time;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::bank::command::{self, Command, Range};
+use crate::bank::{Bank, BlockResult, Committed, Effects, Fingerprint, Status};
+use crate::base::config::{BucketMap, Limits, Roster, Topology};
+use crate::base::types::{
+    AccountId, ClientId, NodeId, Session, ShardId, Slot, Transfer, Transfers, TxnId, Value,
+};
+use crate::shard::{Divergence, Shard};
+use crate::sim::checks::acceptances::Acceptances;
+use crate::sim::checks::checker::journal::Journal;
+use crate::sim::checks::checker::keys::Keys;
+use crate::sim::checks::checker::ledger::Followed;
+use crate::sim::checks::checker::mentions::Txn;
+use crate::sim::checks::checker::splits::Lineage;
+use crate::sim::checks::checker::votes::SentVotes;
+use crate::sim::checks::checker::wall_time::WallTimes;
+use crate::sim::checks::sessions::Sessions;
+use crate::sim::coverage::{Coverage, Seen};
+use crate::sim::serializability::ledger::Event;
+use crate::sim::world::text;
+use crate::two_phase::Outcome;
+use crate::two_phase::message::{Request, Response};
+
+/// A transaction as its client knows it: the client's number, and transfers that this client never
+/// repeats.
+type ClientTransfer = (u32, Fingerprint);
+
+/// A transaction: its id, and its fingerprint if a client gave the id. Clients may use one id for
+/// several transfers.
+type Key = (TxnId, Option<Fingerprint>);
+
+/// The log that all servers of a shard must have.
+struct ShardLog {
+    values: Vec<Value>,
+    committed: Vec<Committed>,
+    /// The digests after slots 0, 1, 2, …
+    digests: Vec<u64>,
+    bank: Bank,
+    /// By account: the slot of each change, and the balance after it.
+    balances: BTreeMap<AccountId, Vec<(Slot, u64)>>,
+    ledger: Followed,
+    journal: Journal,
+    lineage: Lineage,
+}
+
+/// The state of the server that is compared.
+#[derive(Clone, Copy)]
+pub(crate) struct Observed {
+    /// The server was just restored from its disk.
+    pub restored: bool,
+    /// Everything that the server wrote is durable, unless it is about to die of a failed disk.
+    pub durable: bool,
+    /// Its state was made wrong on purpose.
+    pub misled: bool,
+    /// Its disk is damaged, so records may be gone again.
+    pub disk_damaged: bool,
+}
+
+pub struct Checker {
+    topology: Topology,
+    roster: Roster,
+    map: BucketMap,
+    logs: Vec<ShardLog>,
+    compared: BTreeMap<NodeId, Slot>,
+    pub acceptances: Acceptances,
+    /// Decided slots that only servers without durable records have reported.
+    unchecked: BTreeSet<(ShardId, Slot)>,
+    txns: BTreeMap<Key, Txn>,
+    /// Ids that clients chose.
+    client_ids: BTreeSet<TxnId>,
+    /// Those that were submitted before the bank had all accounts of their transfers.
+    premature: BTreeSet<TxnId>,
+    /// The transfers of each transaction, by its name.
+    transfers_of: BTreeMap<Fingerprint, Transfers>,
+    /// The name of the transaction to which a client's transfer belongs.
+    transaction_of: BTreeMap<ClientTransfer, Fingerprint>,
+    ids: BTreeMap<ClientTransfer, TxnId>,
+    keys: Keys,
+    /// Ids that were replaced, because their session was lost.
+    renamed: BTreeSet<TxnId>,
+    sessions: Sessions,
+    never_sent: BTreeSet<ClientTransfer>,
+    /// Transfers whose clients were told that the outcome is unknown.
+    unknown: BTreeSet<ClientTransfer>,
+    /// The decided slot when a read or probe arrived, by server, client and request number.
+    arrivals: BTreeMap<(NodeId, ClientId, u64), Slot>,
+    sent_votes: SentVotes,
+    /// Applied debits minus applied credits of all transactions between shards.
+    in_transit: i128,
+    /// Servers that stopped although their state was right, by the slot and digest that
+    /// contradicted theirs.
+    stopped: BTreeMap<(ShardId, Slot, u64), BTreeSet<NodeId>>,
+    walls: WallTimes,
+    /// Everything that has happened to named accounts, in the order in which it was decided.
+    pub(crate) events: Vec<Event>,
+    /// The number of blocks that have raised the time of a shard for a reader.
+    pub(crate) raises: u64,
+    /// Counts invocations and final answers of clients; the count serves as their clock.
+    moment: u64,
+    pub committed: u64,
+    pub coverage: Coverage,
+}
+
+impl Checker {
+    pub fn new(topology: Topology, roster: Roster, limits: &Limits) -> Checker {
+        let logs = roster.shards().map(|shard| {
+            let bank = Bank::new(topology, shard).with_limits(limits);
+            let accounts = topology.placement().first_accounts(shard).map(AccountId);
+            let opened = |a| (a, vec![(Slot::ZERO, topology.initial_balance)]);
+            ShardLog {
+                values: Vec::new(),
+                committed: Vec::new(),
+                digests: vec![bank.digest()],
+                bank,
+                balances: accounts.map(opened).collect(),
+                ledger: Followed::default(),
+                journal: Journal::default(),
+                lineage: Lineage::default(),
+            }
+        });
+        Checker {
+            topology,
+            roster,
+            map: topology.placement().founding_map(),
+            logs: logs.collect(),
+            compared: BTreeMap::new(),
+            acceptances: Acceptances::new(roster),
+            unchecked: BTreeSet::new(),
+            txns: BTreeMap::new(),
+            client_ids: BTreeSet::new(),
+            premature: BTreeSet::new(),
+            transfers_of: BTreeMap::new(),
+            transaction_of: BTreeMap::new(),
+            ids: BTreeMap::new(),
+            keys: Keys::default(),
+            renamed: BTreeSet::new(),
+            sessions: Sessions::default(),
+            never_sent: BTreeSet::new(),
+            unknown: BTreeSet::new(),
+            arrivals: BTreeMap::new(),
+            sent_votes: SentVotes::default(),
+            in_transit: 0,
+            stopped: BTreeMap::new(),
+            walls: WallTimes::default(),
+            events: Vec::new(),
+            raises: 0,
+            moment: 0,
+            committed: 0,
+            coverage: Coverage::default(),
+        }
+    }
+
+    /// The moment of an invocation or a final answer that happens now.
+    pub(crate) fn next_moment(&mut self) -> u64 {
+        self.moment += 1;
+        self.moment - 1
+    }
+
+    /// The transactions that committed in a shard, in log order.
+    pub(crate) fn committed_in(&self, shard: ShardId) -> &[Committed] {
+        &self.logs[shard.index()].committed
+    }
+
+    /// The participants of the transaction that has committed in a shard under this id.
+    pub(crate) fn participants_of(&self, id: TxnId, shard: ShardId) -> Vec<ShardId> {
+        let mut txns = self.txns.range((id, None)..).map(|(_, txn)| txn);
+        txns.find(|txn| txn.committed.contains(&shard))
+            .map(|txn| txn.participants.to_vec())
+            .unwrap_or_default()
+    }
+
+    /// The lowest level of all shards.
+    pub(crate) fn lowest_level(&self) -> u32 {
+        self.logs.iter().map(|log| log.bank.rules().level).min().unwrap_or_default()
+    }
+
+    /// The decided values of a shard, from slot 1 on.
+    pub fn values(&self, shard: ShardId) -> &[Value] {
+        &self.logs[shard.index()].values
+    }
+
+    /// The last slot of a shard that is known to be decided.
+    pub fn decided(&self, shard: ShardId) -> Slot {
+        Slot(self.logs[shard.index()].values.len() as u64)
+    }
+
+    /// Checks a server that has ended a turn or was just restored from its disk.
+    ///
+    /// `read` returns a decided value from the server's log, for values that are no longer in its
+    /// memory.
+    pub(crate) fn observe(
+        &mut self,
+        server: &Shard,
+        observed: Observed,
+        read: impl Fn(Slot) -> Option<Value>,
+    ) {
+        let Observed { restored, durable, misled, disk_damaged } = observed;
+        if durable {
+            self.acceptances.observe(server);
+        }
+        let me = server.id();
+        let shard = self.roster.shard_of(me);
+        let decided = server.replica().decided();
+        if restored {
+            self.compared.insert(me, Slot::ZERO);
+            // A restarted server is up again. A dispute about another slot may stop it once more.
+            self.stopped.values_mut().for_each(|all| _ = all.remove(&me));
+            // Each memory fault may stop one further server.
+            self.stopped.retain(|(other, ..), _| *other != shard || !misled);
+        }
+        let from = self.compared.insert(me, decided).unwrap_or_default();
+        assert!(from <= decided, "P2: {me} had decided slot {from} and now only {decided}");
+        let mut slot = from;
+        while slot < decided {
+            slot = slot.next();
+            let known = self.logs[shard.index()].values.get(slot.0 as usize - 1).cloned();
+            if let Some(known) = &known
+                && durable
+                && self.unchecked.remove(&(shard, slot))
+            {
+                self.acceptances.check_decided(me, slot, known);
+            }
+            match (server.replica().entry(slot), known) {
+                (Some((ballot, value)), Some(known)) => assert!(
+                    *value == known,
+                    "P2: {me} decided slot {slot} as [{}] in {ballot}, others as [{}]",
+                    text::value(value),
+                    text::value(&known)
+                ),
+                (Some((_, value)), None) => self.first_report(me, slot, value, durable),
+                // The value is no longer in memory; the comparison of digests covers it.
+                (None, Some(_)) => {}
+                (None, None) => {
+                    let chosen = || self.acceptances.chosen(shard, slot).filter(|_| disk_damaged);
+                    let value = read(slot).or_else(chosen);
+                    if value.is_none() && !durable {
+                        // The server learnt and applied the value and loses it again, because it is
+                        // about to die.
+                        return;
+                    }
+                    assert!(value.is_some(), "P2: {me} considers slot {slot} decided and has lost its value");
+                    if let Some(value) = value {
+                        self.first_report(me, slot, &value, durable);
+                    }
+                }
+            }
+        }
+        if !misled {
+            let (applied, digest) = (server.bank().applied(), server.bank().digest());
+            assert_eq!(digest, self.digest(shard, applied), "P4: the digest of {me} after slot {applied}");
+            if let Some((slot, digest)) = server.confirmed_digest() {
+                assert_eq!(
+                    digest,
+                    self.digest(shard, slot),
+                    "P4: {me} considers this digest confirmed at slot {slot}"
+                );
+            }
+        }
+    }
+
+    /// Records the value of a slot that no server has reported as decided before.
+    fn first_report(&mut self, who: NodeId, slot: Slot, value: &Value, durable: bool) {
+        let shard = self.roster.shard_of(who);
+        self.acceptances.admits(shard, slot, value);
+        if durable {
+            self.acceptances.check_decided(who, slot, value);
+        } else {
+            self.unchecked.insert((shard, slot));
+        }
+        self.decide(shard, slot, value);
+    }
+
+    fn digest(&self, shard: ShardId, slot: Slot) -> u64 {
+        self.logs[shard.index()].digests[slot.0 as usize]
+    }
+
+    /// Whether a server's state differs from the right one.
+    pub(crate) fn is_wrong(&self, server: &Shard) -> bool {
+        let shard = self.roster.shard_of(server.id());
+        server.bank().digest() != self.digest(shard, server.bank().applied())
+    }
+
+    /// Checks that a server has a reason to stop over a differing digest. `misled` says that its
+    /// state was wrong, `others` that the state of another server of its cluster ever was.
+    pub(crate) fn stops(&mut self, divergence: &Divergence, misled: bool, others: bool) {
+        assert!(misled || others, "P4: nobody's state was wrong: {divergence}");
+        self.coverage.see_if(misled && divergence.outvoted, Seen::Outvoted);
+        self.coverage.see_if(!divergence.outvoted, Seen::StoppedInDispute);
+        if !misled {
+            assert!(!divergence.outvoted, "P4: its state was right: {divergence}");
+            let shard = self.roster.shard_of(divergence.server);
+            for (_, digest) in &divergence.others {
+                let stopped = self.stopped.entry((shard, divergence.slot, *digest)).or_default();
+                stopped.insert(divergence.server);
+                let few = stopped.len() < self.roster.majority();
+                assert!(
+                    few,
+                    "P4: a majority was right, but all of its servers stopped: {stopped:?}, {divergence}"
+                );
+            }
+        }
+    }
+
+    fn decide(&mut self, shard: ShardId, slot: Slot, value: &Value) {
+        let mut effects = Effects::default();
+        let log = &mut self.logs[shard.index()];
+        assert_eq!(log.values.len() as u64 + 1, slot.0, "P2: slots are decided in order");
+        let held: BTreeMap<TxnId, Vec<Transfer>> =
+            log.bank.locks().iter().map(|(id, lock)| (id, lock.transfers().to_vec())).collect();
+        let (rules, reserved) = (log.bank.rules(), log.bank.reservations().table().len());
+        log.bank.apply(slot, value, &mut effects);
+        self.coverage.see_if(log.bank.rules() != rules && !held.is_empty(), Seen::RulesChanged);
+        self.coverage.see_if(has_shared_account(&log.bank), Seen::Shared);
+        let is_clock = command::blocks(&value.0).all(|block| matches!(block, Ok(Command::Clock { .. })));
+        let ended = is_clock && log.bank.reservations().table().len() < reserved;
+        self.coverage.see_if(ended, Seen::ReservationEnded);
+        log.values.push(value.clone());
+        let committed = effects.committed(slot, value);
+        for done in &committed {
+            let other = held.get(&done.id).filter(|transfers| !transfers.contains(&done.transfer));
+            assert_eq!(other, None, "B3: the record of slot {slot} of {shard}: {done:?}");
+        }
+        log.committed.extend_from_slice(&committed);
+        log.digests.push(log.bank.digest());
+        for (account, balances) in &mut log.balances {
+            let balance = log.bank.balance(*account).expect("an account of this shard");
+            if balances.last().is_none_or(|(_, last)| *last != balance) {
+                balances.push((slot, balance));
+            }
+        }
+        self.follow_splits(shard, value, &effects);
+        let of_ledger = self.follow_ledger(shard, value, &effects);
+        self.follow_journal(shard, value, &effects);
+        self.coverage.see_if(effects.crowded, Seen::NoRoom);
+        for (block, result) in command::blocks(&value.0).zip(&effects.results) {
+            let Ok(block) = block else { panic!("P4: slot {slot} of {shard} holds malformed bytes") };
+            if let (Command::Open { has_client_ids }, BlockResult::Opened(session)) = (block, result) {
+                self.sessions.opened(*session, has_client_ids);
+                self.coverage.see_if(shard.0 > self.topology.clusters, Seen::IssuedByChild);
+            }
+            self.mentions(shard, block, &result.unpack().unwrap_or_default());
+        }
+        for done in committed.chunk_by(|one, next| one.id == next.id) {
+            let transfers: Vec<Transfer> = done.iter().map(|done| done.transfer).collect();
+            self.took_effect(shard, done[0].id, &transfers);
+        }
+        of_ledger.into_iter().for_each(|id| self.took_effect(shard, id, &[]));
+        self.keys.end_slot();
+        self.logs[shard.index()].lineage.added = self.ledger(shard).added_clusters();
+        let sum: i128 = self.logs.iter().map(|l| l.bank.total() as i128).sum();
+        let opened = i128::from(self.topology.accounts) * i128::from(self.topology.initial_balance);
+        assert_eq!(sum + self.in_transit, opened, "B2: money after slot {slot} of {shard}");
+    }
+
+    /// Whether a shard can never commit this transfer any more, so that it has no effect anywhere.
+    fn is_dead(&self, id: TxnId, fingerprint: Fingerprint) -> bool {
+        let votes = self.txns.get(&(id, None)).map(|txn| &txn.votes);
+        self.parts(fingerprint).into_iter().any(|part| match votes.and_then(|votes| votes.get(&part)) {
+            Some(yes) => !yes,
+            None => self.sessions.is_closed(part, id.session),
+        })
+    }
+
+    /// The shards that take part in a transaction.
+    fn parts(&self, fingerprint: Fingerprint) -> BTreeSet<ShardId> {
+        let transfers = self.transfers_of.get(&fingerprint).cloned();
+        let transfers = transfers.unwrap_or_else(|| fingerprint.transfer().into_iter().collect());
+        let accounts = transfers.iter().flat_map(|t| [t.from, t.to]);
+        accounts.filter_map(|account| self.topology.placement().home_of(account)).collect()
+    }
+
+    /// Records the transfers that a client wants to take effect together.
+    pub(crate) fn submitted(&mut self, client: u32, transfers: &[Transfer], is_named: bool) {
+        let name = Fingerprint::of(transfers);
+        self.transfers_of.insert(name, transfers.into());
+        if !is_named {
+            self.transaction_of.extend(transfers.iter().map(|transfer| ((client, (*transfer).into()), name)));
+        }
+    }
+
+    /// Whether every shard has forgotten the outcome of a transfer.
+    pub(crate) fn is_forgotten(&self, client: u32, fingerprint: Fingerprint) -> bool {
+        let Some(id) = self.ids.get(&(client, fingerprint)) else { return false };
+        self.parts(fingerprint).into_iter().all(|part| self.sessions.is_expired(part, id.session))
+    }
+
+    /// The number of sessions that shards remember.
+    pub fn sessions(&self) -> usize {
+        self.logs.iter().map(|log| log.bank.sessions().count()).sum()
+    }
+
+    /// Checks a transaction that took effect in a shard. `transfers` are those of its numbered
+    /// accounts that concern the shard.
+    fn took_effect(&mut self, shard: ShardId, id: TxnId, transfers: &[Transfer]) {
+        self.sessions.took_effect(shard, id);
+        let time = self.logs[shard.index()].bank.keys().clock().now;
+        self.keys.took_effect(shard, id, time);
+        assert!(
+            !self.renamed.contains(&id),
+            "B3: {id} {transfers:?} took effect in {shard} although it had got another id"
+        );
+        let name = self.logs[shard.index()].bank.sessions().name(id);
+        // A client and a coordinator never use the same id at the same time here.
+        let txn = self.txns.entry((id, name)).or_default();
+        assert!(txn.committed.insert(shard), "B3: {id} {transfers:?} took effect twice in {shard}");
+        assert!(txn.aborted.is_empty(), "T2: {id} {transfers:?} was aborted elsewhere: {txn:?}");
+        assert_ne!(
+            txn.told,
+            Some(false),
+            "T8: {id} {transfers:?} took effect in {shard} after its client was told that it was aborted"
+        );
+        for part in &txn.participants {
+            assert_eq!(
+                txn.votes.get(part),
+                Some(&true),
+                "T2: {id} {transfers:?} committed in {shard} without the YES of {part}"
+            );
+        }
+        let done = txn.committed.len() == txn.participants.len();
+        self.committed += u64::from(done);
+        self.coverage.see_if(done && txn.participants.len() > 2, Seen::Transaction);
+        for transfer in transfers {
+            let amount = i128::from(transfer.amount);
+            let is_here = |account| self.topology.placement().home_of(account) == Some(shard);
+            self.in_transit += if is_here(transfer.from) { amount } else { 0 };
+            self.in_transit -= if is_here(transfer.to) { amount } else { 0 };
+        }
+    }
+
+    /// Records the ids of the transfers that a client has sent.
+    pub(crate) fn sent(&mut self, client: u32, blocks: &Value) {
+        for block in command::blocks(&blocks.0) {
+            let (range, fingerprints): (_, Vec<Fingerprint>) = match block {
+                Ok(
+                    Command::Transfers { range, records, has_client_ids: false }
+                    | Command::Prepare { range, records, has_client_ids: false, .. },
+                ) => (range, records.iter().map(Into::into).collect()),
+                Ok(Command::Transaction { id, transaction, name: None }) => {
+                    let one = transaction.transfers().next().expect("a transaction has transfers");
+                    if let Some(key) = &transaction.key {
+                        self.keys.sent(client, id, key);
+                    }
+                    // Transactions with keys are not listed there.
+                    let name = self.transaction_of.get(&(client, one.into()));
+                    (Range::one(id), name.copied().into_iter().collect())
+                }
+                _ => continue,
+            };
+            for (seq, fingerprint) in range.seqs().zip(fingerprints) {
+                let id = TxnId { session: range.session, seq };
+                let client_transfer = (client, fingerprint);
+                assert!(
+                    !self.never_sent.contains(&client_transfer),
+                    "T8: {id} was sent after its client was told that it was aborted"
+                );
+                assert!(
+                    !self.unknown.contains(&client_transfer),
+                    "T8: {id} was sent again after its client was told that its outcome is unknown"
+                );
+                let known = self.ids.insert(client_transfer, id).unwrap_or(id);
+                if known != id {
+                    let dead = self.is_dead(known, fingerprint);
+                    assert!(dead, "B3: one transfer of K{client} was sent with two ids, {known} and {id}");
+                    self.renamed.insert(known);
+                    self.coverage.see(Seen::Renamed);
+                }
+                assert!(
+                    !self.renamed.contains(&id),
+                    "B3: {id} was sent after it had been replaced by another id"
+                );
+            }
+        }
+    }
+
+    /// Checks the outcome of a transfer that a client was told.
+    pub(crate) fn told(&mut self, client: u32, fingerprint: Fingerprint, outcome: &Outcome) {
+        let client_transfer = (client, fingerprint);
+        let (commit, id) = match (outcome, self.ids.get(&client_transfer)) {
+            (Outcome::Committed, Some(id)) => (true, *id),
+            (Outcome::Committed, None) => {
+                panic!("T2: K{client} was told that {fingerprint} committed, but it was never sent")
+            }
+            (Outcome::Aborted(_), Some(id)) => (false, *id),
+            (Outcome::Aborted(_) | Outcome::Unsupported, None) => {
+                self.never_sent.insert(client_transfer);
+                return;
+            }
+            (Outcome::Unknown, _) => {
+                self.unknown.insert(client_transfer);
+                return;
+            }
+            _ => return,
+        };
+        self.told_of(client, id, false, fingerprint, commit);
+    }
+
+    /// Checks the outcome of a transfer whose id the client chose.
+    pub(crate) fn told_named(&mut self, client: u32, id: TxnId, fingerprint: Fingerprint, outcome: &Outcome) {
+        let commit = match outcome {
+            Outcome::Committed => true,
+            Outcome::Aborted(_) | Outcome::Closed => false,
+            _ => return,
+        };
+        self.told_of(client, id, true, fingerprint, commit);
+    }
+
+    fn told_of(
+        &mut self,
+        client: u32,
+        id: TxnId,
+        has_client_ids: bool,
+        fingerprint: Fingerprint,
+        commit: bool,
+    ) {
+        let parts = self.parts(fingerprint);
+        let txn = self.txns.entry((id, has_client_ids.then_some(fingerprint))).or_default();
+        assert!(txn.told.is_none_or(|t| t == commit), "T2: K{client} was told two outcomes of {id}: {txn:?}");
+        txn.told = Some(commit);
+        if commit {
+            for part in parts {
+                assert_eq!(txn.votes.get(&part), Some(&true), "T2: {id} reported committed: {txn:?}");
+            }
+            assert!(txn.aborted.is_empty(), "T2: {id} reported committed, aborted in a log: {txn:?}");
+        } else {
+            assert!(txn.committed.is_empty(), "T8: {id} reported aborted, committed in a log: {txn:?}");
+            let parts = txn.participants.len();
+            let yes = txn.votes.values().filter(|yes| **yes).count();
+            assert!(parts == 0 || yes < parts, "T2: {id} reported aborted with every vote YES: {txn:?}");
+        }
+    }
+
+    /// The balance of an account after everything that was decided.
+    pub fn balance(&self, account: AccountId) -> u64 {
+        let shard = self.topology.placement().first_home_of(account).expect("an account of this bank");
+        self.logs[shard.index()].bank.balance(account).expect("its shard holds it")
+    }
+
+    fn txn_of(&self, client: u32, fingerprint: Fingerprint) -> Option<&Txn> {
+        self.txns.get(&(*self.ids.get(&(client, fingerprint))?, None))
+    }
+
+    /// The progress of a transfer whose client still waits for the outcome.
+    pub(crate) fn step_of(&self, client: u32, fingerprint: Fingerprint) -> Option<Seen> {
+        if !self.ids.contains_key(&(client, fingerprint)) {
+            return Some(Seen::DiedUnsent);
+        }
+        let Some(txn) = self.txn_of(client, fingerprint).filter(|t| !t.votes.is_empty()) else {
+            return Some(Seen::DiedUnvoted);
+        };
+        let crosses = self.parts(fingerprint).len() > 1;
+        match (txn.votes.len(), txn.committed.len() + txn.aborted.len()) {
+            _ if !crosses => None,
+            (1, _) => Some(Seen::DiedBetweenVotes),
+            (_, 0) => Some(Seen::DiedUndecided),
+            (_, 1) => Some(Seen::DiedBetweenOutcomes),
+            _ => None,
+        }
+    }
+
+    /// Whether a transfer between shards is finished in both of them.
+    pub(crate) fn is_over(&self, client: u32, fingerprint: Fingerprint) -> bool {
+        let parts = self.parts(fingerprint).len();
+        self.txn_of(client, fingerprint)
+            .is_some_and(|t| parts > 1 && t.committed.len() + t.aborted.len() == parts)
+    }
+
+    /// Checks a linearizable read that began when slot `since` was decided. Some state since then
+    /// must have had this balance (P5).
+    pub fn read(&self, account: AccountId, balance: u64, since: Slot) {
+        let shard =
+            self.topology.placement().home_of(account).expect("a read of a known account was answered");
+        // The search for an order of all operations covers later accounts.
+        let Some(balances) = self.logs[shard.index()].balances.get(&account) else { return };
+        let before = balances.iter().rposition(|(slot, _)| *slot <= since).unwrap_or(0);
+        let fits = balances[before..].iter().any(|(_, known)| *known == balance);
+        assert!(fits, "P5: account {account} was read as {balance} after slot {since}: {balances:?}");
+    }
+
+    /// Records the arrival of a request at a server.
+    pub(crate) fn arrived(&mut self, server: NodeId, client: ClientId, request: &Request) {
+        let cuts = self.logs[self.roster.shard_of(server).index()].bank.ledger().map().cuts().len();
+        self.sent_votes.arrived(server, client, request, cuts);
+        if matches!(
+            request,
+            Request::Read { .. }
+                | Request::Status { .. }
+                | Request::Account { .. }
+                | Request::Books { .. }
+                | Request::Key { .. }
+                | Request::Probe { .. }
+        ) {
+            let decided = self.decided(self.roster.shard_of(server));
+            self.arrivals.insert((server, client, request.number()), decided);
+        }
+    }
+
+    /// Checks a server's answer. A server that claims to lead, or that reads a balance, must know
+    /// everything that was decided when the request arrived (P5).
+    pub(crate) fn replied(&mut self, server: &Shard, client: ClientId, response: &Response) {
+        self.sent_votes.replied(server, client, response);
+        let me = server.id();
+        let Some(decided) = self.arrivals.remove(&(me, client, response.number())) else { return };
+        if matches!(
+            response,
+            Response::Leading { .. }
+                | Response::Status { .. }
+                | Response::Account { info: Ok(_), .. }
+                | Response::Balance { balance: Ok(_), .. }
+        ) {
+            let applied = server.bank().applied();
+            assert!(
+                applied >= decided,
+                "P5: {me} answered with the state of slot {applied} to a request that arrived when slot {decided} was decided"
+            );
+        }
+    }
+
+    /// Describes a lock that remains, or money that is in transit, if there is any.
+    pub fn unfinished_work(&self) -> Option<String> {
+        for log in &self.logs {
+            if let Some((id, hold)) = log.bank.locks().iter().next() {
+                return Some(format!("T5: {id} {:?} is still in doubt", hold.transfers()));
+            }
+        }
+        (self.in_transit != 0).then(|| format!("B2: {} units are in transit", self.in_transit))
+    }
+}
+
+/// Whether several undecided transactions hold one account.
+fn has_shared_account(bank: &Bank) -> bool {
+    let mut accounts = BTreeSet::new();
+    bank.locks().iter().any(|(_, hold)| {
+        let own: BTreeSet<AccountId> = hold.accounts().filter(|a| bank.balance(*a).is_some()).collect();
+        let is_shared = own.iter().any(|account| accounts.contains(account));
+        accounts.extend(own);
+        is_shared
+    })
+}

@@ -1,0 +1,77 @@
+//! The wall time in a slot is one that a majority of the cluster's clocks has reached (L4).
+//!
+//! A leader adds the time since a reading to it, and cannot know that the clock was set back
+//! meanwhile. So a clock counts with the greatest lead on the true time that it has ever shown.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::bank::command::{self, Command};
+use crate::base::types::{NodeId, ShardId, Time, Value};
+use crate::sim::checks::checker::Checker;
+use crate::sim::coverage::Seen;
+use crate::sim::faults::wall_clocks::YEAR_NANOS;
+
+/// A reading counts for so many election time-outs.
+const READING_LIFETIME: u32 = 5;
+
+/// The last reading of a server's wall clock and its greatest lead, in nanoseconds.
+#[derive(Clone, Copy, Default)]
+struct Shown {
+    last: u64,
+    greatest_lead: u64,
+}
+
+#[derive(Default)]
+pub(super) struct WallTimes {
+    shown: BTreeMap<NodeId, Shown>,
+    /// The true time of the last reading, in nanoseconds.
+    now: u64,
+    /// By how much a leader with a faulty timer may overestimate the age of a reading.
+    allowance: BTreeMap<ShardId, u64>,
+    /// The wall time in the last slot of each shard that had one.
+    logged: BTreeMap<ShardId, u64>,
+}
+
+impl Checker {
+    /// Records what the wall clock of a server shows in a turn.
+    pub(crate) fn wall_clock_shows(&mut self, server: NodeId, now: Time, wall: u64) {
+        self.walls.now = now.0 * 1000;
+        let shown = self.walls.shown.entry(server).or_default();
+        self.coverage.see_if(wall < shown.last, Seen::WallClockBack);
+        *shown = Shown { last: wall, greatest_lead: shown.greatest_lead.max(wall - self.walls.now) };
+    }
+
+    /// Records that the timer of a server runs fast or jumps ahead.
+    pub(crate) fn timer_gains(&mut self, server: NodeId, election: Duration) {
+        let allowance = (election * READING_LIFETIME).as_nanos() as u64;
+        self.walls.allowance.insert(self.roster.shard_of(server), allowance);
+    }
+
+    /// Whether a majority of a cluster's clocks may have shown this time.
+    pub(super) fn clocks_have_reached(&self, shard: ShardId, wall: u64) -> bool {
+        let (roster, WallTimes { shown, now, allowance, .. }) = (self.roster, &self.walls);
+        let clocks = roster.servers_of(shard).filter_map(|server| shown.get(&server));
+        let allowance = allowance.get(&shard).copied().unwrap_or_default();
+        clocks.filter(|clock| now + clock.greatest_lead + allowance >= wall).count() >= roster.majority()
+    }
+
+    /// Checks the wall time in a decided slot, and returns it.
+    pub(super) fn check_wall_time(&mut self, shard: ShardId, value: &Value) -> Option<u64> {
+        let wall = command::blocks(&value.0).find_map(|block| match block {
+            Ok(Command::Ledger(block)) => Some(block.wall),
+            Ok(Command::WallTime(wall) | Command::Split { wall, .. }) => Some(wall),
+            _ => None,
+        })?;
+        let is_reached = self.clocks_have_reached(shard, wall);
+        assert!(
+            is_reached,
+            "L4: {shard} logs the wall time {wall}, which most of its clocks have not reached"
+        );
+        let WallTimes { shown, logged, .. } = &mut self.walls;
+        let mut clocks = self.roster.servers_of(shard).filter_map(|server| shown.get(&server));
+        self.coverage.see_if(clocks.any(|clock| clock.last > wall + YEAR_NANOS), Seen::WallClockOutvoted);
+        self.coverage.see_if(logged.insert(shard, wall).is_some_and(|last| wall < last), Seen::WallTimeFell);
+        Some(wall)
+    }
+}

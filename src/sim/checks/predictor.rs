@@ -1,0 +1,107 @@
+//! Predicts the answers to a client whose accounts nobody else changes (O1).
+
+use std::collections::BTreeSet;
+
+use super::pipelines::definite;
+use crate::base::types::{AccountId, Reason, Transfer};
+use crate::ledger::{Account, Amount, Limit, NamedTransfer, Request};
+use crate::sim::serializability::ledger::{Expected, Model};
+use crate::sim::world::clients::{Asked, WithKey};
+use crate::two_phase::{Op, Outcome};
+
+/// Runs the operations of one client on the sequential model, in their order.
+#[derive(Default)]
+pub(crate) struct Predictor {
+    model: Model,
+    /// A request without a definite answer may take effect at any time, which makes its accounts
+    /// unpredictable.
+    unpredictable: BTreeSet<Account>,
+}
+
+/// The model treats a numbered account like a named one without an overdraft.
+fn as_named(account: AccountId) -> Account {
+    format!("n{account}/NUMBERED").parse().expect("a valid name")
+}
+
+impl Predictor {
+    /// Gives the client a numbered account.
+    pub(crate) fn add_numbered(&mut self, account: AccountId, balance: u64) {
+        let account = as_named(account);
+        self.model.execute(&Request::open(&account, Limit::ZERO));
+        self.model.execute(&Request::deposit("first", &account, Amount(balance)));
+    }
+
+    pub(crate) fn model(&self) -> &Model {
+        &self.model
+    }
+
+    pub(crate) fn can_predict(&self, account: &Account) -> bool {
+        !self.unpredictable.contains(account)
+    }
+
+    /// The present balance of every account.
+    pub(crate) fn balances(&self) -> impl Iterator<Item = (&Account, i128)> {
+        self.model.accounts().filter_map(|account| Some((account, self.model.account(account)?.balance)))
+    }
+
+    /// Compares the answer to the next operation with that of the model. Returns whether it could
+    /// be predicted. `has_effect` says whether this very submission has taken effect, or may have.
+    pub(crate) fn check(&mut self, asked: &Asked, has_effect: bool) -> bool {
+        match (&asked.op, definite(asked)) {
+            (Op::Account(account), Some(Outcome::Account(info))) => {
+                self.check_balance(account, Some(info.balance))
+            }
+            (Op::Account(account), Some(Outcome::Aborted(Reason::UnknownAccount))) => {
+                self.check_balance(account, None)
+            }
+            (Op::Read(account, _), Some(Outcome::Balance(balance))) => {
+                self.check_balance(&as_named(*account), Some(i128::from(*balance)))
+            }
+            (Op::Ledger { request, .. }, outcome) => self.check_write(request, outcome, has_effect),
+            (op, outcome) if let Some(WithKey { account, key, transfers, .. }) = WithKey::of(op) => {
+                let named = |Transfer { from, to, amount }: &Transfer| {
+                    NamedTransfer::new(&as_named(*from), &as_named(*to), Amount(amount.unsigned_abs()))
+                };
+                let key = String::from_utf8_lossy(key);
+                let request = Request::transact(&key, &as_named(account), transfers.iter().map(named));
+                self.check_write(&request, outcome, has_effect)
+            }
+            _ => false,
+        }
+    }
+
+    fn check_balance(&self, account: &Account, balance: Option<i128>) -> bool {
+        let expected = self.model.account(account).map(|info| info.balance);
+        let is_right = balance == expected || !self.can_predict(account);
+        assert!(is_right, "O1: {account} was read as {balance:?}, but in its turn it is {expected:?}");
+        self.can_predict(account)
+    }
+
+    fn check_write(&mut self, request: &Request, outcome: Option<&Outcome>, has_effect: bool) -> bool {
+        let sides = request.transfers.iter().flat_map(|transfer| [&transfer.from, &transfer.to]);
+        let accounts: Vec<&Account> =
+            sides.chain([&request.account]).filter(|account| !account.is_world()).collect();
+        if outcome.is_none() || !accounts.iter().all(|account| self.can_predict(account)) {
+            if has_effect {
+                self.unpredictable.extend(accounts.into_iter().cloned());
+            }
+            return false;
+        }
+        let possible: &[Expected] = match outcome {
+            Some(Outcome::Stamped(_)) if has_effect => &[Expected::New],
+            Some(Outcome::Stamped(_) | Outcome::Repeated(_)) => &[Expected::Repeated],
+            // The answer for numbered accounts does not tell a repetition.
+            Some(Outcome::Committed) => &[Expected::New, Expected::Repeated],
+            Some(Outcome::Declined(_) | Outcome::Aborted(Reason::InsufficientBalance)) => {
+                &[Expected::Declined]
+            }
+            _ => return false,
+        };
+        let expected = self.model.execute(request);
+        assert!(
+            possible.contains(&expected),
+            "O1: {request} was told {outcome:?}, but in its turn it is {expected:?}"
+        );
+        true
+    }
+}

@@ -1,0 +1,91 @@
+//! Checks P1 from outside: compares what a server has promised to others with what it knows after a
+//! restart.
+
+use std::collections::BTreeMap;
+
+use crate::base::types::{Ballot, NodeId, Slot, Vote};
+use crate::paxos::Message;
+use crate::shard::Shard;
+use crate::sim::checks::acceptances::acknowledgement;
+
+#[derive(Clone, Default, Debug)]
+pub struct Told {
+    /// The highest ballot in which the server sent a message; every such message implies a promise.
+    promised: Ballot,
+    /// The kind of that message.
+    words: &'static str,
+    /// By ballot: the highest position that the server acknowledged.
+    accepted: BTreeMap<Ballot, Slot>,
+    /// The server knew all slots up to this one to be decided. Any vote that it still holds for
+    /// them is the decided value.
+    decided: Slot,
+}
+
+impl Told {
+    /// Records a message to another server. `decided` is the last slot that the sender knew to be
+    /// decided.
+    pub fn note(&mut self, me: NodeId, decided: Slot, message: &Message) {
+        let (ballot, words) = match message {
+            Message::Promise(m) => (m.ballot, "a promise"),
+            Message::Accepted(m) => (m.ballot, "an acceptance"),
+            Message::HeartbeatReply(m) => (m.ballot, "the answer to a heartbeat"),
+            Message::Prepare(m) => (m.ballot, "a prepare"),
+            Message::Accept(m) if m.ballot.leader() == Some(me) => (m.ballot, "a proposal"),
+            Message::Heartbeat(m) => (m.ballot, "a heartbeat"),
+            _ => return,
+        };
+        if ballot > self.promised {
+            self.promised = ballot;
+            self.words = words;
+        }
+        if let Some((_, position)) = acknowledgement(message) {
+            self.decided = decided.max(self.decided);
+            let known = self.accepted.entry(ballot).or_default();
+            *known = position.max(*known);
+        }
+    }
+
+    /// W2: excuses votes that were lost with damaged records, if a later record resolved doubts
+    /// about slots above this one. Hidden votes for these slots were void by then if their ballot
+    /// was older than the promise.
+    pub(crate) fn forgive(&mut self, promised: Ballot, above: Slot) {
+        for (ballot, position) in &mut self.accepted {
+            if *ballot < promised {
+                *position = above.min(*position);
+            }
+        }
+    }
+
+    /// Checks a server that was just restored from its disk: it must know everything that it told
+    /// others.
+    pub fn check(&self, server: &Shard) {
+        let (me, replica) = (server.id(), server.replica());
+        assert!(
+            replica.promised() >= self.promised,
+            "P1: {me} sent {} in ballot {} and restarts with the promise {}",
+            self.words,
+            self.promised,
+            replica.promised()
+        );
+        let loss = replica.loss();
+        for (ballot, position) in &self.accepted {
+            let mut slot = replica.decided().next();
+            while slot <= *position {
+                let vote = match &loss {
+                    None => replica.entry(slot).map(|(ballot, _)| *ballot),
+                    // W2: a server must know which votes it has lost.
+                    Some(loss) => match loss.votes.get(&slot) {
+                        Some(Vote::Cast(ballot, _) | Vote::Lost(Some(ballot))) => Some(*ballot),
+                        Some(Vote::Lost(None)) => Some(replica.promised()),
+                        None => (slot <= loss.hidden.max(loss.known)).then(|| replica.promised()),
+                    },
+                };
+                assert!(
+                    vote.is_some_and(|vote| vote >= *ballot || slot <= self.decided),
+                    "P1: {me} acknowledged slot {slot} in ballot {ballot} and restarts with the vote {vote:?}"
+                );
+                slot = slot.next();
+            }
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Recoveries from lost disks (R1 to R5).
+//!
+//! During a run, this module notes now and then how far each shard has got, and what one of its
+//! servers holds. At the end, it stops the bank at some of these moments, leaves some shards only
+//! what one server had earlier, and calls the functions of `bank recover`. `named`, `numbered` and
+//! `splits` compare the result with what really happened.
+
+mod named;
+mod numbered;
+mod splits;
+
+use crate::bank::numbered::commit_list::WithName;
+use crate::bank::{Bank, Effects};
+use crate::base::config::rules::Feature;
+use crate::base::types::{NodeId, ShardId, Slot, Value};
+use crate::operate::reconcile::{
+    Irreconcilable, Item, Reconciled, Reconciliation, Survivor, extend_in_memory,
+};
+use crate::sim::coverage::Seen;
+use crate::sim::workload::SplitMix64;
+use crate::sim::world::World;
+
+/// The number of recoveries at the end of a run.
+const RECOVERIES: usize = 3;
+/// The clock of the machine that recovers, in seconds since 1970.
+const SECONDS: u64 = 1_798_770_000;
+
+/// The log of one server, or of a whole cluster.
+#[derive(Clone, Default)]
+struct Held {
+    decided: usize,
+    votes: Vec<Value>,
+    is_whole: bool,
+}
+
+/// The result of applying such a log.
+struct Replayed {
+    bank: Bank,
+    values: Vec<Value>,
+    committed: Vec<WithName>,
+    journal: Vec<u8>,
+}
+
+pub(crate) struct Disasters {
+    /// It is separate, so that watching changes no run.
+    rng: SplitMix64,
+    /// For each moment and shard: the number of decided slots, and the log of one server.
+    moments: Vec<Vec<(usize, Held)>>,
+    /// The number of submissions of named accounts before all shards had level 6.
+    old_submissions: Option<u64>,
+}
+
+impl Disasters {
+    pub(crate) fn new(seed: u64) -> Disasters {
+        Disasters { rng: SplitMix64::new(seed ^ 0xd15a), moments: Vec::new(), old_submissions: None }
+    }
+
+    pub(crate) fn watch(&mut self, world: &World, submissions: u64) {
+        if Feature::Recoveries.is_in(world.checker.lowest_level()) {
+            self.old_submissions.get_or_insert(submissions);
+        }
+        if !self.rng.one_in(4) {
+            return;
+        }
+        let roster = world.options.roster();
+        let of_shard = |shard| {
+            let server = roster.servers_of(shard).nth(self.rng.below(roster.cluster_size() as u64) as usize);
+            (
+                world.checker.values(shard).len(),
+                server.and_then(|server| held_by(world, server)).unwrap_or_default(),
+            )
+        };
+        self.moments.push(roster.shards().map(of_shard).collect());
+    }
+
+    pub(crate) fn check(&mut self, world: &mut World) {
+        for _ in (0..RECOVERIES).filter(|_| !self.moments.is_empty()) {
+            let stop = self.rng.below(self.moments.len() as u64) as usize;
+            let of_shard = |index: usize| {
+                let lag = [1, 5, stop + 1][self.rng.below(3) as usize].min(stop + 1);
+                match self.rng.one_in(2) {
+                    true => Held { decided: self.moments[stop][index].0, votes: Vec::new(), is_whole: true },
+                    false => self.moments[stop - self.rng.below(lag as u64) as usize][index].1.clone(),
+                }
+            };
+            let logs: Vec<Held> = (0..self.moments[stop].len()).map(of_shard).collect();
+            check_recovery(world, &logs, self.old_submissions.unwrap_or(u64::MAX));
+        }
+    }
+}
+
+fn held_by(world: &World, server: NodeId) -> Option<Held> {
+    let shard = &world.servers[&server].running.as_ref()?.shard;
+    let decided = shard.replica().decided().min(world.checker.decided(shard.shard()));
+    let votes = (decided.0 + 1..).map_while(|slot| Some(shard.replica().entry(Slot(slot))?.1.clone()));
+    Some(Held { decided: decided.0 as usize, votes: votes.collect(), is_whole: false })
+}
+
+fn replay(world: &World, shard: ShardId, held: &Held) -> Replayed {
+    let values = [&world.checker.values(shard)[..held.decided], &held.votes].concat();
+    let mut bank = Bank::new(world.options.topology, shard).with_limits(&world.options.limits);
+    let (mut effects, mut committed, mut journal) = (Effects::default(), Vec::new(), Vec::new());
+    for (slot, value) in (1..).map(Slot).zip(&values) {
+        bank.apply(slot, value, &mut effects);
+        committed.extend(effects.committed_with_names(slot, value));
+        journal.extend_from_slice(effects.events.bytes());
+    }
+    Replayed { bank, values, committed, journal }
+}
+
+/// The journals of the shards become those that the recovered bank continues (G10).
+fn reconcile(world: &World, logs: &[Held], shards: &mut [Replayed]) -> Result<Reconciled, Irreconcilable> {
+    let survivor =
+        |(held, shard): (&Held, &Replayed)| Survivor { bank: shard.bank.clone(), is_whole: held.is_whole };
+    let mut survivors: Vec<Survivor> = logs.iter().zip(&*shards).map(survivor).collect();
+    let mut journals: Vec<Vec<u8>> = shards.iter().map(|shard| shard.journal.clone()).collect();
+    extend_in_memory(&mut survivors, &mut journals)?;
+    let mut reconciliation = Reconciliation::new(world.options.topology, survivors);
+    for ((id, shard), journal) in (1..).map(ShardId).zip(shards).zip(journals) {
+        shard.journal = journal;
+        reconciliation.add_slots(id, &shard.values, &shard.committed);
+        reconciliation.add_events(id, &shard.journal);
+    }
+    reconciliation.finish(SECONDS, &[])
+}
+
+fn check_recovery(world: &mut World, logs: &[Held], old_submissions: u64) {
+    let by_shard = || (1..).map(ShardId).zip(logs);
+    world.note(|| {
+        let ends = by_shard()
+            .map(|(shard, held)| format!("{shard} at {} with {} votes", held.decided, held.votes.len()));
+        format!("a recovery begins with {}", ends.collect::<Vec<_>>().join(", "))
+    });
+    let mut shards: Vec<Replayed> = by_shard().map(|(shard, held)| replay(world, shard, held)).collect();
+    let is_overruled =
+        by_shard().any(|(shard, held)| !world.checker.values(shard)[held.decided..].starts_with(&held.votes));
+    world.coverage.see_if(is_overruled, Seen::RecoveryOverruled);
+    let recovered = match reconcile(world, logs, &mut shards) {
+        Ok(recovered) => recovered,
+        Err(Irreconcilable::Overflow(_)) => return,
+        Err(Irreconcilable::LostCut { child, .. })
+            if splits::joined_map(world, &shards).cut_for(child).is_none() =>
+        {
+            return;
+        }
+        Err(_) if is_overruled => {
+            let decided: Vec<Held> = logs.iter().map(|held| Held { votes: Vec::new(), ..*held }).collect();
+            return check_recovery(world, &decided, old_submissions);
+        }
+        Err(e) => panic!("R2: decided slots cannot be recovered: {e}"),
+    };
+    for item in &recovered.items {
+        world.note(|| item.to_string());
+        world.coverage.see_if(matches!(item, Item::Completed(..)), Seen::RecoveryCompleted);
+        world.coverage.see_if(matches!(item, Item::Undone { .. }), Seen::RecoveryUndid);
+        world.coverage.see_if(matches!(item, Item::Opened(_)), Seen::RecoveryOpened);
+    }
+    let is_lossless = logs.iter().all(|held| held.is_whole);
+    assert!(!is_lossless || recovered.items.is_empty(), "R1: nothing is lost, but {:?}", recovered.items);
+    if !is_overruled {
+        numbered::check(world, &shards, &recovered);
+    }
+    for end in recovered.banks.iter().filter_map(|bank| bank.ledger().next_deadline()) {
+        assert!(end > SECONDS * 1_000_000_000, "R5: a reservation ends before its POST can be repeated");
+    }
+    splits::check(world, &shards, &recovered.banks);
+    named::check(world, &shards, recovered, (old_submissions, is_overruled));
+}

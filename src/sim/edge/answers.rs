@@ -1,0 +1,52 @@
+//! The answers of RESP, HTTP and the library, in the one form that the checks understand.
+
+use super::steps::Step;
+use crate::base::types::Reason;
+use crate::gateway::failure::Code;
+use crate::ledger::{Account, Cause, Decline, Mention, Request, Stamp};
+use crate::two_phase::Outcome;
+
+/// What a customer has been told about one step.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Told {
+    Outcome(Outcome),
+    /// An ordered call says that the request has taken effect out of its turn (O5).
+    Late(Stamp),
+    /// The answer to a [`Probe`](super::steps::Probe).
+    Numbers(Vec<i128>),
+}
+
+impl Told {
+    pub(super) const UNKNOWN: Told = Told::Outcome(Outcome::Unknown);
+    /// Nothing was done, and perhaps nobody has looked at the key.
+    pub(super) const NOT_DONE: Told = Told::Outcome(Outcome::Skipped);
+
+    /// The refusal of a request because of one of its accounts.
+    pub(super) fn declined(request: &Request, cause: Cause, is_blamed: impl Fn(&Account) -> bool) -> Told {
+        let mut mentions = (0..=2 * request.transfers.len() as u16).map(Mention);
+        let mention = mentions.find(|mention| is_blamed(request.account_at(*mention)));
+        let mention =
+            mention.unwrap_or_else(|| panic!("T8: {request} was refused as {cause} for another account"));
+        Told::Outcome(Outcome::Declined(Decline { cause, mention }))
+    }
+
+    /// An error in RESP or HTTP. A refusal of named accounts begins with the name of an account.
+    pub(super) fn error(step: &Step, code: &str, message: &str) -> Told {
+        let code = Code::from_name(code).unwrap_or_else(|| panic!("{code} is no code"));
+        let cause = Cause::ALL.into_iter().find(|cause| Code::from(*cause) == code);
+        match (step, code, cause) {
+            (Step::Write(_) | Step::Numbered(_), Code::Unknown, _) => Told::UNKNOWN,
+            (_, Code::Busy | Code::Unavailable | Code::NoQuorum | Code::StorageFull | Code::Locked, _) => {
+                Told::NOT_DONE
+            }
+
+            (Step::Write(request), _, Some(cause)) => {
+                Told::declined(request, cause, |account| message.starts_with(&format!("{account} ")))
+            }
+            (Step::Numbered(_), Code::Insufficient, _) => {
+                Told::Outcome(Outcome::Aborted(Reason::InsufficientBalance))
+            }
+            _ => panic!("T8: {step:?} was told {code} {message}"),
+        }
+    }
+}

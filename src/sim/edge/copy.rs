@@ -1,0 +1,233 @@
+//! Imports the export of one simulated bank into another, in several pieces and under faults. Both
+//! must then answer alike (L9).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
+use std::time::Duration;
+
+use super::STEP_US;
+use super::gateways::Gateways;
+use super::program::Program;
+use crate::base::exit::CommandError;
+use crate::base::types::Time;
+use crate::client::{Bank, Error, TIMEOUT};
+use crate::ledger::{Account, Entry, EntryKind, ListedAccount, Request, Selection, State};
+use crate::operate::export::Format;
+use crate::operate::import::import_text;
+use crate::sim::chaos::Run;
+use crate::sim::coverage::Seen;
+use crate::sim::workload::SplitMix64;
+
+/// The copy begins this long after the original: before its long reservations end, or after.
+const LATER_US: [u64; 2] = [600_000_000, 86_400_000_000];
+const MAX_PIECES: u64 = 4;
+/// The longest pause between two pieces. A reservation whose time is over lasts a second in a copy.
+const MAX_PAUSE_US: u64 = 2_500_000;
+/// A fault that was armed before the healing may still strike after it.
+const HEALTHY_ATTEMPTS: usize = 4;
+
+/// What a bank tells a client that repeats everything.
+struct Answers {
+    /// Each request, and whether it succeeds. The result is `None` if its outcome is unknown.
+    repetitions: Vec<(Request, Option<Result<(), Error>>)>,
+    /// All accounts afterwards, in the order of their names.
+    accounts: Vec<ListedAccount>,
+}
+
+/// One of the two banks, with its gateways.
+struct Side<'a> {
+    run: &'a mut Run,
+    gateways: Gateways,
+    rng: SplitMix64,
+    ahead_us: u64,
+    is_healed: bool,
+}
+
+pub(super) fn check(original: &mut Run, copy: &mut Run, rng: &mut SplitMix64) {
+    let mut original = Side::new(original, rng, 0);
+    original.gateways.heal();
+    original.is_healed = true;
+    original.run.await_calm_network();
+    if !original.run.world.checker.events.is_empty() {
+        let journal = original.insist(|bank| bank.journal(Selection::ALL));
+        let ahead_us = LATER_US[rng.below(2) as usize];
+        let mut copy = Side::new(copy, rng, ahead_us);
+        copy.import(&journal);
+        compare(&mut original, &mut copy, &journal);
+        copy.gateways.stop(&mut copy.run.world);
+    }
+    original.gateways.stop(&mut original.run.world);
+}
+
+/// Repeats every request that has taken effect, and every reversal, at both banks.
+fn compare(original: &mut Side<'_>, copy: &mut Side<'_>, journal: &[Entry]) {
+    let world = &original.run.world;
+    let memos: BTreeSet<&str> =
+        world.checker.events.iter().map(|event| event.request.memo.as_str()).collect();
+    let requests =
+        memos.into_iter().filter_map(|memo| world.submitted(memo)).filter(|request| request.key.is_some());
+    // Only an import has the right to mark a request as replayed.
+    let requests: Vec<Request> = requests.map(|request| Request { is_replayed: false, ..request }).collect();
+    let stamps: BTreeSet<_> = journal.iter().filter_map(Entry::reverses).collect();
+    let reversed: BTreeSet<String> = journal
+        .iter()
+        .filter(|entry| stamps.contains(&entry.stamp))
+        .map(|entry| entry.memo.clone())
+        .collect();
+    let repeat = move |bank: &Bank| repeat_everything(bank, &requests, &reversed);
+    let expected = original.insist(repeat.clone());
+    let found = copy.insist(repeat);
+    assert_eq!(
+        found.repetitions.len(),
+        expected.repetitions.len(),
+        "L9: the copy has other payments to reverse"
+    );
+    for ((request, expected), (_, found)) in expected.repetitions.iter().zip(&found.repetitions) {
+        if let (Some(expected), Some(found)) = (expected, found) {
+            assert!(
+                found == expected,
+                "L9: {request} gets {found:?} in the copy, and {expected:?} in the original"
+            );
+        }
+    }
+    for place in 0..expected.accounts.len().max(found.accounts.len()) {
+        let [expected, found] = [&expected, &found].map(|answers| answers.accounts.get(place));
+        assert!(found == expected, "L9: the copy has {found:?}, and the original {expected:?}");
+    }
+    copy.run.world.coverage.see(Seen::CopyAnswered);
+}
+
+/// Repeats these requests, and reverses the payments with these memos, which are reversed already.
+fn repeat_everything(
+    bank: &Bank,
+    requests: &[Request],
+    reversed: &BTreeSet<String>,
+) -> Result<Answers, Error> {
+    let mut again = requests.to_vec();
+    let mut payments = bank.journal(Selection::ALL)?;
+    payments.retain(|entry| entry.kind.moves_money() && reversed.contains(&entry.memo));
+    // Independent payments may have another order in a copy.
+    payments.sort_by(|one, other| one.memo.cmp(&other.memo));
+    for payment in payments {
+        again.push(bank.reversal(payment.stamp)?);
+    }
+    let definite = |result: Result<(), Error>| {
+        Some(result).filter(|result| !result.as_ref().is_err_and(|e| !e.is_definite()))
+    };
+    let results = bank.execute_in_order(again.clone()).into_iter().map(|result| definite(result.map(drop)));
+    let repetitions = again.into_iter().zip(results).collect();
+    let mut accounts = bank.named_accounts(None).collect::<Result<Vec<_>, _>>()?;
+    accounts.sort_by(|one, other| one.account.cmp(&other.account));
+    Ok(Answers { repetitions, accounts })
+}
+
+/// Whether a payment has a higher stamp than a freeze that would have stopped it.
+fn has_overtaking_freeze(journal: &[Entry]) -> bool {
+    let mut states: BTreeMap<&Account, State> = BTreeMap::new();
+    journal.iter().any(|entry| {
+        states.extend(entry.account.as_ref().zip(entry.state));
+        let is = |account, one| states.get(account).is_some_and(|state| [State::Frozen, one].contains(state));
+        let is_stopped =
+            entry.transfers.iter().any(|one| is(&one.from, State::FrozenOut) || is(&one.to, State::FrozenIn));
+        is_stopped && entry.kind.moves_money() && !entry.is_forced && !entry.annex.is_replayed
+    })
+}
+
+impl<'a> Side<'a> {
+    fn new(run: &'a mut Run, rng: &mut SplitMix64, ahead_us: u64) -> Side<'a> {
+        Side {
+            run,
+            gateways: Gateways::new(rng),
+            rng: SplitMix64::new(rng.next_u64()),
+            ahead_us,
+            is_healed: false,
+        }
+    }
+
+    /// Takes one step. The faults strike for as long as the plan says.
+    fn step(&mut self, programs: &mut [Program<impl Sized>]) {
+        self.gateways.run_for(&mut self.run.world, STEP_US, programs);
+        if self.is_healed {
+            self.run.calm(0);
+        } else if self.run.world.now.0 < self.run.plan.chaos_us {
+            self.run.disturb();
+            self.gateways.disturb(&mut self.run.world);
+        } else {
+            self.run.heal();
+            self.gateways.heal();
+            self.is_healed = true;
+        }
+    }
+
+    /// Runs a function again until it succeeds, as its user would.
+    fn insist<T, E>(&mut self, run: impl Fn(&Bank) -> Result<T, E> + Clone + Send + 'static) -> T
+    where
+        T: Send + 'static,
+        E: std::fmt::Display + Send + 'static,
+    {
+        let mut healthy_attempts = 0;
+        loop {
+            healthy_attempts += usize::from(self.is_healed);
+            let timeout = if self.is_healed { TIMEOUT } else { Duration::from_secs(1 + self.rng.below(10)) };
+            let run = run.clone();
+            let run = move |bank: &Bank| run(&bank.with_timeout(timeout));
+            let mut program = Program::start(&self.run.world, self.rng.next_u64(), self.ahead_us, run);
+            let result = loop {
+                self.step(slice::from_mut(&mut program));
+                if let Some(result) = program.take_result() {
+                    break result;
+                }
+            };
+            match result {
+                Ok(value) => return value,
+                Err(error) => {
+                    self.run.world.note(|| format!("a program fails: {error}"));
+                    self.run.world.coverage.see_if(!self.is_healed, Seen::ImportRepeated);
+                    assert!(
+                        healthy_attempts < HEALTHY_ATTEMPTS,
+                        "L9: a copy fails in a healthy bank: {error}"
+                    );
+                }
+            }
+        }
+    }
+
+    /// Imports a journal in pieces, each of which continues the one before it.
+    fn import(&mut self, journal: &[Entry]) {
+        let world = &mut self.run.world;
+        world.note(|| format!("the copy begins: {:?}", self.run.plan));
+        for server in world.options.roster().servers() {
+            world.set_wall_clock(server, self.ahead_us as i64);
+        }
+        world.coverage.see_if(has_overtaking_freeze(journal), Seen::FreezeOvertook);
+        let mut ends: BTreeSet<usize> =
+            (1..MAX_PIECES).map(|_| self.rng.below(journal.len() as u64) as usize + 1).collect();
+        ends.insert(journal.len());
+        let mut start = 0;
+        for end in ends {
+            let text: String = journal[start..end].iter().map(|entry| Format::Json.entry(entry)).collect();
+
+            self.insist(move |bank| import_text(bank, &text).map_err(|CommandError { message, .. }| message));
+            let next = Time(self.run.world.now.0 + self.rng.below(MAX_PAUSE_US));
+            while self.run.world.now < next || end == journal.len() && !self.is_healed {
+                self.step(&mut [] as &mut [Program<()>]);
+            }
+            start = end;
+        }
+        let events = &self.run.world.checker.events;
+        let expired: BTreeSet<_> = events
+            .iter()
+            .filter(|event| event.is_expiry)
+            .map(|event| (&event.request.account, &event.request.key))
+            .collect();
+        let is_late_post = |entry: &Entry| {
+            entry.kind == EntryKind::Post
+                && entry
+                    .account
+                    .as_ref()
+                    .is_some_and(|account| expired.contains(&(account, &Some(entry.key.as_str().into()))))
+        };
+        let has_late_post = journal.iter().any(is_late_post);
+        self.run.world.coverage.see_if(has_late_post, Seen::PostAfterExpiry);
+    }
+}

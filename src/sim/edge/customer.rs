@@ -1,0 +1,252 @@
+//! A client of gateways that has accounts of its own. It sends *bursts* of steps, each after the
+//! answers to the one before, and keeps what it is told for the checks.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use super::answers::Told;
+use super::library::{self, Calls};
+use super::program::Program;
+use super::resp::Pipeline;
+use super::steps::{Draw, Probe, Step};
+use super::wires::Wires;
+use super::{Client, http};
+use crate::base::types::Time;
+use crate::client::Bank;
+use crate::ledger::{Kind, PostKey};
+use crate::sim::checks::predictor::Predictor;
+use crate::sim::coverage::Seen;
+use crate::sim::workload::SplitMix64;
+use crate::sim::world::World;
+use crate::sim::world::clients::Asked;
+use crate::two_phase::{Op, Outcome, PipelineId, PipelineMode};
+
+pub(super) const MAX_CUSTOMERS: u64 = 24;
+/// The numbered accounts of each customer.
+pub(super) const NUMBERED_ACCOUNTS: u64 = 3;
+/// The steps of a customer. Once an answer is lost, few of the later ones can be predicted.
+const STEPS: usize = 30;
+const MAX_BURST: u64 = 10;
+/// The checks know customers by numbers from this one on.
+const FIRST_CLIENT: u32 = 1_000_000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Protocol {
+    Resp,
+    Http,
+    Library(Calls),
+}
+
+enum Exchange {
+    Resp(Pipeline),
+    /// The connection.
+    Http(usize),
+    Library(Box<Program<Vec<Told>>>),
+}
+
+/// Steps that wait for their answers.
+struct Burst {
+    steps: Vec<Step>,
+    began: u64,
+    exchange: Exchange,
+}
+
+/// A step with its answer, and the moments at which its burst began and ended.
+struct Answered {
+    step: Step,
+    told: Told,
+    moments: Range<u64>,
+}
+
+pub(super) struct Customer {
+    number: u64,
+    protocol: Protocol,
+    rng: SplitMix64,
+    draw: Draw,
+    /// The openings that have yet to succeed.
+    unopened: Vec<Step>,
+    burst: Option<Burst>,
+    history: Vec<Answered>,
+}
+
+impl Customer {
+    pub(super) fn new(number: u64, rng: &mut SplitMix64) -> Customer {
+        let protocol = match rng.below(10) {
+            0..3 => Protocol::Resp,
+            3 => Protocol::Http,
+            4 => Protocol::Library(Calls::OneByOne),
+            5 => Protocol::Library(Calls::All),
+            6 => Protocol::Library(Calls::UntilRefused),
+            _ => Protocol::Library(Calls::InOrder),
+        };
+        let mut draw = Draw::new(number, rng.next_u64());
+        let unopened = draw.openings();
+        Customer {
+            number,
+            protocol,
+            rng: SplitMix64::new(rng.next_u64()),
+            draw,
+            unopened,
+            burst: None,
+            history: Vec::new(),
+        }
+    }
+
+    pub(super) fn is_waiting(&self) -> bool {
+        self.burst.is_some()
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        !self.is_waiting() && self.history.len() >= STEPS
+    }
+
+    /// Sends the next burst, if one is due. Each write gets the next of all `submissions` as its
+    /// memo, which tells it apart from others with its key.
+    pub(super) fn go_on(&mut self, world: &mut World, wires: &mut Wires, submissions: &mut u64) {
+        if self.is_waiting() || self.is_done() || wires.gateways.is_empty() {
+            return;
+        }
+        let mut steps = self.draw_burst();
+        for step in &mut steps {
+            if let Step::Write(request) = step {
+                *submissions += 1;
+                request.memo = submissions.to_string().into();
+                // A post in HTTP repeats the key of its reservation as its `Idempotency-Key` (A5).
+                if self.protocol == Protocol::Http && request.kind == Kind::Post {
+                    request.labels.set_post_key(request.key.as_deref().map(PostKey::of));
+                }
+            }
+        }
+        world.note(|| format!("customer {} sends {steps:?} by {:?}", self.number, self.protocol));
+        let began = world.checker.next_moment();
+        let mut connect = || wires.connect().expect("a gateway is up");
+        let exchange = match self.protocol {
+            Protocol::Resp => {
+                let connection = connect();
+                Exchange::Resp(Pipeline::send(wires, connection, &steps))
+            }
+            Protocol::Http => {
+                let connection = connect();
+                http::send(wires, connection, &steps[0]);
+                Exchange::Http(connection)
+            }
+            Protocol::Library(calls) => {
+                let timeout = Duration::from_millis([300, 2_000, 5_000][self.rng.below(3) as usize]);
+                let steps = steps.clone();
+                let run = move |bank: &Bank| library::run(&bank.with_timeout(timeout), calls, &steps);
+                Exchange::Library(Program::start(world, self.rng.next_u64(), 0, run).into())
+            }
+        };
+        self.burst = Some(Burst { steps, began, exchange });
+    }
+
+    fn draw_burst(&mut self) -> Vec<Step> {
+        let size = if self.protocol == Protocol::Http { 1 } else { 1 + self.rng.below(MAX_BURST) as usize };
+        if !self.unopened.is_empty() {
+            return self.unopened.iter().take(size).cloned().collect();
+        }
+        let has_numbered = matches!(self.protocol, Protocol::Resp | Protocol::Library(Calls::OneByOne));
+        let may_read = has_numbered || self.protocol == Protocol::Http;
+        let step = |_| {
+            if has_numbered && self.rng.one_in(4) { self.draw.numbered() } else { self.draw.named(may_read) }
+        };
+        (0..size).map(step).collect()
+    }
+
+    fn take_answers(&mut self, world: &mut World, burst: Burst, answers: Vec<Told>) {
+        world.note(|| format!("customer {} is told {answers:?}", self.number));
+        world.hash.add(&format!("{answers:?}"));
+        let mut behind_unknown = answers.iter().skip_while(|told| **told != Told::UNKNOWN);
+        let has_gone_on = behind_unknown.any(|told| matches!(told, Told::Outcome(Outcome::Stamped(_))));
+        world
+            .coverage
+            .see_if(has_gone_on && self.protocol == Protocol::Library(Calls::InOrder), Seen::TurnMissed);
+        let moments = burst.began..world.checker.next_moment();
+        for (step, told) in burst.steps.into_iter().zip(answers) {
+            if let (Step::Write(request), Told::Outcome(Outcome::Stamped(stamp))) = (&step, &told) {
+                self.draw.stamped(*stamp, request);
+                self.unopened
+                    .retain(|other| !matches!(other, Step::Write(open) if open.account == request.account));
+            }
+            self.history.push(Answered { step, told, moments: moments.clone() });
+        }
+    }
+
+    /// Compares the answers with those of the model, and adds them to the transcript of the run.
+    pub(super) fn check(self, world: &mut World) {
+        let is_ordered = self.protocol != Protocol::Library(Calls::All);
+        let pipeline = is_ordered.then_some(PipelineId { number: 0, mode: PipelineMode::Overlapping });
+        let events = world.checker.events.iter();
+        let effects: BTreeSet<_> = events.map(|event| event.request.memo.clone()).collect();
+        let mut predictor = Predictor::default();
+        for account in &self.draw.numbered {
+            predictor.add_numbered(*account, world.options.topology.initial_balance);
+        }
+        for Answered { step, told, moments } in self.history {
+            let outcomes = match told {
+                Told::Outcome(outcome) => vec![outcome],
+                Told::Late(stamp) => vec![Outcome::Unknown, Outcome::Stamped(stamp)],
+                Told::Numbers(numbers) => {
+                    let Step::Read(probe) = step else { unreachable!("only a probe gets numbers") };
+                    if let Some(expected) = probe.expected(&predictor, &self.draw.accounts) {
+                        assert!(
+                            numbers == expected,
+                            "O1: {probe:?} gives {numbers:?}, but in its turn {expected:?}"
+                        );
+                        world.coverage.see_if(!matches!(probe, Probe::Balance(_)), Seen::PredictedPast);
+                    }
+                    continue;
+                }
+            };
+            let is_unknown = outcomes == [Outcome::Unknown];
+            let (op, has_effect, situation) = match step {
+                Step::Read(_) => continue,
+                Step::Numbered(_) if outcomes == [Outcome::Skipped] => continue,
+                // Nothing records whether such a transaction has taken effect.
+                Step::Numbered(op) => {
+                    (op, !matches!(outcomes[0], Outcome::Aborted(_)), Seen::PredictedNumbered)
+                }
+                Step::Write(request) => {
+                    let has_effect = effects.contains(&request.memo);
+                    world.coverage.see_if(is_unknown && has_effect, Seen::UnknownTookEffect);
+                    let situation = match request.kind {
+                        Kind::Post if self.protocol == Protocol::Http => Seen::PredictedPost,
+                        _ if request.labels.reverses().is_some() => Seen::PredictedReversal,
+                        _ => Seen::PredictedWrite,
+                    };
+                    (Op::ledger(request), has_effect, situation)
+                }
+            };
+            let asked = Asked::at_gateway(op, pipeline, outcomes, moments);
+            world.coverage.see_if(is_ordered && predictor.check(&asked, has_effect), situation);
+            world.departed.push((FIRST_CLIENT + self.number as u32, asked));
+        }
+    }
+}
+
+impl Client for Customer {
+    fn poll(&mut self, world: &mut World, wires: &mut Wires) {
+        let Some(Burst { steps, exchange, .. }) = &mut self.burst else { return };
+        let answers = match exchange {
+            Exchange::Resp(pipeline) => pipeline.poll(wires, steps),
+            Exchange::Http(connection) => http::poll(wires, *connection, &steps[0]).map(|told| vec![told]),
+            Exchange::Library(program) => {
+                program.poll(world, wires);
+                program.take_result()
+            }
+        };
+        if let Some(answers) = answers
+            && let Some(burst) = self.burst.take()
+        {
+            self.take_answers(world, burst, answers);
+        }
+    }
+
+    fn next_deadline(&self) -> Option<Time> {
+        match &self.burst.as_ref()?.exchange {
+            Exchange::Library(program) => program.next_deadline(),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! The gateways of a simulated bank. Each is the production gateway of one server, and dies with
+//! it.
+
+use super::Client;
+use super::wires::{ToGateway, Wires};
+use crate::base::config::Settings;
+use crate::base::types::{NodeId, Time};
+use crate::gateway::api::decoder::{Decoded, Decoder};
+use crate::gateway::resp;
+use crate::gateway::server::{Budget, Gateway, Sockets};
+use crate::net::connections::coordinator_io::Links;
+use crate::shard::Shard;
+use crate::sim::coverage::Seen;
+use crate::sim::workload::SplitMix64;
+use crate::sim::world::network::Place;
+use crate::sim::world::{SPIN_LIMIT, World};
+use crate::two_phase::message::Request;
+use crate::two_phase::{Coordinator, Input};
+
+const GATEWAYS: usize = 2;
+/// The event loop of a server takes a turn at least this often.
+const IDLE_TURN_US: u64 = 100_000;
+
+/// A gateway and its server.
+struct Host {
+    /// Its number as a coordinator of the world.
+    id: u32,
+    server: NodeId,
+    gateway: Gateway,
+    next_turn: Time,
+    /// Consecutive turns at one time that had no input.
+    spinning: u32,
+}
+
+pub(super) struct Gateways {
+    hosts: Vec<Host>,
+    pub wires: Wires,
+    rng: SplitMix64,
+    budget: Budget,
+    /// How often a gateway dies, or loses its connection to a server, per thousand steps.
+    harm: u64,
+}
+
+/// The requests and connections that a gateway asks for in one turn.
+#[derive(Default)]
+struct Outgoing {
+    requests: Vec<(NodeId, Request)>,
+    dials: Vec<NodeId>,
+}
+
+impl Links for Outgoing {
+    fn send(&mut self, to: NodeId, request: Request) -> Result<(), Box<Input>> {
+        self.requests.push((to, request));
+        Ok(())
+    }
+
+    fn connect(&mut self, _: Time, to: NodeId) {
+        self.dials.push(to);
+    }
+}
+
+impl Gateways {
+    /// In half of the runs, a few requests fill the budget of a gateway.
+    pub(super) fn new(rng: &mut SplitMix64) -> Gateways {
+        let mut small = || 1 + rng.below(6) as usize;
+        let small = Budget { in_flight: small(), granted: small(), prompt_questions: small() };
+        Gateways {
+            hosts: Vec::new(),
+            wires: Wires::new(rng.next_u64(), [0, 20, 60, 150][rng.below(4) as usize]),
+            rng: SplitMix64::new(rng.next_u64()),
+            budget: if rng.one_in(2) { small } else { Budget::default() },
+            harm: rng.below(2) * rng.below(20),
+        }
+    }
+
+    /// Lets the world, the gateways and these clients run for some time.
+    pub(super) fn run_for(&mut self, world: &mut World, length_us: u64, clients: &mut [impl Client]) {
+        let end = Time(world.now.0 + length_us);
+        self.start_missing(world);
+        loop {
+            self.wires.now = world.now;
+            while let Some(place) = self.hosts.iter().position(|host| !world.servers[&host.server].is_up()) {
+                self.kill(world, place);
+            }
+            for host in &mut self.hosts {
+                host.turn(world, &mut self.wires);
+            }
+            for client in clients.iter_mut() {
+                client.poll(world, &mut self.wires);
+            }
+            if world.now >= end {
+                return;
+            }
+            let turns = self.hosts.iter().map(|host| host.next_turn);
+            let deadlines = clients.iter().filter_map(Client::next_deadline);
+            world
+                .run_until_mail(turns.chain(deadlines).chain(self.wires.next_arrival()).fold(end, Time::min));
+        }
+    }
+
+    fn start_missing(&mut self, world: &mut World) {
+        let server = NodeId(1 + self.rng.below(world.servers.len() as u64) as u16);
+        if self.hosts.len() == GATEWAYS || !world.servers[&server].is_up() {
+            return;
+        }
+        let id = world.next_client;
+        world.next_client += 1;
+        world.mailboxes.insert(id, Vec::new());
+        world.note(|| format!("K{id} is the gateway of {server}"));
+        let options = &world.options;
+        let coordinator = Coordinator::hosted(options.topology, options.timeouts, world.now)
+            .with_roster(options.roster(), world.now)
+            .with_limits(options.limits);
+        let settings = Settings { timeouts: options.timeouts, ..Settings::default() };
+        let gateway = Gateway::new(coordinator, options.topology, settings).with_budget(self.budget);
+        self.hosts.push(Host { id, server, gateway, next_turn: world.now, spinning: 0 });
+        self.wires.gateways.push(id);
+    }
+
+    fn kill(&mut self, world: &mut World, place: usize) {
+        let Host { id, gateway, .. } = self.hosts.remove(place);
+        world.note(|| format!("the gateway K{id} dies"));
+        world.coverage.see_if(gateway.served().under_way > 0, Seen::GatewayDied);
+        world.mailboxes.remove(&id);
+        world.drop_connections(Place::Client(id));
+        self.wires.remove_gateway(id);
+    }
+
+    /// Takes one step with the faults that strike a gateway alone.
+    pub(super) fn disturb(&mut self, world: &mut World) {
+        if self.hosts.is_empty() || self.rng.below(1000) >= self.harm {
+            return;
+        }
+        let place = self.rng.below(self.hosts.len() as u64) as usize;
+        if self.rng.one_in(3) {
+            self.kill(world, place);
+        } else {
+            let server = NodeId(1 + self.rng.below(world.servers.len() as u64) as u16);
+            world.break_link(Place::Client(self.hosts[place].id), Place::Server(server));
+        }
+    }
+
+    pub(super) fn heal(&mut self) {
+        self.wires.breaks = 0;
+        self.harm = 0;
+    }
+
+    pub(super) fn stop(mut self, world: &mut World) {
+        while !self.hosts.is_empty() {
+            self.kill(world, 0);
+        }
+        world.coverage.merge(&self.wires.coverage);
+    }
+}
+
+impl Host {
+    /// Takes a turn, if an input has arrived or a deadline has passed.
+    fn turn(&mut self, world: &mut World, wires: &mut Wires) {
+        let now = world.now;
+        let inputs = world.mailboxes.get_mut(&self.id).map(std::mem::take).unwrap_or_default();
+        let requests = wires.take_requests(self.id);
+        let has_input = !inputs.is_empty() || !requests.is_empty();
+        let Some(running) =
+            world.servers[&self.server].running.as_ref().filter(|_| has_input || self.next_turn <= now)
+        else {
+            return;
+        };
+        for input in inputs {
+            self.gateway.receive(now, input);
+        }
+        for (token, message) in requests {
+            self.read(now, wires, token, message, &running.shard);
+        }
+        let mut outgoing = Outgoing::default();
+        for token in self.gateway.turn(now, wires, &mut outgoing, &running.shard) {
+            wires.close(token);
+        }
+        world.send_requests(self.id, outgoing.requests);
+        for server in outgoing.dials {
+            world.connect(Place::Client(self.id), server);
+        }
+        let idle = Time(now.0 + IDLE_TURN_US);
+        let deadline = self.gateway.next_deadline().map_or(idle, |at| at.min(idle));
+        self.next_turn = if self.gateway.has_more(wires) { now } else { deadline };
+        self.spinning = if self.next_turn <= now && !has_input { self.spinning + 1 } else { 0 };
+        assert!(self.spinning < SPIN_LIMIT, "the gateway K{} spins at {now:?}", self.id);
+    }
+
+    /// Decodes a message as the event loop of a server does, and passes it to the gateway.
+    fn read(&mut self, now: Time, wires: &mut Wires, token: usize, message: ToGateway, shard: &Shard) {
+        match message {
+            ToGateway::Resp(bytes) => {
+                let mut rest = &bytes[..];
+                while let Some((words, size)) = resp::decode(rest).expect("clients keep to the protocol") {
+                    self.gateway.request(now, wires.visitor(token), Ok(resp::parse(&words)), shard);
+                    rest = &rest[size..];
+                }
+            }
+            ToGateway::Http(bytes) => {
+                let Ok(Decoded::Complete(request)) = Decoder::default().decode(&mut &bytes[..]) else {
+                    panic!("clients send whole requests")
+                };
+                self.gateway.http_request(now, wires, token, Ok(request));
+            }
+            ToGateway::Calls(calls) => {
+                for call in calls {
+                    self.gateway.call(now, wires, token, call);
+                }
+            }
+            ToGateway::Closed => self.gateway.disconnected(token),
+        }
+    }
+}

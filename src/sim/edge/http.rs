@@ -1,0 +1,118 @@
+//! A client that sends one step to the HTTP API.
+
+use serde_json::{Value, json};
+
+use super::answers::Told;
+use super::steps::{Probe, Step};
+use super::wires::{ToClient, ToGateway, Wires};
+use crate::ledger::{Kind, NamedTransfer, Request};
+use crate::two_phase::Outcome;
+
+pub(super) fn send(wires: &mut Wires, connection: usize, step: &Step) {
+    let request = match step {
+        Step::Write(request) => write(request),
+        Step::Read(probe) => format!("GET /v1{} HTTP/1.1\r\nHost: localhost\r\n\r\n", target(probe)),
+        Step::Numbered(_) => unreachable!("the API has only named accounts"),
+    };
+    wires.send(connection, ToGateway::Http(request.into()));
+}
+
+/// The answer to the step, once it has come or no longer can.
+pub(super) fn poll(wires: &mut Wires, connection: usize, step: &Step) -> Option<Told> {
+    let told = match wires.take_reply(connection)? {
+        ToClient::Bytes(response) => interpret(step, &String::from_utf8_lossy(&response)),
+        ToClient::Closed => Told::UNKNOWN,
+        ToClient::Answer(answer) => panic!("a gateway answers HTTP with {answer:?}"),
+    };
+    wires.hang_up(connection);
+    Some(told)
+}
+
+fn transfer(NamedTransfer { from, to, amount }: &NamedTransfer) -> Value {
+    json!({"from": from, "to": to, "amount": amount.to_string()})
+}
+
+fn write(request: &Request) -> String {
+    let account = format!("/accounts/{}", request.account);
+    let key = request.key.as_deref().unwrap_or_default();
+    let (path, mut body) = match request.kind {
+        _ if let Some(stamp) = request.labels.reverses() => {
+            (format!("/transactions/{stamp}/reverse"), json!({}))
+        }
+        Kind::Transfer => {
+            let transfers: Value = request.transfers.iter().map(transfer).collect();
+            ("/transactions".into(), json!({"transfers": transfers, "account": request.account}))
+        }
+        Kind::Hold { seconds } => {
+            let mut body = transfer(&request.transfers[0]);
+            body["ttl"] = seconds.into();
+            ("/holds".into(), body)
+        }
+        // The gateway has to find the receiver.
+        Kind::Post => {
+            (format!("{account}/holds/{key}/post"), json!({"amount": request.transfers[0].amount.0}))
+        }
+        Kind::Void => (format!("{account}/holds/{key}/void"), json!({})),
+        Kind::Cancel => (format!("{account}/keys/{key}/cancel"), json!({})),
+        Kind::Open(limit) => (account, json!({"limit": limit.to_string()})),
+        Kind::Limit(limit) => (format!("{account}/limit"), json!({"limit": limit.to_string()})),
+        Kind::Freeze(direction) => (format!("{account}/freeze"), json!({"direction": direction.to_string()})),
+        Kind::Unfreeze | Kind::Close => (format!("{account}/{}", request.kind.name()), json!({})),
+    };
+    body["memo"] = request.memo.as_str().into();
+    let body = body.to_string();
+    let method = if matches!(request.kind, Kind::Open(_)) { "PUT" } else { "POST" };
+
+    format!(
+        "{method} /v1{path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nIdempotency-Key: {key}\r\n\
+         Content-Length: {}\r\n\r\n{body}",
+        body.len()
+    )
+}
+
+fn target(probe: &Probe) -> String {
+    match probe {
+        Probe::Balance(account) => format!("/accounts/{account}"),
+        Probe::Balances(accounts) => {
+            accounts.iter().fold("/balances?".into(), |target, account| format!("{target}&account={account}"))
+        }
+        Probe::Statement(account) => format!("/accounts/{account}/statement?order=desc&limit=1"),
+        Probe::Holds(account) => format!("/holds?account={account}"),
+        Probe::Sum(prefix) => format!("/sum?prefix={prefix}"),
+        Probe::Accounts(prefix) => format!("/accounts?prefix={prefix}"),
+    }
+}
+
+fn interpret(step: &Step, response: &str) -> Told {
+    let (_, body) = response.split_once("\r\n\r\n").expect("a head and a body");
+    let body: Value = serde_json::from_str(body).expect("a body in JSON");
+    match (step, body["code"].as_str()) {
+        // A client may go by either of these, whatever the code says (A3).
+        (_, Some(_)) if body["outcome"] == "unknown" && body["status"] == 504 => Told::UNKNOWN,
+        (_, Some("UNKNOWN")) => Told::NOT_DONE,
+        (_, Some(code)) => Told::error(step, code, body["detail"].as_str().unwrap_or_default()),
+        (Step::Read(probe), None) => Told::Numbers(numbers(probe, &body)),
+        (_, None) => {
+            let stamp = body["stamp"].as_str().and_then(|stamp| stamp.parse().ok());
+            Told::Outcome(Outcome::Stamped(stamp.expect("a stamp")))
+        }
+    }
+}
+
+fn numbers(probe: &Probe, body: &Value) -> Vec<i128> {
+    let number =
+        |text: &Value| -> i128 { text.as_str().and_then(|text| text.parse().ok()).expect("an amount") };
+    let amounts = |field: &str| body[field].as_object().expect("an object").values().map(number);
+    let rows = || body["data"].as_array().expect("a list");
+    match probe {
+        Probe::Balance(_) => vec![number(&body["balance"])],
+        Probe::Balances(_) => amounts("balances").collect(),
+        Probe::Holds(_) => vec![rows().len() as i128],
+        Probe::Sum(_) => vec![amounts("sums").sum()],
+        Probe::Statement(_) | Probe::Accounts(_) => {
+            let mut balances: Vec<i128> = rows().iter().map(|row| number(&row["balance"])).collect();
+            balances.sort_unstable();
+            balances
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! The edge of the bank in the simulator: real gateways, their clients, and an import.
+//!
+//! Some seeds play two further banks after their first one. The *original* has the usual faults
+//! and the usual load on named accounts. It also has [`gateways`], which lose answers, die, and
+//! reach their budgets. Their [`customer`]s speak [`resp`] or [`http`], or run the [`library`] as a
+//! [`program`]. Whatever a customer is told joins the transcript of the run, and the sequential
+//! model predicts it. The [`copy`] then imports the export of the original, under faults of its
+//! own, and must answer as the original does.
+//!
+//! Deliberately absent: the library's relay and lanes, which choose among sockets, and logins.
+
+mod answers;
+mod copy;
+mod customer;
+mod gateways;
+mod http;
+mod library;
+mod program;
+mod resp;
+mod steps;
+mod wires;
+
+use crate::base::config::Limits;
+use crate::base::types::Time;
+use crate::sim::chaos::{REST_LIMIT_US, Run, Summary};
+use crate::sim::faults::wall_clocks::WallFaults;
+use crate::sim::plan::{Plan, Swarm};
+use crate::sim::workload::SplitMix64;
+use crate::sim::world::World;
+use crate::sim::world::releases::Releases;
+use crate::sim::world::trace::Trace;
+use customer::{Customer, MAX_CUSTOMERS, NUMBERED_ACCOUNTS};
+use gateways::Gateways;
+
+/// One in so many seeds has the further banks.
+const SEEDS_PER_RUN: u64 = 8;
+/// The time between two steps of the faults and the clients.
+const STEP_US: u64 = 10_000;
+/// The customers that are at work at the same time.
+const ACTIVE_CUSTOMERS: usize = 6;
+
+pub(super) fn is_due(seed: u64) -> bool {
+    seed % SEEDS_PER_RUN == 2
+}
+
+/// Plays the original and its copy. Panics with the number of the violated rule.
+pub(super) fn run(seed: u64, trace: &Trace) -> [Summary; 2] {
+    let mut rng = SplitMix64::new(seed ^ 0xed6e);
+    let mut original = Run::new(draw_plan(&mut rng, |_| true), trace.clone(), None);
+    original.world.note(|| format!("a bank with gateways begins: {:?}", original.plan));
+    let customers = serve_customers(&mut original, &mut rng);
+    original.rest();
+    original.finish_splits();
+    original.world.reads_back = false;
+    original.finish_ledger();
+    for customer in customers {
+        customer.check(&mut original.world);
+    }
+    original.world.check_pipelines();
+    let judged = original.world.judge();
+
+    let mut copy = Run::new(draw_plan(&mut rng, |plan| plan.splits.is_empty()), trace.clone(), None);
+    copy::check(&mut original, &mut copy, &mut rng);
+    [original.summary(seed, 0, judged), copy.summary(seed, 0, true)]
+}
+
+/// A usual plan with named accounts, for servers of this release that lose no data. Clients of
+/// gateways have the numbered accounts to themselves.
+fn draw_plan(rng: &mut SplitMix64, is_wanted: impl Fn(&Plan) -> bool) -> Plan {
+    let mut plan = loop {
+        let plan = Plan::draw(rng.next_u64());
+        if plan.swarm.ledger > 0 && is_wanted(&plan) {
+            break plan;
+        }
+    };
+    plan.swarm = Swarm {
+        ledger: 1000,
+        wipe: 0,
+        image: 0,
+        damage: 0,
+        journal_damage: 0,
+        mislead: 0,
+        plot: 0,
+        ..plan.swarm
+    };
+    plan.options.releases = Releases::default().with_witnesses();
+    plan.options.topology.accounts = MAX_CUSTOMERS * NUMBERED_ACCOUNTS;
+    plan.later.clear();
+    // The model knows of no limit for keys and sessions, and predicts no expiry.
+    let Limits { key_ms, attempt_ms, keys, sessions, more_sessions, .. } = Limits::default();
+    plan.options.limits = Limits { key_ms, attempt_ms, keys, sessions, more_sessions, ..plan.options.limits };
+    plan.wall_faults = WallFaults::default();
+    plan.has_huge_amounts = false;
+    plan
+}
+
+/// Lets customers work while faults strike, heals the bank, and waits for the last answers.
+fn serve_customers(run: &mut Run, rng: &mut SplitMix64) -> Vec<Customer> {
+    let mut gateways = Gateways::new(rng);
+    let mut customers: Vec<Customer> = Vec::new();
+    while run.world.now.0 < run.plan.chaos_us {
+        gateways.run_for(&mut run.world, STEP_US, &mut customers);
+        run.disturb();
+        run.work();
+        gateways.disturb(&mut run.world);
+        let number = customers.len() as u64;
+        let active = customers.iter().filter(|customer| !customer.is_done()).count();
+        // The bank has named accounts once one of them is open.
+        if number < MAX_CUSTOMERS && active < ACTIVE_CUSTOMERS && !run.world.checker.events.is_empty() {
+            customers.push(Customer::new(number, rng));
+        }
+        begin_bursts(run, &mut gateways, &mut customers);
+    }
+    run.heal();
+    gateways.heal();
+    let end = Time(run.world.now.0 + 2 * REST_LIMIT_US);
+    while customers.iter().any(Customer::is_waiting) {
+        assert!(run.world.now < end, "Q2: a client of a gateway still waits long after healing");
+        gateways.run_for(&mut run.world, STEP_US, &mut customers);
+        run.calm(0);
+    }
+    gateways.stop(&mut run.world);
+    customers
+}
+
+fn begin_bursts(run: &mut Run, gateways: &mut Gateways, customers: &mut [Customer]) {
+    for customer in customers {
+        customer.go_on(&mut run.world, &mut gateways.wires, &mut run.ledger.submissions);
+    }
+}
+
+/// A client of gateways.
+trait Client {
+    /// Handles what has arrived, and whatever else is due.
+    fn poll(&mut self, world: &mut World, wires: &mut wires::Wires);
+
+    /// When the next poll is due if nothing arrives.
+    fn next_deadline(&self) -> Option<Time>;
+}

@@ -1,0 +1,258 @@
+//! Runs the client library in virtual time.
+//!
+//! The calls of the library block, so a program has a thread of its own. That thread runs only
+//! while the simulator waits for it, and the other way round, so a seed still determines
+//! everything. The program's [`Transport`] reads the virtual clocks, and hands operations to the
+//! simulator. That sends them as the library's relay does: a transaction whose connection breaks
+//! is *unknown*, and everything else is sent again.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use crossbeam::channel::{Receiver, Sender, unbounded};
+use parking_lot::Mutex;
+
+use super::Client;
+use super::wires::{ToClient, ToGateway, Wires};
+use crate::base::config::Timeouts;
+use crate::base::print;
+use crate::base::types::{Reason, Time};
+use crate::client::Bank;
+use crate::client::relay::{Reply, ReplyTo};
+use crate::client::transport::Transport;
+use crate::net::call::{Call, CallAnswer, CallResult};
+use crate::sim::faults::wall_clocks::EPOCH_US;
+use crate::sim::workload::SplitMix64;
+use crate::sim::world::World;
+use crate::two_phase::{Op, Outcome};
+
+/// The pause after a gateway was busy, or none could be reached.
+const PAUSE_US: u64 = 50_000;
+
+/// What the thread of a program asks of the simulator.
+enum Ask {
+    Submit(Vec<(usize, Op)>, ReplyTo),
+    /// Resume the thread after the next reply, or at this time.
+    Wait(Time),
+}
+
+struct Virtual {
+    asks: Sender<Ask>,
+    resumed: Receiver<()>,
+    now: Arc<Mutex<Time>>,
+    /// The instant that stands for the virtual time 0. Only differences to it have an effect.
+    origin: Instant,
+    /// How far the wall clock of the program is ahead of the true time.
+    ahead_us: u64,
+    timeouts: Timeouts,
+    rng: Mutex<SplitMix64>,
+}
+
+impl Transport for Virtual {
+    fn submit(&self, ops: Vec<(usize, Op)>, to: &ReplyTo, _: Option<Instant>) {
+        // After a failure of the run, the next wait ends the thread.
+        let _ = self.asks.send(Ask::Submit(ops, to.clone()));
+    }
+
+    fn receive(&self, replies: &Receiver<Vec<Reply>>, until: Instant) -> Option<Vec<Reply>> {
+        while replies.is_empty() && self.now() < until {
+            let until = Time((until - self.origin).as_nanos().div_ceil(1000) as u64);
+            if self.asks.send(Ask::Wait(until)).is_err() || self.resumed.recv().is_err() {
+                std::panic::resume_unwind(Box::new("the run has ended"));
+            }
+        }
+        replies.try_recv().ok()
+    }
+
+    fn gateway_timeouts(&self, _: Duration) -> Timeouts {
+        self.timeouts
+    }
+
+    fn has_ended(&self) -> bool {
+        false
+    }
+
+    fn now(&self) -> Instant {
+        self.origin + Duration::from_micros(self.uptime().0)
+    }
+
+    fn uptime(&self) -> Time {
+        *self.now.lock()
+    }
+
+    fn wall_time(&self) -> SystemTime {
+        UNIX_EPOCH + Duration::from_micros(EPOCH_US + self.ahead_us + self.uptime().0)
+    }
+
+    fn random(&self) -> u128 {
+        self.rng.lock().next_u64().into()
+    }
+}
+
+/// An operation without an answer.
+struct Pending {
+    number: usize,
+    op: Op,
+    to: ReplyTo,
+}
+
+/// A function that uses the library, and will return a `T`.
+pub(super) struct Program<T> {
+    thread: Option<JoinHandle<T>>,
+    result: Option<T>,
+    asks: Receiver<Ask>,
+    resume: Sender<()>,
+    now: Arc<Mutex<Time>>,
+    /// When the thread goes on.
+    wakes_at: Time,
+    connection: Option<usize>,
+    unsent: VecDeque<Pending>,
+    sends_at: Time,
+    sent: BTreeMap<u64, Pending>,
+    last_tag: u64,
+}
+
+impl<T: Send + 'static> Program<T> {
+    /// Runs a function until it first waits. Its wall clock is `ahead_us` ahead of the true time.
+    pub(super) fn start(
+        world: &World,
+        seed: u64,
+        ahead_us: u64,
+        run: impl FnOnce(&Bank) -> T + Send + 'static,
+    ) -> Self {
+        let (ask, asks) = unbounded();
+        let (resume, resumed) = unbounded();
+        let now = Arc::new(Mutex::new(world.now));
+        let transport = Virtual {
+            asks: ask,
+            resumed,
+            now: now.clone(),
+            origin: Instant::now(),
+            ahead_us,
+            timeouts: world.options.timeouts,
+            rng: SplitMix64::new(seed).into(),
+        };
+        let key_lifetime = Duration::from_millis(world.options.limits.key_ms);
+        let bank = Bank::over(Box::new(transport), world.options.topology.accounts, key_lifetime);
+        let thread = std::thread::spawn(move || {
+            print::mute_thread();
+            run(&bank)
+        });
+        let mut program = Program {
+            thread: Some(thread),
+            result: None,
+            asks,
+            resume,
+            now,
+            wakes_at: world.now,
+            connection: None,
+            unsent: VecDeque::new(),
+            sends_at: world.now,
+            sent: BTreeMap::new(),
+            last_tag: 0,
+        };
+        program.await_thread();
+        program
+    }
+}
+
+impl<T> Program<T> {
+    /// The result of the function, once it has returned.
+    pub(super) fn take_result(&mut self) -> Option<T> {
+        self.result.take()
+    }
+
+    /// Lets the thread run until it waits or ends.
+    fn await_thread(&mut self) {
+        for ask in &self.asks {
+            match ask {
+                Ask::Submit(ops, to) => self.unsent.extend(ops.into_iter().map(|(number, op)| Pending {
+                    number,
+                    op,
+                    to: to.clone(),
+                })),
+                Ask::Wait(until) => return self.wakes_at = until,
+            }
+        }
+        let ended = self.thread.take().map(JoinHandle::join);
+        self.result = ended.map(|result| result.unwrap_or_else(|_| panic!("the library has panicked")));
+        self.unsent.clear();
+    }
+
+    fn reply(
+        &mut self,
+        now: Time,
+        Pending { number, to, .. }: Pending,
+        outcome: Outcome,
+        trouble: Option<Reason>,
+    ) {
+        // The caller may have stopped waiting.
+        let _ = to.send(vec![Reply { number, outcome, refusal: None, trouble, denied: None }]);
+        self.wakes_at = now;
+    }
+
+    fn take(&mut self, now: Time, message: ToClient) {
+        match message {
+            ToClient::Answer(CallAnswer { tag, result }) => match (self.sent.remove(&tag), result) {
+                (Some(pending), CallResult::Done(outcome, trouble)) => {
+                    self.reply(now, pending, outcome, trouble)
+                }
+                (Some(pending), CallResult::Busy) => {
+                    self.unsent.push_back(pending);
+                    self.sends_at = Time(now.0 + PAUSE_US);
+                }
+                (_, result) => panic!("T3: {result:?} is no answer to the call {tag}"),
+            },
+            ToClient::Closed => {
+                self.connection = None;
+                for pending in std::mem::take(&mut self.sent).into_values() {
+                    if pending.op.is_transaction() {
+                        self.reply(now, pending, Outcome::Unknown, None);
+                    } else {
+                        self.unsent.push_back(pending);
+                    }
+                }
+            }
+            ToClient::Bytes(_) => panic!("a gateway answers a program in another protocol"),
+        }
+    }
+
+    fn send(&mut self, now: Time, wires: &mut Wires) {
+        self.connection = self.connection.or_else(|| wires.connect());
+        let Some(token) = self.connection else { return self.sends_at = Time(now.0 + PAUSE_US) };
+        let mut calls = Vec::new();
+        for pending in self.unsent.drain(..) {
+            self.last_tag += 1;
+            calls.push(Call { tag: self.last_tag, op: pending.op.clone() });
+            self.sent.insert(self.last_tag, pending);
+        }
+        wires.send(token, ToGateway::Calls(calls));
+    }
+}
+
+impl<T> Client for Program<T> {
+    fn poll(&mut self, world: &mut World, wires: &mut Wires) {
+        let now = world.now;
+        while let Some(message) = self.connection.and_then(|token| wires.take_reply(token)) {
+            self.take(now, message);
+        }
+        if self.thread.is_some() && self.wakes_at <= now {
+            *self.now.lock() = now;
+            self.resume.send(()).expect("the thread waits");
+            self.await_thread();
+        }
+        if !self.unsent.is_empty() && self.sends_at <= now {
+            self.send(now, wires);
+        }
+        if let Some(token) = self.connection.take_if(|_| self.thread.is_none()) {
+            wires.hang_up(token);
+        }
+    }
+
+    fn next_deadline(&self) -> Option<Time> {
+        let next = if self.unsent.is_empty() { self.wakes_at } else { self.wakes_at.min(self.sends_at) };
+        self.thread.as_ref().map(|_| next)
+    }
+}

@@ -1,0 +1,146 @@
+//! A client that sends its steps in RESP, as one pipeline.
+
+use super::answers::Told;
+use super::steps::{Probe, Step};
+use super::wires::{ToClient, ToGateway, Wires};
+use crate::base::types::Transfer;
+use crate::gateway::resp::Reply;
+use crate::gateway::resp::reply_reader::read_reply;
+use crate::ledger::{Direction, Kind, NamedTransfer, Request};
+use crate::two_phase::{Op, Outcome};
+
+pub(super) struct Pipeline {
+    connection: usize,
+    /// The beginning of the next reply.
+    received: Vec<u8>,
+    told: Vec<Told>,
+}
+
+impl Pipeline {
+    pub(super) fn send(wires: &mut Wires, connection: usize, steps: &[Step]) -> Pipeline {
+        let lines: String = steps.iter().map(|step| words(step) + "\r\n").collect();
+        wires.send(connection, ToGateway::Resp(lines.into()));
+        Pipeline { connection, received: Vec::new(), told: Vec::new() }
+    }
+
+    /// Reads replies. Returns the answers to all steps, once no more of them can come.
+    pub(super) fn poll(&mut self, wires: &mut Wires, steps: &[Step]) -> Option<Vec<Told>> {
+        while let Some(message) = wires.take_reply(self.connection) {
+            match message {
+                ToClient::Bytes(bytes) => self.received.extend(bytes),
+                ToClient::Closed => self.told.resize(steps.len(), Told::UNKNOWN),
+                ToClient::Answer(answer) => panic!("a gateway answers RESP with {answer:?}"),
+            }
+            let mut rest = &self.received[..];
+            while let Some(step) = steps.get(self.told.len()) {
+                let mut behind = rest;
+                let Ok(reply) = read_reply(&mut behind) else { break };
+                self.told.push(interpret(step, &reply));
+                rest = behind;
+            }
+            self.received = rest.to_vec();
+        }
+        (self.told.len() == steps.len()).then(|| {
+            wires.hang_up(self.connection);
+            std::mem::take(&mut self.told)
+        })
+    }
+}
+
+fn words(step: &Step) -> String {
+    match step {
+        Step::Write(request) => format!("{} MEMO {}", write_words(request), request.memo),
+        Step::Numbered(Op::Read(account, _)) => format!("BALANCE {account}"),
+        Step::Numbered(Op::Keyed { owner, key, transfers, .. }) => {
+            let key = String::from_utf8_lossy(key);
+            let one = |Transfer { from, to, amount }: &Transfer| format!("TRANSFER {from} {to} {amount} ");
+            let transfers: String = transfers.iter().map(one).collect();
+            match owner {
+                Some(owner) => format!("TRANSACT {owner} KEY {key} {transfers}"),
+                None => format!("{transfers} KEY {key}"),
+            }
+        }
+        Step::Numbered(op) => unreachable!("no customer draws {op:?}"),
+        Step::Read(Probe::Balance(account)) => format!("BALANCE {account}"),
+        Step::Read(Probe::Balances(accounts)) => {
+            accounts.iter().fold("BALANCES".into(), |words, account| format!("{words} {account}"))
+        }
+        Step::Read(Probe::Statement(account)) => format!("STATEMENT {account} COUNT 1 REV"),
+        Step::Read(Probe::Holds(account)) => format!("HOLDS ACCOUNT {account}"),
+        Step::Read(Probe::Sum(prefix)) => format!("SUM PREFIX {prefix}"),
+        Step::Read(Probe::Accounts(prefix)) => format!("ACCOUNTS PREFIX {prefix}"),
+    }
+}
+
+fn write_words(request: &Request) -> String {
+    if let Some(stamp) = request.labels.reverses() {
+        return format!("REVERSE {stamp}");
+    }
+    let account = &request.account;
+    let key = request.key.as_deref().unwrap_or_default();
+    let one = |NamedTransfer { from, to, amount }: &NamedTransfer| format!("{from} {to} {amount}");
+    match (request.kind, request.transfers()) {
+        (Kind::Open(limit), _) => format!("OPEN {account} LIMIT {limit}"),
+        (Kind::Limit(limit), _) => format!("LIMIT {account} {limit} KEY {key}"),
+        (Kind::Freeze(direction), _) if direction != Direction::Both => {
+            format!("FREEZE {account} {direction} KEY {key}")
+        }
+        (Kind::Hold { seconds }, [held]) => format!("HOLD {} KEY {key} TTL {seconds}", one(held)),
+        (kind, []) => format!("{} {account} KEY {key}", kind.name()),
+        (kind, [only]) => format!("{} {} KEY {key}", kind.name(), one(only)),
+        (_, transfers) => transfers.iter().fold(format!("TRANSACT {account} KEY {key}"), |words, next| {
+            format!("{words} TRANSFER {}", one(next))
+        }),
+    }
+}
+
+fn interpret(step: &Step, reply: &Reply) -> Told {
+    match (step, reply) {
+        (_, Reply::Error(text)) => {
+            let (code, message) = text.split_once(' ').unwrap_or((text, ""));
+            Told::error(step, code, message)
+        }
+        (Step::Write(_), stamp) => {
+            Told::Outcome(Outcome::Stamped(stamp.to_string().parse().expect("a stamp")))
+        }
+        (Step::Numbered(Op::Read(..)), Reply::Integer(balance)) => {
+            Told::Outcome(Outcome::Balance(balance.unsigned_abs()))
+        }
+        (Step::Numbered(Op::Keyed { .. }), ok) if *ok == Reply::OK => Told::Outcome(Outcome::Committed),
+        (Step::Read(probe), reply) => Told::Numbers(numbers(probe, reply)),
+        _ => panic!("T3: {reply} is no answer to {step:?}"),
+    }
+}
+
+fn items(reply: &Reply) -> &[Reply] {
+    let Reply::Array(items) = reply else { panic!("{reply} is no array") };
+    items
+}
+
+fn number(reply: &Reply) -> i128 {
+    reply.to_string().trim_start_matches(':').parse().unwrap_or_else(|_| panic!("{reply} is no number"))
+}
+
+/// The values in an array of names, each followed by its value.
+fn values(pairs: &Reply) -> impl Iterator<Item = &Reply> {
+    items(pairs).iter().skip(1).step_by(2)
+}
+
+fn numbers(probe: &Probe, reply: &Reply) -> Vec<i128> {
+    match probe {
+        Probe::Balance(_) => vec![number(reply)],
+        Probe::Balances(_) => values(&items(reply)[1]).map(number).collect(),
+        // The balance is the last field of a line.
+        Probe::Statement(_) => {
+            items(reply).iter().filter_map(|line| values(&items(line)[1]).last()).map(number).collect()
+        }
+        Probe::Holds(_) => vec![items(&items(reply)[1]).len() as i128],
+        Probe::Sum(_) => vec![values(&items(reply)[1]).map(number).sum()],
+        Probe::Accounts(_) => {
+            let mut balances: Vec<i128> =
+                items(&items(reply)[1]).iter().map(|row| number(&items(row)[1])).collect();
+            balances.sort_unstable();
+            balances
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! The requests of a customer. Its accounts are its own, so the model can predict every answer.
+
+use std::time::Duration;
+
+use super::customer::{MAX_CUSTOMERS, NUMBERED_ACCOUNTS};
+use crate::bank::command::Intent;
+use crate::base::types::{AccountId, Transfer};
+use crate::ledger::{Account, Amount, Direction, Kind, Limit, NamedTransfer, Request, Stamp};
+use crate::sim::checks::predictor::Predictor;
+use crate::sim::serializability::ledger::reversal_of;
+use crate::sim::workload::SplitMix64;
+use crate::two_phase::{Detail, Op};
+
+const ACCOUNTS: u64 = 3;
+/// No reservation expires during a run.
+const TTL: Duration = Duration::from_secs(3600);
+
+/// One request of a customer.
+#[derive(Clone, Debug)]
+pub(super) enum Step {
+    /// A transaction of named accounts. A reversal has the stamp of its original among its labels.
+    Write(Request),
+    /// A transaction with a key, or a read, of numbered accounts.
+    Numbered(Op),
+    Read(Probe),
+}
+
+/// A read of named accounts. Its answer is reduced to a list of numbers.
+#[derive(Clone, Debug)]
+pub(super) enum Probe {
+    Balance(Account),
+    /// The balances of several accounts at one moment.
+    Balances(Vec<Account>),
+    /// The balance in the last line of a statement.
+    Statement(Account),
+    /// The number of open reservations.
+    Holds(Account),
+    /// The sum of the accounts with a prefix.
+    Sum(String),
+    /// The balances of the accounts with a prefix, sorted by amount.
+    Accounts(String),
+}
+
+impl Probe {
+    /// The answer of the model, unless it depends on an unpredictable account. `own` are all
+    /// accounts of the customer.
+    pub(super) fn expected(&self, predictor: &Predictor, own: &[Account]) -> Option<Vec<i128>> {
+        let accounts = match self {
+            Probe::Balance(account) | Probe::Statement(account) | Probe::Holds(account) => {
+                std::slice::from_ref(account)
+            }
+            Probe::Balances(accounts) => accounts,
+            Probe::Sum(_) | Probe::Accounts(_) => own,
+        };
+        if !accounts.iter().all(|account| predictor.can_predict(account)) {
+            return None;
+        }
+        let model = predictor.model();
+        let mut balances: Vec<i128> =
+            accounts.iter().filter_map(|one| model.account(one)).map(|info| info.balance).collect();
+        Some(match self {
+            Probe::Holds(account) => vec![model.reservations(account) as i128],
+            Probe::Sum(_) => vec![balances.iter().sum()],
+            Probe::Accounts(_) => {
+                balances.sort_unstable();
+                balances
+            }
+            _ => balances,
+        })
+    }
+}
+
+/// Draws the steps of one customer.
+pub(super) struct Draw {
+    rng: SplitMix64,
+    prefix: String,
+    pub accounts: Vec<Account>,
+    pub numbered: Vec<AccountId>,
+    /// The writes so far.
+    earlier: Vec<Step>,
+    /// The payments whose stamps the customer knows.
+    paid: Vec<(Stamp, Request)>,
+}
+
+impl Draw {
+    pub(super) fn new(customer: u64, seed: u64) -> Draw {
+        let prefix = format!("c{customer}.");
+        let name = |number: u64| format!("{prefix}{}/EDGE", number * 37).parse().expect("a valid name");
+        Draw {
+            rng: SplitMix64::new(seed),
+            accounts: (0..ACCOUNTS).map(name).collect(),
+            numbered: (0..NUMBERED_ACCOUNTS)
+                .map(|number| AccountId(1 + customer + number * MAX_CUSTOMERS))
+                .collect(),
+            prefix,
+            earlier: Vec::new(),
+            paid: Vec::new(),
+        }
+    }
+
+    /// Notes that a request has taken effect, so that the customer may reverse it.
+    pub(super) fn stamped(&mut self, stamp: Stamp, request: &Request) {
+        if request.kind.pays() {
+            self.paid.push((stamp, request.clone()));
+        }
+    }
+
+    pub(super) fn openings(&mut self) -> Vec<Step> {
+        let limit = Limit::of(Amount(self.rng.below(2) * 5));
+        self.accounts.iter().map(|account| Step::Write(Request::open(account, limit))).collect()
+    }
+
+    /// A write of named accounts, or a read of them.
+    pub(super) fn named(&mut self, may_read: bool) -> Step {
+        if may_read && self.rng.one_in(4) {
+            return Step::Read(self.probe());
+        }
+        let request = self.request();
+        self.earlier.push(Step::Write(request.clone()));
+        Step::Write(request)
+    }
+
+    /// A read of a numbered account, or a new or repeated transaction of such accounts.
+    pub(super) fn numbered(&mut self) -> Step {
+        let earlier = self.any_earlier(|step| matches!(step, Step::Numbered(_)));
+        let step = match (self.rng.below(6), earlier) {
+            (0..2, _) => return Step::Numbered(Op::Read(self.numbered_transfer().from, Detail::Balance)),
+            (2, Some(earlier)) => earlier,
+            _ => {
+                let transfers: Vec<Transfer> =
+                    (0..=self.rng.below(2)).map(|_| self.numbered_transfer()).collect();
+                let owner = (transfers.len() > 1).then_some(transfers[0].from);
+                let key = self.new_key().as_bytes().into();
+                Step::Numbered(Op::Keyed { owner, key, transfers: transfers.into(), intent: Intent::Pay })
+            }
+        };
+        self.earlier.push(step.clone());
+        step
+    }
+
+    fn numbered_transfer(&mut self) -> Transfer {
+        let from = self.rng.below(NUMBERED_ACCOUNTS);
+        let to = (from + 1 + self.rng.below(NUMBERED_ACCOUNTS - 1)) % NUMBERED_ACCOUNTS;
+        let amount = 1 + self.rng.below(25) as i64;
+        Transfer { from: self.numbered[from as usize], to: self.numbered[to as usize], amount }
+    }
+
+    fn new_key(&self) -> String {
+        format!("k{}", self.earlier.len())
+    }
+
+    /// Half of the time it is the first one, so that requests depend on each other.
+    fn account(&mut self) -> Account {
+        let number = self.rng.below(2) * self.rng.below(ACCOUNTS);
+        self.accounts[number as usize].clone()
+    }
+
+    fn any_earlier(&mut self, fits: impl Fn(&Step) -> bool) -> Option<Step> {
+        let all: Vec<&Step> = self.earlier.iter().filter(|step| fits(step)).collect();
+        all.get(self.rng.below(all.len().max(1) as u64) as usize).map(|step| (*step).clone())
+    }
+
+    fn earlier_request(&mut self, fits: impl Fn(&Request) -> bool) -> Option<Request> {
+        match self.any_earlier(|step| matches!(step, Step::Write(request) if fits(request)))? {
+            Step::Write(request) => Some(request),
+            _ => None,
+        }
+    }
+
+    fn probe(&mut self) -> Probe {
+        match self.rng.below(6) {
+            0 => Probe::Balance(self.account()),
+            1 => Probe::Balances(self.accounts.clone()),
+            2 => Probe::Statement(self.account()),
+            3 => Probe::Holds(self.account()),
+            4 => Probe::Sum(self.prefix.clone()),
+            _ => Probe::Accounts(self.prefix.clone()),
+        }
+    }
+
+    fn transfer(&mut self) -> NamedTransfer {
+        let [from, to] = [self.account(), self.account()];
+        let amount = Amount(1 + self.rng.below(10));
+        match self.rng.below(2) {
+            _ if from != to => NamedTransfer::new(&from, &to, amount),
+            0 => NamedTransfer::new(&from, &from.world(), amount),
+            _ => NamedTransfer::new(&to.world(), &to, amount),
+        }
+    }
+
+    fn request(&mut self) -> Request {
+        let key = self.new_key();
+        let account = self.account();
+        let first = self.transfer();
+        let request = match self.rng.below(40) {
+            0 => Some(Request::freeze(&account, Direction::ALL[self.rng.below(3) as usize]).key(&key)),
+            1..3 => Some(Request::unfreeze(&account).key(&key)),
+            3 => Some(Request::limit(&account, Limit::of(first.amount)).key(&key)),
+            4 => Some(Request::close(&self.accounts[ACCOUNTS as usize - 1]).key(&key)),
+            // The key is an earlier one, or that of the next request.
+            5..7 => Some(Request::cancel(
+                &format!("k{}", self.rng.below(self.earlier.len() as u64 + 2)),
+                &account,
+            )),
+            7..10 => self.earlier_request(|_| true),
+            10..14 if !first.from.is_world() => {
+                Some(Request::hold(&key, &first.from, &first.to, first.amount, TTL))
+            }
+            14..19 => self.end_reservation(),
+            19..23 => self.reversal(),
+            23..26 => Some(Request::transact(&key, first.owner(), [first.clone(), self.transfer()])),
+            26..29 => Some(Request::deposit(&key, &account, first.amount)),
+            _ => None,
+        };
+        request.unwrap_or_else(|| Request::single(Kind::Transfer, first).key(&key))
+    }
+
+    /// Voids a reservation, or posts all of it, a part, or too much.
+    fn end_reservation(&mut self) -> Option<Request> {
+        let hold = self.earlier_request(|request| matches!(request.kind, Kind::Hold { .. }))?;
+        let key = hold.key.as_deref()?;
+        let NamedTransfer { from, to, amount: Amount(held) } = &hold.transfers[0];
+        Some(match self.rng.below(6) {
+            0..2 => Request::void(key, from),
+            2 => Request::post(key, from, to, Amount(1 + self.rng.below(held + 1))),
+            _ => Request::post(key, from, to, Amount(*held)),
+        })
+    }
+
+    /// The transaction that a gateway has to make of the reversal of a payment.
+    fn reversal(&mut self) -> Option<Request> {
+        let (stamp, paid) = self.paid.get(self.rng.below(self.paid.len().max(1) as u64) as usize)?;
+        let (reversal, _) = reversal_of(*stamp, paid)?;
+        Some(reversal)
+    }
+}

@@ -1,0 +1,244 @@
+//! Damage to files: flipped bits, lost sectors, truncated and missing files, and writes that were
+//! lost or went to the wrong place (W2, W3).
+
+use std::collections::BTreeMap;
+
+use crate::base::types::NodeId;
+use crate::sim::coverage::Seen;
+use crate::sim::workload::SplitMix64;
+use crate::sim::world::World;
+use crate::sim::world::server::DiskFault;
+use crate::wal::{Disk, MemDisk, SPARE, survey};
+
+/// The kinds of damage.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Damage {
+    Bit,
+    /// Some bytes are replaced.
+    Noise,
+    /// A sector cannot be read.
+    Sector,
+    Cut,
+    Gone,
+    /// A group of records was never written, although the disk reported success.
+    LostWrite,
+    /// Like `LostWrite`, for the last group, which replaced earlier votes.
+    LostOverwrite,
+    /// A group of records was written to the wrong place.
+    Misdirected,
+}
+
+/// Damage to a log segment while its server runs.
+const RUNNING: &[Damage] = &[Damage::Bit, Damage::Noise, Damage::Sector];
+/// Damage to a log segment of a stopped server.
+const LOG: &[Damage] = &[
+    Damage::Bit,
+    Damage::Noise,
+    Damage::Sector,
+    Damage::Cut,
+    Damage::Gone,
+    Damage::LostWrite,
+    Damage::Misdirected,
+];
+/// Damage that a server can distinguish from a torn write even after a power failure, when the mark
+/// file may be older than the log (W1).
+const AFTER_POWER: &[Damage] = &[Damage::Cut, Damage::Gone];
+/// Damage to any other file of a stopped server.
+pub(crate) const ANY: &[Damage] = &[Damage::Bit, Damage::Noise, Damage::Sector, Damage::Cut, Damage::Gone];
+
+impl Damage {
+    /// The situation to count once a server has reported this damage.
+    pub(crate) fn situation(self) -> Seen {
+        match self {
+            Damage::Bit => Seen::FoundBit,
+            Damage::Noise => Seen::FoundNoise,
+            Damage::Sector => Seen::FoundSector,
+            Damage::Cut => Seen::FoundCut,
+            Damage::Gone => Seen::FoundGone,
+            Damage::LostWrite => Seen::FoundLostWrite,
+            Damage::LostOverwrite => Seen::FoundLostOverwrite,
+            Damage::Misdirected => Seen::FoundMisdirected,
+        }
+    }
+}
+
+pub(crate) fn pick<T: Copy>(rng: &mut SplitMix64, all: &[T]) -> T {
+    all[rng.below(all.len() as u64) as usize]
+}
+
+impl World {
+    /// Damages a file of one of these kinds. The server's process either dies first, or goes on and
+    /// may notice the damage when it reads. After a power failure the mark file may be older than
+    /// the log, so W1 promises less.
+    pub(crate) fn damage(&mut self, id: NodeId, kinds: &[&str]) {
+        let goes_on = kinds.contains(&".seg") && self.rng.one_in(3) && self.servers[&id].is_up();
+        if self.servers[&id].running.is_some() && !goes_on {
+            self.stop(id, false, false);
+        }
+        let server = &self.servers[&id];
+        let power_lost = server.power_lost && server.running.is_none();
+        let disk = server.disk.inner.clone();
+        if server.disk_fault.is_some() || power_lost && !kinds.contains(&".seg") {
+            return;
+        }
+        let kinds = if goes_on || power_lost { &[".seg"] } else { kinds };
+        let names = disk.list().expect("a memory disk lists its files");
+        let files: Vec<String> =
+            names.into_iter().filter(|name| kinds.iter().any(|kind| name.ends_with(kind))).collect();
+        if files.is_empty() {
+            return;
+        }
+        let name = files[self.rng.below(files.len() as u64) as usize].clone();
+        let harms = match (goes_on, power_lost, name.ends_with(".seg")) {
+            (true, ..) => RUNNING,
+            (_, true, _) => AFTER_POWER,
+            (.., true) => LOG,
+            _ => ANY,
+        };
+        let harm = pick(&mut self.rng, harms);
+        let Some(where_to) = inflict(&mut self.rng, &disk, &name, harm) else { return };
+        // Half of the time the second copy goes as well. Otherwise nothing is lost.
+        if name == "mark" && self.rng.one_in(2) {
+            disk.take_away(SPARE);
+        }
+        let server = self.server(id);
+        server.disk_fault = Some(DiskFault::Damaged(harm));
+        server.flipped = true;
+        self.note(|| format!("{harm:?} in {name} of {id} at {where_to}"));
+    }
+
+    /// Kills a server that has replaced votes and acknowledged the new ones, although its disk
+    /// never wrote them.
+    pub(crate) fn lose_write(&mut self, id: NodeId) {
+        if self.can_spare(id) {
+            self.stop(id, false, false);
+            self.harm_last(id, Damage::LostOverwrite);
+        }
+    }
+
+    /// Cuts the power of a server, which loses its last writes or the file that holds them.
+    pub(crate) fn lose_segment(&mut self, id: NodeId) {
+        if self.can_spare(id) && self.servers[&id].disk_fault.is_none() {
+            self.stop(id, true, false);
+            let harm = pick(&mut self.rng, AFTER_POWER);
+            self.harm_last(id, harm);
+        }
+    }
+
+    /// Damages the last segment that contains records.
+    fn harm_last(&mut self, id: NodeId, harm: Damage) {
+        let server = &self.servers[&id];
+        let disk = server.disk.inner.clone();
+        let names = disk.list().expect("a memory disk lists its files").into_iter();
+        let used = |name: &String| name.ends_with(".seg") && groups(&disk, name).is_some();
+        let Some(name) = names.filter(used).max() else { return };
+        if server.disk_fault.is_some() || inflict(&mut self.rng, &disk, &name, harm).is_none() {
+            return;
+        }
+        let server = self.server(id);
+        server.disk_fault = Some(DiskFault::Damaged(harm));
+        server.flipped = true;
+        self.note(|| format!("{harm:?} in {name} of {id}, its last segment"));
+    }
+
+    /// Damages a decided value on the disk of a running server, just when another server has fallen
+    /// so far behind that it will request that value. Only if other servers have the value as well.
+    pub(crate) fn spoil_wanted(&mut self) {
+        let topology = self.options.topology;
+        let decided = |id: &NodeId| Some(self.servers[id].running.as_ref()?.shard.replica().decided());
+        let wanted =
+            self.servers.values().filter(|server| server.is_up() && !server.is_gone()).find_map(|server| {
+                let members: Vec<NodeId> = topology.roster().cluster_of(server.id).collect();
+                let slot = members.iter().filter_map(decided).min()?.next();
+                let having =
+                    members.iter().filter(|id| decided(id).is_some_and(|decided| decided >= slot)).count();
+                let replica = server.running.as_ref()?.shard.replica();
+                let on_disk_only = slot <= replica.decided() && replica.entry(slot).is_none();
+                (on_disk_only && having > 1 && !server.power_lost).then_some((server.id, slot))
+            });
+        let Some((id, slot)) = wanted.filter(|(id, _)| self.can_spare(*id)) else { return };
+        let disk = self.servers[&id].disk.inner.clone();
+        let mut place = None;
+        let seen = survey(&disk, |seen| {
+            if seen.slot == slot && matches!(seen.kind, "accept" | "learn") && !seen.payload.is_empty() {
+                place = Some((format!("wal-{:08}.seg", seen.segment), seen.offset as usize + 56));
+            }
+        });
+        let Some((name, at)) = place.filter(|_| seen.is_ok()) else { return };
+        let Some(mut content) = disk.contents(&name) else { return };
+        content[at] ^= 1;
+        disk.overwrite(&name, content);
+        let server = self.server(id);
+        server.disk_fault = Some(DiskFault::Damaged(Damage::Bit));
+        server.flipped = true;
+        self.note(|| {
+            format!("the value of slot {slot}, which another server needs, is damaged in {name} of {id}")
+        });
+    }
+}
+
+/// Damages a file unless it is empty, and returns the position.
+pub(crate) fn inflict(rng: &mut SplitMix64, disk: &MemDisk, name: &str, harm: Damage) -> Option<u64> {
+    let mut content = disk.contents(name)?;
+    let written = content.iter().rposition(|byte| *byte != 0)? as u64 + 1;
+    // Half of the damage hits the latest writes.
+    let last = if rng.one_in(2) { written.min(600) } else { written };
+    let at = written - 1 - rng.below(last);
+    match harm {
+        Damage::Bit => content[at as usize] ^= 1 << rng.below(8),
+        Damage::Noise => {
+            let end = (at + 1 + rng.below(64)).min(written);
+            content[at as usize..end as usize].iter_mut().for_each(|byte| *byte ^= rng.below(255) as u8 + 1);
+        }
+        Damage::Sector => {
+            disk.ruin(name, at);
+            return Some(at);
+        }
+        Damage::Cut => content.truncate(at as usize),
+        Damage::Gone => {
+            disk.take_away(name);
+            return Some(0);
+        }
+        Damage::LostWrite | Damage::LostOverwrite | Damage::Misdirected => {
+            let groups = groups(disk, name)?;
+            let last = match harm {
+                Damage::LostOverwrite => 1,
+                _ if rng.one_in(2) => groups.len().min(4),
+                _ => groups.len(),
+            };
+            let (from, to) = groups[groups.len() - 1 - rng.below(last as u64) as usize];
+            let group = content[from..to].to_vec();
+            content[from..to].fill(0);
+            if harm == Damage::Misdirected {
+                let places = (content.len() - group.len()) as u64 / 8 + 1;
+                let target = rng.below(places) as usize * 8;
+                if target == from {
+                    return None;
+                }
+                content[target..target + group.len()].copy_from_slice(&group);
+            }
+            disk.overwrite(name, content);
+            return Some(from as u64);
+        }
+    }
+    disk.overwrite(name, content);
+    Some(at)
+}
+
+/// The positions of the groups of records in a segment, as far as they lie in it; `None` if there
+/// are none.
+fn groups(disk: &MemDisk, name: &str) -> Option<Vec<(usize, usize)>> {
+    let mut groups: BTreeMap<u64, (usize, usize)> = BTreeMap::new();
+    let length = disk.contents(name)?.len();
+    survey(disk, |seen| {
+        if name == format!("wal-{:08}.seg", seen.segment) {
+            let from = seen.offset as usize;
+            let to = from + 56 + seen.payload.len().next_multiple_of(8);
+            // The padding of the last record may be missing.
+            let to = to.min(length);
+            groups.entry(seen.group).or_insert((from, to)).1 = to;
+        }
+    })
+    .ok()?;
+    (!groups.is_empty()).then(|| groups.into_values().collect())
+}

@@ -1,0 +1,93 @@
+//! Damage to all servers of a cluster that leaves every record intact on some of them (W2). The
+//! name alludes to the two strands of DNA, each of which holds a copy of the other.
+
+use crate::base::types::{NodeId, ShardId, Slot};
+use crate::sim::coverage::Seen;
+use crate::sim::faults::damage::Damage;
+use crate::sim::world::World;
+use crate::sim::world::server::DiskFault;
+use crate::wal::survey;
+
+/// The maximum number of records of one log that are damaged at once.
+const SPOTS: u64 = 3;
+
+impl World {
+    /// Kills every process of a cluster and damages some values in each log, but those of each slot
+    /// on one server only. The servers then restart and must recover everything together. Does
+    /// nothing if a server is missing, because recovery would be impossible.
+    pub(crate) fn helix(&mut self, shard: ShardId) {
+        let members: Vec<NodeId> = self.options.roster().servers_of(shard).collect();
+        let sound = |id: &NodeId| {
+            let server = &self.servers[id];
+            server.is_up() && !server.is_gone() && !server.disk.inner.is_bounded()
+        };
+        if members.len() < 3 || !members.iter().all(sound) {
+            return;
+        }
+        self.note(|| {
+            format!(
+                "the values of {shard} are damaged on all of its servers, but those of each slot on only one"
+            )
+        });
+        for (strand, id) in (0..).zip(&members) {
+            self.stop(*id, false, false);
+            self.spoil(*id, strand, members.len() as u64);
+        }
+        let mut lost = 0;
+        for id in &members {
+            // A fault armed earlier may strike once more during the start.
+            while !self.start(*id) {
+                assert!(
+                    !self.servers[id].lost,
+                    "W2: {id} does not start although every value is intact somewhere"
+                );
+            }
+            lost += usize::from(self.servers[id].healing);
+        }
+        self.coverage.see_if(lost >= self.options.roster().majority(), Seen::Helix);
+    }
+
+    /// Damages some records of the slots of this strand: their values, or the whole record if that
+    /// puts no vote in doubt.
+    fn spoil(&mut self, id: NodeId, strand: u64, strands: u64) {
+        let disk = self.servers[&id].disk.inner.clone();
+        let mut spots = Vec::new();
+        let (mut decided, mut top) = (Slot::ZERO, Slot::ZERO);
+        let found = survey(&disk, |seen| {
+            // A lost record may have replaced the votes in front of it, unless the log shows that
+            // their slots were decided.
+            let settled = top <= decided;
+            decided = seen.decided.unwrap_or_default().max(decided);
+            top = seen.slot.max(decided).max(top);
+            if matches!(seen.kind, "accept" | "learn")
+                && !seen.payload.is_empty()
+                && seen.slot.0 % strands == strand
+            {
+                spots.push((settled.then_some(top), seen.segment, seen.offset as usize, seen.payload.len()));
+            }
+        });
+        if found.is_err() || spots.is_empty() {
+            return;
+        }
+        // Earlier damage makes the server assume a position further ahead than the one that it had
+        // reached.
+        let bounded = !self.servers[&id].flipped;
+        for _ in 0..1 + self.rng.below(SPOTS) {
+            let (top, segment, at, len) = spots[self.rng.below(spots.len() as u64) as usize];
+            // A lost record puts as many votes in doubt as its bytes could have contained, from the
+            // position that the server had reached, unless all of these slots are known to be
+            // decided.
+            let votes = (56 + len as u64).div_ceil(56) * 2 * SPOTS;
+            let whole = bounded && top.is_some_and(|top| top.0 + votes <= decided.0) && self.rng.one_in(2);
+            let at = if whole { at + 8 } else { at + 56 + len / 2 };
+            let name = format!("wal-{segment:08}.seg");
+            let Some(mut bytes) = disk.contents(&name) else { continue };
+            bytes[at] ^= if whole { 0xff } else { 1 << self.rng.below(8) };
+            disk.overwrite(&name, bytes);
+            self.note(|| format!("{name} of {id} is damaged at offset {at}"));
+        }
+        let server = self.server(id);
+        server.disk_fault = Some(DiskFault::Damaged(Damage::Bit));
+        server.flipped = true;
+    }
+}

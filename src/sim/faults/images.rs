@@ -1,0 +1,140 @@
+//! Disks that come back from an older image, and the checks of the guard against them (W4).
+//!
+//! The fault model ends where the guard's promise ends: some witness remembers more of the disk,
+//! and answers before the server gives up waiting. The server is restarted until that happens. If
+//! the witness forgets meanwhile, the disk is wiped instead.
+
+use crate::base::types::{NodeId, Slot};
+use crate::shard::witness::{Condition, DiskMark, Witness};
+use crate::sim::checks::promises::Told;
+use crate::sim::coverage::Seen;
+use crate::sim::world::World;
+use crate::sim::world::disk::SimDisk;
+use crate::wal::MemDisk;
+
+/// A copy of a server's disk.
+pub struct Image {
+    disk: MemDisk,
+    mark: DiskMark,
+    told: Told,
+    flipped: bool,
+}
+
+/// A disk from the past that its server has not recognised yet.
+#[derive(Clone, Copy)]
+pub struct Rollback {
+    witness: NodeId,
+    /// How often the disk of the witness had been replaced.
+    disks: u64,
+    /// What the witness remembers.
+    seen: DiskMark,
+}
+
+impl World {
+    fn witness(&self, id: NodeId) -> Option<&Witness> {
+        self.servers[&id].running.as_ref()?.shard.witness()
+    }
+
+    /// Copies the disk of a running server, with its unsynced writes.
+    pub(crate) fn take_image(&mut self, id: NodeId) {
+        let server = &self.servers[&id];
+        let Some(witness) = self.witness(id).filter(|witness| !witness.stands_aside()) else { return };
+        let Some(running) = server.running.as_ref().filter(|_| !server.is_gone()) else { return };
+        let mark = DiskMark { synced: running.wal.synced_bytes(), ..witness.disk() };
+        let (disk, told) = (server.disk.inner.copy(), server.told.clone());
+        self.server(id).image = Some(Image { disk, mark, told, flipped: server.flipped });
+        self.note(|| format!("an image of the disk of {id} is taken"));
+    }
+
+    /// Restarts a server from its image, if some other server has stored a later mark of that disk.
+    pub(crate) fn roll_back(&mut self, id: NodeId) {
+        let Some(Image { mark, .. }) = &self.servers[&id].image else { return };
+        let evidence = |witness: NodeId| {
+            let mut disks = self.witness(witness)?.stored().disks_of(id).iter().copied();
+            let seen =
+                disks.find(|seen| seen.incarnation == mark.incarnation && seen.synced > mark.synced)?;
+            Some(Rollback { witness, disks: self.servers[&witness].disks, seen })
+        };
+        let all: Vec<Rollback> = self.options.roster().servers().filter_map(evidence).collect();
+        if all.is_empty() {
+            return;
+        }
+        let rollback = all[self.rng.below(all.len() as u64) as usize];
+        if self.servers[&id].running.is_some() {
+            self.stop(id, false, false);
+        }
+        let server = self.server(id);
+        let Some(Image { disk, told, flipped, .. }) = server.image.take() else { return };
+        disk.kill();
+        disk.set_capacity(None);
+        server.swap_disk(SimDisk::default());
+        (server.disk.inner, server.told, server.flipped) = (disk, told, flipped);
+        server.disks += 1;
+        server.rollback = Some(rollback);
+        self.checker.acceptances.forget(id, Slot::ZERO);
+        self.note(|| format!("the disk of {id} comes back from its image"));
+        self.start(id);
+    }
+
+    /// Keeps a disk from the past within the fault model. Returns whether its server may take the
+    /// next turn.
+    pub(crate) fn awaits_witness(&mut self, id: NodeId) -> bool {
+        let (Some(Rollback { witness, disks, seen }), Some(own)) =
+            (self.servers[&id].rollback, self.witness(id))
+        else {
+            return true;
+        };
+        if own.disk().incarnation != seen.incarnation {
+            return true;
+        }
+        if self.servers[&witness].disks != disks || !own.disk().is_behind(&[seen]) {
+            self.give_up_rollback(id);
+        } else if own.rounds_left() == 1 {
+            self.stop(id, false, false);
+            self.start(id);
+        } else {
+            return true;
+        }
+        false
+    }
+
+    /// Wipes a disk from the past that has not been recognised yet.
+    pub(crate) fn give_up_rollback(&mut self, id: NodeId) {
+        if self.servers[&id].rollback.is_some() {
+            if self.servers[&id].running.is_some() {
+                self.stop(id, false, false);
+            }
+            self.wipe(id);
+            self.start(id);
+        }
+    }
+
+    /// Checks that a server has a reason to take its disk for one from the past.
+    pub(crate) fn check_exposure(&mut self, id: NodeId, witness: NodeId) {
+        assert!(self.servers[&id].rollback.is_some(), "W4: {witness} makes {id} give up a sound disk");
+        let topology = self.options.topology;
+        let is_remote = !topology.roster().same_cluster(id, witness);
+        self.coverage.see_if(is_remote, Seen::ExposedFromAfar);
+    }
+
+    /// Checks that the guard refuses a disk from the past, and nothing else.
+    pub(crate) fn check_guard(&mut self, id: NodeId) {
+        let server = self.servers.get_mut(&id).expect("a server of this topology");
+        let Some(shard) = server.running.as_ref().map(|running| &running.shard) else { return };
+        let Some(witness) = shard.witness() else { return };
+        assert!(!witness.is_foreign(), "W4: {id} takes its log for that of another founding");
+        assert!(
+            shard.condition() != Condition::LeadsBehind,
+            "W4: {id} takes its shard for one from the past"
+        );
+        let Some(Rollback { seen, .. }) = server.rollback else { return };
+        if witness.stored().reincarnation().is_some_and(|stored| stored != seen.incarnation) {
+            (server.rollback, server.rejoining) = (None, true);
+            self.coverage.see(Seen::RolledBack);
+        } else {
+            assert!(witness.stands_aside(), "W4: {id} takes part with a disk that a witness knows to be old");
+        }
+        // Its votes must not count twice, under two incarnations.
+        self.checker.acceptances.forget(id, Slot::ZERO);
+    }
+}

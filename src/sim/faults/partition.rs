@@ -1,0 +1,119 @@
+//! The shapes of partitions. Most systems survive a split into two halves; the other shapes are
+//! those that cause endless elections.
+
+use crate::base::types::NodeId;
+use crate::sim::coverage::Seen;
+use crate::sim::world::World;
+use crate::sim::world::network::Place;
+
+impl World {
+    fn places(&self) -> Vec<Place> {
+        let mut places: Vec<Place> = self.servers.keys().map(|id| Place::Server(*id)).collect();
+        places.extend(self.clients.keys().chain(self.mailboxes.keys()).map(|id| Place::Client(*id)));
+        places
+    }
+
+    /// Cuts links in a random shape.
+    pub fn partition(&mut self) {
+        let places = self.places();
+        let count = places.len();
+        let spare_clients = self.rng.one_in(2);
+        // Half of all partitions affect only servers, so that clients can still reach an old
+        // leader.
+        let spared = |place: &Place| matches!(place, Place::Client(_)) && spare_clients;
+        let lonely = self.rng.below(count as u64) as usize;
+        let other = self.rng.below(count as u64) as usize;
+        let sides: Vec<bool> = places.iter().map(|_| self.rng.one_in(2)).collect();
+        let topology = self.options.topology;
+        // The position on the ring of the server's cluster. Coordinators reach everybody.
+        let seat = |place: &Place| match place {
+            Place::Server(id) => {
+                let shard = topology.roster().shard_of(*id);
+                Some((shard, usize::from(id.0 - 1) % topology.roster().cluster_size()))
+            }
+            Place::Client(_) => None,
+        };
+        let beside = |a: usize, b: usize| {
+            let size = topology.roster().cluster_size();
+            // A ring of three servers cuts nothing, so three servers form a line.
+            a.abs_diff(b) == 1 || size > 3 && a.abs_diff(b) == size - 1
+        };
+        let shape = [
+            Seen::CutHalves,
+            Seen::CutIsolated,
+            Seen::CutBridge,
+            Seen::CutRing,
+            Seen::CutOneWay,
+            Seen::CutLink,
+        ][self.rng.below(6) as usize];
+        self.note(|| format!("partition: {}", shape.text()));
+        self.hash.add(&("partition", self.now, shape as u32));
+        for (i, a) in places.iter().enumerate() {
+            for (j, b) in places.iter().enumerate() {
+                let cut = match shape {
+                    Seen::CutHalves => sides[i] != sides[j],
+                    Seen::CutIsolated => (i == lonely) != (j == lonely),
+                    Seen::CutBridge => sides[i] != sides[j] && i != lonely && j != lonely,
+                    Seen::CutRing => match (seat(a), seat(b)) {
+                        (Some((s, x)), Some((t, y))) => s == t && !beside(x, y),
+                        _ => false,
+                    },
+                    Seen::CutOneWay => i == lonely && sides[j],
+                    _ => (i, j) == (lonely, other) || (j, i) == (lonely, other),
+                };
+                if cut && i != j && !spared(a) && !spared(b) {
+                    self.network.cut_as(*a, *b, shape);
+                }
+            }
+        }
+    }
+
+    /// The peers of a server, each with the links to it and from it.
+    fn links(&self, id: NodeId) -> impl Iterator<Item = [(Place, Place); 2]> + use<> {
+        let topology = self.options.topology;
+        let peers = topology.roster().peers_of(id);
+        peers.map(move |peer| {
+            let (me, peer) = (Place::Server(id), Place::Server(peer));
+            [(me, peer), (peer, me)]
+        })
+    }
+
+    /// Adds to the delay of all messages from a server's peers.
+    pub(crate) fn lag_behind(&mut self, id: NodeId, by_us: u64) {
+        for [_, (from, to)] in self.links(id) {
+            self.network.lag_behind(from, to, by_us);
+        }
+    }
+
+    /// Drops all messages from a server to its peers. The server still receives theirs.
+    pub(crate) fn silence(&mut self, id: NodeId) {
+        self.note(|| format!("the others of its cluster no longer hear {id}"));
+        for [(from, to), _] in self.links(id) {
+            self.network.cut_as(from, to, Seen::CutSilent);
+        }
+    }
+
+    /// Chooses a link that begins to fail and recover repeatedly, in one direction or both.
+    pub(crate) fn flapping_pair(&mut self) -> Vec<(Place, Place)> {
+        let places = self.places();
+        let a = places[self.rng.below(places.len() as u64) as usize];
+        let b = places[self.rng.below(places.len() as u64) as usize];
+        if a == b {
+            return Vec::new();
+        }
+        self.note(|| format!("the link from {a} to {b} is flapping"));
+        if self.rng.one_in(2) { vec![(a, b)] } else { vec![(a, b), (b, a)] }
+    }
+
+    /// Breaks the connections between two places, one of which is a server.
+    pub(crate) fn rupture(&mut self) {
+        let places = self.places();
+        let servers = self.servers.len() as u64;
+        let a = places[self.rng.below(servers) as usize];
+        let b = places[self.rng.below(places.len() as u64) as usize];
+        if a != b {
+            self.note(|| format!("the connections between {a} and {b} break"));
+            self.break_link(a, b);
+        }
+    }
+}

@@ -1,0 +1,577 @@
+//! Faults of servers: power failures, restarts, unplugged cables, stalls, broken disks and wrong
+//! clocks.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::base::config::limits::WITNESS_REACH;
+use crate::base::types::{ClientId, NodeId, Origin, ShardId, Slot, Time};
+use crate::journal;
+use crate::runner::trace::{ServerTap, What};
+use crate::shard::Input;
+use crate::shard::drive::{self, ServerConfig};
+use crate::sim::checks::acceptances::first_disk;
+use crate::sim::checks::checker::Observed;
+use crate::sim::checks::promises::Told;
+use crate::sim::coverage::Seen;
+use crate::sim::world::disk::{FaultyLog, OverwriteFault, SimDisk, journal_position};
+use crate::sim::world::journal::Threads;
+use crate::sim::world::network::{Packet, Place};
+use crate::sim::world::schedule::Event;
+use crate::sim::world::server::{DiskFault, Harm, RemovedDisk, Running, Server};
+use crate::sim::world::{Options, World};
+use crate::wal::{Expected, Identity, Kept, StorageError, Unsynced, Wal, survey};
+
+/// The observations during a successful start.
+struct Start {
+    /// The log was damaged.
+    damaged: bool,
+    /// Some file was reported as damaged.
+    named: bool,
+    /// Whether it misread a value of its log.
+    misled: bool,
+}
+
+impl World {
+    /// Stops a server by a power failure or the death of its process. After a power failure,
+    /// unsynced data is lost completely, in part, or not at all.
+    pub fn crash(&mut self, id: NodeId) {
+        // A mark file that reverts to an older state would hide damage, for which rule W1 promises
+        // nothing. A damaged server therefore keeps its power.
+        let power = self.rng.one_in(2) && self.servers[&id].disk_fault.is_none();
+        self.stop(id, power, false);
+    }
+
+    /// Asks a server to stop, which gives it time to transfer leadership.
+    pub(crate) fn leave(&mut self, id: NodeId) {
+        if self.servers[&id].is_up() && self.servers[&id].leaves_by.is_none() {
+            self.note(|| format!("{id} is asked to stop"));
+            let by = Time(self.now.0 + 2_000_000);
+            self.server(id).leaves_by = Some(by);
+            self.push(id, Input::Leave);
+        }
+    }
+
+    /// Tells the servers of a cluster to let the bank have this many accounts. Operators
+    /// do so once all shards follow rules that allow it.
+    pub(crate) fn grow(&mut self, total: u64) {
+        if !self.checker.allows_growth() {
+            return;
+        }
+        let clusters = u64::from(self.options.roster().clusters());
+        let shard = ShardId(1 + self.rng.below(clusters) as u16);
+        self.note(|| format!("{shard} is to have its share of {total} accounts"));
+        for id in self.options.roster().servers_of(shard) {
+            if self.servers[&id].is_up() {
+                self.push(id, Input::Grow { total });
+            }
+        }
+    }
+
+    /// Stops the servers that were asked to stop and have transferred leadership or run out of
+    /// time.
+    pub(crate) fn stop_leaving(&mut self) {
+        let now = self.now;
+        let done = |server: &&Server| {
+            let left = server.running.as_ref().is_some_and(|r| r.shard.has_left(server.clock.local(now)));
+            server.leaves_by.is_some_and(|by| left && server.inbox.is_empty() || by <= now)
+        };
+        let all: Vec<NodeId> = self.servers.values().filter(done).map(|s| s.id).collect();
+        all.into_iter().for_each(|id| self.stop(id, false, false));
+    }
+
+    /// Cuts the power in the middle of a write, so that a part of it is kept.
+    pub(crate) fn tear(&mut self, id: NodeId) {
+        self.stop(id, true, true);
+    }
+
+    pub(crate) fn stop(&mut self, id: NodeId, power: bool, tears: bool) {
+        self.note(|| format!("{id} crashes"));
+        self.hash.add(&("crash", self.now, id));
+        let mut dice = self.rng.clone();
+        self.rng.next_u64();
+        let lines = self.options.lines;
+        let server = self.servers.get_mut(&id).expect("a server of this topology");
+        self.coverage.see_if(server.running.is_some(), Seen::Crashed);
+        server.misreading.stopped();
+        // The record of its admission may be among the lost data.
+        server.rejoining = server.disks > 0;
+        server.healing = server.flipped;
+        server.power_lost = power || server.power_lost && server.running.is_none();
+        let writing = server.running.as_ref().is_some_and(|running| running.wal.has_work());
+        self.coverage.see_if(writing, Seen::DiedWritingSnapshot);
+        server.running = None;
+        server.record(self.now, What::Down);
+        server.leaves_by = None;
+        server.failed = false;
+        server.dies_before_release = false;
+        server.overwriting = OverwriteFault::None;
+        server.inbox.clear();
+        server.busy_until = Time(0);
+        server.disk.set_fuse(None);
+        if power {
+            let coverage = &mut self.coverage;
+            server.disk.inner.crash(|unsynced| {
+                // The mark file fits into one sector and relies on sectors being atomic.
+                let log = match unsynced {
+                    Unsynced::Write { file, len, .. } if file.ends_with(".seg") => Some(len),
+                    _ => None,
+                };
+                let fate = match (tears, lines) {
+                    (true, _) => 2,
+                    (false, true) => dice.below(8).min(2),
+                    (false, false) => dice.below(3),
+                };
+                let (kept, situation) = match (fate, log) {
+                    (0, _) => (Kept::Lost, Seen::PowerLost),
+                    (1, _) => (Kept::Whole, Seen::PowerSpared),
+                    (_, Some(len)) if lines || tears => {
+                        // Either the writes up to some point are kept, or a random subset.
+                        let point = dice.below((len as u64 / 64 + 1).min(64));
+                        let in_order = dice.one_in(4) != tears;
+                        let mask = if in_order { (1 << point) - 1 } else { dice.next_u64() };
+                        (Kept::Lines(mask), Seen::PowerToreLines)
+                    }
+                    _ => (Kept::Sectors(dice.next_u64()), Seen::PowerTore),
+                };
+                coverage.see_if(matches!(unsynced, Unsynced::Write { .. }), situation);
+                let has_events =
+                    matches!(unsynced, Unsynced::Write { file, .. } if journal_position(file).is_some());
+                coverage.see_if(has_events && kept != Kept::Whole, Seen::JournalTorn);
+                kept
+            });
+        } else {
+            server.disk.inner.kill();
+        }
+        self.events.cancel_turn(Place::Server(id));
+        self.recoverers.values_mut().for_each(|all| _ = all.remove(&id));
+        self.drop_clients(id);
+        self.drop_connections(Place::Server(id));
+    }
+
+    /// Informs everybody who had a connection to this server that it is closed.
+    fn drop_clients(&mut self, id: NodeId) {
+        let mut gone: BTreeSet<(ClientId, Place)> =
+            std::mem::take(&mut self.server(id).clients).into_iter().collect();
+        // This includes connections that are still being opened.
+        gone.extend(self.connections.to(id));
+        for (connection, owner) in gone {
+            let at = Time(self.now.0 + 1 + self.rng.below(20_000));
+            // An unplugged cable transmits no news, so the timeout of the operating system closes
+            // the connection.
+            if self.connections.falls_silent(owner, id, connection) {
+                self.schedule(at, Event::ConnectTimeout { owner, server: id, connection });
+            }
+        }
+    }
+
+    /// Removes the connections that a place has opened. The servers at their ends notice.
+    pub(crate) fn drop_connections(&mut self, owner: Place) {
+        for (server, connection) in self.connections.remove_all_of(owner) {
+            let at = Time(self.now.0 + 1 + self.rng.below(20_000));
+            let packet = Packet::Close(connection);
+            let (to, packet) = (Place::Server(server), Box::new(packet));
+            self.schedule(at, Event::Arrive { from: owner, to, packet });
+        }
+    }
+
+    /// Starts a server from its disk. Returns false if it does not start.
+    pub fn start(&mut self, id: NodeId) -> bool {
+        let Options { topology, timeouts, limits, retention, .. } = self.options;
+        let (now, random) = (self.now, self.rng.next_u64());
+        let limits = self.options.releases.limits(id, now, limits);
+        let timeouts = self.options.releases.timeouts(Some(id), now, timeouts);
+        let roster = self.options.roster();
+        let is_witness = self.options.releases.is_witness(id, now);
+        let server = self.servers.get_mut(&id).expect("a server of this topology");
+        assert!(server.running.is_none(), "{id} is already running");
+        let local = server.clock.local(now);
+        server.disk.inner.set_time(now.0);
+        let expected = Expected { cluster_id: Some(1), topology, server: id };
+        let mut situations = Vec::new();
+        let misreads = server.misreading.take_request();
+        let (mut damaged, mut named, mut misled) = (false, false, false);
+        let started = Wal::open(server.disk.clone(), expected).and_then(|(mut wal, recovered)| {
+            situations.extend(recovered.torn.is_some().then_some(Seen::TornTailCut));
+            situations.extend(recovered.snapshot.is_some().then_some(Seen::StartedFromSnapshot));
+            let snapshots = |text: &String| text.starts_with("snapshot-");
+            situations.extend(recovered.damaged.iter().any(snapshots).then_some(Seen::SnapshotDamaged));
+            damaged = !recovered.damaged.iter().all(snapshots);
+            named = !recovered.damaged.is_empty();
+            situations.extend(damaged.then_some(Seen::LogDamaged));
+            situations.extend(recovered.loss.is_some().then_some(Seen::VotesLost));
+            situations.extend((!recovered.votes.is_empty()).then_some(Seen::Restarted));
+            let nothing = if misreads { recovered.decided } else { Slot::ZERO };
+            let mut log = FaultyLog::for_start(&mut wal, nothing);
+            let journal_held = journal::held(&server.disk).map_err(io("the journal", "read it"))?;
+            let config = ServerConfig { server: id, topology, timeouts, limits, journal_held };
+            let mut shard =
+                drive::restore(config, local, random, &mut log, recovered)?.with_roster(roster, local);
+            misled = log.misreads();
+            if is_witness {
+                shard = drive::watch(shard, random, &wal, WITNESS_REACH);
+            }
+            let wal = wal.with_retention(retention).map_err(io("the log", "retire it"))?;
+            let journal = Threads::open(&server.disk, &shard).map_err(io("the journal", "open it"))?;
+            Ok(Running { shard, wal, journal })
+        });
+        situations.into_iter().for_each(|situation| self.coverage.see(situation));
+        match (started, server.disk_fault) {
+            (Ok(_), Some(DiskFault::Wiped)) => panic!("W3: {id} starts from a wiped disk"),
+            (Ok(running), _) => {
+                server.highest_level = limits.highest_level;
+                self.started(id, running, Start { damaged, named, misled });
+                true
+            }
+            (Err(StorageError::NotFormatted), Some(DiskFault::Wiped)) => {
+                self.coverage.see(Seen::DiskWiped);
+                self.lose(id, "its disk was wiped");
+                false
+            }
+            (Err(e), Some(DiskFault::Damaged(harm))) if refuses(&e) => {
+                self.coverage.see(Seen::DiskDamaged);
+                self.coverage.see(harm.situation());
+                self.lose(id, &e.to_string());
+                false
+            }
+            (Err(StorageError::Io { source, .. }), _) => {
+                self.note(|| format!("{id} does not start: {source}"));
+                self.coverage.see(Seen::DiedInRecovery);
+                self.crash(id);
+                false
+            }
+            (Err(e), disk_fault) => panic!("W1: {id} ({disk_fault:?}) finds its own log unusable: {e}"),
+        }
+    }
+
+    /// Tells a server that has started, and the others of its cluster, which rules each of them
+    /// knows.
+    fn exchange_levels(&mut self, id: NodeId) {
+        let topology = self.options.topology;
+        let own = self.servers[&id].highest_level;
+        for peer in topology.roster().peers_of(id) {
+            // The first servers start before the others exist.
+            let running = self.servers.get_mut(&peer).filter(|server| server.running.is_some());
+            if let Some(server) = running {
+                let level = server.highest_level;
+                server.inbox.push(Input::Supports { server: id, level: own });
+                self.server(id).inbox.push(Input::Supports { server: peer, level });
+                self.wake(Place::Server(peer), self.now);
+            }
+        }
+    }
+
+    /// Tells all running servers each other's time-outs, in a run in which these may differ.
+    fn exchange_timeouts(&mut self) {
+        if self.options.releases.new_timeouts().is_none() {
+            return;
+        }
+        let of = |(id, server): (&NodeId, &Server)| Some((*id, *server.running.as_ref()?.shard.timeouts()));
+        let (ids, all): (Vec<NodeId>, Vec<_>) = self.servers.iter().filter_map(of).unzip();
+        for id in ids {
+            self.server(id).inbox.push(Input::Timeouts(all.clone()));
+            self.wake(Place::Server(id), self.now);
+        }
+    }
+
+    /// The longest election time-out that any server may have.
+    fn longest_election(&self) -> Duration {
+        let new = self.options.releases.new_timeouts().map(|timeouts| timeouts.election());
+        self.options.timeouts.election().max(new.unwrap_or_default())
+    }
+
+    /// Checks a server that has started, and lets it run.
+    fn started(&mut self, id: NodeId, running: Running, start: Start) {
+        let Start { damaged, named, misled } = start;
+        let server = self.servers.get_mut(&id).expect("a server of this topology");
+        if let Some(DiskFault::Damaged(harm)) = server.disk_fault.take().filter(|_| named) {
+            self.coverage.see(harm.situation());
+            // The power is never cut before damage is found, so the damage happened after the power
+            // failure.
+            self.coverage.see_if(server.power_lost, Seen::FoundAfterPower);
+        }
+        if damaged && let Some(slot) = vouched(&server.disk) {
+            server.told.forgive(running.shard.replica().promised(), slot);
+            self.checker.acceptances.forget(id, slot);
+        }
+        server.told.check(&running.shard);
+        let replica = running.shard.replica();
+        server.healing = replica.is_repairing();
+        let (promised, decided, last) = (replica.promised(), replica.decided(), running.wal.last_slot());
+        let view = Observed { restored: true, durable: true, misled, disk_damaged: false };
+        self.checker.observe(&running.shard, view, |slot| running.value(slot));
+        server.misreading.started(misled);
+        self.coverage.see_if(misled, Seen::Misled);
+        let copy = running.shard.bank().ledger().copy_status();
+        self.coverage.see_if(copy.is_some_and(|copy| copy.next > 0), Seen::CopyRestarted);
+        server.running = Some(running);
+        server.tap.iter_mut().for_each(ServerTap::restarted);
+        server.record(self.now, What::Up);
+        self.exchange_levels(id);
+        self.exchange_timeouts();
+        self.note(|| format!("{id} starts: promised {promised}, decided {decided}, log up to {last}"));
+        self.wake(Place::Server(id), self.now);
+    }
+
+    /// Gives up a server that refuses to start.
+    fn lose(&mut self, id: NodeId, why: &str) {
+        self.note(|| format!("{id} refuses to start for good: {why}"));
+        self.server(id).lost = true;
+    }
+
+    /// Whether a cluster can spare this server as well, which means that the lost and damaged ones
+    /// remain a minority.
+    pub(crate) fn can_spare(&self, id: NodeId) -> bool {
+        let topology = self.options.topology;
+        let members = topology.roster().cluster_of(id);
+        let gone = members.filter(|m| self.servers[m].is_gone() || self.lacks_founding(*m)).count();
+        gone < topology.roster().spare()
+    }
+
+    /// Whether a server has yet to accept the founding entry that the others have decided. Until
+    /// then it votes on nothing, so its cluster needs all other servers (W3).
+    pub(crate) fn lacks_founding(&self, id: NodeId) -> bool {
+        let shard = self.options.roster().shard_of(id);
+        self.needs_founding(shard)
+            && self.is_founded(shard)
+            && self.servers[&id].disks == 0
+            && !self.checker.acceptances.has_accepted((id, first_disk(id)), Slot(1))
+    }
+
+    /// Whether the bank of a shard is founded. Until then, all servers of its cluster are needed.
+    pub(crate) fn is_founded(&self, shard: ShardId) -> bool {
+        !self.needs_founding(shard) || self.checker.decided(shard) > Slot::ZERO
+    }
+
+    /// Whether the bank of a shard begins with a founding entry, because the disks that were
+    /// formatted together are no majority (W3).
+    pub(crate) fn needs_founding(&self, shard: ShardId) -> bool {
+        let topology = self.options.topology;
+        let founders =
+            topology.roster().servers_of(shard).filter(|id| !self.options.provisional.contains(id));
+        founders.count() < topology.roster().majority()
+    }
+
+    /// Returns a lost server with a new disk, as a learner (W3).
+    pub(crate) fn replace_disk(&mut self, id: NodeId) {
+        let server = self.server(id);
+        assert!(server.lost && server.running.is_none(), "only disks of servers that are lost are replaced");
+        (server.lost, server.disk_fault, server.flipped) = (false, None, false);
+        self.insert_new_disk(id);
+        self.start(id);
+    }
+
+    fn insert_new_disk(&mut self, id: NodeId) {
+        // Half of the new disks are formatted by the server's own start with `--format`. Before the
+        // bank is founded, all of them are.
+        let founded = self.is_founded(self.options.roster().shard_of(id));
+        let replaces = founded && (self.options.seed + self.servers[&id].disks).is_multiple_of(2);
+        self.insert_disk(id, if replaces { Origin::Replacement } else { Origin::Provisional });
+    }
+
+    pub(crate) fn insert_disk(&mut self, id: NodeId, origin: Origin) {
+        let Options { topology, segment_bytes, .. } = self.options;
+        let server = self.server(id);
+        server.swap_disk(SimDisk::default());
+        server.rejoining = true;
+        server.disks += 1;
+        // The new disk has not told anybody anything yet.
+        server.told = Told::default();
+        let incarnation = first_disk(id).0 | u128::from(server.disks) << 16;
+        let identity = Identity { cluster_id: 1, topology, server: id, incarnation, origin };
+        Wal::format(server.disk.clone(), identity, segment_bytes).expect("an empty disk");
+        self.checker.acceptances.forget(id, Slot::ZERO);
+        self.note(|| format!("{id} gets a new disk"));
+    }
+
+    /// Stops a server and exchanges its disk: for a new one, or for the previous one, which was not
+    /// lost after all.
+    pub fn exchange_disk(&mut self, id: NodeId) {
+        if self.servers[&id].running.is_some() {
+            self.stop(id, false, false);
+        }
+        let server = self.server(id);
+        assert!(!server.lost && server.disk_fault.is_none(), "the disk that is taken out is sound");
+        let (disk, told) = (server.disk.clone(), std::mem::take(&mut server.told));
+        let taken = RemovedDisk { disk, told, flipped: std::mem::take(&mut server.flipped) };
+        match server.other.replace(taken) {
+            None => self.insert_new_disk(id),
+            Some(RemovedDisk { disk, told, flipped }) => {
+                server.swap_disk(disk);
+                (server.told, server.flipped) = (told, flipped);
+                server.rejoining = true;
+                self.checker.acceptances.forget(id, Slot::ZERO);
+                self.note(|| format!("{id} gets its other disk back"));
+            }
+        }
+        self.start(id);
+    }
+
+    /// Replaces the disk of a stopped server by an empty one.
+    pub(crate) fn wipe(&mut self, id: NodeId) {
+        self.note(|| format!("the disk of {id} is wiped"));
+        let server = self.server(id);
+        assert!(server.running.is_none(), "only stopped servers are wiped");
+        server.swap_disk(SimDisk::default());
+        (server.disk_fault, server.rollback) = (Some(DiskFault::Wiped), None);
+    }
+
+    /// Restarts a server with a memory fault, which makes its state wrong from some slot on (P4).
+    /// This affects only a minority of a cluster, and never a leader, because a leader with a wrong
+    /// state gives wrong answers.
+    pub(crate) fn mislead(&mut self, id: NodeId) {
+        let topology = self.options.topology;
+        let members = topology.roster().cluster_of(id);
+        let wrong =
+            |m: &NodeId| self.servers[m].misreading.has_occurred() || self.servers[m].is_gone() || *m == id;
+        let leads = self.servers[&id].leads();
+        if members.filter(wrong).count() >= topology.roster().majority()
+            || self.servers[&id].is_gone()
+            || leads
+        {
+            return;
+        }
+        if self.servers[&id].running.is_some() {
+            self.crash(id);
+        }
+        self.server(id).misreading.request();
+        self.start(id);
+        self.note(|| format!("{id} has misread its log"));
+    }
+
+    /// Whether the state of a server was wrong at a slot whose digests are compared, and still is.
+    pub(crate) fn must_stop(&self, id: NodeId) -> bool {
+        let server = &self.servers[&id];
+        let (Some(running), Some(wrong_at)) = (&server.running, server.misreading.wrong_at()) else {
+            return false;
+        };
+        let every = self.options.limits.digest_slots;
+        let agreed = running.shard.bank().applied().0 / every * every;
+        self.checker.is_wrong(&running.shard) && wrong_at.0 <= agreed
+    }
+
+    /// Unplugs the cable of a server and stops its timers. The server keeps its memory.
+    pub fn fail(&mut self, id: NodeId) {
+        if !self.servers[&id].is_up() {
+            return;
+        }
+        self.note(|| format!("{id} fails"));
+        self.drop_clients(id);
+        self.drop_connections(Place::Server(id));
+        self.hash.add(&("fail", self.now, id));
+        self.recoverers.values_mut().for_each(|all| _ = all.remove(&id));
+        let server = self.server(id);
+        server.failed = true;
+        // The server's thread closes every connection, but its core learns only that it is back.
+        server.inbox = vec![Input::Resume];
+        self.servers[&id].record(self.now, What::Down);
+        self.events.cancel_turn(Place::Server(id));
+    }
+
+    pub fn recover(&mut self, id: NodeId) {
+        if self.servers[&id].failed {
+            self.note(|| format!("{id} recovers"));
+            self.coverage.see(Seen::CutOffAndBack);
+            self.server(id).failed = false;
+            self.servers[&id].record(self.now, What::Up);
+            self.wake(Place::Server(id), self.now);
+        }
+    }
+
+    /// Stalls a server, as if its process were suspended. Its input waits and is handled in one
+    /// turn.
+    pub(crate) fn stall(&mut self, id: NodeId, length_us: u64) {
+        let until = Time(self.now.0 + length_us);
+        let server = self.server(id);
+        server.busy_until = server.busy_until.max(until);
+        server.stalled = true;
+        self.note(|| format!("{id} stalls until {until:?}"));
+    }
+
+    /// Slows down all operations of a server's disk by this factor.
+    pub(crate) fn slow_disk(&mut self, id: NodeId, slowness: u64) {
+        self.server(id).disk_slowness = slowness;
+    }
+
+    /// Fills up a server's disk with other data until only `spare` bytes are left.
+    pub fn fill_disk(&mut self, id: NodeId, spare: u64) {
+        let disk = &self.server(id).disk.inner;
+        disk.set_capacity(Some(disk.used() + spare));
+        self.note(|| format!("the disk of {id} is full except for {spare} bytes"));
+    }
+
+    pub fn free_disk(&mut self, id: NodeId) {
+        let server = self.server(id);
+        if server.disk.inner.is_bounded() {
+            server.disk.inner.set_capacity(None);
+            self.note(|| format!("the disk of {id} has space again"));
+        }
+    }
+
+    /// Sets the speed of a server's clock, in millionths of the true speed.
+    pub(crate) fn skew(&mut self, id: NodeId, rate: u64) {
+        let now = self.now;
+        self.note(|| format!("the clock of {id} runs at {rate} millionths"));
+        self.server(id).clock.run_at(now, rate);
+        if rate > 1_000_000 {
+            self.checker.timer_gains(id, self.longest_election());
+        }
+        self.wake(Place::Server(id), now);
+    }
+
+    /// Moves a server's clock.
+    pub(crate) fn jump(&mut self, id: NodeId, by_us: i64) {
+        let now = self.now;
+        self.note(|| format!("the clock of {id} jumps by {by_us} µs"));
+        let server = self.server(id);
+        server.clock.jump(now, by_us);
+        server.jumped = Some(by_us > 0);
+        if by_us > 0 {
+            self.checker.timer_gains(id, self.longest_election());
+        }
+        self.wake(Place::Server(id), now);
+    }
+
+    /// Arms a fault that stops a server later.
+    pub fn arm(&mut self, id: NodeId, harm: Harm) {
+        let server = self.server(id);
+        match harm {
+            Harm::Fuse(operations) => server.disk.set_fuse(Some(operations)),
+            Harm::FailWrite(n) => server.disk.inner.fail_write(n),
+            Harm::FailSync(n) => server.disk.inner.fail_sync(n),
+            Harm::BeforeRelease => server.dies_before_release = true,
+            Harm::Overwriting(doom) => server.overwriting = doom,
+        }
+    }
+
+    /// Disarms a server's pending faults, except for failing writes and syncs.
+    pub fn disarm(&mut self, id: NodeId) {
+        let server = self.server(id);
+        server.overwriting = OverwriteFault::None;
+        server.disk.set_fuse(None);
+    }
+}
+
+fn io(file: &'static str, doing: &'static str) -> impl Fn(std::io::Error) -> StorageError {
+    move |source| StorageError::Io { file: file.into(), doing, source }
+}
+
+/// The lowest slot above which a record resolves doubts (W2).
+fn vouched(disk: &SimDisk) -> Option<Slot> {
+    let mut lowest: Option<Slot> = None;
+    let seen = survey(disk, |seen| {
+        if seen.kind == "vouch" {
+            lowest = Some(lowest.map_or(seen.slot, |slot| slot.min(seen.slot)));
+        }
+    });
+    lowest.filter(|_| seen.is_ok())
+}
+
+/// Whether the error says that the files differ from what the server wrote. A flipped bit may hit
+/// the version number.
+fn refuses(e: &StorageError) -> bool {
+    matches!(
+        e,
+        StorageError::Damaged { .. } | StorageError::WrongVersion { .. } | StorageError::WrongIdentity { .. }
+    )
+}

@@ -1,0 +1,434 @@
+//! Targeted sequences of faults, each designed to violate one rule, that random faults would hardly
+//! ever produce. The other faults of a run continue meanwhile. If they foil a plot, it is
+//! abandoned.
+
+use crate::bank::command;
+use crate::base::types::{NodeId, ShardId, Slot, Time};
+use crate::paxos::Replica;
+use crate::sim::chaos::Run;
+use crate::sim::coverage::Seen;
+use crate::sim::world::disk::OverwriteFault;
+use crate::sim::world::network::Place;
+use crate::sim::world::server::Harm;
+
+/// The speed, in millionths, of the clock of a server that has to wait.
+const FROZEN: u64 = 100;
+/// The simulation advances event by event for at most this long before the rest of the run
+/// continues.
+const MOMENT_US: u64 = 10_000;
+
+/// A plot that is under way, with its next step.
+pub(crate) enum Plot {
+    /// W3: `unaware` receive nothing while `others` and the victim decide slots. At `until`, the
+    /// victim loses its disk and `others` are cut off. `unaware` and the new disk then form a
+    /// majority in which nobody knows what was decided.
+    NewDisk { victim: NodeId, unaware: Vec<NodeId>, others: Vec<NodeId>, until: Time },
+    /// That majority is isolated from the others until `until`.
+    Among { victim: NodeId, unaware: Vec<NodeId>, others: Vec<NodeId>, until: Time },
+    /// W3: the victim has sent a promise to a candidate, which has not received it yet, and has
+    /// lost its disk. The plot waits until the new disk is admitted.
+    Admission(Cast, Time),
+    /// `late` knows that the disk was admitted. It is cut off from the others until they have
+    /// decided a slot with the new disk, without the victim's server having heard so. Then the old
+    /// promise arrives and, together with that of `late`, completes a majority.
+    Decide(Cast, Time),
+    /// The candidate and `late` are left to themselves until `until`.
+    Campaign(Cast, Time),
+    /// W2: in a cluster of three, `unaware` receives nothing while the leader and the victim decide
+    /// slots. At `until`, the victim loses its votes.
+    Doubt { leader: NodeId, victim: NodeId, unaware: NodeId, until: Time },
+    /// `victim` and `unaware`, neither of which knows what was decided, are isolated until `until`.
+    Doubters { leader: NodeId, victim: NodeId, unaware: NodeId, until: Time },
+    /// W3: the victim's disk was believed lost. The new disk waits for the leader to propose its
+    /// admission.
+    Replaced { leader: NodeId, victim: NodeId, others: Vec<NodeId>, until: Time },
+    /// The leader has proposed the admission. Until `until`, it receives acceptances only from the
+    /// victim, which runs with its old disk again.
+    Returned { leader: NodeId, others: Vec<NodeId>, until: Time },
+}
+
+/// The roles in the plot of an old promise, in a cluster of five.
+#[derive(Clone, Copy)]
+pub(crate) struct Cast {
+    leader: NodeId,
+    ally: NodeId,
+    victim: NodeId,
+    late: NodeId,
+    candidate: NodeId,
+}
+
+impl Run {
+    /// Takes the next step of the current plot if it is due, or perhaps begins a new plot.
+    pub(crate) fn go_on_plotting(&mut self) {
+        let now = self.world.now;
+        let Some(plot) = self.plot.take() else {
+            if self.plan.swarm.plot > 0 && self.chance(self.plan.swarm.plot) {
+                self.begin_plot();
+            }
+            return;
+        };
+        self.plot = match plot {
+            Plot::NewDisk { victim, unaware, others, until } if until <= now => {
+                self.replace_disk_among(victim, unaware, others)
+            }
+            Plot::Among { victim, unaware, others, until } if until <= now => {
+                self.join(&others, &unaware);
+                self.join(&others, &[victim]);
+                None
+            }
+            Plot::Admission(cast, until) => self.await_admission(cast, until),
+            Plot::Decide(cast, until) => self.await_unheard_slot(cast, until),
+            Plot::Campaign(cast, until) if until <= now => {
+                self.end(cast);
+                None
+            }
+            Plot::Doubt { leader, victim, unaware, until } if until <= now => {
+                self.begin_doubt(leader, victim, unaware)
+            }
+            Plot::Doubters { leader, victim, unaware, until } if until <= now => {
+                self.join(&[leader], &[victim, unaware]);
+                None
+            }
+            Plot::Replaced { leader, victim, others, until } => {
+                let moment = Time(now.0 + MOMENT_US);
+                if self.run_while(moment, |run| !run.proposes_admission(leader, victim)) {
+                    self.return_disk(leader, victim, others)
+                } else {
+                    (until > now).then_some(Plot::Replaced { leader, victim, others, until })
+                }
+            }
+            Plot::Returned { leader, others, until } if until <= now => {
+                self.join(&others, &[leader]);
+                None
+            }
+            waits => Some(waits),
+        }
+    }
+
+    /// Replaces the victim's disk and isolates it with `unaware`.
+    fn replace_disk_among(
+        &mut self,
+        victim: NodeId,
+        unaware: Vec<NodeId>,
+        others: Vec<NodeId>,
+    ) -> Option<Plot> {
+        if !self.lose_disk(victim) {
+            self.join(&unaware, &others);
+            self.join(&unaware, &[victim]);
+            return None;
+        }
+        self.part(&others, &[victim]);
+        self.join(&unaware, &[victim]);
+        let until = self.soon(200_000, 1_500_000);
+        Some(Plot::Among { victim, unaware, others, until })
+    }
+
+    /// Isolates `late` as soon as the victim's new disk is admitted.
+    fn await_admission(&mut self, cast: Cast, until: Time) -> Option<Plot> {
+        if self.replica(cast.victim).is_some_and(|r| r.votes()) {
+            self.part(&[cast.late], &[cast.leader, cast.ally, cast.victim]);
+            return Some(Plot::Decide(cast, self.soon(500_000, 1_000_000)));
+        }
+        if until <= self.world.now {
+            self.end(cast);
+            return None;
+        }
+        Some(Plot::Admission(cast, until))
+    }
+
+    /// Delivers the old promise as soon as the leader has decided a slot of which `late` and the
+    /// victim have not heard.
+    fn await_unheard_slot(&mut self, cast: Cast, until: Time) -> Option<Plot> {
+        let Cast { leader, victim, late, candidate, .. } = cast;
+        let now = self.world.now;
+        let unheard = |run: &Run| {
+            let decided = |id| run.replica(id).map(Replica::decided);
+            let of = [leader, late, victim].map(decided);
+            matches!(of, [Some(leader), Some(late), Some(victim)] if leader > late && leader > victim)
+        };
+        if self.run_while(Time(now.0 + MOMENT_US), |run| !unheard(run)) {
+            self.part(&[leader], &[victim]);
+            self.world.skew(candidate, 1_000_000);
+            self.world.release();
+            return Some(Plot::Campaign(cast, self.soon(200_000, 1_000_000)));
+        }
+        if until <= now {
+            self.end(cast);
+            return None;
+        }
+        Some(Plot::Decide(cast, until))
+    }
+
+    /// Abandons a plot and undoes its effects.
+    pub(crate) fn give_up_plot(&mut self) {
+        if let Some(Plot::Admission(cast, _) | Plot::Decide(cast, _) | Plot::Campaign(cast, _)) =
+            self.plot.take()
+        {
+            self.end(cast);
+        }
+    }
+
+    fn end(&mut self, cast: Cast) {
+        let Cast { leader, ally, victim, late, candidate } = cast;
+        self.world.release();
+        self.world.skew(candidate, 1_000_000);
+        self.join(&[candidate], &[leader, ally, victim, late]);
+        self.join(&[late], &[leader, ally, victim]);
+        self.join(&[leader], &[victim]);
+    }
+
+    /// W2: a leader votes for values that nobody else receives. When it has to overwrite these
+    /// votes later, its disk loses the write.
+    fn lose_overwrite(&mut self) {
+        let leader = self.any_leader();
+        self.world.silence(leader);
+        self.world.arm(leader, Harm::Overwriting(OverwriteFault::WriteIsLost));
+    }
+
+    fn begin_plot(&mut self) {
+        let leader = self.any_leader();
+        let topology = self.world.options.topology;
+        let mut others: Vec<NodeId> = topology.roster().peers_of(leader).collect();
+        let sound = |id: &NodeId| self.world.servers[id].is_up() && !self.world.servers[id].is_gone();
+        if others.len() < 2 || !sound(&leader) || !others.iter().all(sound) {
+            return;
+        }
+        for i in 1..others.len() {
+            let j = self.below(i as u64 + 1) as usize;
+            others.swap(i, j);
+        }
+        match (self.below(8), &others[..]) {
+            (0, _) => self.lose_overwrite(),
+            // W1: this segment contains everything that the server told others, and the mark file
+            // may not reflect it.
+            (1, _) => self.world.lose_segment(others[0]),
+            (2..4, &[ally, victim, late, candidate]) => {
+                self.begin_old_promise(Cast { leader, ally, victim, late, candidate });
+            }
+            (7, &[victim, ..]) if self.world.servers[&leader].leads() && self.world.can_spare(victim) => {
+                self.world.note(|| format!("plot: the disk of {victim} will be believed lost, and return"));
+                self.world.exchange_disk(victim);
+                let (others, until) = (others.split_off(1), self.soon(1_000_000, 3_000_000));
+                self.plot = Some(Plot::Replaced { leader, victim, others, until });
+            }
+            (4.., &[victim, unaware]) if self.world.servers[&leader].leads() => {
+                self.world
+                    .note(|| format!("plot: {unaware} receives nothing, and {victim} will lose its votes"));
+                self.part(&[unaware], &[leader, victim]);
+                let until = self.soon(50_000, 300_000);
+                self.plot = Some(Plot::Doubt { leader, victim, unaware, until });
+            }
+            _ => self.isolate(leader, others),
+        }
+    }
+
+    /// W3: cuts off a minority, and prepares the loss of a disk in the remaining majority.
+    fn isolate(&mut self, leader: NodeId, mut others: Vec<NodeId>) {
+        let unaware = others.split_off(self.world.options.roster().majority() - 1);
+        let victim = others[0];
+        others[0] = leader;
+        self.world.note(|| format!("plot: {unaware:?} receive nothing, and {victim} will lose its disk"));
+        self.part(&unaware, &others);
+        self.part(&unaware, &[victim]);
+        let until = self.soon(50_000, 300_000);
+        self.plot = Some(Plot::NewDisk { victim, unaware, others, until });
+    }
+
+    /// Waits until a bank has just been founded and only its leader knows, and continues with
+    /// `isolate` or `found_twice`.
+    pub(crate) fn plot_founding(&mut self) {
+        let roster = self.world.options.roster();
+        let new: Vec<ShardId> = roster.shards().filter(|shard| self.world.needs_founding(*shard)).collect();
+        let leader = |run: &Run| {
+            let servers = new.iter().flat_map(|shard| roster.servers_of(*shard));
+            servers.into_iter().find(|id| run.world.servers[id].leads())
+        };
+        if new.is_empty()
+            || roster.cluster_size() == 1
+            || !self.run_while(Time(2_000_000), |run| leader(run).is_none())
+        {
+            return;
+        }
+        let Some(leader) = leader(self) else { return };
+        let members: Vec<NodeId> = roster.cluster_of(leader).collect();
+        let others = members.iter().copied().filter(|id| *id != leader).collect();
+        if self.world.rng.one_in(2) { self.isolate(leader, others) } else { self.found_twice(leader, others) }
+    }
+
+    /// W3: a server founds the bank, nobody hears of it, and its disk is believed lost. The bank is
+    /// founded again with the new disk, without some of the servers. Then the old disk returns
+    /// among these.
+    fn found_twice(&mut self, victim: NodeId, mut others: Vec<NodeId>) {
+        let topology = self.world.options.topology;
+        let shard = topology.roster().shard_of(victim);
+        self.world
+            .note(|| format!("plot: the disk of {victim} will be believed lost, and {shard} founded twice"));
+        self.part(&[victim], &others);
+        self.world.exchange_disk(victim);
+        self.join(&[victim], &others);
+        let leader = |run: &Run| topology.roster().servers_of(shard).find(|id| run.world.servers[id].leads());
+        let end = Time(self.world.now.0 + 3_000_000);
+        if !self.run_while(end, |run| leader(run).is_none()) {
+            return;
+        }
+        others.sort_by_key(|id| Some(*id) != leader(self));
+        let unaware = others.split_off(topology.roster().majority() - 1);
+        self.part(&unaware, &others);
+        self.part(&unaware, &[victim]);
+        let founded = self.run_while(end, |run| !run.world.is_founded(shard));
+        if founded && self.world.servers[&victim].disk_fault.is_none() {
+            self.world.exchange_disk(victim);
+            self.part(&others, &[victim]);
+            self.join(&unaware, &[victim]);
+        }
+        let until = self.soon(500_000, 1_500_000);
+        self.plot = Some(Plot::Among { victim, unaware, others, until });
+    }
+
+    /// Cuts the leader off from everybody but its ally for a moment. The candidate asks for
+    /// promises in a higher ballot, of which the leader does not learn. Only the victim gives one,
+    /// and its message is held back.
+    fn begin_old_promise(&mut self, cast: Cast) {
+        let Cast { leader, ally, victim, late, candidate } = cast;
+        self.world.note(|| format!("plot: {victim} will give {candidate} a promise and lose its disk"));
+        self.part(&[candidate], &[leader, ally]);
+        self.part(&[leader], &[victim, late]);
+        self.part(&[victim], &[late]);
+        let election_us = self.world.options.timeouts.election().as_micros() as u64;
+        for id in [victim, late, candidate] {
+            self.world.jump(id, 3 * election_us as i64);
+        }
+        let end = Time(self.world.now.0 + election_us / 2);
+        if self.run_while(end, |run| !run.has_promised(candidate, candidate)) {
+            self.world.hold(Place::Server(candidate), Place::Server(late));
+            self.world.hold(Place::Server(victim), Place::Server(candidate));
+            self.world.skew(candidate, FROZEN);
+            // The promise must have left the server before its disk is lost.
+            let leaves = |run: &Run| {
+                run.has_promised(victim, candidate) && run.world.now >= run.world.servers[&victim].busy_until
+            };
+            if self.run_while(end, |run| !leaves(run)) && self.lose_disk(victim) {
+                self.join(&[leader], &[victim, late]);
+                self.join(&[victim], &[late]);
+                self.plot = Some(Plot::Admission(cast, self.soon(1_000_000, 3_000_000)));
+                return;
+            }
+        }
+        self.end(cast);
+    }
+
+    /// The victim has lost its latest writes. A candidate learns of the votes from the old leader
+    /// and dies before it writes its own. The victim hears of the new ballot, but not of the values
+    /// proposed in it.
+    fn begin_doubt(&mut self, leader: NodeId, victim: NodeId, unaware: NodeId) -> Option<Plot> {
+        self.join(&[unaware], &[leader, victim]);
+        self.world.lose_segment(victim);
+        if self.world.servers[&victim].running.is_some() {
+            return None;
+        }
+        self.part(&[leader], &[victim]);
+        self.world.start(victim);
+        let election_us = self.world.options.timeouts.election().as_micros() as u64;
+        self.world.jump(unaware, 3 * election_us as i64);
+        let end = Time(self.world.now.0 + 2 * election_us);
+        let running = |run: &Run| run.world.servers[&unaware].running.is_some();
+        if self.run_while(end, |run| !run.has_promised(unaware, unaware)) {
+            self.world.hold(Place::Server(unaware), Place::Server(victim));
+            self.world.arm(unaware, Harm::Fuse(0));
+            if self.run_while(end, running) {
+                self.world.note(|| format!("plot: {unaware} and {victim} are isolated"));
+                self.world.release_heartbeats();
+                self.part(&[leader], &[unaware]);
+                self.world.start(unaware);
+                let until = self.soon(300_000, 1_500_000);
+                return Some(Plot::Doubters { leader, victim, unaware, until });
+            }
+            self.world.disarm(unaware);
+        }
+        self.world.release();
+        self.join(&[leader], &[victim]);
+        None
+    }
+
+    /// Returns the victim's old disk while its new one is about to be admitted. Meanwhile, the
+    /// answers of all other servers do not reach the leader.
+    fn return_disk(&mut self, leader: NodeId, victim: NodeId, others: Vec<NodeId>) -> Option<Plot> {
+        let server = &self.world.servers[&victim];
+        if server.lost || server.disk_fault.is_some() {
+            return None;
+        }
+        for other in &others {
+            self.world.network.cut(Place::Server(*other), Place::Server(leader));
+        }
+        self.world.exchange_disk(victim);
+        self.world.coverage.see(Seen::OldDiskBack);
+        for _ in 0..5 {
+            if let Some(client) = self.any_client() {
+                self.ask(client);
+            }
+        }
+        Some(Plot::Returned { leader, others, until: self.soon(50_000, 500_000) })
+    }
+
+    /// Whether a leader has proposed to admit a new disk of this server, and does not know yet that
+    /// the proposal is decided.
+    fn proposes_admission(&self, leader: NodeId, server: NodeId) -> bool {
+        let Some(replica) = self.replica(leader).filter(|replica| replica.is_leader()) else { return false };
+        let open = (replica.decided().0 + 1..).map_while(|slot| replica.entry(Slot(slot)));
+        open.flat_map(|(_, value)| command::rejoined(value)).any(|(named, _)| named == server)
+    }
+
+    /// The replica of a running server.
+    fn replica(&self, id: NodeId) -> Option<&Replica> {
+        self.world.servers[&id].running.as_ref().map(|r| r.shard.replica())
+    }
+
+    /// Whether a server is running and gave its latest promise to this candidate.
+    fn has_promised(&self, id: NodeId, candidate: NodeId) -> bool {
+        self.replica(id).is_some_and(|r| r.promised().leader() == Some(candidate))
+    }
+
+    /// Advances event by event while a condition holds. Returns false if it still holds at `end`.
+    fn run_while(&mut self, end: Time, holds: impl Fn(&Run) -> bool) -> bool {
+        while holds(self) {
+            if self.world.now >= end || !self.world.step() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Kills a server and replaces its disk at once. Returns false if its cluster cannot spare it.
+    fn lose_disk(&mut self, id: NodeId) -> bool {
+        if self.world.servers[&id].running.is_none() || !self.world.can_spare(id) {
+            return false;
+        }
+        self.world.stop(id, false, false);
+        self.world.wipe(id);
+        self.world.start(id);
+        self.world.replace_disk(id);
+        true
+    }
+
+    fn soon(&mut self, at_least_us: u64, below_us: u64) -> Time {
+        Time(self.world.now.0 + at_least_us + self.below(below_us - at_least_us))
+    }
+
+    /// Cuts the links between two groups of servers.
+    pub(crate) fn part(&mut self, some: &[NodeId], others: &[NodeId]) {
+        for (a, b) in pairs(some, others) {
+            self.world.network.cut(a, b);
+        }
+    }
+
+    fn join(&mut self, some: &[NodeId], others: &[NodeId]) {
+        for (a, b) in pairs(some, others) {
+            self.world.network.uncut(a, b);
+        }
+    }
+}
+
+fn pairs(some: &[NodeId], others: &[NodeId]) -> Vec<(Place, Place)> {
+    let there = some.iter().flat_map(|a| others.iter().map(|b| (Place::Server(*a), Place::Server(*b))));
+    there.flat_map(|(a, b)| [(a, b), (b, a)]).collect()
+}

@@ -1,0 +1,101 @@
+//! The wall clocks of the servers, from which stamps and the ends of reservations come (L4). They
+//! differ, drift, and are set forward and back. One of them may be wrong by years, and so may all
+//! clocks of one cluster.
+
+use crate::base::config::Roster;
+use crate::base::config::rules::Feature;
+use crate::base::types::{NodeId, ShardId, Time};
+use crate::shard::Input;
+use crate::sim::chaos::Run;
+use crate::sim::workload::SplitMix64;
+use crate::sim::world::World;
+use crate::sim::world::clock::Clock;
+
+/// A right clock shows this when a run begins: 2027-01-01, in microseconds since 1970.
+pub(crate) const EPOCH_US: u64 = 1_798_761_600_000_000;
+const YEAR_US: u64 = 365 * 24 * 3600 * 1_000_000;
+pub(crate) const YEAR_NANOS: u64 = YEAR_US * 1000;
+
+/// How wrong the wall clocks of a run are.
+#[derive(Clone, Default, Debug)]
+pub struct WallFaults {
+    /// The clocks begin up to this far apart.
+    spread_us: u64,
+    /// A clock is set, or changes its speed; per thousand steps.
+    changes: u64,
+    /// The server whose clock is sometimes wrong by years.
+    stray: Option<NodeId>,
+    /// The cluster whose clocks are all years ahead.
+    ahead: Option<ShardId>,
+}
+
+impl WallFaults {
+    pub(crate) fn draw(rng: &mut SplitMix64, roster: Roster) -> WallFaults {
+        let servers: Vec<NodeId> = roster.servers().collect();
+        let [stray, other] = [0; 2].map(|_| servers[rng.below(servers.len() as u64) as usize]);
+        WallFaults {
+            spread_us: [0, 1_000, 50_000, 3_000_000][rng.below(4) as usize],
+            changes: if rng.one_in(2) { rng.below(60) } else { 0 },
+            stray: rng.one_in(2).then_some(stray),
+            ahead: rng.one_in(4).then_some(roster.shard_of(other)),
+        }
+    }
+}
+
+impl World {
+    /// Sets the wall clock of a server this far ahead of the true time. A server has none before,
+    /// and named accounts need those of a majority.
+    pub fn set_wall_clock(&mut self, id: NodeId, ahead_us: i64) {
+        self.server(id).wall_clock = Some(Clock::new(Time(EPOCH_US.saturating_add_signed(ahead_us))));
+    }
+
+    /// What the wall clock of a server shows, in nanoseconds since 1970.
+    pub(crate) fn wall_time(&self, id: NodeId) -> Option<u64> {
+        self.servers[&id].wall_clock.map(|clock| clock.local(self.now).0 * 1000)
+    }
+
+    /// The reading for the turn of a server, unless its release takes none.
+    pub(crate) fn read_wall_clock(&mut self, id: NodeId) -> Option<Input> {
+        let wall =
+            self.wall_time(id).filter(|_| Feature::NamedAccounts.is_in(self.servers[&id].highest_level))?;
+        self.checker.wall_clock_shows(id, self.now, wall);
+        Some(Input::WallTime(wall))
+    }
+}
+
+impl Run {
+    pub(crate) fn set_wall_clocks(&mut self) {
+        self.world.options.roster().servers().for_each(|id| self.reset_wall_clock(id));
+    }
+
+    /// Gives a clock its usual error. That of the stray server is often wrong by years on top.
+    fn reset_wall_clock(&mut self, id: NodeId) {
+        let WallFaults { spread_us, stray, ahead, .. } = self.plan.wall_faults;
+        let is_ahead = ahead == Some(self.world.options.roster().shard_of(id));
+        let own_years = if stray == Some(id) { [-30, 0, 3, 60][self.below(4) as usize] } else { 0 };
+        let years = own_years + if is_ahead { 20 } else { 0 };
+        let ahead_us = years * YEAR_US as i64 + self.below(spread_us + 1) as i64;
+        self.world.note(|| format!("the wall clock of {id} is {ahead_us} µs ahead"));
+        self.world.set_wall_clock(id, ahead_us);
+    }
+
+    pub(crate) fn harm_wall_clocks(&mut self) {
+        if let Some(id) = self.plan.wall_faults.stray
+            && self.chance(5)
+        {
+            self.reset_wall_clock(id);
+        }
+        if !self.chance(self.plan.wall_faults.changes) {
+            return;
+        }
+        let (id, now) = (self.any_server(), self.world.now);
+        let by_us = self.below(4_000_000) as i64 - 2_000_000;
+        let rate = [900_000, 1_000_000, 1_000_000, 1_100_000][self.below(4) as usize];
+        self.world
+            .note(|| format!("the wall clock of {id} jumps by {by_us} µs, and runs at {rate} millionths"));
+        if let Some(clock) = &mut self.world.server(id).wall_clock {
+            clock.jump(now, by_us);
+            clock.run_at(now, rate);
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Clients that give ids to their transactions. They submit them again through any coordinator and
+//! look up their outcomes. Sometimes a client uses an id for a second, different one.
+
+use crate::base::types::{AccountId, Session, ShardId, Transfer, TxnId};
+use crate::sim::chaos::Run;
+use crate::two_phase::Op;
+
+/// Clients repeat one of this many latest transfers.
+const RECENT: u64 = 6;
+
+impl Run {
+    pub(crate) fn ask_by_name(&mut self, client: u32) {
+        let sessions = self.world.opened.len() as u64;
+        if sessions == 0 || self.world.rng.one_in(30) {
+            self.world.submit(client, Op::Open);
+            return;
+        }
+        let known = self.named.len() as u64;
+        let recent = known.saturating_sub(1 + self.below(RECENT));
+        let op = match (self.below(100), known) {
+            (0..40, 1..) => self.named[recent as usize].1.clone(),
+            (40..48, 1..) => {
+                let id = self.named[recent as usize].0;
+                self.something_under(id)
+            }
+            (48..60, 1..) => {
+                let id = self.named[recent as usize].0;
+                self.world.submit(client, Op::Lookup(id));
+                return;
+            }
+            _ => {
+                let id = self.new_name();
+                self.something_under(id)
+            }
+        };
+        if let Some(id) = op.id()
+            && !self.named.contains(&(id, op.clone()))
+        {
+            self.named.push((id, op.clone()));
+        }
+        self.world.submit(client, op);
+    }
+
+    /// A transfer with this id, or several.
+    fn something_under(&mut self, id: TxnId) -> Op {
+        if !self.chance(self.plan.swarm.transactions) {
+            return Op::WithClientId { id, transfer: self.some_transfer() };
+        }
+        let count = 2 + self.below(3);
+        let transfers = (0..count).map(|_| self.some_transfer()).collect();
+        Op::Transaction { id: Some(id), transfers }
+    }
+
+    /// An unused id, usually of a session that was opened lately, sometimes of a coordinator's
+    /// session or of one that does not exist.
+    fn new_name(&mut self) -> TxnId {
+        if self.world.rng.one_in(15) {
+            let shard = ShardId(1 + self.below(u64::from(self.world.options.topology.clusters)) as u16);
+            let number = if self.world.rng.one_in(3) { 1 << 40 } else { 1 + self.below(4) };
+            return TxnId { session: Session::new(shard, number), seq: 1 + self.below(RECENT) };
+        }
+        let opened = &self.world.opened;
+        let back = self.world.rng.below(opened.len().min(3) as u64) as usize;
+        let session = opened[opened.len() - 1 - back];
+        let used = self.named.iter().filter(|(id, _)| id.session == session).map(|(id, _)| id.seq);
+        TxnId { session, seq: used.max().unwrap_or(0) + 1 }
+    }
+
+    fn some_transfer(&mut self) -> Transfer {
+        let accounts = self.world.options.topology.accounts;
+        let from = self.any_account();
+        let to = AccountId(1 + (from.0 + self.below(accounts - 1)) % accounts);
+        Transfer { from, to, amount: (self.plan.unit * (1 + self.below(12))) as i64 }
+    }
+}

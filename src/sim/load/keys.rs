@@ -1,0 +1,126 @@
+//! Clients that give keys to their transactions, and ask for them again through any coordinator.
+//! Sometimes a client uses a key for a second, different transaction. Some transfers are pending
+//! first, and some keys are ruled out.
+
+use std::collections::BTreeSet;
+
+use crate::bank::command::{Intent, ShardTime, Ttl};
+use crate::bank::numbered::transaction;
+use crate::base::types::{AccountId, KeyText, Transfer, Transfers};
+use crate::sim::chaos::Run;
+use crate::two_phase::Op;
+
+/// Clients repeat one of this many latest transactions.
+const RECENT: u64 = 5;
+
+/// A transaction with a key, and the time of its shard when a client first asked for it.
+pub(crate) struct KeyedOp {
+    /// The account to which the key belongs.
+    account: AccountId,
+    key: KeyText,
+    transfers: Transfers,
+    since: ShardTime,
+    /// The clients that have asked for it.
+    clients: BTreeSet<u32>,
+    /// The money of the first transfer is reserved first, for so many milliseconds.
+    ttl_ms: Option<u64>,
+}
+
+/// The operation for transfers whose key belongs to this account.
+fn with_key(account: AccountId, key: KeyText, transfers: Transfers, intent: Intent) -> Op {
+    match account == transaction::payer(&transfers) {
+        true => Op::Keyed { owner: None, key, transfers, intent },
+        false => Op::Keyed { owner: Some(account), key, transfers, intent },
+    }
+}
+
+impl Run {
+    pub(crate) fn ask_by_key(&mut self, client: u32) {
+        if self.world.clients[&client].paused {
+            return;
+        }
+        let known = self.keyed.len() as u64;
+        let recent = known.saturating_sub(1 + self.below(RECENT));
+        let again =
+            (known > 0 && self.below(100) < 70).then(|| self.ask_again(client, recent as usize)).flatten();
+        if let Some(op) = again.or_else(|| self.new_keyed(client)) {
+            self.world.submit(client, op);
+        }
+    }
+
+    /// The same once more, or other transfers with the same key. Returns `None` if the shard may
+    /// have forgotten the key.
+    fn ask_again(&mut self, client: u32, at: usize) -> Option<Op> {
+        let KeyedOp { account, key, transfers, since, clients, ttl_ms } = self.keyed.get_mut(at)?;
+        if self.world.checker.shard_time(*account) >= *since + self.world.options.limits.key_ms {
+            return None;
+        }
+        if clients.insert(client) {
+            // The checker tells the other transfers of a client apart from these.
+            for Transfer { from, to, amount } in transfers.iter() {
+                if !self.used.insert((client, from.0, to.0, *amount)) {
+                    clients.remove(&client);
+                    return None;
+                }
+            }
+        }
+        let (account, key, mut other) = (*account, key.clone(), transfers.to_vec());
+        if self.world.rng.one_in(15) {
+            return Some(Op::on_key(account, key, Intent::Cancel));
+        }
+        if let Some(ttl_ms) = *ttl_ms {
+            return Some(self.go_on(client, key, &other, ttl_ms));
+        }
+        if self.world.rng.one_in(10) {
+            other[0].amount += self.plan.unit as i64 * 13;
+        }
+        Some(with_key(account, key, other.into(), Intent::Pay))
+    }
+
+    /// Reserves money again, spends all or a part of it, or gives it back. The transfers behind
+    /// the first one are made when the money is spent.
+    fn go_on(&mut self, client: u32, key: KeyText, transfers: &[Transfer], ttl_ms: u64) -> Op {
+        let transfer = transfers[0];
+        let part = Transfer { amount: 1 + transfer.amount / 2, ..transfer };
+        let mut is_new = || self.used.insert((client, part.from.0, part.to.0, part.amount));
+        let (intent, transfer) = match self.world.rng.below(100) {
+            0..25 => (Intent::Hold(Ttl(ttl_ms)), transfer),
+            25..40 if part.amount < transfer.amount && is_new() => (Intent::Post, part),
+            25..80 => (Intent::Post, transfer),
+            _ => (Intent::Void, Transfer { to: transfer.from, amount: 0, ..transfer }),
+        };
+        let further = if intent == Intent::Post && !self.world.rng.one_in(8) { &transfers[1..] } else { &[] };
+        with_key(transfer.from, key, [transfer].iter().chain(further).copied().collect(), intent)
+    }
+
+    fn new_keyed(&mut self, client: u32) -> Option<Op> {
+        let count = if self.world.rng.one_in(2) { 1 } else { 2 + self.below(3) };
+        let transfers: Vec<Transfer> = (0..count).map_while(|_| self.new_transfer(client)).collect();
+        if transfers.is_empty() {
+            return None;
+        }
+        let is_pending = self.world.rng.one_in(if transfers.len() == 1 { 2 } else { 4 });
+        let account = match is_pending || self.world.rng.one_in(2) {
+            true => transfers[0].from,
+            false => transaction::payer(&transfers),
+        };
+        let since = self.world.checker.shard_time(account);
+        let key: KeyText = format!("order-{}", self.keyed.len()).into_bytes().into();
+        let transfers: Transfers = transfers.into();
+        let clients = BTreeSet::from([client]);
+        let ttl_ms = is_pending.then(|| 100 + self.below(5_000));
+        self.keyed.push(KeyedOp {
+            account,
+            key: key.clone(),
+            transfers: transfers.clone(),
+            since,
+            clients,
+            ttl_ms,
+        });
+        Some(match ttl_ms {
+            _ if self.world.rng.one_in(15) => Op::on_key(account, key, Intent::Cancel),
+            Some(ttl_ms) => with_key(account, key, [transfers[0]].into(), Intent::Hold(Ttl(ttl_ms))),
+            None => with_key(account, key, transfers, Intent::Pay),
+        })
+    }
+}

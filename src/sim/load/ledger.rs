@@ -1,0 +1,275 @@
+//! Clients of named accounts. They use few accounts in two currencies, so their requests meet, and
+//! they repeat, reuse and cancel keys through any coordinator.
+
+use std::time::Duration;
+
+use crate::base::config::rules::Feature;
+use crate::ledger::{Account, Amount, Direction, Kind, Limit, NamedTransfer, Request, State};
+use crate::sim::chaos::Run;
+use crate::sim::serializability::ledger::reversal_of;
+use crate::two_phase::Op;
+
+/// Clients often come back to one of this many latest requests.
+const RECENT: u64 = 6;
+
+/// What the clients of named accounts have done so far.
+#[derive(Default)]
+pub(crate) struct LedgerLoad {
+    /// The number in the name of each holder. A holder whose account is closed gets another one.
+    holders: Vec<u64>,
+    names: u64,
+    keys: u64,
+    /// Each submission has its number as its memo.
+    pub submissions: u64,
+    /// The requests that may be repeated, and the reservations among them; the latest last.
+    requests: Vec<Request>,
+    holds: Vec<Request>,
+}
+
+impl LedgerLoad {
+    /// One of a few references, which many transactions share.
+    pub(crate) fn reference(&self) -> &'static str {
+        ["even", "odd"][self.submissions as usize % 2]
+    }
+}
+
+fn account(holder: u64, currency: &str) -> Account {
+    format!("h{holder}/{currency}").parse().expect("a valid name")
+}
+
+impl Run {
+    pub(crate) fn ask_ledger(&mut self, client: u32) {
+        let currency = if self.world.rng.one_in(5) { "USD" } else { "EUR" };
+        let account = self.any_named(currency);
+        if self.chance(self.plan.swarm.queries) {
+            return self.ask_query(client, account);
+        }
+        let is_open = self.world.checker.named_account(&account).is_some();
+        let request = match self.below(100) {
+            0..75 if !is_open => Request::open(&account, self.any_limit()),
+            share @ 0..25 => {
+                self.world.submit(client, Op::Account(if share < 3 { account.world() } else { account }));
+                return;
+            }
+            25..42 => match self.come_back() {
+                Some(request) => return self.submit_request(client, request),
+                None => return,
+            },
+            42..52 => self.change(&account),
+            52..60 => match self.end_reservation() {
+                Some(request) => request,
+                None => return,
+            },
+            _ => self.payment(&account),
+        };
+        self.ledger.requests.push(request.clone());
+        // Sometimes the key is ruled out before its first use.
+        let cancel = request.key.as_ref().filter(|_| self.world.rng.one_in(25));
+        let cancel = cancel.map(|key| Request::cancel(key, &request.account));
+        self.submit_request(client, cancel.unwrap_or(request));
+    }
+
+    fn submit_request(&mut self, client: u32, mut request: Request) {
+        // Older rules refuse a reference, after a wait that would leave little time for other work.
+        let interval = if Feature::Searches.is_in(self.world.checker.lowest_level()) { 3 } else { 61 };
+        if (self.ledger.submissions + 1).is_multiple_of(interval) {
+            request = request.reference(self.ledger.reference());
+        }
+        if self.is_replay_due(&request) {
+            request = request.replayed();
+        }
+        if request.check().is_ok() {
+            let op = self.labelled(request);
+            self.world.submit(client, op);
+        }
+    }
+
+    /// Whether the next submission comes as if from an import (L9). Those of a `POST` follow its
+    /// `HOLD`, as they do in a journal.
+    fn is_replay_due(&self, request: &Request) -> bool {
+        let is_its_hold = |other: &Request| {
+            matches!(other.kind, Kind::Hold { .. })
+                && (&other.account, &other.key) == (&request.account, &request.key)
+        };
+        let checker = &self.world.checker;
+        Feature::Replays.is_in(checker.lowest_level())
+            && match request.kind {
+                Kind::Transfer | Kind::Hold { .. } => self.ledger.submissions.is_multiple_of(13),
+                Kind::Post => {
+                    self.ledger.submissions.is_multiple_of(2)
+                        && checker.events.iter().any(|event| is_its_hold(&event.request))
+                }
+                _ => false,
+            }
+    }
+
+    /// The next submission of a request.
+    pub(crate) fn labelled(&mut self, request: Request) -> Op {
+        self.ledger.submissions += 1;
+        Op::ledger(request.memo(&self.ledger.submissions.to_string()))
+    }
+
+    /// One of the requests so far, which may have been refused.
+    pub(crate) fn earlier_request(&mut self) -> Option<Request> {
+        self.earlier(|load| &load.requests)
+    }
+
+    /// One of the requests that have taken effect, if it has a key. A `VOID` no longer counts once
+    /// a replayed `POST` has replaced it (L9).
+    pub(crate) fn applied_request(&mut self) -> Option<Request> {
+        let place = self.below(self.world.checker.events.len() as u64) as usize;
+        let events = &self.world.checker.events;
+        let request = self.world.submitted(&events[place].request.memo)?;
+        let is_its_post = |other: &Request| {
+            (other.kind, &other.account, &other.key) == (Kind::Post, &request.account, &request.key)
+        };
+        let is_replaced =
+            request.kind == Kind::Void && events.iter().any(|event| is_its_post(&event.request));
+        (request.key.is_some() && !is_replaced).then_some(request)
+    }
+
+    /// An account of one of the holders, who are spread evenly over the shards.
+    pub(crate) fn any_named(&mut self, currency: &str) -> Account {
+        while (self.ledger.holders.len() as u64) < self.plan.holders {
+            let holder = self.new_holder(self.ledger.holders.len());
+            self.ledger.holders.push(holder);
+        }
+        let place = self.below(self.plan.holders) as usize;
+        let info = self.world.checker.named_account(&account(self.ledger.holders[place], currency));
+        if info.is_some_and(|info| info.state == State::Closed) && self.world.rng.one_in(4) {
+            self.ledger.holders[place] = self.new_holder(place);
+        }
+        account(self.ledger.holders[place], currency)
+    }
+
+    fn new_holder(&mut self, place: usize) -> u64 {
+        let map = self.plan.final_map();
+        let home = map.owners().nth(place % map.owners().count());
+        loop {
+            self.ledger.names += 1;
+            if account(self.ledger.names, "EUR").home_in(&map) == home {
+                return self.ledger.names;
+            }
+        }
+    }
+
+    fn any_amount(&mut self) -> Amount {
+        match self.plan.has_huge_amounts && self.world.rng.one_in(4) {
+            true => Amount(Amount::MAX.0 / (1 + self.below(3)) - self.below(20)),
+            false => Amount(1 + self.below(20)),
+        }
+    }
+
+    fn any_limit(&mut self) -> Limit {
+        match self.below(8) {
+            0 => Limit::NONE,
+            1..4 => Limit::of(self.any_amount()),
+            _ => Limit::ZERO,
+        }
+    }
+
+    fn new_key(&mut self) -> String {
+        self.ledger.keys += 1;
+        format!("k{}", self.ledger.keys)
+    }
+
+    /// One of the latest requests of a list, or sometimes any of them.
+    fn earlier(&mut self, list: fn(&LedgerLoad) -> &[Request]) -> Option<Request> {
+        let reach = if self.world.rng.one_in(2) { RECENT } else { RECENT + list(&self.ledger).len() as u64 };
+        let back = self.below(reach) as usize;
+        let list = list(&self.ledger);
+        list.get(list.len().saturating_sub(1 + back)).cloned()
+    }
+
+    /// Repeats a request, cancels its key, uses that key for something else, or reverses a payment.
+    fn come_back(&mut self) -> Option<Request> {
+        let earlier = self.earlier_request()?;
+        let account = &earlier.account;
+        Some(match (self.below(10), &earlier.key) {
+            (0, Some(key)) => Request::cancel(key, account),
+            (1, Some(key)) => Request::deposit(key, account, self.any_amount()),
+            // The same key of another account is another key.
+            (2, Some(key)) => Request::withdraw(key, &self.any_named(account.currency()), self.any_amount()),
+            (3 | 4, _) => self.reversal().unwrap_or(earlier),
+            _ => earlier,
+        })
+    }
+
+    /// The reversal of one of the latest payments that have taken effect.
+    fn reversal(&mut self) -> Option<Request> {
+        if !Feature::Labels.is_in(self.world.checker.lowest_level()) {
+            return None;
+        }
+        let back = self.below(RECENT) as usize;
+        let payments = self.world.checker.events.iter().rev().filter(|event| event.request.kind.pays());
+        // Pipelines have accounts of their own, whose balances they predict.
+        let is_own =
+            |request: &Request| self.ledger.requests.iter().any(|own| own.account == request.account);
+        let event = payments.filter(|event| is_own(&event.request)).take(1 + back).last()?;
+        let (reversal, _) = reversal_of(event.stamp, &self.world.submitted(&event.request.memo)?)?;
+        Some(reversal)
+    }
+
+    /// Changes what an account allows, or works towards closing it.
+    fn change(&mut self, account: &Account) -> Request {
+        let info = self.world.checker.named_account(account);
+        let is_frozen = info.as_ref().is_some_and(|info| info.state != State::Open);
+        let balance = info.and_then(|info| u64::try_from(info.balance).ok()).unwrap_or_default();
+        let request = match self.below(20) {
+            0..14 if is_frozen => Request::unfreeze(account),
+            0..6 => Request::freeze(account, Direction::ALL[self.below(3) as usize]),
+            6..15 => Request::limit(account, self.any_limit()),
+            15 => return Request::open(account, self.any_limit()),
+            16..18 if balance > 0 => return Request::withdraw(&self.new_key(), account, Amount(balance)),
+            _ => Request::close(account),
+        };
+        if self.world.rng.one_in(2) { request.key(&self.new_key()) } else { request }
+    }
+
+    /// A transfer between this account and another one, which may be `world`.
+    fn transfer_of(&mut self, account: &Account) -> NamedTransfer {
+        let (other, amount) = (self.any_named(account.currency()), self.any_amount());
+        match self.below(10) {
+            0 => NamedTransfer::new(account, &account.world(), amount),
+            3.. if other != *account => NamedTransfer::new(account, &other, amount),
+            _ => NamedTransfer::new(&account.world(), account, amount),
+        }
+    }
+
+    /// Sometimes adds transfers, in which accounts pass money on or exchange it, and force.
+    fn extend(&mut self, mut request: Request) -> Request {
+        while request.transfers.len() < 4 && self.world.rng.one_in(4) {
+            let last = request.transfers[request.transfers.len() - 1].to.clone();
+            let payer =
+                if last.is_world() || self.world.rng.one_in(3) { self.any_named("USD") } else { last };
+            request.transfers.push(self.transfer_of(&payer));
+        }
+        if self.world.rng.one_in(12) { request.force() } else { request }
+    }
+
+    /// Moves money, or reserves it for a short time.
+    fn payment(&mut self, account: &Account) -> Request {
+        let (NamedTransfer { from, to, amount }, key) = (self.transfer_of(account), self.new_key());
+        if !self.world.rng.one_in(5) {
+            return self.extend(Request::transfer(&key, &from, &to, amount));
+        }
+        let ttl = Duration::from_secs([1, 1, 2, 3600][self.below(4) as usize]);
+        let hold = Request::hold(&key, &from, &to, amount, ttl);
+        self.ledger.holds.push(hold.clone());
+        hold
+    }
+
+    /// Voids a reservation, or posts all of it, a part, or too much.
+    fn end_reservation(&mut self) -> Option<Request> {
+        let hold = self.earlier(|load| &load.holds)?;
+        let (key, NamedTransfer { amount: Amount(held), .. }) = (hold.key.as_ref()?, &hold.transfers[0]);
+        let amount = match self.below(10) {
+            0..3 => return Some(Request::void(key, &hold.account)),
+            3..6 => 1 + held / 2,
+            6 => held + 1,
+            _ => *held,
+        };
+        let transfer = NamedTransfer { amount: Amount(amount), ..hold.transfers[0].clone() };
+        Some(self.extend(Request::single(Kind::Post, transfer).key(key)))
+    }
+}

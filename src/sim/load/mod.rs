@@ -1,0 +1,12 @@
+//! The clients of a run that have coordinators of their own, and the operator who splits shards.
+//!
+//! Numbered accounts get transactions with [`client_ids`] and with [`keys`]. Named accounts get
+//! those of [`ledger`] and of [`pipelines`], and the questions of [`readers`] and [`hold_lists`].
+
+pub(crate) mod client_ids;
+pub(crate) mod hold_lists;
+pub(crate) mod keys;
+pub(crate) mod ledger;
+pub(crate) mod pipelines;
+pub(crate) mod readers;
+pub(crate) mod splits;

@@ -1,0 +1,269 @@
+//! Clients that ask about the past of named accounts, and a consumer that follows the stream
+//! through one coordinator after the other. At the end of a run, all of them must get answers.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::base::types::{NodeId, Reason, ShardId, Time};
+use crate::ledger::{
+    Account, Filter, ListCursor, Query, Reading, Request, Selection, Stamp, Subject, Unread,
+};
+use crate::sim::chaos::{REST_LIMIT_US, Run};
+use crate::sim::coverage::Seen;
+use crate::sim::faults::wall_clocks::YEAR_NANOS;
+use crate::sim::world::World;
+use crate::two_phase::{Op, Outcome};
+
+/// The number of old requests that are repeated at the end of a run.
+const LAST_REPETITIONS: usize = 4;
+
+/// A question with its coordinator and its tag.
+pub(crate) type Ticket = (u32, u64);
+
+/// The readers that ask again after an answer.
+#[derive(Default)]
+pub(crate) struct Readers {
+    /// The consumer's open question, and the last stamp that it has seen.
+    consumer: Option<Ticket>,
+    cursor: Option<Stamp>,
+    /// The open question of a reader who pages through a statement or through all accounts.
+    pager: Option<Ticket>,
+}
+
+/// The question for the page behind this one.
+fn next_page(query: &Query, reading: &Reading) -> Option<Query> {
+    match (query, reading) {
+        (Query::Statement { account, selection }, Reading::Page(page)) => {
+            let last = page.entries.last().filter(|_| page.entries.len() == selection.count)?.stamp;
+            let rest =
+                if selection.is_reversed { selection.to(last.previous()) } else { selection.after(last) };
+            Some(Query::Statement { account: account.clone(), selection: rest })
+        }
+        (_, Reading::Accounts { at, next, .. }) => Some(Query::Accounts { first: (*next)?, at: Some(*at) }),
+        _ => None,
+    }
+}
+
+impl World {
+    /// Checks and counts the answer to a question.
+    pub(crate) fn check_reading(&mut self, query: &Query, outcome: &Outcome) {
+        let answer = match outcome {
+            Outcome::Read(answer) if matches!(**answer, Ok(Reading::List(_))) => return,
+            Outcome::Read(answer) => answer.as_ref(),
+            Outcome::Unsupported => return,
+            other => panic!("J4: {other:?} is no answer to {query:?}"),
+        };
+        answer.iter().for_each(|reading| self.checker.told_reading(query, reading));
+        let is_before_cut =
+            query.at().zip(self.checker.map().cuts().last()).is_some_and(|(at, cut)| at.nanos() < cut.nanos);
+        self.coverage.see_if(is_before_cut && answer.is_ok(), Seen::ReadBeforeCut);
+        self.coverage.see(match (query, answer) {
+            (_, Ok(Reading::Page(page))) if page.entries.is_empty() => return,
+            (Query::Statement { .. }, Ok(_)) => Seen::StatementRead,
+            (Query::Lookup { .. }, Ok(_)) => Seen::KeyLookedUp,
+            (Query::Stream { .. }, Ok(_)) => Seen::StreamRead,
+            (Query::Search(..), Ok(_)) => Seen::Searched,
+            (Query::Balances { .. }, Ok(_)) => Seen::BalancesRead,
+            (Query::Books, Ok(_)) => Seen::BooksRead,
+            (Query::Accounts { .. }, Ok(_)) => Seen::AccountsListed,
+            (_, Err(Unread::Future)) => Seen::UnreadFuture,
+            (_, Err(Unread::NoMajority(_))) => Seen::UnreadNoMajority,
+            (_, Err(Unread::Unsettled(_))) => Seen::UnreadUnsettled,
+            (_, Err(Unread::Incomplete(_))) => Seen::UnreadIncomplete,
+            (_, Err(_)) => return,
+        });
+    }
+
+    /// Sometimes lets a client ask about an account as soon as its payment is acknowledged. The
+    /// shards may not have the outcome yet.
+    pub(crate) fn read_back(&mut self, client: u32, request: &Request) {
+        let Some(last) = request.transfers.last().filter(|_| self.reads_back && self.rng.one_in(3)) else {
+            return;
+        };
+        let account = if self.rng.one_in(2) { last.from.clone() } else { last.to.clone() };
+        let query = match account.is_world() || self.rng.one_in(2) {
+            true => Query::Balances { accounts: vec![account], at: None },
+            false => Query::Statement { account, selection: Selection::ALL.reversed().count(3) },
+        };
+        self.submit_query(client, query);
+    }
+
+    pub(crate) fn submit_query(&mut self, client: u32, query: Query) -> Ticket {
+        (client, self.submit(client, Op::Query(Arc::new(query))))
+    }
+
+    /// Whether the coordinator of a question is at work on it.
+    pub(crate) fn is_open(&self, (client, tag): Ticket) -> bool {
+        self.clients.get(&client).is_some_and(|client| !client.paused && !client.asked[&tag].is_answered())
+    }
+
+    pub(crate) fn reading(&self, (client, tag): Ticket) -> Option<(&Query, &Reading)> {
+        let asked = &self.clients.get(&client)?.asked[&tag];
+        let (Op::Query(query), Outcome::Read(answer)) = (&asked.op, asked.outcomes.last()?) else {
+            return None;
+        };
+        Some((query, answer.as_ref().as_ref().ok()?))
+    }
+}
+
+impl Run {
+    /// Asks a question of any kind, about this account if it needs one.
+    pub(crate) fn ask_query(&mut self, client: u32, account: Account) {
+        let query = match self.below(20) {
+            0..6 => Query::Statement { account, selection: self.any_selection() },
+            6 => Subject::Reference { text: self.ledger.reference().into(), selection: self.any_selection() }
+                .into(),
+            7..10 => Query::Stream { selection: self.any_selection(), wait_ms: 0 },
+            10 => Subject::Books(Filter { at: self.perhaps_stamp(), ..Filter::default() }).into(),
+            11..15 => {
+                let others = (0..self.below(3)).map(|_| self.any_named(account.currency()));
+                let mut accounts: Vec<Account> = others.collect();
+                accounts.push(if self.world.rng.one_in(5) { account.world() } else { account });
+                Query::Balances { accounts, at: self.perhaps_stamp() }
+            }
+            15..18 => {
+                let Some(request) = self.earlier_request() else { return };
+                let Some(key) = request.key else { return };
+                Query::Lookup { account: request.account, key: key.into() }
+            }
+            18 => Query::Books,
+            _ => Query::Accounts { first: ListCursor::FIRST, at: self.perhaps_stamp() },
+        };
+        let has_pages = matches!(query, Query::Statement { .. } | Query::Accounts { .. });
+        let ticket = self.world.submit_query(client, query);
+        self.readers.pager = self.readers.pager.or(has_pages.then_some(ticket));
+    }
+
+    /// In half of the cases, a stamp at or near that of an event or a cut, or one near a clock.
+    fn perhaps_stamp(&mut self) -> Option<Stamp> {
+        let count = self.world.checker.events.len() as u64;
+        if count == 0 || self.world.rng.one_in(2) {
+            return None;
+        }
+        if let Some(cut) = self.world.checker.map().cuts().last().copied()
+            && self.world.rng.one_in(4)
+        {
+            return Some(Stamp::new(cut.nanos - 1 + self.below(3), ShardId(self.below(6) as u16)));
+        }
+        let back = if self.world.rng.one_in(2) { self.below(count.min(4)) } else { self.below(count) };
+        let (stamp, server) =
+            (self.world.checker.events[(count - 1 - back) as usize].stamp, self.any_server());
+        Some(match self.below(12) {
+            0 => stamp.previous(),
+            1 => stamp.next(),
+            2 => Stamp::new(stamp.nanos(), ShardId(0)),
+            3 => Stamp::last_of(stamp.nanos() + self.below(50_000_000)),
+            4 | 5 => Stamp::last_of(self.world.wall_time(server)? - self.below(50_000_000)),
+            6 => Stamp::last_of(stamp.nanos() + YEAR_NANOS),
+            _ => stamp,
+        })
+    }
+
+    fn any_selection(&mut self) -> Selection {
+        let (one, other) = (self.perhaps_stamp(), self.perhaps_stamp());
+        let (from, to) = if one.zip(other).is_some_and(|(a, b)| a > b) { (other, one) } else { (one, other) };
+        let count = if self.world.rng.one_in(4) { usize::MAX } else { self.below(8) as usize };
+        let all = Selection::ALL.from(from.unwrap_or(Stamp::ZERO)).to(to.unwrap_or(Stamp::MAX)).count(count);
+        if self.world.rng.one_in(2) { all.reversed() } else { all }
+    }
+
+    /// Lets the consumer and the reader of pages ask their next questions, of any coordinator.
+    pub(crate) fn go_on_reading(&mut self) {
+        if self.plan.swarm.queries == 0 || !self.chance(self.plan.swarm.queries) {
+            return;
+        }
+        let Some(client) = self.any_client().filter(|id| !self.world.clients[id].paused) else { return };
+        if let Some(ticket) = self.readers.pager.take_if(|ticket| !self.world.is_open(*ticket)) {
+            let next = self.world.reading(ticket).and_then(|(query, reading)| next_page(query, reading));
+            self.readers.pager = next.map(|query| self.world.submit_query(client, query));
+        }
+        if self.readers.consumer.is_some_and(|ticket| self.world.is_open(ticket)) {
+            return;
+        }
+        if let Some(ticket) = self.readers.consumer
+            && let Some((_, Reading::Page(page))) = self.world.reading(ticket)
+            && let Some(last) = page.entries.last()
+        {
+            self.readers.cursor = Some(last.stamp);
+            self.world.coverage.see_if(ticket.0 != client, Seen::ConsumerMoved);
+        }
+        let selection = self.unconsumed().count(1 + self.below(20) as usize);
+        let query = Query::Stream { selection, wait_ms: self.below(1_000) };
+        self.readers.consumer = Some(self.world.submit_query(client, query));
+    }
+
+    fn unconsumed(&self) -> Selection {
+        self.readers.cursor.map_or(Selection::ALL, |last| Selection::ALL.after(last))
+    }
+
+    /// Checks that every server gets its whole journal and a sufficient index (J2), and that the
+    /// bank then finds old keys and answers questions.
+    pub(crate) fn finish_journals(&mut self) {
+        let roster = self.world.options.roster();
+        if self.world.checker.events.is_empty() {
+            return;
+        }
+        let whole: Vec<ShardId> = roster.shards().filter(|shard| self.world.has_every_part(*shard)).collect();
+        let servers = whole.iter().flat_map(|shard| roster.servers_of(*shard));
+        let servers: Vec<NodeId> = servers.filter(|id| self.world.servers[id].is_up()).collect();
+        // A keeper looks for damage in one file a second.
+        let files = servers.iter().map(|id| self.world.journal_files(*id)).max().unwrap_or_default();
+        let end = Time(self.world.now.0 + REST_LIMIT_US + 2 * files * 1_000_000);
+        while let Some(work) = servers.iter().find_map(|id| self.world.unfinished_journal(*id)) {
+            assert!(self.world.now < end, "long after healing: {work}");
+            self.calm(250_000);
+        }
+        servers.iter().for_each(|id| self.world.check_seals(*id));
+        // A shard whose cluster has an old server takes no questions.
+        if whole.len() == roster.shards().count() && self.world.checker.has_named_accounts_everywhere() {
+            self.read_everything();
+        }
+    }
+
+    fn read_everything(&mut self) {
+        let Some(client) = self.any_client() else { return };
+        for _ in 0..LAST_REPETITIONS {
+            let Some(request) = self.applied_request() else { continue };
+            self.insist("J3", client, |run| run.labelled(request.clone()));
+        }
+        let accounts = self.world.checker.named_accounts().into_keys().map(|(_, account)| account);
+        let accounts: BTreeSet<Account> = accounts.filter(|account| !account.is_world()).collect();
+        let statements =
+            accounts.into_iter().map(|account| Query::Statement { account, selection: Selection::ALL });
+        let stream = Query::Stream { selection: self.unconsumed(), wait_ms: 0 };
+        for query in statements.chain([Query::Books, stream]).map(Arc::new) {
+            self.insist("J4", client, |_| Op::Query(query.clone()));
+        }
+        self.check_idle(client);
+    }
+
+    /// Checks that a consumer who has read everything makes no shard write (J4).
+    fn check_idle(&mut self, client: u32) {
+        let counts = |run: &Run| (run.world.checker.events.len(), run.world.checker.raises);
+        let last = self.world.checker.events.iter().map(|event| event.stamp).max().unwrap_or(Stamp::ZERO);
+        let query = Arc::new(Query::Stream { selection: Selection::ALL.after(last), wait_ms: 100 });
+        let (events, _) = counts(self);
+        // The first question brings all shards to one time.
+        self.insist("J4", client, |_| Op::Query(query.clone()));
+        let (_, raises) = counts(self);
+        self.insist("J4", client, |_| Op::Query(query.clone()));
+        let is_idle = counts(self).0 == events;
+        assert!(!is_idle || counts(self).1 == raises, "J4: a consumer raises the time of an idle bank");
+    }
+
+    /// Repeats an operation until it succeeds. Its first attempts may come across damage.
+    fn insist(&mut self, rule: &str, client: u32, mut op: impl FnMut(&mut Run) -> Op) {
+        let end = Time(self.world.now.0 + REST_LIMIT_US);
+        loop {
+            let op = op(self);
+            match self.ask_and_wait(client, op.clone()).last() {
+                Some(Outcome::Stamped(_)) => return,
+                Some(Outcome::Read(answer)) if answer.is_ok() => return,
+                // The bank may have no session left for this client.
+                Some(Outcome::Aborted(Reason::NoSession)) => return,
+                last => assert!(self.world.now < end, "{rule}: {op:?} gets {last:?} in a healthy world"),
+            }
+            self.calm(200_000);
+        }
+    }
+}

@@ -1,0 +1,282 @@
+//! An operator who splits shards while faults strike. It decides like `bank split`, but from the
+//! states of any servers, however old, and its orders may arrive again much later.
+
+use std::collections::BTreeMap;
+
+use crate::bank::command::SplitStep;
+use crate::bank::named::SplitStatus;
+use crate::bank::named::split_plan::{self, Next};
+use crate::base::config::rules::{Feature, LEVEL_OF_0_4};
+use crate::base::config::{BucketMap, Cut};
+use crate::base::types::{NodeId, Reason, ShardId, Time};
+use crate::ledger::{Account, Limit, Request};
+use crate::shard::Input;
+use crate::sim::chaos::{REST_LIMIT_US, Run};
+use crate::sim::coverage::Seen;
+use crate::sim::faults::wall_clocks::WallFaults;
+use crate::sim::plan::Plan;
+use crate::sim::workload::SplitMix64;
+use crate::sim::world::World;
+use crate::sim::world::network::Place;
+use crate::two_phase::{Op, Outcome};
+
+/// With this value, no seed splits that was in `data/seeds.txt` or in a test before shards could.
+const SALT: u64 = 0x2_f688_4900_0000;
+const MAX_CLUSTERS: u16 = 5;
+/// Clients work for so many steps during a split in the healed world, and after the last one.
+const STEPS_WITH_LOAD: u64 = 40;
+
+/// One split of a run.
+#[derive(Clone, Copy, Debug)]
+pub struct PlannedSplit {
+    parent: ShardId,
+    child: ShardId,
+    /// It begins at this time, or when the one before it has ended.
+    start: Time,
+    /// How often the operator acts, per thousand steps.
+    pace: u64,
+}
+
+#[derive(Default)]
+pub(crate) struct Operator {
+    /// The number of splits that it has seen end.
+    finished: usize,
+    statuses: BTreeMap<ShardId, SplitStatus>,
+    /// The different orders that it has given.
+    orders: Vec<(ShardId, SplitStep)>,
+    /// The number of cuts that have had their chance of a fault.
+    harmed_cuts: usize,
+}
+
+impl Plan {
+    /// Adds clusters to two in five banks with named accounts. The other runs stay as they are.
+    pub(crate) fn choose_splits(&mut self) {
+        let rng = &mut SplitMix64::new(self.options.seed ^ SALT);
+        if rng.below(5) >= 2 || self.swarm.ledger == 0 {
+            return;
+        }
+        let founders = self.options.topology.clusters;
+        self.options.added_clusters = (1 + rng.below(3) as u16).min(MAX_CLUSTERS - founders);
+        let roster = self.options.roster();
+        let mut start = Time(rng.below(self.chaos_us / 2));
+        for child in roster.shards().skip(founders.into()) {
+            let back = if rng.one_in(3) { 0 } else { rng.below(child.index() as u64) as u16 };
+            let pace = [100, 300, 1000][rng.below(3) as usize];
+            start.0 += rng.below(1_000_000);
+            self.splits.push(PlannedSplit { parent: ShardId(child.0 - 1 - back), child, start, pace });
+            self.chaos_us += 1_000_000;
+            if rng.one_in(3) {
+                self.options.provisional.extend(roster.servers_of(child));
+            }
+        }
+        // Only witnesses compare digests when they start. A server needs that to continue a journal
+        // which was confirmed between the regular comparisons, as at a cut.
+        self.options.releases = self.options.releases.clone().with_witnesses();
+        self.holders = self.holders.max(roster.clusters().into());
+        self.wall_faults = WallFaults::draw(rng, roster);
+        // A split needs each cluster at some time.
+        if !rng.one_in(4) {
+            self.swarm.mend = self.swarm.mend.max(50);
+        }
+        if !rng.one_in(4) {
+            self.options.releases = self.options.releases.clone().with_old_level(LEVEL_OF_0_4);
+        }
+    }
+
+    /// The owners of the buckets after all splits.
+    pub(crate) fn final_map(&self) -> BucketMap {
+        let mut map = self.options.topology.placement().founding_map();
+        for (nanos, &PlannedSplit { parent, child, .. }) in (0..).zip(&self.splits) {
+            map.learn(&[Cut { nanos, parent, child, buckets: map.buckets(parent).upper_half() }]);
+        }
+        map
+    }
+}
+
+impl World {
+    /// Asks the servers of a shard to propose a step of a split.
+    pub fn order_split(&mut self, shard: ShardId, step: SplitStep) {
+        self.note(|| format!("{shard} gets the order: {step}"));
+        for id in self.options.roster().servers_of(shard) {
+            if self.servers[&id].is_up() {
+                self.push(id, Input::Split(step));
+            }
+        }
+    }
+
+    /// What a split needs next, after everything that was decided.
+    fn true_next(&self, PlannedSplit { parent, child, .. }: PlannedSplit) -> Next {
+        let statuses: Vec<_> = (1..=child.0).map(|shard| self.checker.split_status(ShardId(shard))).collect();
+        split_plan::next(&statuses, parent, 0).unwrap_or_else(|e| panic!("G1: {parent} cannot split: {e}"))
+    }
+}
+
+impl Run {
+    /// The next split, unless the bank has older rules.
+    fn pending_split(&self) -> Option<PlannedSplit> {
+        let split = self.plan.splits.get(self.operator.finished).copied();
+        split.filter(|_| Feature::Splits.is_in(self.world.checker.lowest_level()))
+    }
+
+    pub(crate) fn go_on_splitting(&mut self) {
+        if !self.operator.orders.is_empty() && self.chance(20) {
+            let any = self.below(self.operator.orders.len() as u64) as usize;
+            let (shard, step) = self.operator.orders[any];
+            self.world.order_split(shard, step);
+        }
+        if let Some(split) = self.pending_split()
+            && split.start <= self.world.now
+            && self.chance(split.pace)
+        {
+            self.operate(split);
+        }
+    }
+
+    fn operate(&mut self, split: PlannedSplit) {
+        (1..=split.child.0).for_each(|shard| self.poll_status(ShardId(shard)));
+        let statuses: Vec<SplitStatus> = self.operator.statuses.values().cloned().collect();
+        if statuses.len() <= split.child.index() {
+            return;
+        }
+        let true_next = self.world.true_next(split);
+        match split_plan::next(&statuses, split.parent, self.world.rng.next_u64()) {
+            Ok(Next::Propose(shard, step)) => {
+                if !self.operator.orders.contains(&(shard, step)) {
+                    self.operator.orders.push((shard, step));
+                }
+                self.world.order_split(shard, step);
+            }
+            Ok(Next::Done) => {
+                assert_eq!(true_next, Next::Done, "G4: the operator takes {split:?} for finished");
+                self.operator.finished += 1;
+            }
+            // The true states give no error, so this one comes from a server that lags.
+            Ok(Next::Copying { .. } | Next::Finishing) | Err(_) => {}
+        }
+    }
+
+    /// Asks any server of a shard. Without an answer, the operator keeps the last one.
+    fn poll_status(&mut self, shard: ShardId) {
+        let roster = self.world.options.roster();
+        let id = roster.servers_of(shard).nth(self.below(roster.cluster_size() as u64 + 1) as usize);
+        if let Some(server) = id.map(|id| &self.world.servers[&id])
+            && let Some(running) = &server.running
+            && !server.misreading.is_present()
+        {
+            self.operator.statuses.insert(shard, running.shard.bank().split_status());
+        }
+    }
+
+    /// Often crashes or stalls one side of a cut that was just decided.
+    pub(crate) fn harm_cut(&mut self) {
+        let Some(&Cut { parent, child, .. }) = self.world.checker.map().cuts().get(self.operator.harmed_cuts)
+        else {
+            return;
+        };
+        self.operator.harmed_cuts += 1;
+        let side = if self.world.rng.one_in(2) { parent } else { child };
+        let fault = self.below(6);
+        let length_us = self.below(1_000_000);
+        for id in self.world.options.roster().servers_of(side) {
+            match fault {
+                0 if self.world.servers[&id].leads() => self.world.crash(id),
+                1 if self.world.servers[&id].is_up() => self.world.crash(id),
+                2 => self.world.stall(id, length_us),
+                _ => {}
+            }
+        }
+    }
+
+    /// Checks that the remaining splits end in the healed world, while clients work.
+    pub(crate) fn finish_splits(&mut self) {
+        if self.pending_split().is_none() {
+            return;
+        }
+        while let Some(split) = self.pending_split()
+            && self.finish_split(split)
+        {}
+        (0..STEPS_WITH_LOAD).for_each(|_| self.work_calmly());
+        self.rest();
+    }
+
+    /// Returns false if faults have taken a part of a journal that the split needs.
+    fn finish_split(&mut self, split: PlannedSplit) -> bool {
+        let end = Time(self.world.now.0 + REST_LIMIT_US);
+        let finished = self.operator.finished;
+        let mut steps = 0;
+        while self.operator.finished == finished {
+            if self.world.now >= end {
+                let is_whole =
+                    [split.parent, split.child].into_iter().all(|side| self.world.has_every_part(side));
+                assert!(
+                    !is_whole,
+                    "G1: long after healing, {split:?} is at {:?}",
+                    self.world.true_next(split)
+                );
+                return false;
+            }
+            self.operate(split);
+            if steps < STEPS_WITH_LOAD {
+                self.work_calmly()
+            } else {
+                self.calm(50_000)
+            }
+            steps += 1;
+        }
+        true
+    }
+
+    /// Checks that a new client writes to a child while it reaches no founder, and to the founders
+    /// once they are back (G11).
+    pub(crate) fn write_without_founders(&mut self) {
+        let map = self.world.checker.map().clone();
+        let Some(child) = map.cuts().first().map(|cut| cut.child) else { return };
+        if self.operator.finished == 0 {
+            return;
+        }
+        self.await_calm_network();
+        let client = self.world.add_client();
+        let founders: Vec<NodeId> = self.world.options.topology.roster().servers().collect();
+        for server in &founders {
+            self.world.network.cut(Place::Client(client), Place::Server(*server));
+        }
+        let was_upgraded = Feature::AddedIssuers.is_in(self.world.checker.lowest_level());
+        let is_written = self.open_calmly(client, &map, child, was_upgraded);
+        self.world.coverage.see_if(is_written, Seen::WrittenWithoutFounders);
+        for server in &founders {
+            self.world.network.uncut(Place::Client(client), Place::Server(*server));
+        }
+        self.await_calm_network();
+        self.ask_and_wait(client, Op::Confirm { anew: true });
+        self.open_calmly(client, &map, ShardId(1), true);
+    }
+
+    /// Opens a new account in a shard, and returns whether that has succeeded. With `is_expected`,
+    /// only a fault or a limit of the run may prevent it.
+    fn open_calmly(&mut self, client: u32, map: &BucketMap, shard: ShardId, is_expected: bool) -> bool {
+        let mut names = (0..).map(|n| format!("late{n}/EUR").parse::<Account>().expect("a valid name"));
+        let account = names.find(|name| name.home_in(map) == Some(shard)).expect("the shard has buckets");
+        let crashes = self.world.coverage.count(Seen::Crashed);
+        let op = self.labelled(Request::open(&account, Limit::ZERO));
+        let tag = self.world.submit(client, op);
+        let end = Time(self.world.now.0 + REST_LIMIT_US);
+        while self.world.clients[&client].asked[&tag].outcomes.is_empty() && self.world.now < end {
+            self.calm(10_000);
+        }
+        let outcome = self.world.clients[&client].asked[&tag].outcomes.first();
+        let is_excused = matches!(outcome, Some(Outcome::Aborted(Reason::NoSession | Reason::StorageFull)))
+            || self.world.coverage.count(Seen::Crashed) > crashes
+            || !self.world.has_every_part(shard);
+        let is_open = matches!(outcome, Some(Outcome::Stamped(_)));
+        assert!(
+            is_open || is_excused || !is_expected,
+            "G11: {shard} is healthy, and a write gets {outcome:?}"
+        );
+        is_open
+    }
+
+    fn work_calmly(&mut self) {
+        self.calm(10_000);
+        self.work();
+    }
+}

@@ -1,0 +1,530 @@
+//! The coordinators of the world, with what they were asked to do, what they send, and the answers
+//! that they gave.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use crate::bank::Fingerprint;
+use crate::bank::command::Intent;
+use crate::bank::numbered::transaction;
+use crate::base::types::{AccountId, KeyText, NodeId, Reason, Slot, Time, Transfer, TxnId};
+use crate::ledger::Cause;
+use crate::runner::trace;
+use crate::sim::coverage::Seen;
+use crate::sim::world::clock::Clock;
+use crate::sim::world::network::{Packet, Place};
+use crate::sim::world::text;
+use crate::sim::world::{Options, SPIN_LIMIT, World};
+use crate::two_phase::message::Request;
+use crate::two_phase::{self, Coordinator, Detail, Found, Op, Outcome, PipelineId, PipelineMode};
+
+/// The size of a request without its blocks, roughly.
+const REQUEST_BYTES: usize = 30;
+
+/// A client's operation and its outcomes so far.
+#[derive(Debug)]
+pub struct Asked {
+    pub op: Op,
+    pub pipeline: Option<PipelineId>,
+    /// The decided slot of the account's shard when a read was submitted.
+    since: Slot,
+    /// Whether a transfer with this id had committed when a lookup was submitted, or a payment with
+    /// this key when another copy of it was.
+    committed: bool,
+    /// Whether the bank had all accounts of this operation when it was submitted, and when all
+    /// other copies with its id were.
+    had_accounts: bool,
+    pub outcomes: Vec<Outcome>,
+    /// The moments of submission and of the final answer, in one order for the whole world.
+    pub invoked: u64,
+    pub answered: Option<u64>,
+}
+
+/// An operation on numbered accounts that has a key.
+#[derive(Clone, Copy)]
+pub(crate) struct WithKey<'a> {
+    /// The account to which the key belongs.
+    pub account: AccountId,
+    pub key: &'a KeyText,
+    pub transfers: &'a [Transfer],
+    pub intent: Intent,
+}
+
+impl WithKey<'_> {
+    pub(crate) fn of(op: &Op) -> Option<WithKey<'_>> {
+        let (account, key, transfers, intent) = match op {
+            Op::Keyed { owner: None, key, transfers, intent } => {
+                (transaction::payer(transfers), key, transfers, *intent)
+            }
+            Op::Keyed { owner: Some(account), key, transfers, intent } => (*account, key, transfers, *intent),
+            _ => return None,
+        };
+        Some(WithKey { account, key, transfers, intent })
+    }
+}
+
+/// The fingerprint of the transfers that an operation asks for.
+pub(crate) fn name_of(op: &Op) -> Option<Fingerprint> {
+    match op {
+        Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => Some((*transfer).into()),
+        Op::Transaction { transfers, .. } | Op::Keyed { transfers, .. } => Some(Fingerprint::of(transfers)),
+        Op::Ledger { .. }
+        | Op::Account(_)
+        | Op::Query(_)
+        | Op::Read(_, _)
+        | Op::Statement(..)
+        | Op::Open
+        | Op::Lookup(_)
+        | Op::Confirm { .. }
+        | Op::Sequence { .. }
+        | Op::Settle => None,
+    }
+}
+
+/// The accounts that an operation names.
+pub(crate) fn accounts_of(op: &Op) -> Vec<AccountId> {
+    match op {
+        Op::Read(account, _) | Op::Statement(account, _) => vec![*account],
+        op => op.transfers().iter().flat_map(|transfer| [transfer.from, transfer.to]).collect(),
+    }
+}
+
+impl Asked {
+    /// An operation as the client of a gateway saw it, from moment to moment.
+    pub(crate) fn at_gateway(
+        op: Op,
+        pipeline: Option<PipelineId>,
+        outcomes: Vec<Outcome>,
+        moments: Range<u64>,
+    ) -> Asked {
+        let is_answered = outcomes.last().is_some_and(|outcome| *outcome != Outcome::Unknown);
+        Asked {
+            op,
+            pipeline,
+            since: Slot::default(),
+            committed: false,
+            had_accounts: true,
+            outcomes,
+            invoked: moments.start,
+            answered: is_answered.then_some(moments.end),
+        }
+    }
+
+    /// See [`name_of`].
+    pub fn name(&self) -> Option<Fingerprint> {
+        name_of(&self.op)
+    }
+
+    /// The same for a transaction whose id its coordinator chooses, and that nobody repeats.
+    fn unnamed(&self) -> Option<Fingerprint> {
+        self.name().filter(|_| self.op.id().is_none() && !self.is_keyed())
+    }
+
+    pub(crate) fn is_keyed(&self) -> bool {
+        self.op.intent().is_some()
+    }
+
+    /// Whether a transaction with a key was refused. Other requests with the same key may still
+    /// take effect.
+    pub(crate) fn was_refused(&self) -> bool {
+        let refused = |o: &Outcome| {
+            matches!(o, Outcome::Aborted(_) | Outcome::Unsupported | Outcome::KeysFull | Outcome::NotReserved)
+        };
+        self.is_keyed() && self.outcomes.last().is_some_and(refused)
+    }
+
+    pub(crate) fn is_answered(&self) -> bool {
+        self.outcomes.last().is_some_and(|o| *o != Outcome::Unknown)
+    }
+}
+
+pub struct Client {
+    coordinator: Coordinator,
+    pub(crate) inbox: Vec<two_phase::Input>,
+    /// The coordinator is suspended; its input waits.
+    pub paused: bool,
+    pub asked: BTreeMap<u64, Asked>,
+    pub clock: Clock,
+    /// Whether this coordinator replaces one that died.
+    successor: bool,
+    spinning: u32,
+}
+
+impl World {
+    /// Adds a coordinator, which has no session yet.
+    pub fn add_client(&mut self) -> u32 {
+        let id = self.next_client;
+        self.next_client += 1;
+        let Options { topology, timeouts, limits, odd_clocks, .. } = self.options;
+        let timeouts = self.options.releases.timeouts(None, self.now, timeouts);
+        let shown = if odd_clocks { self.rng.below(1 << 40) } else { 0 };
+        let clock = Clock::new(Time(shown));
+        let client = Client {
+            coordinator: Coordinator::new(topology, timeouts, clock.local(self.now))
+                .with_roster(self.options.roster(), clock.local(self.now))
+                .with_limits(limits),
+            inbox: Vec::new(),
+            paused: false,
+            asked: BTreeMap::new(),
+            clock,
+            successor: !self.departed.is_empty(),
+            spinning: 0,
+        };
+        self.clients.insert(id, client);
+        self.wake(Place::Client(id), self.now);
+        id
+    }
+
+    /// Removes a coordinator for good.
+    pub fn kill_client(&mut self, id: u32) {
+        self.note(|| format!("K{id} dies"));
+        self.hash.add(&("dies", self.now, id));
+        if let Some(recorder) = &self.recorder {
+            recorder.add_one(self.now, trace::Place::Coordinator(id), trace::What::Down);
+        }
+        if let Some(client) = self.clients.remove(&id) {
+            self.coverage.see_if(client.coordinator.session().is_none(), Seen::DiedUnopened);
+            for asked in client.asked.values().filter(|a| !a.is_answered()) {
+                let Some(transfer) = asked.unnamed() else { continue };
+                let step = self.checker.step_of(id, transfer);
+                step.into_iter().for_each(|step| self.coverage.see(step));
+            }
+            self.departed.extend(client.asked.into_values().map(|asked| (id, asked)));
+        }
+        self.events.cancel_turn(Place::Client(id));
+        self.drop_connections(Place::Client(id));
+    }
+
+    pub fn pause_client(&mut self, id: u32, paused: bool) {
+        if let Some(client) = self.clients.get_mut(&id) {
+            let is_keyed = |input: &two_phase::Input| match input {
+                two_phase::Input::Submit { op, .. } | two_phase::Input::Enqueue { op, .. } => {
+                    op.intent().is_some()
+                }
+                _ => false,
+            };
+            if paused && client.inbox.iter().any(is_keyed) {
+                // A coordinator does not know how long a request waited for it, so a key protects
+                // only requests that it has read.
+                return;
+            }
+            client.paused = paused;
+            let open = client.asked.values().filter(|a| !a.is_answered());
+            let mut transfers = open.filter_map(Asked::unnamed);
+            let overtaken = transfers.any(|t| self.checker.is_over(id, t));
+            self.coverage.see_if(!paused && overtaken, Seen::Zombie);
+            self.note(|| format!("K{id} {}", if paused { "is suspended" } else { "resumes" }));
+            self.wake(Place::Client(id), self.now);
+        }
+    }
+
+    /// Whether a client still waits for an answer. It does not if it heard "unknown" and no shard
+    /// can ever tell the outcome.
+    pub(crate) fn is_waiting(&self, id: u32, asked: &Asked) -> bool {
+        let forgotten = asked.unnamed().is_some_and(|transfer| self.checker.is_forgotten(id, transfer));
+        let unknown = asked.outcomes.last() == Some(&Outcome::Unknown);
+        // The coordinator of a named transfer cannot exclude that another one has sent it, so
+        // "unknown" is final. The client submits the transfer again.
+        // The same holds for named accounts, where even a freeze that took effect may stay unknown.
+        let is_repeatable =
+            asked.op.id().is_some() || asked.is_keyed() || matches!(asked.op, Op::Ledger { .. });
+        let named = is_repeatable && unknown;
+        !asked.is_answered() && !named && (!forgotten || !unknown)
+    }
+
+    pub fn submit(&mut self, id: u32, op: Op) -> u64 {
+        let is_ordered = self.has_pipelines
+            && id.is_multiple_of(2)
+            && !matches!(op, Op::Query(_) | Op::Settle | Op::Confirm { .. });
+        self.submit_in(
+            id,
+            is_ordered.then_some(PipelineId { number: 0, mode: PipelineMode::Overlapping }),
+            op,
+        )
+    }
+
+    pub(crate) fn submit_in(&mut self, id: u32, pipeline: Option<PipelineId>, op: Op) -> u64 {
+        let since = match op {
+            Op::Read(account, _) => {
+                self.options.topology.placement().home_of(account).map(|s| self.checker.decided(s))
+            }
+            _ => None,
+        };
+        let committed = match (&op, WithKey::of(&op)) {
+            (Op::Lookup(id), _) => self.checker.has_committed(*id),
+            (_, Some(keyed @ WithKey { intent: Intent::Pay, .. })) => self.checker.has_paid(keyed),
+            _ => false,
+        };
+        if let Op::Transaction { id: txn, transfers } = &op {
+            self.checker.submitted(id, transfers, txn.is_some());
+        }
+        if let Some(keyed) = WithKey::of(&op) {
+            self.checker.asked_with_key(id, keyed);
+        }
+        let has_accounts = accounts_of(&op).into_iter().all(|account| self.checker.exists(account));
+        let had_accounts = self.checker.had_accounts(op.id(), has_accounts);
+        let tag = self.next_tag;
+        self.next_tag += 1;
+        let client = self.clients.get_mut(&id).expect("only living clients are asked");
+        let (since, invoked) = (since.unwrap_or_default(), self.checker.next_moment());
+        client.asked.insert(
+            tag,
+            Asked {
+                op: op.clone(),
+                pipeline,
+                since,
+                committed,
+                had_accounts,
+                outcomes: Vec::new(),
+                invoked,
+                answered: None,
+            },
+        );
+        client.inbox.push(match pipeline {
+            Some(pipeline) => two_phase::Input::Enqueue { pipeline, tag, op },
+            None => two_phase::Input::Submit { tag, op },
+        });
+        self.wake(Place::Client(id), self.now);
+        tag
+    }
+
+    pub fn hint(&mut self, id: u32, server: NodeId) {
+        self.tell(Place::Client(id), two_phase::Input::Hint(server));
+    }
+
+    pub(crate) fn client_turn(&mut self, id: u32) {
+        let now = self.now;
+        let Some(client) = self.clients.get_mut(&id).filter(|c| !c.paused) else { return };
+        let (clock, successor) = (client.clock, client.successor);
+        let local = clock.local(now);
+        let mut out = two_phase::Output::default();
+        client.spinning = if client.inbox.is_empty() { client.spinning + 1 } else { 0 };
+        let place = trace::Place::Coordinator(id);
+        for input in std::mem::take(&mut client.inbox) {
+            if let Some(recorder) = &self.recorder {
+                recorder.add(trace::coordinator_input(now, place, &input).into_iter().collect());
+            }
+            client.coordinator.step(local, input, &mut out);
+        }
+        client.coordinator.step(local, two_phase::Input::TurnEnd, &mut out);
+        if let Some(recorder) = &self.recorder {
+            recorder.add(trace::coordinator_sends(now, place, &client.coordinator, &out.send));
+        }
+        let deadline = client.coordinator.next_deadline().map(|at| clock.global(at, now));
+        if deadline.is_none_or(|at| at > now) {
+            client.spinning = 0;
+        }
+        assert!(
+            client.spinning < SPIN_LIMIT,
+            "K{id} spins: its deadline {deadline:?} never moves at {now:?}"
+        );
+        let me = Place::Client(id);
+        for event in out.events {
+            let opened = matches!(event, two_phase::Event::SessionOpened(_));
+            self.coverage.see_if(successor && opened, Seen::NewSession);
+            self.coverage.see_if(event == two_phase::Event::SessionRenewed, Seen::SessionRenewed);
+            match event {
+                two_phase::Event::SessionLost { expired: false, .. } => {
+                    self.coverage.see(Seen::ClosedToldLive)
+                }
+                two_phase::Event::SessionLost { expired: true, .. } => {
+                    self.coverage.see(Seen::ExpiredToldLive)
+                }
+                two_phase::Event::Forgotten { .. } => self.coverage.see(Seen::Forgotten),
+                two_phase::Event::PutOff { .. } => self.coverage.see(Seen::PutOff),
+                two_phase::Event::Repeating { .. } => self.coverage.see(Seen::Repeated),
+                _ => {}
+            }
+            self.note(|| format!("K{id} {event:?}"));
+        }
+        self.send_requests(id, out.send);
+        out.connect.into_iter().for_each(|to| self.connect(me, to));
+        for two_phase::Answer { tag, outcome, .. } in out.answers {
+            self.answered(id, tag, outcome);
+        }
+        if let Some(at) = deadline {
+            self.wake(me, at);
+        }
+    }
+
+    /// Sends the requests of one turn, as far as the buffers of the connections take them.
+    pub(crate) fn send_requests(&mut self, id: u32, requests: Vec<(NodeId, Request)>) {
+        let (me, mut buffered) = (Place::Client(id), BTreeMap::<NodeId, usize>::new());
+        for (to, request) in requests {
+            let bytes = buffered.entry(to).or_default();
+            if *bytes >= self.buffer_bytes {
+                self.coverage.see(Seen::BufferFull);
+                self.note(|| format!("K{id} has no room for {}", text::request(&request)));
+
+                let unsent = two_phase::Input::Unsent { to, request: request.number() };
+                self.tell(me, unsent);
+                continue;
+            }
+            *bytes += REQUEST_BYTES;
+            self.note(|| format!("K{id} → {to}  {}", text::request(&request)));
+            if let Request::Submit { blocks, .. } = &request {
+                *bytes += blocks.len();
+                self.checker.sent(id, blocks);
+            }
+            if let Some(connection) = self.connections.open(me, to) {
+                self.remember_probe(connection, &request);
+                self.send(self.now, me, Place::Server(to), Packet::Request(connection, request));
+            }
+        }
+    }
+
+    /// Lets a coordinator give up all operations so far, as its gateway does when their time is
+    /// over.
+    pub(crate) fn give_up(&mut self, id: u32) {
+        self.coverage.see(Seen::GaveUp);
+        self.note(|| format!("K{id} gives up"));
+        self.tell(Place::Client(id), two_phase::Input::GiveUp((0..self.next_tag).collect()));
+    }
+
+    fn answered(&mut self, id: u32, tag: u64, outcome: Outcome) {
+        let Some(client) = self.clients.get_mut(&id) else { return };
+        let asked = client.asked.get_mut(&tag).expect("T3: answers name what was asked");
+        assert!(
+            !asked.is_answered(),
+            "T3: {:?} was answered twice: {:?}, {outcome:?}",
+            asked.op,
+            asked.outcomes
+        );
+        let was_unknown = asked.outcomes.last() == Some(&Outcome::Unknown);
+        asked.outcomes.push(outcome.clone());
+        if let Some(recorder) = &self.recorder {
+            let what = trace::What::Answered { tag, outcome: outcome.clone() };
+            recorder.add_one(self.now, trace::Place::Coordinator(id), what);
+        }
+        if asked.is_answered() {
+            asked.answered = Some(self.checker.next_moment());
+            self.coverage.see_if(was_unknown, Seen::UnknownResolved);
+            let is_read = matches!(&outcome, Outcome::Read(answer) if answer.is_ok());
+            self.coverage.see_if(is_read && self.checker.has_cut_since(asked.invoked), Seen::ReadAcrossCut);
+        }
+        let (op, since, committed) = (asked.op.clone(), asked.since, asked.committed);
+        if outcome == Outcome::Aborted(Reason::UnknownAccount) && !matches!(op, Op::Account(_)) {
+            let is_true = !asked.had_accounts;
+            assert!(is_true, "B5: K{id} was told that an account of {op:?} does not exist");
+            self.coverage.see(Seen::NotYetThere);
+        }
+        if let Outcome::Aborted(reason) = outcome {
+            self.see_reason(&op, reason);
+        }
+        if outcome == Outcome::Committed {
+            let is_true = accounts_of(&op).into_iter().all(|account| self.checker.exists(account));
+            assert!(is_true, "B5: K{id} was told of a success, but an account of {op:?} does not exist");
+        }
+        self.note(|| match &op {
+            Op::Transfer(t) => format!("K{id} {t} {}", outcome_text(&outcome)),
+            Op::Transaction { id: txn, transfers } => {
+                format!("K{id} {txn:?} {transfers:?} {}", outcome_text(&outcome))
+            }
+            Op::Ledger { request, .. } => {
+                format!("K{id} {request} memo {} {}", request.memo, outcome_text(&outcome))
+            }
+            Op::Account(account) => format!("K{id} ({account}) {}", outcome_text(&outcome)),
+            Op::Keyed { key, transfers, intent, .. } => {
+                let key = String::from_utf8_lossy(key);
+                format!("K{id} {intent:?} {key} {transfers:?} {}", outcome_text(&outcome))
+            }
+            Op::Query(query) => format!("K{id} {query:?} {}", outcome_text(&outcome)),
+            Op::Read(a, Detail::Balance) => format!("K{id} ({a}) {}", outcome_text(&outcome)),
+            Op::WithClientId { id: txn, transfer } => {
+                format!("K{id} {txn} {transfer} {}", outcome_text(&outcome))
+            }
+            Op::Lookup(txn) => format!("K{id} {txn}? {}", outcome_text(&outcome)),
+            _ => format!("K{id} {}", outcome_text(&outcome)),
+        });
+        self.check_answer(id, &op, outcome, since, committed);
+    }
+
+    /// Compares an answer with the logs. `since` and `committed` are those of [`Asked`].
+    fn check_answer(&mut self, id: u32, op: &Op, outcome: Outcome, since: Slot, committed: bool) {
+        if let Some(keyed) = WithKey::of(op) {
+            let denies = matches!(outcome, Outcome::Aborted(_) | Outcome::NotReserved) && committed;
+            let is_true = !denies || !self.checker.has_paid(keyed);
+            assert!(is_true, "B4: K{id} was told that nothing was done for {op:?}, which had committed");
+            return self.checker.told_keyed(id, keyed, &outcome);
+        }
+        match (op, outcome) {
+            (_, Outcome::Skipped) => self.coverage.see(Seen::Skipped),
+            (Op::Ledger { request, .. }, Outcome::Stamped(stamp) | Outcome::Repeated(stamp)) => {
+                self.checker.told_stamp(request, stamp);
+                self.read_back(id, request);
+            }
+            (Op::Ledger { .. }, Outcome::Declined(decline)) => self.coverage.see(declined(decline.cause)),
+            (Op::Ledger { .. }, Outcome::Unsupported) => self.coverage.see(Seen::LedgerUnsupported),
+            (Op::Query(query), outcome) => self.check_reading(query, &outcome),
+            (Op::Account(account), Outcome::Account(_)) => {
+                self.coverage.see_if(account.is_world(), Seen::WorldRead)
+            }
+            (Op::Transfer(_) | Op::WithClientId { .. } | Op::Transaction { .. }, outcome) => {
+                let transfer = name_of(op).expect("all of these move money");
+                match op.id() {
+                    None => self.checker.told(id, transfer, &outcome),
+                    Some(txn) => self.checker.told_named(id, txn, transfer, &outcome),
+                }
+            }
+            (Op::Lookup(txn), Outcome::Found(found)) => self.found(*txn, committed, found),
+            (Op::Open, Outcome::Opened(session)) => self.opened.push(session),
+            (Op::Read(account, Detail::Balance), Outcome::Balance(balance))
+            | (Op::Read(account, Detail::WithReserved), Outcome::FullBalance { balance, .. }) => {
+                self.checker.read(*account, balance, since);
+            }
+            _ => {}
+        }
+    }
+}
+
+impl World {
+    fn see_reason(&mut self, op: &Op, reason: Reason) {
+        self.coverage.see(match (op, reason) {
+            (_, Reason::NoQuorum) => Seen::NoQuorum,
+            (_, Reason::StorageFull) => Seen::StorageFull,
+            (_, Reason::NoSession) => Seen::NoSession,
+            (Op::Read(_, Detail::Balance), Reason::LockContention) => Seen::ReadGaveUp,
+            (_, Reason::LockContention) => Seen::LockContention,
+            (_, Reason::InsufficientBalance) => Seen::InsufficientBalance,
+            _ => return,
+        });
+    }
+
+    /// Checks the answer to a lookup. `committed` says whether a transfer with this id had
+    /// committed when the lookup was submitted.
+    fn found(&mut self, id: TxnId, committed: bool, found: Found) {
+        self.coverage.see_if(matches!(found, Found::Committed | Found::Aborted(_)), Seen::LookedUp);
+        self.coverage.see_if(found == Found::InDoubt, Seen::LookedUpInDoubt);
+        let agrees = self.checker.is_lookup_consistent(id, committed, found);
+        assert!(agrees, "T2: {id} was found {found}; it had committed before: {committed}");
+    }
+}
+
+fn declined(cause: Cause) -> Seen {
+    match cause {
+        Cause::Cancelled => Seen::DeclinedCancelled,
+        Cause::KeyReused => Seen::DeclinedKeyReused,
+        Cause::NotReserved => Seen::DeclinedNotReserved,
+        Cause::UnknownAccount => Seen::DeclinedUnknownAccount,
+        Cause::Exists => Seen::DeclinedExists,
+        Cause::Closed => Seen::DeclinedClosed,
+        Cause::Frozen => Seen::DeclinedFrozen,
+        Cause::NotEmpty => Seen::DeclinedNotEmpty,
+        Cause::Insufficient => Seen::DeclinedInsufficient,
+        Cause::Overflow => Seen::DeclinedOverflow,
+    }
+}
+
+fn outcome_text(outcome: &Outcome) -> String {
+    match outcome {
+        Outcome::Committed => "committed".into(),
+        Outcome::Aborted(reason) => format!("aborted: {reason}"),
+        Outcome::Unknown => "unknown".into(),
+        Outcome::Balance(balance) => format!("balance {balance}"),
+        Outcome::Confirmed(_) => "leaders confirmed".into(),
+        Outcome::Settled => "settled".into(),
+        Outcome::Opened(session) => format!("opened {session}"),
+        Outcome::Found(found) => found.to_string(),
+        other => format!("{other:?}"),
+    }
+}

@@ -1,0 +1,162 @@
+//! The keeper and the reader of each server's journal. A real server gives each of them a thread.
+//! Here they work between its turns, at random later times.
+
+use std::io;
+
+use crate::base::types::{NodeId, Time};
+use crate::journal::{self, Journal, Keeper, Reader};
+use crate::shard::{Progress, Shard};
+use crate::sim::coverage::Seen;
+use crate::sim::world::World;
+use crate::sim::world::disk::SimDisk;
+use crate::sim::world::network::Place;
+use crate::sim::world::outbox::Outbox;
+use crate::sim::world::schedule::Event;
+
+/// The journal of a running server, with its two threads.
+pub struct Threads {
+    journal: Journal<SimDisk>,
+    keeper: Keeper<SimDisk>,
+    reader: Reader<SimDisk>,
+    /// When the keeper's next work is due, and when it does that work.
+    keeps: Option<(Time, Time)>,
+    /// When the reader answers its next question.
+    reads: Option<Time>,
+    /// The keeper does nothing before this time.
+    stalled_until: Time,
+    /// Whether the server called its journal whole after its last turn.
+    was_whole: bool,
+    /// The furthest index that a peer has reported to the server.
+    reported: Option<u64>,
+}
+
+impl Threads {
+    pub(crate) fn open(disk: &SimDisk, shard: &Shard) -> io::Result<Threads> {
+        let (journal, keeper, reader) = journal::open(disk, shard)?;
+        Ok(Threads {
+            journal,
+            keeper,
+            reader,
+            keeps: None,
+            reads: None,
+            stalled_until: Time(0),
+            was_whole: false,
+            reported: None,
+        })
+    }
+
+    /// Whether the server needs a turn for its journal.
+    pub(crate) fn has_work(&self) -> bool {
+        self.journal.has_work()
+    }
+}
+
+impl World {
+    /// Ends a turn as the event loop does.
+    pub(crate) fn tend_journal(&mut self, id: NodeId, outbox: &mut Outbox) -> io::Result<()> {
+        let Some(running) = &mut self.server(id).running else { return Ok(()) };
+        let tended = running.journal.journal.tend(&mut running.shard, outbox);
+        let progress = running.shard.journal_progress();
+        let lacks = progress.lacking > 0;
+        let is_whole = running.shard.has_whole_journal();
+        let is_behind = running.shard.replica().is_leader() && !is_whole;
+        if !std::mem::replace(&mut running.journal.was_whole, is_whole) && is_whole {
+            self.check_whole(id);
+        }
+        self.check_durable(id, progress);
+        self.coverage.see_if(tended.is_err(), Seen::KeeperFailed);
+        self.coverage.see_if(lacks && !self.servers[&id].journal_faults.has_occurred, Seen::JournalGap);
+        self.coverage.see_if(is_behind, Seen::LedWithoutJournal);
+        self.wake_threads(id);
+        tended
+    }
+
+    /// Checks that a majority has written the events that a snapshot may follow (J2).
+    fn check_durable(&mut self, id: NodeId, Progress { written, synced, .. }: Progress) {
+        let server = self.server(id);
+        server.journal_written = server.journal_written.max(written);
+        let roster = self.options.roster();
+        let copies =
+            roster.cluster_of(id).filter(|peer| self.servers[peer].journal_written >= synced).count();
+        assert!(
+            copies >= roster.majority(),
+            "J2: {id} relies on {copies} copies of the events up to {synced}"
+        );
+    }
+
+    pub(crate) fn hear_of_index(&mut self, id: NodeId, position: u64) {
+        if let Some(running) = &mut self.server(id).running {
+            running.journal.reported = running.journal.reported.max(Some(position));
+        }
+    }
+
+    /// Checks that a leader who leaves because of its journal knows of a better one. Leadership
+    /// would circle otherwise (J3).
+    pub(crate) fn check_successor(&self, id: NodeId) {
+        let Some(running) = &self.servers[&id].running else { return };
+        let is_known = running.journal.reported >= Some(running.shard.bank().ledger().forgotten());
+        assert!(is_known, "J3: {id} transfers leadership, although no peer has reported a sufficient index");
+    }
+
+    /// Keeps the keeper of a server from its work, as a slow disk or a large merge does.
+    pub(crate) fn stall_keeper(&mut self, id: NodeId, length_us: u64) {
+        let until = Time(self.now.0 + length_us);
+        let Some(running) = &mut self.server(id).running else { return };
+        (running.journal.stalled_until, running.journal.keeps) = (until, None);
+        self.note(|| format!("the keeper of {id} stalls until {until:?}"));
+        self.wake_threads(id);
+    }
+
+    /// Schedules the work that the threads have got.
+    fn wake_threads(&mut self, id: NodeId) {
+        let (now, most_us) = (self.now, self.thread_lag_us);
+        let server = self.servers.get_mut(&id).expect("a server of this topology");
+        let Some(running) = &mut server.running else { return };
+        let (threads, clock) = (&mut running.journal, server.clock);
+        let mut lagging = |at: Time| Time(at.0 + 1 + if most_us > 0 { self.rng.below(most_us) } else { 0 });
+        // A keeper without events has nothing to do, and its news would only cause turns.
+        let has_events = running.shard.bank().ledger().head().position > 0;
+        let due = has_events.then(|| threads.keeper.next_deadline(clock.local(now))).flatten();
+        if let Some(due) = due.map(|due| clock.global(due, now).max(threads.stalled_until))
+            && threads.keeps.is_none_or(|(earlier, _)| due < earlier)
+        {
+            let (_, at) = *threads.keeps.insert((due, lagging(due)));
+            self.events.add(at, Event::Keeper(id));
+        }
+        if threads.reads.is_none() && threads.reader.has_work() {
+            self.events.add(*threads.reads.insert(lagging(now)), Event::Reader(id));
+        }
+    }
+
+    pub(crate) fn keeper_turn(&mut self, id: NodeId) {
+        let now = self.now;
+        let server = self.servers.get_mut(&id).expect("a server of this topology");
+        let Some(running) = &mut server.running else { return };
+        if running.journal.keeps.take_if(|(_, at)| *at == now).is_none() || server.failed {
+            return;
+        }
+        server.disk.inner.set_time(now.0);
+        running.journal.keeper.work(server.clock.local(now));
+        for (position, bytes) in server.disk.take_appended_events() {
+            self.checker.appended(&running.shard, position, &bytes);
+        }
+        self.end_thread_turn(id);
+    }
+
+    pub(crate) fn reader_turn(&mut self, id: NodeId) {
+        let now = self.now;
+        let Some(running) = &mut self.server(id).running else { return };
+        if running.journal.reads.take_if(|at| *at == now).is_some() {
+            running.journal.reader.work();
+            self.end_thread_turn(id);
+        }
+    }
+
+    fn end_thread_turn(&mut self, id: NodeId) {
+        let server = &self.servers[&id];
+        if server.running.as_ref().is_some_and(|running| running.journal.has_work()) {
+            self.wake(Place::Server(id), server.busy_until);
+        }
+        self.wake_threads(id);
+    }
+}

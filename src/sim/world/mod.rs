@@ -1,0 +1,468 @@
+//! The world: virtual time, the queue of events, servers, coordinators, and the faults injected
+//! into them.
+
+pub(crate) mod clients;
+pub(crate) mod clock;
+pub(crate) mod connections;
+pub(crate) mod disk;
+pub(crate) mod journal;
+pub(crate) mod network;
+pub(crate) mod outbox;
+pub mod releases;
+pub(crate) mod schedule;
+pub(crate) mod server;
+pub(crate) mod situations;
+pub(crate) mod text;
+pub(crate) mod trace;
+pub(crate) mod turn;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::base::config::limits::CLIENT_BUFFER_BYTES;
+use crate::base::config::{Limits, Roster, Timeouts, Topology};
+use crate::base::types::{AccountId, ClientId, NodeId, Origin, Session, Time, TxnId};
+use crate::paxos::Message;
+use crate::runner::trace::{Recorder, ServerTap};
+use crate::shard::{Input, PeerMessage};
+use crate::sim::checks::acceptances::first_disk;
+use crate::sim::checks::checker::Checker;
+use crate::sim::coverage::{Coverage, Seen};
+use crate::sim::workload::SplitMix64;
+use crate::sim::world::clients::{Asked, Client};
+use crate::sim::world::clock::Clock;
+use crate::sim::world::connections::Connections;
+use crate::sim::world::network::{Network, Packet, Place, Weather};
+use crate::sim::world::releases::Releases;
+use crate::sim::world::schedule::{Event, Schedule};
+use crate::sim::world::server::{Running, Server};
+use crate::sim::world::trace::{Trace, TraceHash, keep_recent};
+use crate::two_phase;
+use crate::two_phase::message::Request;
+use crate::wal::{Identity, Retention, Wal};
+
+/// The time that a connection attempt waits for an answer.
+const CONNECT_TIMEOUT_US: u64 = 300_000;
+/// The number of consecutive turns that a deadline in the past may cause.
+pub(crate) const SPIN_LIMIT: u32 = 50;
+
+/// Servers see their clients numbered from 1 on. This number stands for a connection that is gone;
+/// responses to it are dropped.
+const NOBODY: ClientId = ClientId(u64::MAX - 1);
+
+#[derive(Clone, Debug)]
+pub struct Options {
+    pub topology: Topology,
+    /// The clusters that all configurations list behind the founders.
+    pub added_clusters: u16,
+    pub timeouts: Timeouts,
+    pub limits: Limits,
+    pub seed: u64,
+    pub weather: Weather,
+    /// The shortest and the longest duration of a sync.
+    pub sync_us: (u64, u64),
+    pub segment_bytes: u64,
+    pub retention: Retention,
+    /// Whether power failures tear most of the unsynced data, and tear the log into cache lines
+    /// instead of sectors.
+    pub lines: bool,
+    /// Whether the clocks start at different times.
+    pub odd_clocks: bool,
+    /// The servers that formatted their own disks when they first started. One command formatted
+    /// all other disks together (W3).
+    pub provisional: BTreeSet<NodeId>,
+    pub releases: Releases,
+    pub trace: Trace,
+}
+
+impl Options {
+    /// All clusters, the added ones included.
+    pub fn roster(&self) -> Roster {
+        self.topology.roster().with_clusters(self.topology.clusters + self.added_clusters)
+    }
+}
+
+pub struct World {
+    pub options: Options,
+    pub now: Time,
+    pub rng: SplitMix64,
+    pub network: Network,
+    pub servers: BTreeMap<NodeId, Server>,
+    pub clients: BTreeMap<u32, Client>,
+    /// The unread inputs of the coordinators in gateways, which take their turns outside the world.
+    pub(crate) mailboxes: BTreeMap<u32, Vec<two_phase::Input>>,
+    /// Operations of coordinators that have died, and of the clients of gateways.
+    pub departed: Vec<(u32, Asked)>,
+    /// Sessions that were opened for transfers with ids from clients.
+    pub opened: Vec<Session>,
+    pub checker: Checker,
+    pub coverage: Coverage,
+    pub hash: TraceHash,
+    /// The log, if it is kept; scripts remove the lines that they have read.
+    pub log: Vec<String>,
+    /// Whether the log contains heartbeats.
+    pub chatter: bool,
+    pub(crate) events: Schedule,
+    pub(crate) connections: Connections,
+    /// Servers that are recovering a transaction at the moment.
+    pub(crate) recoverers: BTreeMap<TxnId, BTreeSet<NodeId>>,
+    /// The number of pieces of the largest snapshot that a server was offered.
+    pub(crate) max_pieces: u64,
+    /// The longest time that the threads of a journal take to begin their work.
+    pub(crate) thread_lag_us: u64,
+    /// The bytes that a coordinator can send to one server in a turn.
+    pub(crate) buffer_bytes: usize,
+    /// Whether clients ask about their payments of named accounts at once.
+    pub(crate) reads_back: bool,
+    /// Whether the operations of every second client form a pipeline.
+    pub(crate) has_pipelines: bool,
+    pub(crate) next_client: u32,
+    pub(crate) next_tag: u64,
+    pub(crate) recorder: Option<Recorder>,
+}
+
+impl World {
+    /// Formats all disks, and starts all servers but a late one.
+    pub fn new(options: Options) -> World {
+        let Options { topology, limits, weather, seed, segment_bytes, odd_clocks, .. } = options;
+        let roster = options.roster();
+        let mut world = World {
+            options,
+            now: Time(0),
+            rng: SplitMix64::new(seed),
+            network: Network::new(weather),
+            servers: BTreeMap::new(),
+            clients: BTreeMap::new(),
+            mailboxes: BTreeMap::new(),
+            departed: Vec::new(),
+            opened: Vec::new(),
+            checker: Checker::new(topology, roster, &limits),
+            coverage: Coverage::default(),
+            hash: TraceHash::default(),
+            log: Vec::new(),
+            chatter: false,
+            events: Schedule::default(),
+            connections: Connections::default(),
+            recoverers: BTreeMap::new(),
+            max_pieces: 0,
+            thread_lag_us: 0,
+            buffer_bytes: CLIENT_BUFFER_BYTES,
+            reads_back: false,
+            has_pipelines: false,
+            next_client: 1,
+            next_tag: 1,
+            recorder: None,
+        };
+        for id in roster.servers() {
+            let shown = if odd_clocks { world.rng.below(1 << 40) } else { 0 };
+            let server = Server::new(id, Clock::new(Time(shown)));
+            let incarnation = first_disk(id).0;
+            let is_provisional = world.options.provisional.contains(&id);
+            let origin = if is_provisional { Origin::Provisional } else { Origin::Founder };
+            let identity = Identity { cluster_id: 1, topology, server: id, incarnation, origin };
+            Wal::format(server.disk.clone(), identity, segment_bytes)
+                .and_then(|wal| wal.record_founding_level(world.options.releases.founding_level()))
+                .expect("W3: a new disk takes a log");
+            world.servers.insert(id, server);
+            if is_provisional && world.is_founded(roster.shard_of(id)) {
+                // The bank counts the disk that it was created with, which was lost before its
+                // first use.
+                world.insert_disk(id, Origin::Provisional);
+            }
+            // A founding needs every server, so it would only begin later.
+            if !world.options.releases.starts_late(id) || !world.options.provisional.is_empty() {
+                world.start(id);
+            }
+        }
+        world
+    }
+
+    /// Shows everything that happens from now on to a recorder, which is on already.
+    pub fn record(&mut self, recorder: &Recorder) {
+        for server in self.servers.values_mut() {
+            server.tap = Some(ServerTap::new(server.id, recorder.clone()));
+        }
+        self.recorder = Some(recorder.clone());
+    }
+
+    pub fn note(&mut self, line: impl FnOnce() -> String) {
+        let text = |now: Time| format!("{:>9.3} {}", now.0 as f64 / 1000.0, line());
+        match &self.options.trace {
+            Trace::Off => {}
+            Trace::Keep => self.log.push(text(self.now)),
+            Trace::Tell(tell) => tell(&text(self.now)),
+            Trace::Recent(lines) => keep_recent(lines, text(self.now)),
+        }
+    }
+
+    pub(crate) fn server(&mut self, id: NodeId) -> &mut Server {
+        self.servers.get_mut(&id).expect("a server of this topology")
+    }
+
+    // ---- time ----------------------------------------------------------------------------------
+
+    pub(crate) fn schedule(&mut self, at: Time, event: Event) {
+        self.events.add(at.max(self.now), event);
+    }
+
+    /// Schedules a turn for this place at `at`, unless an earlier one is due.
+    pub(crate) fn wake(&mut self, place: Place, at: Time) {
+        self.events.add_turn(at.max(self.now), place);
+    }
+
+    /// Processes the next event. Returns false if there is none.
+    pub fn step(&mut self) -> bool {
+        let Some((at, event)) = self.events.take() else { return false };
+        self.now = at;
+        match event {
+            Event::Arrive { from, to, packet } => self.arrive(from, to, *packet),
+            Event::Wake(place) if self.events.take_turn(at, place) => match place {
+                Place::Server(id) => self.server_turn(id),
+                Place::Client(id) => self.client_turn(id),
+            },
+            Event::Wake(_) => {}
+            Event::Keeper(id) => self.keeper_turn(id),
+            Event::Reader(id) => self.reader_turn(id),
+            Event::ConnectTimeout { owner, server, connection } => {
+                let is_open = self.connections.open(owner, server).is_some();
+                if self.connections.has(owner, server, connection) && !is_open {
+                    self.disconnected(owner, server);
+                }
+            }
+        }
+        true
+    }
+
+    pub fn run_until(&mut self, end: Time) {
+        while self.events.next_time().is_some_and(|at| at <= end) {
+            self.step();
+        }
+        self.now = self.now.max(end);
+    }
+
+    /// Like [`World::run_until`], but stops as soon as a gateway has an input.
+    pub(crate) fn run_until_mail(&mut self, end: Time) {
+        while self.mailboxes.values().all(Vec::is_empty) {
+            if self.events.next_time().is_none_or(|at| at > end) {
+                self.now = self.now.max(end);
+                return;
+            }
+            self.step();
+        }
+    }
+
+    // ---- the network ---------------------------------------------------------------------------
+
+    fn is_alive(&self, place: Place) -> bool {
+        match place {
+            Place::Server(id) => self.servers[&id].is_up(),
+            Place::Client(id) => self.clients.contains_key(&id) || self.mailboxes.contains_key(&id),
+        }
+    }
+
+    pub(crate) fn send(&mut self, at: Time, from: Place, to: Place, packet: Packet) {
+        for (arrival, packet) in self.network.route(&mut self.rng, at, from, to, packet) {
+            self.schedule(arrival, Event::Arrive { from, to, packet: Box::new(packet) });
+        }
+    }
+
+    /// Holds back all packets on a link, including those that are already under way.
+    pub fn hold(&mut self, from: Place, to: Place) {
+        self.network.hold(from, to);
+        let under_way = self.events.remove_packets(|a, b, _| (a, b) == (from, to));
+        self.network.parked.extend(under_way);
+    }
+
+    /// Delivers all packets that were held back, in order, including requests of places that are
+    /// gone.
+    pub fn release(&mut self) {
+        for (from, to, packet) in self.network.release() {
+            let packet = match packet {
+                Packet::Request(_, request) if !self.is_alive(from) => Packet::Late(request),
+                packet => packet,
+            };
+            self.schedule(self.now, Event::Arrive { from, to, packet: Box::new(packet) });
+        }
+    }
+
+    /// Like `release`, but of the messages between servers only heartbeats arrive.
+    pub fn release_heartbeats(&mut self) {
+        self.network
+            .parked
+            .retain(|(.., packet)| matches!(packet, Packet::Peer(PeerMessage::Paxos(Message::Heartbeat(_)))));
+        self.release();
+    }
+
+    fn arrive(&mut self, from: Place, to: Place, packet: Packet) {
+        let cable = |s: &Self, p| matches!(p, Place::Server(id) if s.servers[&id].failed);
+        if self.network.swallows(from, to) || cable(self, from) || cable(self, to) {
+            return;
+        }
+        self.hash.add(&(self.now, from, to, &packet));
+        if !self.is_alive(to) {
+            if let (Packet::Open(id), Place::Server(_)) = (&packet, to) {
+                self.send(self.now, to, from, Packet::Reset(*id));
+            }
+            return;
+        }
+        if let Place::Server(id) = to {
+            self.check_understood(id, &packet);
+        }
+        match (packet, to, from) {
+            (Packet::Peer(message), Place::Server(id), Place::Server(from)) => {
+                self.see_message(id, &message);
+                self.push(id, Input::Peer { from, message });
+            }
+            (Packet::Testimony(testimony), Place::Server(id), _) => {
+                self.push(id, Input::Testimony(testimony))
+            }
+            (Packet::Open(connection), Place::Server(id), _) => {
+                self.server(id).clients.insert(connection, from);
+                self.send(self.now, to, from, Packet::Opened(connection));
+            }
+            (Packet::Request(client, request), Place::Server(id), _) => {
+                if self.servers[&id].clients.contains_key(&client) {
+                    self.checker.arrived(id, client, &request);
+                    self.push(id, Input::Request { client, request });
+                } else {
+                    self.send(self.now, to, from, Packet::Reset(client));
+                }
+            }
+            (Packet::Late(request), Place::Server(id), _) => {
+                self.push(id, Input::Request { client: NOBODY, request });
+            }
+            (Packet::Close(client), Place::Server(id), _) => {
+                if self.server(id).clients.remove(&client).is_some() {
+                    self.push(id, Input::ClientGone(client));
+                }
+            }
+            (Packet::Opened(connection), _, Place::Server(server)) => {
+                if self.connections.accepted(to, server, connection) {
+                    self.tell(to, two_phase::Input::Connected(server));
+                }
+            }
+            (Packet::Response(connection, response), _, Place::Server(server)) => {
+                if self.connections.open(to, server) == Some(connection) {
+                    self.tell(to, two_phase::Input::Response { from: server, response });
+                }
+            }
+            (Packet::Reset(connection), _, Place::Server(server)) => {
+                if self.connections.has(to, server, connection) {
+                    self.disconnected(to, server);
+                }
+            }
+            (packet, ..) => panic!("the world cannot deliver {packet:?} from {from} to {to}"),
+        }
+    }
+
+    pub(crate) fn push(&mut self, id: NodeId, input: Input) {
+        let server = self.server(id);
+        server.inbox.push(input);
+        let at = server.busy_until;
+        self.wake(Place::Server(id), at);
+    }
+
+    /// Passes an input to a coordinator, which belongs to a client or to a server.
+    pub(crate) fn tell(&mut self, owner: Place, input: two_phase::Input) {
+        match owner {
+            Place::Server(id) => self.push(id, Input::Remote(input)),
+            Place::Client(id) => {
+                if let Some(client) = self.clients.get_mut(&id) {
+                    client.inbox.push(input);
+                    self.wake(owner, self.now);
+                } else if let Some(mailbox) = self.mailboxes.get_mut(&id) {
+                    mailbox.push(input);
+                }
+            }
+        }
+    }
+
+    pub(crate) fn disconnected(&mut self, owner: Place, server: NodeId) {
+        self.connections.remove(owner, server);
+        self.tell(owner, two_phase::Input::Disconnected(server));
+    }
+
+    pub(crate) fn connect(&mut self, owner: Place, server: NodeId) {
+        let Some(id) = self.connections.begin(owner, server) else { return };
+        self.send(self.now, owner, Place::Server(server), Packet::Open(id));
+        let at = Time(self.now.0 + CONNECT_TIMEOUT_US);
+        self.schedule(at, Event::ConnectTimeout { owner, server, connection: id });
+    }
+
+    pub(crate) fn remember_probe(&mut self, connection: ClientId, request: &Request) {
+        if !self.options.trace.is_off() {
+            self.connections.remember_probe(connection, request);
+        }
+    }
+
+    /// Breaks the connections between two places. Packets under way are lost, and a frame may be
+    /// cut in half.
+    pub(crate) fn break_link(&mut self, a: Place, b: Place) {
+        let links = [(a, b), (b, a)];
+        let lost = self.events.remove_packets(|a, b, packet| packet.is_payload() && links.contains(&(a, b)));
+        lost.iter().for_each(|(.., packet)| packet.breaks_off());
+        self.coverage.see_if(!lost.is_empty(), Seen::FrameBroken);
+        for (owner, end) in links {
+            let Place::Server(server) = end else { continue };
+            let Some(connection) = self.connections.remove(owner, server) else { continue };
+            let packet = Packet::Close(connection);
+            self.schedule(self.now, Event::Arrive { from: owner, to: end, packet: Box::new(packet) });
+            self.tell(owner, two_phase::Input::Disconnected(server));
+        }
+    }
+
+    /// Delivers a kept frame again, if there is one.
+    pub(crate) fn redeliver(&mut self) {
+        if let Some((from, to, packet)) = self.network.kept_frame(&mut self.rng, self.now) {
+            self.note(|| format!("an old frame from {from} to {to} is delivered again"));
+            self.schedule(self.now, Event::Arrive { from, to, packet: Box::new(packet) });
+        }
+    }
+
+    // ---- rest ----------------------------------------------------------------------------------
+
+    /// The balance of an account on one server.
+    pub fn balance(&self, server: NodeId, account: AccountId) -> Option<u64> {
+        self.servers[&server].running.as_ref()?.shard.bank().balance(account)
+    }
+
+    /// Describes something that has not come to rest, if there is any. Considers only running
+    /// servers.
+    pub fn unfinished_work(&self) -> Option<String> {
+        for (id, client) in &self.clients {
+            if let Some(asked) = client.asked.values().find(|a| self.is_waiting(*id, a)) {
+                return Some(format!("K{id} waits for {:?}, has {:?}", asked.op, asked.outcomes));
+            }
+        }
+        for server in self.servers.values().filter(|s| s.is_up()) {
+            let Some(Running { shard, .. }) = &server.running else { continue };
+            // If the cluster has no work, a vote that nobody will ever decide may name another
+            // disk.
+            if server.rejoining && !shard.replica().votes() {
+                return Some(format!("W3: {} is not readmitted", server.id));
+            }
+            if server.busy_until.0 > self.now.0 + 500_000 {
+                return Some(format!("{} is stalled", server.id));
+            }
+            let all = self.checker.decided(self.options.roster().shard_of(server.id));
+            if shard.bank().applied() != all {
+                let (id, applied) = (server.id, shard.bank().applied());
+                return Some(format!("P4: {id} has applied {applied} of {all} slots"));
+            }
+            if self.must_stop(server.id) {
+                return Some(format!("P4: the state of {} is wrong, but it continues", server.id));
+            }
+        }
+        // Without a leader, nobody knows which votes there are and which accounts they will lock.
+        let roster = self.options.roster();
+        let led = |server: &Server| {
+            let running = server.running.as_ref().filter(|_| server.is_up());
+            running.is_some_and(|r| r.shard.replica().phase1_decided())
+        };
+        for shard in roster.shards() {
+            if !roster.servers_of(shard).any(|id| led(&self.servers[&id])) {
+                return Some(format!("{shard} has no leader"));
+            }
+        }
+        self.checker.unfinished_work()
+    }
+}

@@ -1,0 +1,223 @@
+//! Which release each server runs, and what its configuration asks for. Both decide which rules a
+//! leader proposes.
+
+use std::collections::BTreeSet;
+
+use crate::bank::command::{self, Command, Intent};
+use crate::base::config::rules::{Feature, HIGHEST_LEVEL, LEVEL_OF_0_2, LEVEL_OF_0_3, LEVEL_OF_0_4};
+use crate::base::config::{Limits, Locks, Timeouts};
+use crate::base::types::{NodeId, Time, Value};
+use crate::paxos::Message;
+use crate::shard::PeerMessage;
+use crate::sim::coverage::Seen;
+use crate::sim::workload::SplitMix64;
+use crate::sim::world::World;
+use crate::sim::world::network::Packet;
+use crate::two_phase::message::{Ask, Request};
+
+/// A rolling upgrade, and configurations that differ between servers. By default, every server
+/// runs the newest release as it ships.
+#[derive(Clone, Default, Debug)]
+pub struct Releases {
+    /// The servers that begin with an older release.
+    old: BTreeSet<NodeId>,
+    /// The highest level that this release knows.
+    old_level: u32,
+    /// From this time on, servers start with the newest release.
+    upgrade_at: Time,
+    /// A server that is down at first, so nobody knows its release.
+    late: Option<NodeId>,
+    /// Whether all servers are configured to stay at level 0.
+    keeps_first_rules: bool,
+    /// The kind of locks in the configuration.
+    locks: Locks,
+    /// The servers that have the other kind in theirs.
+    differing: BTreeSet<NodeId>,
+    /// Whether servers of the newest release are witnesses (W4). Those of release 0.2.0 are not.
+    witnesses: bool,
+    /// Other time-outs, and the servers that always have them. Servers and clients that start after
+    /// `upgrade_at` have them, too.
+    retimed: Option<(Timeouts, BTreeSet<NodeId>)>,
+}
+
+impl Releases {
+    /// Every server has the newest release and this kind of locks.
+    pub fn newest(locks: Locks) -> Releases {
+        Releases { locks, ..Releases::default() }
+    }
+
+    pub fn draw(rng: &mut SplitMix64, servers: &BTreeSet<NodeId>) -> Releases {
+        let locks =
+            [None, Some(Locks::Exclusive), Some(Locks::Shared), Some(Locks::Shared)][rng.below(4) as usize];
+        let (upgrades, differs) = (rng.one_in(3), rng.one_in(6));
+        let upgrade_at = Time(rng.below(4_000_000));
+        let mut some = |all: bool| servers.iter().copied().filter(|_| all && rng.one_in(2)).collect();
+        let (old, differing) = (some(upgrades), some(differs));
+        let late = servers.iter().copied().nth(rng.below(2 * servers.len() as u64) as usize);
+        let (keeps_first_rules, locks) = (locks.is_none(), locks.unwrap_or_default());
+        Releases {
+            old,
+            old_level: 0,
+            upgrade_at,
+            late,
+            keeps_first_rules,
+            locks,
+            differing,
+            witnesses: false,
+            retimed: None,
+        }
+    }
+
+    /// Lets the newest release have witnesses.
+    pub(crate) fn with_witnesses(self) -> Releases {
+        Releases { witnesses: true, ..self }
+    }
+
+    /// Sets the highest level of the older release.
+    pub(crate) fn with_old_level(self, old_level: u32) -> Releases {
+        Releases { old_level, ..self }
+    }
+
+    /// Lets the time-outs change by a rolling restart, which these servers have behind them.
+    pub(crate) fn with_new_timeouts(self, timeouts: Timeouts, servers: BTreeSet<NodeId>) -> Releases {
+        Releases { retimed: Some((timeouts, servers)), ..self }
+    }
+
+    pub(crate) fn new_timeouts(&self) -> Option<Timeouts> {
+        self.retimed.as_ref().map(|(timeouts, _)| *timeouts)
+    }
+
+    /// The time-outs of a server, or else of a client, that starts now.
+    pub(crate) fn timeouts(&self, server: Option<NodeId>, now: Time, first: Timeouts) -> Timeouts {
+        match &self.retimed {
+            Some((new, _)) if now >= self.upgrade_at => *new,
+            Some((new, servers)) if server.is_some_and(|server| servers.contains(&server)) => *new,
+            _ => first,
+        }
+    }
+
+    pub(crate) fn keeps_first_rules(&self) -> bool {
+        self.keeps_first_rules
+    }
+
+    pub(crate) fn is_witness(&self, server: NodeId, now: Time) -> bool {
+        self.witnesses && !self.is_old(server, now)
+    }
+
+    pub(crate) fn starts_late(&self, server: NodeId) -> bool {
+        self.late == Some(server)
+    }
+
+    /// The highest level of the release that formats the first disks, which is the oldest one that
+    /// any server runs.
+    pub(crate) fn founding_level(&self) -> u32 {
+        if self.old.is_empty() { HIGHEST_LEVEL } else { self.old_level }
+    }
+
+    fn is_old(&self, server: NodeId, now: Time) -> bool {
+        now < self.upgrade_at && self.old.contains(&server)
+    }
+
+    /// The highest level that a server supports if it starts now.
+    pub(crate) fn highest_level(&self, server: NodeId, now: Time) -> u32 {
+        match (self.keeps_first_rules, self.is_old(server, now)) {
+            (true, _) => 0,
+            (false, true) => self.old_level,
+            (false, false) => HIGHEST_LEVEL,
+        }
+    }
+
+    /// The limits with which a server starts.
+    pub fn limits(&self, server: NodeId, now: Time, limits: Limits) -> Limits {
+        let highest_level = self.highest_level(server, now);
+        let locks = match self.locks {
+            Locks::Shared if self.differing.contains(&server) => Locks::Exclusive,
+            Locks::Exclusive if self.differing.contains(&server) => Locks::Shared,
+            usual => usual,
+        };
+        Limits { highest_level, locks, ..limits }
+    }
+}
+
+impl World {
+    /// Checks that a server of an older release gets nothing that it cannot decode.
+    pub(crate) fn check_understood(&mut self, id: NodeId, packet: &Packet) {
+        let level = self.servers[&id].highest_level;
+        if let Packet::Request(_, Request::Submit { blocks, .. }) = packet
+            && !Feature::AddedIssuers.is_in(level)
+        {
+            for session in command::blocks(&blocks.0).flatten().filter_map(|block| block.session()) {
+                let is_of_founder = session.shard().0 <= self.options.topology.clusters;
+                assert!(is_of_founder, "G11: {id} knows only level {level}, and hears of {session}");
+            }
+        }
+        assert!(
+            Feature::Replays.is_in(level) || !needs_replays(packet),
+            "P4: {id} knows only level {level}, and gets {packet:?}"
+        );
+        if level >= LEVEL_OF_0_4 {
+            return;
+        }
+        assert!(!needs_level_6(packet), "P4: {id} knows only level {level}, and gets {packet:?}");
+        if level == LEVEL_OF_0_3 {
+            return self.coverage.see(Seen::LedgerRelease);
+        }
+        let is_new = |value: &Value| {
+            command::blocks(&value.0).flatten().any(|block| match block {
+                Command::Ledger(_) | Command::Outcome { stamps: [_, ..], .. } => true,
+                Command::WallTime(_) | Command::Raise(_) | Command::Forget(_) | Command::Users(_) => true,
+                Command::Transaction { transaction, .. } => {
+                    transaction.key.is_some_and(|key| key.intent == Intent::Cancel)
+                }
+                _ => false,
+            })
+        };
+        let is_too_new = match packet {
+            Packet::Peer(PeerMessage::Named(_)) => true,
+            Packet::Request(_, Request::Account { .. } | Request::Books { .. }) => true,
+            Packet::Peer(PeerMessage::Paxos(Message::Accept(accept))) => accept.values.iter().any(is_new),
+            Packet::Peer(PeerMessage::Paxos(Message::Entries(fetched))) => {
+                fetched.entries.iter().any(|(_, value)| is_new(value))
+            }
+            Packet::Request(_, Request::Submit { blocks, .. }) => is_new(blocks),
+            _ => false,
+        };
+        assert!(!is_too_new, "P4: {id} knows only level {level}, and gets {packet:?}");
+        self.coverage.see_if(level == LEVEL_OF_0_2, Seen::ExtendedRelease);
+    }
+}
+
+fn needs_replays(packet: &Packet) -> bool {
+    let is_replay =
+        |block| matches!(block, Command::Ledger(block) if block.entries().any(|entry| entry.is_replayed));
+    match packet {
+        Packet::Request(_, Request::Books { ask: Ask::Read { query, .. }, .. }) => {
+            query.feature().level() > LEVEL_OF_0_4
+        }
+        Packet::Request(_, Request::Submit { blocks, .. }) => {
+            command::blocks(&blocks.0).flatten().any(is_replay)
+        }
+        _ => false,
+    }
+}
+
+fn needs_level_6(packet: &Packet) -> bool {
+    let is_new = |block| match block {
+        Command::Ledger(block) => block.entries().any(|entry| entry.is_dry_run() || entry.has_labels()),
+        other => matches!(other, Command::Guards(_)),
+    };
+    match packet {
+        Packet::Request(
+            _,
+            Request::Account { range_code: 1.., .. } | Request::Books { range_code: 1.., .. },
+        ) => true,
+        Packet::Request(_, Request::Key { .. } | Request::Books { ask: Ask::Resume { .. }, .. }) => true,
+        Packet::Request(_, Request::Books { ask: Ask::Time(query) | Ask::Read { query, .. }, .. }) => {
+            query.feature().level() > LEVEL_OF_0_3
+        }
+        Packet::Request(_, Request::Submit { blocks, .. }) => {
+            command::blocks(&blocks.0).flatten().any(is_new)
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,92 @@
+//! The events that are yet to happen, in the order of their times.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::base::types::{ClientId, NodeId, Time};
+use crate::sim::world::network::{Packet, Place};
+
+/// The number of events in one run. A run that needs more is in a livelock.
+const EVENTS_LIMIT: u64 = 3_000_000;
+
+pub(crate) enum Event {
+    Arrive {
+        from: Place,
+        to: Place,
+        /// The schedule moves its events often, so they must be small.
+        packet: Box<Packet>,
+    },
+    Wake(Place),
+    /// A thread of a server's journal does its next piece of work.
+    Keeper(NodeId),
+    Reader(NodeId),
+    ConnectTimeout {
+        owner: Place,
+        server: NodeId,
+        connection: ClientId,
+    },
+}
+
+#[derive(Default)]
+pub(crate) struct Schedule {
+    /// By time. Events of the same time keep their order. Most new events belong near the front,
+    /// where inserting is cheap.
+    events: VecDeque<(Time, Event)>,
+    taken: u64,
+    /// The next turn of each place. Other `Wake` events are outdated.
+    turns: BTreeMap<Place, Option<Time>>,
+}
+
+impl Schedule {
+    pub(crate) fn add(&mut self, at: Time, event: Event) {
+        let position = self.events.partition_point(|(other, _)| *other <= at);
+        self.events.insert(position, (at, event));
+    }
+
+    /// Schedules a turn for this place, unless an earlier one is due.
+    pub(crate) fn add_turn(&mut self, at: Time, place: Place) {
+        let turn = self.turns.entry(place).or_default();
+        if turn.is_none_or(|due| at < due) {
+            *turn = Some(at);
+            self.add(at, Event::Wake(place));
+        }
+    }
+
+    pub(crate) fn cancel_turn(&mut self, place: Place) {
+        self.turns.remove(&place);
+    }
+
+    /// Whether a place has its turn at this time. The turn is no longer due afterwards.
+    pub(crate) fn take_turn(&mut self, at: Time, place: Place) -> bool {
+        self.turns.get_mut(&place).is_some_and(|turn| turn.take_if(|due| *due == at).is_some())
+    }
+
+    /// The time of the next event.
+    pub(crate) fn next_time(&self) -> Option<Time> {
+        self.events.front().map(|(at, _)| *at)
+    }
+
+    /// Removes the next event. Panics if the run has had too many.
+    pub(crate) fn take(&mut self) -> Option<(Time, Event)> {
+        let next = self.events.pop_front()?;
+        self.taken += 1;
+        assert!(self.taken < EVENTS_LIMIT, "livelock: more than {EVENTS_LIMIT} events");
+        Some(next)
+    }
+
+    /// Removes the packets under way for which `is_taken` returns true, and returns them in the
+    /// order of their arrival.
+    pub(crate) fn remove_packets(
+        &mut self,
+        mut is_taken: impl FnMut(Place, Place, &Packet) -> bool,
+    ) -> Vec<(Place, Place, Packet)> {
+        let mut removed = Vec::new();
+        self.events.retain(|(_, event)| match event {
+            Event::Arrive { from, to, packet } if is_taken(*from, *to, packet) => {
+                removed.push((*from, *to, Packet::clone(packet)));
+                false
+            }
+            _ => true,
+        });
+        removed
+    }
+}

@@ -1,0 +1,211 @@
+//! A simulated server: its disk, its core while it runs, and its faults.
+
+use std::collections::BTreeMap;
+
+use crate::base::types::{ClientId, NodeId, Slot, Time, Value};
+use crate::runner::trace::{ServerTap, What};
+use crate::shard::{Input, Shard};
+use crate::sim::checks::promises::Told;
+use crate::sim::faults::damage::Damage;
+use crate::sim::faults::images::{Image, Rollback};
+use crate::sim::faults::journal_files::JournalFaults;
+use crate::sim::world::clock::Clock;
+use crate::sim::world::disk::{OverwriteFault, SimDisk};
+use crate::sim::world::journal::Threads;
+use crate::sim::world::network::Place;
+use crate::wal::Wal;
+
+/// Faults that end a server's turn early.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Harm {
+    /// The power fails after this many more writes and syncs.
+    Fuse(u64),
+    /// The n-th write, or sync, from now fails, and the server must stop.
+    FailWrite(u64),
+    FailSync(u64),
+    /// The server dies after its sync, before it sends the messages that waited for it.
+    BeforeRelease,
+    /// This fault strikes when the server next overwrites a vote.
+    Overwriting(OverwriteFault),
+}
+
+impl Running {
+    /// Reads a decided value from the log on disk.
+    pub fn value(&self, slot: Slot) -> Option<Value> {
+        let entries = self.wal.read(slot, 0).ok()?;
+        entries.into_iter().next().filter(|(first, ..)| *first == slot).map(|(_, _, value)| value)
+    }
+}
+
+/// An undiscovered fault of a server's disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DiskFault {
+    Wiped,
+    Damaged(Damage),
+}
+
+/// A memory fault: a server misreads its log when it starts, which makes its state wrong (P4).
+#[derive(Default)]
+pub struct Misreading {
+    is_due: bool,
+    is_present: bool,
+    /// A slot after which the state was wrong.
+    wrong_at: Option<Slot>,
+    has_occurred: bool,
+}
+
+impl Misreading {
+    /// Makes the next start misread the log.
+    pub fn request(&mut self) {
+        self.is_due = true;
+    }
+
+    /// Whether the start that begins now misreads the log.
+    pub(crate) fn take_request(&mut self) -> bool {
+        std::mem::take(&mut self.is_due)
+    }
+
+    /// Records whether the server misread a value when it started.
+    pub fn started(&mut self, misread: bool) {
+        self.is_present = misread;
+        self.has_occurred |= misread;
+    }
+
+    /// The server stops and loses its wrong state.
+    pub(crate) fn stopped(&mut self) {
+        self.is_present = false;
+        self.wrong_at = None;
+    }
+
+    /// Whether the server misread its log at its last start.
+    pub(crate) fn is_present(&self) -> bool {
+        self.is_present
+    }
+
+    pub(crate) fn has_occurred(&self) -> bool {
+        self.has_occurred
+    }
+
+    /// Records that the state is wrong after this slot.
+    pub(crate) fn is_wrong_after(&mut self, slot: Slot) {
+        self.wrong_at.get_or_insert(slot);
+    }
+
+    pub(crate) fn wrong_at(&self) -> Option<Slot> {
+        self.wrong_at
+    }
+}
+
+/// A disk outside its server.
+pub struct RemovedDisk {
+    pub disk: SimDisk,
+    /// The record of what the server told others while using it.
+    pub told: Told,
+    /// Whether its files were ever damaged.
+    pub flipped: bool,
+}
+
+/// A running server.
+pub struct Running {
+    pub shard: Shard,
+    pub wal: Wal<SimDisk>,
+    pub journal: Threads,
+}
+
+#[derive(Default)]
+pub struct Server {
+    pub id: NodeId,
+    pub disk: SimDisk,
+    pub running: Option<Running>,
+    /// The cable is unplugged and the timers stand still; the memory is kept.
+    pub failed: bool,
+    pub inbox: Vec<Input>,
+    /// Connections to this server, and the places that opened them.
+    pub clients: BTreeMap<ClientId, Place>,
+    /// The time at which the turn and its disk operations end.
+    pub busy_until: Time,
+    pub dies_before_release: bool,
+    pub overwriting: OverwriteFault,
+    pub clock: Clock,
+    /// It counts microseconds since 1970.
+    pub wall_clock: Option<Clock>,
+    /// The factor by which all disk operations are slowed down.
+    pub disk_slowness: u64,
+    /// The server was stalled and has not taken a turn since.
+    pub stalled: bool,
+    /// The clock was moved, forward (`true`) or backward, and the server has not taken a turn
+    /// since.
+    pub jumped: Option<bool>,
+    /// Whether the power failed since the server last ran. The mark file may then be older than the
+    /// log.
+    pub power_lost: bool,
+    pub disk_fault: Option<DiskFault>,
+    /// The disk was replaced and is not admitted yet.
+    pub rejoining: bool,
+    /// The log was damaged, and some votes are still in doubt (W2).
+    pub healing: bool,
+    /// The highest level of rules that the server's release knows, or 0 until its first start.
+    pub highest_level: u32,
+    /// How often the disk was replaced.
+    pub disks: u64,
+    /// The disk that was removed, although it was not lost.
+    pub other: Option<RemovedDisk>,
+    pub image: Option<Image>,
+    pub rollback: Option<Rollback>,
+    /// Whether another server ever began to send a snapshot to this one.
+    pub was_sent_snapshot: bool,
+    /// The server has just installed such a snapshot.
+    pub installed: bool,
+    /// Whether the files were ever damaged.
+    pub flipped: bool,
+    pub journal_faults: JournalFaults,
+    /// The furthest position that any of its keepers has written.
+    pub journal_written: u64,
+    /// The server refused or dropped something for lack of space, and has not reported free space
+    /// since.
+    pub starved: bool,
+    /// The server refused to start and is given up.
+    pub lost: bool,
+    /// The record of everything that the server told others (P1).
+    pub told: Told,
+    pub misreading: Misreading,
+    /// The server was asked to stop. It does so when it has transferred leadership, at the latest
+    /// at this time.
+    pub leaves_by: Option<Time>,
+    /// Consecutive turns that had no other cause than a deadline in the past.
+    pub spinning: u32,
+    pub tap: Option<ServerTap>,
+}
+
+impl Server {
+    pub fn new(id: NodeId, clock: Clock) -> Server {
+        Server { id, clock, disk_slowness: 1, ..Server::default() }
+    }
+
+    /// Takes the disk out, and puts this one in.
+    pub(crate) fn swap_disk(&mut self, disk: SimDisk) {
+        self.journal_faults.earlier_disks.push(std::mem::replace(&mut self.disk, disk).inner);
+    }
+
+    /// Records an event of this server, if it is recorded.
+    pub fn record(&self, now: Time, what: What) {
+        if let Some(tap) = &self.tap {
+            tap.changed(now, what);
+        }
+    }
+
+    /// Whether a majority cannot count on this server: it is lost, may turn out to be, or waits for
+    /// readmission or repair.
+    pub(crate) fn is_gone(&self) -> bool {
+        self.lost || self.disk_fault.is_some() || self.rejoining || self.healing || self.rollback.is_some()
+    }
+
+    pub(crate) fn is_up(&self) -> bool {
+        self.running.is_some() && !self.failed
+    }
+
+    /// Whether the server believes it is the leader.
+    pub fn leads(&self) -> bool {
+        self.running.as_ref().is_some_and(|r| r.shard.replica().is_leader())
+    }
+}

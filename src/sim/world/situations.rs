@@ -1,0 +1,208 @@
+//! Detects situations for [`Coverage`](crate::sim::Coverage), always where they take effect.
+
+use std::io;
+
+use crate::base::types::{NodeId, SnapshotInfo};
+use crate::paxos::leadership_transfer::{STEP_DOWN_FOR_SHUTDOWN, STEP_DOWN_FOR_SLOWNESS};
+use crate::paxos::membership::{LOST_DISK_PROMISED, LOST_DISK_VOUCHED};
+use crate::paxos::replica::{STEP_DOWN_FOR_FORGOTTEN_VOTES, STEP_DOWN_FOR_NO_QUORUM, STEP_DOWN_FOR_SPACE};
+use crate::paxos::{self, Message};
+use crate::shard::{NamedMessage, PeerMessage, STEP_DOWN_FOR_INDEX};
+use crate::sim::coverage::Seen;
+use crate::sim::world::World;
+use crate::sim::world::disk::SimDisk;
+use crate::sim::world::outbox::{Outbox, Sent};
+use crate::sim::world::server::Running;
+use crate::two_phase::message::{Refusal, Response};
+use crate::wal::Wal;
+use crate::{shard, two_phase};
+
+/// The properties of a server before a turn that decide what the turn counts as.
+pub(crate) struct Before {
+    in_flight: bool,
+    reads: u64,
+    log: Log,
+}
+
+/// The snapshot and the log segments on a server's disk.
+#[derive(PartialEq)]
+pub(crate) struct Log {
+    snapshot: Option<SnapshotInfo>,
+    oldest: u32,
+}
+
+impl Log {
+    pub(crate) fn of(wal: &Wal<SimDisk>) -> Log {
+        Log { snapshot: wal.snapshot(), oldest: wal.oldest_segment() }
+    }
+}
+
+impl Before {
+    pub(crate) fn of(running: &Running, disk: &SimDisk) -> Before {
+        let replica = running.shard.replica();
+        Before {
+            in_flight: replica.is_leader() && replica.position() > replica.decided(),
+            reads: disk.reads(),
+            log: Log::of(&running.wal),
+        }
+    }
+}
+
+impl World {
+    pub(crate) fn see_turn(
+        &mut self,
+        id: NodeId,
+        before: &Before,
+        after: &Log,
+        reads: u64,
+        outbox: &Outbox,
+        error: Option<&io::Error>,
+    ) {
+        if let Some(snapshot) = after.snapshot.filter(|_| after.snapshot != before.log.snapshot) {
+            self.check_synced(id, snapshot.slot);
+        }
+        let now = self.now;
+        let server = self.servers.get_mut(&id).expect("a server of this topology");
+        let coverage = &mut self.coverage;
+        coverage.see_if(std::mem::take(&mut server.stalled) && server.busy_until >= now, Seen::Stalled);
+        coverage.see_if(server.disk_slowness > 1 && outbox.syncs > 0, Seen::SlowDisk);
+        coverage.see_if(!server.clock.is_even(), Seen::ClockSkewed);
+        match server.jumped.take() {
+            Some(true) => coverage.see(Seen::ClockJumped),
+            Some(false) => coverage.see(Seen::ClockStrobed),
+            None => {}
+        }
+        coverage.see_if(after.snapshot != before.log.snapshot, Seen::SnapshotTaken);
+        coverage.see_if(after.oldest != before.log.oldest, Seen::SegmentRetired);
+        coverage.see_if(reads > before.reads, Seen::ReadFromDisk);
+        let deposed = |s: &Sent| matches!(s, Sent::Paxos(paxos::Event::LostLeadership { .. }));
+        let was_deposed = outbox.outgoing.iter().any(|outgoing| deposed(&outgoing.sent));
+        coverage.see_if(before.in_flight && was_deposed, Seen::DeposedInFlight);
+        if let Some(error) = error {
+            let text = error.to_string();
+            coverage.see_if(server.disk.is_dead() && outbox.syncs == 0, Seen::DiedBeforeSync);
+            coverage.see_if(text.contains("injected failure of a write"), Seen::WriteFailed);
+            let sync = text.contains("injected failure of a sync") || text.contains("of a directory sync");
+            coverage.see_if(sync, Seen::SyncFailed);
+        }
+    }
+
+    /// Examines a message that reaches a server.
+    pub(crate) fn see_message(&mut self, to: NodeId, message: &PeerMessage) {
+        if let PeerMessage::Named(NamedMessage::Indexed { position, has_cold_files: true }) = message {
+            self.hear_of_index(to, *position);
+        }
+        let PeerMessage::Paxos(message) = message else { return };
+        if let Message::Snapshot(info) = message {
+            self.max_pieces = self.max_pieces.max(info.pieces());
+        }
+        let Some(running) = &self.servers[&to].running else { return };
+        let replica = running.shard.replica();
+        let asks = matches!(message, Message::PreVote(_) | Message::Prepare(_) | Message::Accept(_));
+        self.coverage.see_if(asks && !replica.votes(), Seen::LearnerAsked);
+        let Message::Refuse(refuse) = message else { return };
+        self.coverage.see(Seen::StaleBallot);
+        let campaigns = replica.promised() == refuse.ballot && !replica.is_leader();
+        self.coverage.see_if(campaigns && refuse.promised > refuse.ballot, Seen::PreparedAgain);
+    }
+
+    /// Examines a server's answer to a client.
+    pub(crate) fn see_refusal(&mut self, id: NodeId, response: &Response) {
+        if matches!(response, Response::Refused { why: Refusal::StorageFull, .. }) {
+            self.coverage.see(Seen::NewWorkRefused);
+            self.coverage.see_if(self.is_crowded_by_events(id), Seen::EventsCrowded);
+            self.server(id).starved = true;
+        }
+    }
+
+    /// Whether a server has too many unwritten events, while no disk of its cluster is full.
+    fn is_crowded_by_events(&self, id: NodeId) -> bool {
+        let mut cluster = self.options.roster().cluster_of(id).map(|id| &self.servers[&id]);
+        let unwritten = self.servers[&id].running.iter().flat_map(|running| running.shard.unwritten_events());
+        unwritten.map(|piece| piece.bytes.len() as u64).sum::<u64>() > self.options.limits.unwritten_bytes
+            && cluster.all(|server| !server.disk.inner.is_bounded())
+    }
+
+    pub(crate) fn see_paxos(&mut self, id: NodeId, event: &paxos::Event) {
+        match event {
+            paxos::Event::NoSpace { what: "a proposal" } => self.server(id).starved = true,
+            paxos::Event::SpaceBack if std::mem::take(&mut self.server(id).starved) => {
+                self.coverage.see(Seen::SpaceBack);
+            }
+            _ => {}
+        }
+        let situation = match event {
+            paxos::Event::PreVoteRefused { .. } => Seen::PreVoteRefused,
+            paxos::Event::Leading { decided, phase1_end, .. } if phase1_end > decided => Seen::OldTail,
+            paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_NO_QUORUM => Seen::CheckQuorum,
+            paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_SPACE => Seen::HandedOver,
+            paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_SHUTDOWN => Seen::Resigned,
+            paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_SLOWNESS => Seen::TooSlow,
+            paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_INDEX => {
+                self.check_successor(id);
+                Seen::LeftForJournal
+            }
+            paxos::Event::Succeeds { .. } => Seen::Succeeded,
+            paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_FORGOTTEN_VOTES => {
+                Seen::RenewedBallot
+            }
+            paxos::Event::Founding { .. } => Seen::Founded,
+            paxos::Event::Rewritten { .. } => Seen::Rewritten,
+            paxos::Event::NoSpace { what: "a proposal" } => Seen::NotAccepted,
+            paxos::Event::CaughtUp { .. } => Seen::CaughtUp,
+            paxos::Event::Salvaged { .. } => Seen::Salvaged,
+            paxos::Event::Resending { .. } => Seen::Resent,
+            paxos::Event::Ignored { what, .. } if *what == LOST_DISK_VOUCHED => Seen::OldDiskUnheard,
+            paxos::Event::Ignored { what, .. } if *what == LOST_DISK_PROMISED => Seen::OldPromiseLate,
+            _ => return,
+        };
+        self.coverage.see(situation);
+    }
+
+    pub(crate) fn see_shard(&mut self, id: NodeId, event: &shard::Event) {
+        match event {
+            shard::Event::Recovering { id: txn } => {
+                let all = self.recoverers.entry(*txn).or_default();
+                all.insert(id);
+                self.coverage.see_if(all.len() > 1, Seen::TwoRecoverers);
+            }
+            shard::Event::Recovery(event) => {
+                let (txn, situation) = match event {
+                    two_phase::Event::Recovered { id, commit: true } => (id, Seen::RecoveryCommits),
+                    two_phase::Event::Recovered { id, commit: false } => (id, Seen::RecoveryAborts),
+                    two_phase::Event::RecoveryDropped { id } => (id, Seen::RecoveryDropped),
+                    _ => return,
+                };
+                self.coverage.see(situation);
+                if let Some(all) = self.recoverers.get_mut(txn) {
+                    all.remove(&id);
+                }
+            }
+            shard::Event::RulesProposed(rules) => {
+                let mut peers = self.options.roster().peers_of(id);
+                let is_early = peers.any(|peer| self.servers[&peer].highest_level < rules.level);
+                self.coverage.see_if(is_early, Seen::RulesAtMajority);
+            }
+            shard::Event::Journal(notice) => self.see_notice(id, notice),
+            shard::Event::ReadWaits { .. } => self.coverage.see(Seen::ReadWaited),
+            shard::Event::Draining { .. } => self.coverage.see(Seen::Draining),
+            shard::Event::SnapshotBegun { .. } => self.server(id).was_sent_snapshot = true,
+            shard::Event::SnapshotMoved { .. } => self.coverage.see(Seen::SnapshotMoved),
+            shard::Event::SnapshotInstalled { .. } => {
+                self.coverage.see(Seen::SnapshotInstalled);
+                self.server(id).installed = true;
+            }
+            shard::Event::SnapshotRefused { from, slot, why } => {
+                panic!("P4: {id} refuses the snapshot of slot {slot} that {from} sent: {why}")
+            }
+            shard::Event::LogDamaged { slot, why } => {
+                let disk_damaged = self.servers[&id].disk_fault.is_some() || self.servers[&id].flipped;
+                assert!(disk_damaged, "W2: {id} cannot read slot {slot} although its disk is sound: {why}");
+                self.coverage.see(Seen::FoundRunning);
+            }
+            shard::Event::DigestConfirmed { .. } => self.coverage.see(Seen::DigestConfirmed),
+            shard::Event::DigestsDiffer { .. } => self.coverage.see(Seen::DigestsDiffer),
+            _ => {}
+        }
+    }
+}

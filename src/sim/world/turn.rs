@@ -1,0 +1,271 @@
+//! The turn of a simulated server: its inputs, the production turn, the checks of the result, and
+//! the faults that strike at its end.
+
+use std::io;
+
+use crate::base::types::{NodeId, Origin, Slot, Time};
+use crate::shard::{self, Input, PeerMessage, drive};
+use crate::sim::checks::checker::Observed;
+use crate::sim::coverage::Seen;
+use crate::sim::world::disk::{FaultyLog, OverwriteFault};
+use crate::sim::world::network::{Packet, Place};
+use crate::sim::world::outbox::{Outbox, Outgoing, Sent};
+use crate::sim::world::server::Server;
+use crate::sim::world::situations::{Before, Log};
+use crate::sim::world::text;
+use crate::sim::world::{SPIN_LIMIT, World};
+use crate::two_phase;
+use crate::two_phase::message::{Refusal, Response};
+
+impl Server {
+    /// Takes the inputs of a turn, including a timer that is due. If there is nothing to do, fails
+    /// with the time of the next deadline.
+    fn take_inputs(&mut self, now: Time, random: u64) -> Result<Vec<Input>, Time> {
+        let Some(running) = &self.running else { return Err(Time(u64::MAX)) };
+        let mut inputs = std::mem::take(&mut self.inbox);
+        self.spinning = if inputs.is_empty() { self.spinning + 1 } else { 0 };
+        let has_work = running.wal.has_work() || running.journal.has_work();
+        if running.shard.next_deadline() <= self.clock.local(now) {
+            inputs.push(Input::Timer { random });
+        } else if inputs.is_empty() && !running.shard.has_backlog() && !has_work {
+            self.spinning = 0;
+            return Err(self.clock.global(running.shard.next_deadline(), now));
+        }
+        if has_work {
+            self.spinning = 0;
+        }
+        Ok(inputs)
+    }
+
+    /// The time at which the next turn is due. Panics if it never moves forward.
+    fn next_turn(&mut self, now: Time, sync_us: u64) -> Time {
+        let Some(running) = &self.running else { return now };
+        let mut wake = self.clock.global(running.shard.next_deadline(), now);
+        if running.shard.has_backlog() || running.journal.has_work() {
+            wake = now;
+        } else if running.wal.has_work() {
+            // Writing ahead takes time, during which messages arrive.
+            wake = wake.min(Time(now.0 + (sync_us / 2).min(500)));
+        }
+        if wake > now {
+            self.spinning = 0;
+        }
+        let id = self.id;
+        assert!(self.spinning < SPIN_LIMIT, "{id} spins: its deadline {wake:?} never moves at {now:?}");
+        wake
+    }
+}
+
+impl World {
+    pub(crate) fn server_turn(&mut self, id: NodeId) {
+        let (now, random) = (self.now, self.rng.next_u64());
+        let (low, high) = self.options.sync_us;
+        let sync_us = low + self.rng.below(high - low + 1);
+        if !self.servers[&id].is_up() || !self.awaits_witness(id) {
+            return;
+        }
+        let server = self.servers.get_mut(&id).expect("a server of this topology");
+        if server.busy_until > now {
+            let at = server.busy_until;
+            return self.wake(Place::Server(id), at);
+        }
+        let mut inputs = match server.take_inputs(now, random) {
+            Ok(inputs) => inputs,
+            Err(at) => return self.wake(Place::Server(id), at),
+        };
+        inputs.extend(self.read_wall_clock(id));
+        let server = self.server(id);
+        let (local, sync_us) = (server.clock.local(now), sync_us * server.disk_slowness);
+        let Some(running) = &mut server.running else { return };
+        server.disk.inner.set_time(now.0);
+        let before = Before::of(running, &server.disk);
+        let mut outbox = Outbox::new(now, sync_us);
+        let mut log = FaultyLog::for_turn(&mut running.wal, server.overwriting);
+        let shard = &mut running.shard;
+        let done = match &mut server.tap {
+            None => drive::turn(local, shard, &mut log, inputs, &mut outbox),
+            Some(tap) => tap.turn(local, shard, &mut log, inputs, &mut outbox, |outbox| outbox.at),
+        };
+        let loses_write =
+            log.has_struck() && done.is_ok() && server.overwriting == OverwriteFault::WriteIsLost;
+        let died_overwriting = log.has_struck() && done.is_err();
+        let reads = server.disk.reads();
+        if !self.check_turn(id, done.is_ok()) {
+            return self.crash(id);
+        }
+        let done = done.and_then(|()| self.tend_journal(id, &mut outbox));
+        let done = done.and_then(|()| self.maintain_log(id, random));
+        self.see_repairs(id);
+
+        let server = self.server(id);
+        let dies = server.dies_before_release && outbox.syncs > 0;
+        server.busy_until = outbox.at;
+        let wake = server.next_turn(now, sync_us).max(outbox.at);
+        if let Some(running) = &server.running {
+            let after = Log::of(&running.wal);
+            self.see_turn(id, &before, &after, reads, &outbox, done.as_ref().err());
+        }
+        for Outgoing { at, syncs, sent } in outbox.outgoing {
+            if !dies || syncs == 0 {
+                self.dispatch(at, id, sent);
+            }
+        }
+        if let Err(e) = done {
+            self.stop_failed(id, &e, died_overwriting);
+        } else if loses_write {
+            self.lose_write(id);
+        } else if dies {
+            self.coverage.see(Seen::DiedBeforeRelease);
+            self.crash(id);
+        } else {
+            self.wake(Place::Server(id), wake);
+        }
+    }
+
+    /// Compares a server with what the checker knows. Returns false if it has to crash, because its
+    /// wrong state is beyond the fault model.
+    fn check_turn(&mut self, id: NodeId, durable: bool) -> bool {
+        self.check_guard(id);
+        let server = self.servers.get_mut(&id).expect("a server of this topology");
+        let Some(running) = &server.running else { return false };
+        let misled = server.misreading.is_present();
+        let disk_damaged = server.disk_fault.is_some();
+        let observed = Observed { restored: false, durable, misled, disk_damaged };
+        self.checker.observe(&running.shard, observed, |slot| running.value(slot));
+        // W2: the next record has to say how far slots are decided. Otherwise the record would
+        // count for less than it proves.
+        let (said, decided) = (running.wal.decided(), running.shard.replica().decided());
+        assert!(
+            !durable || said >= decided,
+            "W2: the log of {id} records slot {said} as decided instead of {decided}"
+        );
+        // The misread value may have no effect, or a later one, such as the amount of a prepared
+        // transfer.
+        if misled && self.checker.is_wrong(&running.shard) {
+            server.misreading.is_wrong_after(running.shard.bank().applied());
+        }
+        // A wrong leader would give clients wrong answers before anybody can notice.
+        !(misled && running.shard.replica().is_leader())
+    }
+
+    /// Prepares segments ahead, and sometimes deletes those that have become too old.
+    fn maintain_log(&mut self, id: NodeId, random: u64) -> io::Result<()> {
+        let by_age = self.options.retention.audit_age.is_some() && random.is_multiple_of(16);
+        let server = self.servers.get_mut(&id).expect("a server of this topology");
+        let Some(running) = &mut server.running else { return Ok(()) };
+        drive::remember(&mut running.shard, &mut running.wal)?;
+        running.wal.prepare_ahead()?;
+        let oldest = running.wal.oldest_segment();
+        if by_age {
+            running.wal.retire_audit()?;
+        }
+        self.coverage.see_if(running.wal.oldest_segment() > oldest, Seen::RetiredByAge);
+        Ok(())
+    }
+
+    /// Notices when a new disk is admitted, and when all votes of a damaged log are known again.
+    fn see_repairs(&mut self, id: NodeId) {
+        let server = self.servers.get_mut(&id).expect("a server of this topology");
+        let Some(running) = &server.running else { return };
+        if server.disks > 0 {
+            let waits = !self.checker.acceptances.may_vote(&running.shard);
+            let admitted = std::mem::replace(&mut server.rejoining, waits) && !waits;
+            self.coverage.see_if(admitted, Seen::Rejoined);
+            let provisional = running.wal.identity().origin == Origin::Provisional;
+            self.coverage.see_if(admitted && provisional, Seen::ProvisionalRejoined);
+        }
+        if server.healing && !running.shard.replica().is_repairing() {
+            server.healing = false;
+            self.coverage.see(Seen::Healed);
+        }
+    }
+
+    /// Stops a server after an error that its turn returned.
+    fn stop_failed(&mut self, id: NodeId, error: &io::Error, died_overwriting: bool) {
+        assert!(error.kind() != io::ErrorKind::StorageFull, "W1: {id} stops for lack of space: {error}");
+        assert!(drive::newer_rules(error).is_none(), "P4: {id} stops during an upgrade: {error}");
+        self.note(|| format!("{id} stops: {error}"));
+        let server = &self.servers[&id];
+        let is_damaged = server.flipped || server.journal_faults.has_occurred;
+        // The power may be back by the time that the keeper's failure reaches the event loop.
+        let is_injected =
+            ["injected failure", "the power has failed"].iter().any(|text| error.to_string().contains(text));
+        let is_caused = server.disk.is_dead() || is_damaged || is_injected;
+        assert!(is_caused || drive::divergence(error).is_some(), "P4: {id} stops for no reason: {error}");
+        if let Some(divergence) = drive::divergence(error) {
+            let topology = self.options.topology;
+            let mut members = topology.roster().cluster_of(id);
+            let others = members.any(|m| m != id && self.servers[&m].misreading.has_occurred());
+            let misled = self.servers[&id].misreading.is_present();
+            self.checker.stops(divergence, misled, others);
+        }
+        self.coverage.see_if(died_overwriting, Seen::DiedOverwriting);
+        // A mark file that reverts to an older state would hide undiscovered damage, for which W1
+        // promises nothing.
+        if died_overwriting && self.servers[&id].disk_fault.is_none() {
+            self.tear(id)
+        } else {
+            self.crash(id)
+        }
+    }
+
+    fn dispatch(&mut self, at: Time, id: NodeId, sent: Sent) {
+        let me = Place::Server(id);
+        match sent {
+            Sent::Peer(to, message) => {
+                if self.chatter || !text::is_chatter(&message) {
+                    self.note(|| format!("{id} → {to}  {}", text::peer_message(&message)));
+                }
+                let server = self.server(id);
+                let decided = server.running.as_ref().map_or(Slot::ZERO, |r| r.shard.replica().decided());
+                if let PeerMessage::Paxos(message) = &message {
+                    server.told.note(id, decided, message);
+                    self.checker.acceptances.acknowledged(id, message);
+                }
+                self.send(at, me, Place::Server(to), Packet::Peer(message));
+            }
+            Sent::Client(client, response) => {
+                let Some(to) = self.servers[&id].clients.get(&client).copied() else { return };
+                if let Some(running) = &self.servers[&id].running {
+                    self.checker.replied(&running.shard, client, &response);
+                }
+                let busy = matches!(response, Response::Refused { why: Refusal::Busy, .. });
+                self.coverage.see_if(busy, Seen::LeaderBusy);
+                self.see_refusal(id, &response);
+                let probe = self.connections.is_probe(client, response.number());
+                let what = if probe { "Probe: " } else { "" };
+                self.note(|| format!("{id} → {to}  {what}{}", text::response(&response)));
+                self.send(at, me, to, Packet::Response(client, response));
+            }
+            Sent::Remote(to, request) => {
+                self.note(|| format!("{id} → {to}  {}", text::request(&request)));
+                if let Some(connection) = self.connections.open(me, to) {
+                    self.remember_probe(connection, &request);
+                    self.send(at, me, Place::Server(to), Packet::Request(connection, request));
+                } else {
+                    // The event loop does the same: it answers a request that it cannot send by
+                    // reporting the lost connection.
+                    self.tell(me, two_phase::Input::Disconnected(to));
+                }
+            }
+            Sent::Testimony(to, testimony) => {
+                self.send(at, me, Place::Server(to), Packet::Testimony(testimony))
+            }
+            Sent::Connect(to) => self.connect(me, to),
+            Sent::Paxos(event) => {
+                self.see_paxos(id, &event);
+                self.note(|| format!("{id} {event:?}"));
+            }
+            Sent::Shard(event) => {
+                self.see_shard(id, &event);
+                if let shard::Event::DiskFromThePast { witness } = event {
+                    self.check_exposure(id, witness);
+                }
+                if !matches!(event, shard::Event::Led { .. } | shard::Event::Applied { .. }) {
+                    self.note(|| format!("{id} {event:?}"));
+                }
+            }
+            Sent::Synced => self.note(|| format!("{id} synced")),
+        }
+    }
+}
