@@ -101,7 +101,7 @@ help:
 	@echo 'make soak             run the simulator with new seeds, from the end of the last soak on     MINUTES=$(MINUTES)'
 	@echo 'make kills            kill real servers under load and damage their disks     KILLS=$(KILLS)'
 	@echo 'make power            simulate power failures of real servers, whose disks lose unsynced data     CUTS=$(CUTS)'
-	@echo 'make torture          run nine servers in network namespaces under load, with kills, network failures and full disks     MINUTES=$(MINUTES)'
+	@echo 'make torture          run twelve servers in network namespaces under load, with kills, network failures and full disks     MINUTES=$(MINUTES)'
 	@echo 'make overload         send these servers far more requests than they can handle, and measure throughput and memory'
 	@echo 'make fuzz             feed broken input to the decoders that face strangers     MINUTES=$(MINUTES)'
 	@echo 'make model            check every schedule within fixed bounds; takes about a quarter of an hour on two cores'

@@ -1,5 +1,5 @@
-//! Runs nine real servers, each in its own network namespace, under load and under everything that
-//! networks, disks and operators do to servers: `make torture MINUTES=10`.
+//! Runs twelve real servers, each in its own network namespace, under load and under everything
+//! that networks, disks and operators do to servers: `make torture MINUTES=10`.
 //!
 //! The [`load`] and its verdict are those of `make kills` and `make power`.
 //!
@@ -29,6 +29,7 @@ use shardpaxosbank::types::ShardId;
 
 use faults::Tally;
 use load::record::{Answer, Entry, Record};
+use load::split::Split;
 use load::state::State;
 use load::{CLIENTS, Load, pause, verdict};
 use servers::{CLUSTERS, RECOVERY_TIMEOUT, SERVERS, Servers};
@@ -153,13 +154,20 @@ fn attack(servers: &mut Servers, seed: u64, time: Duration) -> Result<ExitCode, 
     load.fill_journals();
     let (mut tally, mut blows) = (Tally::default(), Vec::new());
     let (start, before) = (Instant::now(), load.committed());
+    let mut split = None;
     while start.elapsed() < time {
         episode(servers, &load, &mut rng, &mut tally, &mut blows)?;
         servers.heal()?;
+        if start.elapsed() > time / 3 {
+            split.get_or_insert_with(|| Split::start(&servers.config_file(), CLUSTERS + 1));
+        }
     }
     let took = start.elapsed();
     let rate = (load.committed() - before) as f64 / took.as_secs_f64();
     println!("{rate:.0} committed transfers/s over {:.0} s of harm", took.as_secs_f64());
+    if let Some(split) = split {
+        println!("a split in {} attempts", split.finish()?);
+    }
     let records = load.end()?;
     servers.heal()?;
     tally.print();

@@ -11,7 +11,7 @@ use shardpaxosbank::config::Topology;
 use shardpaxosbank::lab::workload::SplitMix64;
 
 use crate::load::draw::of_same_shard;
-use crate::servers::{SERVERS, Servers};
+use crate::servers::{FOUNDERS, Servers};
 
 const THREADS: usize = 8;
 const MEASURE: Duration = Duration::from_secs(8);
@@ -141,7 +141,7 @@ fn drive(
     };
     let mut streams = Vec::new();
     for n in 0..connections {
-        let server = ((thread + n * THREADS) % usize::from(SERVERS)) as u16 + 1;
+        let server = ((thread + n * THREADS) % usize::from(FOUNDERS)) as u16 + 1;
         let stream = TcpStream::connect(Servers::client_address(server)).map_err(name)?;
         stream.set_nodelay(true).map_err(name)?;
         stream.set_read_timeout(Some(Duration::from_secs(30))).map_err(name)?;
@@ -185,5 +185,5 @@ fn megabytes(servers: &Servers, key: &str) -> f64 {
         let line = status.lines().find_map(|line| line.strip_prefix(key))?.trim();
         line.trim_end_matches(" kB").parse::<f64>().ok()
     };
-    (1..=SERVERS).filter_map(of).sum::<f64>() / 1024.0
+    (1..=FOUNDERS).filter_map(of).sum::<f64>() / 1024.0
 }

@@ -1,4 +1,5 @@
-//! Nine real server processes, each with its own namespace and a small disk.
+//! Real server processes, each with its own namespace and a small disk: three clusters that found
+//! the bank, and an added one.
 
 use std::fs::File;
 use std::os::unix::process::CommandExt;
@@ -22,9 +23,10 @@ use crate::proxy::Proxy;
 
 pub const CLUSTERS: u16 = 3;
 pub const PER_CLUSTER: u16 = 3;
-pub const SERVERS: u16 = CLUSTERS * PER_CLUSTER;
-/// The servers of the last cluster, which reach each other through the proxy.
-pub const PROXIED: std::ops::RangeInclusive<u16> = SERVERS - PER_CLUSTER + 1..=SERVERS;
+pub const FOUNDERS: u16 = CLUSTERS * PER_CLUSTER;
+pub const SERVERS: u16 = FOUNDERS + PER_CLUSTER;
+/// The servers of the last founding cluster, which reach each other through the proxy.
+pub const PROXIED: std::ops::RangeInclusive<u16> = FOUNDERS - PER_CLUSTER + 1..=FOUNDERS;
 
 const PEER: u16 = 7000;
 const CLIENT: u16 = 7100;
@@ -41,7 +43,7 @@ pub struct Servers {
     dir: PathBuf,
     config: ClusterConfig,
     running: Vec<Option<Child>>,
-    /// The proxies of the servers in the last cluster.
+    /// The proxies of the servers in the last founding cluster.
     pub proxies: Vec<Proxy>,
 }
 
@@ -91,6 +93,11 @@ impl Servers {
         self.dir.join(format!("S{server}"))
     }
 
+    /// The configuration of clients.
+    pub fn config_file(&self) -> PathBuf {
+        config_path(&self.dir, 0)
+    }
+
     pub fn context(&self) -> &Context {
         &self.config.context
     }
@@ -100,11 +107,11 @@ impl Servers {
     }
 
     pub fn members(&self, shard: ShardId) -> Vec<u16> {
-        self.topology().roster().servers_of(shard).map(|server| server.0).collect()
+        self.context().roster().servers_of(shard).map(|server| server.0).collect()
     }
 
     pub fn shard_of(&self, server: u16) -> ShardId {
-        self.topology().roster().shard_of(NodeId(server))
+        self.context().roster().shard_of(NodeId(server))
     }
 
     pub fn client_address(server: u16) -> String {

@@ -1,5 +1,6 @@
 //! Kills any server at any moment, again and again, and damages the disks of some, under the shared
-//! [`load`](crate::support::load). Its verdict also gets the logs of all servers.
+//! [`load`](crate::support::load). A shard is split meanwhile. The verdict also gets the logs
+//! of all servers.
 //!
 //! `make kills KILLS=500` takes about ten minutes. Without `TORTURE_KILLS`, there are only a few
 //! kills.
@@ -15,6 +16,7 @@ use shardpaxosbank::types::{AccountId, NodeId, Transfer};
 
 use crate::inspect::transfer;
 use crate::support::harm::{Harm, Tally};
+use crate::support::load::split::Split;
 use crate::support::load::state::{Logs, State, has_journal};
 use crate::support::load::{Load, pause, verdict};
 use crate::support::processes::{Guest, Processes};
@@ -24,6 +26,10 @@ use crate::support::{LIMIT, Ran, eventually, numbered, run};
 const RATE: u32 = 2000;
 /// A run with this many kills must cause every kind of damage.
 const LONG: u64 = 100;
+
+/// The servers of the three founding clusters. Those of the added one follow.
+const FOUNDERS: usize = 9;
+const SERVERS: usize = 12;
 
 /// Whether a majority of the cluster has everything that is on this server's disk.
 fn can_be_spared(all: &Processes, server: usize) -> bool {
@@ -43,7 +49,7 @@ fn moment(rng: &mut SplitMix64, most_ms: u64) {
     pause(Duration::from_millis(rng.below(most_ms)));
 }
 
-/// Nine servers, and what has been done to them.
+/// The servers, and what has been done to them.
 struct Torture {
     all: Processes,
     rng: SplitMix64,
@@ -62,8 +68,9 @@ struct Torture {
 
 impl Torture {
     fn new(seed: u64) -> Torture {
-        let all = Processes::start(|text| {
-            let text = text.replace("accounts = 30\n", "accounts = 3000\n");
+        let all = Processes::start_clusters(4, |text| {
+            let text =
+                text.replace("accounts = 40\n", "accounts = 3000\n").replace("clusters = 4", "clusters = 3");
             text.replace("[servers]", "[keep]\nsnapshot_mib = 1\n[servers]")
         });
         Torture {
@@ -83,11 +90,15 @@ impl Torture {
     /// cluster may lack a majority for a while.
     fn victim(&mut self) -> usize {
         let bad: Vec<usize> = self.damaged.iter().copied().filter(|_| self.rng.one_in(3)).collect();
-        bad.first().copied().unwrap_or(1 + self.rng.below(9) as usize)
+        bad.first().copied().unwrap_or(1 + self.rng.below(SERVERS as u64) as usize)
     }
 
     /// Whether the disk of this server may be damaged or replaced.
     fn is_spare(&self, server: usize) -> bool {
+        // Before its cut, an added cluster has nothing by which to tell that.
+        if server > FOUNDERS {
+            return false;
+        }
         let topology = self.all.topology();
         let shard = topology.roster().shard_of(NodeId(server as u16));
         let mut others =
@@ -177,8 +188,10 @@ impl Torture {
             eventually("a further slot", is_decided);
         }
         self.all.agree();
-        (1..=9).for_each(|server| self.all.kill(server));
-        (1..=9).for_each(|server| self.read_log(server));
+        for server in 1..=SERVERS {
+            self.all.kill(server);
+        }
+        (1..=FOUNDERS).for_each(|server| self.read_log(server));
         std::mem::take(&mut self.logs)
     }
 }
@@ -189,21 +202,28 @@ fn servers_that_are_killed_again_and_again_lose_and_repeat_nothing() -> Result<(
     let mut torture = Torture::new(kills);
     let context = config_file::load(torture.all.path.as_ref())?.context;
     let load = Load::start(&context, kills, LIMIT)?;
-    for server in 1..=9 {
+    for server in 1..=FOUNDERS {
         let has_one = || !numbered(&torture.all.place(server), "snapshot-", ".snap").is_empty();
         eventually("a snapshot", || has_one().then_some(()));
     }
     load.pace(RATE);
     load.fill_journals();
-    (0..kills).for_each(|_| torture.kill_one());
-    context.roster().shards().try_for_each(|shard| load.await_commits(shard, 1))?;
+    let split = Split::start(torture.all.path.as_ref(), 4);
+    for _ in 0..kills / 2 {
+        torture.kill_one();
+    }
+    let attempts = split.finish()?;
+    for _ in kills / 2..kills {
+        torture.kill_one();
+    }
+    context.topology.roster().shards().try_for_each(|shard| load.await_commits(shard, 1))?;
     let records = load.end()?;
     let state = State::read(&context, &records, LIMIT)?;
     let state = State { logs: Some(torture.stop()), ..state };
     let faults = verdict::judge(&context.topology, &records, &state);
     assert!(faults.is_empty(), "{}", faults.join("\n"));
     println!(
-        "{kills} kills, damage {} times, {} servers refused it and had to rejoin, {} disks replaced later\n{}",
+        "{kills} kills, a split in {attempts} attempts, damage {} times, {} servers refused it and had to rejoin, {} disks replaced later\n{}",
         torture.harmed,
         torture.rejoined,
         torture.replaced,
@@ -213,7 +233,7 @@ fn servers_that_are_killed_again_and_again_lose_and_repeat_nothing() -> Result<(
         let files = std::fs::read_dir(torture.all.place(server)).expect("a directory");
         files.flatten().any(|file| file.file_name().to_string_lossy().starts_with("index-"))
     };
-    assert!(kills < LONG || (1..=9).all(has_index), "some journal never filled a file");
+    assert!(kills < LONG || (1..=FOUNDERS).all(has_index), "some journal never filled a file");
     let never = torture.tally.never_met();
     assert!(kills < LONG || never.is_empty(), "no server met {never:?}");
     Ok(())

@@ -6,7 +6,7 @@
 //! transfers. All of these read balances. Two further Redis clients use [`named`] accounts, and two
 //! [readers](named::readers) their past. Each client keeps a [`record`] of its requests and their
 //! answers. The [`verdict`] compares these records with each other and with the final [`state`] of
-//! the servers.
+//! the servers. An operator may [`split`] a shard meanwhile.
 
 mod connection;
 mod coordinator;
@@ -16,6 +16,7 @@ pub mod named;
 pub mod record;
 mod redis;
 mod reservations;
+pub mod split;
 pub mod state;
 pub mod verdict;
 

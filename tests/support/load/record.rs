@@ -53,6 +53,8 @@ pub enum Identity {
     Anonymous,
     Id(String),
     Key(String),
+    /// The reversal of the payment with this stamp, whose key follows from that payment.
+    Reversal(Stamp, String),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -87,6 +89,7 @@ pub enum Feature {
     NamedVoid,
     NamedExpiry,
     Cancel,
+    Reversal,
     Stream,
     Balances,
     PastBalances,
@@ -95,7 +98,7 @@ pub enum Feature {
 }
 
 impl Feature {
-    pub const ALL: [Feature; 24] = {
+    pub const ALL: [Feature; 25] = {
         use Feature::*;
         [
             Read,
@@ -117,6 +120,7 @@ impl Feature {
             NamedVoid,
             NamedExpiry,
             Cancel,
+            Reversal,
             Stream,
             Balances,
             PastBalances,
@@ -147,7 +151,7 @@ impl Feature {
 
 impl Identity {
     pub fn key(&self) -> Option<&str> {
-        if let Identity::Key(key) = self { Some(key) } else { None }
+        if let Identity::Key(key) | Identity::Reversal(_, key) = self { Some(key) } else { None }
     }
 }
 
@@ -181,10 +185,12 @@ impl Entry {
                 (Identity::Id(_), _) => Feature::SeveralWithId,
                 (Identity::Key(_), 1) => Feature::Key,
                 (Identity::Key(_), _) => Feature::SeveralWithKey,
+                (Identity::Reversal(..), _) => return None,
             },
             (Request::Post(_), Answer::Done) => Feature::Post,
             (Request::Void(_), Answer::Done) => Feature::Void,
             (Request::Hold { expires: true, .. }, Answer::Refused(Reason::IdReused)) => Feature::Expiry,
+            (_, Answer::Stamped(_)) if matches!(self.identity, Identity::Reversal(..)) => Feature::Reversal,
             (Request::Named(request), Answer::Stamped(_)) => Feature::of_named(request, topology)?,
             (Request::Named(_), Answer::NotReserved) => Feature::NamedExpiry,
             _ => return None,

@@ -83,6 +83,7 @@ enum Purpose {
     Sequel(usize),
     /// It comes under a key that is spent, and must change nothing.
     Probe,
+    Reversal,
 }
 
 struct Client<'a> {
@@ -261,6 +262,8 @@ impl Client<'_> {
         self.open.pop_front();
         let code = reply.split(' ').next().unwrap_or_default();
         let is_new = matches!(open.purpose, Purpose::New);
+        // It begins with a read, which may need a shard that is down.
+        let is_reversal = matches!(entry.identity, Identity::Reversal(..));
         match answer(code) {
             // A request that follows another one needs no money, so it gets through in the end.
             Some(Answer::Refused(Reason::LockContention | Reason::NoQuorum | Reason::StorageFull))
@@ -269,7 +272,7 @@ impl Client<'_> {
                 self.repeat(open);
             }
             Some(answer) => self.take(open, answer),
-            None if matches!(code, "-UNKNOWN" | "-BUSY") => {
+            None if matches!(code, "-UNKNOWN" | "-BUSY") || is_reversal && code == "-UNAVAILABLE" => {
                 entry.was_unknown = true;
                 self.repeat(open);
             }
@@ -287,12 +290,18 @@ impl Client<'_> {
     fn take(&mut self, Open { index, purpose }: Open, answer: Answer) {
         if let Some(customers) = &mut self.customers {
             self.shared.answer(&mut self.record.entries[index], answer);
+            if matches!(self.record.entries[index].identity, Identity::Reversal(..)) {
+                return;
+            }
             let first = if let Purpose::Sequel(first) = purpose { first } else { index };
             let request = self.record.entries[first].request.named().expect("it uses only named accounts");
             if let Some((delay, next)) =
                 customers.follow_up(&mut self.rng, request, &self.record.entries[index])
             {
                 self.planned.insert((Instant::now() + delay, first), Request::Named(next));
+            }
+            if let Some((reversal, identity)) = named::reversal(&mut self.rng, &self.record.entries[index]) {
+                self.invoke(Request::Named(reversal.into()), identity, Purpose::Reversal);
             }
             return;
         }
@@ -391,6 +400,7 @@ fn text(entry: &Entry) -> String {
         Identity::Anonymous => String::new(),
         Identity::Id(id) => format!("ID {id}"),
         Identity::Key(key) => format!("KEY {key}"),
+        Identity::Reversal(stamp, _) => return format!("REVERSE {stamp}\r\n"),
     };
     let words = |t: &Transfer| format!("{} {} {}", t.from.0, t.to.0, t.amount);
     match &entry.request {

@@ -57,8 +57,6 @@ pub struct NamedFunds {
 }
 
 impl NamedFunds {
-    pub const UNOPENED: NamedFunds = NamedFunds { balance: 0, reserved: 0, opened: Stamp::ZERO };
-
     /// Parses the reply to `ACCOUNT`.
     fn parse(reply: &str) -> Option<NamedFunds> {
         let field = |name| reply.split(' ').skip_while(|word| *word != name).nth(1);
@@ -104,12 +102,12 @@ impl State {
         }
         state.stream =
             whole_stream(context, patience).map_err(|e| format!("the stream cannot be read: {e}"))?;
-        for shard in topology.roster().shards() {
+        for shard in context.roster().shards() {
             // The verdict reports servers that still differ at the end.
             let mut replicas = Vec::new();
             let _ = retry(patience, || {
                 replicas =
-                    topology.roster().servers_of(shard).map(|server| replica(context, server)).collect();
+                    context.roster().servers_of(shard).map(|server| replica(context, server)).collect();
                 verdict::check_agreement(&replicas.iter().cloned().collect::<Result<Vec<_>, _>>()?)
             });
             state.replicas.extend(replicas.into_iter().collect::<Result<Vec<_>, _>>()?);

@@ -1,7 +1,8 @@
 //! Chooses the requests of the [`redis`](super::redis) clients that use named accounts.
 //!
 //! All of these clients open the same accounts, a few at first and more while harm is done. They
-//! deposit, pay, reserve and withdraw, and repeat some requests whose stamps they know already.
+//! deposit, pay, reserve, withdraw and reverse, and repeat some requests whose stamps they know
+//! already.
 //!
 //! A refusal says nothing about an earlier attempt whose reply was lost. The client then sends
 //! `CANCEL`, and the request once more, which gets either `CANCELLED` or the stamp of that attempt.
@@ -10,6 +11,7 @@ pub mod past;
 pub mod readers;
 pub mod verdict;
 
+use shardpaxosbank::lab::history::ledger::reversal_of;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +19,7 @@ use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, Amount, Kind, Limit, NamedTransfer, Request};
 use shardpaxosbank::types::MAX_RESERVATION_SECONDS;
 
-use super::record::{Answer, Entry};
+use super::record::{Answer, Entry, Identity};
 
 const CURRENCIES: [&str; 2] = ["EUR", "JPY"];
 /// The accounts of each currency that a client opens before it pays.
@@ -32,6 +34,9 @@ const MAX_DELAY_MS: u64 = 1500;
 /// transfers between two of them, which makes 25 kB.
 const LONG_NAMES: [usize; 5] = [3, 7, 11, 15, 19];
 const LARGE_TRANSFERS: usize = 100;
+
+/// These customers have no limit, so the reversal of a payment to them never lacks money.
+const UNLIMITED: [usize; 4] = [1, 2, 4, 5];
 
 /// The account that clients open in this place.
 fn account(number: usize) -> Account {
@@ -90,11 +95,15 @@ impl Customers {
         Some(Request::transact(key, a, there_and_back.into_iter().cycle().take(LARGE_TRANSFERS)))
     }
 
-    /// Every third customer has an overdraft.
+    /// Every third customer has an overdraft, and a few have no limit.
     fn open_next(&mut self) -> Request {
         let (customer, account) = (self.requested / CURRENCIES.len(), account(self.requested));
         self.requested += 1;
-        Request::open(&account, Limit::of(Amount(if customer % 3 == 0 { 50 } else { 0 })))
+        let overdraft = Amount(if customer % 3 == 0 { 50 } else { 0 });
+        Request::open(
+            &account,
+            if UNLIMITED.contains(&customer) { Limit::NONE } else { Limit::of(overdraft) },
+        )
     }
 
     /// Draws a transfer. Half of them are between the first accounts, where transactions meet.
@@ -145,6 +154,21 @@ impl Customers {
             _ => return None,
         })
     }
+}
+
+/// Sometimes draws the reversal of a payment that has just taken effect. No balance can stand in
+/// its way: its key cannot be cancelled, so a refusal after a lost reply would leave the outcome
+/// open.
+pub fn reversal(rng: &mut SplitMix64, entry: &Entry) -> Option<(Request, Identity)> {
+    let payment =
+        entry.request.named().filter(|request| matches!(request.kind(), Kind::Transfer | Kind::Post))?;
+    let (_, Answer::Stamped(stamp)) = entry.answer? else { return None };
+    let unlimited: Vec<Account> = (0..CURRENCIES.len())
+        .flat_map(|currency| UNLIMITED.map(|customer| account(customer * CURRENCIES.len() + currency)))
+        .collect();
+    let can_repay = payment.transfers().iter().all(|one| one.to.is_world() || unlimited.contains(&one.to));
+    let (reversal, key) = reversal_of(stamp, payment).filter(|_| can_repay && rng.one_in(8))?;
+    Some((reversal, Identity::Reversal(stamp, key)))
 }
 
 /// Draws a request that ends the reservation for a transfer. The payee of a `POST` may pay a fee

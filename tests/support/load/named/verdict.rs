@@ -2,14 +2,15 @@
 //!
 //! * At most one request takes effect under a key, and at most one ends its reservation. Each
 //!   repetition gets the first stamp, and each refusal fits what has taken the key (L5).
-//! * Stamps are unique, and in their order no account ever exceeds its limit (L1, L3).
+//! * Stamps are unique, and in their order the simulator's model allows every request (L1, L3).
 //! * Every account has exactly the money that follows from the acknowledged requests, so none of
 //!   them is lost or done twice. Each currency adds up to zero with `world` (L2).
 //! * The stream and all balances that readers have seen [fit these requests](super::past).
 
 use std::collections::BTreeMap;
 
-use shardpaxosbank::ledger::{Account, Kind, NamedTransfer, Request, Stamp};
+use shardpaxosbank::lab::history::ledger::Model;
+use shardpaxosbank::ledger::{Account, Kind, Request, Stamp};
 use shardpaxosbank::types::Reason;
 
 use super::super::record::{Answer, Entry, Record};
@@ -136,68 +137,27 @@ impl<'a> Effects<'a> {
         let mut faults: Vec<String> = twins
             .map(|[(stamp, a), (_, b)]| format!("{} and {} share the stamp {stamp}", a.request, b.request))
             .collect();
-        let mut books = Books::default();
+        let mut model = Model::default();
         for (stamp, one) in order {
-            let ended = Some(one.place()).filter(|place| place.is_end).and_then(|place| self.hold(place));
-            let fault = books.apply(stamp, one.request, ended).err();
-            faults.extend(
-                fault.map(|why| format!("in the order of stamps, {why} at {stamp}: {}", one.request)),
-            );
+            if let Err(broken) = model.book(stamp, one.request) {
+                faults.push(format!("in the order of stamps, {broken}"));
+            }
         }
-        (books.funds, faults)
+        (funds_of(&model), faults)
     }
 }
 
-/// The accounts after some of the effects.
-#[derive(Default)]
-struct Books {
-    funds: BTreeMap<Account, NamedFunds>,
-    /// The limits of the accounts that have one.
-    limits: BTreeMap<Account, i64>,
-}
-
-impl Books {
-    /// Applies a request. `ended` is the `HOLD` whose reservation it ends.
-    fn apply(&mut self, stamp: Stamp, request: &Request, ended: Option<&Request>) -> Result<(), String> {
-        let (account, transfers) = (request.account(), request.transfers());
-        if let Some(hold) = ended {
-            self.funds(account).reserved -= hold.transfers()[0].amount.0 as i64;
-        }
-        match request.kind() {
-            Kind::Open(limit) => {
-                self.limits.extend(limit.amount().map(|amount| (account.clone(), amount.0 as i64)));
-                self.funds(account).opened = stamp;
-                self.funds(&account.world());
-            }
-            Kind::Hold { .. } => self.funds(account).reserved += transfers[0].amount.0 as i64,
-            _ => {
-                for NamedTransfer { from, to, amount } in transfers {
-                    self.funds(from).balance -= amount.0 as i64;
-                    self.funds(to).balance += amount.0 as i64;
-                }
-            }
-        }
-        let payers = transfers.iter().map(|transfer| &transfer.from);
-        payers.chain([account]).filter(|payer| !payer.is_world()).try_for_each(|payer| self.check(payer))
+/// The accounts of the model, and `world` of their currencies.
+fn funds_of(model: &Model) -> BTreeMap<Account, NamedFunds> {
+    let mut funds = BTreeMap::new();
+    for account in model.accounts().flat_map(|account| [account.clone(), account.world()]) {
+        let info = model.account(&account).expect("the model has listed it");
+        funds.insert(
+            account,
+            NamedFunds { balance: info.balance as i64, reserved: info.reserved as i64, opened: info.opened },
+        );
     }
-
-    fn funds(&mut self, account: &Account) -> &mut NamedFunds {
-        self.funds.entry(account.clone()).or_insert(NamedFunds::UNOPENED)
-    }
-
-    fn check(&self, account: &Account) -> Result<(), String> {
-        let NamedFunds { balance, reserved, opened } =
-            *self.funds.get(account).unwrap_or(&NamedFunds::UNOPENED);
-        if opened == Stamp::ZERO {
-            Err(format!("{account} is not open yet"))
-        } else if reserved < 0 {
-            Err(format!("a reservation of {account} ends before it begins"))
-        } else if self.limits.get(account).is_some_and(|limit| balance - reserved < -limit) {
-            Err(format!("{account} exceeds its limit"))
-        } else {
-            Ok(())
-        }
-    }
+    funds
 }
 
 fn check_funds(
