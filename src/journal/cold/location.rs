@@ -20,13 +20,13 @@ const MAX_PATH_BYTES: u64 = 4096;
 /// Shorter than the time for which a backup waits for a server.
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Servers send their errors as text, so these words are part of the protocol.
-const UNAVAILABLE: &str = "it has moved to the cold directory, and cannot be read there";
-
 type PendingRead = Receiver<io::Result<Vec<u8>>>;
 
 /// The reads that have timed out. Their directories get no further ones until they have ended.
 static STUCK: Mutex<Vec<(PathBuf, PendingRead)>> = Mutex::new(Vec::new());
+
+/// Servers of all releases send their errors as text, so these words are part of the protocol.
+const UNAVAILABLE: &str = "it has moved to the cold directory, and cannot be read there";
 
 /// A cold file cannot be read, which says nothing about the other files of its journal.
 #[derive(Debug, thiserror::Error)]
@@ -36,13 +36,23 @@ struct Unavailable {
     cause: io::Error,
 }
 
-pub(in crate::journal) fn is_unavailable(error: &io::Error) -> bool {
-    reports_unavailable(&error.to_string())
+/// Whether an error is that of a cold file that cannot be read, here or at another server.
+pub(crate) fn is_unavailable(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|cause| cause.is::<Unavailable>() || cause.is::<ReportedUnavailable>())
 }
 
-/// Whether the message of an error names an unavailable cold file among its causes.
-pub(crate) fn reports_unavailable(message: &str) -> bool {
-    message.contains(UNAVAILABLE)
+/// Another server cannot read a cold file, and has said so in these words.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct ReportedUnavailable(String);
+
+/// Decodes an error that another server has sent as text.
+pub(crate) fn reported_error(message: String) -> io::Error {
+    if message.contains(UNAVAILABLE) {
+        io::Error::other(ReportedUnavailable(message))
+    } else {
+        io::Error::other(message)
+    }
 }
 
 pub(super) fn unknown() -> io::Error {
@@ -109,4 +119,16 @@ fn read_in_time(
         STUCK.lock().push((dir, pending));
         Err(timed_out)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unavailable_file_is_known_as_such_at_another_server() {
+        let own = io::Error::other(Unavailable { file: "journal-0".into(), cause: unknown() });
+        assert!(is_unavailable(&own) && is_unavailable(&reported_error(own.to_string())));
+        assert!(!is_unavailable(&reported_error("journal-0: damaged".into())));
+    }
 }

@@ -31,7 +31,7 @@ use crate::shard::{Excerpt, Task};
 use crate::wal::Disk;
 
 pub(super) use directory::Proof;
-pub(crate) use location::reports_unavailable;
+pub(crate) use location::{is_unavailable, reported_error};
 pub use volume::ColdOptions;
 pub(crate) use volume::{Trouble, Volume};
 

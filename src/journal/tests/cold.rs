@@ -411,7 +411,9 @@ fn a_remote_server_remains_a_source_without_one_cold_file() {
     let (moved, hot) = (files.sealed()[0], files.sealed()[1]);
     files.leave_stub(moved).expect("space");
     let inventory = Inventory::of(&disk).expect("a directory");
-    let ask = move |extent: Extent| extent.read(&disk).map_err(|e| io::Error::other(format!("S1: {e}")));
+    let ask = move |extent: Extent| {
+        extent.read(&disk).map_err(|e| crate::journal::cold::reported_error(format!("S1: {e}")))
+    };
     let mut copy = JournalCopy::new("S1".into(), ask);
     copy.inventory = inventory;
     let events = files.read(hot.start.position, 0, hot.bytes()).expect("a file");

@@ -242,7 +242,7 @@ impl<D: SharedDisk> Node<D> {
             users: UserKeeper::start(now, opener, shard, &mut conns),
             peers: topology.roster().peers_of(me).collect(),
             opener,
-            gateway: Gateway::new(&conns.context, settings, Some(gateway_waker), now),
+            gateway: Gateway::of_server(&conns.context, settings, gateway_waker, now),
             gateway_links: GatewayLinks::new(gateway_conns),
             clocks: Clocks::new(&conns.context.timeouts),
             other_timeouts: OtherTimeouts::default(),

@@ -140,7 +140,7 @@ enum Stage {
     /// The request arrives.
     Asking,
     /// Its password is being compared with this hash.
-    LoggingIn(Head, Option<String>),
+    LoggingIn(Box<Head>, Option<String>),
     /// The response leaves.
     Answering,
     /// Bytes discarded since the response was sent.
@@ -265,7 +265,7 @@ impl Server {
                 let hash = access::hash_of(security, &credentials.user);
                 self.passwords.check(token, conn.remote.ip(), credentials, hash.clone())?;
                 (conn.stage, conn.deadline) =
-                    (Stage::LoggingIn(request, hash), now + LONGEST_PAUSE + self.patience);
+                    (Stage::LoggingIn(request.into(), hash), now + LONGEST_PAUSE + self.patience);
                 return Ok(());
             }
         };
@@ -319,7 +319,7 @@ fn encode(answer: &Answer, head_only: bool) -> Vec<u8> {
     let Answer { code, content_type, body } = answer;
     let (reason, more) = match code {
         200 => ("OK", ""),
-        400 => ("Bad Head", ""),
+        400 => ("Bad Request", ""),
         401 => ("Unauthorized", "WWW-Authenticate: Basic realm=\"bank\", charset=\"UTF-8\"\r\n"),
         403 => ("Forbidden", ""),
         404 => ("Not Found", ""),

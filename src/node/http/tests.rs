@@ -443,7 +443,7 @@ fn what_is_no_request_for_a_page_is_refused() {
     let (code, head, body) = ask(at, "HEAD /livez HTTP/1.1\r\n\r\n");
     assert!(code == 200 && body.is_empty() && !head.contains("Content-Length: 0"), "{head}");
     for bad in ["nonsense\r\n\r\n", "GET /livez HTTP/2.0\r\n\r\n", "\x16\x03\x01 TLS", "GET /livez\r\n\r\n"] {
-        assert_eq!(ask(at, bad).0, 400, "{bad}");
+        assert!(ask(at, bad).1.starts_with("HTTP/1.1 400 Bad Request\r\n"), "{bad}");
     }
     assert_eq!(get(at, "/livez").0, 200);
 }

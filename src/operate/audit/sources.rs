@@ -15,6 +15,7 @@ use crate::base::config::rules::Feature;
 use crate::base::config::{Cut, Topology};
 use crate::base::exit::{CommandError, ResultExt};
 use crate::base::types::{NodeId, ShardId};
+use crate::journal::cold::reported_error;
 use crate::journal::{AuditAnswer, AuditQuestion, Disclosure, JournalCopy};
 use crate::ledger::Account;
 use crate::net::admin::command::{AdminCommand, Report};
@@ -120,7 +121,7 @@ impl Source {
 fn ask(connection: &mut AdminConnection, question: AuditQuestion) -> io::Result<AuditAnswer> {
     match connection.ask(&AdminCommand::Audit(question)).map_err(io::Error::other)? {
         Report::Audit(answer) => Ok(answer),
-        Report::Failed(why) => Err(io::Error::other(why)),
+        Report::Failed(why) => Err(reported_error(why)),
         _ => Err(io::Error::other("the server answered another question")),
     }
 }

@@ -18,6 +18,7 @@ use crate::base::config::limits::JOURNAL_FILE_BYTES;
 use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::base::print::progress;
 use crate::base::types::{ShardId, Value};
+use crate::journal::cold;
 use crate::journal::{Files, JournalCopy, Part, Span, Stretch, trace, trace_back};
 use crate::operate::data_dirs::look_at_server;
 use crate::shard::{Piece, Shard};
@@ -53,6 +54,8 @@ pub(crate) struct Lost {
     part: Part,
     /// Names the files that should have them.
     places: String,
+    /// Whether a copy has a cold file that cannot be read, so that the bytes may still exist.
+    pub is_unavailable: bool,
 }
 
 impl Lost {
@@ -61,7 +64,9 @@ impl Lost {
             (Some(failure), _) => Some(format!("; {failure}")),
             (None, file) => Some(format!("; see {}/{}", copy.name, file?.name())),
         };
-        Lost { part, places: copies.iter().filter_map(place).collect() }
+        let is_unavailable =
+            copies.iter().any(|copy| copy.failure.as_ref().is_some_and(cold::is_unavailable));
+        Lost { part, places: copies.iter().filter_map(place).collect(), is_unavailable }
     }
 }
 

@@ -21,6 +21,7 @@ use indicatif::ProgressBar;
 use crate::base::codec;
 use crate::base::codec::WireFeature;
 use crate::base::types::{NodeId, ShardId};
+use crate::journal::cold::reported_error;
 use crate::journal::{AuditAnswer, AuditQuestion, JournalCopy};
 use crate::net::admin::backup::{BLOCK_BYTES, BackupAnswer, BackupQuestion, fingerprint};
 use crate::net::admin::backup_log::{AskLog, LogQuestion};
@@ -94,7 +95,7 @@ impl Server {
         {
             Ok((report, connection)) => {
                 self.connection.replace(Some(connection));
-                if let Report::Failed(why) = report { Err(io::Error::other(why)) } else { Ok(report) }
+                if let Report::Failed(why) = report { Err(reported_error(why)) } else { Ok(report) }
             }
             Err(e) if begun.elapsed() >= SLOW_FAILURE => {
                 self.given_up.replace(Some(e.clone()));

@@ -16,13 +16,14 @@ use std::io::{self, BufRead};
 use std::path::PathBuf;
 
 use crate::bank::Bank;
-use crate::base::exit::{CommandError, Exit, ResultExt, deliver};
+use crate::base::exit::{CommandError, Exit, deliver};
 use crate::base::print;
 use crate::base::print::layout::joined;
 use crate::base::types::{AccountId, ShardId};
 use crate::client::config_file;
 use crate::operate::backup::copy::Source;
 use crate::operate::backup::copy::remains::{self, Remains};
+use crate::operate::backup::journal::Lost;
 use crate::operate::backup::journal::Verified;
 use crate::operate::backup::restore::{NewBank, describe_time, seconds_now};
 use crate::operate::backup::settings::OldSettings;
@@ -90,10 +91,8 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
     }
     faults.iter().for_each(|fault| print::note(format_args!("warning: {fault}")));
     let journal = |shard, bank: &Bank, events| {
-        let journal = find_journal(&dirs, &backups, shard, bank.ledger().head(), events);
-        journal
-            .map_err(|lost| format!("in every directory, {lost}; name a backup that has them, too"))
-            .or_failure(shard)
+        find_journal(&dirs, &backups, shard, bank.ledger().head(), events)
+            .map_err(|lost| NoJournal::of(shard, &lost))
     };
     let difference_to: Vec<_> = args.difference_to.iter().copied().map(AccountId).collect();
     let Recovered { banks, journals, events, summary, items } =
@@ -136,7 +135,27 @@ fn confirm(banks: &[Bank]) -> Result<(), CommandError> {
 }
 
 /// Finds the journal of a shard up to a state, given its last events.
-type FindJournal<'a> = &'a dyn Fn(ShardId, &Bank, Vec<Piece>) -> Result<Verified, CommandError>;
+type FindJournal<'a> = &'a dyn Fn(ShardId, &Bank, Vec<Piece>) -> Result<Verified, NoJournal>;
+
+/// Why the journal of a shard cannot be verified.
+struct NoJournal {
+    error: CommandError,
+    /// Whether the missing bytes may be on a cold volume that is not mounted.
+    is_unavailable: bool,
+}
+
+impl NoJournal {
+    fn of(shard: ShardId, lost: &Lost) -> NoJournal {
+        let message = format!("in every directory, {lost}; name a backup that has them, too");
+        NoJournal { error: CommandError::failure(message).about(shard), is_unavailable: lost.is_unavailable }
+    }
+}
+
+impl From<NoJournal> for CommandError {
+    fn from(missing: NoJournal) -> CommandError {
+        missing.error
+    }
+}
 
 /// Recovers the bank in memory.
 fn plan<D: Disk, F: Fn() -> D>(

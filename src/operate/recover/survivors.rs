@@ -4,7 +4,6 @@ use super::FindJournal;
 use crate::bank::named::Anchor;
 use crate::base::exit::CommandError;
 use crate::base::types::ShardId;
-use crate::journal::cold::reports_unavailable;
 use crate::operate::backup::copy::remains::Remains;
 use crate::operate::backup::journal::Verified;
 use crate::operate::reconcile::{Extension, Irreconcilable, Journals, Survivor};
@@ -38,11 +37,11 @@ impl Survivors {
             let journal = match find(shard, &state.bank, logged.clone()) {
                 Ok(mut journal) => own.compare_journal(&mut journal).map(|()| journal)?,
                 // A damaged copy is given up, and reported if it had more than its parent.
-                Err(e) if !ledger.has_buckets() && !reports_unavailable(&e.message) => {
+                Err(e) if !ledger.has_buckets() && !e.is_unavailable => {
                     state.bank.drop_copy();
                     find(shard, &state.bank, Vec::new())?
                 }
-                Err(e) => return Err(e),
+                Err(e) => return Err(e.into()),
             };
             let missing = remains.len() as u16 + 1..=state.bank.ledger().counted_clusters();
             remains.extend(missing.map(|number| Remains::blank(identity.topology, ShardId(number))));

@@ -9,6 +9,7 @@ mod messages;
 mod seam;
 mod size;
 mod source;
+mod wording;
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -4,14 +4,16 @@
 use super::*;
 use crate::bank::Incoming;
 use crate::operate::audit::tests::growing::{FOUNDED, Growing, accounts, deposit, in_quarter, pay};
+use crate::operate::recover::NoJournal;
 
 /// Recovers from the disks of all shards that have a log, and returns the new bank with the report.
 fn try_recover(bank: &Growing) -> Result<(Growing, String), CommandError> {
     try_recover_with(bank, None)
 }
 
-/// With a `failure`, the journals of children before their cuts cannot be read.
-fn try_recover_with(bank: &Growing, failure: Option<&str>) -> Result<(Growing, String), CommandError> {
+/// With a `failure`, the journals of children before their cuts cannot be read. It says whether
+/// the cause is a missing volume.
+fn try_recover_with(bank: &Growing, failure: Option<bool>) -> Result<(Growing, String), CommandError> {
     let mut disks = Vec::new();
     for (server, log) in (1..).zip(&bank.logs).filter(|(_, log)| !log.is_empty()) {
         let (disk, mut wal) = blank_disk(FOUNDED, NodeId(server));
@@ -24,12 +26,13 @@ fn try_recover_with(bank: &Growing, failure: Option<&str>) -> Result<(Growing, S
         disks.iter().map(|disk| Source { name: "S".into(), open: || disk.copy() }).collect();
     let (identity, mut remains, _) = remains::read(&sources, &[])?;
     let journal = |shard, bank: &Bank, events| {
-        if let Some(why) =
+        if let Some(is_unavailable) =
             failure.filter(|_| !bank.ledger().has_buckets() && bank.ledger().head().position > 0)
         {
-            return Err(CommandError::failure(why));
+            return Err(NoJournal { error: CommandError::failure("no journal"), is_unavailable });
         }
-        find_journal(&[], &[], shard, bank.ledger().head(), events).or_failure(shard)
+        find_journal(&[], &[], shard, bank.ledger().head(), events)
+            .map_err(|lost| NoJournal::of(shard, &lost))
     };
     let mut recovered = plan(&identity, &sources, &mut remains, &journal, &[])?;
     for (shard, bank) in (1..).map(ShardId).zip(&recovered.banks) {
@@ -305,7 +308,6 @@ fn no_surviving_event_is_lost_wherever_the_logs_of_a_growing_bank_end() {
 fn a_copy_is_not_given_up_for_a_missing_volume() {
     let mut bank = Growing::new();
     bank.follow(1, 2);
-    let unmounted = "journal-0: it has moved to the cold directory, and cannot be read there";
-    assert!(try_recover_with(&bank, Some(unmounted)).is_err_and(|e| e.message == unmounted));
-    assert!(try_recover_with(&bank, Some("damaged")).is_ok());
+    assert!(try_recover_with(&bank, Some(true)).is_err_and(|e| e.message == "no journal"));
+    assert!(try_recover_with(&bank, Some(false)).is_ok());
 }

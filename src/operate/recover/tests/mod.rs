@@ -15,6 +15,7 @@ use crate::base::types::{Ballot, NodeId, Origin, Record, Session, Slot, Transfer
 use crate::ledger::{Account, Amount, Limit, NamedTransfer, Request, Stamp};
 use crate::operate::audit::differences_in;
 use crate::operate::reconcile::Survivor;
+use crate::operate::recover::NoJournal;
 use crate::sim::workload::SplitMix64;
 use crate::wal::{MemDisk, Wal};
 
@@ -200,7 +201,8 @@ impl History {
             disks.iter().map(|disk| Source { name: "S".into(), open: || disk.copy() }).collect();
         let (identity, mut remains, _) = remains::read(&sources, &[])?;
         let journal = |shard, bank: &Bank, events| {
-            find_journal(&[], &[], shard, bank.ledger().head(), events).or_failure(shard)
+            find_journal(&[], &[], shard, bank.ledger().head(), events)
+                .map_err(|lost| NoJournal::of(shard, &lost))
         };
         let difference_to: Vec<_> = difference_to.iter().copied().map(AccountId).collect();
         plan(&identity, &sources, &mut remains, &journal, &difference_to)

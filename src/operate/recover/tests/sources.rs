@@ -3,6 +3,7 @@
 use super::*;
 use crate::bank::begin_anew;
 use crate::base::config::limits::PIECE_BYTES;
+use crate::operate::recover::NoJournal;
 use crate::shard::drive::Checked;
 use crate::wal::{Seen, survey};
 
@@ -92,7 +93,8 @@ impl History {
         let (identity, mut remains, _) = remains::read(&sources, backups)?;
         let journal = |shard, bank: &Bank, _| {
             let events = vec![self.replay(shard, bank.applied().0 as usize).1];
-            find_journal(&[], &[], shard, bank.ledger().head(), events).or_failure(shard)
+            find_journal(&[], &[], shard, bank.ledger().head(), events)
+                .map_err(|lost| NoJournal::of(shard, &lost))
         };
         plan(&identity, &sources, &mut remains, &journal, &[])
     }
