@@ -29,7 +29,7 @@ pub(crate) enum Caller {
     Command,
 }
 
-/// What the attempts of one operation have shown so far.
+/// The evidence that the attempts of one operation have given so far.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Attempts {
     /// Whether an attempt with an unknown outcome may still take effect.

@@ -129,7 +129,9 @@ impl Run {
         (world.chatter, world.thread_lag_us) = (true, plan.thread_lag_us);
         world.buffer_bytes = plan.buffer_bytes;
         world.reads_back = plan.swarm.queries > 0;
-        recorder.into_iter().for_each(|recorder| world.record(recorder));
+        if let Some(recorder) = recorder {
+            world.record(recorder);
+        }
         for _ in 0..plan.coordinators {
             world.add_client();
         }

@@ -191,7 +191,9 @@ impl Torture {
         for server in 1..=SERVERS {
             self.all.kill(server);
         }
-        (1..=FOUNDERS).for_each(|server| self.read_log(server));
+        for server in 1..=FOUNDERS {
+            self.read_log(server);
+        }
         std::mem::take(&mut self.logs)
     }
 }

@@ -271,7 +271,7 @@ fn interop_redis_cli_shows_the_help_of_a_request() {
     let (_, port) = address(&all, 1);
     let help = tool("redis-cli", &["-p", &port, "help", "transfer"]);
     assert!(
-        help.contains("from to amount [ID session:seq|KEY key]") && help.contains("Moves money"),
+        help.contains("from to amount [ID session:seq|KEY key]") && help.contains("Move money"),
         "{help}"
     );
 }

@@ -277,10 +277,9 @@ impl Gateway {
 
     /// Notes that a connection is closed. Its requests continue.
     pub(crate) fn disconnected(&mut self, token: usize) {
-        self.clients
-            .remove(&token)
-            .into_iter()
-            .for_each(|client| client.reads.abandon(&mut self.coordinator));
+        if let Some(client) = self.clients.remove(&token) {
+            client.reads.abandon(&mut self.coordinator);
+        }
         self.programs.disconnected(token);
     }
 
@@ -478,7 +477,8 @@ impl Gateway {
             (Timing::of(&self.topology, self.coordinator.map(), &op), names_bytes(&op));
         self.names_bytes += names_bytes;
         self.questions.count_of(&op).into_iter().for_each(|count| *count += 1);
-        let (tag, coordinator) = (self.pending.next_tag(), &mut self.coordinator);
+        let tag = self.pending.next_tag();
+        let coordinator = &mut self.coordinator;
         let pipeline = match from {
             Requester::Resp(request) => Some(request.pipeline()),
             Requester::Sequence { pipeline, .. } => Some(pipeline),

@@ -367,7 +367,9 @@ impl Gateway {
     /// Removes the first read of a connection, and frees its place.
     fn pop_read(&mut self, token: usize) -> Option<(Job, Listing)> {
         let (job, listing) = self.clients.get_mut(&token)?.reads.pop()?;
-        job.place.into_iter().for_each(|place| self.coordinator.release(place));
+        if let Some(place) = job.place {
+            self.coordinator.release(place);
+        }
         Some((job, listing))
     }
 

@@ -27,7 +27,7 @@ pub(crate) enum Arg {
     },
 }
 
-/// What a request does with the state of the bank.
+/// The access of a request to the state of the bank.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
     Write,

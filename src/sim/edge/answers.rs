@@ -6,7 +6,7 @@ use crate::gateway::failure::Code;
 use crate::ledger::{Account, Cause, Decline, Mention, Request, Stamp};
 use crate::two_phase::Outcome;
 
-/// What a customer has been told about one step.
+/// The answer that a customer has got for one step.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Told {
     Outcome(Outcome),

@@ -26,7 +26,7 @@ const MAX_PAUSE_US: u64 = 2_500_000;
 /// A fault that was armed before the healing may still strike after it.
 const HEALTHY_ATTEMPTS: usize = 4;
 
-/// What a bank tells a client that repeats everything.
+/// The answers of a bank to a client that repeats everything.
 struct Answers {
     /// Each request, and whether it succeeds. The result is `None` if its outcome is unknown.
     repetitions: Vec<(Request, Option<Result<(), Error>>)>,

@@ -32,7 +32,7 @@ use crate::sim::world::trace::Trace;
 use customer::{Customer, MAX_CUSTOMERS, NUMBERED_ACCOUNTS};
 use gateways::Gateways;
 
-/// One in so many seeds has the further banks.
+/// The distance between two seeds that have the further banks.
 const SEEDS_PER_RUN: u64 = 8;
 /// The time between two steps of the faults and the clients.
 const STEP_US: u64 = 10_000;
@@ -109,7 +109,9 @@ fn serve_customers(run: &mut Run, rng: &mut SplitMix64) -> Vec<Customer> {
         if number < MAX_CUSTOMERS && active < ACTIVE_CUSTOMERS && !run.world.checker.events.is_empty() {
             customers.push(Customer::new(number, rng));
         }
-        begin_bursts(run, &mut gateways, &mut customers);
+        for customer in &mut customers {
+            customer.go_on(&mut run.world, &mut gateways.wires, &mut run.ledger.submissions);
+        }
     }
     run.heal();
     gateways.heal();
@@ -121,12 +123,6 @@ fn serve_customers(run: &mut Run, rng: &mut SplitMix64) -> Vec<Customer> {
     }
     gateways.stop(&mut run.world);
     customers
-}
-
-fn begin_bursts(run: &mut Run, gateways: &mut Gateways, customers: &mut [Customer]) {
-    for customer in customers {
-        customer.go_on(&mut run.world, &mut gateways.wires, &mut run.ledger.submissions);
-    }
 }
 
 /// A client of gateways.

@@ -31,7 +31,7 @@ use crate::two_phase::{Op, Outcome};
 /// The pause after a gateway was busy, or none could be reached.
 const PAUSE_US: u64 = 50_000;
 
-/// What the thread of a program asks of the simulator.
+/// A request of a program's thread to the simulator.
 enum Ask {
     Submit(Vec<(usize, Op)>, ReplyTo),
     /// Resume the thread after the next reply, or at this time.

@@ -179,8 +179,8 @@ fn stamps_that_are_no_serial_order_are_found() {
     assert_found("share the stamp", |run| run.send(cancel("twin"), at(40)));
     assert_found("before alice/EUR is opened", |run| run.send(cancel("early"), at(5)));
     // The money is spent before its deposit.
-    assert_found("leaves alice/EUR -1, below", |run| run.send(pay("early", 6), at(25)));
-    assert_found("leaves alice/EUR -1, below", |run| run.send(hold("beyond", 1, LONG_TTL), at(140)));
+    assert_found("leaves alice/EUR -6, below -5", |run| run.send(pay("early", 6), at(25)));
+    assert_found("leaves alice/EUR -6, below -5", |run| run.send(hold("beyond", 1, LONG_TTL), at(140)));
     assert_found("ends no reservation", |run| run.send(void("kept"), at(115)));
 }
 

@@ -12,7 +12,7 @@ use super::pause;
 
 /// The pause before the command is run again.
 const BACKOFF: Duration = Duration::from_millis(200);
-/// The command gives up after so many seconds without progress.
+/// The seconds without progress after which the command gives up.
 const WAIT_SECONDS: &str = "20";
 /// The attempts that remain once no more harm is done.
 const CALM_ATTEMPTS: usize = 3;

@@ -58,7 +58,7 @@ enum Event {
     End,
 }
 
-/// What visitors see.
+/// The answers that visitors see.
 #[derive(Default)]
 struct Published {
     bank: Option<String>,

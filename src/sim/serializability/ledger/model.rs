@@ -320,7 +320,8 @@ impl Model {
         let Transaction { stamp, request, .. } = *transaction;
         let part = self.part(account, other);
         if !account.is_world() {
-            let (holder, vote) = (self.holder(transaction, &part)?, transaction.vote(&self.map, part.0));
+            let holder = self.holder(transaction, &part)?;
+            let vote = transaction.vote(&self.map, part.0);
             ensure!(
                 !holder.present_terms().is_closed,
                 "L6",
