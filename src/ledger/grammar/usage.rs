@@ -90,11 +90,16 @@ pub(crate) const REQUESTS: &[Usage] = &[
         "transfer",
         Write,
         &[FROM, TO, AMOUNT, IDENTITY, FORCE, MEMO, DATE, REF],
-        "Move money between two accounts",
+        "Move money within one currency, at most once under one key or id",
     )
     .example(r#"transfer alice/EUR bob/EUR 300 KEY order-1 MEMO "rent for May""#),
-    Usage::new("balance", Read, &[ACCOUNT, VIEW], "Show the balance of an account")
-        .example("balance alice/EUR"),
+    Usage::new(
+        "balance",
+        Read,
+        &[ACCOUNT, VIEW],
+        "Show a balance, which includes reserved money only for a named account",
+    )
+    .example("balance alice/EUR"),
     Usage::new(
         "open",
         Write,
@@ -115,14 +120,14 @@ pub(crate) const REQUESTS: &[Usage] = &[
         "transact",
         Write,
         &[ACCOUNT, KEY, Optional(&After("POST", &TRANSFER)), TRANSFERS, FORCE, MEMO, DATE, REF],
-        "Make transfers of named or of numbered accounts, all or none",
+        "Make up to 1000 transfers of named or of numbered accounts, all or none",
     )
     .example("transact a/EUR KEY k TRANSFER a/EUR b/EUR 95 TRANSFER a/EUR fees/EUR 5"),
     Usage::new(
         "hold",
         Write,
         &[FROM, TO, AMOUNT, KEY, After("TTL", &Number("seconds")), MEMO, DATE, REF],
-        "Reserve money for a transfer",
+        "Reserve money for a transfer, until it is posted, voided or its time is over",
     )
     .example("hold alice/EUR bob/EUR 500 KEY table-4 TTL 60"),
     Usage::new(
@@ -195,7 +200,7 @@ pub(crate) const REQUESTS: &[Usage] = &[
         "balances",
         ReadPast,
         &[Many(&ACCOUNT), AT],
-        "Show the balances of accounts at one moment, now or in the past",
+        "Show the balances of up to 1000 accounts at one moment, now or in the past",
     )
     .example("balances alice/EUR bob/EUR AT 2026-11-30"),
     Usage::new(
@@ -252,7 +257,12 @@ pub(crate) const REQUESTS: &[Usage] = &[
     )
     .example("xread COUNT 100 BLOCK 5000 STREAMS journal 0"),
     Usage::new("session", Write, &[], "Open a session, whose ids make transfers safe to repeat"),
-    Usage::new("txn", Read, &[ID], "Show the outcome of the transfer with this id"),
+    Usage::new(
+        "txn",
+        Read,
+        &[ID],
+        "Show whether the transfer with this id is committed, aborted, in doubt, finished or never seen",
+    ),
 ];
 
 impl Usage {

@@ -2,7 +2,7 @@
 
 use super::steps::Step;
 use crate::base::types::Reason;
-use crate::gateway::failure::Code;
+use crate::gateway::failure::{Code, Failure};
 use crate::ledger::{Account, Cause, Decline, Mention, Request, Stamp};
 use crate::two_phase::Outcome;
 
@@ -40,6 +40,8 @@ impl Told {
                 Told::NOT_DONE
             }
 
+            // A shard that has just been founded may not have the newest rules yet.
+            (_, Code::Err, _) if message == Failure::Unsupported.to_string() => Told::NOT_DONE,
             (Step::Write(request), _, Some(cause)) => {
                 Told::declined(request, cause, |account| message.starts_with(&format!("{account} ")))
             }

@@ -1,9 +1,11 @@
 //! A client of gateways that has accounts of its own. It sends *bursts* of steps, each after the
 //! answers to the one before, and keeps what it is told for the checks.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
+
+use smol_str::SmolStr;
 
 use super::answers::Told;
 use super::library::{self, Calls};
@@ -14,6 +16,7 @@ use super::wires::Wires;
 use super::{Client, http};
 use crate::base::types::Time;
 use crate::client::Bank;
+use crate::ledger::{Cause, Decline, Request, Stamp};
 use crate::ledger::{Kind, PostKey};
 use crate::sim::checks::predictor::Predictor;
 use crate::sim::coverage::Seen;
@@ -28,7 +31,7 @@ pub(super) const NUMBERED_ACCOUNTS: u64 = 3;
 /// The steps of a customer. Once an answer is lost, few of the later ones can be predicted.
 const STEPS: usize = 30;
 const MAX_BURST: u64 = 10;
-/// The checks know customers by numbers from this one on.
+/// The checks take each burst for a client of its own, with a number from this one on.
 const FIRST_CLIENT: u32 = 1_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,6 +61,20 @@ struct Answered {
     told: Told,
     moments: Range<u64>,
 }
+
+impl Answered {
+    fn request(&self) -> Option<&Request> {
+        if let Step::Write(request) = &self.step { Some(request) } else { None }
+    }
+
+    /// The stamp with which this very submission has taken effect.
+    fn effect(&self, effects: &Effects) -> Option<Stamp> {
+        effects.get(&self.request()?.memo).copied()
+    }
+}
+
+/// The stamp of each submission that has taken effect, by its memo.
+type Effects = BTreeMap<SmolStr, Stamp>;
 
 pub(super) struct Customer {
     number: u64,
@@ -173,12 +190,57 @@ impl Customer {
         }
     }
 
+    /// Rewrites the two answers that are right, although a shard would have given another one in
+    /// the request's turn.
+    fn excuse(&mut self, effects: &Effects) {
+        for place in 0..self.history.len() {
+            let answered = &self.history[place];
+            let excused = match (self.protocol, &answered.told) {
+                // O5: the call cannot mark a late request without the stamp of its successor.
+                (Protocol::Library(Calls::InOrder), &Told::Outcome(Outcome::Stamped(stamp))) => {
+                    let mut successors =
+                        self.history[place..].iter().take_while(|later| later.moments == answered.moments);
+                    let came_first =
+                        |later: &Answered| later.effect(effects).is_some_and(|other| other < stamp);
+                    successors
+                        .any(|later| later.told == Told::UNKNOWN && came_first(later))
+                        .then_some(Told::Late(stamp))
+                }
+                // A post that finds no reservation to read does not tell that its key is cancelled.
+                (
+                    Protocol::Http,
+                    Told::Outcome(Outcome::Declined(Decline { cause: Cause::NotReserved, .. })),
+                ) => {
+                    let key = |one: &Answered| {
+                        one.request().map(|request| (request.account.clone(), request.key.clone()))
+                    };
+                    let is_cancel = |other: &Answered| {
+                        other.request().is_some_and(|request| request.kind == Kind::Cancel)
+                    };
+                    let mut cancels = self
+                        .history
+                        .iter()
+                        .filter(|other| is_cancel(other) && other.effect(effects).is_some());
+                    cancels.any(|cancel| key(cancel) == key(answered)).then_some(Told::NOT_DONE)
+                }
+                _ => None,
+            };
+            if let Some(told) = excused {
+                self.history[place].told = told;
+            }
+        }
+    }
+
     /// Compares the answers with those of the model, and adds them to the transcript of the run.
-    pub(super) fn check(self, world: &mut World) {
+    pub(super) fn check(mut self, world: &mut World) {
         let is_ordered = self.protocol != Protocol::Library(Calls::All);
-        let pipeline = is_ordered.then_some(PipelineId { number: 0, mode: PipelineMode::Overlapping });
-        let events = world.checker.events.iter();
-        let effects: BTreeSet<_> = events.map(|event| event.request.memo.clone()).collect();
+        // Only the steps of one burst have their stamps in order (O3), and only if they travel
+        // together.
+        let is_pipelined = is_ordered && self.protocol != Protocol::Library(Calls::OneByOne);
+        let pipeline = is_pipelined.then_some(PipelineId { number: 0, mode: PipelineMode::Overlapping });
+        let effects: Effects =
+            world.checker.events.iter().map(|event| (event.request.memo.clone(), event.stamp)).collect();
+        self.excuse(&effects);
         let mut predictor = Predictor::default();
         for account in &self.draw.numbered {
             predictor.add_numbered(*account, world.options.topology.initial_balance);
@@ -208,7 +270,7 @@ impl Customer {
                     (op, !matches!(outcomes[0], Outcome::Aborted(_)), Seen::PredictedNumbered)
                 }
                 Step::Write(request) => {
-                    let has_effect = effects.contains(&request.memo);
+                    let has_effect = effects.contains_key(&request.memo);
                     world.coverage.see_if(is_unknown && has_effect, Seen::UnknownTookEffect);
                     let situation = match request.kind {
                         Kind::Post if self.protocol == Protocol::Http => Seen::PredictedPost,
@@ -218,9 +280,10 @@ impl Customer {
                     (Op::ledger(request), has_effect, situation)
                 }
             };
+            let client = FIRST_CLIENT + moments.start as u32;
             let asked = Asked::at_gateway(op, pipeline, outcomes, moments);
             world.coverage.see_if(is_ordered && predictor.check(&asked, has_effect), situation);
-            world.departed.push((FIRST_CLIENT + self.number as u32, asked));
+            world.departed.push((client, asked));
         }
     }
 }

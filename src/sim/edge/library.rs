@@ -4,6 +4,7 @@ use super::answers::Told;
 use super::steps::{Probe, Step};
 use crate::base::types::Reason;
 use crate::client::{Bank, Error, Executed};
+use crate::gateway::failure::Failure;
 use crate::ledger::{AccountCursor, Filter, HoldCursor, Request, Selection};
 use crate::two_phase::{Op, Outcome};
 
@@ -89,6 +90,7 @@ fn of_error(error: Error) -> Told {
 fn of_read_error(error: Error) -> Told {
     match error {
         Error::Unavailable { .. } => Told::NOT_DONE,
+        Error::Refused(why) if why == Failure::Unsupported.to_string() => Told::NOT_DONE,
         Error::Unread(why) if why.is_temporary() => Told::NOT_DONE,
         _ => panic!("J4: a valid read was told {error}"),
     }
