@@ -50,7 +50,8 @@ pub struct Export {
 
 impl Export {
     pub fn args(self) -> ExportArgs {
-        let (from, to) = (self.from.unwrap_or(Start::FIRST), self.to.map_or(Stamp::MAX, Moment::end));
+        let from = self.from.unwrap_or(Start::FIRST);
+        let to = self.to.map_or(Stamp::MAX, Moment::end);
         let subject = match self.accounts {
             true => Subject::Accounts {
                 at: self.at.map(Moment::end).filter(|at| *at != Stamp::MAX),

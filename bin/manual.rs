@@ -21,13 +21,16 @@ const GROUPS: [(&str, &[&str]); 4] = [
 
 /// Gives `bank` a help that lists its commands in groups, which clap cannot do by itself.
 pub fn grouped(command: clap::Command) -> clap::Command {
-    let (heading, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
+    let heading = command.get_styles().get_header();
+    let literal = command.get_styles().get_literal();
     let mut help = "A fault-tolerant, sharded bank: Multi-Paxos and two-phase commit.\n".to_string();
     for (group, names) in GROUPS {
         let listed = names.iter().filter_map(|name| command.find_subcommand(name));
         for (index, listed) in listed.enumerate() {
-            let (group, name) = (if index == 0 { group } else { "" }, listed.get_name());
-            let (about, gap) = (listed.get_about().cloned().unwrap_or_default(), 9 - group.len());
+            let group = if index == 0 { group } else { "" };
+            let name = listed.get_name();
+            let about = listed.get_about().cloned().unwrap_or_default();
+            let gap = 9 - group.len();
             help += &format!("{heading}{group}{heading:#}{:gap$}{literal}{name:9}{literal:#}", "");
             help += &format!("{about}\n");
         }

@@ -22,7 +22,9 @@ fn main() -> ExitCode {
         topology.validate()?;
         let bytes = testset::read(name.as_ref()).map_err(|e| format!("{name}: {e}"))?;
         let file = parse(name, &bytes, &topology).map_err(|e| e.to_string())?;
-        file.warnings.iter().for_each(|warning| eprintln!("warning: {name}:{warning}"));
+        for warning in &file.warnings {
+            eprintln!("warning: {name}:{warning}");
+        }
         let reset = arguments.get(2).is_some_and(|a| a == "reset");
         Ok(model::to_json(&file, &model::run(&topology, &file, reset)))
     });

@@ -84,7 +84,8 @@ fn run(config: &str, notes: &str, count: u64) -> Result<(), Box<dyn AnyError>> {
         }
     }
 
-    let (mut paid, mut received) = (0, 0);
+    let mut paid = 0;
+    let mut received = 0;
     for n in 1..=count {
         paid += bank.balance(payment(n).from)?;
         received += bank.balance(payment(n).to)?;

@@ -41,7 +41,9 @@ fn account(number: u64) -> Account {
 fn execute(bank: &Bank, count: u64, mut request: impl FnMut(u64) -> Request) {
     for first in (0..count).step_by(BATCH as usize) {
         let results = bank.execute_all((first..count.min(first + BATCH)).map(&mut request));
-        results.into_iter().for_each(|result| _ = result.expect("it takes effect"));
+        for result in results {
+            result.expect("it takes effect");
+        }
     }
 }
 
@@ -70,7 +72,9 @@ fn measure(servers: &mut Cluster, dir: &Path) {
     });
     let mut command = Command::new(env!("CARGO_BIN_EXE_bank"));
     command.args(["backup", "--config", "cluster.toml", "--to", "copy"]).current_dir(dir);
-    let (begun, mut child, mut peak) = (Instant::now(), command.spawn().expect("bank starts"), 0);
+    let begun = Instant::now();
+    let mut child = command.spawn().expect("bank starts");
+    let mut peak = 0;
     let pause = longest_pause(servers, || {
         peak = peak_kb(child.id()).unwrap_or(peak);
         child.try_wait().expect("a child").is_none()
@@ -96,7 +100,8 @@ pub fn run(accounts: u64, transfers: u64) {
     let mut random = SplitMix64::new(1);
     for count in [transfers, transfers / 100] {
         execute(&bank, count, |_| {
-            let (from, distance) = (random.next_u64() % accounts, 1 + random.next_u64() % (accounts - 1));
+            let from = random.next_u64() % accounts;
+            let distance = 1 + random.next_u64() % (accounts - 1);
             let key = format!("{:016x}", random.next_u64());
             Request::transfer(&key, &account(from), &account((from + distance) % accounts), Amount(1))
         });

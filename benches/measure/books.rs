@@ -43,7 +43,8 @@ pub fn start(clusters: u16) -> (Cluster, PathBuf) {
 }
 
 pub fn connect(servers: &Cluster) -> Bank {
-    let (context, settings) = (servers.context().clone(), Settings::default());
+    let context = servers.context().clone();
+    let settings = Settings::default();
     let bank = Bank::connect_to(&ClusterConfig { context, settings, allow_admin: false });
     bank.expect("a connection").with_timeout(Duration::from_secs(600))
 }
@@ -114,7 +115,8 @@ struct History {
 
 impl History {
     fn new(servers: Cluster) -> History {
-        let (bank, mut random) = (connect(&servers), SplitMix64::new(1));
+        let bank = connect(&servers);
+        let mut random = SplitMix64::new(1);
         let [busy, quiet, dormant] =
             [("user", BUSY_ACCOUNTS), ("calm", RARE_ACCOUNTS), ("idle", RARE_ACCOUNTS)]
                 .map(|(kind, count)| open(&bank, kind, count));
@@ -126,7 +128,8 @@ impl History {
     /// Adds so many transfers between busy accounts, and one for each quiet account.
     fn add_stage(&mut self, transfers: usize) {
         let History { bank, busy, quiet, samples, random, .. } = self;
-        let (bank, busy) = (&*bank, &*busy);
+        let bank = &*bank;
+        let busy = &*busy;
         execute(bank, quiet.iter().map(|from| transfer(from, busy, random)));
         let send = |count: usize, mut random: SplitMix64| {
             let batch = |first: usize| {
@@ -138,7 +141,8 @@ impl History {
         };
         std::thread::scope(|scope| {
             let senders: [_; SENDERS] = std::array::from_fn(|n| {
-                let (count, random) = ((transfers + n) / SENDERS, SplitMix64::new(random.next_u64()));
+                let count = (transfers + n) / SENDERS;
+                let random = SplitMix64::new(random.next_u64());
                 scope.spawn(move || send(count, random))
             });
             samples.extend(senders.into_iter().flat_map(|sender| sender.join().expect("a sender ends")));
@@ -160,7 +164,8 @@ impl History {
         for (kind, accounts) in [("busy", &*busy), ("quiet", quiet), ("dormant", dormant)] {
             let mut measure = |what: &str, ask: &dyn Fn(&Account, Stamp)| {
                 let one = |_| {
-                    let (account, (_, stamp)) = (pick(accounts, random), pick(samples, random));
+                    let account = pick(accounts, random);
+                    let (_, stamp) = pick(samples, random);
                     timed(|| ask(account, *stamp))
                 };
                 print_latencies(&format!("{what}, {kind} account"), (0..questions).map(one).collect());
@@ -186,10 +191,12 @@ impl History {
 }
 
 fn long_history(transfers: usize, early: usize, questions: usize) {
-    let ((servers, dir), stage) = (start(1), transfers / PAGE);
-    let (mut history, early_stages) =
-        (History::new(servers), (early / stage).clamp(RESTARTS, PAGE - RESTARTS));
-    let (mut restarts, mut memory) = ([Vec::new(), Vec::new()], Vec::new());
+    let (servers, dir) = start(1);
+    let stage = transfers / PAGE;
+    let mut history = History::new(servers);
+    let early_stages = (early / stage).clamp(RESTARTS, PAGE - RESTARTS);
+    let mut restarts = [Vec::new(), Vec::new()];
+    let mut memory = Vec::new();
     for done in 1..=PAGE {
         let rate = stage as f64 / timed(|| history.add_stage(stage)).as_secs_f64();
         memory.push(resident_bytes() / f64::from(SERVERS));
@@ -219,14 +226,17 @@ fn long_history(transfers: usize, early: usize, questions: usize) {
 /// Measures the time from the acknowledgment of a transfer until a waiting consumer has it.
 fn waiting_consumer(count: usize) {
     let (servers, _) = start(3);
-    let (producer, consumer, mut random) = (connect(&servers), connect(&servers), SplitMix64::new(2));
+    let producer = connect(&servers);
+    let consumer = connect(&servers);
+    let mut random = SplitMix64::new(2);
     let accounts = open(&producer, "user", RARE_ACCOUNTS);
     let mut last = consumer.present().expect("the present");
     let consume = move || {
         let mut seen = std::collections::BTreeMap::new();
         while seen.len() < count {
             let entries = consumer.follow(Selection::ALL.after(last), Duration::from_secs(30));
-            let (entries, now) = (entries.expect("the stream"), Instant::now());
+            let entries = entries.expect("the stream");
+            let now = Instant::now();
             last = entries.last().expect("an entry within 30 seconds").stamp;
             seen.extend(entries.iter().map(|entry| (entry.stamp, now)));
         }

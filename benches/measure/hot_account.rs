@@ -89,13 +89,15 @@ fn read(cluster: &Cluster, accounts: &[u64]) -> Vec<Vec<Duration>> {
 /// the accounts in `reads` meanwhile.
 fn pay(cluster: &Cluster, to: impl Fn(u64) -> u64 + Sync, reads: &[u64]) -> Run {
     let over = AtomicBool::new(false);
-    let (to, over) = (&to, &over);
+    let to = &to;
+    let over = &over;
     std::thread::scope(|scope| {
         let clients: Vec<_> = (0..CLIENTS)
             .map(|n| {
                 scope.spawn(move || {
                     let mut connection = Connection::open(cluster, 1 + n as u16 % SERVERS);
-                    let (mut paid, mut failed) = (Vec::new(), 0);
+                    let mut paid = Vec::new();
+                    let mut failed = 0;
                     while !over.load(Ordering::Relaxed) {
                         let (reply, took) = connection.ask(&format!("TRANSFER {} {} 1\r\n", 1 + n, to(n)));
                         if reply.starts_with("+OK") { paid.push(took) } else { failed += 1 }
@@ -138,9 +140,12 @@ pub fn run() {
     pay(&cluster, |n| 1001 + n, &[]);
     let committed: Vec<f64> = (0..RUNS).map(|_| burst(&cluster) as f64).collect();
     println!("payments that commit, of 100 at once      {:>8.0}", median(committed).expect("a run"));
-    let (mut shares, mut aborted, mut runs) = (Vec::new(), 0, Vec::new());
+    let mut shares = Vec::new();
+    let mut aborted = 0;
+    let mut runs = Vec::new();
     for _ in 0..RUNS {
-        let (one, many) = (pay(&cluster, |_| MERCHANT, &[]), pay(&cluster, |n| 2001 + n, &[]));
+        let one = pay(&cluster, |_| MERCHANT, &[]);
+        let many = pay(&cluster, |n| 2001 + n, &[]);
         shares.push(100.0 * one.paid.len() as f64 / many.paid.len() as f64);
         let run = pay(&cluster, |_| MERCHANT, &[MERCHANT, IDLE]);
         aborted += one.failed + run.failed;

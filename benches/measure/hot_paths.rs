@@ -63,8 +63,9 @@ impl Values {
 }
 
 fn apply() {
-    let (mut values, mut bank, mut effects) =
-        (Values::new(), Bank::new(TOPOLOGY, ShardId(1)), Effects::default());
+    let mut values = Values::new();
+    let mut bank = Bank::new(TOPOLOGY, ShardId(1));
+    let mut effects = Effects::default();
     bank.apply(Slot(1), &values.next(), &mut effects);
     time(
         "a slot is applied",
@@ -92,19 +93,22 @@ fn turn(shard: &mut Shard, now: Time, input: Input) {
 }
 
 fn step() {
-    let (mut values, mut shard) = (Values::new(), server());
+    let mut values = Values::new();
+    let mut shard = server();
     let mut slot = 0;
     time(
         "a follower: a slot is accepted, and the one before it decided",
         || {
             slot += 1;
-            let (decided, first) = (Slot(slot - 1), Slot(slot));
+            let decided = Slot(slot - 1);
+            let first = Slot(slot);
             Accept { ballot: Ballot::new(1, S2), decided, first, values: vec![values.next()] }
         },
         |accept| turn(&mut shard, Time(1), Input::Peer { from: S2, message: Message::Accept(accept).into() }),
     );
 
-    let (mut values, mut shard) = (Values::new(), server());
+    let mut values = Values::new();
+    let mut shard = server();
     let now = shard.next_deadline();
     let ballot = Ballot::new(1, S1);
     let from_s2 = |message: Message| Input::Peer { from: S2, message: message.into() };

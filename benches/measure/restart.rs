@@ -54,7 +54,8 @@ fn batch(session: Session, first: u64, accounts: u64) -> Value {
 fn batch_of(count: u32, session: Session, first: u64, accounts: u64) -> Value {
     let spread = |n: u64| AccountId(n.wrapping_mul(0x9e37_79b9_7f4a_7c15) % accounts + 1);
     let transfer = |seq: u64| {
-        let (from, to) = (spread(seq), spread(seq ^ 0x5555));
+        let from = spread(seq);
+        let to = spread(seq ^ 0x5555);
         Transfer { from, to: if from == to { AccountId(from.0 % accounts + 1) } else { to }, amount: 1 }
     };
     let transfers: Vec<Transfer> = (first..first + u64::from(count)).map(transfer).collect();
@@ -75,7 +76,8 @@ fn write_log(disk: FileDisk, topology: Topology) -> (u64, u64) {
     wal.append(&Record::Accept { slot: Slot(1), ballot, value: Value::from_slice(&open) });
     let session = Session::new(ShardId(1), 1);
     let slots = u64::from(TRANSFERS / BATCH);
-    let (mut bytes, mut values) = (0, 0);
+    let mut bytes = 0;
+    let mut values = 0;
     for n in 0..slots {
         let value = batch(session, 1 + n * u64::from(BATCH), topology.accounts);
         values += value.len() as u64;
@@ -94,7 +96,9 @@ fn log_of_transfers() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let place = dir.path().join("S1");
     let (bytes, values) = write_log(FileDisk::open(&place).expect("a directory"), topology);
-    let (mut verified, mut applied, mut alone) = (Vec::new(), Vec::new(), Vec::new());
+    let mut verified = Vec::new();
+    let mut applied = Vec::new();
+    let mut alone = Vec::new();
     for _ in 0..RUNS {
         let disk = FileDisk::open(&place).expect("a directory");
         let begun = Instant::now();
@@ -157,7 +161,9 @@ impl Pieces for Source {
 /// Compares the first slot after a snapshot has begun with the next one. The first slot copies
 /// every chunk of balances that it changes.
 fn first_slots_after_a_cut(bank: &Bank, count: u32) {
-    let (mut firsts, mut seconds, mut ends) = (Vec::new(), Vec::new(), Vec::new());
+    let mut firsts = Vec::new();
+    let mut seconds = Vec::new();
+    let mut ends = Vec::new();
     for _ in 0..RUNS {
         let mut bank = bank.clone();
         let mut effects = Effects::default();
@@ -223,7 +229,8 @@ fn many_accounts() {
     first_slots_after_a_cut(&bank, BATCH);
     first_slots_after_a_cut(&bank, 8190);
     wal.begin_snapshot(Box::new(Source(bank.image(Limits::default().piece_bytes))), false).expect("space");
-    let (begun, mut steps) = (Instant::now(), Vec::new());
+    let begun = Instant::now();
+    let mut steps = Vec::new();
     while wal.has_work() {
         let step = Instant::now();
         wal.prepare_ahead().expect("space");
@@ -241,7 +248,8 @@ fn many_accounts() {
         ),
     );
     drop((wal, bank));
-    let (mut opened, mut loaded) = (Vec::new(), Vec::new());
+    let mut opened = Vec::new();
+    let mut loaded = Vec::new();
     for _ in 0..RUNS {
         let disk = FileDisk::open(&place).expect("a directory");
         let begun = Instant::now();
@@ -252,7 +260,8 @@ fn many_accounts() {
         drive::restore(config, Time(0), 1, &mut wal, recovered).expect("sound");
         loaded.push(begun.elapsed());
     }
-    let (opened, loaded) = (median(opened).expect("a run"), median(loaded).expect("a run"));
+    let opened = median(opened).expect("a run");
+    let loaded = median(loaded).expect("a run");
     print("snapshot verified, and its log", format!("{:.0} ms", opened.as_secs_f64() * 1e3));
     print("loaded, digest computed anew", format!("{:.0} ms", loaded.as_secs_f64() * 1e3));
 }

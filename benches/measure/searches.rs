@@ -43,7 +43,11 @@ pub fn add_entries(bank: &Bank, accounts: &[Account], numbers: std::ops::Range<u
     std::thread::scope(|scope| {
         for sender in 0..SENDERS {
             let firsts = numbers.clone().step_by(BATCH).skip(sender).step_by(SENDERS);
-            scope.spawn(move || firsts.for_each(send));
+            scope.spawn(move || {
+                for first in firsts {
+                    send(first);
+                }
+            });
         }
     });
 }

@@ -60,7 +60,8 @@ fn put_named(out: &mut Vec<u8>, session: Session, first: u64, count: u64) {
 }
 
 fn apply(bank: &mut Bank, bytes: Vec<u8>) -> Duration {
-    let (value, mut effects) = (Value(bytes.into()), Effects::default());
+    let value = Value(bytes.into());
+    let mut effects = Effects::default();
     timed(|| bank.apply(bank.applied().next(), &value, &mut effects)).0
 }
 
@@ -121,7 +122,8 @@ fn write_and_read(mut image: Image) -> (Duration, Duration, Bank) {
     let cut = image.info();
     let mut verifier = Verifier::new(cut, &TOPOLOGY, SHARD);
     let mut incoming = Incoming::new(cut, &TOPOLOGY, SHARD).expect("a likely size");
-    let (mut written, mut read) = (Duration::ZERO, Duration::ZERO);
+    let mut written = Duration::ZERO;
+    let mut read = Duration::ZERO;
     for _ in 0..cut.pieces() {
         let (took, piece) = timed(|| {
             let piece = image.next_piece();
@@ -150,7 +152,9 @@ pub fn run() {
             bank.sessions().count()
         );
         measure(bank, "transfers in 3072 sessions", |bytes, run| {
-            before.some().for_each(|session| put_named(bytes, session, before.ids + 1 + run, 1));
+            for session in before.some() {
+                put_named(bytes, session, before.ids + 1 + run, 1);
+            }
         });
         println!();
     }
@@ -172,8 +176,10 @@ fn measure(mut bank: Bank, slot: &str, put_next: impl Fn(&mut Vec<u8>, u64)) {
         let first = apply(&mut bank, bytes.clone());
         let second = apply(&mut bank, bytes);
         let (dropped, ()) = timed(|| drop(image));
-        (cuts, firsts) = (cuts.max(cut), firsts.max(first));
-        (seconds, drops) = (seconds.max(second), drops.max(dropped));
+        cuts = cuts.max(cut);
+        firsts = firsts.max(first);
+        seconds = seconds.max(second);
+        drops = drops.max(dropped);
     }
     print("the cut", cuts, "");
     let others = format!(" ({:.2} ms if there was no cut)", seconds.as_secs_f64() * 1e3);
@@ -185,7 +191,8 @@ fn measure(mut bank: Bank, slot: &str, put_next: impl Fn(&mut Vec<u8>, u64)) {
     print("a piece is made and verified", written, &bytes);
     print("a piece of another server's is taken in", read, "");
     assert!(copy == bank, "the same state");
-    let (mut steps, mut longest) = (1, Duration::ZERO);
+    let mut steps = 1;
+    let mut longest = Duration::ZERO;
     let (begun, mut replaced) = timed(|| std::mem::replace(&mut bank, copy).image(limits::PIECE_BYTES));
     loop {
         let (took, more) = timed(|| replaced.free_some());

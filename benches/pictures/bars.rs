@@ -30,9 +30,11 @@ pub fn draw(page: &str, head: &str) -> String {
     let table: Vec<Vec<&str>> = lines.take_while(|line| line.starts_with('|')).map(cells).collect();
     let [heads, _, rows @ ..] = &table[..] else { panic!("no table begins with {head:?}") };
     let largest = rows.iter().map(|row| number(row[1])).fold(0.0, f64::max);
-    let (height, top) = (2.0 * MARGIN + ROW * (rows.len() + 1) as f64, MARGIN + 18.0);
+    let height = 2.0 * MARGIN + ROW * (rows.len() + 1) as f64;
+    let top = MARGIN + 18.0;
     let bar = |(place, row): (u32, &Vec<&str>)| {
-        let (y, length) = (top + ROW * f64::from(place), (LONGEST * number(row[1]) / largest).round());
+        let y = top + ROW * f64::from(place);
+        let length = (LONGEST * number(row[1]) / largest).round();
         format!(
             "<text class=\"label\" x=\"{}\" y=\"{y}\">{}</text>\
              <rect x=\"{LEFT}\" y=\"{}\" width=\"{length}\" height=\"20\" rx=\"3\"/>\

@@ -82,7 +82,9 @@ struct Svg(String);
 impl Svg {
     fn cluster(&mut self, x: i32, shard: &Shard) {
         self.rect("", (x, CARD_TOP), (CARD_WIDTH, CARD_HEIGHT));
-        let (first, last, bottom) = (shard.accounts.start(), shard.accounts.end(), CARD_TOP + CARD_HEIGHT);
+        let first = shard.accounts.start();
+        let last = shard.accounts.end();
+        let bottom = CARD_TOP + CARD_HEIGHT;
         self.text("", (x, bottom - 40), &format!("<tspan>Cluster C{}</tspan>", shard.id.0));
         self.text("quiet", (x, bottom - 20), &format!("shard {}: accounts {first} to {last}", shard.id));
         let [leader, followers @ ..] = &shard.servers[..] else { return };
@@ -116,13 +118,15 @@ impl Svg {
 
     /// Draws the coordinator, and its messages to the leaders at these horizontal places.
     fn coordinator(&mut self, Transfer { from, to, amount }: Transfer, leaders: &[i32]) {
-        let (left, right) = (leaders[0], leaders[leaders.len() - 1]);
+        let left = leaders[0];
+        let right = leaders[leaders.len() - 1];
         let x = (left + right) / 2;
         self.rect("coordinator", (x, MARGIN), (right - left + CARD_WIDTH, COORDINATOR_BOTTOM - MARGIN));
         let title = format!("<tspan>Transfer {amount} units from account {from} to account {to}</tspan>");
         self.text("", (x, MARGIN + 24), &title);
         self.text("quiet", (x, MARGIN + 43), "the coordinator commits it in both shards, or in neither");
-        let (top, bottom) = (COORDINATOR_BOTTOM + 4, LEADER_TOP - 4);
+        let top = COORDINATOR_BOTTOM + 4;
+        let bottom = LEADER_TOP - 4;
         for x in leaders {
             self.arrow("commit", (x - 50, top), (x - 50, bottom));
             self.text("commit right", (x - 57, top + 26), "<tspan>1</tspan> Prepare");

@@ -38,7 +38,8 @@ fn main() {
     let wanted: Vec<String> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
     let write = |name: &str, make: fn() -> Vec<u8>| {
         if wanted.is_empty() || wanted.iter().any(|word| name.starts_with(word)) {
-            let (path, bytes) = (Path::new("docs/pictures").join(name), make());
+            let path = Path::new("docs/pictures").join(name);
+            let bytes = make();
             std::fs::write(&path, &bytes).expect("the checkout can be written");
             println!("{}: {} kB", path.display(), bytes.len().div_ceil(1000));
         }
@@ -62,7 +63,9 @@ fn bank() -> Vec<u8> {
     let mut client = Client::connect(&bank, NodeId(1));
     // These reads return once every shard has a leader.
     let first_account = |shard| AccountId(*topology.placement().first_accounts(shard).start());
-    topology.roster().shards().for_each(|shard| _ = client.balance(first_account(shard)));
+    for shard in topology.roster().shards() {
+        client.balance(first_account(shard));
+    }
     let before = [TRANSFER.from, TRANSFER.to].map(|account| (account, client.balance(account)));
     let Transfer { from, to, amount } = TRANSFER;
     assert_eq!(client.ask(&[format!("TRANSFER {from} {to} {amount}")]), ["+OK"]);
@@ -70,7 +73,9 @@ fn bank() -> Vec<u8> {
         let own =
             before.into_iter().find(|(account, _)| topology.placement().home_of(*account) == Some(shard));
         // A read waits for the outcome of the transfer.
-        own.into_iter().for_each(|(account, _)| _ = client.balance(account));
+        if let Some((account, _)) = own {
+            client.balance(account);
+        }
         let leader = leader(&mut bank, shard);
         let mut server = |name| {
             bank.ask(name, AdminCommand::AwaitApplied(leader.decided)).expect("the server catches up");
@@ -105,11 +110,13 @@ fn console() -> Vec<u8> {
     let mut bank = start(Topology { initial_balance: 200, ..Topology::default() });
     let address = bank.console().expect("a port");
     let mut browser = open(&format!("{address}#{}", TRANSFER.to), CONSOLE_WINDOW);
-    let (is_over, accounts) = (AtomicBool::new(false), bank.context().topology.accounts);
+    let is_over = AtomicBool::new(false);
+    let accounts = bank.context().topology.accounts;
     let after = |seconds: u32| format!("performance.now() > {seconds} * 1000");
     std::thread::scope(|scope| {
         for server in [2, 3, 8, 9] {
-            let (client, is_over) = (Client::connect(&bank, NodeId(server)), &is_over);
+            let client = Client::connect(&bank, NodeId(server));
+            let is_over = &is_over;
             scope.spawn(move || client.keep_busy(accounts, is_over));
         }
         let _ends_the_load = Ends(&is_over);

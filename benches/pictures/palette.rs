@@ -22,7 +22,9 @@ pub fn shrink(file: &[u8]) -> Vec<u8> {
     let frame = reader.next_frame(&mut bytes).expect("a whole picture");
     let pixels = || bytes.chunks(frame.color_type.samples()).map(|pixel| [pixel[0], pixel[1], pixel[2]]);
     let mut counts: BTreeMap<Colour, usize> = BTreeMap::new();
-    pixels().for_each(|colour| *counts.entry(colour).or_default() += 1);
+    for colour in pixels() {
+        *counts.entry(colour).or_default() += 1;
+    }
     let palette = choose(&counts);
     let nearest =
         |colour| (0..palette.len()).min_by_key(|i| distance(palette[*i], colour)).unwrap_or(0) as u8;

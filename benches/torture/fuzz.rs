@@ -66,15 +66,18 @@ pub struct Args {
 pub fn run(args: &Args) -> ExitCode {
     let all = [Decoder::Frames, Decoder::Resp, Decoder::Http, Decoder::Hello, Decoder::Blocks];
     for decoder in args.decoder.map_or(all.to_vec(), |one| vec![one]) {
-        let (begun, span) = (processor_time(), Duration::from_secs_f64(args.minutes * 60.0));
-        let (mut seed, mut accepted) = (args.seed, 0_u64);
+        let begun = processor_time();
+        let span = Duration::from_secs_f64(args.minutes * 60.0);
+        let mut seed = args.seed;
+        let mut accepted = 0_u64;
         loop {
             let caught = std::panic::catch_unwind(|| feed(decoder, seed));
             let Ok(is_valid) = caught else {
                 eprintln!("repeat it with --decoder {decoder:?} --seed {seed} --minutes 0");
                 return ExitCode::from(101);
             };
-            (seed, accepted) = (seed + 1, accepted + u64::from(is_valid));
+            seed += 1;
+            accepted += u64::from(is_valid);
             if seed.is_multiple_of(256) && processor_time() - begun >= span || span.is_zero() {
                 break;
             }
@@ -121,7 +124,8 @@ fn named_request(random: &mut SplitMix64) -> Vec<Vec<u8>> {
         "CANCEL a/EUR KEY k",
     ];
     let mut line = || LINES[below(random, LINES.len())].split(' ').collect::<Vec<_>>();
-    let (own, others) = (line(), line());
+    let own = line();
+    let others = line();
     let word = |word: &&str| match below(random, 12) {
         0 => others[below(random, others.len())].into(),
         _ => (*word).into(),
@@ -141,10 +145,13 @@ fn frames(random: &mut SplitMix64) -> bool {
         }
         bytes
     };
-    let (mut bytes, other) = (stream(random), stream(random));
+    let mut bytes = stream(random);
+    let other = stream(random);
     damage(random, &mut bytes, &other);
     let mut read = |most: usize| {
-        let (mut reader, mut found, mut left) = (FrameReader::new(), Vec::new(), &bytes[..]);
+        let mut reader = FrameReader::new();
+        let mut found = Vec::new();
+        let mut left = &bytes[..];
         loop {
             loop {
                 match reader.next_frame(LIMIT) {
@@ -210,7 +217,8 @@ fn redis(random: &mut SplitMix64) -> bool {
         let bulk = |arg: &Vec<u8>| [format!("${}\r\n", arg.len()).as_bytes(), arg, b"\r\n"].concat();
         [format!("*{}\r\n", args.len()).into_bytes(), args.iter().flat_map(bulk).collect()].concat()
     };
-    let (mut bytes, other) = (request(random), request(random));
+    let mut bytes = request(random);
+    let other = request(random);
     damage(random, &mut bytes, &other);
     let decoded = resp::decode(&bytes);
     if let Ok(Some((args, size))) = &decoded {
@@ -259,7 +267,8 @@ fn http(random: &mut SplitMix64) -> bool {
         lines.extend(words(random, &HEADERS, count));
         [lines.join(&b"\r\n"[..]), b"\r\n\r\n".to_vec()].concat()
     };
-    let (mut bytes, other) = (request(random), request(random));
+    let mut bytes = request(random);
+    let other = request(random);
     damage(random, &mut bytes, &other);
     let parsed = http::parse_request(&bytes);
     if let Ok(Some(request)) = &parsed {
@@ -272,7 +281,8 @@ fn http(random: &mut SplitMix64) -> bool {
 }
 
 fn hello(random: &mut SplitMix64) -> bool {
-    let (topology, timeouts) = (Topology::default(), Timeouts::default());
+    let topology = Topology::default();
+    let timeouts = Timeouts::default();
     let message = |random: &mut SplitMix64| {
         let mut bytes = Vec::new();
         let transfers =
@@ -300,7 +310,8 @@ fn hello(random: &mut SplitMix64) -> bool {
         }
         bytes
     };
-    let (mut bytes, other) = (message(random), message(random));
+    let mut bytes = message(random);
+    let other = message(random);
     damage(random, &mut bytes, &other);
     let hello = codec::decode::<Hello>(&bytes);
     if let Ok(hello) = &hello {

@@ -152,8 +152,10 @@ fn attack(servers: &mut Servers, seed: u64, time: Duration) -> Result<ExitCode, 
     let mut missed = throttle(servers, &load)?;
     load.pace(USUAL_RATE);
     load.fill_journals();
-    let (mut tally, mut blows) = (Tally::default(), Vec::new());
-    let (start, before) = (Instant::now(), load.committed());
+    let mut tally = Tally::default();
+    let mut blows = Vec::new();
+    let start = Instant::now();
+    let before = load.committed();
     let mut split = None;
     while start.elapsed() < time {
         episode(servers, &load, &mut rng, &mut tally, &mut blows)?;
@@ -184,7 +186,8 @@ fn attack(servers: &mut Servers, seed: u64, time: Duration) -> Result<ExitCode, 
         }
         if !back.is_empty() {
             let [p50, p90, p99] = [0.5, 0.9, 0.99].map(|q| back.value_at_quantile(q) / 1000);
-            let ((longest, shard, at), count) = (slowest, back.len());
+            let (longest, shard, at) = slowest;
+            let count = back.len();
             println!(
                 "ms from {name} to the shard's next commit: p50 {p50}, p90 {p90}, p99 {p99}, longest {} (D{shard}, {at} s \
                  after the clients' start), of {count}",
@@ -206,7 +209,9 @@ fn attack(servers: &mut Servers, seed: u64, time: Duration) -> Result<ExitCode, 
         );
     }
     if !wrong.is_empty() {
-        wrong.iter().for_each(|what| println!("WRONG: {what}"));
+        for what in &wrong {
+            println!("WRONG: {what}");
+        }
         return Ok(ExitCode::from(1));
     }
     if rate < LEAST_RATE {
@@ -224,7 +229,9 @@ fn attack(servers: &mut Servers, seed: u64, time: Duration) -> Result<ExitCode, 
 
 /// Prints the bars that were missed.
 fn told(missed: &[String]) -> ExitCode {
-    missed.iter().for_each(|bar| println!("MISSED: {bar}"));
+    for bar in missed {
+        println!("MISSED: {bar}");
+    }
     if missed.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(3) }
 }
 
@@ -259,22 +266,34 @@ fn episode(
         }
         25..35 => {
             let cut: Vec<u16> = members.iter().copied().skip(rng.below(2) as usize).take(2).collect();
-            cut.iter().try_for_each(|server| net::link(*server, false))?;
+            for server in &cut {
+                net::link(*server, false)?;
+            }
             pause(Duration::from_millis(500 + rng.below(3000)));
-            cut.iter().try_for_each(|server| net::link(*server, true))?;
+            for server in &cut {
+                net::link(*server, true)?;
+            }
             blow(Blow::MajorityBack);
             load.await_commits(shard, RECOVERED)
         }
         35..43 => {
-            members.iter().try_for_each(|server| servers.kill(*server))?;
+            for server in &members {
+                servers.kill(*server)?;
+            }
             pause(Duration::from_millis(rng.below(2000)));
-            members.iter().try_for_each(|server| servers.start(*server))?;
+            for server in &members {
+                servers.start(*server)?;
+            }
             blow(Blow::ClusterRestarted);
             load.await_commits(shard, RECOVERED)
         }
         43..47 => {
-            (1..=SERVERS).try_for_each(|server| servers.kill(server))?;
-            (1..=SERVERS).try_for_each(|server| servers.start(server))?;
+            for server in 1..=SERVERS {
+                servers.kill(server)?;
+            }
+            for server in 1..=SERVERS {
+                servers.start(server)?;
+            }
             blow(Blow::AllRestarted);
             load.await_commits(shard, RECOVERED)
         }
@@ -354,7 +373,8 @@ fn throttle(servers: &mut Servers, load: &Load) -> Result<Vec<String>, String> {
 }
 
 fn rate(load: &Load, during: impl FnOnce()) -> f64 {
-    let (start, before) = (Instant::now(), load.committed());
+    let start = Instant::now();
+    let before = load.committed();
     during();
     (load.committed() - before) as f64 / start.elapsed().as_secs_f64()
 }

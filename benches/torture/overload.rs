@@ -54,7 +54,8 @@ pub fn measure(servers: &mut Servers, seed: u64) -> Result<Vec<String>, String> 
     println!(
         "under way   connections   committed/s   busy/s   locked/s   other errors/s   MB of all servers, before, after, and ever"
     );
-    let (mut peak, mut steps): (f64, Vec<(usize, f64)>) = (0.0, Vec::new());
+    let mut peak: f64 = 0.0;
+    let mut steps: Vec<(usize, f64)> = Vec::new();
     // The commit rates of the last steps, and the memory at the end of each.
     let mut last = Vec::new();
     for (connections, window) in STEPS {
@@ -63,14 +64,17 @@ pub fn measure(servers: &mut Servers, seed: u64) -> Result<Vec<String>, String> 
         let took = thread::scope(|scope| {
             let workers: Vec<_> = (0..THREADS)
                 .map(|thread| {
-                    let (counts, rng) = (&counts, SplitMix64::new(seed ^ thread as u64));
+                    let counts = &counts;
+                    let rng = SplitMix64::new(seed ^ thread as u64);
                     scope.spawn(move || drive(thread, connections / THREADS, window, counts, rng, &topology))
                 })
                 .collect();
             // Counting begins when all connections are open and the buffers are full.
             crate::pause(MEASURE / 4);
             let counted = [&counts.committed, &counts.busy, &counts.locked, &counts.refused];
-            counted.iter().for_each(|count| count.store(0, Ordering::Relaxed));
+            for count in &counted {
+                count.store(0, Ordering::Relaxed);
+            }
             let start = Instant::now();
             crate::pause(MEASURE);
             let rates =
@@ -111,7 +115,8 @@ pub fn measure(servers: &mut Servers, seed: u64) -> Result<Vec<String>, String> 
         missed.push(format!("{LEAST_LEFT} % of the peak in the last steps"));
     }
     let memory = || last.iter().map(|(_, memory)| *memory);
-    let (least, most) = (memory().fold(f64::MAX, f64::min), memory().fold(0.0, f64::max));
+    let least = memory().fold(f64::MAX, f64::min);
+    let most = memory().fold(0.0, f64::max);
     if most > least * FLAT {
         missed.push(format!("flat memory: {least:.0} to {most:.0} MB in the last steps"));
     }

@@ -55,7 +55,8 @@ impl Proxy {
         let shared = self.0.clone();
         thread::spawn(move || {
             for near in listener.incoming().flatten() {
-                let (shared, to) = (shared.clone(), to.clone());
+                let shared = shared.clone();
+                let to = to.clone();
                 thread::spawn(move || {
                     // Nobody listens there, so the caller's connection ends.
                     let Ok(far) = TcpStream::connect(&to) else { return };

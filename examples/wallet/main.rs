@@ -30,9 +30,12 @@ fn main() -> ExitCode {
 }
 
 fn run(bank: &Bank) -> Result<(), Error> {
-    let (alice, alice_usd): (Account, Account) = ("alice/EUR".parse()?, "alice/USD".parse()?);
-    let (shop, fees): (Account, Account) = ("shop/EUR".parse()?, "fees/EUR".parse()?);
-    let (fx, fx_usd): (Account, Account) = ("fx/EUR".parse()?, "fx/USD".parse()?);
+    let alice: Account = "alice/EUR".parse()?;
+    let alice_usd: Account = "alice/USD".parse()?;
+    let shop: Account = "shop/EUR".parse()?;
+    let fees: Account = "fees/EUR".parse()?;
+    let fx: Account = "fx/EUR".parse()?;
+    let fx_usd: Account = "fx/USD".parse()?;
 
     let limited = [&alice, &alice_usd, &shop, &fees].map(|account| Request::open(account, Limit::ZERO));
     let unlimited = [&fx, &fx_usd].map(|account| Request::open(account, Limit::NONE));

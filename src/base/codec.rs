@@ -188,7 +188,8 @@ impl Hello {
 
     /// Checks this hello against one that the acceptor would send to itself.
     pub fn check(&self, own: &Hello) -> Result<(), Mismatch> {
-        let (me, roster) = (own.to, own.topology.roster());
+        let me = own.to;
+        let roster = own.topology.roster();
         Err(match self.opener {
             _ if self.magic != MAGIC => Mismatch::Magic,
             _ if !(OLDEST_VERSION..=VERSION).contains(&self.version) => Mismatch::Version(self.version),
@@ -305,9 +306,13 @@ mod tests {
     #[test]
     fn hellos_keep_their_layout() {
         let mut expected = [&b"SHPXBANK"[..], &11u32.to_le_bytes(), &7u128.to_le_bytes()].concat();
-        [3u16, 3].iter().for_each(|number| expected.extend(number.to_le_bytes()));
+        for number in &[3u16, 3] {
+            expected.extend(number.to_le_bytes());
+        }
         let numbers = [3000u64, 10, 50, 300, 1000, 5000, 1500, 600_000];
-        numbers.iter().for_each(|number| expected.extend(number.to_le_bytes()));
+        for number in &numbers {
+            expected.extend(number.to_le_bytes());
+        }
         expected.extend([&1u16.to_le_bytes()[..], &0u32.to_le_bytes(), &2u16.to_le_bytes()].concat());
         expected.extend([&5u128.to_le_bytes()[..], &6u64.to_le_bytes()].concat());
         let mut bytes = Vec::new();

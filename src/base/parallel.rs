@@ -31,6 +31,7 @@ pub(crate) fn in_parallel<I: Send, T: Send>(
             let Some((number, item)) = queue.lock().next() else { return };
             let result = work(item);
             if result.is_err() {
+                // The other workers find no more work.
                 queue.lock().by_ref().for_each(drop);
             }
             results.lock().push((number, result));

@@ -19,7 +19,11 @@ pub(crate) fn on_termination(mut react: impl FnMut() + Send + 'static) -> Result
     let hangup = (!is_ignored(SIGHUP)).then_some(SIGHUP);
     let handled = Signals::new([SIGINT, SIGTERM].into_iter().chain(hangup));
     let watched = handled.and_then(|mut signals| {
-        let watch = move || signals.forever().for_each(|_| react());
+        let watch = move || {
+            for _ in signals.forever() {
+                react();
+            }
+        };
         std::thread::Builder::new().name("signals".into()).spawn(watch).map(drop)
     });
     watched.or_usage("signals cannot be handled")

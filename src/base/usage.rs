@@ -37,7 +37,8 @@ mod tests {
     #[test]
     fn work_and_memory_are_counted() {
         let before = processor_time();
-        let (total, mut filled) = (|(user, system)| user + system, Vec::new());
+        let total = |(user, system)| user + system;
+        let mut filled = Vec::new();
         while total(processor_time()) < total(before) + Duration::from_millis(5) {
             filled = black_box(vec![1_u8; 16 << 20]);
         }

@@ -63,7 +63,8 @@ impl Payment {
     }
 
     fn put(&self, out: &mut Vec<u8>) {
-        let (mut amount, mut length) = (itoa::Buffer::new(), itoa::Buffer::new());
+        let mut amount = itoa::Buffer::new();
+        let mut length = itoa::Buffer::new();
         out.extend_from_slice(b"*6\r\n$8\r\nTRANSFER");
         for word in [self.from.as_str(), self.to.as_str(), amount.format(self.amount)] {
             out.extend_from_slice(b"\r\n$");
@@ -132,10 +133,13 @@ const FAILED: &str = "a transfer has failed";
 const CLOSED: &str = "the server has closed the connection";
 
 fn pipeline(stream: &mut BufReader<TcpStream>, payments: &[Payment]) -> io::Result<Vec<Outcome>> {
-    let (mut outcomes, mut bytes) = (Vec::with_capacity(payments.len()), Vec::new());
+    let mut outcomes = Vec::with_capacity(payments.len());
+    let mut bytes = Vec::new();
     for part in payments.chunks(PIPELINE) {
         bytes.clear();
-        part.iter().for_each(|payment| payment.put(&mut bytes));
+        for payment in part {
+            payment.put(&mut bytes);
+        }
         stream.get_mut().write_all(&bytes)?;
         for _ in part {
             let reply = read_token(stream, &mut bytes).map_err(|e| match e.kind() {

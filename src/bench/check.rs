@@ -23,7 +23,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 ///
 /// A server does not answer.
 pub(crate) fn balances(fleet: &mut dyn Fleet) -> Result<Vec<u64>, CommandError> {
-    let (roster, mut all) = (fleet.context().roster(), Vec::new());
+    let roster = fleet.context().roster();
+    let mut all = Vec::new();
     for shard in roster.shards() {
         let up = roster.servers_of(shard).find(|server| fleet.state(*server) == ServerState::Live);
         let server = up.ok_or_else(|| CommandError::failure(format!("no server of {shard} is up")))?;
@@ -33,7 +34,8 @@ pub(crate) fn balances(fleet: &mut dyn Fleet) -> Result<Vec<u64>, CommandError> 
 }
 
 fn of_server(fleet: &mut dyn Fleet, shard: ShardId, server: NodeId) -> Result<Vec<u64>, CommandError> {
-    let (accounts, mut all) = (fleet.context().topology.placement().first_accounts(shard), Vec::new());
+    let accounts = fleet.context().topology.placement().first_accounts(shard);
+    let mut all = Vec::new();
     for first in accounts.clone().step_by(AT_ONCE) {
         let asked = (first..=*accounts.end()).take(AT_ONCE).map(AccountId);
         let report = fleet.ask(server, AdminCommand::Balances(asked.collect()))?;
@@ -60,7 +62,8 @@ pub(crate) fn status(fleet: &mut dyn Fleet, server: NodeId) -> Result<Status, Co
 ///
 /// The servers do not reach the same state. The message shows the differences.
 pub(crate) fn agreement(fleet: &mut dyn Fleet, shard: ShardId) -> Result<Slot, CommandError> {
-    let (begun, roster) = (Instant::now(), fleet.context().roster());
+    let begun = Instant::now();
+    let roster = fleet.context().roster();
     loop {
         let all: Vec<Status> =
             roster.servers_of(shard).map(|s| status(fleet, s)).collect::<Result<_, _>>()?;
@@ -85,7 +88,10 @@ pub(crate) fn agreement(fleet: &mut dyn Fleet, shard: ShardId) -> Result<Slot, C
 
 /// Waits for the [`agreement`] of every shard.
 pub(crate) fn all_agree(fleet: &mut dyn Fleet) -> Result<(), CommandError> {
-    fleet.context().roster().shards().try_for_each(|shard| agreement(fleet, shard).map(drop))
+    for shard in fleet.context().roster().shards() {
+        agreement(fleet, shard).map(drop)?;
+    }
+    Ok(())
 }
 
 /// Compares the bank with the outcomes that its clients know.
@@ -94,7 +100,8 @@ pub(crate) fn all_agree(fleet: &mut dyn Fleet) -> Result<(), CommandError> {
 ///
 /// The first difference, with the server and the account.
 pub(crate) fn check(fleet: &mut dyn Fleet, before: &[u64], finished: &Finished) -> Result<(), CommandError> {
-    let (topology, wrong) = (fleet.context().topology, |what| Err(CommandError::failure(what)));
+    let topology = fleet.context().topology;
+    let wrong = |what| Err(CommandError::failure(what));
     for (shard, &decided) in topology.roster().shards().zip(&finished.decided) {
         let applied = agreement(fleet, shard)?;
         if applied < decided {
@@ -106,7 +113,8 @@ pub(crate) fn check(fleet: &mut dyn Fleet, before: &[u64], finished: &Finished) 
         for server in topology.roster().servers_of(shard).filter(|_| finished.unresolved == 0) {
             let accounts = topology.placement().first_accounts(shard);
             for (account, balance) in accounts.zip(of_server(fleet, shard, server)?) {
-                let (had, change) = (before[account as usize - 1], finished.changes[account as usize - 1]);
+                let had = before[account as usize - 1];
+                let change = finished.changes[account as usize - 1];
                 if had.checked_add_signed(change) != Some(balance) {
                     let expected = format!("it had {had}, and its transfers add {change}");
                     return wrong(format!("account {account} holds {balance} on {server}; {expected}"));
@@ -142,7 +150,8 @@ mod tests {
         };
         assert_eq!(check(&mut bank, &before, &finished(vec![0; 10], 0)), Ok(()));
         let mut changes = vec![0; 10];
-        (changes[6], changes[2]) = (5, -5);
+        changes[6] = 5;
+        changes[2] = -5;
         let off = check(&mut bank, &before, &finished(changes.clone(), 0)).expect_err("it is off");
         assert!(off.message.starts_with("account 3 holds 100 on S1"), "{off}");
         // An unresolved transfer may have happened or not, but the total must be right in any case.

@@ -165,7 +165,8 @@ impl Source {
     /// One of the accounts is in the shard with this index.
     #[inline(always)]
     fn transfer(&mut self, shard: usize, from: u64, to: u64) -> Asked {
-        let (amount, own) = (1 + self.below(MAX_AMOUNT.into()) as u32, &self.shards[shard]);
+        let amount = 1 + self.below(MAX_AMOUNT.into()) as u32;
+        let own = &self.shards[shard];
         let kind = if own.contains(&from) & own.contains(&to) { Kind::Within } else { Kind::Across };
         Asked { from: AccountId(from), to: AccountId(to), amount, kind }
     }
@@ -201,7 +202,8 @@ impl Source {
 
     #[inline(always)]
     fn account_of(&mut self, shard: usize) -> u64 {
-        let (start, end) = (*self.shards[shard].start(), *self.shards[shard].end());
+        let start = *self.shards[shard].start();
+        let end = *self.shards[shard].end();
         start + self.below(end + 1 - start)
     }
 
@@ -213,7 +215,8 @@ impl Source {
             return self.account_of(other + usize::from(other >= shard));
         }
         // Draws from all accounts of the shard but the first one.
-        let (start, end) = (*self.shards[shard].start(), *self.shards[shard].end());
+        let start = *self.shards[shard].start();
+        let end = *self.shards[shard].end();
         let drawn = start + self.below(end - start);
         drawn + u64::from(drawn >= first)
     }
@@ -256,7 +259,8 @@ impl Source {
     /// Returns the savings and the checking account of the customer who owns an account. The cash
     /// desk, and an account without a partner, stand for the first customer.
     fn customer(&self, shard: usize, account: u64) -> (u64, u64) {
-        let (start, end) = (*self.shards[shard].start(), *self.shards[shard].end());
+        let start = *self.shards[shard].start();
+        let end = *self.shards[shard].end();
         let savings = start + (account - start) / 2 * 2;
         if savings + 1 < end { (savings, savings + 1) } else { (start, start + 1) }
     }
@@ -322,7 +326,9 @@ mod tests {
         let busiest = |skew| {
             let mut counts = BTreeMap::new();
             for t in transfers(&drawn(Mix::Plain { cross: 0.0, reads: 0.0 }, skew, 20_000)) {
-                [t.from, t.to].into_iter().for_each(|account| *counts.entry(account).or_insert(0_usize) += 1);
+                for account in [t.from, t.to] {
+                    *counts.entry(account).or_insert(0_usize) += 1;
+                }
             }
             let (account, count) = counts.into_iter().max_by_key(|(_, count)| *count).expect("some account");
             (account.0, count as f64 / 20_000.0)

@@ -100,7 +100,8 @@ impl Measured {
     /// Counts operations with one outcome and one latency, at this time of the measurement: so many
     /// transfers within a shard, transfers across shards, and reads.
     pub(crate) fn count(&mut self, outcome: &Outcome, at: Duration, latency: Duration, kinds: [u64; 3]) {
-        let ([.., reads], count) = (kinds, kinds.iter().sum::<u64>());
+        let [.., reads] = kinds;
+        let count = kinds.iter().sum::<u64>();
         match outcome {
             Outcome::Unknown => self.unknown += count,
             Outcome::Committed => self.committed += count,
@@ -111,8 +112,9 @@ impl Measured {
         }
         self.add_to_course(at, if *outcome == Outcome::Committed { count } else { 0 });
         let all = [&mut self.within, &mut self.across, &mut self.read].into_iter().zip(kinds);
-        all.filter(|(_, count)| *count > 0)
-            .for_each(|(latencies, count)| latencies.record_many(latency, count));
+        for (latencies, count) in all.filter(|(_, count)| *count > 0) {
+            latencies.record_many(latency, count);
+        }
     }
 
     /// Counts commits at this time of the measurement.
@@ -225,7 +227,8 @@ pub(crate) fn drive(
 ) -> Result<Finished, CommandError> {
     let mut poll = Poll::new().or_failure("no event loop")?;
     let waker = Arc::new(Waker::new(poll.registry(), WAKER).or_failure("no event loop")?);
-    let (mut clients, clock) = (Vec::new(), Clock::start());
+    let mut clients = Vec::new();
+    let clock = Clock::start();
     for n in 0..load.clients {
         let registry =
             poll.registry().try_clone().or_failure(format_args!("client {}: no event loop", n + 1))?;
@@ -305,7 +308,8 @@ impl Driver<'_> {
         self.begun = self.clock.now();
         self.warm = self.begun + self.load.warm_up;
         let gap = self.load.rate.map(|rate| Duration::from_secs_f64(self.load.batch as f64 / rate));
-        let (mut due, mut next) = (self.begun, 0);
+        let mut due = self.begun;
+        let mut next = 0;
         self.touched = (0..self.clients.len()).collect();
         loop {
             let now = self.clock.now();
@@ -318,7 +322,8 @@ impl Driver<'_> {
                     let client = next % self.clients.len();
                     self.clients[client].waiting.push_back(due);
                     self.touched.push(client);
-                    (due, next) = (due + gap, next + 1);
+                    due = due + gap;
+                    next += 1;
                 }
                 timer.set(until(now, due)).or_failure("no timer")?;
             }
@@ -326,7 +331,9 @@ impl Driver<'_> {
             self.wait(poll, &mut events)?;
         }
         // Batches that are still waiting were never submitted.
-        self.clients.iter_mut().for_each(|client| client.waiting.clear());
+        for client in &mut self.clients {
+            client.waiting.clear();
+        }
         let since = self.clock.now();
         while self.clients.iter().any(|client| client.under_way > 0) {
             self.check_patience(since, "some operations are not answered")?;
@@ -486,18 +493,23 @@ impl Driver<'_> {
                 }
             }
             client.under_way += 1;
-            let (left, unknown) = (asked.len(), BTreeSet::new());
+            let left = asked.len();
+            let unknown = BTreeSet::new();
             client.batches.push_back(Batch { due, left, counted: 0, unknown, asked });
         }
     }
 
     /// Counts answers that are [alike](are_alike).
     fn answer(&mut self, now: Time, n: usize, run: &[Answer]) {
-        let (client, outcome) = (&mut self.clients[n], &run[0].outcome);
+        let client = &mut self.clients[n];
+        let outcome = &run[0].outcome;
         let place = (run[0].tag >> INDEX_BITS).checked_sub(client.first).map(|place| place as usize);
         let Some(batch) = place.and_then(|place| client.batches.get_mut(place)) else { return };
-        let (is_committed, is_unknown) = (*outcome == Outcome::Committed, *outcome == Outcome::Unknown);
-        let (mut count, mut across, mut reads) = (0, 0, 0);
+        let is_committed = *outcome == Outcome::Committed;
+        let is_unknown = *outcome == Outcome::Unknown;
+        let mut count = 0;
+        let mut across = 0;
+        let mut reads = 0;
         let indices = run.iter().map(|answer| (answer.tag & ((1 << INDEX_BITS) - 1)) as usize);
         if is_committed {
             add_changes(&mut self.changes, indices.clone().map(|index| &batch.asked[index]));
@@ -518,7 +530,8 @@ impl Driver<'_> {
                 self.unresolved += 1;
             }
         }
-        let (measured, counts) = (&mut self.measured, self.over.is_none() && now >= self.warm);
+        let measured = &mut self.measured;
+        let counts = self.over.is_none() && now >= self.warm;
         measured.transfers_in_all += count - reads;
         measured.committed_in_all += if is_committed { count } else { 0 };
         batch.left -= count as usize;

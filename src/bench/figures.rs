@@ -91,7 +91,8 @@ impl Figures {
             0 => String::new(),
             _ => format!(", {} reads/s", grouped(self.reads_rate() as u64)),
         };
-        let (rate, seconds) = (grouped(self.throughput().round() as u64), self.measured.span.as_secs_f64());
+        let rate = grouped(self.throughput().round() as u64);
+        let seconds = self.measured.span.as_secs_f64();
         format!("{rate} transfers/s committed{reads}, in {seconds:.1} s")
     }
 
@@ -187,7 +188,8 @@ impl Figures {
         let measured = &self.measured;
         let mut lines = Vec::new();
         if let Some(rates @ [first, last]) = measured.first_and_last_rate(MILLION) {
-            let (ratio, [first, last]) = (last / first, rates.map(|rate| grouped(rate.round() as u64)));
+            let ratio = last / first;
+            let [first, last] = rates.map(|rate| grouped(rate.round() as u64));
             lines.push(format!("the first million: {first}/s; the last: {last}/s, or {ratio:.2} times that"));
         }
         let aborted = joined(measured.aborted.iter().map(|(why, n)| format!("{} {why}", grouped(*n))));
@@ -251,7 +253,8 @@ mod tests {
 
     #[test]
     fn the_first_and_the_last_commits_have_rates_of_their_own() {
-        let (course, span) = (vec![200, 0, 50, 25], INTERVAL * 7 / 2);
+        let course = vec![200, 0, 50, 25];
+        let span = INTERVAL * 7 / 2;
         let measured = Measured { committed: 275, course, span, ..Measured::default() };
         let rates = |count| measured.first_and_last_rate(count).map(|rates| rates.map(f64::round));
         assert_eq!([rates(50), rates(138)], [Some([2000.0, 500.0]), None]);

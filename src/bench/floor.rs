@@ -93,7 +93,8 @@ pub fn measure(pattern: Pattern, span: Duration, dir: &Path) -> io::Result<Floor
     }
     let listener = TcpListener::bind(local())?;
     let address = listener.local_addr()?;
-    let (journal, stop) = (Journal::create(&dir.join("leader"))?, over.clone());
+    let journal = Journal::create(&dir.join("leader"))?;
+    let stop = over.clone();
     let run = move || Leader::new(listener, &followers, journal, pattern.accounts)?.run(&stop);
     threads.push(cores::spawn("leader", pattern.pinned.then_some(0), run)?);
     let measured = drive(address, pattern, span);
@@ -226,7 +227,8 @@ fn apply(balances: &mut [u64], bytes: &[u8]) -> usize {
     while let Some(length) = whole_frame(&bytes[done..]) {
         for record in bytes[done + PREFIX..done + length].chunks_exact(RECORD) {
             let [from, to, amount] = [0, 8, 16].map(|at| u64::from_le_bytes(field(record, at)));
-            let (from, to) = (from as usize, to as usize);
+            let from = from as usize;
+            let to = to as usize;
             if balances[from] >= amount {
                 balances[from] -= amount;
                 balances[to] += amount;
@@ -245,7 +247,9 @@ fn follow(listener: TcpListener, mut journal: Journal, accounts: u64, over: &Ato
     poll.registry().register(&mut listener, Token(0), Interest::READABLE)?;
     let mut balances = vec![INITIAL; accounts as usize];
     let mut leader: Option<Pipe> = None;
-    let (mut bytes, mut total, mut more) = (Vec::new(), 0_u64, false);
+    let mut bytes = Vec::new();
+    let mut total = 0_u64;
+    let mut more = false;
     while !over.load(Ordering::Relaxed) {
         wait(&mut poll, &mut events, if more { Duration::ZERO } else { MAX_SLEEP })?;
         if leader.is_none()
@@ -447,7 +451,10 @@ impl Leader {
             turn.frames.clear();
             self.spare.push(turn.frames);
         }
-        answered.into_iter().try_for_each(|n| self.clients[n].0.flush())
+        for n in answered {
+            self.clients[n].0.flush()?;
+        }
+        Ok(())
     }
 }
 
@@ -482,7 +489,8 @@ fn drive(address: SocketAddr, pattern: Pattern, span: Duration) -> io::Result<Fl
             if !there {
                 return Err(io::Error::other("the leader of the floor closed a connection"));
             }
-            let (now, answers) = (Instant::now(), bytes.len() / ANSWER);
+            let now = Instant::now();
+            let answers = bytes.len() / ANSWER;
             bytes.drain(..answers * ANSWER);
             for at in sent.drain(..answers) {
                 if now >= warm && now < end {

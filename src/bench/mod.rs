@@ -133,7 +133,8 @@ pub fn run(args: &BenchArgs) -> Result<Exit, CommandError> {
     if args.json {
         return Ok(deliver(figures.json(), exit));
     }
-    let (description, checked) = (fold(&figures.description), fold(&figures.checked));
+    let description = fold(&figures.description);
+    let checked = fold(&figures.checked);
     Ok(deliver(format!("{description}\n\n{}\n{}\n{checked}", figures.headline(), figures.table()), exit))
 }
 
@@ -191,18 +192,22 @@ impl BenchArgs {
 impl Bank {
     fn start(args: &BenchArgs) -> Result<Bank, CommandError> {
         let dir = args.work_dir()?;
-        let (place, &BenchArgs { topology, pinned, locks, tls, .. }) = (dir.path().join("bank"), args);
+        let place = dir.path().join("bank");
+        let &BenchArgs { topology, pinned, locks, tls, .. } = args;
         let connect =
             |config: &Path| Processes::connect(&poll::counted(&load(config)?.context)).map(Box::new);
-        let (mut pids, mut stops) = (BTreeMap::new(), None);
+        let mut pids = BTreeMap::new();
+        let mut stops = None;
         let fleet: Box<dyn Fleet> = match &args.place {
             Place::Threads => {
                 let settings = Settings { pinned, locks, ..Settings::default() };
                 Box::new(Cluster::start(topology, settings, DataDir::Kept(place))?)
             }
             Place::Processes => {
-                let (hosts, base_port) = (vec!["127.0.0.1".to_string()], free_ports(&topology)?);
-                let (dir, config) = (place.clone(), place.join("cluster.toml"));
+                let hosts = vec!["127.0.0.1".to_string()];
+                let base_port = free_ports(&topology)?;
+                let dir = place.clone();
+                let config = place.join("cluster.toml");
                 init(&InitArgs { dir, topology, hosts, base_port, locks, tls, config_only: false })?;
                 stops = Some(Stops(config.clone()));
                 local::up(&config, None)?;
@@ -277,7 +282,8 @@ fn measure(args: &BenchArgs, mut bank: Bank, stop: &AtomicBool) -> Result<Figure
     // Writes out dirty pages, which earlier runs or the start of this one have left, so that they
     // do not count as load.
     rustix::fs::sync();
-    let (bar, context) = (progress::bar(true, 1000, "{wide_bar} {percent} %"), bank.fleet.context());
+    let bar = progress::bar(true, 1000, "{wide_bar} {percent} %");
+    let context = bank.fleet.context();
     let clients = || {
         let progress = |share: f64| bar.set_position((share * 1000.0) as u64);
         if let Some(twins) = &twins {
@@ -313,8 +319,8 @@ fn measure(args: &BenchArgs, mut bank: Bank, stop: &AtomicBool) -> Result<Figure
     };
     checked.or_failure("the bank is in a wrong state")?;
     let settings = settings(args, &topology);
-    let (description, checked) =
-        (describe::run(args, &topology), describe::check(&topology, args.named, finished.unresolved));
+    let description = describe::run(args, &topology);
+    let checked = describe::check(&topology, args.named, finished.unresolved);
     let Bank { fleet, _stops: stops, dir, .. } = bank;
     drop((fleet, stops));
     let floor = args.floor.map(|span| floor::measure(pattern(args, &topology), span, dir.path()));

@@ -44,7 +44,8 @@ impl Twins {
         let config =
             ClusterConfig { context: context.clone(), settings: Settings::default(), allow_admin: false };
         let twins = Twins { config, accounts: names(&context.topology) };
-        let (bank, balance) = (twins.connect()?, Amount(context.topology.initial_balance));
+        let bank = twins.connect()?;
+        let balance = Amount(context.topology.initial_balance);
         for accounts in twins.accounts.chunks(OPENINGS) {
             let openings = accounts.iter().map(|account| Request::open(account, Limit::ZERO));
             let deposits = accounts.iter().map(|account| Request::deposit("first", account, balance));
@@ -89,7 +90,8 @@ impl Twins {
         progress: &(dyn Fn(f64) + Sync),
     ) -> Result<(Finished, Option<u64>), CommandError> {
         let mut callers = self.callers(load, interface)?;
-        let (changes, begun) = (vec![0; self.accounts.len()], Instant::now());
+        let changes = vec![0; self.accounts.len()];
+        let begun = Instant::now();
         let finished =
             Finished { measured: Measured::default(), changes, unresolved: 0, decided: Vec::new() };
         let tally = Mutex::new(Tally { source, drawn: 0, finished, is_over: false });
@@ -114,7 +116,8 @@ impl Twins {
 
     /// Compares the books and all balances with the outcomes that the clients know.
     pub(crate) fn check(&self, finished: &Finished) -> Result<(), CommandError> {
-        let (bank, first) = (self.connect()?, i128::from(self.config.context.topology.initial_balance));
+        let bank = self.connect()?;
+        let first = i128::from(self.config.context.topology.initial_balance);
         let books = bank.books().or_failure("the books cannot be read")?;
         let totals = books.currencies.get(CURRENCY).copied().unwrap_or_default();
         let deposited = first * self.accounts.len() as i128;
@@ -145,7 +148,8 @@ fn names(topology: &Topology) -> Vec<Account> {
     let placement = topology.placement();
     let sizes: Vec<usize> =
         topology.roster().shards().map(|shard| placement.first_accounts(shard).count()).collect();
-    let (mut shards, mut left) = (vec![Vec::new(); sizes.len()], topology.accounts);
+    let mut shards = vec![Vec::new(); sizes.len()];
+    let mut left = topology.accounts;
     let mut names = (0_u64..).filter_map(|n| format!("user:{n:08}/{CURRENCY}").parse::<Account>().ok());
     while left > 0
         && let Some(account) = names.next()
@@ -199,7 +203,8 @@ impl Run<'_> {
 
     /// Draws a batch, and waits until it is due.
     fn next_batch(&self) -> Option<(Instant, Vec<Asked>)> {
-        let (mut tally, mut batch) = (self.tally.lock(), Vec::with_capacity(self.load.batch));
+        let mut tally = self.tally.lock();
+        let mut batch = Vec::with_capacity(self.load.batch);
         tally.source.fill(&mut batch, self.load.batch);
         let earlier = (tally.drawn * self.load.batch as u64) as f64;
         tally.drawn += 1;
@@ -217,7 +222,8 @@ impl Run<'_> {
     fn is_over(&self) -> bool {
         let mut tally = self.tally.lock();
         if !tally.is_over {
-            let (measured, span) = (&mut tally.finished.measured, self.warm.elapsed());
+            let measured = &mut tally.finished.measured;
+            let span = self.warm.elapsed();
             let done = match self.load.end {
                 End::After(whole) => span.as_secs_f64() / whole.as_secs_f64(),
                 End::Operations(count) => measured.answered() as f64 / count as f64,
@@ -231,12 +237,15 @@ impl Run<'_> {
 
     /// Counts the outcomes of a batch, which a call returns all at once.
     fn record(&self, tally: &mut Tally, due: Instant, batch: &[Asked], outcomes: &[Outcome]) {
-        let (Finished { measured, changes, unresolved, .. }, now) = (&mut tally.finished, Instant::now());
-        let (at, mut rest) = (now.checked_duration_since(self.warm).filter(|_| !tally.is_over), batch);
+        let Finished { measured, changes, unresolved, .. } = &mut tally.finished;
+        let now = Instant::now();
+        let at = now.checked_duration_since(self.warm).filter(|_| !tally.is_over);
+        let mut rest = batch;
         for run in
             outcomes.chunk_by(|one, next| matches!((one, next), (Outcome::Committed, Outcome::Committed)))
         {
-            let (asked, count) = (rest.split_off(..run.len()).unwrap_or_default(), run.len() as u64);
+            let asked = rest.split_off(..run.len()).unwrap_or_default();
+            let count = run.len() as u64;
             if run[0] == Outcome::Committed {
                 add_changes(changes, asked.iter());
                 measured.committed_in_all += count;
@@ -244,9 +253,13 @@ impl Run<'_> {
             *unresolved += u64::from(run[0] == Outcome::Unknown);
             measured.transfers_in_all += count;
             let across = asked.iter().filter(|asked| asked.kind == Kind::Across).count() as u64;
-            at.into_iter().for_each(|at| measured.count(&run[0], at, now - due, [count - across, across, 0]));
+            if let Some(at) = at {
+                measured.count(&run[0], at, now - due, [count - across, across, 0]);
+            }
         }
-        at.into_iter().for_each(|_| measured.batch.record(now - due));
+        if at.is_some() {
+            measured.batch.record(now - due);
+        }
     }
 }
 
@@ -262,7 +275,8 @@ mod tests {
         let data = DataDir::temporary().expect("a directory");
         let servers = Cluster::start(topology, Settings::default(), data).expect("a bank");
         let twins = Twins::open(servers.context()).expect("accounts");
-        let (changes, measured) = (vec![0; 10], Measured::default());
+        let changes = vec![0; 10];
+        let measured = Measured::default();
         let mut finished = Finished { measured, changes, unresolved: 0, decided: Vec::new() };
         assert_eq!(twins.check(&finished), Ok(()));
         finished.changes[7] = 5;

@@ -242,7 +242,9 @@ mod tests {
             points: [1.0, 10.0, 100.0].map(|x| (x, x * factor)).to_vec(),
         };
         let axis = |label, scale| Axis { label, scale, unit: Unit::One };
-        let (id, title, note) = ("load", "Latency", String::new());
+        let id = "load";
+        let title = "Latency";
+        let note = String::new();
         let mut plot = Plot {
             id,
             title,

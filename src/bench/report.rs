@@ -47,7 +47,8 @@ struct Measured {
 pub(crate) fn write(args: &BenchArgs, dir: &Path, stop: &AtomicBool) -> Result<Figures, CommandError> {
     let machine = Machine::now();
     let base = measure(args, Bank::start(args)?, stop)?;
-    let (runs, mut measured) = (series(args, &base), Vec::new());
+    let runs = series(args, &base);
+    let mut measured = Vec::new();
     for (n, &(series, value, ref args)) in runs.iter().enumerate() {
         if stop.load(Ordering::Relaxed) {
             return Err(CommandError::failure("interrupted"));
@@ -58,7 +59,8 @@ pub(crate) fn write(args: &BenchArgs, dir: &Path, stop: &AtomicBool) -> Result<F
     let to_json = |m: &Measured| json!({"series": m.series, "value": m.value, "figures": m.figures.json()});
     let others: Value = measured.iter().map(to_json).collect();
     let all = json!({ "about": machine, "base": base.json(), "runs": others });
-    let (data, index) = (dir.join("report.json"), dir.join("index.html"));
+    let data = dir.join("report.json");
+    let index = dir.join("index.html");
     fs::write(&data, format!("{all:#}\n")).or_failure(data.display())?;
     fs::write(&index, page(&machine, &base, &plots(args, &base, &measured))).or_failure(index.display())?;
     print::note(format_args!("{} is written", index.display()));
@@ -218,10 +220,13 @@ fn about(machine: &Machine) -> String {
 }
 
 fn page(machine: &Machine, base: &Figures, plots: &[Plot]) -> String {
-    let (headline, table) = (escaped(&base.headline()), escaped(&base.table()));
+    let headline = escaped(&base.headline());
+    let table = escaped(&base.table());
     let mut body = format!("{}<p class=\"lead\">{headline}</p>\n<pre>{table}</pre>\n", about(machine));
     for plot in plots {
-        let (id, title, note) = (plot.id, escaped(plot.title), escaped(&plot.note));
+        let id = plot.id;
+        let title = escaped(plot.title);
+        let note = escaped(&plot.note);
         body += &format!("<section id=\"{id}\">\n<h2>{title}</h2>\n<p>{note}</p>\n");
         body += &format!("<figure>{}</figure>\n{}</section>\n", svg(plot), figures_of(plot));
     }
@@ -237,7 +242,9 @@ fn figures_of(plot: &Plot) -> String {
     let mut rows = String::new();
     for series in &plot.series {
         for (x, y) in series.points.iter().take(100) {
-            let (name, x, y) = (escaped(&series.name), plot.x.text(*x), plot.y.text(*y));
+            let name = escaped(&series.name);
+            let x = plot.x.text(*x);
+            let y = plot.y.text(*y);
             rows += &format!("<tr><td>{name}</td><td>{x}</td><td>{y}</td></tr>\n");
         }
     }

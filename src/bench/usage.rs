@@ -79,7 +79,8 @@ mod tests {
             while ran() <= before {
                 std::hint::black_box((0..300_000_u64).fold(1_u64, |a, b| a.wrapping_mul(31).wrapping_add(b)));
             }
-            let (one, all) = (ran(), process(std::process::id()).expect("this process"));
+            let one = ran();
+            let all = process(std::process::id()).expect("this process");
             assert!(all >= one, "{all} ns of all threads, {one} of one of them");
         };
         let thread = std::thread::Builder::new().name(name.to_string()).spawn(busy).expect("a thread");

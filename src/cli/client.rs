@@ -57,13 +57,16 @@ fn execute(path: &Path, request: &ClientRequest) -> Result<Exit, CommandError> {
             return Ok(deliver(local_balances(&config, path, *account)?, Exit::Success));
         }
     };
-    let (count, max) = (op.transfers().len(), Transfer::MAX_PER_TRANSACTION);
+    let count = op.transfers().len();
+    let max = Transfer::MAX_PER_TRANSACTION;
     if count > max {
         return Err(CommandError::usage(format!(
             "error: {count} transfers; a transaction has at most {max}"
         )));
     }
-    made_up.into_iter().for_each(print::note);
+    if let Some(note) = made_up {
+        print::note(note);
+    }
     let text = ask(&config, path, &op, |op, result| match request {
         ClientRequest::Typed(typed) => typed.describe(op, result),
         _ => answer::describe(op, result),
@@ -173,7 +176,8 @@ fn local_balances(config: &ClusterConfig, path: &Path, account: AccountId) -> Re
     let topology = &config.context.topology;
     let shard = topology.placement().home_of(account).ok_or_else(|| aborted("unknown-account"))?;
     let mut lines = Vec::new();
-    let (mut answered, mut absent) = (false, 0);
+    let mut answered = false;
+    let mut absent = 0;
     for server in topology.roster().servers_of(shard) {
         let report = connection::ask(&config.context, server, &AdminCommand::Balances(vec![account]));
         answered |= report.is_ok();

@@ -57,7 +57,8 @@ pub(super) fn open(
 /// Returns transfers in which each account pays one unit and receives one, so that they can be
 /// repeated for ever. They leave out the accounts of the set file, whose outcomes so stay the same.
 fn ring(topology: &Topology, file: &SetFile) -> Vec<Transfer> {
-    let (named, shards) = (file.all_accounts(), topology.roster().shards());
+    let named = file.all_accounts();
+    let shards = topology.roster().shards();
     let last =
         shards.flat_map(|shard| topology.placement().first_accounts(shard).rev().take(ACCOUNTS_PER_SHARD));
     let mut accounts: Vec<_> = last.map(AccountId).filter(|account| !named.contains(account)).collect();
@@ -77,7 +78,8 @@ impl Load {
         let relay = Relay::start(context)?;
         let (stop, stopped) = bounded(1);
         let thread = std::thread::Builder::new().name("load".into()).spawn(move || {
-            let ((to, replies), mut unanswered) = (unbounded(), 0);
+            let (to, replies) = unbounded();
+            let mut unanswered = 0;
             let mut transfers = transfers.into_iter().cycle();
             while stopped.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
                 unanswered -= replies.try_iter().flatten().count();

@@ -113,8 +113,9 @@ fn verify(disk: &FileDisk, place: &str, out: &mut impl Write) -> Result<bool, Pr
         [cut] => format!("a snapshot of slot {}", cut.slot),
         cuts => format!("snapshots of slots {}", joined(cuts.iter().map(|cut| cut.slot))),
     };
-    let (segments, records, groups) =
-        (count(segments.into(), "segment"), count(records, "record"), count(groups, "group"));
+    let segments = count(segments.into(), "segment");
+    let records = count(records, "record");
+    let groups = count(groups, "group");
     let verdict = verdict(faults.len());
     writeln!(out, "{place}: {segments} with {records} in {groups}, {bytes} bytes; {snapshots}: {verdict}")?;
     Ok(faults.is_empty())
@@ -136,7 +137,8 @@ fn verify_journal(disk: &FileDisk, place: &str, out: &mut impl Write) -> Result<
     }
     if !inventory.files.is_empty() || index_files > 0 {
         let bytes: u64 = inventory.files.iter().map(|file| file.bytes).sum();
-        let (files, index) = (count(inventory.files.len() as u64, "file"), count(index_files, "file"));
+        let files = count(inventory.files.len() as u64, "file");
+        let index = count(index_files, "file");
         writeln!(
             out,
             "{place}: a journal of {bytes} bytes in {files}, an index in {index}: {}",
@@ -170,7 +172,9 @@ fn dump(
     written?;
     // Faults go to standard error after the complete records on standard output.
     out.flush()?;
-    survey.faults.iter().chain(&survey.torn).for_each(|fault| print::note(format_args!("{place}/{fault}")));
+    for fault in survey.faults.iter().chain(&survey.torn) {
+        print::note(format_args!("{place}/{fault}"));
+    }
     Ok(survey.faults.is_empty())
 }
 
@@ -256,8 +260,11 @@ fn log(disk: &FileDisk, place: &str, form: Form, out: &mut impl Write) -> Result
     }
     let expected = Expected { cluster_id: Some(cluster_id), topology, server };
     let started = Wal::open(Overlay::new(disk.clone()), expected).and_then(|(mut wal, recovered)| {
-        recovered.damaged.iter().for_each(|damaged| print::note(format_args!("{place}/{damaged}")));
-        let (config, loss) = (ServerConfig::new(server, topology), recovered.loss.clone());
+        for damaged in &recovered.damaged {
+            print::note(format_args!("{place}/{damaged}"));
+        }
+        let config = ServerConfig::new(server, topology);
+        let loss = recovered.loss.clone();
         let is_damaged = !recovered.damaged.is_empty();
         let shard = drive::restore(config, Time::default(), 0, &mut wal, recovered)?;
         Ok((wal, shard, loss, is_damaged))
@@ -281,7 +288,9 @@ fn log(disk: &FileDisk, place: &str, form: Form, out: &mut impl Write) -> Result
             list(lost, &mut keys, &identity, form, out)?;
             out.flush()?;
             let damage = replay.damage().filter(|_| !is_damaged);
-            damage.iter().for_each(|damage| print::note(format_args!("{place}/{damage}")));
+            if let Some(damage) = &damage {
+                print::note(format_args!("{place}/{damage}"));
+            }
             if shard.bank().ledger().opened_accounts() > 0 {
                 let what = "the list covers only numbered accounts; `bank wal dump` shows the requests of named ones";
                 print::note(format_args!("{place}: {what}"));
@@ -354,7 +363,10 @@ fn list(
         let scope = Scope::of(t, &identity.topology).map(|scope| scope.to_string()).unwrap_or_default();
         let key = keys.get(id);
         if json {
-            let (slot, id, from, to) = (slot.0, id.to_string(), t.from.0, t.to.0);
+            let slot = slot.0;
+            let id = id.to_string();
+            let from = t.from.0;
+            let to = t.to.0;
             let (key, key_hex) = match key.map(|key| (key, std::str::from_utf8(key))) {
                 None => (None, None),
                 Some((_, Ok(text))) => (Some(text.to_string()), None),
@@ -369,6 +381,8 @@ fn list(
             writeln!(out, "slot {slot}  {id}  {t}  {scope}{key}")?;
         }
     }
-    part.committed.iter().for_each(|committed| _ = keys.remove(&committed.id));
+    for committed in &part.committed {
+        keys.remove(&committed.id);
+    }
     Ok(())
 }

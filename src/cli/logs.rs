@@ -86,14 +86,16 @@ pub fn begin(is_server: bool) {
         .target(Target::Pipe(Box::new(print::queue::Stderr)))
         .parse_filters(if is_refused { default } else { &wanted })
         .format(|out, record| {
-            let (level, target) = (record.level(), record.target());
+            let level = record.level();
+            let target = record.target();
             if let Some(line) = print::json_record(level, Some(target), record.args()) {
                 return writeln!(out, "{line}");
             }
             // Each server's thread carries its name, and many servers may write to one log.
             let time = humantime::format_rfc3339_micros(SystemTime::now());
             let thread = std::thread::current();
-            let (name, style) = (thread.name().unwrap_or("-"), out.default_level_style(level));
+            let name = thread.name().unwrap_or("-");
+            let style = out.default_level_style(level);
             let what = print::escape_hidden(&record.args().to_string());
             writeln!(out, "[{time} {style}{level:<5}{style:#} {name} {target}] {what}")
         })

@@ -86,7 +86,8 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     protect(&args.data_dir, &config.context);
     let (control, commands) = crossbeam::channel::unbounded();
     let (poll, waker) = poll_and_waker().or_usage(format_args!("{server}: no event loop"))?;
-    let (stop, wake) = (control.clone(), waker.clone());
+    let stop = control.clone();
+    let wake = waker.clone();
     let mut told = false;
     signals::on_termination(move || {
         // A second signal stops the server at once. If the loop has ended, the process is about to
@@ -100,8 +101,10 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     let tell = teller(news.clone(), control.clone(), waker.clone());
     let watcher = file.map(|file| file.watch(server, config.clone(), tell)).transpose();
     let _watcher = watcher.or_usage(format_args!("{server}: no thread"))?;
-    let (status, clock) = (Arc::new(Mutex::new(Status::new(server))), Clock::start());
-    let (admin, reach) = (config.allow_admin, limits::WITNESS_REACH);
+    let status = Arc::new(Mutex::new(Status::new(server)));
+    let clock = Clock::start();
+    let admin = config.allow_admin;
+    let reach = limits::WITNESS_REACH;
     let event_loop =
         EventLoop { poll, waker, listeners, control: commands, status: status.clone(), admin, reach };
     let connections = affordable(config.settings.connections, 1, &config.context.grown_topology());
@@ -320,7 +323,8 @@ mod tests {
     fn a_name_that_means_this_machine_by_accident_is_noticed() {
         let endpoints = |host: &str| Endpoints::from(format!("{host}:7001").parse::<Address>().expect("one"));
         let is_hidden = |host: &str, found: &str, other: &str| {
-            let (own, other) = (endpoints(host), endpoints(other));
+            let own = endpoints(host);
+            let other = endpoints(other);
             is_hidden(&own.peer, format!("{found}:7001").parse().expect("one"), [&own, &other].into_iter())
         };
         assert!(is_hidden("bank-1", "127.0.1.1", "bank-2"));

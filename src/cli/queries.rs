@@ -185,7 +185,8 @@ fn journal_lengths(servers: &mut Servers) -> BTreeMap<ShardId, u64> {
 
 /// The last slot that each cluster has applied by now. Live servers get a moment to reach it.
 fn present_slots(servers: &mut Servers) -> BTreeMap<ShardId, Slot> {
-    let (begun, mut rows) = (Instant::now(), servers.server_rows());
+    let begun = Instant::now();
+    let mut rows = servers.server_rows();
     let ends = highest(&rows, |row| row.applied);
     let is_behind = |row: &ServerRow| row.up == ServerState::Live && row.applied < ends[&row.shard];
     while rows.iter().any(is_behind) && begun.elapsed() < LAG_TIMEOUT {
@@ -219,7 +220,8 @@ pub(crate) fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> R
     let mut others = None;
     // Commits since the last set come from other clients, or from a server that has caught up.
     if commits(&servers) != commits(&runner.whole_run().servers) {
-        let (begun, before) = (Instant::now(), runner.servers.count_before_set());
+        let begun = Instant::now();
+        let before = runner.servers.count_before_set();
         let halves_before = runner.servers.half_commits();
         sleep(WATCHED);
         // Each server is asked equally late in both rounds, so the span ends before the second.
@@ -246,7 +248,8 @@ pub(crate) fn total(runner: &mut Runner) -> Result<String, CommandError> {
 /// The sum holds only if no shard has changed between two counts, so this may try several times.
 fn numbered_total(runner: &mut Runner) -> Result<String, CommandError> {
     runner.catch_up()?;
-    let (end, statuses) = (Instant::now() + QUIET_TIMEOUT, runner.servers.statuses());
+    let end = Instant::now() + QUIET_TIMEOUT;
+    let statuses = runner.servers.statuses();
     let mut alarm = None;
     loop {
         let begun = Instant::now();

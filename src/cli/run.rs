@@ -76,17 +76,22 @@ pub fn run(args: RunArgs) -> Result<Exit, CommandError> {
     let written = runner.write_trace().map_err(Ended::Failed).and_then(|page| match page {
         Some(page) if result.is_ok() && !args.json => Ok(print::line(tour::ending(page))?),
         page => {
-            page.into_iter().for_each(|page| print::note(format_args!("trace: {}", page.display())));
+            if let Some(page) = page {
+                print::note(format_args!("trace: {}", page.display()));
+            }
             Ok(())
         }
     });
-    runner.servers.farewell().into_iter().for_each(print::note);
+    if let Some(note) = runner.servers.farewell() {
+        print::note(note);
+    }
     conclude(&runner, result.and(written))
 }
 
 /// Runs a prompt for servers that run elsewhere, and leaves them as they are.
 pub fn prompt(path: &Path) -> Result<Exit, CommandError> {
-    let (config, path) = (configuration::load(path)?, path.to_path_buf());
+    let config = configuration::load(path)?;
+    let path = path.to_path_buf();
     let factory: Factory = Box::new(move || reached(Processes::attach(&config.context)?, &path));
     let mut runner = begin(factory, Options { in_flight: 1, ..Options::default() }, signals::interrupt()?)?;
     let result = interact(&mut runner, &SetFile::default(), Figures::OfRun);
@@ -140,8 +145,12 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<Prepared, Comm
         };
         CommandError::usage(format!("{}{advice}", ParseError::new(&name, fault)))
     })?;
-    file.warnings.iter().for_each(|warning| print::note(format_args!("warning: {name}:{warning}")));
-    reason.iter().for_each(|why| announce_bank(&name, &topology, why));
+    for warning in &file.warnings {
+        print::note(format_args!("warning: {name}:{warning}"));
+    }
+    if let Some(why) = &reason {
+        announce_bank(&name, &topology, why);
+    }
     if matches!(&reason, Some(Reason::Guessed(guess)) if guess.expects_reset())
         && file.sets.len() > 1
         && !args.options.reset_each_set
@@ -193,7 +202,8 @@ fn factory(args: &RunArgs, config: Option<ClusterConfig>, topology: Topology) ->
     if let Some((config, path)) = config.zip(args.config.clone()) {
         return Box::new(move || reached(Processes::connect(&config.context)?, &path));
     }
-    let (timeouts, data_dir) = (shared_timeouts(&topology), args.data_dir.clone());
+    let timeouts = shared_timeouts(&topology);
+    let data_dir = args.data_dir.clone();
     let settings = Settings { keep: args.keep, locks: args.locks, timeouts, ..Settings::default() };
     Box::new(move || {
         let data = data_dir.clone().map_or_else(DataDir::temporary, |dir| Ok(DataDir::Kept(dir)))?;

@@ -78,7 +78,8 @@ impl Bank {
     pub fn balances(&self, accounts: &[Account], at: Option<Stamp>) -> Result<Balances, Error> {
         let query = Query::Balances { accounts: accounts.to_vec(), at };
         if !query.is_valid() {
-            let (given, most) = (accounts.len(), Query::MAX_ACCOUNTS);
+            let given = accounts.len();
+            let most = Query::MAX_ACCOUNTS;
             return Err(Invalid::Syntax(format!("{given} accounts; ask for 1 to {most} at once")).into());
         }
         match self.query(query)? {

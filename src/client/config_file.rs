@@ -235,11 +235,13 @@ fn parse(text: &str) -> Result<(ClusterConfig, Secrets), Fault> {
         initial_balance: file.initial_balance,
     };
     topology.validate().map_err(Fault::new)?;
-    let (timeouts, keep) = (file.timeouts, file.keep);
+    let timeouts = file.timeouts;
+    let keep = file.keep;
     timeouts.validate().map_err(|e| Fault::within("[timeouts]", e))?;
     keep.validate().map_err(|e| Fault::within("[keep]", e))?;
     let connections = file.limits.connections.unwrap_or(limits::CONNECTIONS);
-    let (least, most) = (limits::CONNECTIONS_LEAST, limits::MAX_CONNECTIONS);
+    let least = limits::CONNECTIONS_LEAST;
+    let most = limits::MAX_CONNECTIONS;
     if !(least..=most).contains(&connections) {
         return Err(Fault::new(format!("[limits] connections {connections}: must be {least} to {most}")));
     }

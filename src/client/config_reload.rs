@@ -111,7 +111,8 @@ impl ReloadedConfig {
 
 /// The first key that shows that two configurations do not describe the same bank.
 fn other_bank(one: &Context, other: &Context) -> Option<&'static str> {
-    let (ours, theirs) = (one.topology, other.topology);
+    let ours = one.topology;
+    let theirs = other.topology;
     let keys = [
         ("cluster_id", one.cluster_id != other.cluster_id),
         ("clusters", ours.clusters != theirs.clusters),
@@ -131,7 +132,8 @@ fn moved(used: &Context, present: &Context) -> BTreeMap<NodeId, Endpoints> {
 
 /// The parts of `present` that the server `me` does not follow until it restarts.
 fn needs_restart(me: NodeId, started: &ClusterConfig, present: &ClusterConfig) -> Vec<&'static str> {
-    let (old, new) = (started.settings, present.settings);
+    let old = started.settings;
+    let new = present.settings;
     let [old_tls, new_tls] = [started, present].map(|config| config.context.security());
     let [old_dir, new_dir] = [old_tls, new_tls].map(|tls| std::path::absolute(tls?.dir()).ok());
     let parts = [
@@ -161,5 +163,7 @@ fn log_changes(me: NodeId, before: &ConfigNews, news: &ConfigNews) {
         log::info!("{me} looks for {server} at {} (peers) and {} (clients) from now on", at.peer, at.client);
     }
     let is_new = |finding: &&Finding| finding.is(Kind::RestartNeeded) && !before.findings.contains(finding);
-    news.findings.iter().filter(is_new).for_each(|finding| log::warn!("{me}: {}", finding.text));
+    for finding in news.findings.iter().filter(is_new) {
+        log::warn!("{me}: {}", finding.text);
+    }
 }

@@ -132,7 +132,9 @@ impl Payments<'_> {
         if self.count < DIVIDED_PAYMENTS || parts.len() == 1 {
             std::mem::swap(&mut parts[shard_of(&map, &ops[0].1).index()], ops);
         } else {
-            ops.drain(..).for_each(|op| parts[shard_of(&map, &op.1).index()].push(op));
+            for op in ops.drain(..) {
+                parts[shard_of(&map, &op.1).index()].push(op);
+            }
         }
         for (shard, part) in lanes.context.roster().shards().zip(parts).filter(|(_, part)| !part.is_empty()) {
             match lanes.ready(shard) {

@@ -34,7 +34,8 @@ impl Bank {
     /// [`Bank::execute_in_order`]. All share one time-out.
     pub fn execute_all(&self, requests: impl IntoIterator<Item = Request>) -> Vec<Result<Stamp, Error>> {
         let requests = requests.into_iter();
-        let (mut ops, mut mistakes) = (Vec::with_capacity(requests.size_hint().0), BTreeMap::new());
+        let mut ops = Vec::with_capacity(requests.size_hint().0);
+        let mut mistakes = BTreeMap::new();
         for (number, request) in requests.enumerate() {
             match request.check() {
                 Ok(()) => ops.push(Op::ledger(with_made_up_key(request, || self.random()))),
@@ -47,7 +48,8 @@ impl Bank {
         if mistakes.is_empty() {
             return results;
         }
-        let (count, mut results) = (ops.len() + mistakes.len(), results.into_iter());
+        let count = ops.len() + mistakes.len();
+        let mut results = results.into_iter();
         let result =
             |number| mistakes.remove(&number).map(|mistake| Err(mistake.into())).or_else(|| results.next());
         (0..count).filter_map(result).collect()

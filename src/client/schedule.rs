@@ -49,7 +49,8 @@ impl Scheduler {
 
     /// Adds the next row with its accounts.
     pub(crate) fn push(&mut self, accounts: &[AccountId]) {
-        let (index, mut awaited) = (self.rows.len(), 0);
+        let index = self.rows.len();
+        let mut awaited = 0;
         for account in accounts {
             // A row that names an account twice finds itself, and is not among the rows yet.
             let previous = self.last.insert(*account, index).and_then(|row| self.rows.get_mut(row));

@@ -211,12 +211,15 @@ impl Checker {
             }
             // One at a time, because its result decides how long others from its network wait.
             if let Some(check) = self.take_next(now) {
-                let (fits, now) = (self.fits(&check), Instant::now());
+                let fits = self.fits(&check);
+                let now = Instant::now();
                 self.failures.note(&check, (!fits).then(|| self.digest(&check)), now);
                 tell(check.number, if fits { Verdict::Right } else { Verdict::Wrong });
                 if !fits {
                     LOGINS.log(format_args!("a wrong password for {:?} from {}", check.user, check.remote));
-                    self.take_excess(check.remote, now).into_iter().for_each(|check| refuse(check, &tell));
+                    for check in self.take_excess(check.remote, now) {
+                        refuse(check, &tell);
+                    }
                 }
             }
         }
@@ -319,7 +322,9 @@ mod tests {
     const WRONG: [u8; 32] = [7; 32];
 
     fn from(remote: [u8; 4], user: &str, password: &str, hash: Option<&String>) -> Check {
-        let (remote, user, password) = (remote.into(), user.into(), password.into());
+        let remote = remote.into();
+        let user = user.into();
+        let password = password.into();
         Check { number: 0, remote, user, password, hash: hash.cloned() }
     }
 
@@ -333,7 +338,8 @@ mod tests {
     /// The thread must not wait for anything else.
     #[test]
     fn a_first_password_is_checked_at_once() {
-        let ((checks, waiting), (done, results)) = (unbounded(), unbounded());
+        let (checks, waiting) = unbounded();
+        let (done, results) = unbounded();
         let hash = Some(hash_password("right"));
         for (number, password) in ["right", "wrong", "right"].into_iter().enumerate() {
             let check = Check { number, ..from([10, 0, 0, 1], "alice", password, hash.as_ref()) };
@@ -352,8 +358,10 @@ mod tests {
     /// A program opens its whole pool of connections while the first password is still hashed.
     #[test]
     fn many_right_passwords_at_once_are_all_accepted() {
-        let ((checks, waiting), (done, results)) = (unbounded(), unbounded());
-        let (hash, count) = (hash_password("right"), CONNECTIONS as usize);
+        let (checks, waiting) = unbounded();
+        let (done, results) = unbounded();
+        let hash = hash_password("right");
+        let count = CONNECTIONS as usize;
         for number in 0..count {
             let check = Check { number, ..from([10, 0, 0, 1], "till", "right", Some(&hash)) };
             checks.send(check).expect("the other end");
@@ -369,7 +377,8 @@ mod tests {
     /// A program goes on with the password from before a change.
     #[test]
     fn an_outdated_password_keeps_no_right_one_out() {
-        let ((checks, waiting), (done, results)) = (unbounded(), unbounded());
+        let (checks, waiting) = unbounded();
+        let (done, results) = unbounded();
         let hash = hash_password("new");
         std::thread::spawn(move || {
             Checker::default().run(&waiting, |number, verdict| _ = done.send((number, verdict)))
@@ -386,7 +395,9 @@ mod tests {
     #[test]
     fn wrong_passwords_slow_down_their_network_and_user_only() {
         let hash = hash_password("right");
-        let (mut checker, guesser, other) = (Checker::default(), [10, 0, 0, 1], [10, 0, 0, 2]);
+        let mut checker = Checker::default();
+        let guesser = [10, 0, 0, 1];
+        let other = [10, 0, 0, 2];
         let pause = |checker: &Checker, remote, user| {
             let check = from(remote, user, "", None);
             let last = checker.failures.0.get(&check.remote)?.values().map(|failed| failed.last).max()?;
@@ -428,7 +439,9 @@ mod tests {
     /// Somebody with a password of its own guesses that of another user, and logs in now and then.
     #[test]
     fn a_right_password_makes_up_for_no_guesses_about_others() {
-        let (mut failures, now, remote) = (Failures::default(), Instant::now(), [10, 0, 0, 1]);
+        let mut failures = Failures::default();
+        let now = Instant::now();
+        let remote = [10, 0, 0, 1];
         for _ in 0..FREE_FAILURES {
             failures.note(&from(remote, "operator", "guess", None), Some(WRONG), now);
             failures.note(&from(remote, "eve", "right", None), None, now);
@@ -441,8 +454,10 @@ mod tests {
     /// From another network comes one wrong password after the other.
     #[test]
     fn honest_logins_find_a_place_and_take_turns_with_others() {
-        let (mut checker, now) = (Checker::default(), Instant::now());
-        let (shop, flood) = ([10, 0, 0, 1], [10, 0, 0, 2]);
+        let mut checker = Checker::default();
+        let now = Instant::now();
+        let shop = [10, 0, 0, 1];
+        let flood = [10, 0, 0, 2];
         for _ in 0..FREE_FAILURES {
             checker.failures.note(&from(shop, "default", "typo", None), Some(WRONG), now);
         }

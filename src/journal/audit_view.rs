@@ -79,7 +79,9 @@ impl Disclosure {
     /// A state whose whole journal is in files.
     pub(crate) fn of_bank(bank: &Bank) -> Disclosure {
         let ledger = bank.ledger();
-        let (head, settled, rows) = (ledger.head(), ledger.all_settled(), ledger.rows().clone());
+        let head = ledger.head();
+        let settled = ledger.all_settled();
+        let rows = ledger.rows().clone();
         let locks = bank
             .locks()
             .iter()
@@ -129,7 +131,8 @@ impl Disclosure {
         });
         let mut tail = tail.into_iter();
         let pieces = from_fn(move || {
-            let (mut page, mut size) = (Vec::new(), 0);
+            let mut page = Vec::new();
+            let mut size = 0;
             while size < Extent::MAX_BYTES as usize
                 && let Some(Piece { start, end, bytes }) = tail.next()
             {

@@ -118,7 +118,8 @@ impl JournalCopy {
     pub(super) fn stored(&mut self, positions: &Range<u64>) -> Vec<u8> {
         let mut bytes = vec![0; (positions.end - positions.start) as usize];
         for file in self.files_near(positions).to_vec() {
-            let (first, end) = (file.position.max(positions.start), file.positions().end.min(positions.end));
+            let first = file.position.max(positions.start);
+            let end = file.positions().end.min(positions.end);
             for from in (first..end).step_by(Extent::MAX_BYTES as usize) {
                 if self.failure.as_ref().is_some_and(|e| !location::is_unavailable(e)) {
                     return bytes;
@@ -222,14 +223,17 @@ impl<'a> Stretch<'a> {
     /// Takes events that have their checksums from the copy `first`, and turns to the next copy
     /// wherever one is damaged. The result ends where all are.
     pub(crate) fn assemble(&mut self, first: usize) -> Vec<u8> {
-        let (positions, count) = (self.positions.clone(), self.copies.len());
-        let (mut events, mut stuck) = (Vec::new(), 0);
+        let positions = self.positions.clone();
+        let count = self.copies.len();
+        let mut events = Vec::new();
+        let mut stuck = 0;
         for turn in first.. {
             if stuck == count || events.len() as u64 == positions.end - positions.start {
                 break;
             }
             let (copy, stored) = self.stored(turn % count);
-            let (mut bytes, before) = (Cow::Borrowed(stored), events.len());
+            let mut bytes = Cow::Borrowed(stored);
+            let before = events.len();
             for piece in copy.tail_within(&positions) {
                 overlay(bytes.to_mut(), positions.start, &piece.bytes.0, piece.start.position);
             }

@@ -68,7 +68,9 @@ mod tests {
         ] {
             let peers = (2..).map(NodeId).take(reports.len());
             let mut durable = Durable { own, wanted: own, ..Durable::new(peers.clone(), Duration::ZERO) };
-            peers.zip(reports).for_each(|(peer, synced)| durable.hear(peer, *synced));
+            for (peer, synced) in peers.zip(reports) {
+                durable.hear(peer, *synced);
+            }
             let mut asked = Vec::new();
             durable.ask(Time::default(), &mut asked);
             assert_eq!((durable.position(), asked.is_empty()), (expected, expected == own), "{reports:?}");

@@ -122,7 +122,8 @@ impl Fetcher {
     /// ones.
     pub(super) fn ask(&mut self, now: Time, lacking: &[(u64, Anchor)]) {
         if lacking.is_empty() {
-            (self.open, self.is_asking) = (None, false);
+            self.open = None;
+            self.is_asking = false;
         }
         if lacking.is_empty() || self.due > now {
             return;
@@ -132,7 +133,9 @@ impl Fetcher {
             self.failures += 1;
         }
         if self.failures > self.sources.len() {
-            (self.open, self.failures, self.rounds) = (None, 0, self.rounds + 1);
+            self.open = None;
+            self.failures = 0;
+            self.rounds += 1;
             self.due = now + self.patience * ROUND_PAUSE;
             return;
         }
@@ -218,14 +221,17 @@ impl Fetcher {
         if std::mem::replace(&mut got.reached, reached) != reached {
             self.failures = 0;
         }
-        let (rest, left) = (&got.bytes[intact(got)..], (end.position - got.reached.position) as usize);
+        let rest = &got.bytes[intact(got)..];
+        let left = (end.position - got.reached.position) as usize;
         let may_grow = Event::length(rest)
             .map_or(rest.len() < size_of::<u32>().min(left), |length| rest.len() < length && length <= left);
         if got.reached == *end {
-            (self.is_asking, self.due) = (false, now);
+            self.is_asking = false;
+            self.due = now;
             return self.open.take().and_then(|(end, received)| Some((end, received?)));
         } else if may_grow {
-            (self.is_asking, self.due) = (false, now);
+            self.is_asking = false;
+            self.due = now;
             return None;
         }
         got.bytes.truncate(intact(got));

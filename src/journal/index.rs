@@ -31,9 +31,13 @@ const PACED_TIER: u32 = 2;
 /// Adds the records of the event at this position.
 pub(super) fn list_event(position: u64, event: &Event<'_>, records: &mut Vec<Record>) {
     let mut list = |topic| records.push(Record::new(topic, position));
-    event.details.key.map(Topic::Key).into_iter().for_each(&mut list);
+    if let Some(key) = event.details.key {
+        list(Topic::Key(key));
+    }
     let reference = event.entry.as_ref().and_then(|entry| reference_hash(entry.reference));
-    reference.or(event.details.held_reference).map(Topic::Reference).into_iter().for_each(&mut list);
+    if let Some(reference) = reference.or(event.details.held_reference) {
+        list(Topic::Reference(reference));
+    }
     for account in event.positions() {
         list(Topic::Account(account));
         if event.details.terms.is_some() {
@@ -82,10 +86,9 @@ impl<F: DiskFile> Merge<F> {
     fn step(&mut self, records: &mut Vec<Record>) -> Result<(), BadRun> {
         let mut heads = self.heads.unwrap_or([Record::END; MERGED_RUNS]);
         if self.heads.is_none() {
-            heads
-                .iter_mut()
-                .zip(&mut self.inputs)
-                .try_for_each(|(head, input)| input.next().map(|next| *head = next))?;
+            for (head, input) in heads.iter_mut().zip(&mut self.inputs) {
+                *head = input.next()?;
+            }
         }
         while records.len() < STEP_RECORDS {
             let lower =
@@ -141,7 +144,9 @@ impl<D: Disk> Index<D> {
                 }
             }
         }
-        names.iter().try_for_each(|name| files::remove(&index.disk, name))?;
+        for name in &names {
+            files::remove(&index.disk, name)?;
+        }
         Ok(index)
     }
 
@@ -198,7 +203,8 @@ impl<D: Disk> Index<D> {
 
     /// Builds the run of the next sealed file. Its events are verified on the way.
     fn add_run(&mut self, files: &mut Files<D>) -> io::Result<bool> {
-        let (start, sealed) = (self.end(), files.sealed());
+        let start = self.end();
+        let sealed = files.sealed();
         let next = sealed.get(sealed.partition_point(|span| span.start.position < start.position));
         let Some(&span) = next.filter(|span| span.start == start && !span.is_damaged) else {
             return Ok(false);
@@ -215,7 +221,9 @@ impl<D: Disk> Index<D> {
         let keys = self.records.partition_point(|record| record.key().is_some()) as u64;
         let summary = Summary { start, end: span.end, tier: 0, records: self.records.len() as u64, keys };
         let built = Writer::create(&self.disk, summary).and_then(|mut writer| {
-            self.records.iter().try_for_each(|record| writer.push(*record))?;
+            for record in &self.records {
+                writer.push(*record)?;
+            }
             writer.finish(&self.disk)
         });
         let run = built.or_else(|e| self.abandon(summary, e))?;
@@ -264,9 +272,10 @@ impl<D: Disk> Index<D> {
             runs.iter().all(|run| run.summary.tier == runs[0].summary.tier && is_free(run))
         };
         let Some(runs) = self.runs.windows(MERGED_RUNS).find(are_alike) else { return Ok(()) };
-        let (first, sum) =
-            (runs[0].summary, |count: fn(&Summary) -> u64| runs.iter().map(|run| count(&run.summary)).sum());
-        let (records, keys) = (sum(|summary| summary.records), sum(|summary| summary.keys));
+        let first = runs[0].summary;
+        let sum = |count: fn(&Summary) -> u64| runs.iter().map(|run| count(&run.summary)).sum();
+        let records = sum(|summary| summary.records);
+        let keys = sum(|summary| summary.keys);
         let summary =
             Summary { end: runs[MERGED_RUNS - 1].summary.end, tier: first.tier + 1, records, keys, ..first };
         let inputs = std::array::from_fn(|n| Input {

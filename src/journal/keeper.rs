@@ -250,7 +250,10 @@ impl<D: Disk + Clone> Keeper<D> {
             return Ok(());
         }
         match work(self) {
-            Ok(is_busy) => (self.is_busy, self.pauses[kind]) = (self.is_busy || is_busy, None),
+            Ok(is_busy) => {
+                self.is_busy = self.is_busy || is_busy;
+                self.pauses[kind] = None;
+            }
             Err(e) if !is_full(&e) => return Err(e),
             Err(e) if self.pauses[kind].replace(now + PAUSE).is_none() => {
                 self.files.notices.push(Notice::Blocked(e.to_string()))
@@ -362,6 +365,8 @@ impl<D: Disk + Clone> Keeper<D> {
         } else if self.shown.as_ref().is_none_or(|shown| !shown.is_same(&view)) {
             news.push(News::View(self.shown.insert(Arc::new(view)).clone()));
         }
-        news.into_iter().for_each(|news| _ = self.news.send(news));
+        for news in news {
+            let _ = self.news.send(news);
+        }
     }
 }

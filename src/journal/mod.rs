@@ -111,8 +111,9 @@ impl<D: Disk> Drop for Journal<D> {
 ///
 /// The directory cannot be read.
 pub fn open<D: Disk + Clone>(disk: &D, shard: &Shard) -> io::Result<(Journal<D>, Keeper<D>, Reader<D>)> {
-    let ((jobs, taken), (told, news), (tasks, waiting)) =
-        (unbounded(), unbounded(), bounded(MAX_QUEUED_TASKS));
+    let (jobs, taken) = unbounded();
+    let (told, news) = unbounded();
+    let (tasks, waiting) = bounded(MAX_QUEUED_TASKS);
     let (excerpts, wanted) = bounded(MAX_QUEUED_EXCERPTS);
     let reader = Reader::new(
         disk.clone(),
@@ -160,7 +161,9 @@ impl<D: Disk> Journal<D> {
         let lacks_cold_files = self.volume.as_deref().is_some_and(Volume::withholds_files);
         let orders = shard.journal_orders(Progress { lacks_cold_files, ..self.view.progress });
         let mut doubts = Vec::new();
-        self.cold_events.iter_mut().for_each(EventCache::receive);
+        if let Some(event) = &mut self.cold_events {
+            EventCache::receive(event);
+        }
         self.is_searching =
             !search::search_keys(&self.disk, &self.view, self.cold_events.as_mut(), shard, &mut doubts);
         let writes = orders.pieces.into_iter().map(Job::Write).chain(orders.syncs.then_some(Job::Sync));
@@ -176,7 +179,8 @@ impl<D: Disk> Journal<D> {
             let _ = self.excerpts.try_send((excerpt, self.view.clone()));
         }
         for task in orders.tasks {
-            let (client, request) = (task.client, task.request);
+            let client = task.client;
+            let request = task.request;
             if self.tasks.try_send((task, self.view.clone())).is_err() {
                 ports.client(
                     client,

@@ -83,7 +83,8 @@ impl<'a, D: Disk> Ordered<'a, D> {
 
     /// The first event with this topic at or behind a position.
     pub(super) fn next(&mut self, topic: Topic, from: u64) -> Result<Option<u64>, Doubt> {
-        let (record, mut found) = (Record::new(topic, from), None);
+        let record = Record::new(topic, from);
+        let mut found = None;
         let under = |[_, next]: [Option<Record>; 2]| next.and_then(|next| next.position_under(topic));
         for run in self.view.runs.iter().filter(|run| run.summary.end.position > from) {
             found = under(run.around(record, &mut self.cache)?);
@@ -190,7 +191,8 @@ impl<'a, D: Disk> Ordered<'a, D> {
 
     /// The entry of the `HOLD` under a key, if its account is in this shard.
     pub(super) fn hold(&mut self, account: &[u8], key: &[u8]) -> Result<Option<Entry>, Doubt> {
-        let (topic, mut end) = (Topic::Key(index_hash(account, key)), self.head);
+        let topic = Topic::Key(index_hash(account, key));
+        let mut end = self.head;
         while let Some(position) = self.previous(topic, end)? {
             let event = self.source.event(position)?;
             if event.kind() == EntryKind::Hold
@@ -214,7 +216,8 @@ impl<'a, D: Disk> Ordered<'a, D> {
             end.inherit(&hold);
         }
         if end.kind == EntryKind::Void {
-            (end.transfers, end.annex.places) = (hold.transfers, hold.annex.places);
+            end.transfers = hold.transfers;
+            end.annex.places = hold.annex.places;
         }
         Ok(())
     }

@@ -234,7 +234,8 @@ impl<D: Disk + Clone> Reader<D> {
             return Some(Ok(Reading::Page(Page { entries: Vec::new(), settled: task.at, is_cut: false })));
         }
         let disk = self.disk.clone();
-        let (indexed, mut source) = (view.progress.indexed, Source::new(&disk, view, &task.tail));
+        let indexed = view.progress.indexed;
+        let mut source = Source::new(&disk, view, &task.tail);
         if task.head.saturating_sub(indexed) > MAX_UNINDEXED_BYTES {
             return Some(Err(Unread::Incomplete(self.shard)));
         }
@@ -284,7 +285,8 @@ fn read<D: Disk>(
     shard: ShardId,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Reading, Doubt> {
-    let (at, own) = (task.at, task.positions.first().copied().flatten());
+    let at = task.at;
+    let own = task.positions.first().copied().flatten();
     let owned = Ownership::of(task, shard);
     Ok(match (&*task.query, own) {
         (Query::Statement { account, selection }, Some(position)) => {
@@ -414,12 +416,14 @@ fn look_up<D: Disk>(
     key: &str,
     at: Stamp,
 ) -> Result<Page, Doubt> {
-    let (name, key) = (account.as_bytes(), key.as_bytes());
-    let (mut entries, mut from) = (Vec::new(), 0);
+    let name = account.as_bytes();
+    let key = key.as_bytes();
+    let mut entries = Vec::new();
+    let mut from = 0;
     while let Some(position) = journal.next(Topic::Key(index_hash(name, key)), from)? {
         let event = journal.source.event(position)?;
-        let (stamp, has_key) =
-            (event.stamp, event.entry.is_some_and(|entry| (entry.account, entry.key) == (name, key)));
+        let stamp = event.stamp;
+        let has_key = event.entry.is_some_and(|entry| (entry.account, entry.key) == (name, key));
         if has_key && stamp <= at {
             entries.extend(
                 journal.page(Track::Account(own, name), Selection::ALL.from(stamp).to(stamp), at)?.entries,

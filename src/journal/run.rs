@@ -108,7 +108,9 @@ pub(super) fn sort(records: &mut Vec<Record>) {
         _ => 2 << bits,
     };
     let mut ends = vec![0_u32; (2 << bits) + 1];
-    records.iter().for_each(|record| ends[pile(record)] += 1);
+    for record in records.iter() {
+        ends[pile(record)] += 1;
+    }
     ends.iter_mut().fold(0, |start, count| start + std::mem::replace(count, start));
     let mut sorted = vec![Record(0); records.len()];
     for record in records.iter() {
@@ -213,7 +215,8 @@ impl PageCache {
 impl<F: DiskFile> Run<F> {
     /// Reads everything but the pages. `None` if that fails or does not have its checksum.
     pub(super) fn load(file: F) -> Option<Run<F>> {
-        let (length, summary_bytes) = (file.len().ok()?, codec::encoded_len(&Summary::default()));
+        let length = file.len().ok()?;
+        let summary_bytes = codec::encoded_len(&Summary::default());
         let mut end = vec![0; summary_bytes + CHECKSUM];
         let end_at = length.checked_sub(end.len() as u64)?;
         file.read_at(&mut end, end_at).ok()?;
@@ -221,8 +224,8 @@ impl<F: DiskFile> Run<F> {
         if summary.records > length / size_of::<Record>() as u64 || summary.keys > summary.records {
             return None;
         }
-        let (mut firsts, mut filter) =
-            (vec![0; summary.pages() as usize * size_of::<Record>()], summary.new_filter());
+        let mut firsts = vec![0; summary.pages() as usize * size_of::<Record>()];
+        let mut filter = summary.new_filter();
         file.read_at(&mut firsts, summary.pages_bytes()).ok()?;
         file.read_at(filter.as_mut_bytes(), summary.pages_bytes() + firsts.len() as u64).ok()?;
         let checksum =
@@ -306,7 +309,9 @@ impl<F: DiskFile> Writer<F> {
         }
         if let Some(key) = record.key().map(Probe::new) {
             let line = key.line(&self.run.filter);
-            self.run.filter[line].0.iter_mut().zip(key.bits).for_each(|(word, bit)| *word |= bit);
+            for (word, bit) in self.run.filter[line].0.iter_mut().zip(key.bits) {
+                *word |= bit;
+            }
         }
         self.buffer.extend_from_slice(&record.0.to_le_bytes());
         self.count += 1;

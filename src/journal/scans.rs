@@ -29,7 +29,8 @@ pub(super) fn add_up<D: Disk>(
     selects: impl Fn(&Account) -> bool,
 ) -> Result<Books, Doubt> {
     let owned = Ownership::of(task, shard);
-    let (at, start) = (task.at, journal.start_of(task.at.nanos())?);
+    let at = task.at;
+    let start = journal.start_of(task.at.nanos())?;
     let selected =
         || task.rows.iter_from(0).zip(0..).filter(|(row, _)| selects(&row.name) && owned.includes(&row.name));
     // The totals of each currency, and whether it had an account by then.
@@ -81,7 +82,8 @@ pub(super) fn accounts<D: Disk>(
     selects: impl Fn(&Account) -> bool,
 ) -> Result<List, Doubt> {
     let owned = Ownership::of(task, shard);
-    let (at, start) = (task.at, journal.start_of(task.at.nanos())?);
+    let at = task.at;
+    let start = journal.start_of(task.at.nanos())?;
     let open = task.rows.iter_from(first).zip(first..u32::MAX).take_while(|(row, _)| owned.was_open(row));
     let mut rows =
         open.filter(|(row, _)| selects(&row.name) && owned.includes(&row.name) && !row.name.is_world());

@@ -63,7 +63,8 @@ impl<D: Disk> Searcher<'_, D> {
             .flat_map(|block| block.entries())
             .enumerate()
             .skip(search.done);
-        let (mut batch, mut probes) = (Vec::with_capacity(BATCH), Vec::with_capacity(BATCH));
+        let mut batch = Vec::with_capacity(BATCH);
+        let mut probes = Vec::with_capacity(BATCH);
         loop {
             batch.clear();
             probes.clear();
@@ -73,7 +74,9 @@ impl<D: Disk> Searcher<'_, D> {
             let runs = &self.view.runs;
             index_hashes(batch.iter().map(|(_, entry)| entry), |hash| {
                 let key = probes.push_mut(Probe::new(hash));
-                runs.iter().for_each(|run| run.prefetch(key));
+                for run in runs {
+                    run.prefetch(key);
+                }
             });
             for ((number, entry), key) in batch.iter().zip(&probes) {
                 search.done = *number;
@@ -101,7 +104,8 @@ impl<D: Disk> Searcher<'_, D> {
 
     /// Looks at the events with this hash, latest first. One counts only if it has the very key.
     fn find(&mut self, request: &LedgerEntry<'_>, key: &Probe) -> Result<Option<Finding>, Doubt> {
-        let (topic, mut cache) = (Topic::Key(key.hash), PageCache::default());
+        let topic = Topic::Key(key.hash);
+        let mut cache = PageCache::default();
         for run in self.view.runs.iter().rev().filter(|run| run.may_have(key)) {
             let mut end = Record::MAX_POSITION;
             while let Some(position) = run.around(Record::new(topic, end), &mut cache)?[0]

@@ -101,7 +101,8 @@ impl Survey {
                 continue;
             };
             if start.position > before.position {
-                let (first, end) = (before.position, start.position);
+                let first = before.position;
+                let end = start.position;
                 fault(format!(": no file has the bytes {first} to {end} of the journal before it"));
             } else if start.position == before.position && start != before {
                 fault(": damaged: it begins with another hash than the previous file ends with".into());

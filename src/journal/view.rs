@@ -99,7 +99,8 @@ impl<'a, D: Disk> Source<'a, D> {
         if let Some(piece) = piece.filter(|piece| piece.start.position <= position) {
             return piece.bytes.0[(position - piece.start.position) as usize..].get(..length);
         }
-        let (end, window_end) = (position + length as u64, self.window_at + self.window.len() as u64);
+        let end = position + length as u64;
+        let window_end = self.window_at + self.window.len() as u64;
         if position < self.window_at || end > window_end {
             let (from, to) = match position {
                 _ if self.window.is_empty() => (position, position + SMALL_READ),
@@ -118,7 +119,8 @@ impl<'a, D: Disk> Source<'a, D> {
     /// Reads as much of a range as lies in the file that has `position`.
     fn fill(&mut self, position: u64, from: u64, to: u64) -> Option<()> {
         let span = self.view.span_at(position)?;
-        let (start, open) = (span.start.position, self.file.take());
+        let start = span.start.position;
+        let open = self.file.take();
         let open = open
             .filter(|(at, _)| *at == start)
             .or_else(|| Some((start, self.disk.open(&span.file_name()).ok()?)));

@@ -99,7 +99,8 @@ impl Moment {
             _ => match text.split_once(['T', 't', ' ']) {
                 None => Ok(Moment::span(midnight(text).ok_or(FORMS)?, DAY)),
                 Some((day, time)) => {
-                    let (midnight, zone) = (midnight(day).ok_or(FORMS)?, time.find(['Z', 'z', '+', '-']));
+                    let midnight = midnight(day).ok_or(FORMS)?;
+                    let zone = time.find(['Z', 'z', '+', '-']);
                     let (time, zone) =
                         time.split_at(zone.ok_or("add Z for UTC, or an offset such as +01:00")?);
                     let ((nanos, length), offset) = time_of_day(time).zip(offset(zone)).ok_or(FORMS)?;
@@ -131,7 +132,8 @@ fn midnight(day: &str) -> Option<i128> {
 fn days_before(month: i128) -> i128 {
     const DAYS_BEFORE_1970: i128 = 719_468;
     // The years of this count begin in March, so that a leap day is the last day of one.
-    let (year, month) = ((month - 2) / 12, (month - 2) % 12);
+    let year = (month - 2) / 12;
+    let month = (month - 2) % 12;
     year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 - DAYS_BEFORE_1970
 }
 
@@ -170,14 +172,19 @@ fn two_digits(text: &str, max: i128) -> Option<i128> {
 impl Stamp {
     /// The time of the stamp in UTC and to the millisecond, such as `2026-12-25T22:04:46.123Z`.
     pub fn to_rfc3339(self) -> String {
-        let (days, millis) = (i128::from(self.nanos()) / DAY, i128::from(self.nanos()) % DAY / MILLISECOND);
+        let days = i128::from(self.nanos()) / DAY;
+        let millis = i128::from(self.nanos()) % DAY / MILLISECOND;
         // No month has more than 31 days, so the search begins early enough.
         let mut month = 1970 * 12 + days / 31;
         while days_before(month + 1) <= days {
             month += 1;
         }
-        let (year, month, day) = (month / 12, month % 12 + 1, days - days_before(month) + 1);
-        let (hour, minute, second) = (millis / 3_600_000, millis / 60_000 % 60, millis / 1000 % 60);
+        let year = month / 12;
+        let day = days - days_before(month) + 1;
+        let month = month % 12 + 1;
+        let hour = millis / 3_600_000;
+        let minute = millis / 60_000 % 60;
+        let second = millis / 1000 % 60;
         format!("{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z", millis % 1000)
     }
 }

@@ -81,7 +81,9 @@ impl Page {
             page.entries.truncate(1);
             return Page { is_cut: false, settled, ..page };
         }
-        pages.iter_mut().for_each(|page| page.entries.retain(|entry| !is_early(entry)));
+        for page in &mut pages {
+            page.entries.retain(|entry| !is_early(entry));
+        }
         let is_before = |one: Stamp, other: Stamp| one != other && (one < other) != selection.is_reversed;
         // A shard whose page was cut may have further entries behind its last one.
         let ends = pages.iter().filter(|page| page.is_cut).filter_map(|page| page.entries.last());
@@ -250,7 +252,8 @@ impl Query {
 
     /// The question for the entries behind a page of its answer, if that was cut.
     pub fn rest(&self, page: &Page) -> Option<Query> {
-        let (last, mut rest) = (page.entries.last().filter(|_| page.is_cut)?.stamp, self.clone());
+        let last = page.entries.last().filter(|_| page.is_cut)?.stamp;
+        let mut rest = self.clone();
         let selection = rest.selection_mut()?;
         selection.count -= page.entries.len();
         *selection = match selection.is_reversed {

@@ -174,7 +174,8 @@ impl Read {
             if self.is_limited && (self.entries == MAX_ENTRIES || self.bytes + bytes > MAX_BYTES) {
                 return Err(TooLong { fitting: self.entries });
             }
-            (self.entries, self.bytes) = (self.entries + 1, self.bytes + bytes);
+            self.entries += 1;
+            self.bytes += bytes;
         }
         match (self.query.rest(page), &mut self.query) {
             (Some(rest), query) => *query = rest,

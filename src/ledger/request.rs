@@ -153,7 +153,8 @@ impl Request {
 
     #[inline]
     pub(crate) fn single(kind: Kind, transfer: NamedTransfer) -> Request {
-        let (account, memo) = (transfer.owner().clone(), SmolStr::default());
+        let account = transfer.owner().clone();
+        let memo = SmolStr::default();
         Request {
             kind,
             account,
@@ -367,15 +368,19 @@ impl Request {
     }
 
     fn check_transfers(&self) -> Result<(), Invalid> {
-        let (account, transfers) = (&self.account, self.transfers.len());
+        let account = &self.account;
+        let transfers = self.transfers.len();
         match self.kind.max_transfers() {
             0 if transfers == 0 => return Ok(()),
             most if (1..=most).contains(&transfers) => {}
             0 | 1 => return Err(Invalid::Syntax(format!("{} takes no further transfers", self.kind.name()))),
             _ => return Err(Invalid::TransactionSize { transfers }),
         }
-        self.transfers.iter().try_for_each(NamedTransfer::check)?;
-        let (first, bytes) = (self.transfers[0].owner(), self.names_bytes());
+        for transfer in &self.transfers {
+            NamedTransfer::check(transfer)?;
+        }
+        let first = self.transfers[0].owner();
+        let bytes = self.names_bytes();
         if bytes > Request::MAX_NAMES_BYTES {
             Err(Invalid::NamesLength { bytes })
         } else if first == account || account.is_world() {
@@ -407,6 +412,9 @@ impl fmt::Display for Request {
             _ => {}
         }
         f.write_str(if self.is_forced { " forced" } else { "" })?;
-        self.key.iter().try_for_each(|key| write!(f, " key {key:?}"))
+        if let Some(key) = &self.key {
+            write!(f, " key {key:?}")?;
+        }
+        Ok(())
     }
 }

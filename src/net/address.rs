@@ -216,7 +216,9 @@ impl Resolver {
     }
 
     fn look_up(&self, address: &Address) -> io::Result<()> {
-        let (asked, waker, name) = (self.asked.clone(), self.waker.clone(), address.clone());
+        let asked = self.asked.clone();
+        let waker = self.waker.clone();
+        let name = address.clone();
         let thread = std::thread::Builder::new().name("names".into()).spawn(move || {
             let found = name.resolve();
             asked.lock().insert(name.text, Some(found));

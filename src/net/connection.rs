@@ -338,7 +338,8 @@ impl Connection {
             }
         }
         if self.written > 0 {
-            let (used, capacity) = (self.outgoing.len(), self.outgoing.capacity());
+            let used = self.outgoing.len();
+            let capacity = self.outgoing.capacity();
             self.outgoing.clear();
             self.written = 0;
             if self.slack.is_excessive(used, 0, capacity) {

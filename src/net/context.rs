@@ -46,7 +46,8 @@ impl Endpoints {
     /// Returns the places of `other`, protected like these endpoints. A change of the protection
     /// needs a restart.
     pub(crate) fn moved_to(&self, other: &Endpoints) -> Endpoints {
-        let (peer, client) = (self.peer.moved_to(&other.peer), self.client.moved_to(&other.client));
+        let peer = self.peer.moved_to(&other.peer);
+        let client = self.client.moved_to(&other.client);
         Endpoints { peer, client, admin: other.admin.clone() }
     }
 

@@ -125,7 +125,8 @@ mod tests {
         disk: u128,
         process: u64,
     ) -> Result<Role, String> {
-        let (topology, timeouts) = (Topology::default(), Timeouts::default());
+        let topology = Topology::default();
+        let timeouts = Timeouts::default();
         let context = Context { cluster_id: 7, topology, timeouts, addresses: BTreeMap::new() };
         let hello = context.hello(S1, Opener::Peer { server: S2, incarnation: disk, process });
         handshake

@@ -55,7 +55,9 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn new(shard: ShardId, topology: &Topology, answers: &Answers<'_>) -> Cluster {
-        let (mut down, mut disconnected, mut connected) = (Vec::new(), Vec::new(), Vec::new());
+        let mut down = Vec::new();
+        let mut disconnected = Vec::new();
+        let mut connected = Vec::new();
         for server in topology.roster().servers_of(shard) {
             match answers.get(&server).filter(|status| status.stopped.is_none()) {
                 None => down.push(server),
@@ -63,7 +65,9 @@ impl Cluster {
                 Some(status) => connected.push(*status),
             }
         }
-        let (mut leader, mut troubles, mut findings) = (None, Vec::new(), Vec::new());
+        let mut leader = None;
+        let mut troubles = Vec::new();
+        let mut findings = Vec::new();
         let is_up = |server| answers.get(&server).is_some_and(|s| s.stopped.is_none() && !s.failed);
         for status in &connected {
             match readiness(status, status.uptime) {

@@ -81,7 +81,9 @@ impl TurnLog {
             shard::Event::Applied { committed, half_commits, aborted } => {
                 self.counts.committed += committed;
                 self.half_commits += half_commits;
-                aborted.iter().for_each(|why| self.counts.abort(*why));
+                for why in aborted {
+                    self.counts.abort(*why);
+                }
             }
             shard::Event::SnapshotInstalled { .. } => {
                 self.counts.snapshots_installed += 1;
@@ -95,10 +97,15 @@ impl TurnLog {
 
     fn publish(&mut self, metrics: &mut ServerMetrics, now: Time) {
         metrics.counts = self.counts;
-        (metrics.messages_in, metrics.messages_out) = (self.messages_in, self.messages_out);
+        metrics.messages_in = self.messages_in;
+        metrics.messages_out = self.messages_out;
         metrics.wal_bytes = self.wal_bytes;
-        self.damage.drain(..).for_each(|what| metrics.record_damage(what.text()));
-        self.commits.drain(..).for_each(|took| metrics.record_sync(took));
+        for what in self.damage.drain(..) {
+            metrics.record_damage(what.text());
+        }
+        for took in self.commits.drain(..) {
+            metrics.record_sync(took);
+        }
         for (transactions, latency) in self.led.drain(..) {
             metrics.record_led(transactions, now.since(Time::default()), latency);
         }
@@ -192,8 +199,10 @@ impl StatusPublisher {
     /// Publishes what takes too long to find out in every turn.
     pub(crate) fn publish_inspection(&mut self, findings: Vec<Finding>, clocks: ClockDifferences) {
         let repair = |all: &[Finding]| all.iter().find(|finding| Kind::is_repair(&finding.kind)).cloned();
-        let (present, mut status) = (repair(&findings), self.status.lock());
-        let (server, earlier) = (status.server, repair(&status.findings));
+        let present = repair(&findings);
+        let mut status = self.status.lock();
+        let server = status.server;
+        let earlier = repair(&status.findings);
         status.findings = findings;
         status.ledger.get_or_insert_default().clocks = clocks;
         drop(status);
@@ -229,7 +238,9 @@ impl StatusPublisher {
         let damage = &mut self.turn.damage;
         damage.extend(self.turn.lost.take().map(Damage::Other));
         damage.retain(|what| self.damage.len() < REPORTED_FAULTS && self.damage.insert(what.clone()));
-        damage.iter().for_each(|what| log::error!("{server}: {}", what.text()));
+        for what in damage.iter() {
+            log::error!("{server}: {}", what.text());
+        }
         if std::mem::take(&mut self.turn.has_fetched) {
             self.damage.retain(|what| !matches!(what, Damage::Journal(_)));
         }
@@ -255,7 +266,8 @@ impl StatusPublisher {
     /// Publishes the server as it is at the end of this turn.
     pub(crate) fn publish<D: Disk>(&mut self, now: Time, shard: &Shard, wal: &Wal<D>, state: LoopState) {
         self.report_damage(shard.id());
-        let (replica, bank) = (shard.replica(), shard.bank());
+        let replica = shard.replica();
+        let bank = shard.bank();
         let standing = replica.standing(now);
         let role = role(standing, replica.votes());
         self.show_role_in_thread_name(shard.id(), role, state.failed);
@@ -269,7 +281,8 @@ impl StatusPublisher {
         let in_flight = if replica.is_leader() { replica.position().0 - replica.decided().0 } else { 0 };
         let known_decided = self.known_decided.max(replica.known());
         let (queued, queued_bytes) = shard.queue();
-        let (log_bytes, syncs) = (wal.segments_bytes(), wal.disk().syncs());
+        let log_bytes = wal.segments_bytes();
+        let syncs = wal.disk().syncs();
         let in_doubt_for = self.doubts.age(now, bank.locks());
 
         let mut status = self.status.lock();
@@ -295,9 +308,11 @@ impl StatusPublisher {
         status.log_bytes = log_bytes;
         status.in_doubt = bank.locks().len() as u64;
         status.in_doubt_for = in_doubt_for;
-        (status.keys, status.key_limit) = (shard.keys_in_use() as u64, shard.key_limit() as u64);
+        status.keys = shard.keys_in_use() as u64;
+        status.key_limit = shard.key_limit() as u64;
         status.error_replies = state.error_replies;
-        (status.accounts, status.own_accounts) = (bank.total_accounts(), bank.own_accounts());
+        status.accounts = bank.total_accounts();
+        status.own_accounts = bank.own_accounts();
         let figures = status.ledger.get_or_insert_default();
         figures.accounts = bank.ledger().opened_accounts();
         figures.keys = bank.ledger().remembered_keys() as u64;

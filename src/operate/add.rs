@@ -101,7 +101,8 @@ fn check_name(args: &AddArgs, context: &Context) -> Result<(), CommandError> {
 
 /// The lines for `[servers]`. Each server gets the lowest ports that the file leaves on its host.
 fn entries(args: &AddArgs, context: &Context) -> Result<String, CommandError> {
-    let (first, size) = (&context.addresses[&NodeId(1)], context.roster().cluster_size());
+    let first = &context.addresses[&NodeId(1)];
+    let size = context.roster().cluster_size();
     if args.hosts.is_empty() && !is_local(first.peer.host()) {
         return Err(CommandError::usage(
             "the bank runs on named hosts; name those of the new servers with --host",

@@ -236,7 +236,9 @@ impl<R: BufRead> Rows<R> {
 
     /// Reads a cell, and the byte that ends it.
     fn cell(&mut self) -> Result<(Cell, Option<u8>), RowError> {
-        let (mut bare, mut quoted, mut may_open) = (Vec::new(), None, true);
+        let mut bare = Vec::new();
+        let mut quoted = None;
+        let mut may_open = true;
         let end = loop {
             match self.byte()? {
                 Some(b'"')

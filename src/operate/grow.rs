@@ -115,7 +115,8 @@ fn advise_new_rules(ShardId(cluster): ShardId, down: &[NodeId]) -> String {
 pub(super) fn add(context: &Context, shard: ShardId, accounts: u64) -> Result<(), CommandError> {
     let (send, answers) = unbounded();
     for server in context.roster().servers_of(shard) {
-        let (context, send) = (context.clone(), send.clone());
+        let context = context.clone();
+        let send = send.clone();
         // A server that hangs keeps its thread for a while. The others are enough.
         std::thread::spawn(move || {
             // The server logs each wish, so most rounds only ask for the number.
@@ -128,14 +129,17 @@ pub(super) fn add(context: &Context, shard: ShardId, accounts: u64) -> Result<()
             }
         });
     }
-    let (mut since, mut most, mut why) = (Instant::now(), 0, "no server answers".to_string());
+    let mut since = Instant::now();
+    let mut most = 0;
+    let mut why = "no server answers".to_string();
     while let Ok(answer) = answers.recv_deadline(since + GROW_TIMEOUT)
         && since.elapsed() < GROW_TIMEOUT
     {
         match answer {
             Ok(known) if known >= accounts => return Ok(()),
             Ok(known) if known > most => {
-                (since, most) = (Instant::now(), known);
+                since = Instant::now();
+                most = known;
                 why = format!("it has heard of {known} accounts");
             }
             Ok(_) => {}

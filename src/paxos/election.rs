@@ -93,13 +93,15 @@ impl Election {
 
     /// Waits no longer for a leader, or for a server that was about to lead.
     pub(crate) fn miss_leader(&mut self) {
-        (self.leader, self.yields_until) = (None, None);
+        self.leader = None;
+        self.yields_until = None;
     }
 
     /// Counts the search for a leader as long enough. The server still asks the others, at once.
     pub(crate) fn miss_majority(&mut self, now: Time) {
         self.miss_leader();
-        (self.is_hopeless, self.deadline) = (true, now);
+        self.is_hopeless = true;
+        self.deadline = now;
     }
 
     /// The number of the last pre-vote.
@@ -113,7 +115,8 @@ impl Election {
     }
 
     pub(crate) fn end_search(&mut self) {
-        (self.search_since, self.is_hopeless) = (None, false);
+        self.search_since = None;
+        self.is_hopeless = false;
     }
 
     /// Whether this server has searched for a leader for at least this long, or need not.
@@ -307,7 +310,9 @@ impl Replica {
     /// Takes over once a majority has promised and this server has every slot that they know as
     /// decided.
     fn lead_if_prepared(&mut self, now: Time, out: &mut Output) {
-        let (me, majority, decided) = (self.me, self.majority(), self.decided);
+        let me = self.me;
+        let majority = self.majority();
+        let decided = self.decided;
         let Role::Candidate { promises, fetching } = &mut self.role else { return };
         if promises.len() < majority || !promises.contains_key(&me) {
             return;

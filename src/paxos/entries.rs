@@ -68,7 +68,8 @@ impl Replica {
         }
         let Some((ballot, value)) = m.entries.first() else { return };
         if self.fits(value, out) {
-            let (slot, ballot) = (m.first, (*ballot).min(self.promised));
+            let slot = m.first;
+            let ballot = (*ballot).min(self.promised);
             out.records.push(Record::Learn { slot, ballot, value: value.clone() });
             out.events.push(Event::Rewritten { slot });
             self.unreadable = None;

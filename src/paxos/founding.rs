@@ -103,7 +103,8 @@ impl Replica {
         let named = disks.iter().any(|(server, known)| *server == from && known.incarnation == m.incarnation);
         let progress = self.leading().progress_of(from);
         if named {
-            (progress.acked, progress.sent) = (Some(Slot::ZERO), Slot::ZERO);
+            progress.acked = Some(Slot::ZERO);
+            progress.sent = Slot::ZERO;
         } else {
             progress.replaced = true;
             self.decide_accepted(now, out);
@@ -168,7 +169,8 @@ impl Replica {
         if promises.len() < self.servers.len() || !ignorant {
             return;
         }
-        let (promises, ballot) = (promises.clone(), self.promised);
+        let promises = promises.clone();
+        let ballot = self.promised;
         let disk = |promise: &Promise| Rejoined { incarnation: promise.incarnation, ballot };
         let disks: Vec<_> = promises.iter().map(|(server, promise)| (*server, disk(promise))).collect();
         let entry = self.membership.founding_entry(&disks);

@@ -171,7 +171,9 @@ mod tests {
     #[test]
     fn three_of_five_are_a_majority() {
         let now = Time(10_000_000);
-        let (me, majority, timeout) = (NodeId(1), 3, Duration::from_millis(300));
+        let me = NodeId(1);
+        let majority = 3;
+        let timeout = Duration::from_millis(300);
         let view = |others| {
             let leader = leader(others, now);
             let position = leader.majority_position(majority).0;

@@ -28,7 +28,8 @@ impl Replica {
         why: &'static str,
         out: &mut Output,
     ) -> bool {
-        let (decided, ballot) = (self.decided, self.promised);
+        let decided = self.decided;
+        let ballot = self.promised;
         let Role::Leader(leader) = &self.role else { return true };
         if self.position > decided || leader.phase1_end > decided {
             return false;

@@ -163,7 +163,8 @@ impl Replica {
     /// names the new incarnation.
     pub(crate) fn reincarnate(&mut self, now: Time, incarnation: Incarnation, out: &mut Output) {
         self.withdraw(now, out);
-        (self.membership.mine, self.membership.origin) = (incarnation, Origin::Replacement);
+        self.membership.mine = incarnation;
+        self.membership.origin = Origin::Replacement;
     }
 
     /// W4: keeps this server from founding a bank, because its shard is known to have one.
@@ -201,7 +202,8 @@ impl Replica {
     /// Answers a heartbeat as a learner. The answer counts towards no majority: it reports this
     /// server's position and asks for the decided slots beyond it.
     pub(super) fn learn_from(&mut self, from: NodeId, m: Heartbeat, out: &mut Output) {
-        let (decided, incarnation) = (self.decided, self.membership.mine());
+        let decided = self.decided;
+        let incarnation = self.membership.mine();
         out.now.push((from, Message::Learner(Learner { ballot: m.ballot, decided, incarnation })));
         self.membership.known = m.decided;
         if decided < m.decided {

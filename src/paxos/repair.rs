@@ -160,7 +160,8 @@ impl Replica {
     /// Sets what is left of the votes after damage. Everything else was restored from intact
     /// records.
     pub(crate) fn with_loss(mut self, loss: Option<Loss>) -> Replica {
-        let (promised, asked) = (self.promised, self.decided.next());
+        let promised = self.promised;
+        let asked = self.decided.next();
         self.repair =
             loss.map(|loss| Repair { doubted: loss.has_doubts(), loss, promised, asked, due: None });
         self
@@ -227,7 +228,8 @@ impl Replica {
     /// Reads this server's own log again from the first missing value, but not before `due`.
     pub(super) fn salvage_again(&mut self, due: Time) {
         if let Some(repair) = &mut self.repair {
-            (repair.asked, repair.due) = (Slot::ZERO, Some(due));
+            repair.asked = Slot::ZERO;
+            repair.due = Some(due);
         }
     }
 
@@ -242,7 +244,9 @@ impl Replica {
             // has the same values (P2).
             if *asked != self.decided.next() && !leads {
                 *asked = self.decided.next();
-                let (from, to, max_bytes) = (*asked, loss.known, self.limits.catch_up_bytes);
+                let from = *asked;
+                let to = loss.known;
+                let max_bytes = self.limits.catch_up_bytes;
                 out.reads.push(ReadLog { purpose: Purpose::Salvage, from, to, max_bytes });
             }
             return;
@@ -251,13 +255,15 @@ impl Replica {
         loss.votes.retain(|slot, _| *slot > self.log.last());
         let mut next = self.log.last().next();
         while let Some(Vote::Cast(ballot, value)) = loss.votes.get(&next) {
-            let (ballot, value) = (*ballot, value.clone());
+            let ballot = *ballot;
+            let value = value.clone();
             loss.votes.remove(&next);
             self.log.put(next, ballot, value);
             next = next.next();
         }
         if loss.votes.is_empty() && loss.hidden <= self.log.last() {
-            let (doubted, last) = (*doubted, self.log.last());
+            let doubted = *doubted;
+            let last = self.log.last();
             self.repair = None;
             if doubted {
                 // Every slot in question has a vote again.
@@ -287,7 +293,8 @@ impl Replica {
         if self.is_leader() {
             return;
         }
-        let (before, known) = (self.decided, self.known());
+        let before = self.decided;
+        let known = self.known();
         for (slot, (ballot, value)) in (first.0..=known.0).map(Slot).zip(entries) {
             if slot != self.decided.next() {
                 continue;
@@ -310,7 +317,8 @@ impl Replica {
     /// Settles the forgotten votes once this server has accepted every slot that phase 1 of its
     /// ballot found.
     pub(super) fn settle_forgotten_votes(&mut self, phase1_end: Slot, out: &mut Output) {
-        let (promised, position) = (self.promised, self.position);
+        let promised = self.promised;
+        let position = self.position;
         let Some(Repair { loss, doubted, promised: then, .. }) = &mut self.repair else { return };
         if loss.has_doubts() && promised > *then && position >= phase1_end && position >= loss.known {
             // Remembered votes above do not matter either, because phase 1 found nothing there.
@@ -374,7 +382,8 @@ impl Replica {
     /// Compares decided slots with a candidate, as a server that does not vote (W3). If damage
     /// keeps every campaign from succeeding, no leader ever brings the two together.
     pub(super) fn compare_decided(&self, candidate: NodeId, m: &Prepare, out: &mut Output) {
-        let (decided, incarnation) = (self.known(), self.membership.mine());
+        let decided = self.known();
+        let incarnation = self.membership.mine();
         if decided > m.decided {
             out.now.push((candidate, Message::Learner(Learner { ballot: m.ballot, decided, incarnation })));
         }

@@ -363,7 +363,9 @@ impl Replica {
         }
         if self.is_leader() {
             self.replicate(now, out);
-            let (me, ballot, position) = (self.me, self.promised, self.position);
+            let me = self.me;
+            let ballot = self.promised;
+            let position = self.position;
             let incarnation = self.membership.mine();
             let leader = self.leading();
             let own = leader.progress.get_mut(&me).expect("a leader keeps its own progress");
@@ -451,7 +453,8 @@ impl Replica {
         if !voter && !self.may_found() {
             return;
         }
-        let (loss, incarnation) = (self.loss(), self.membership.mine());
+        let loss = self.loss();
+        let incarnation = self.membership.mine();
         let votes = match loss {
             None => self.log.slice(self.decided.next(), self.log.last(), usize::MAX),
             Some(_) => Vec::new(),
@@ -509,7 +512,8 @@ impl Replica {
         let incarnation = self.membership.mine();
         let space = self.full_disk.is_some().then(|| self.space_to_accept(out));
         let Heartbeat { ballot, round, .. } = m;
-        let (position, forgotten_votes) = (self.position, self.forgotten_votes());
+        let position = self.position;
+        let forgotten_votes = self.forgotten_votes();
         let reply = HeartbeatReply { ballot, round, position, space, forgotten_votes, incarnation };
         out.after.push((from, Message::HeartbeatReply(reply)));
     }

@@ -35,30 +35,42 @@ impl Replica {
         let leader = self.leading();
         leader.round += 1;
         let round = leader.round;
-        self.peers().into_iter().for_each(|peer| self.send_heartbeat(peer, out));
+        for peer in self.peers() {
+            self.send_heartbeat(peer, out);
+        }
         round
     }
 
     fn send_heartbeat(&mut self, to: NodeId, out: &mut Output) {
-        let (ballot, decided) = (self.promised, self.decided);
+        let ballot = self.promised;
+        let decided = self.decided;
         let leader = self.leading();
-        let (round, phase1_end) = (leader.round, leader.phase1_end);
+        let round = leader.round;
+        let phase1_end = leader.phase1_end;
         leader.progress_of(to).told = decided;
         out.now.push((to, Message::Heartbeat(Heartbeat { ballot, round, decided, phase1_end })));
     }
 
     /// Sends each follower its news, if it is due.
     pub(super) fn replicate(&mut self, now: Time, out: &mut Output) {
-        let (me, decided, last) = (self.me, self.decided, self.log.last());
+        let me = self.me;
+        let decided = self.decided;
+        let last = self.log.last();
         let leader = self.leading();
         if leader.race_due && last > decided.max(leader.progress_of(me).sent) {
-            (leader.race, leader.race_due) = ((last, now), false);
+            leader.race = (last, now);
+            leader.race_due = false;
         }
-        self.peers().into_iter().for_each(|peer| self.tell(now, peer, out));
+        for peer in self.peers() {
+            self.tell(now, peer, out);
+        }
     }
 
     fn tell(&mut self, now: Time, to: NodeId, out: &mut Output) {
-        let (me, majority, decided, last) = (self.me, self.majority(), self.decided, self.log.last());
+        let me = self.me;
+        let majority = self.majority();
+        let decided = self.decided;
+        let last = self.log.last();
         let much = self.limits.window_slots / 2;
         let leader = self.leading();
         let progress = leader.progress_of(to);
@@ -117,13 +129,15 @@ impl Replica {
 
     /// Sends a follower the next values, together with the decided slot.
     pub(super) fn send_values(&mut self, to: NodeId, entries: Vec<(Ballot, Value)>, out: &mut Output) {
-        let (ballot, decided) = (self.promised, self.decided);
+        let ballot = self.promised;
+        let decided = self.decided;
         let leader = self.leading();
         let round = leader.round;
         let progress = leader.progress_of(to);
         let first = progress.sent.next();
         progress.sent = Slot(progress.sent.0 + entries.len() as u64);
-        (progress.sent_in_round, progress.told) = (round, decided);
+        progress.sent_in_round = round;
+        progress.told = decided;
         let values = entries.into_iter().map(|(_, value)| value).collect();
         out.now.push((to, Message::Accept(Accept { ballot, decided, first, values })));
     }

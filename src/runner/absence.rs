@@ -8,7 +8,8 @@ use crate::net::admin::command::AdminCommand;
 
 impl Runner {
     pub(super) fn announce_absent(&mut self) -> Result<(), CommandError> {
-        let (mut absent, mut listeners) = (Vec::new(), Vec::new());
+        let mut absent = Vec::new();
+        let mut listeners = Vec::new();
         for (server, status) in self.servers.statuses() {
             match status {
                 Some(status) if status.failed => absent.push(server),

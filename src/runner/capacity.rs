@@ -72,7 +72,8 @@ fn fitting(wanted: u32, descriptors: u64, kept: u64) -> u32 {
 ///
 /// There are too few. The error says how many are needed, and how to raise the limit.
 pub(crate) fn check_descriptors(topology: &Topology) -> Result<(), CommandError> {
-    let (needed, limit) = (needed_descriptors(topology), descriptors());
+    let needed = needed_descriptors(topology);
+    let limit = descriptors();
     if needed <= limit {
         return Ok(());
     }
@@ -129,7 +130,8 @@ fn check_threads_against(topology: &Topology, limit: u64) -> Result<(), CommandE
 /// There is too little. The error says how much is needed.
 pub(crate) fn check_memory(topology: &Topology) -> Result<(), CommandError> {
     let free = os::read_proc("meminfo").ok().and_then(|text| available(&text));
-    let (servers, needed) = (topology.roster().server_count(), needed_memory(topology));
+    let servers = topology.roster().server_count();
+    let needed = needed_memory(topology);
     match free {
         Some(free) if needed > free => Err(CommandError::usage(format!(
             "{servers} servers in one process need some {} MiB of memory, and {} MiB are free; start fewer clusters",
@@ -175,7 +177,8 @@ pub(crate) fn check_space(place: &Path, topology: &Topology) -> Result<(), Comma
     if needed <= free {
         return Ok(());
     }
-    let (needed, free) = (needed >> 20, free >> 20);
+    let needed = needed >> 20;
+    let free = free >> 20;
     let what = format!("{servers} servers need {needed} MiB for their logs, and {free} MiB are free");
     Err(CommandError::usage(what).about(place.display()))
 }

@@ -50,7 +50,8 @@ mod tests {
 
     fn where_it_runs() -> (Vec<usize>, i32) {
         let allowed = sched_getaffinity(None).expect("the cores of a thread");
-        let (mut policy, mut parameters) = (0, libc::sched_param { sched_priority: 0 });
+        let mut policy = 0;
+        let mut parameters = libc::sched_param { sched_priority: 0 };
         // SAFETY: the variables live until the call returns, and the call concerns only the calling
         // thread.
         let error = unsafe {

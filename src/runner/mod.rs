@@ -272,11 +272,15 @@ impl Runner {
         bar.finish_and_clear();
         self.barrier(false)?;
 
-        results.iter().for_each(|row| performance.count(row));
+        for row in &results {
+            performance.count(row);
+        }
         self.servers.measure(&before, &mut performance);
         performance.failovers = self.whole.failovers.split_off(earlier_failovers);
         self.whole.merge(&performance);
-        self.resolved.iter().for_each(|late| self.whole.resolve(late));
+        for late in &self.resolved {
+            self.whole.resolve(late);
+        }
         Ok(SetReport {
             reshard: None,
             letters: self.letters,
@@ -304,7 +308,8 @@ impl Runner {
 
     /// Executes the next row, which fails or recovers a server.
     fn change_servers(&mut self, run: &mut SetRun<'_>) -> Result<(), CommandError> {
-        let (row, begun) = (run.rest()[0], self.time());
+        let row = run.rest()[0];
+        let begun = self.time();
         self.barrier(false)?;
         let mut command = row.command;
         match command {
@@ -333,8 +338,11 @@ impl Runner {
     }
 
     fn pending_row(&self, n: usize, &Row { line, command }: &Row, file: &SetFile) -> RowReport {
-        let (transaction, keyed) = (file.transactions.get(&line).cloned(), file.keyed.get(&line).cloned());
-        let (scope, outcome, latency) = (None, RowOutcome::Unknown, None);
+        let transaction = file.transactions.get(&line).cloned();
+        let keyed = file.keyed.get(&line).cloned();
+        let scope = None;
+        let outcome = RowOutcome::Unknown;
+        let latency = None;
         let mut row = RowReport {
             n,
             command,
@@ -359,7 +367,8 @@ impl Runner {
     /// Passes the next `count` rows to the coordinator, and waits until all have an outcome.
     /// Returns whether the coordinator has died with them.
     fn run_rows(&mut self, count: usize, run: &mut SetRun<'_>) -> Result<bool, CommandError> {
-        let (set, from) = (run.set.number, run.results.len());
+        let set = run.set.number;
+        let from = run.results.len();
         for (row, n) in run.rest()[..count].iter().zip(from + 1..) {
             run.results.push(self.pending_row(n, row, run.file));
         }
@@ -386,7 +395,9 @@ impl Runner {
                         }
                         (RowOutcome::Committed, Some(transfers)) => {
                             let keyed = row.keyed.iter();
-                            keyed.for_each(|keyed| self.resolve_repeated(&transfers, keyed));
+                            for keyed in keyed {
+                                self.resolve_repeated(&transfers, keyed);
+                            }
                         }
                         _ => {}
                     }
@@ -406,7 +417,9 @@ impl Runner {
     fn resolve_repeated(&mut self, transfers: &[Transfer], keyed: &Keyed) {
         let is_same = |open: &Open| *open.transfers == *transfers && open.keyed.as_ref() == Some(keyed);
         let same: Vec<u64> = self.open.iter().filter(|(_, o)| is_same(o)).map(|(tag, _)| *tag).collect();
-        same.into_iter().for_each(|tag| self.resolve(tag, Outcome::Committed));
+        for tag in same {
+            self.resolve(tag, Outcome::Committed);
+        }
     }
 
     fn resolve(&mut self, tag: u64, outcome: Outcome) {
@@ -508,7 +521,9 @@ impl Runner {
     fn reset(&mut self) -> Result<(), CommandError> {
         self.servers.collect_elections();
         // Unknown outcomes stay unknown, because the servers that could tell are gone.
-        self.open.values_mut().for_each(|open| open.keyed = None);
+        for open in self.open.values_mut() {
+            open.keyed = None;
+        }
         let fleet = (self.factory)()?;
         let client = start_client(fleet.as_ref(), self.coordinator)?;
         self.servers.fleet = fleet;

@@ -222,7 +222,8 @@ impl Trade<'_> {
 
     /// The share of transfers between two shards.
     fn cross(&self) -> f64 {
-        let (mut cross, mut all) = (0, 0);
+        let mut cross = 0;
+        let mut all = 0;
         for (account, partners) in &self.partners {
             for (partner, transfers) in partners {
                 all += transfers;
@@ -239,7 +240,8 @@ impl Trade<'_> {
 }
 
 fn extremes(sizes: &[u64]) -> (u64, u64) {
-    let (least, most) = (sizes.iter().min(), sizes.iter().max());
+    let least = sizes.iter().min();
+    let most = sizes.iter().max();
     (least.copied().unwrap_or(0), most.copied().unwrap_or(0))
 }
 
@@ -327,7 +329,9 @@ mod tests {
             prop_assert_eq!(plan.cross_after, cross(&place) as f64 / all);
             prop_assert!(cross(&place) <= before);
             let mut sizes = vec![0u64; usize::from(clusters)];
-            place.values().for_each(|shard| sizes[shard.index()] += 1);
+            for shard in place.values() {
+                sizes[shard.index()] += 1;
+            }
             let (least, most) = extremes(&sizes);
             prop_assert!(most * 10 <= least * 11 || most - least <= 1, "{:?}", sizes);
         }

@@ -153,7 +153,9 @@ impl Servers {
             let mut statuses = self.statuses();
             let accounts = self.count_in(&statuses);
             let answered = statuses.iter_mut().filter_map(|(_, status)| status.as_mut());
-            answered.for_each(|status| status.accounts = accounts);
+            for status in answered {
+                status.accounts = accounts;
+            }
             let answers = statuses.iter().filter_map(|(server, status)| Some((*server, status.as_ref()?)));
             ((), Health::new(self.topology, self.roster(), &answers.collect()))
         };
@@ -207,7 +209,8 @@ impl Servers {
         let row = |(server, status): (NodeId, Option<Status>)| {
             let Status { role, ballot, decided, applied, room, metrics, .. } =
                 status.unwrap_or_else(|| Status::new(server));
-            let (shard, up) = (self.topology.roster().shard_of(server), self.state(server));
+            let shard = self.topology.roster().shard_of(server);
+            let up = self.state(server);
             ServerRow {
                 server,
                 shard,
@@ -370,7 +373,8 @@ impl Servers {
     pub(super) fn collect_elections(&mut self) {
         for (server, status) in self.statuses() {
             for won in status.into_iter().flat_map(|s| s.elections) {
-                let (shard, at) = (self.topology.roster().shard_of(server), Duration::from_micros(won.at_us));
+                let shard = self.topology.roster().shard_of(server);
+                let at = Duration::from_micros(won.at_us);
                 let election =
                     Election { shard, server, ballot: won.ballot, at, phase1_slots: won.reproposed };
                 self.elections.insert((won.at_us, server), election);

@@ -43,7 +43,8 @@ impl Tracing {
             return Err(CommandError::usage(ELSEWHERE));
         }
         create(dir)?;
-        let (topology, timeouts) = (fleet.context().topology, fleet.context().timeouts);
+        let topology = fleet.context().topology;
+        let timeouts = fleet.context().timeouts;
         let about = About { title: title.into(), topology, timeouts, is_simulated: false };
         let comments = file.sets.iter().map(|set| (set.line, file.comment(set).to_string())).collect();
         Ok(Tracing {

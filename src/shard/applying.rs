@@ -14,7 +14,8 @@ impl Shard {
             return;
         }
         let mut effects = std::mem::take(&mut self.scratch.0);
-        let (mut committed, mut half_commits) = (0, 0);
+        let mut committed = 0;
+        let mut half_commits = 0;
         let mut aborted = Vec::new();
         while self.bank.applied() < self.replica.decided() {
             let slot = self.bank.applied().next();

@@ -250,7 +250,9 @@ impl Shard {
         if let Some(accounts) = self.reads.accounts_to_drain(&inputs, &self.bank) {
             self.drain(now, &accounts, out);
         }
-        inputs.into_iter().for_each(|input| self.step(now, input, out));
+        for input in inputs {
+            self.step(now, input, out);
+        }
     }
 
     /// Handles one input.
@@ -327,7 +329,9 @@ impl Shard {
             Input::PieceRead { read, bytes } => self.snapshots.send_piece(read, bytes, out),
             Input::Leave => {
                 self.leaving = true;
-                self.witness_mut().into_iter().for_each(|witness| witness.hurry(now));
+                if let Some(witness) = self.witness_mut() {
+                    witness.hurry(now);
+                }
                 self.key_clock.log_present_time(now, &self.bank, &self.settings.limits);
             }
             Input::HandOver(to) => self.begin_handover(now, to),
@@ -432,7 +436,9 @@ impl Shard {
         }
         self.replica.set_heartbeat_interval(now, pace.heartbeat);
         self.comparison.set_pace(pace.heartbeat);
-        self.witness_mut().into_iter().for_each(|witness| witness.set_pace(now, pace.heartbeat));
+        if let Some(witness) = self.witness_mut() {
+            witness.set_pace(now, pace.heartbeat);
+        }
         self.services.wall_clocks.report_at_once();
         if let Some(after) = pace.session_idle.filter(|_| pace.session_idle < before.session_idle) {
             // The last signs of life came at the slower pace.
@@ -442,7 +448,9 @@ impl Shard {
 
     fn on_testimony(&mut self, now: Time, testimony: &witness::Testimony, out: &mut Output) {
         let counted = self.bank.counted_clusters();
-        self.witness_mut().into_iter().for_each(|witness| witness.count(counted));
+        if let Some(witness) = self.witness_mut() {
+            witness.count(counted);
+        }
         self.rollback.on_testimony(now, testimony, &mut self.replica, out);
         self.step_aside(now, out);
     }
@@ -454,7 +462,9 @@ impl Shard {
         }
         let Some(deferred) = self.rollback.enter_cluster() else { return self.step_aside(now, out) };
         self.compare_digests();
-        deferred.into_iter().for_each(|(from, message)| self.step(now, Input::Peer { from, message }, out));
+        for (from, message) in deferred {
+            self.step(now, Input::Peer { from, message }, out);
+        }
     }
 
     /// Asks the peers to compare their digests with that of the present state (P4).

@@ -126,7 +126,8 @@ impl Run {
     pub(crate) fn new(plan: Plan, trace: Trace, recorder: Option<&Recorder>) -> Run {
         let seed = plan.options.seed;
         let mut world = World::new(Options { trace, ..plan.options.clone() });
-        (world.chatter, world.thread_lag_us) = (true, plan.thread_lag_us);
+        world.chatter = true;
+        world.thread_lag_us = plan.thread_lag_us;
         world.buffer_bytes = plan.buffer_bytes;
         world.reads_back = plan.swarm.queries > 0;
         if let Some(recorder) = recorder {
@@ -327,7 +328,8 @@ impl Run {
     /// A transfer that this client has not asked for before.
     pub(crate) fn new_transfer(&mut self, client: u32) -> Option<Transfer> {
         for _ in 0..20 {
-            let (from, to) = (self.any_account(), self.any_account());
+            let from = self.any_account();
+            let to = self.any_account();
             let amount = (self.plan.unit * (1 + self.world.rng.below(12))) as i64;
             if from != to && self.used.insert((client, from.0, to.0, amount)) {
                 return Some(Transfer { from, to, amount });
@@ -357,7 +359,9 @@ impl Run {
     pub(crate) fn heal(&mut self) {
         self.world.note(|| "healing".into());
         let roster = self.world.options.roster();
-        roster.servers().for_each(|id| self.world.give_up_rollback(id));
+        for id in roster.servers() {
+            self.world.give_up_rollback(id);
+        }
         // A server with undiscovered damage restarts, which makes it discover the damage.
         for id in roster.servers() {
             if self.world.servers[&id].disk_fault.is_some() && self.world.servers[&id].running.is_some() {
@@ -366,7 +370,9 @@ impl Run {
             }
         }
         let new = roster.servers().filter(|id| !self.world.is_founded(roster.shard_of(*id)));
-        new.collect::<Vec<_>>().into_iter().for_each(|id| self.complete(id));
+        for id in new.collect::<Vec<_>>() {
+            self.complete(id);
+        }
         let away = self.choose_away();
         self.mend_network();
         self.steady_network(self.plan.steady_us);
@@ -474,7 +480,8 @@ impl Run {
     pub(crate) fn rest(&mut self) -> u64 {
         let failures =
             |world: &World| world.coverage.count(Seen::WriteFailed) + world.coverage.count(Seen::SyncFailed);
-        let (healed, failed_before) = (self.world.now, failures(&self.world));
+        let healed = self.world.now;
+        let failed_before = failures(&self.world);
         loop {
             self.calm(200_000);
             if self.chance(10 * self.plan.swarm.redeliver.min(50)) {

@@ -210,7 +210,9 @@ impl Plan {
         let weather = weather(rng);
         let swarm = swarm(rng);
         let slow_disks = rng.one_in(4);
-        let (timeouts, limits, coordinators) = (timeouts(rng), limits(rng), 1 + rng.below(4));
+        let timeouts = timeouts(rng);
+        let limits = limits(rng);
+        let coordinators = 1 + rng.below(4);
         let options = Options {
             topology,
             added_clusters: 0,
@@ -229,7 +231,8 @@ impl Plan {
             releases: Releases::default(),
             trace: Trace::Off,
         };
-        let (reads, chaos_us) = (100 + rng.below(600), 2_000_000 + rng.below(6_000_000));
+        let reads = 100 + rng.below(600);
+        let chaos_us = 2_000_000 + rng.below(6_000_000);
         let (later, holders, has_huge_amounts, wall_faults, thread_lag_us) = Default::default();
         let steady_us = FAST_US;
         Plan {
@@ -295,9 +298,12 @@ impl Plan {
 
     /// In half of the runs, shards soon forget keys, and some of these remember few at a time.
     fn choose_key_limits(&mut self, rng: &mut SplitMix64) {
-        let (attempt_ms, key_ms, few) = (200 + rng.below(1_000), rng.below(500), 1 + rng.below(8) as usize);
+        let attempt_ms = 200 + rng.below(1_000);
+        let key_ms = rng.below(500);
+        let few = 1 + rng.below(8) as usize;
         if rng.one_in(2) {
-            (self.options.limits.attempt_ms, self.options.limits.key_ms) = (attempt_ms, key_ms);
+            self.options.limits.attempt_ms = attempt_ms;
+            self.options.limits.key_ms = key_ms;
             if rng.one_in(4) {
                 self.options.limits.keys = few;
             }
@@ -306,7 +312,8 @@ impl Plan {
 
     /// In some runs, the bank gets more accounts.
     fn choose_later_accounts(&mut self, rng: &mut SplitMix64) {
-        let (count, is_far) = (1 + rng.below(4), rng.one_in(2));
+        let count = 1 + rng.below(4);
+        let is_far = rng.one_in(2);
         if !rng.one_in(4) {
             return;
         }
@@ -320,7 +327,8 @@ impl Plan {
 
     fn use_named_accounts(&mut self, rng: &mut SplitMix64) {
         self.swarm.ledger = 400 + rng.below(550);
-        (self.holders, self.has_huge_amounts) = (2 + rng.below(4), rng.one_in(4));
+        self.holders = 2 + rng.below(4);
+        self.has_huge_amounts = rng.one_in(4);
         // Keys that last make a state large, and each piece of it takes a round trip.
         self.options.limits.piece_bytes = self.options.limits.piece_bytes.max(256);
         self.shrink_journals(rng);

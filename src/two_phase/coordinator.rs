@@ -244,7 +244,11 @@ impl Coordinator {
             Input::Unsent { to, request } => self.on_unsent(now, to, request, out),
             Input::GiveUp(tags) => self.give_up_overdue(now, &tags, out),
             Input::Hint(server) => self.links.of_server(server).servers.hint = server,
-            Input::Absent(all) => self.links.iter_mut().for_each(|link| link.servers.note_absent(&all)),
+            Input::Absent(all) => {
+                for link in self.links.iter_mut() {
+                    link.servers.note_absent(&all);
+                }
+            }
             Input::Claim(session) => {
                 self.client_sessions.touch_again(now, session, &mut self.admission, &mut self.links, out)
             }
@@ -305,7 +309,9 @@ impl Coordinator {
                 .links
                 .shards()
                 .filter(|shard| opens && founders.has_shard(*shard) || participants.contains(shard));
-            all.for_each(|shard| self.links.search_unless_watched(now, shard));
+            for shard in all {
+                self.links.search_unless_watched(now, shard);
+            }
         }
     }
 }

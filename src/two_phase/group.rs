@@ -127,7 +127,8 @@ impl Group {
 
     /// The decisions on all transactions, once all votes are known.
     pub(crate) fn verdicts(&self) -> Vec<Verdict> {
-        let (yes, count) = (self.yes(), self.range.count as usize);
+        let yes = self.yes();
+        let count = self.range.count as usize;
         // The most frequent case.
         if self
             .votes
@@ -385,10 +386,11 @@ mod tests {
         let mut group = Group::new(range, vec![ShardId(1), ShardId(2)], Contents::plain(vec![]), vec![]);
         group.votes = votes.map(|vote| vote.map(|status| vec![status])).to_vec();
         assert_eq!(group.all_voted(), votes.iter().all(Option::is_some));
-        let (one, other) = (group.verdict(0), {
+        let one = group.verdict(0);
+        let other = {
             group.votes.reverse();
             group.verdict(0)
-        });
+        };
         assert_eq!(one, other, "who voted first makes no difference");
         one
     }

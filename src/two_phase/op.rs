@@ -218,7 +218,9 @@ pub(super) fn for_each_account(op: &Op, mut visit: impl FnMut(u64, bool)) {
         }
         Op::Account(account) => visit(of_name(account), true),
         Op::Query(query) => {
-            query.accounts().unwrap_or_default().iter().for_each(|account| visit(of_name(account), true))
+            for account in query.accounts().unwrap_or_default() {
+                visit(of_name(account), true);
+            }
         }
         Op::Read(account, _) | Op::Statement(account, _) => visit(account.0, true),
         Op::Lookup(id) => visit(of_id(*id), true),
@@ -228,7 +230,9 @@ pub(super) fn for_each_account(op: &Op, mut visit: impl FnMut(u64, bool)) {
                 visit(transfer.from.0, true);
                 visit(transfer.to.0, pays);
             }
-            op.id().into_iter().for_each(|id| visit(of_id(id), true));
+            if let Some(id) = op.id() {
+                visit(of_id(id), true);
+            }
         }
     }
 }

@@ -43,7 +43,9 @@ impl Coordinator {
         admission.offer_batches(form);
         if !refused.is_empty() {
             // Urgent transactions come back with a claim to the reserve of a full log.
-            refused.into_iter().for_each(|(tag, txn, why)| self.refuse(now, tag, txn, why, out));
+            for (tag, txn, why) in refused {
+                self.refuse(now, tag, txn, why, out);
+            }
             return self.form_groups(now, out);
         }
         let wants_session = admission.wants_session();
@@ -124,7 +126,9 @@ fn begin_batch(
 pub(super) fn begin_in_own_session(group: Group, groups: &mut Groups, links: &mut Links) {
     let group_id = begin_group(group, groups, links);
     let group = &groups[&group_id];
-    group.participants.iter().for_each(|shard| links[shard.index()].add_unfinished(group_id, group));
+    for shard in &group.participants {
+        links[shard.index()].add_unfinished(group_id, group);
+    }
 }
 
 /// Begins a transaction under the id that its client chose. It forms a group of its own.

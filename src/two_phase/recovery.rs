@@ -78,7 +78,9 @@ impl Recoveries {
         if begun.is_some_and(|group_id| !groups[&group_id].awaits_others()) {
             return;
         }
-        participants.iter().for_each(|shard| links.extend_to(*shard, now));
+        for shard in &participants {
+            links.extend_to(*shard, now);
+        }
         let has_room = |shard: ShardId| links[shard.index()].group_tasks() < max_per_shard;
         let is_free =
             |shard| has_room(shard) && begun.is_none_or(|group_id| !links.has_task_of(shard, group_id));
@@ -142,7 +144,9 @@ impl Recoveries {
     pub(super) fn abandon_all(&mut self, groups: &mut Groups, links: &mut Links, out: &mut Output) {
         let recoveries: Vec<u64> =
             groups.iter().filter(|(_, g)| g.home.is_some()).map(|(group_id, _)| *group_id).collect();
-        recoveries.into_iter().for_each(|group_id| self.abandon(group_id, groups, links, out));
+        for group_id in recoveries {
+            self.abandon(group_id, groups, links, out);
+        }
     }
 
     /// Ends a recovery early. The server asks again if the transaction stays in doubt.

@@ -290,7 +290,9 @@ impl Coordinator {
         let link = &self.links[index];
         let all = link.sent.iter().chain(&link.sent_reads);
         let left: Vec<u64> = all.filter(|(_, s)| s.to != leader).map(|(request, _)| *request).collect();
-        left.into_iter().for_each(|request| _ = self.resend(now, index, request, out));
+        for request in left {
+            self.resend(now, index, request, out);
+        }
     }
 
     /// Gives up an unanswered request and returns its server. A late answer still counts.

@@ -113,7 +113,9 @@ impl Retrier {
         }
         for answer in answers {
             let Some(attempt) = self.attempts.get_mut(&answer.tag) else { continue };
-            answer.first_sent.into_iter().for_each(|sent| attempt.count_pause(sent));
+            if let Some(sent) = answer.first_sent {
+                attempt.count_pause(sent);
+            }
             answer.retries = attempt.retries;
             answer.first_sent = Some(attempt.first_sent);
             if attempt.has_key || answer.outcome != Outcome::Unknown {

@@ -190,7 +190,9 @@ impl Participants {
     #[inline]
     pub(crate) fn among(shards: impl Iterator<Item = ShardId>) -> Participants {
         let mut all = SmallVec::<[ShardId; 4]>::new();
-        shards.for_each(|shard| all.push(shard));
+        for shard in shards {
+            all.push(shard);
+        }
         if let [one, other] = all[..] {
             return Participants::pair((one, other));
         }

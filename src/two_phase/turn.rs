@@ -43,7 +43,9 @@ impl Coordinator {
             && self.links.iter().all(|link| link.is_quiet() && !self.links.is_watched(link.shard));
         if self.dormant {
             // T8: the last waiter may have been answered after the probes, and no turn follows.
-            self.links.iter_mut().for_each(|link| link.was_idle = true);
+            for link in self.links.iter_mut() {
+                link.was_idle = true;
+            }
         }
     }
 

@@ -68,7 +68,8 @@ impl Coordinator {
         for (shard, id) in silent {
             let link = &mut self.links[shard.index()];
             let task = &link.tasks[&id];
-            let (waits, fence) = (!task.in_flight, matches!(task.kind, TaskKind::Fence { .. }));
+            let waits = !task.in_flight;
+            let fence = matches!(task.kind, TaskKind::Fence { .. });
             // A returned fence that waits again shows that the shard has no space even for fences.
             expected |=
                 link.servers.reach != Reach::NoQuorum && !(why == Reason::StorageFull && waits && fence);
@@ -124,7 +125,9 @@ impl Coordinator {
             _ => None,
         };
         let clients: Vec<(TaskId, TaskKind)> = sent.tasks.iter().filter_map(for_client).collect();
-        clients.iter().for_each(|(id, _)| _ = link.remove(*id));
+        for (id, _) in &clients {
+            link.remove(*id);
+        }
         let opening =
             sent.tasks.iter().find(|id| link.tasks.get(id).is_some_and(|task| task.kind == TaskKind::Open));
         if let Some(id) = opening {
@@ -135,9 +138,9 @@ impl Coordinator {
         level_gate::ask_for_level(now, shard, Feature::KeyReads, &mut self.links, &self.timeouts, out);
         cuts::ask_full(now, shard, &mut self.links, out);
         self.requeue(now, index, sent, true, out);
-        clients.into_iter().for_each(|(_, kind)| {
+        for (_, kind) in clients {
             self.client_sessions.on_unavailable(now, shard, kind, &mut self.admission, &mut self.links, out)
-        });
+        }
         let link = &self.links[index];
         let unsent = |(kind, _): &(TaskKind, TaskId)| match kind {
             TaskKind::Execute { group } => Some(*group),

@@ -74,7 +74,9 @@ impl Contents {
     /// Creates the summary of a log that continues behind a snapshot. `stood` is the value of
     /// [`Contents::stood`] at that place.
     pub(crate) fn behind(slot: Slot, stood: Slot) -> Contents {
-        let (decided, known, noted) = (slot, slot, slot);
+        let decided = slot;
+        let known = slot;
+        let noted = slot;
         Contents {
             decided,
             known,
@@ -108,10 +110,14 @@ impl Contents {
         self.settle();
         let jumped = std::mem::take(&mut self.jumped);
         let before = (jumped.0 - self.base.0) as usize;
-        self.index.iter_mut().take(before).for_each(|packed| *packed = 0);
+        for packed in self.index.iter_mut().take(before) {
+            *packed = 0;
+        }
         self.known = self.known.max(jumped);
-        (self.present, self.decided) = (self.origin, self.origin);
-        (self.lossy, self.crossed) = (true, true);
+        self.present = self.origin;
+        self.decided = self.origin;
+        self.lossy = true;
+        self.crossed = true;
     }
 
     /// Finishes reading the log. Returns whether a snapshot from another server is missing.
@@ -312,8 +318,11 @@ impl Contents {
     /// Records that the group is on disk, which makes its values readable.
     pub(crate) fn settle(&mut self) {
         let mut staged = std::mem::take(&mut self.staged);
-        staged.drain(..).for_each(|(slot, packed)| self.put(slot, packed));
-        (self.staged, self.staged_top) = (staged, Slot::ZERO);
+        for (slot, packed) in staged.drain(..) {
+            self.put(slot, packed);
+        }
+        self.staged = staged;
+        self.staged_top = Slot::ZERO;
         self.extend();
     }
 
@@ -387,7 +396,9 @@ mod tests {
         for present in [0, 1, 2] {
             let mut contents = Contents::default();
             let mut note = |kind, slot| contents.note(kind, Slot(slot), Ballot::ZERO, at).is_ok();
-            (1..=present).for_each(|slot| assert!(note(Kind::Accept, slot)));
+            for slot in 1..=present {
+                assert!(note(Kind::Accept, slot));
+            }
             assert!(!note(Kind::Accept, 0) && !note(Kind::Learn, 0));
             assert!(!note(Kind::Accept, present + MAX_GAP + 1) && !note(Kind::Decided, present + 1));
             assert!(note(Kind::Learn, present + MAX_GAP) && note(Kind::Decided, present));
@@ -461,8 +472,9 @@ mod tests {
         contents.note(Kind::Decided, Slot(57), Ballot::ZERO, at).expect("it stood there");
         assert!(contents.note(Kind::Decided, Slot(58), Ballot::ZERO, at).is_err(), "it never came so far");
         assert_eq!((contents.noted, contents.known, contents.decided), (Slot(36), Slot(32), Slot(32)));
-        (33..=57)
-            .for_each(|slot| contents.note(Kind::Accept, Slot(slot), Ballot::ZERO, at).expect("in order"));
+        for slot in 33..=57 {
+            contents.note(Kind::Accept, Slot(slot), Ballot::ZERO, at).expect("in order");
+        }
         contents.settle();
         contents.raise_decided(Slot(57));
         assert_eq!((contents.decided, contents.gaps()), (Slot(57), vec![]));
@@ -472,7 +484,8 @@ mod tests {
     /// second record, the first must not count as the decided value.
     #[test]
     fn a_vote_does_not_stand_for_a_decided_value_that_is_lost() {
-        let (at, later) = (Position::start_of(1), Position { segment: 1, offset: 8000 });
+        let at = Position::start_of(1);
+        let later = Position { segment: 1, offset: 8000 };
         let mut contents = Contents::default();
         contents.note(Kind::Accept, Slot(1), Ballot::ZERO, at).expect("in order");
         contents.note_bodiless(Kind::Learn, Slot(1), Ballot::ZERO, later).expect("in order");

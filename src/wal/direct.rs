@@ -196,7 +196,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let disk = FileDisk::open(dir.path()).expect("an empty directory");
         let mut file = disk.create("file").expect("a file");
-        let (len, first) = (3 * BUFFER, 1001);
+        let len = 3 * BUFFER;
+        let first = 1001;
         file.write_at(&vec![0; len + ALIGN], 0).expect("room");
         let bytes: Vec<u8> = (0..len).map(|i| (i % 251) as u8).collect();
         file.append_at(&bytes[..first], 0).expect("room");

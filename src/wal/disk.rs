@@ -163,7 +163,8 @@ impl FileDisk {
         match locked {
             Ok(()) => {
                 let open = File::open(&dir).map_err(|e| at(&dir, e))?;
-                let (lock, open) = (Some(Arc::new(Lock(lock))), Some(Arc::new(open)));
+                let lock = Some(Arc::new(Lock(lock)));
+                let open = Some(Arc::new(open));
                 Ok(FileDisk { lock, open, ..FileDisk::look(dir) })
             }
             Err(TryLockError::WouldBlock) => Err(io::Error::new(

@@ -433,10 +433,10 @@ mod tests {
             twice[other / 8] ^= 1 << (other % 8);
             assert!(bit == other || !mend_bit(&mut twice, sum), "bits {bit} and {other}");
         }
-        (0..32).for_each(|bit| {
+        for bit in 0..32 {
             let mut bytes = good.clone();
             assert!(mend_bit(&mut bytes, sum ^ 1 << bit) && bytes == good);
-        });
+        }
     }
 
     /// The protocol relies on this limit when space is short.

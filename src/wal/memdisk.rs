@@ -140,7 +140,8 @@ fn put(content: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
 
 /// Writes the aligned parts of `size` bytes whose bit is set in the mask.
 fn put_parts(content: &mut Vec<u8>, offset: u64, bytes: &[u8], size: u64, mask: u64) {
-    let (first, end) = (offset / size, offset + bytes.len() as u64);
+    let first = offset / size;
+    let end = offset + bytes.len() as u64;
     let mut at = offset;
     while at < end {
         let next = ((at / size + 1) * size).min(end);
@@ -449,7 +450,9 @@ impl DiskFile for MemFile {
         let kind = if state.capacity.is_some() { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
         let inode = state.inode(self)?;
         if !works {
-            inode.dirty.iter_mut().for_each(|write| write.orphan = true);
+            for write in &mut inode.dirty {
+                write.orphan = true;
+            }
             return Err(io::Error::new(kind, "injected failure of a sync"));
         }
         for write in std::mem::take(&mut inode.dirty) {

@@ -57,7 +57,8 @@ pub(crate) fn freeze(disk: &impl Disk) -> Result<Vec<FrozenFile>, StorageError> 
     // The order matters: the snapshots precede the sync point, and its segment exists.
     let slots: Vec<_> = list()?.iter().filter_map(|name| snapshot::slot_of(name)).collect();
     let sync_point = read_sync_point(disk, block.identity.incarnation)?.sync_point;
-    let (end, both_slots) = (sync_point.end, sync_point.whole_slot(block.identity.incarnation).repeat(2));
+    let end = sync_point.end;
+    let both_slots = sync_point.whole_slot(block.identity.incarnation).repeat(2);
     let intact = slots.iter().filter_map(|slot| snapshot::open(disk, *slot, &block.identity, false).ok());
     let starts: Vec<u32> = intact.map(|snapshot| snapshot.start.at.segment).collect();
     let first = starts.iter().rev().nth(1).copied().unwrap_or(0);
@@ -115,18 +116,25 @@ mod tests {
 
     #[test]
     fn a_frozen_log_has_the_votes_of_its_moment_however_late_it_is_read() {
-        let (disk, topology, server) = (MemDisk::new(), Topology::default(), NodeId(1));
+        let disk = MemDisk::new();
+        let topology = Topology::default();
+        let server = NodeId(1);
         let identity = Identity { cluster_id: 1, topology, server, incarnation: 2, origin: Origin::Founder };
         let mut wal = Wal::format(disk.clone(), identity, 8192).expect("a disk");
         let mut vote = |slot| {
-            let (ballot, value) = (Ballot::new(1, server), Value::from_slice(&[7; 1000]));
+            let ballot = Ballot::new(1, server);
+            let value = Value::from_slice(&[7; 1000]);
             wal.append(&Record::Accept { slot: Slot(slot), ballot, value });
             wal.commit().and_then(|_| wal.prepare_ahead()).expect("space");
         };
-        (1..=7).for_each(&mut vote);
+        for slot in 1..=7 {
+            vote(slot);
+        }
         disk.overwrite("notes", vec![1]);
         let files = freeze(&disk).expect("a log");
-        (8..=20).for_each(&mut vote);
+        for slot in 8..=20 {
+            vote(slot);
+        }
 
         let copy = Overlay::new(FrozenDisk::on(disk.clone(), files));
         assert!(copy.open("notes").is_err() && read_frozen(&disk, "notes", 0, 1).is_err());

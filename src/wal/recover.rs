@@ -141,7 +141,8 @@ type Cast = Vec<(Slot, Ballot, Value)>;
 
 /// Returns the votes for slots that are not known as decided, or what remains of them (W2).
 fn votes<D: Disk>(wal: &Wal<D>) -> Result<(Cast, Option<Loss>), StorageError> {
-    let (contents, io) = (&wal.contents, io_error("wal", "read the votes back"));
+    let contents = &wal.contents;
+    let io = io_error("wal", "read the votes back");
     let mut cast = Vec::new();
     let mut lost = BTreeMap::new();
     // Unknown votes behind the last known one need no list, only a limit.
@@ -177,7 +178,8 @@ fn is_leftover(name: &str) -> bool {
 fn open_snapshots<D: Disk>(disk: &D, names: &[String], identity: &Identity) -> (Vec<Snapshot>, Vec<String>) {
     let mut slots: Vec<Slot> = names.iter().filter_map(|name| snapshot::slot_of(name)).collect();
     slots.sort_unstable();
-    let (mut good, mut damaged) = (Vec::new(), Vec::new());
+    let mut good = Vec::new();
+    let mut damaged = Vec::new();
     while let Some(slot) = slots.pop().filter(|_| good.len() < 2) {
         // The pieces of the older snapshot are verified only when it is needed.
         match snapshot::open(disk, slot, identity, good.is_empty()) {

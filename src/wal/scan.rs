@@ -137,7 +137,8 @@ impl<'a, D: Disk> Scan<'a, D> {
             return Err(damaged_file(SYNC_POINT, 0, "group 0 does not end at the start of the log"));
         }
         self.contents.reach(start.group);
-        let (mut from, mut skipped_to) = (start.at, None);
+        let mut from = start.at;
+        let mut skipped_to = None;
         let torn = loop {
             let stop = self.follow(from)?;
             match self.behind(&stop)? {
@@ -152,7 +153,10 @@ impl<'a, D: Disk> Scan<'a, D> {
                 // there.
                 None if skipped_to != Some(stop.at) || stop.at.segment <= self.made => {
                     match self.behind_what_is_gone(stop.at)? {
-                        Some(next) => (from, skipped_to) = (next, Some(next)),
+                        Some(next) => {
+                            from = next;
+                            skipped_to = Some(next);
+                        }
                         None => break self.cut_rest(stop.at, stop.why)?,
                     }
                 }
@@ -180,7 +184,8 @@ impl<'a, D: Disk> Scan<'a, D> {
         let records = (self.bytes_between(self.end, next) / HEADER).max(1);
         self.lose(records, self.end, stop)?;
         // Skips enough group numbers that no lost group can have the number of a later one.
-        (self.group, self.end) = (self.group + records, next);
+        self.group += records;
+        self.end = next;
         self.contents.reach(self.group);
         self.bound(next);
         Ok(Some(next))
@@ -327,7 +332,8 @@ impl<'a, D: Disk> Scan<'a, D> {
 
     fn note_open(&mut self) -> Result<(), StorageError> {
         for Open { header, kind, at, whole } in std::mem::take(&mut self.open) {
-            let (slot, ballot) = (Slot(header.slot.get()), header.ballot());
+            let slot = Slot(header.slot.get());
+            let ballot = header.ballot();
             let noted = match whole {
                 true => self.contents.note(kind, slot, ballot, at),
                 false => self.contents.note_bodiless(kind, slot, ballot, at),
@@ -409,13 +415,15 @@ impl<'a, D: Disk> Scan<'a, D> {
         self.lose(records.max(groups).max(1), stop.at, stop.at)?;
         // If the following records turn out to be a torn tail, the log continues here. The loss
         // remains recorded.
-        (self.group, self.end) = (group - 1, next);
+        self.group = group - 1;
+        self.end = next;
         self.contents.reach(self.group);
         if later.is_none() {
             self.bound(next);
         }
         if let Some(fault) = self.faults.get_mut(known) {
-            let (segment, offset) = (segment_name(next.segment), next.offset);
+            let segment = segment_name(next.segment);
+            let offset = next.offset;
             fault.what += &format!("; lost up to {segment} at offset {offset}");
         }
         Ok(Some(next))

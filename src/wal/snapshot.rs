@@ -187,7 +187,8 @@ impl Snapshot {
     }
 
     fn damage_of<F: DiskFile>(&self, file: &F, n: u64) -> Option<StorageError> {
-        let (file_name, e) = (name(self.info.slot), self.read_piece_of(file, n).err()?);
+        let file_name = name(self.info.slot);
+        let e = self.read_piece_of(file, n).err()?;
         Some(match e.kind() {
             io::ErrorKind::InvalidData => {
                 damaged_file(&file_name, self.place(n), format!("bad checksum of piece {n}"))
@@ -278,7 +279,8 @@ impl<F: DiskFile> Writing<F> {
     ) -> io::Result<Option<Snapshot>> {
         let Writing { start, foreign, .. } = *self;
         let snapshot = Snapshot { info: self.source.info(), start, promised, foreign };
-        let (name, name_new) = (name(snapshot.info.slot), name_new(snapshot.info.slot));
+        let name = name(snapshot.info.slot);
+        let name_new = name_new(snapshot.info.slot);
         let file = match &mut self.file {
             Some(file) => file,
             None => self.file.insert(disk.create(&name_new)?),

@@ -325,7 +325,8 @@ impl Walk {
             let end = Position { segment: at.segment, offset: at.offset + header.record_bytes() };
             if std::mem::replace(&mut self.chained, true) {
                 self.survey.groups += 1;
-                (self.whole, self.end) = (self.whole.max(group), end);
+                self.whole = self.whole.max(group);
+                self.end = end;
             }
             let said = self.sync_point.filter(|sync_point| sync_point.group == group);
             if said.is_some_and(|sync_point| sync_point.end != end || sync_point.promised != header.promise())
@@ -369,7 +370,8 @@ impl Walk {
         }
         if unfinished && !may_cut && self.survey.faults.is_empty() {
             let what = format!("group {} is not complete, and was on disk", self.highest);
-            let (file, offset) = (segment_name(self.end.segment), Some(self.end.offset));
+            let file = segment_name(self.end.segment);
+            let offset = Some(self.end.offset);
             self.survey.faults.push(Fault { file, offset, what });
         }
         self.survey

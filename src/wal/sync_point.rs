@@ -167,12 +167,16 @@ fn read_copy<D: Disk>(disk: &D, name: &str, from: u64, incarnation: u128) -> Res
         }
         let (found, wrong) = hold(bytes, incarnation).map_err(|what| damaged_file(name, at, what))?;
         *held = found;
-        wrong.into_iter().for_each(|what| fault(Some(at), what.into()));
+        if let Some(what) = wrong {
+            fault(Some(at), what.into());
+        }
     }
     let unused = (from..)
         .zip(&image[from as usize..])
         .find(|(at, byte)| (at - from) % SLOT_BYTES >= size_of::<SyncPointBytes>() as u64 && **byte != 0);
-    unused.into_iter().for_each(|(at, _)| fault(Some(at), "not zero where nothing is ever written".into()));
+    if let Some((at, _)) = unused {
+        fault(Some(at), "not zero where nothing is ever written".into());
+    }
     Ok(Copy { held, faults, fits: len == expected })
 }
 

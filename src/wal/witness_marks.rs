@@ -137,7 +137,8 @@ mod tests {
     use crate::wal::{Expected, Identity, Kept, MemDisk};
 
     fn format(disk: &MemDisk, incarnation: u128) -> Wal<MemDisk> {
-        let (topology, server) = (Topology::default(), NodeId(1));
+        let topology = Topology::default();
+        let server = NodeId(1);
         let identity = Identity { cluster_id: 1, topology, server, incarnation, origin: Origin::Founder };
         Wal::format(disk.clone(), identity, 8192).expect("an empty disk")
     }
@@ -171,7 +172,8 @@ mod tests {
 
     #[test]
     fn the_memory_of_another_directory_is_ignored() {
-        let (disk, other) = (MemDisk::new(), MemDisk::new());
+        let disk = MemDisk::new();
+        let other = MemDisk::new();
         assert!(format(&other, 8).store_memory(None, b"foreign").expect("a sound disk"));
         disk.overwrite(WITNESS[0], other.contents(WITNESS[0]).expect("it was written"));
         format(&disk, 7);

@@ -156,8 +156,10 @@ impl<D: Disk> Wal<D> {
             .map_err(io_error(IDENTITY, "rename"))?;
 
         let boundaries = BTreeMap::from([(1, Start { group: 0, at: end, stood: Slot::ZERO })]);
-        let (ready, snapshots) = (VecDeque::new(), Vec::new());
-        let (active, jump) = (first.file, Jump::default());
+        let ready = VecDeque::new();
+        let snapshots = Vec::new();
+        let active = first.file;
+        let jump = Jump::default();
         let tail = Tail { group: 0, end, active, ready, sync_points, boundaries, snapshots, jump, oldest: 1 };
         Ok(Wal::new(disk, identity, segment_bytes, Contents::default(), tail))
     }

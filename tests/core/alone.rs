@@ -81,7 +81,8 @@ fn format(disk: &MemDisk) -> Wal<MemDisk> {
 fn votes_without_room_to_be_proposed_again_wait_for_space() {
     let disk = MemDisk::new();
     let mut wal = format(&disk);
-    let (ballot, votes) = (Ballot::new(1, ME), 30);
+    let ballot = Ballot::new(1, ME);
+    let votes = 30;
     wal.append(&Record::Promise(ballot));
     // Marks of an unknown session: large, well formed, and without any effect.
     let mut value = Vec::new();
@@ -119,7 +120,8 @@ fn a_list_ends_where_it_was_asked_for() {
     let mut seq = 0;
     let mut transfer = |server: &mut Server| {
         seq += 1;
-        let (from, to) = (AccountId(seq % 2 + 1), AccountId((seq + 1) % 2 + 1));
+        let from = AccountId(seq % 2 + 1);
+        let to = AccountId((seq + 1) % 2 + 1);
         let range = Range { session, first: seq, count: 1 };
         server.submit(|out| command::put_transfers(out, range, &[Transfer { from, to, amount: 1 }]));
     };
@@ -127,7 +129,8 @@ fn a_list_ends_where_it_was_asked_for() {
         transfer(&mut server);
     }
     for to in [Slot(64), Slot(100), server.shard.bank().applied()] {
-        let (mut replay, mut listing) = (Replay::new(&server.wal, to), Listing::default());
+        let mut replay = Replay::new(&server.wal, to);
+        let mut listing = Listing::default();
         loop {
             let (part, last) = replay.advance(&server.wal, &server.shard).expect("nothing is damaged");
             listing.append(part);

@@ -158,7 +158,9 @@ impl Runner {
             releases: Releases::newest(locks),
             trace: Trace::Keep,
         }));
-        topology.roster().servers().filter(|_| has_clocks).for_each(|server| world.set_wall_clock(server, 0));
+        for server in topology.roster().servers().filter(|_| has_clocks) {
+            world.set_wall_clock(server, 0);
+        }
         Ok(())
     }
 
@@ -170,7 +172,8 @@ impl Runner {
                 text += &format!("{}: down\n", server.id);
                 continue;
             };
-            let (replica, bank) = (running.shard.replica(), running.shard.bank());
+            let replica = running.shard.replica();
+            let bank = running.shard.bank();
             let role =
                 if server.failed { "cut off".into() } else { format!("{:?}", replica.standing(world.now)) };
             text += &format!(
@@ -303,7 +306,8 @@ fn execute(world: &mut World, name: &str, args: &mut Arguments) -> Result<(), Bo
         "before-release" => world.arm(args.server()?, Harm::BeforeRelease),
 
         "cut" => {
-            let (a, b) = (args.place()?, args.place()?);
+            let a = args.place()?;
+            let b = args.place()?;
             world.network.cut(a, b);
             world.network.cut(b, a);
         }

@@ -223,7 +223,9 @@ impl Driver {
     /// Like `wait`, but also passes the events to a connection.
     fn wait_with(&mut self, connection: &mut Connection) {
         self.wait();
-        self.events.iter().for_each(|event| connection.announce(event));
+        for event in &self.events {
+            connection.announce(event);
+        }
     }
 }
 
@@ -317,7 +319,8 @@ fn large_frames_pass_through_tiny_socket_buffers_in_both_directions() {
         }
     }
     assert!(a.is_full() && !b.is_full());
-    let (mut at_a, mut at_b) = (Vec::new(), Vec::new());
+    let mut at_a = Vec::new();
+    let mut at_b = Vec::new();
     let mut short_writes = 0;
     loop {
         short_writes += usize::from(!a.flush().expect("writable"));
@@ -334,7 +337,9 @@ fn large_frames_pass_through_tiny_socket_buffers_in_both_directions() {
     assert!(a.flush().expect("writable") && b.flush().expect("writable"));
     assert_eq!((a.bytes_out(), b.bytes_out()), (b.bytes_in(), a.bytes_in()));
     // A buffer that is far too large is released at once, and others after a quiet time.
-    (0..32).for_each(|_| _ = drain(&mut a, &mut Vec::new()));
+    for _ in 0..32 {
+        drain(&mut a, &mut Vec::new());
+    }
     assert!(a.buffer_bytes() < 200_000, "{} bytes held after the large frame", a.buffer_bytes());
 }
 

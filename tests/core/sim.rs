@@ -80,14 +80,17 @@ fn seeds_that_failed_once_stay_clean() {
 /// page shows a YES of each shard, or its execution.
 #[cfg_attr(feature = "full", test)]
 fn a_recorded_run_is_the_same_and_shows_why_transfers_committed() {
-    let (mut explained, mut committed) = (0, 0);
+    let mut explained = 0;
+    let mut committed = 0;
     for seed in 0..12 {
         let recorder = Recorder::default();
         recorder.begin(LIMIT);
         let run = attempt_recorded(seed, Trace::Off, Some(&recorder));
         assert_eq!(run, attempt(seed, Trace::Off), "seed {seed}");
-        let (record, plan) = (recorder.end(), sim::Plan::draw(seed));
-        let (topology, timeouts) = (plan.options.topology, plan.options.timeouts);
+        let record = recorder.end();
+        let plan = sim::Plan::draw(seed);
+        let topology = plan.options.topology;
+        let timeouts = plan.options.timeouts;
         let about = About { title: String::new(), topology, timeouts, is_simulated: true };
         let rows = operations(&topology, &record);
         let set = page::Set { name: String::new(), comment: String::new(), down: vec![], rows };
@@ -111,7 +114,8 @@ fn a_recorded_run_is_the_same_and_shows_why_transfers_committed() {
 fn a_seed_decides_everything() {
     for seed in 0..8 {
         let lines = || Rc::new(RefCell::new(VecDeque::new()));
-        let (one, two) = (lines(), lines());
+        let one = lines();
+        let two = lines();
         let first = attempt(seed, Trace::Recent(one.clone()));
         let second = attempt(seed, Trace::Recent(two.clone()));
         assert_eq!(first, second);
@@ -136,10 +140,9 @@ fn a_violation_names_its_rule() {
 /// The results of a suite of `runs` runs that met every situation but one.
 fn met_all_but(missed: Option<Seen>, runs: u64) -> Totals {
     let mut coverage = Coverage::default();
-    Seen::ALL
-        .iter()
-        .filter(|situation| Some(**situation) != missed)
-        .for_each(|situation| coverage.see(*situation));
+    for situation in Seen::ALL.iter().filter(|situation| Some(**situation) != missed) {
+        coverage.see(*situation);
+    }
     Totals { runs, coverage, ..Totals::default() }
 }
 

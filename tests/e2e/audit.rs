@@ -26,7 +26,8 @@ fn forge(file: &Path) -> usize {
         let at = bytes.windows(amount.len()).position(|bytes| bytes == amount)?;
         Some((bytes, at))
     };
-    let ((mut bytes, at), mut start) = (eventually("the deposit is written", find), HEADER_BYTES);
+    let (mut bytes, at) = eventually("the deposit is written", find);
+    let mut start = HEADER_BYTES;
     let mut lengths = Event::all(&bytes[HEADER_BYTES..]).map(|event| event.bytes.len());
     let end = loop {
         match start + lengths.next().expect("the deposit") {
@@ -46,7 +47,8 @@ fn forge(file: &Path) -> usize {
 #[test]
 fn an_audit_passes_under_load_and_fails_for_one_changed_amount() {
     let mut all = Processes::start_clusters(2, |text| text);
-    let (bank, config) = (Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT), all.path.clone());
+    let bank = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
+    let config = all.path.clone();
     let audit = |arguments: &[&str]| run(&[&["audit", "--config", &config], arguments].concat());
     let [payer, payee] = [1, 2].map(|shard| name_in(&all, shard).parse::<Account>().expect("a name"));
     for account in [&payer, &payee] {
@@ -54,13 +56,20 @@ fn an_audit_passes_under_load_and_fails_for_one_changed_amount() {
     }
     let stamp = bank.execute(Request::deposit("first", &payer, Amount(DEPOSIT))).expect("a deposit");
 
-    let (stop, dir) = (AtomicBool::new(false), all.dir.path().to_path_buf());
+    let stop = AtomicBool::new(false);
+    let dir = all.dir.path().to_path_buf();
     let pay =
         |n: u64| bank.execute(Request::transfer(&format!("{n}"), &payer, &payee, Amount(1))).expect("money");
     // Servers write events once they have compared their digests, which they do every 64 slots.
-    (0..40).for_each(|n| _ = pay(n));
+    for n in 0..40 {
+        pay(n);
+    }
     let audits = std::thread::scope(|scope| {
-        scope.spawn(|| (40..).take_while(|_| !stop.load(Ordering::Relaxed)).for_each(|n| _ = pay(n)));
+        scope.spawn(|| {
+            for n in (40..).take_while(|_| !stop.load(Ordering::Relaxed)) {
+                pay(n);
+            }
+        });
         let first = audit(&[]);
         let second = audit(&["--json", "--since", &put(&dir, "first.txt", &first.out)]);
         stop.store(true, Ordering::Relaxed);
@@ -75,7 +84,8 @@ fn an_audit_passes_under_load_and_fails_for_one_changed_amount() {
     assert!(audit(&["--since", &other]).with_code(1).out.contains("another hash than at the earlier audit"));
     audit(&["--since", &hash[..hash.len() - 1]]).with_code(2);
 
-    let (dirs, copy) = (dir.display().to_string(), dir.join("copy").display().to_string());
+    let dirs = dir.display().to_string();
+    let copy = dir.join("copy").display().to_string();
     run(&["backup", &dirs, "--to", &copy]).with_code(0);
     run(&["audit", "--backup", &copy, "--since", hash]).with_code(0);
     forge(&Path::new(&copy).join("shard-1.journal").join(FIRST_FILE));
@@ -87,7 +97,8 @@ fn an_audit_passes_under_load_and_fails_for_one_changed_amount() {
     // The server sets the file aside sooner or later, and the audit fails before and after that.
     // One that overlaps the repair may list the files before it, and read them after it.
     forge(&all.place(2).join(FIRST_FILE));
-    let (ran, aside) = (audit(&[]), all.place(2).join(format!("{FIRST_FILE}.rejected")));
+    let ran = audit(&[]);
+    let aside = all.place(2).join(format!("{FIRST_FILE}.rejected"));
     assert!(ran.code == Some(1) && ran.out.contains("D1, S2") || aside.exists(), "{ran:?}");
     eventually("the forged file is replaced", || {
         (aside.exists() && all.place(2).join(FIRST_FILE).exists()).then_some(())
@@ -97,7 +108,9 @@ fn an_audit_passes_under_load_and_fails_for_one_changed_amount() {
 
     all.kill(6);
     assert!(audit(&[]).with_code(1).out.contains("D2, S6: not audited: "));
-    (1..=5).for_each(|server| all.kill(server));
+    for server in 1..=5 {
+        all.kill(server);
+    }
     run(&["audit", "--dirs", &dirs, "--since", hash]).with_code(0);
     let file = all.place(3).join(FIRST_FILE);
     let place = format!("{} at offset {}, stamp {stamp}: ", file.display(), forge(&file));

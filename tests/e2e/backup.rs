@@ -67,7 +67,9 @@ fn a_copy_of_a_bank_under_load_is_a_whole_bank() {
     let topology = all.topology();
     let stop = Arc::new(AtomicBool::new(false));
     let client = {
-        let (dir, config, stop) = (all.dir.path().to_path_buf(), all.path.clone(), stop.clone());
+        let dir = all.dir.path().to_path_buf();
+        let config = all.path.clone();
+        let stop = stop.clone();
         thread::spawn(move || {
             let options = SetFileOptions { sets: 2, failures: false, ..SetFileOptions::default() };
             for seed in 0.. {
@@ -84,8 +86,8 @@ fn a_copy_of_a_bank_under_load_is_a_whole_bank() {
     let mut seen = Vec::new();
     for n in 0..6 {
         // Every other backup comes over the network, and replaces the one before.
-        let (copy, restored) =
-            (dir.path().join(format!("copy-{}", n / 2)), dir.path().join(format!("bank-{n}")));
+        let copy = dir.path().join(format!("copy-{}", n / 2));
+        let restored = dir.path().join(format!("bank-{n}"));
         let made = if n % 2 == 0 { backup(all.dir.path(), &copy) } else { fetch(&all.path, &copy) };
         let made = made.with_code(0).out;
         let said = restore(&copy, &restored).with_code(0).out;
@@ -113,14 +115,17 @@ fn a_copy_of_a_bank_that_was_killed_holds_what_was_committed() {
     let name = data("cross.csv");
     let file = text(&name);
     Running::start(bank(&["run", &file, "--config", &all.path, "--json"])).finish().with_code(0);
-    (1..=9).for_each(|server| all.kill(server));
+    for server in 1..=9 {
+        all.kill(server);
+    }
     // A majority of each cluster suffices.
     let kept = temp();
     for server in [1, 3, 4, 5, 8, 9] {
         let name = format!("S{server}");
         std::fs::rename(all.dir.path().join(&name), kept.path().join(name)).expect("it is there");
     }
-    let (copy, restored) = (all.dir.path().join("copy"), all.dir.path().join("bank"));
+    let copy = all.dir.path().join("copy");
+    let restored = all.dir.path().join("bank");
     backup(kept.path(), &copy).with_code(0);
     restore(&copy, &restored).with_code(0);
     let balances = serve(&restored, &topology);
@@ -142,16 +147,20 @@ fn a_copy_of_a_bank_that_was_killed_holds_what_was_committed() {
 fn a_client_that_outlives_its_bank_shares_no_session_with_others() {
     let mut all = Processes::start(|text| text);
     let connect = |all: &Processes| Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
-    let (from, to) = (AccountId(1), AccountId(21));
+    let from = AccountId(1);
+    let to = AccountId(21);
     let bank = connect(&all);
     let kept = bank.session().expect("a session");
     let first = kept.transfer(from, to, 5).expect("in the copy").id;
-    let (copy, again) = (all.dir.path().join("copy"), all.dir.path().join("again"));
+    let copy = all.dir.path().join("copy");
+    let again = all.dir.path().join("again");
     backup(all.dir.path(), &copy).with_code(0);
     let late = bank.session().expect("a session");
     let lost = late.transfer(from, to, 50).expect("not in the copy").id;
 
-    (1..=9).for_each(|server| all.kill(server));
+    for server in 1..=9 {
+        all.kill(server);
+    }
     let id = "000102030405060708090a0b0c0d0e0f";
     run(&["restore", &text(&copy), "--to", &text(&again), "--cluster-id", id]).with_code(0);
     for server in 1..=9 {
@@ -159,7 +168,9 @@ fn a_client_that_outlives_its_bank_shares_no_session_with_others() {
         std::fs::rename(again.join(format!("S{server}")), all.place(server)).expect("the new one");
         all.launch(server);
     }
-    (1..=9).for_each(|server| all.listens(server));
+    for server in 1..=9 {
+        all.listens(server);
+    }
 
     let newcomer = connect(&all);
     // Three sessions cover all shards, in whatever order they issue them.
@@ -187,7 +198,8 @@ fn a_client_that_outlives_its_bank_shares_no_session_with_others() {
 #[test]
 fn a_restored_bank_has_its_named_accounts_with_their_keys_and_reservations() {
     let mut all = Processes::start_clusters(2, |text| text);
-    let ([payer, payee], mut guest) = ([1, 2].map(|shard| name_in(&all, shard)), Guest::of(&all, 1));
+    let [payer, payee] = [1, 2].map(|shard| name_in(&all, shard));
+    let mut guest = Guest::of(&all, 1);
     let requests = [
         format!("OPEN {payer} LIMIT 500"),
         format!("OPEN {payee}"),
@@ -208,10 +220,13 @@ fn a_restored_bank_has_its_named_accounts_with_their_keys_and_reservations() {
     let before = accounts(&all);
     guest.stamp(&format!("HOLD {payer} {payee} 9 KEY brief TTL 1"));
 
-    let (copy, again) = (all.dir.path().join("copy"), all.dir.path().join("again"));
+    let copy = all.dir.path().join("copy");
+    let again = all.dir.path().join("again");
     let made = backup(all.dir.path(), &copy).with_code(0).out;
     let lost = guest.stamp(&format!("DEPOSIT {payer} 1 KEY lost"));
-    (1..=6).for_each(|server| all.kill(server));
+    for server in 1..=6 {
+        all.kill(server);
+    }
     let id = "000102030405060708090a0b0c0d0e0f";
     let said = run(&["restore", &text(&copy), "--to", &text(&again), "--cluster-id", id]).with_code(0).out;
     for out in [made, said] {
@@ -296,7 +311,9 @@ fn copies_and_restored_directories_are_private_and_fit_into_a_volume() {
     fn assert_private(path: &Path) {
         let mode = path.metadata().expect("it is there").permissions().mode() & 0o777;
         assert_eq!(mode, if path.is_dir() { 0o700 } else { 0o600 }, "{}", path.display());
-        path.read_dir().into_iter().flatten().flatten().for_each(|entry| assert_private(&entry.path()));
+        for entry in path.read_dir().into_iter().flatten().flatten() {
+            assert_private(&entry.path());
+        }
     }
     let dir = temp();
     let [kept, copy, again, first, second] =
@@ -305,7 +322,9 @@ fn copies_and_restored_directories_are_private_and_fit_into_a_volume() {
     std::fs::write(kept.join("S1/notes"), "no file of the bank").expect("a file");
     backup(&kept, &copy).with_code(0);
     restore(&copy, &again).with_code(0);
-    [&copy, &again].into_iter().for_each(|dir| assert_private(dir));
+    for dir in [&copy, &again] {
+        assert_private(dir);
+    }
 
     for volume in [&first, &second] {
         std::fs::create_dir_all(volume.join("lost+found")).expect("a directory");

@@ -190,7 +190,9 @@ fn files_that_cannot_be_used_are_named() {
 fn what_is_missing_is_named_by_every_command() {
     let dir = temp();
     let text = |name: &str| dir.path().join(name).display().to_string();
-    let (missing, new, sets) = (text("missing"), text("new"), put(dir.path(), "good.csv", "1,(1),[S1]\n"));
+    let missing = text("missing");
+    let new = text("new");
+    let sets = put(dir.path(), "good.csv", "1,(1),[S1]\n");
     let config = put(dir.path(), "cluster.toml", &config_text(1, &[21, 22, 23]));
     // A path below a regular file cannot be a directory.
     let below = format!("{sets}/missing");

@@ -54,10 +54,13 @@ fn a_server_that_was_away_for_long_goes_on_from_a_snapshot() {
         text.replace("[servers]", "[keep]\nsnapshot_mib = 1\naudit_mib = 0\n[servers]")
     });
     let topology = all.topology();
-    let (stop, committed) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let stop = Arc::new(AtomicBool::new(false));
+    let committed = Arc::new(AtomicU64::new(0));
     let client = {
-        let (dir, config) = (all.dir.path().to_path_buf(), all.path.clone());
-        let (stop, committed) = (stop.clone(), committed.clone());
+        let dir = all.dir.path().to_path_buf();
+        let config = all.path.clone();
+        let stop = stop.clone();
+        let committed = committed.clone();
         thread::spawn(move || load(&dir, &config, topology, &stop, &committed))
     };
     let applied = |all: &Processes, server| all.status(server).map_or(0, |status| status.applied.0);
@@ -73,13 +76,16 @@ fn a_server_that_was_away_for_long_goes_on_from_a_snapshot() {
     for other in [1, 2] {
         eventually("the log is gone that leads on from there", || {
             assert!(!client.is_finished(), "the load has ended");
-            (0..10).for_each(|_| assert!(guest.ask(&filler).starts_with('-')));
+            for _ in 0..10 {
+                assert!(guest.ask(&filler).starts_with('-'));
+            }
             let kept = numbered(&all.place(other), "wal-", ".seg");
             (kept[0] > last && slots_with_values(&all.place(other), 1)[0] > known + 1).then_some(())
         });
     }
 
-    let (before, told) = (applied(&all, 1).max(applied(&all, 2)), committed.load(Ordering::Relaxed));
+    let before = applied(&all, 1).max(applied(&all, 2));
+    let told = committed.load(Ordering::Relaxed);
     let mut command = all.command(3, "--format");
     command.env("RUST_LOG", "info");
     all.launch_as(3, command);

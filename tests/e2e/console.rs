@@ -17,7 +17,8 @@ use crate::support::{Running, bank, eventually, run, temp};
 
 /// Types into the search field, and waits until the answer begins like this.
 fn search(browser: &mut Browser, text: &str, beginning: &str) -> String {
-    let (text, beginning) = (json!(text), json!(beginning));
+    let text = json!(text);
+    let beginning = json!(beginning);
     browser.until(&format!(
         "(document.querySelector('#search').value = {text}, document.forms[0].requestSubmit(), true)"
     ));
@@ -60,7 +61,8 @@ fn interop_the_console_counts_as_the_prompt_does() {
     let address = |line: String| line.split(' ').find(|word| word.starts_with("http://")).map(String::from);
     let mut browser = Browser::open(&said.find_map(address).expect("an address"));
     let tour = std::fs::read_to_string(crate::support::data("demo.csv")).expect("the tour");
-    let (mut committed, mut aborted) = (0, 0);
+    let mut committed = 0;
+    let mut aborted = 0;
     for _ in tour.lines().filter(|line| line.starts_with(|first: char| first.is_ascii_digit())) {
         writeln!(keys, "next").expect("it reads");
         let summary =
@@ -69,7 +71,8 @@ fn interop_the_console_counts_as_the_prompt_does() {
             let number = summary.split_once(word).and_then(|(text, _)| text.rsplit(' ').next()?.parse().ok());
             number.unwrap_or_else(|| panic!("no number before {word:?} in {summary}"))
         };
-        (committed, aborted) = (committed + before(" committed"), aborted + before(" aborted"));
+        committed += before(" committed");
+        aborted += before(" aborted");
         await_totals(&mut browser, committed, aborted);
     }
     browser.until("document.querySelector('#aborted').textContent.includes('no quorum')");
@@ -128,7 +131,9 @@ fn click(browser: &mut Browser, selector: &str) {
 }
 
 fn the_lists_are_shown(browser: &mut Browser, guest: &mut Guest) {
-    (10..22).for_each(|n| _ = guest.stamp(&format!("OPEN s{n}/USD")));
+    for n in 10..22 {
+        guest.stamp(&format!("OPEN s{n}/USD"));
+    }
     guest.stamp(&format!("DEPOSIT s10/USD {} KEY in", i64::MAX));
     guest.stamp("HOLD s10/USD s11/USD 1500 KEY card TTL 3600 REF <b>&order DATE 2026-01-31");
     shows(browser, "#holds", "s10/USD → s11/USD 1,500");

@@ -48,7 +48,8 @@ fn state_carries_over_between_processes() {
     let dir = temp();
     let kept = dir.path().join("kept").display().to_string();
     let topology = Topology::default();
-    let (first, second) = (data("intra.csv"), data("cross.csv"));
+    let first = data("intra.csv");
+    let second = data("cross.csv");
     let text = |p: &Path| std::fs::read_to_string(p).expect("a set file");
     // The two runs must have the same result as one file with the sets of both. The files have
     // different formats, so each is parsed separately.
@@ -86,7 +87,9 @@ fn a_killed_run_is_continued() {
             .collect()
     };
     let mut text = set_text(1, &SMALL, &told);
-    (2..200).for_each(|n| text += &set_text(n, &SMALL, &rows(n as u64)));
+    for n in 2..200 {
+        text += &set_text(n, &SMALL, &rows(n as u64));
+    }
     let long = put(dir.path(), "long.csv", &text);
     let check = put(dir.path(), "audit.csv", &audit_set(1, &SMALL));
     for kills in 1..=3 {
@@ -139,7 +142,8 @@ fn a_directory_that_does_not_fit_is_refused_and_left_alone() {
     refused(&["topology", "clusters"], &["--accounts", "30", "--balance", "100", "--clusters", "4"]);
 
     // One directory belongs to another bank, or to another server of this one.
-    let (s5, aside) = (place("ours").join("S5"), place("aside"));
+    let s5 = place("ours").join("S5");
+    let aside = place("aside");
     std::fs::rename(&s5, &aside).expect("moved away");
     std::fs::rename(place("theirs").join("S5"), &s5).expect("mixed in");
     refused(&["S5", "cluster"], &FLAGS);

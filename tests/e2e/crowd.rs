@@ -82,7 +82,9 @@ fn a_server_takes_no_more_than_it_can_hold() {
     let mut all = Processes::start_clusters(1, |text| text);
     let leader = all.leader(1..=3);
     let others: Vec<usize> = (1..=3).filter(|server| *server != leader).collect();
-    others.iter().for_each(|server| all.kill(*server));
+    for server in &others {
+        all.kill(*server);
+    }
     let address = all.client_address(leader);
     let flood = b"TRANSFER 1 2 1\r\n".repeat(EACH);
     let said: Vec<String> = std::thread::scope(|scope| {
@@ -95,7 +97,11 @@ fn a_server_takes_no_more_than_it_can_hold() {
     assert_eq!(counts.iter().sum::<usize>(), 6 * EACH, "{counts:?}");
     let peak = peak_memory_kb(all.running[leader - 1].as_ref().expect("it runs").id());
     assert!(peak < 150_000, "{peak} kB");
-    others.iter().for_each(|server| all.launch(*server));
-    others.iter().for_each(|server| all.listens(*server));
+    for server in &others {
+        all.launch(*server);
+    }
+    for server in &others {
+        all.listens(*server);
+    }
     eventually("it works again", || (talk(&address, b"TRANSFER 3 4 1\r\n") == "+OK\r\n").then_some(()));
 }

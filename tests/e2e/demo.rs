@@ -65,7 +65,8 @@ fn the_load_flows_while_the_prompt_waits() {
 #[cfg_attr(feature = "full", test)]
 fn the_load_changes_no_outcome_of_the_tour() {
     let outcomes = |flags: &[&str]| {
-        let (mut command, dir) = (bank(&[&["demo", "--json"], flags].concat()), temp());
+        let mut command = bank(&[&["demo", "--json"], flags].concat());
+        let dir = temp();
         command.env("TMPDIR", dir.path());
         let sets = Running::start(command).finish().with_code(0).sets();
         let rows = sets.iter().flat_map(|set| set["results"].as_array().expect("rows"));

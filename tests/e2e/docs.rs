@@ -48,18 +48,22 @@ impl Drop for StopsAll<'_> {
     fn drop(&mut self) {
         let entries = fs::read_dir(self.0).into_iter().flatten().flatten();
         let configs = entries.map(|entry| entry.path().join("cluster.toml")).filter(|path| path.exists());
-        configs.for_each(|config| drop(Stops(config.display().to_string())));
+        for config in configs {
+            Stops(config.display().to_string());
+        }
     }
 }
 
 /// Runs all commands of a page in an empty directory, and returns their output. The servers get
 /// free ports.
 fn run_page(page: &str) -> String {
-    let (dir, installed) = (temp(), temp());
+    let dir = temp();
+    let installed = temp();
     symlink(env!("CARGO_BIN_EXE_bank"), installed.path().join("bank")).expect("a link");
     let search_path = format!("{}:{}", installed.path().display(), std::env::var("PATH").expect("a PATH"));
     let path = |name: &str| dir.path().join(name).display().to_string();
-    let (base, config) = (base_port(9), path("mybank/cluster.toml"));
+    let base = base_port(9);
+    let config = path("mybank/cluster.toml");
     let _stops = StopsAll(dir.path());
     let mut printed = String::new();
     for (code, info) in blocks(page) {

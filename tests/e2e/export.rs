@@ -40,8 +40,10 @@ fn entries(all: &Processes, flags: &[&str]) -> Vec<Value> {
 
 #[test]
 fn names_keys_and_memos_survive_an_export_and_an_import() {
-    let (first, second) = (three_running_shards(), three_running_shards());
-    let (bank, accounts) = (connect(&first), NAMES.map(|name| name.parse::<Account>().expect("a name")));
+    let first = three_running_shards();
+    let second = three_running_shards();
+    let bank = connect(&first);
+    let accounts = NAMES.map(|name| name.parse::<Account>().expect("a name"));
     let [a, b, c] = &accounts;
     let execute = |request| bank.execute(request).expect("it takes effect");
     let opened = accounts.each_ref().map(|account| execute(Request::open(account, Limit::NONE)))[2];
@@ -163,18 +165,22 @@ fn broken_server() -> String {
 
 /// The expected result of [`warehouse`].
 fn expected_tables(bank: &Bank) -> String {
-    let (mut text, mut total) = (String::new(), 0);
+    let mut text = String::new();
+    let mut total = 0;
     for entry in bank.journal(Selection::ALL).expect("the journal") {
         let moved = entry.transfers.iter().filter(|_| entry.kind.moves_money());
         let sum: i128 = moved.map(|transfer| i128::from(transfer.amount.0)).sum();
-        (text, total) = (text + &format!("{} {} {sum}\n", entry.stamp, entry.kind), total + sum);
+        text = text + &format!("{} {} {sum}\n", entry.stamp, entry.kind);
+        total += sum;
     }
     text + &format!("all transfers {total}\n")
 }
 
 /// Replaces the bank by a copy that has its id and its addresses.
 fn restore(all: &mut Processes, copy: &str) {
-    (1..=3).for_each(|server| all.kill(server));
+    for server in 1..=3 {
+        all.kill(server);
+    }
     let again = all.dir.path().join("again");
     let id = "000102030405060708090a0b0c0d0e0f";
     run(&["restore", copy, "--to", &again.display().to_string(), "--cluster-id", id]).with_code(0);
@@ -188,7 +194,8 @@ fn restore(all: &mut Processes, copy: &str) {
 #[cfg_attr(feature = "full", test)]
 fn interop_consumers_outlive_servers_and_notice_a_restore() {
     let mut all = three_running_shards();
-    let (bank, [a, b]) = (connect(&all), [1, 2].map(|shard| name_in(&all, shard).parse().expect("a name")));
+    let bank = connect(&all);
+    let [a, b] = [1, 2].map(|shard| name_in(&all, shard).parse().expect("a name"));
     let pay = |key, amount| bank.execute(Request::transfer(key, &a, &b, Amount(amount))).expect("it pays");
     for account in [&a, &b] {
         bank.execute(Request::open(account, Limit::NONE)).expect("it opens");

@@ -30,9 +30,12 @@ fn field<'a>(entry: &'a Value, name: &str) -> Option<&'a str> {
 /// Opens a buyer, a seller and an account for fees in three shards. The buyer gets 100, and pays
 /// 30, of which 3 are the fee. Returns their names, and the stamps of the `HOLD` and the `POST`.
 fn order(all: &Processes) -> ([String; 3], [Stamp; 2]) {
-    let (names, mut guest) = ([1, 2, 3].map(|shard| name_in(all, shard)), Guest::of(all, 1));
+    let names = [1, 2, 3].map(|shard| name_in(all, shard));
+    let mut guest = Guest::of(all, 1);
     let [buyer, seller, fees] = &names;
-    names.iter().for_each(|name| _ = guest.stamp(&format!("OPEN {name}")));
+    for name in &names {
+        guest.stamp(&format!("OPEN {name}"));
+    }
     guest.stamp(&format!("DEPOSIT {buyer} 100 KEY in"));
     let held = guest.stamp(&format!("HOLD {buyer} {seller} 40 KEY card TTL 3600 REF order-1 MEMO shoes"));
     let paid = guest
@@ -53,7 +56,8 @@ fn passes(reply: &Value) -> bool {
 #[test]
 fn redis_clients_find_an_order_and_reverse_it_in_a_pipeline() {
     let all = three_running_shards();
-    let (([buyer, seller, fees], [held, paid]), mut guest) = (order(&all), Guest::of(&all, 2));
+    let ([buyer, seller, fees], [held, paid]) = order(&all);
+    let mut guest = Guest::of(&all, 2);
     let mut said = |request: &str| ask(&mut guest, request);
     let found = said("FIND order-1");
     assert_eq!(stamps(&found), [held, paid]);
@@ -206,9 +210,12 @@ fn pages_have_no_gap_and_no_copy_while_leaders_are_killed() {
 fn a_reversal_at_nine_servers_at_once_happens_once() {
     let mut all = Processes::start(|text| text);
     let ([buyer, ..], [_, paid]) = order(&all);
-    let (request, leader) = (format!("REVERSE {paid} FORCE"), all.leader(4..=6));
+    let request = format!("REVERSE {paid} FORCE");
+    let leader = all.leader(4..=6);
     let mut guests: Vec<Guest> = (1..=9).map(|server| Guest::of(&all, server)).collect();
-    guests.iter_mut().for_each(|guest| guest.send(&request));
+    for guest in &mut guests {
+        guest.send(&request);
+    }
     let mut replies = vec![reply(&mut guests.remove(leader - 1))];
     all.kill(leader);
     for guest in &mut guests {
@@ -231,7 +238,8 @@ fn large_lists_take_several_messages_and_one_currency_is_found_among_thousands()
     let (accounts, next) = bank.list_accounts(&AccountCursor::default(), usize::MAX).expect("a page");
     assert!(accounts.len() == 1000 && next.is_some());
 
-    let (text, memo) = ("r".repeat(128), "m".repeat(256));
+    let text = "r".repeat(128);
+    let memo = "m".repeat(256);
     let hold =
         |n| Request::hold(&text, &name(n).world(), &name(n), Amount(1), HOUR).reference(&text).memo(&memo);
     execute(&bank, (0..600).map(hold));
@@ -248,8 +256,12 @@ fn large_lists_take_several_messages_and_one_currency_is_found_among_thousands()
 #[cfg_attr(feature = "full", test)]
 fn older_rules_refuse_the_new_requests_and_their_entries_can_be_reversed_later() {
     let mut all = Processes::start_with_level(2, 5, |text| text);
-    let (a, b, mut guest) = (name_in(&all, 1), name_in(&all, 2), Guest::of(&all, 1));
-    [&a, &b].into_iter().for_each(|name| _ = guest.stamp(&format!("OPEN {name}")));
+    let a = name_in(&all, 1);
+    let b = name_in(&all, 2);
+    let mut guest = Guest::of(&all, 1);
+    for name in [&a, &b] {
+        guest.stamp(&format!("OPEN {name}"));
+    }
     // Each shard keeps only its own transfer.
     let paid = guest.stamp(&format!("TRANSACT {a} KEY k TRANSFER world/EUR {a} 5 TRANSFER world/EUR {b} 7"));
     let requests = [
@@ -262,7 +274,9 @@ fn older_rules_refuse_the_new_requests_and_their_entries_can_be_reversed_later()
         &format!("REVERSE {paid}"),
     ];
     let mut guests = requests.map(|_| Guest::of(&all, 2));
-    guests.iter_mut().zip(requests).for_each(|(guest, request)| guest.send(request));
+    for (guest, request) in guests.iter_mut().zip(requests) {
+        guest.send(request);
+    }
     for guest in &mut guests {
         assert_refused(&reply(guest), "-ERR a cluster still follows the rules of an older release");
     }

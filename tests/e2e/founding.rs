@@ -17,7 +17,8 @@ fn a_disk_that_a_start_line_formats_anew_founds_no_second_bank() {
         let rows: Vec<String> = rows.iter().map(|row| row.to_string()).collect();
         put(all.dir.path(), name, &set_text(1, &all.topology(), &rows))
     };
-    let (pay, read) = (file("pay.csv", &["(1, 2, 60)"]), file("read.csv", &["(1)", "(1, 3, 60)"]));
+    let pay = file("pay.csv", &["(1, 2, 60)"]);
+    let read = file("read.csv", &["(1)", "(1, 3, 60)"]);
     let results = |all: &Processes, file: &str| all.run(file).with_code(0).sets()[0]["results"].to_string();
     all.kill(3);
     eventually("it commits", || results(&all, &pay).contains("committed").then_some(()));
@@ -75,7 +76,8 @@ fn a_new_bank_begins_when_all_servers_are_there() {
 /// Prepares two clusters on the directories of `bank init`, and starts all servers but S3 and S6.
 fn initialized_majorities() -> Processes {
     let dir = temp();
-    let (place, port) = (dir.path().display().to_string(), base_port(6).to_string());
+    let place = dir.path().display().to_string();
+    let port = base_port(6).to_string();
     let size = ["--clusters", "2", "--accounts", "20", "--balance", "100"];
     run(&[&["init", &place, "--base-port", &port], &size[..]].concat()).with_code(0);
     let config = std::fs::read_to_string(dir.path().join("cluster.toml")).expect("a configuration");
@@ -94,7 +96,9 @@ fn an_initialized_bank_has_all_features_with_a_majority() {
     let mut guest = Guest::of(&all, 1);
     for request in ["TRANSFER 1 11 5 KEY a", "HOLD 1 11 7 KEY b TTL 600", "POST 1 11 7 KEY b"] {
         // Each request is safe to repeat, and takes effect once.
-        (0..2).for_each(|_| eventually(request, || (guest.ask(request) == "+OK").then_some(())));
+        for _ in 0..2 {
+            eventually(request, || (guest.ask(request) == "+OK").then_some(()));
+        }
     }
     let queued = ["MULTI", "TRANSFER 1 11 1", "TRANSFER 12 2 1"].map(|request| guest.ask(request));
     assert_eq!(queued, ["+OK", "+QUEUED", "+QUEUED"]);

@@ -210,7 +210,8 @@ impl Bank {
 
     /// Executes operations and returns their outcomes in order.
     fn run(&mut self, ops: Vec<Op>) -> Vec<Outcome> {
-        let (first, count) = (self.next_tag, ops.len());
+        let first = self.next_tag;
+        let count = ops.len();
         self.next_tag += count as u64;
         let rows = (first..).zip(ops).map(|(tag, op)| Row { tag, op });
         self.client.send(Command::Rows { rows: rows.collect(), in_flight: 8192, race: false });
@@ -226,7 +227,8 @@ impl Bank {
 
     fn transfers(&mut self, count: u64) -> Vec<Outcome> {
         let transfer = |i: u64| {
-            let (from, to) = (i * 7 % ACCOUNTS + 1, (i * 7 + 1) % ACCOUNTS + 1);
+            let from = i * 7 % ACCOUNTS + 1;
+            let to = (i * 7 + 1) % ACCOUNTS + 1;
             Op::Transfer(Transfer { from: AccountId(from), to: AccountId(to), amount: 1 })
         };
         self.run((0..count).map(transfer).collect())
@@ -337,7 +339,8 @@ fn no_answer_waits_for_space_that_is_not_needed_yet() {
     bank.recovers();
     let leader = bank.leader();
     let mut followers = bank.servers.keys().copied().filter(|id| id.0 != leader);
-    let (needed, other) = (followers.next().expect("two"), followers.next().expect("two"));
+    let needed = followers.next().expect("two");
+    let other = followers.next().expect("two");
     drop(followers);
     bank.ask(other, AdminCommand::Fail);
     let growths = bank.servers[&needed].growths.clone();

@@ -21,7 +21,9 @@ fn a_bank_grows_only_with_all_of_its_clusters() {
     let mut all = Processes::start_clusters(2, |text| text);
     // A cluster that loses its majority sooner keeps rules without new accounts.
     reach_level(&all, HIGHEST_LEVEL);
-    (4..=5).for_each(|server| all.kill(server));
+    for server in 4..=5 {
+        all.kill(server);
+    }
     let said = grow(&all, 1100, 1);
     assert!(said.contains("no cluster got more accounts: C2 "), "{said}");
 }
@@ -73,7 +75,9 @@ fn new_accounts_work_for_everybody_and_stay() {
     assert!(status.contains("11 to 20, and 56 later ones"), "{status}");
 
     // The disks remember them, and so does a copy.
-    (1..=6).for_each(|server| all.kill(server));
+    for server in 1..=6 {
+        all.kill(server);
+    }
     let [copy, restored] = ["copy", "restored"].map(|name| all.dir.path().join(name).display().to_string());
     let dirs: Vec<String> = (1..=6).map(|server| all.place(server).display().to_string()).collect();
     let dirs = dirs.iter().map(String::as_str);
@@ -101,8 +105,12 @@ fn new_accounts_work_for_everybody_and_stay() {
     assert!(said.contains("there is no account 1101; the accounts are 1 to 1100"), "{said}");
     assert!(said.contains("(21, 1045, 5)"), "{said}");
 
-    (1..=6).for_each(|server| all.launch(server));
-    (1..=6).for_each(|server| all.listens(server));
+    for server in 1..=6 {
+        all.launch(server);
+    }
+    for server in 1..=6 {
+        all.listens(server);
+    }
     assert_eq!(FIRST.map(|account| bank.balance(account)), [Ok(25), Ok(17)]);
     all.agree();
 }
@@ -122,7 +130,9 @@ fn a_bank_with_older_rules_grows_after_its_upgrade() {
     assert!(said.contains("S3 is down") && !said.contains("upgrade"), "{said}");
 
     // The command waits for new rules if the last server is only starting.
-    (1..=2).for_each(|server| all.kill(server));
+    for server in 1..=2 {
+        all.kill(server);
+    }
     for server in 1..=2 {
         all.launch(server);
         all.listens(server);

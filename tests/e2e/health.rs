@@ -60,8 +60,12 @@ impl Watched {
     }
 
     fn started(mut self) -> Watched {
-        (1..=self.ports.len()).for_each(|server| self.all.launch(server));
-        (1..=self.ports.len()).for_each(|server| self.all.listens(server));
+        for server in 1..=self.ports.len() {
+            self.all.launch(server);
+        }
+        for server in 1..=self.ports.len() {
+            self.all.listens(server);
+        }
         self.is_well();
         self
     }
@@ -219,7 +223,9 @@ fn a_server_with_two_peers_swapped_is_not_ready_until_it_is_mended() {
     bank.restart_with(3, &swapped(bank.port(1, PEER), bank.port(2, PEER)));
     bank.readyz_says(3, 503, "isolated: it cannot connect to S1 and S2");
     bank.status_says(1, "S2 turned it away: it looks for S1, this is S2");
-    (1..=2).for_each(|server| bank.readyz_says(server, 200, "ok"));
+    for server in 1..=2 {
+        bank.readyz_says(server, 200, "ok");
+    }
     let json = |text: String| serde_json::from_str::<Value>(&text).expect("JSON");
     let is_refused = |s3: &Value| s3["ready"] == false && s3["findings"][0]["kind"] == "refused";
     eventually("the refusal in JSON", || {
@@ -236,7 +242,9 @@ fn a_server_with_two_peers_swapped_is_not_ready_until_it_is_mended() {
     eventually("no findings about peers", || (bank.metric(3, r#"kind="refused""#) == 0.0).then_some(()));
     let mut guest = Guest::of(&bank.all, 1);
     let mut pay = || ["TRANSFER 1 2 1", "TRANSFER 2 1 1"].map(|request| guest.ask(request));
-    (0..550).for_each(|_| _ = pay());
+    for _ in 0..550 {
+        pay();
+    }
     bank.command(3, &AdminCommand::Recover);
     eventually("a lag", || (pay(), (bank.metric(3, "lag_slots") > 1000.0).then_some(())).1);
     let s3 = r#"server="S3""#;
@@ -271,12 +279,18 @@ fn clusters_that_refuse_each_other_stay_ready_but_are_not_well() {
     // Each server of C2 has moved to the address of the next one, and C1 was not told.
     let old = [4, 5, 6].map(|server| bank.port(server, CLIENT));
     let moved = [(old[0], old[1]), (old[1], old[2]), (old[2], old[0])];
-    (4..=6).for_each(|server| bank.all.kill(server));
+    for server in 4..=6 {
+        bank.all.kill(server);
+    }
     let true_path = put(bank.all.dir.path(), "moved.toml", &replace_ports(&bank.all.path, &moved));
     let old_path = std::mem::replace(&mut bank.all.path, true_path);
-    (4..=6).for_each(|server| bank.all.launch(server));
+    for server in 4..=6 {
+        bank.all.launch(server);
+    }
     bank.status_says(1, "Fault at S1, S2 and S3: no connection to S4");
-    (1..=6).for_each(|server| bank.readyz_says(server, 200, "ok"));
+    for server in 1..=6 {
+        bank.readyz_says(server, 200, "ok");
+    }
 
     let before = Recording::default().scrape(&bank);
     bank.answers(1, "TRANSFER 1 11 1", "-NOQUORUM");
@@ -287,9 +301,13 @@ fn clusters_that_refuse_each_other_stay_ready_but_are_not_well() {
     recording.fires("BankFault", r#"kind="refused""#).fires("BankRequestsFail", word);
 
     // C2 moves back. The servers of C1 notice that without a restart.
-    (4..=6).for_each(|server| bank.all.kill(server));
+    for server in 4..=6 {
+        bank.all.kill(server);
+    }
     bank.all.path = old_path;
-    (4..=6).for_each(|server| bank.all.launch(server));
+    for server in 4..=6 {
+        bank.all.launch(server);
+    }
     bank.is_well();
 }
 
@@ -301,7 +319,9 @@ fn dead_servers_are_reported_down_to_the_last_one() {
     let recording = bank.record_when(4, "unreachable_servers", 0.0);
     recording.fires("BankServerDown", r#"instance="host-6""#);
     recording.spares(r#"alertname=~"BankDown|BankFault|BankServerUnreachable""#);
-    (1..=5).for_each(|server| bank.readyz_says(server, 200, "ok"));
+    for server in 1..=5 {
+        bank.readyz_says(server, 200, "ok");
+    }
 
     const OWNERS: &str = r#"alertname="BankNamesWithoutOneOwner""#;
     recording.spares(OWNERS);
@@ -309,11 +329,17 @@ fn dead_servers_are_reported_down_to_the_last_one() {
         recording.clone().with("named_share_ratio", share).fires("BankNamesWithoutOneOwner", "");
     }
 
-    (4..=5).for_each(|server| bank.all.kill(server));
-    (1..=3).for_each(|server| bank.readyz_says(server, 200, "ok"));
+    for server in 4..=5 {
+        bank.all.kill(server);
+    }
+    for server in 1..=3 {
+        bank.readyz_says(server, 200, "ok");
+    }
     Recording::of(&bank).fires("BankWithoutLeader", r#"shard="D2""#).spares(OWNERS);
 
-    (1..=3).for_each(|server| bank.all.kill(server));
+    for server in 1..=3 {
+        bank.all.kill(server);
+    }
     Recording::of(&bank).fires("BankDown", "");
 }
 

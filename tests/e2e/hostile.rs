@@ -77,7 +77,9 @@ impl Bank {
         let context = config_file::load(Path::new(&path)).expect("a sound configuration").context;
         let mut bank = Bank { servers: Vec::new(), dir, path, context, rng: SplitMix64::new(1) };
         bank.servers = (1..=3).map(|server| bank.launch(server)).collect();
-        bank.servers.iter_mut().for_each(|server| assert!(server.line().is_some(), "it listens"));
+        for server in &mut bank.servers {
+            assert!(server.line().is_some(), "it listens");
+        }
         bank
     }
 

@@ -79,7 +79,9 @@ const PATIENT: &str =
 /// requests were refused.
 fn open_sessions(guest: &mut Guest) -> (usize, usize) {
     const REQUESTS: usize = 3_072;
-    (0..REQUESTS).for_each(|_| guest.send("SESSION"));
+    for _ in 0..REQUESTS {
+        guest.send("SESSION");
+    }
     let replies: Vec<String> = (0..REQUESTS).map(|_| guest.reply()).collect();
     let busy = replies.iter().filter(|reply| reply.starts_with("-BUSY ")).count();
     let opened = replies.iter().filter(|reply| reply.starts_with('D')).count();
@@ -120,7 +122,9 @@ fn a_burst_of_sessions_locks_nobody_out() {
         (!said.starts_with("-BUSY ")).then_some(said)
     });
     assert_eq!(other.ask(&format!("TRANSFER 1 21 1 ID {session}:4096")), "+OK");
-    (21..=30).for_each(|account| assert_eq!(other.ask(&format!("BALANCE {account}")), ":101"));
+    for account in 21..=30 {
+        assert_eq!(other.ask(&format!("BALANCE {account}")), ":101");
+    }
 }
 
 /// Two servers receive the same ids at the same time, some of them for different transfers.
@@ -132,7 +136,8 @@ fn servers_that_carry_out_the_same_ids_at_once_come_to_the_same_end() {
     let session = one.ask("SESSION");
     const ROUNDS: u64 = 60;
     for seq in 1..=ROUNDS {
-        let (from, to) = (1 + seq % 10, 21 + seq % 10);
+        let from = 1 + seq % 10;
+        let to = 21 + seq % 10;
         one.send(&format!("TRANSFER {from} {to} 1 ID {session}:{seq}"));
         // For every third id, the second server receives another transfer: in the opposite
         // direction, or to another cluster.
@@ -144,7 +149,8 @@ fn servers_that_carry_out_the_same_ids_at_once_come_to_the_same_end() {
         other.send(&rival);
     }
     for seq in 1..=ROUNDS {
-        let (mine, theirs) = (one.line(), other.line());
+        let mine = one.line();
+        let theirs = other.line();
         if seq % 3 != 0 {
             assert_eq!(mine, theirs, "{seq}: one transfer, one end");
         } else {

@@ -130,7 +130,8 @@ fn a_dump_of_some_slots_shows_those_and_no_others() {
         record["slot"].as_u64().expect("a slot")
     };
     for dir in [kept.join("S1"), kept] {
-        let (text, json) = (dumped(&dir, &[]), dumped(&dir, &["--json"]));
+        let text = dumped(&dir, &[]);
+        let json = dumped(&dir, &["--json"]);
         let slots: Vec<u64> = json.iter().map(slot).collect();
         assert_eq!(text.len(), json.len(), "a line for each record");
         let last = *slots.iter().max().expect("a log");
@@ -239,7 +240,8 @@ fn keys_are_listed_byte_for_byte() {
 #[test]
 fn a_dump_shows_requests_of_named_accounts_and_the_lists_say_that_they_lack_them() {
     let all = Processes::start_clusters(2, |text| text);
-    let ([payer, payee], mut guest) = ([1, 2].map(|shard| name_in(&all, shard)), Guest::of(&all, 1));
+    let [payer, payee] = [1, 2].map(|shard| name_in(&all, shard));
+    let mut guest = Guest::of(&all, 1);
     guest.stamp(&format!("OPEN {payer} LIMIT 9"));
     guest.stamp(&format!("OPEN {payee}"));
     guest.stamp("OPEN {user0}\u{202e}/EUR");

@@ -170,7 +170,8 @@ impl Torture {
         }
         let shard = self.all.topology().roster().shard_of(NodeId(server as u16));
         for (id, transfers) in listed {
-            let (known, list) = (self.logs.entry(id).or_default(), (shard, transfers));
+            let known = self.logs.entry(id).or_default();
+            let list = (shard, transfers);
             if !known.contains(&list) {
                 known.push(list);
             }
@@ -218,7 +219,9 @@ fn servers_that_are_killed_again_and_again_lose_and_repeat_nothing() -> Result<(
     for _ in kills / 2..kills {
         torture.kill_one();
     }
-    context.topology.roster().shards().try_for_each(|shard| load.await_commits(shard, 1))?;
+    for shard in context.topology.roster().shards() {
+        load.await_commits(shard, 1)?;
+    }
     let records = load.end()?;
     let state = State::read(&context, &records, LIMIT)?;
     let state = State { logs: Some(torture.stop()), ..state };
@@ -254,7 +257,9 @@ fn acknowledged_transfers_outlive_the_kill_of_a_leader_and_of_all_servers() {
     let survivors = [leader % 3 + 1, (leader + 1) % 3 + 1];
     all.kill(leader);
     assert_eq!(pay(&all, survivors[0], "second"), ":110");
-    survivors.into_iter().for_each(|server| all.kill(server));
+    for server in survivors {
+        all.kill(server);
+    }
     // Only one server of this majority has the second transfer.
     all.launch_all(&[leader, survivors[1]]);
     assert_eq!(pay(&all, leader, "first"), ":110");

@@ -27,9 +27,14 @@ fn a_rolling_restart_fails_no_request() {
     let failed = std::thread::scope(|scope| {
         let clients: Vec<_> = (0..4_u64)
             .map(|client| {
-                let (addresses, over, down) = (&addresses, &over, &down);
+                let addresses = &addresses;
+                let over = &over;
+                let down = &down;
                 scope.spawn(move || {
-                    let (mut failed, mut done, mut at, mut guest) = (Vec::new(), 0, 0, None);
+                    let mut failed = Vec::new();
+                    let mut done = 0;
+                    let mut at = 0;
+                    let mut guest = None;
                     let mut last_down = 0;
                     while !over.load(Ordering::Relaxed) {
                         // Locked during a request, so that no server is stopped while its client
@@ -44,7 +49,8 @@ fn a_rolling_restart_fails_no_request() {
                                 .expect("another");
                             guest = Some(Guest::at(&addresses[at - 1]));
                         }
-                        let (from, to) = (1 + (done + client) % 10, 11 + (done * 7 + client) % 20);
+                        let from = 1 + (done + client) % 10;
+                        let to = 11 + (done * 7 + client) % 20;
                         let reply =
                             guest.as_mut().expect("it was opened").ask(&format!("TRANSFER {from} {to} 1"));
                         drop(down);

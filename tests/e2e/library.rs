@@ -74,7 +74,9 @@ fn keys_need_no_session() {
             std::thread::spawn(move || other.transact("order-4711", &payment))
         })
         .collect();
-    payers.into_iter().for_each(|payer| assert_eq!(payer.join().expect("no panic"), Ok(())));
+    for payer in payers {
+        assert_eq!(payer.join().expect("no panic"), Ok(()));
+    }
     assert_eq!(bank.transact("order-4711", &payment), Ok(()));
     assert_eq!([1, 2, 11, 21].map(|account| balances(&bank)[account - 1]), [93, 93, 107, 107]);
     let refused = |reason| Err(Error::Aborted { id: None, reason });
@@ -86,9 +88,15 @@ fn keys_need_no_session() {
     assert_eq!(bank.transact("a", &[]), Err(Error::TransactionSize { transfers: 0 }));
 
     // The servers know them after a restart, whichever program asks.
-    (1..=3).for_each(|server| all.kill(server));
-    (1..=3).for_each(|server| all.launch(server));
-    (1..=3).for_each(|server| all.listens(server));
+    for server in 1..=3 {
+        all.kill(server);
+    }
+    for server in 1..=3 {
+        all.launch(server);
+    }
+    for server in 1..=3 {
+        all.listens(server);
+    }
     all.begins();
     run(&["client", "--config", &all.path, "transfer", "1", "2", "93", "--key", "order-4712"]).with_code(0);
     let said = crate::resp::talk(&all.client_address(5), b"TRANSFER 1 2 93 KEY order-4712\r\n");
@@ -102,7 +110,8 @@ fn money_can_be_reserved_first() {
     let bank = connect(&all);
     // D2 remembers a key, so its time passes from now on.
     assert_eq!(bank.transact("order-0", &[transfer(12, 13, 1)]), Ok(()));
-    let (dinner, minute) = (transfer(1, 11, 60), Duration::from_secs(60));
+    let dinner = transfer(1, 11, 60);
+    let minute = Duration::from_secs(60);
     assert_eq!(bank.hold("table-4", dinner, minute), Ok(()));
     let money = bank.full_balance(AccountId(1)).expect("a balance");
     assert_eq!((money.balance, money.reserved), (40, 60));
@@ -115,7 +124,8 @@ fn money_can_be_reserved_first() {
     assert_eq!(bank.hold("table-6", transfer(1, 11, 45), Duration::from_secs(1)), Ok(()));
     eventually("the end of its time", || (balances(&bank)[0] == 45).then_some(()));
     // The time begins with the request, however long the shard was idle.
-    let (begun, second) = (Instant::now(), Duration::from_secs(1));
+    let begun = Instant::now();
+    let second = Duration::from_secs(1);
     assert_eq!(bank.hold("table-7", transfer(13, 1, 10), second), Ok(()));
     let reserved = bank.full_balance(AccountId(13)).expect("a balance").reserved;
     match (reserved, bank.void("table-7", AccountId(13))) {
@@ -456,7 +466,8 @@ fn named(name: &str) -> Account {
 #[test]
 fn independent_requests_have_results_of_their_own() {
     let all = three_running_shards();
-    let (bank, shop) = (connect(&all), named("shop/EUR"));
+    let bank = connect(&all);
+    let shop = named("shop/EUR");
     let customers: Vec<Account> = (0..300).map(|n| named(&format!("customer:{n}/EUR"))).collect();
     let opened = bank.execute_all(customers.iter().chain([&shop]).map(|new| Request::open(new, Limit::ZERO)));
     let deposits = || customers.iter().zip(0..).map(|(to, n)| Request::deposit("welcome", to, Amount(n)));
@@ -523,8 +534,8 @@ fn a_numbered_account_owns_the_key_of_a_transaction_or_rules_it_out() {
     let all = three_running_shards();
     let bank = connect(&all);
     let reused = Err(Error::Aborted { id: None, reason: Reason::IdReused });
-    let (refund, capture) =
-        ([transfer(11, 21, 30), transfer(1, 11, 2)], [transfer(2, 12, 8), transfer(12, 22, 1)]);
+    let refund = [transfer(11, 21, 30), transfer(1, 11, 2)];
+    let capture = [transfer(2, 12, 8), transfer(12, 22, 1)];
     bank.hold("order", transfer(2, 12, 10), LIMIT * 10).expect("a reservation");
     for _ in 0..2 {
         assert_eq!(bank.transact_for(AccountId(11), "refund", &refund), Ok(()));

@@ -58,7 +58,8 @@ fn a_bank_on_the_ports_of_another_says_so_and_leaves_nothing_behind() {
 /// Each command names the next one, and these work as they are printed.
 #[cfg_attr(feature = "full", test)]
 fn interop_the_directions_of_a_new_bank_can_be_pasted() {
-    let (dir, base) = (temp(), base_port(3));
+    let dir = temp();
+    let base = base_port(3);
     let _stops = Stops(dir.path().join("my bank").display().to_string());
     let shell = |line: &str| {
         let mut command = Command::new("sh");
@@ -145,7 +146,8 @@ fn a_bank_is_created_once_and_each_server_started_once() {
     // A different path leads to the same bank.
     let said = bank.run_inside("up", "../bank/cluster.toml");
     assert!(said.contains("(3 ran already)"), "{said}");
-    let (own, pid_file) = (format!("{}/S1", bank.place), format!("{}/S1.pid", bank.place));
+    let own = format!("{}/S1", bank.place);
+    let pid_file = format!("{}/S1.pid", bank.place);
     bank.run("node", &["--server", "S1", "--data-dir", &own, "--pid-file", &pid_file]).with_code(2);
     assert_eq!(bank.process_id("S1"), before);
 }

@@ -44,8 +44,12 @@ fn image(all: &mut Processes, server: usize) -> PathBuf {
 }
 
 fn restart(all: &mut Processes, servers: &[usize]) {
-    servers.iter().for_each(|server| all.launch(*server));
-    servers.iter().for_each(|server| all.listens(*server));
+    for server in servers {
+        all.launch(*server);
+    }
+    for server in servers {
+        all.listens(*server);
+    }
 }
 
 /// Opens the log of a server without changing it.
@@ -65,7 +69,9 @@ fn witnessed(all: &Processes, servers: &[usize]) {
             let has_disk = memory.disks_of(NodeId(*server as u16)).iter().any(|disk| disk.synced >= synced);
             (has_disk && Some(memory.shard(ShardId(1)).decided) >= decided).then_some(())
         };
-        (4..=6).for_each(|witness| eventually("the marks", || knows(witness)));
+        for witness in 4..=6 {
+            eventually("the marks", || knows(witness));
+        }
     }
 }
 
@@ -103,7 +109,9 @@ fn an_older_copy_of_a_disk_makes_no_majority() {
     all.kill(3);
     pay(&all, "1 2 60 KEY late");
     witnessed(&all, &[1, 2]);
-    [1, 2].into_iter().for_each(|server| all.kill(server));
+    for server in [1, 2] {
+        all.kill(server);
+    }
     copy(&old, &all.place(2));
     restart(&mut all, &[2, 3]);
     reports(&all, 2, Kind::DiskFromThePast);
@@ -112,7 +120,9 @@ fn an_older_copy_of_a_disk_makes_no_majority() {
 
     // S2 stays a learner although its witnesses are gone when it starts again.
     eventually("its new incarnation", || look(&all, 2)?.memory().0);
-    [2, 4, 5, 6].into_iter().for_each(|server| all.kill(server));
+    for server in [2, 4, 5, 6] {
+        all.kill(server);
+    }
     restart(&mut all, &[2]);
     reports(&all, 2, Kind::DiskFromThePast);
 
@@ -127,13 +137,21 @@ fn an_older_copy_of_a_disk_makes_no_majority() {
 fn a_restored_shard_does_not_begin_empty() {
     let mut all = start();
     let path = |name: &str| all.dir.path().join(name).display().to_string();
-    let (bank, backup, restored) = (path(""), path("backup"), path("restored"));
-    (1..=6).for_each(|server| all.kill(server));
+    let bank = path("");
+    let backup = path("backup");
+    let restored = path("restored");
+    for server in 1..=6 {
+        all.kill(server);
+    }
     run(&["backup", &bank, "--to", &backup]).with_code(0);
     let id = "000102030405060708090a0b0c0d0e0f";
     run(&["restore", &backup, "--to", &restored, "--cluster-id", id]).with_code(0);
-    (1..=3).for_each(|server| fs::remove_dir_all(all.place(server)).expect("a directory"));
-    (4..=6).for_each(|server| copy(&Path::new(&restored).join(format!("S{server}")), &all.place(server)));
+    for server in 1..=3 {
+        fs::remove_dir_all(all.place(server)).expect("a directory");
+    }
+    for server in 4..=6 {
+        copy(&Path::new(&restored).join(format!("S{server}")), &all.place(server));
+    }
     restart(&mut all, &[4, 5, 6]);
     restart(&mut all, &[1, 2, 3]);
     assert_shut_out(&all);
@@ -143,7 +161,9 @@ fn a_restored_shard_does_not_begin_empty() {
 fn a_restored_directory_takes_no_part_in_the_copied_bank() {
     let mut all = start();
     let path = |name: &str| all.dir.path().join(name).display().to_string();
-    let (bank, backup, restored) = (path(""), path("backup"), path("restored"));
+    let bank = path("");
+    let backup = path("backup");
+    let restored = path("restored");
     run(&["backup", &bank, "--to", &backup]).with_code(0);
     let id = "000102030405060708090a0b0c0d0e0f";
     run(&["restore", &backup, "--to", &restored, "--cluster-id", id]).with_code(0);
@@ -186,9 +206,13 @@ fn a_cluster_of_older_copies_is_shut_out() {
     let refused = run(&["backup", &dir, "--to", &format!("{to}-copy")]).with_code(1).err;
     assert!(refused.contains("which other servers remember"), "{refused}");
     restart(&mut all, &[1, 2, 3]);
-    (1..=3).for_each(|server| reports(&all, server, Kind::ShardFromThePast));
+    for server in 1..=3 {
+        reports(&all, server, Kind::ShardFromThePast);
+    }
     assert_shut_out(&all);
-    all.topology().roster().servers().for_each(|server| all.kill(server.0.into()));
+    for server in all.topology().roster().servers() {
+        all.kill(server.0.into());
+    }
     let report = run(&["recover", "--config", &all.path, &dir, "--to", &to, "--yes"]).with_code(0).out;
     assert!(
         report.contains("D1: reaches slot") && report.contains("(1, 11, 60); D1 has lost its side"),
@@ -208,7 +232,9 @@ fn a_cluster_on_empty_volumes_founds_no_second_shard() {
         fs::rename(all.place(server), kept(&all, server)).expect("its directory");
     }
     restart(&mut all, &[1, 2, 3]);
-    (1..=3).for_each(|server| reports(&all, server, Kind::ShardFromThePast));
+    for server in 1..=3 {
+        reports(&all, server, Kind::ShardFromThePast);
+    }
     assert_shut_out(&all);
 
     // Two of the volumes were only mounted in the wrong place.
@@ -227,16 +253,25 @@ fn a_cluster_on_empty_volumes_founds_no_second_shard() {
 fn a_whole_bank_may_return_from_copies() {
     let mut all = start();
     witnessed(&all, &[1, 2, 3]);
-    let (servers, images) = ([1, 2, 3, 4, 5, 6], all.dir.path().to_owned());
+    let servers = [1, 2, 3, 4, 5, 6];
+    let images = all.dir.path().to_owned();
     let image = |server: usize| images.join(format!("image-{server}"));
-    servers.into_iter().for_each(|server| all.kill(server));
-    servers.into_iter().for_each(|server| copy(&all.place(server), &image(server)));
+    for server in servers {
+        all.kill(server);
+    }
+    for server in servers {
+        copy(&all.place(server), &image(server));
+    }
     restart(&mut all, &servers);
     pay(&all, "1 11 60 KEY late");
     all.agree();
     witnessed(&all, &[1, 2, 3]);
-    servers.into_iter().for_each(|server| all.kill(server));
-    servers.into_iter().for_each(|server| copy(&image(server), &all.place(server)));
+    for server in servers {
+        all.kill(server);
+    }
+    for server in servers {
+        copy(&image(server), &all.place(server));
+    }
     for name in WITNESS {
         fs::write(all.place(1).join(name), "damaged").expect("a file");
     }

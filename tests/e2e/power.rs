@@ -55,7 +55,8 @@ struct Bank {
 /// sometimes fails while one is being written. A few dozen events fill a file of the journal, so
 /// files are sealed, indexed and merged all the time, and most keys are only in the index.
 fn limits() -> Limits {
-    let (snapshot_bytes, journal_file_bytes) = (8 << 10, 4 << 10);
+    let snapshot_bytes = 8 << 10;
+    let journal_file_bytes = 4 << 10;
     Limits { snapshot_bytes, journal_file_bytes, piece_bytes: 64, digest_slots: 8, ..Limits::default() }
 }
 
@@ -84,7 +85,9 @@ impl Bank {
             Context { cluster_id: CLUSTER, topology: TOPOLOGY, timeouts: Timeouts::default(), addresses };
         let mut bank =
             Bank { context, clock: Clock::start(), servers, from_snapshot: 0, with_sealed_files: 0 };
-        listeners.into_iter().for_each(|(server, listener)| bank.launch(server, listener));
+        for (server, listener) in listeners {
+            bank.launch(server, listener);
+        }
         bank
     }
 
@@ -97,7 +100,8 @@ impl Bank {
         self.from_snapshot += u64::from(recovered.snapshot.is_some());
         let (control, commands) = unbounded();
         let (poll, waker) = poll_and_waker().expect("an event loop");
-        let (context, clock) = (self.context.clone(), self.clock);
+        let context = self.context.clone();
+        let clock = self.clock;
         let journal_held = journal::held(&server.disk).expect("a disk that works");
         self.with_sealed_files += u64::from(journal_held > 0);
         let config = ServerConfig { limits: limits(), journal_held, ..ServerConfig::new(id, TOPOLOGY) };
@@ -174,19 +178,24 @@ fn victims(round: u64, rng: &mut SplitMix64) -> Vec<NodeId> {
 #[cfg_attr(feature = "full", test)]
 fn what_was_answered_survives_the_loss_of_power() -> Result<(), String> {
     let cuts: u64 = std::env::var("POWER_CUTS").ok().and_then(|n| n.parse().ok()).unwrap_or(CUTS_PER_BANK);
-    let (ports, mut rng) = (free_ports(TOPOLOGY.roster().server_count()), SplitMix64::new(cuts));
-    let (mut from_snapshot, mut with_sealed_files) = (0, 0);
+    let ports = free_ports(TOPOLOGY.roster().server_count());
+    let mut rng = SplitMix64::new(cuts);
+    let mut from_snapshot = 0;
+    let mut with_sealed_files = 0;
     for first in (0..cuts).step_by(CUTS_PER_BANK as usize) {
         let mut bank = Bank::start(&ports);
         let load = Load::start(&bank.context, rng.next_u64(), LIMIT)?;
         for round in first..cuts.min(first + CUTS_PER_BANK) {
-            TOPOLOGY
-                .roster()
-                .shards()
-                .try_for_each(|shard| load.await_commits(shard, 20 + rng.below(100)))?;
+            for shard in TOPOLOGY.roster().shards() {
+                load.await_commits(shard, 20 + rng.below(100))?;
+            }
             let down = victims(round, &mut rng);
-            down.iter().for_each(|server| bank.cut(*server, &mut rng));
-            down.iter().for_each(|server| bank.restart(*server));
+            for server in &down {
+                bank.cut(*server, &mut rng);
+            }
+            for server in &down {
+                bank.restart(*server);
+            }
         }
         let records = load.end()?;
         let faults = verdict::judge(&TOPOLOGY, &records, &State::read(&bank.context, &records, LIMIT)?);

@@ -88,12 +88,16 @@ fn reads_that_wait_for_a_dead_shard_keep_no_others_waiting() {
     let [locked, far] = [1, 2].map(|shard| name_in(&all, shard));
     let untouched = locked.replace("EUR", "USD");
     let mut guest = Guest::of(&all, 1);
-    [&locked, &far, &untouched].into_iter().for_each(|account| open(&mut guest, account));
+    for account in [&locked, &far, &untouched] {
+        open(&mut guest, account);
+    }
     all.process(2).signal(libc::SIGSTOP);
     Guest::of(&all, 1).send(&format!("TRANSFER {locked} {far} 1 KEY stuck\r\nTRANSFER 1 11 1"));
     eventually("two locks", || all.status(1).filter(|status| status.in_doubt == 2));
     for request in [format!("STATEMENT {locked}"), "HISTORY 1".into()] {
-        (0..300).for_each(|_| Guest::of(&all, 1).send(&request));
+        for _ in 0..300 {
+            Guest::of(&all, 1).send(&request);
+        }
     }
     eventually("all wait", || all.status(1).filter(|status| status.metrics.served.under_way == 602));
     assert_eq!(Guest::of(&all, 1).ask(&format!("STATEMENT {untouched}")), "*1", "Q3");
@@ -110,9 +114,9 @@ fn an_empty_account_takes_no_room_from_a_merchant() {
     honest.stamp(&format!("OPEN {empty}"));
     // The refusals of the payer's shard come late.
     all.process(2).signal(libc::SIGSTOP);
-    (0..63).rev().for_each(|power| {
+    for power in (0..63).rev() {
         greedy[power].send(&format!("TRANSFER {empty} {shop} {} KEY {power}", 1u64 << power))
-    });
+    }
     eventually("all are under way", || all.status(1).filter(|status| status.metrics.served.under_way == 63));
     honest.stamp(&format!("DEPOSIT {shop} 5 KEY honest"));
     all.process(2).signal(libc::SIGCONT);
@@ -124,8 +128,11 @@ fn an_empty_account_takes_no_room_from_a_merchant() {
 #[cfg_attr(feature = "full", test)]
 fn consumers_that_stall_stay_within_the_limit_of_memory() {
     let all = lone_servers(1, "");
-    let ([one, other], mut guest) = ([1, 2].map(long_name), Guest::of(&all, 1));
-    [&one, &other].into_iter().for_each(|account| open(&mut guest, account));
+    let [one, other] = [1, 2].map(long_name);
+    let mut guest = Guest::of(&all, 1);
+    for account in [&one, &other] {
+        open(&mut guest, account);
+    }
     for key in 0..40 {
         guest.0.get_mut().write_all(largest(&one, &other, key).as_bytes()).expect("room");
         guest.reply();

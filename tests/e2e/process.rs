@@ -116,7 +116,9 @@ fn missing_servers_are_no_quorum_and_no_hang() {
     let mut all = Processes::start(|text| text);
     // C1 is complete, C2 has one server, and C3 has two and continues.
     let up = [1, 2, 3, 4, 7, 9];
-    [5, 6, 8].into_iter().for_each(|server| all.kill(server));
+    for server in [5, 6, 8] {
+        all.kill(server);
+    }
     let topology = all.topology();
     let rows = ["(1, 2, 1)", "(11, 12, 1)", "(1, 11, 1)", "(21, 1, 1)", "(11)", "(21)", "(12, 22, 1)"];
     let file = put(all.dir.path(), "some.csv", &set_text(1, &topology, &rows.map(String::from)));
@@ -140,8 +142,12 @@ fn missing_servers_are_no_quorum_and_no_hang() {
     assert!(ran.err.contains("no server answers"), "{ran:?}");
 
     // All servers are running.
-    (1..=9).for_each(|s| all.launch(s));
-    (1..=9).for_each(|s| all.listens(s));
+    for s in 1..=9 {
+        all.launch(s);
+    }
+    for s in 1..=9 {
+        all.listens(s);
+    }
     all.begins();
     all.audit();
 }

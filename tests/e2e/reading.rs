@@ -61,7 +61,9 @@ struct Paid {
 
 fn paid() -> Paid {
     let all = three_running_shards();
-    let (a, b, mut guest) = (name_in(&all, 1), name_in(&all, 2), Guest::of(&all, 3));
+    let a = name_in(&all, 1);
+    let b = name_in(&all, 2);
+    let mut guest = Guest::of(&all, 3);
     let requests = [
         format!("OPEN {a}"),
         format!("OPEN {b}"),
@@ -129,8 +131,8 @@ fn redis_clients_read_statements_balances_and_the_journal() {
 #[cfg_attr(feature = "full", test)]
 fn a_reply_of_many_pages_is_whole_or_refused() {
     let Paid { all, mut guest, a, stamps: [.., payment], .. } = paid();
-    let (bank, account) =
-        (Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT), a.parse::<Account>());
+    let bank = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
+    let account = a.parse::<Account>();
     let account = account.expect("a name");
     let deposits = (0..10_000).map(|n| Request::deposit(&n.to_string(), &account, Amount(1)));
     let mut made: Vec<Stamp> =
@@ -154,7 +156,8 @@ fn a_blocked_read_ends_with_an_entry_its_client_a_shard_or_its_server() {
     let served = |all: &Processes, server| all.status(server).expect("it runs").metrics.served;
     // The question for the present counts as a read, and the waits behind it do not.
     let block = |all: &Processes, server, behind: &str| {
-        let (before, mut consumer) = (served(all, server).reads, Guest::of(all, server));
+        let before = served(all, server).reads;
+        let mut consumer = Guest::of(all, server);
         consumer.send(&format!("XREAD BLOCK 0 STREAMS journal ${behind}"));
         eventually("it waits", || (served(all, server).reads != before).then_some(()));
         consumer
@@ -167,7 +170,8 @@ fn a_blocked_read_ends_with_an_entry_its_client_a_shard_or_its_server() {
     drop((consumer, block(&all, 2, ""), block(&all, 2, &"\r\nPING".repeat(5000))));
     eventually("both are gone", || Some(served(&all, 2)).filter(|now| now.connections + now.under_way == 0));
 
-    let (mut at_stopping, mut elsewhere) = (block(&all, 2, ""), block(&all, 1, ""));
+    let mut at_stopping = block(&all, 2, "");
+    let mut elsewhere = block(&all, 1, "");
     all.stop(2);
     assert_refused(&reply(&mut at_stopping), "-UNAVAILABLE this server is stopping");
     assert_refused(&reply(&mut elsewhere), "-UNAVAILABLE shard D2 has no majority");

@@ -36,12 +36,16 @@ fn a_survivor_that_lags_gets_what_the_other_shard_knows() {
         fs::rename(all.place(server), all.dir.path().join(format!("lost-{server}"))).expect("a directory");
     }
 
-    let (again, left) = (all.dir.path().join("again"), [1, 2, 3, 6].map(|server| text(&all.place(server))));
-    let (config, to) = (all.path.clone(), text(&again));
+    let again = all.dir.path().join("again");
+    let left = [1, 2, 3, 6].map(|server| text(&all.place(server)));
+    let config = all.path.clone();
+    let to = text(&again);
     let recover =
         [&["recover", "--config", &config, "--to", &to][..], &left.each_ref().map(String::as_str)].concat();
     assert!(run(&recover).with_code(2).err.contains("still running: S1, S2, S3; stop all servers"));
-    [1, 2, 3].into_iter().for_each(|server| all.stop(server));
+    for server in [1, 2, 3] {
+        all.stop(server);
+    }
     let without_survivor = run(&recover[..recover.len() - 1]).with_code(1).err;
     assert!(without_survivor.contains("D2: none of these directories has a state"), "{without_survivor}");
     let asked = run(&recover).with_code(2);
@@ -88,7 +92,9 @@ fn a_surviving_host_needs_no_certificate_of_an_operator() {
 
 /// Stops all servers that still run, and recovers from these sources. Returns the report.
 pub(crate) fn recover_from(all: &mut Processes, sources: &[&str]) -> (String, Stops) {
-    all.running.iter_mut().for_each(|server| *server = None);
+    for server in &mut all.running {
+        *server = None;
+    }
     let [to, config] = ["again", "again/cluster.toml"].map(|name| text(&all.dir.path().join(name)));
     let mut command = bank(&["recover", "--config", &all.path, "--to", &to, "--yes"]);
     command.current_dir(all.dir.path()).args(sources);
@@ -146,7 +152,8 @@ fn a_transaction_comes_back_whole_and_all_requests_can_be_repeated() {
 fn a_transaction_of_older_rules_is_named_and_blocked_until_it_is_settled() {
     let (mut all, accounts, done) = lose_exchange(5);
     let (report, stops) = recover_from(&mut all, &["S1", "S2", "S3", "S6"]);
-    let ((stamp, exchange), far) = (&done[3], &accounts[1]);
+    let (stamp, exchange) = &done[3];
+    let far = &accounts[1];
     assert!(report.contains(&format!("in part: {stamp} ")), "{report}");
     assert!(outcome(&all, exchange).starts_with("-IDREUSED"), "R4");
     let audit = || run(&["audit", "--config", &stops.0]);
@@ -188,7 +195,9 @@ fn a_backup_stands_in_for_an_older_survivor_and_for_a_whole_cluster() {
 #[cfg_attr(feature = "full", test)]
 fn the_audit_fails_on_a_shard_from_the_past() {
     let (mut all, ..) = lose_exchange(HIGHEST_LEVEL);
-    all.running.iter_mut().for_each(|server| *server = None);
+    for server in &mut all.running {
+        *server = None;
+    }
     let mut command = bank(&["audit", "--dirs"]);
     command.args([1, 2, 3, 6].map(|server| all.place(server)));
     let stopped = Running::start(command).finish();
@@ -220,7 +229,9 @@ fn a_cursor_from_the_history_that_a_restore_dropped_meets_the_restore() {
     let dropped = eventually("a later stamp", || {
         Some(deposit(&all)).filter(|stamp| stamp.unix_time().as_secs() > restored)
     });
-    all.running.iter_mut().for_each(|server| *server = None);
+    for server in &mut all.running {
+        *server = None;
+    }
     let stops = Stops(format!("{to}/cluster.toml"));
     run(&["up", &to]).with_code(0);
     let client = Bank::connect(&stops.0).expect("a bank").with_timeout(LIMIT);

@@ -235,7 +235,9 @@ fn numbered_accounts_take_transact_and_cancel() {
 fn a_request_that_is_somewhat_too_large_keeps_its_connection() {
     let (_all, mut guest) = alice_and_store();
     let x = |bytes: usize| "x".repeat(bytes);
-    let (name, key, memo) = (x(124) + "/EUR", x(128), x(256));
+    let name = x(124) + "/EUR";
+    let key = x(128);
+    let memo = x(256);
     let named = |count: usize| " TRANSFER alice/EUR store/EUR 1".repeat(count);
     let numbered = |count: usize| " TRANSFER 1 11 1 TRANSFER 11 1 1".repeat(count / 2);
     let long_names = format!(" TRANSFER {name} y{} 1", &name[1..]).repeat(782);
@@ -310,7 +312,9 @@ fn a_reservation_ends_while_all_servers_are_down() {
     play(&mut guest, script);
     let hold = "HOLD alice/EUR store/EUR 30 KEY short TTL 3";
     let held: Stamp = ask(&mut guest, hold).parse().expect("a stamp");
-    (1..=3).for_each(|server| all.kill(server));
+    for server in 1..=3 {
+        all.kill(server);
+    }
     let end = SystemTime::UNIX_EPOCH + held.unix_time() + Duration::from_secs(3);
     eventually("the end of the reservation", || (SystemTime::now() > end).then_some(()));
     all.launch_all(&[1, 2, 3]);

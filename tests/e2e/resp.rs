@@ -54,7 +54,8 @@ fn requests_are_answered_in_order_by_any_server() {
     for server in 1..=9 {
         let (address, _) = address(&all, server);
         assert_eq!(talk(&address, b"BALANCE 1\r\n"), ":93\r\n", "S{server}");
-        let (own, other) = (10 * ((server - 1) / 3) + 4, 10 * (server.div_ceil(3) % 3) + 4);
+        let own = 10 * ((server - 1) / 3) + 4;
+        let other = 10 * (server.div_ceil(3) % 3) + 4;
         assert_eq!(talk(&address, format!("BALANCE {own} LOCAL\r\n").as_bytes()), ":100\r\n");
         let said = talk(&address, format!("BALANCE {other} LOCAL\r\n").as_bytes());
         assert!(said.starts_with(&format!("-ERR account {other} is not on this server")), "{said}");

@@ -193,7 +193,8 @@ fn a_minority_crashes_while_rows_run() {
     let elections = runner.servers.views().len();
     let set = random_set(2, 4000);
     let last_seen = Arc::new(Mutex::new(BTreeMap::new()));
-    let (saboteur, seen) = (shared.clone(), last_seen.clone());
+    let saboteur = shared.clone();
+    let seen = last_seen.clone();
     let work = move || {
         for (shard, role) in [(1, Role::Leader), (2, Role::Follower), (3, Role::Leader)] {
             let shard = ShardId(shard);
@@ -272,7 +273,8 @@ fn crashed_servers_restart_at_the_start_of_a_set() {
     set.live.retain(|s| ![1, 5, 9].map(NodeId).contains(s));
     assert_as_model(&mut model, &set, runner.run_set_of(&SetFile::default(), &set));
     let states: Vec<ServerState> = TOPOLOGY.roster().servers().map(|s| runner.servers.state(s)).collect();
-    let (live, crashed) = (ServerState::Live, ServerState::Crashed);
+    let live = ServerState::Live;
+    let crashed = ServerState::Crashed;
     assert_eq!(states, [crashed, live, live, live, crashed, live, live, live, crashed]);
     set = random_set(32, 100);
     assert_as_model(&mut model, &set, runner.run_set_of(&SetFile::default(), &set));

@@ -13,7 +13,8 @@ fn pids(bank: &Local) -> [i32; 3] {
 /// Changes the configuration in one step, because running servers may read it.
 fn edit(bank: &Local, change: impl FnOnce(&str) -> String) {
     let text = fs::read_to_string(&bank.config).expect("the configuration");
-    let (changed, draft) = (change(&text), format!("{}.new", bank.config));
+    let changed = change(&text);
+    let draft = format!("{}.new", bank.config);
     assert_ne!(changed, text);
     fs::write(&draft, changed).and_then(|()| fs::rename(draft, &bank.config)).expect("a file");
 }
@@ -69,7 +70,8 @@ fn a_restart_brings_other_time_outs_and_addresses() {
 #[test]
 fn no_server_stops_if_the_configuration_is_wrong_or_a_majority_would_be_lost() {
     let bank = Local::started();
-    let (before, sound) = (pids(&bank), fs::read_to_string(&bank.config).expect("the configuration"));
+    let before = pids(&bank);
+    let sound = fs::read_to_string(&bank.config).expect("the configuration");
     for (from, to, part) in [
         ("accounts = 1000", "acounts = 1000", "unknown field `acounts`"),
         ("accounts = 1000", "accounts = 1001", "/S1: "),

@@ -20,7 +20,8 @@ use crate::support::{
 
 fn as_the_file_beside_it_says(name: &str) {
     let path = data(name);
-    let (mut command, temporary) = (bank(&["run", &path.display().to_string(), "--json"]), temp());
+    let mut command = bank(&["run", &path.display().to_string(), "--json"]);
+    let temporary = temp();
     command.env("TMPDIR", temporary.path());
     let ran = Running::start(command).finish().with_code(0);
     let expected = std::fs::read_to_string(path.with_extension("expected.json")).expect(name);
@@ -99,8 +100,10 @@ fn as_the_model(seed: u64, topology: Topology, rows: usize, options: SetFileOpti
     let text = random_set_file(seed, &topology, rows, &options);
     let dir = temp();
     let file = put(dir.path(), "random", &text);
-    let (clusters, servers) = (topology.clusters.to_string(), topology.servers_per_cluster.to_string());
-    let (accounts, balance) = (topology.accounts.to_string(), topology.initial_balance.to_string());
+    let clusters = topology.clusters.to_string();
+    let servers = topology.servers_per_cluster.to_string();
+    let accounts = topology.accounts.to_string();
+    let balance = topology.initial_balance.to_string();
     let shape =
         ["--clusters", &clusters, "--servers", &servers, "--accounts", &accounts, "--balance", &balance];
     let ran = run(&[&["run", &file, "--json"], &shape[..], flags].concat());

@@ -187,8 +187,8 @@ fn interop_redis_clients_log_in_with_a_certificate_or_a_password() {
     assert_eq!(plain.line(), "", "it is closed");
 
     // Without a certificate, as most libraries connect.
-    let (port, ca) =
-        (all.client_address(1), all.dir.path().join("certificates/ca.crt").display().to_string());
+    let port = all.client_address(1);
+    let ca = all.dir.path().join("certificates/ca.crt").display().to_string();
     let port = port.rsplit(':').next().expect("a port");
     let ask = |login: &[&str], request: &[&str]| {
         let own = ["-p", port, "--tls", "--cacert", &ca, "--no-auth-warning"];
@@ -223,8 +223,10 @@ fn with_pages() -> (Processes, u16) {
     let ports = free_ports(6);
     let mut text = secured(1, &ports[..3], "required");
     for (server, port) in ports[..3].iter().enumerate() {
-        let (name, admin) = (format!("S{} = ", server + 1), ports[server + 3]);
-        let (own, address) = (format!("{name}\"127.0.0.1:{port}\""), format!("\"127.0.0.1:{port}\""));
+        let name = format!("S{} = ", server + 1);
+        let admin = ports[server + 3];
+        let own = format!("{name}\"127.0.0.1:{port}\"");
+        let address = format!("\"127.0.0.1:{port}\"");
         let table =
             format!("{name}{{ peer = {address}, client = {address}, admin = \"127.0.0.1:{admin}\" }}");
         text = text.replace(&own, &table);
@@ -241,8 +243,9 @@ fn interop_pages_ask_for_a_login_and_health_checks_do_not() {
     add_user(&all, "clerk", "transfer", "1-5", Some("numbers")).with_code(0);
     launch(&mut all);
     let secrets = all.dir.path().join("certificates").display().to_string();
-    let (ca, certificate, key) =
-        (format!("{secrets}/ca.crt"), format!("{secrets}/operator.crt"), format!("{secrets}/operator.key"));
+    let ca = format!("{secrets}/ca.crt");
+    let certificate = format!("{secrets}/operator.crt");
+    let key = format!("{secrets}/operator.key");
     let get = |login: &[&str], scheme: &str, page: &str| {
         let url = format!("{scheme}://localhost:{port}{page}");
         let own = ["-s", "-w", " %{http_code}", "--cacert", &ca];
@@ -269,7 +272,8 @@ fn interop_pages_ask_for_a_login_and_health_checks_do_not() {
 /// A server of another bank, another server's name, and a missing login are refused by name.
 #[cfg_attr(feature = "full", test)]
 fn wrong_certificates_are_refused_with_their_cause() {
-    let (all, other) = (start(&[]), start(&[]));
+    let all = start(&[]);
+    let other = start(&[]);
     let foreign = |user: &str| {
         let mut config = config_of(&all, user);
         let security = config_of(&other, user).context.security().cloned().expect("it is secured");
@@ -306,15 +310,20 @@ fn wrong_certificates_are_refused_with_their_cause() {
 fn a_running_bank_changes_over_server_by_server() {
     let ports = free_ports(3);
     let mut all = Processes::of(&secured(1, &ports, "off"));
-    (1..=3).for_each(|server| all.launch(server));
-    (1..=3).for_each(|server| all.listens(server));
+    for server in 1..=3 {
+        all.launch(server);
+    }
+    for server in 1..=3 {
+        all.listens(server);
+    }
     let mut paid = 0;
     for tls in ["optional", "required"] {
         if tls == "required" {
             // Programs are the first to require it.
             put(all.dir.path(), "cluster.toml", &secured(1, &ports, tls));
         }
-        let (bank, stop) = (connect(&all, "operator"), Arc::new(AtomicBool::new(false)));
+        let bank = connect(&all, "operator");
+        let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
         let payer = std::thread::spawn(move || {
             let session = bank.session().expect("a session");
@@ -349,10 +358,10 @@ fn spoil(server: String, sound: usize) -> std::net::SocketAddr {
     let address = listener.local_addr().expect("an address");
     std::thread::spawn(move || {
         for client in listener.incoming() {
-            let (mut client, mut server) =
-                (client.expect("a client"), TcpStream::connect(&server).expect("the server"));
-            let (mut from, mut to) =
-                (client.try_clone().expect("a socket"), server.try_clone().expect("a socket"));
+            let mut client = client.expect("a client");
+            let mut server = TcpStream::connect(&server).expect("the server");
+            let mut from = client.try_clone().expect("a socket");
+            let mut to = server.try_clone().expect("a socket");
             std::thread::spawn(move || std::io::copy(&mut from, &mut to));
             std::thread::spawn(move || -> std::io::Result<()> {
                 let mut encrypted = 0;
@@ -377,7 +386,8 @@ fn spoil(server: String, sound: usize) -> std::net::SocketAddr {
 fn a_transfer_whose_answer_is_damaged_is_made_once() {
     let all = start(&[]);
     let honest = connect(&all, "operator");
-    let (mut expected, mut was_unknown) = (100, false);
+    let mut expected = 100;
+    let mut was_unknown = false;
     for sound in 0.. {
         let mut config = config_of(&all, "operator");
         let security = config.context.security().cloned().expect("it is secured");

@@ -37,7 +37,8 @@ struct Growing {
 
 impl Growing {
     fn start(flags: &[&str]) -> Growing {
-        let (dir, base_port) = (temp(), base_port(9));
+        let dir = temp();
+        let base_port = base_port(9);
         let place = dir.path().join("bank").display().to_string();
         let bank = Growing { _stops: Stops(place.clone()), dir, place, base_port };
         bank.run("init", &[&["--clusters", "1", "--base-port", &base_port.to_string()], flags].concat())
@@ -219,7 +220,8 @@ fn the_tools_know_a_cluster_that_was_added() {
 /// Asks S1 whether it leads, as release 0.3.0 does, and reads until S1 closes the connection.
 fn answer_to_older_coordinator(config: &str) -> String {
     let context = config_file::load(config.as_ref()).expect("a configuration").context;
-    let (mut frames, mut answer) = (Vec::new(), Vec::new());
+    let mut frames = Vec::new();
+    let mut answer = Vec::new();
     encode(kind::HELLO, &mut frames, |out| codec::encode(&context.hello(NodeId(1), Opener::Client), out));
     encode(kind::CAPABILITIES, &mut frames, |out| codec::encode(&Capabilities::up_to_level(5), out));
     encode(kind::REQUEST, &mut frames, |out| {

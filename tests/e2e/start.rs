@@ -81,7 +81,8 @@ fn a_hangup_that_was_ignored_stays_so() {
 fn made(servers: u16) -> (TempDir, String, u16) {
     let dir = temp();
     let place = dir.path().join("bank").display().to_string();
-    let (base, servers) = (base_port(servers), servers.to_string());
+    let base = base_port(servers);
+    let servers = servers.to_string();
     run(&["init", &place, "--clusters", "1", "--servers", &servers, "--base-port", &base.to_string()])
         .with_code(0);
     (dir, place, base)
@@ -120,7 +121,8 @@ fn a_bank_starts_and_stops_on_a_full_disk() {
 #[test]
 fn too_few_descriptors_are_noticed_before_anything_is_made() {
     let dir = temp();
-    let (kept, sets) = (dir.path().join("kept"), data("cross.csv"));
+    let kept = dir.path().join("kept");
+    let sets = data("cross.csv");
     let mut few = Command::new("sh");
     few.args(["-c", "ulimit -n 200 && exec \"$0\" \"$@\""]).arg(env!("CARGO_BIN_EXE_bank"));
     few.arg("run").arg(sets).args(["--clusters", "30", "--data-dir"]).arg(&kept);

@@ -53,7 +53,9 @@ fn a_statement_leads_back_to_the_first_balance() {
     let lines: Vec<String> = (0..7).map(|_| guest.line()).collect();
     assert_eq!(lines, ["*1", "*4", ":-5", ":2", "$5", "table", ":64"]);
     // More than the server reads at a time.
-    (0..300).for_each(|_| guest.send("HISTORY 1 COUNT 1"));
+    for _ in 0..300 {
+        guest.send("HISTORY 1 COUNT 1");
+    }
     let mut next = || (0..7).map(|_| guest.line()).collect::<Vec<_>>();
     assert!((0..300).all(|_| next() == lines));
     assert!(guest.ask("HISTORY 1 COUNT 0").starts_with("-ERR COUNT is 1 to 1000"));
@@ -72,7 +74,9 @@ fn a_statement_leads_back_to_the_first_balance() {
     let others: Vec<(_, Transfer)> =
         (0..4000).map(|n| (session.next_id().expect("an id"), pay(2 + n % 2, 4 + n % 7, 1))).collect();
     let other = bank.session().expect("a session");
-    others.chunks(500).for_each(|some| _ = bank.repeat_all(some));
+    for some in others.chunks(500) {
+        bank.repeat_all(some);
+    }
     let rest = other.transfer(AccountId(4), PAYER, 1).expect("money");
     assert_eq!(read(2).0, [(1, 4, 65, None), expected[0].clone()]);
     assert_eq!(bank.history(PAYER, 1).map(|found| found.movements[0].id), Ok(rest.id));
@@ -94,7 +98,8 @@ fn long_statements_wait_for_their_reader() {
     let to_and_fro =
         [(1, 2), (2, 1)].map(|(from, to)| Transfer { from: AccountId(from), to: AccountId(to), amount: 1 });
     bank.transact("k".repeat(128), &to_and_fro.repeat(MAX_LINES / 2)).expect("money");
-    let (mut late, mut other) = (Guest::of(&all, 1), Guest::of(&all, 1));
+    let mut late = Guest::of(&all, 1);
+    let mut other = Guest::of(&all, 1);
     let statements = 65_536 / MAX_LINES;
     // The requests arrive together, so that the server answers none before it has read the last.
     late.send(&vec!["HISTORY 1 COUNT 1000"; statements + 1].join("\r\n"));
@@ -102,7 +107,9 @@ fn long_statements_wait_for_their_reader() {
     assert_eq!(other.ask("HISTORY 1 COUNT 1"), "*1");
     for _ in 0..statements {
         assert_eq!(late.line(), format!("*{MAX_LINES}"));
-        (0..6 * MAX_LINES).for_each(|_| _ = late.line());
+        for _ in 0..6 * MAX_LINES {
+            late.line();
+        }
     }
     assert!(late.line().starts_with("-BUSY"));
 }

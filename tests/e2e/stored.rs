@@ -97,7 +97,8 @@ impl Sample {
 
 /// Pays from one shard to the other with named accounts. Later calls are repetitions.
 fn pay_by_name(all: &Processes) {
-    let ([payer, payee], mut guest) = ([1, 2].map(|shard| name_in(all, shard)), Guest::of(all, 1));
+    let [payer, payee] = [1, 2].map(|shard| name_in(all, shard));
+    let mut guest = Guest::of(all, 1);
     guest.stamp(&format!("OPEN {payer} LIMIT 100"));
     guest.stamp(&format!("OPEN {payee}"));
     guest.stamp(&format!("TRANSFER {payer} {payee} 7 KEY once"));
@@ -121,8 +122,12 @@ fn directories_of_earlier_releases_open_and_reach_the_newest_level() {
 
         // Under the old rules, under the newest ones, and from a log that contains both.
         for level in [sample.level(), HIGHEST_LEVEL, HIGHEST_LEVEL] {
-            servers.clone().for_each(|server| all.launch_with_level(server, level));
-            servers.clone().for_each(|server| all.listens(server));
+            for server in servers.clone() {
+                all.launch_with_level(server, level);
+            }
+            for server in servers.clone() {
+                all.listens(server);
+            }
             all.begins();
             reach_level(&all, level);
             sample.check(&all);
@@ -131,7 +136,9 @@ fn directories_of_earlier_releases_open_and_reach_the_newest_level() {
                 pay_by_name(&all);
             }
             sample.check(&all);
-            servers.clone().for_each(|server| all.kill(server));
+            for server in servers.clone() {
+                all.kill(server);
+            }
         }
     }
 }
@@ -140,7 +147,8 @@ fn directories_of_earlier_releases_open_and_reach_the_newest_level() {
 fn backups_of_earlier_releases_are_restored() {
     for mut sample in samples() {
         let mut all = sample.servers();
-        let (copy, restored) = (all.dir.path().join("copy"), all.dir.path().join("restored"));
+        let copy = all.dir.path().join("copy");
+        let restored = all.dir.path().join("restored");
         std::fs::create_dir(&copy).expect("a new directory");
         sample.unpack("backup.tar.gz", &copy);
         let [from, to] = [&copy, &restored].map(|path| path.display().to_string());
@@ -149,7 +157,9 @@ fn backups_of_earlier_releases_are_restored() {
             std::fs::rename(restored.join(format!("S{server}")), all.place(server)).expect("a directory");
             all.launch(server);
         }
-        (1..=all.running.len()).for_each(|server| all.listens(server));
+        for server in 1..=all.running.len() {
+            all.listens(server);
+        }
         all.begins();
         reach_level(&all, HIGHEST_LEVEL);
         sample.check(&all);

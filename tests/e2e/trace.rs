@@ -164,7 +164,9 @@ fn assert_arrows(labels: &Value, names: &[&str]) -> Vec<String> {
 
 fn assert_says(row: &Value, parts: &[&str]) {
     let text = row["text"].as_str().expect("text");
-    parts.iter().for_each(|part| assert!(text.contains(part), "{part}: {text}"));
+    for part in parts {
+        assert!(text.contains(part), "{part}: {text}");
+    }
 }
 
 #[cfg_attr(feature = "full", test)]
@@ -278,10 +280,12 @@ fn interop_every_kind_of_row_has_texts_that_fit() {
 fn a_trace_needs_servers_in_the_same_process() {
     let dir = temp();
     let config = dir.path().join("bank");
-    let (file, config) = (data("demo.csv").display().to_string(), config.display().to_string());
+    let file = data("demo.csv").display().to_string();
+    let config = config.display().to_string();
     run(&["init", &config, "--config-only"]).with_code(0);
     let place = dir.path().join("trace");
-    let (toml, shown) = (format!("{config}/cluster.toml"), place.display().to_string());
+    let toml = format!("{config}/cluster.toml");
+    let shown = place.display().to_string();
     let ran = run(&["run", &file, "--config", &toml, "--trace", &shown]).with_code(2);
     assert!(ran.err.contains("--trace") && ran.err.contains("same process"), "{}", ran.err);
     assert!(!place.exists());

@@ -21,7 +21,8 @@ fn client(dir: &Path, line: &str) -> Ran {
 
 /// Runs `bank` with these lines on standard input.
 pub fn script(arguments: &[&str], lines: &str) -> Ran {
-    let (mut command, dir) = (bank(arguments), temp());
+    let mut command = bank(arguments);
+    let dir = temp();
     command.stdin(File::open(put(dir.path(), "lines", lines)).expect("a file")).env("TMPDIR", dir.path());
     Running::start(command).finish()
 }
@@ -128,7 +129,9 @@ fn an_unknown_outcome_names_the_key_under_which_it_is_safe_to_repeat() {
     let mut all = Processes::start_clusters(1, |text| text);
     let dir = all.dir.path().to_path_buf();
     stamp(client(&dir, "open alice/EUR"));
-    (1..=3).for_each(|server| all.kill(server));
+    for server in 1..=3 {
+        all.kill(server);
+    }
     let err = client(&dir, "deposit alice/EUR 7").with_code(3).err;
     let key = made_up_key(&err);
     assert_in_order(&err, &["unknown: ", &format!("send it again with the key {key}"), "bank up"]);
@@ -180,9 +183,11 @@ fn a_mistake_gets_its_cause_and_a_remedy_before_anything_is_sent() {
 
 #[test]
 fn help_completions_and_man_pages_know_the_requests() {
-    let (dir, says) = (temp(), |arguments: &[&str]| run(arguments).with_code(0).out);
+    let dir = temp();
+    let says = |arguments: &[&str]| run(arguments).with_code(0).out;
     says(&["man", &dir.path().display().to_string()]);
-    let (help, completions) = (says(&["help", "client"]), says(&["completions", "bash"]));
+    let help = says(&["help", "client"]);
+    let completions = says(&["completions", "bash"]);
     for name in
         "open deposit withdraw transact cancel limit freeze unfreeze close account transfer void".split(' ')
     {
@@ -200,7 +205,8 @@ fn help_completions_and_man_pages_know_the_requests() {
 #[test]
 fn the_prompt_takes_both_kinds_of_accounts_while_it_is_traced() {
     let dir = temp();
-    let (file, trace) = (put(dir.path(), "sets.csv", "1,\"(1, 2000, 3)\"\n"), dir.path().join("trace"));
+    let file = put(dir.path(), "sets.csv", "1,\"(1, 2000, 3)\"\n");
+    let trace = dir.path().join("trace");
     let flags =
         ["--interactive", "--servers", "1", "--clusters", "2", "--trace", &trace.display().to_string()];
     let lines = "open alice/EUR\nopen 'Zoë M/EUR'\ndeposit alice/EUR 50 key 'pay day'\nnext\n\
@@ -238,7 +244,9 @@ fn the_prompt_reports_an_outcome_that_was_unknown_once_it_is_known() {
     ask("open alice/EUR", "committed");
     let leader = all.leader(1..=3);
     let followers: Vec<usize> = (1..=3).filter(|server| *server != leader).collect();
-    followers.iter().for_each(|server| all.kill(*server));
+    for server in &followers {
+        all.kill(*server);
+    }
     let said = ask("deposit alice/EUR 7", "no majority");
     let repeat = format!("deposit alice/EUR 7 key {}", made_up_key(&said));
     assert_in_order(&said, &[&format!("send it again with the key {}", made_up_key(&said))]);

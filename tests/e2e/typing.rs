@@ -60,7 +60,8 @@ impl Screen {
         let mut terminal = keys.try_clone().expect("a descriptor");
         let (send, shown) = channel();
         std::thread::spawn(move || {
-            let (mut buffer, mut bytes) = ([0; 4096], Vec::new());
+            let mut buffer = [0; 4096];
+            let mut bytes = Vec::new();
             while let Ok(count @ 1..) = terminal.read(&mut buffer) {
                 bytes.extend_from_slice(&buffer[..count]);
                 // A read may end in the middle of a character, whose rest comes with the next one.

@@ -69,10 +69,13 @@ pub(crate) fn upgrade(all: &mut Processes, server: usize) {
 #[cfg_attr(feature = "full", test)]
 fn a_rolling_upgrade_loses_nothing_and_waits_for_every_server() {
     let mut all = Processes::start_with_level(2, 0, |text| text);
-    let (over, committed) = (AtomicBool::new(false), AtomicU64::new(0));
+    let over = AtomicBool::new(false);
+    let committed = AtomicU64::new(0);
     let config = all.path.clone();
     let changes = std::thread::scope(|scope| {
-        let (over, committed, config) = (&over, &committed, &config);
+        let over = &over;
+        let committed = &committed;
+        let config = &config;
         let end = End(over);
         let transfers = |client| scope.spawn(move || transfer_money(config, client, over, committed));
         let clients: Vec<_> = (1..=4).map(transfers).collect();
@@ -149,7 +152,9 @@ fn named_accounts_wait_for_the_last_server_of_the_bank() {
     answers(&all, &format!("OPEN {near}"), refusal);
     answers(&all, "TRANSFER 1 11 1 KEY before", "+OK");
 
-    (1..=5).for_each(|server| upgrade(&mut all, server));
+    for server in 1..=5 {
+        upgrade(&mut all, server);
+    }
     eventually("new rules", || (levels(&all, 1..=3) == [HIGHEST_LEVEL; 3]).then_some(()));
     let mut guest = Guest::of(&all, 1);
     let requests = [format!("BALANCE {far}"), format!("OPEN {near}")];
@@ -170,7 +175,9 @@ fn named_accounts_wait_for_the_last_server_of_the_bank() {
     answers(&all, "BALANCE 11", ":102");
 
     // The new gateway has never heard the level of D2.
-    (4..=6).for_each(|server| all.kill(server));
+    for server in 4..=6 {
+        all.kill(server);
+    }
     upgrade(&mut all, 1);
     answers(&all, &format!("DEPOSIT {near} 5 KEY alone"), "1");
     answers(&all, &format!("BALANCE {near}"), ":35");

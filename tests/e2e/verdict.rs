@@ -57,7 +57,9 @@ impl Run {
         run.ask(hold(4, 1, 2, false), key("kept"), Answer::Done);
         run.ask(Request::Read(AccountId(4)), Identity::Anonymous, Answer::Balance(108));
 
-        [(1, 88, 0), (2, 103, 0), (3, 99, 0), (4, 108, 2)].into_iter().for_each(|funds| run.set(funds));
+        for funds in [(1, 88, 0), (2, 103, 0), (3, 99, 0), (4, 108, 2)] {
+            run.set(funds);
+        }
         let replica = |server| Replica {
             server,
             level: HIGHEST_LEVEL,
@@ -134,7 +136,9 @@ fn a_lost_commit_is_found() {
 #[test]
 fn a_double_payment_is_found() {
     assert_found("account 3 has", |run| {
-        [(1, 83, 0), (3, 104, 0)].into_iter().for_each(|funds| run.set(funds))
+        for funds in [(1, 83, 0), (3, 104, 0)] {
+            run.set(funds);
+        }
     });
     assert_found("the logs list it 2 times", |run| run.list("again", 1, &[transfer(1, 2, 10)]));
     assert_found("impossible answer", |run| run.ask(pay(2, 1, 1), key("several"), Answer::Done));
@@ -150,7 +154,9 @@ fn a_refused_payment_that_takes_effect_is_found() {
 #[test]
 fn a_reservation_that_is_posted_twice_is_found() {
     assert_found("account 3 has", |run| {
-        [(3, 93, 0), (4, 114, 2)].into_iter().for_each(|funds| run.set(funds))
+        for funds in [(3, 93, 0), (4, 114, 2)] {
+            run.set(funds);
+        }
     });
     assert_found("the logs list it 2 times", |run| run.list("again", 2, &[transfer(3, 4, 6)]));
     assert_found("impossible answer", |run| {
@@ -218,5 +224,9 @@ fn servers_that_differ_are_found() {
 
 #[test]
 fn older_rules_are_found() {
-    assert_found("level 0", |run| run.state.replicas.iter_mut().for_each(|replica| replica.level = 0));
+    assert_found("level 0", |run| {
+        for replica in &mut run.state.replicas {
+            replica.level = 0;
+        }
+    });
 }

@@ -198,7 +198,8 @@ fn proxy(server: String, mut meddle: impl FnMut(String) -> Option<String> + Send
     let address = listener.local_addr().expect("a socket").to_string();
     let mut serve = move |mut client: TcpStream| -> io::Result<()> {
         let upstream = TcpStream::connect(&server)?;
-        let (mut from, mut to) = (client.try_clone()?, upstream.try_clone()?);
+        let mut from = client.try_clone()?;
+        let mut to = upstream.try_clone()?;
         thread::spawn(move || io::copy(&mut from, &mut to).and_then(|_| to.shutdown(Shutdown::Write)));
         let mut lines = BufReader::new(upstream).lines();
         while let Some(mut line) = lines.next().transpose()? {
@@ -211,7 +212,11 @@ fn proxy(server: String, mut meddle: impl FnMut(String) -> Option<String> + Send
         }
         client.shutdown(Shutdown::Both)
     };
-    thread::spawn(move || listener.incoming().flatten().for_each(|client| _ = serve(client)));
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let _ = serve(client);
+        }
+    });
     address
 }
 
@@ -244,7 +249,8 @@ fn interop_programs_notice_a_payment_that_overtakes_their_cancel() {
         let bank = connect(&setting.all);
         let [alice, shop] = ["alice/EUR", "shop/EUR"].map(|name| name.parse::<Account>().expect("a name"));
         let late = Request::transfer("order-19", &alice, &shop, Amount(15000));
-        let (own_bank, own_late) = (bank.clone(), late.clone());
+        let own_bank = bank.clone();
+        let own_late = late.clone();
         let meddle = move |line: String| {
             if line.starts_with("-INSUFFICIENT ") {
                 own_bank.execute(Request::limit(&alice, Limit::NONE)).expect("a higher limit");

@@ -87,7 +87,8 @@ pub fn explore(bounds: Bounds, expected: usize) {
         .finish_when(HasDiscoveries::AnyFailures)
         .spawn_bfs()
         .join();
-    let (states, transitions) = (checker.unique_state_count(), checker.state_count());
+    let states = checker.unique_state_count();
+    let transitions = checker.state_count();
     let depth = checker.max_depth();
     let world = checker.model();
     let seen: Vec<(Seen, u64)> =

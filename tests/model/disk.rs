@@ -112,7 +112,8 @@ pub struct ModelLog {
 impl ModelLog {
     /// A log with one slot, which is decided.
     pub fn with_decided(value: Value) -> ModelLog {
-        let (slot, values) = (Slot(1), vec![(Ballot::default(), value)]);
+        let slot = Slot(1);
+        let values = vec![(Ballot::default(), value)];
         let durable = Kept { decided: slot, noted: slot, values, ..Kept::default() };
         ModelLog { known: slot, durable, ..ModelLog::default() }
     }

@@ -134,7 +134,8 @@ impl Node {
 
     fn restore(config: ServerConfig, mut log: ModelLog, clock: Time, life: u8) -> Node {
         let recovered = log.durable().recovered();
-        let (id, topology) = (config.server, config.topology);
+        let id = config.server;
+        let topology = config.topology;
         let shard = drive::restore(config, clock, 0, &mut log, recovered)
             .expect("a disk of the model can always be read");
         assert_eq!(shard.bank().rules().level, HIGHEST_LEVEL, "the model checks the rules that ship");

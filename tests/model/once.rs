@@ -106,7 +106,9 @@ impl Model for Race {
 }
 
 fn race(title: &str, mut start: Pair, ops: [Op; 2], endings: Vec<Ending>) {
-    ops.into_iter().enumerate().for_each(|(client, op)| start.submit(client, op));
+    for (client, op) in ops.into_iter().enumerate() {
+        start.submit(client, op);
+    }
     explore_all(title, Race { start, endings, early_repeats: u8::from(is_full()) });
 }
 

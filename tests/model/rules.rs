@@ -128,7 +128,8 @@ pub struct Truth {
 
 impl Truth {
     pub fn new(topology: Topology, shard: ShardId) -> Truth {
-        let (empty, value) = (Bank::new(topology, shard), newest_rules());
+        let empty = Bank::new(topology, shard);
+        let value = newest_rules();
         let mut bank = empty.clone();
         bank.apply(RULES_SLOT, &value, &mut Effects::default());
         Truth { values: vec![value], banks: vec![empty, bank], register: None }
@@ -179,7 +180,8 @@ pub fn note_decided(world: &World, state: &mut State, node: &Node) {
             None => learn(world, state, index, slot, value),
         }
     }
-    let (bank, truth) = (node.shard.bank(), &state.truth[index].banks[applied.0 as usize]);
+    let bank = node.shard.bank();
+    let truth = &state.truth[index].banks[applied.0 as usize];
     if bank == truth && bank.digest() == truth.digest() {
         return;
     }

@@ -102,7 +102,8 @@ impl State {
     }
 
     fn answer(&mut self, shard: usize, request: u64, result: &BlockResult) {
-        let (txn, status) = ((request % 2) as usize, result.unpack().expect("a status")[0]);
+        let txn = (request % 2) as usize;
+        let status = result.unpack().expect("a status")[0];
         match request / 2 {
             1 | 3 => {
                 assert_eq!(status, Status::Yes, "T5: with shared locks, both have money enough");
@@ -132,7 +133,8 @@ impl Model for Holds {
             let request = Request::Submit { request, blocks: Value(blocks.into()) };
             nodes[0].turn(vec![Input::Request { client: CLIENT, request }], None);
         }
-        let (nothing, unread) = ([[false; 2]; 2], [None; 2]);
+        let nothing = [[false; 2]; 2];
+        let unread = [None; 2];
         vec![State {
             nodes: nodes.map(Shared::new),
             prepared: nothing,
@@ -151,13 +153,15 @@ impl Model for Holds {
                 let decided = state.voted.iter().all(|votes| votes[txn]);
                 steps.extend((!state.prepared[shard][txn]).then_some(Step::Prepare(shard, txn)));
                 steps.extend((decided && !state.settled[shard][txn]).then_some(Step::Outcome(shard, txn)));
-                let (prepared, fenced) = (state.prepared[shard][txn], state.fenced[shard][txn]);
+                let prepared = state.prepared[shard][txn];
+                let fenced = state.fenced[shard][txn];
                 // One fence in each shard is enough for reads that contradict each other.
                 let open = self.fences && shard != txn && prepared && !fenced && !state.settled[shard][txn];
                 steps.extend(open.then_some(Step::Fence(shard, txn)));
             }
             steps.extend(state.known[shard].is_none().then_some(Step::Read(shard)));
-            let (reads, waits) = (state.seen[shard].is_none(), state.waits[shard]);
+            let reads = state.seen[shard].is_none();
+            let waits = state.waits[shard];
             steps.extend(
                 (state.known[shard].is_some() && reads && waits < self.waits).then_some(Step::Wait(shard)),
             );
@@ -169,7 +173,8 @@ impl Model for Holds {
         match step {
             Step::Prepare(shard, txn) | Step::Outcome(shard, txn) | Step::Fence(shard, txn) => {
                 let session = Session::new(ShardId(1), 1 + txn as u64);
-                let (range, mut blocks) = (Range { session, first: 1, count: 1 }, Vec::new());
+                let range = Range { session, first: 1, count: 1 };
+                let mut blocks = Vec::new();
                 let (kind, done) = match step {
                     Step::Prepare(..) => {
                         command::put_prepare(&mut blocks, range, BOTH, &[TRANSFERS[txn]]);

@@ -30,10 +30,14 @@ struct Bare {
 impl Bare {
     fn of(code: &str) -> Bare {
         let mut bare = Bare { bytes: Vec::new(), offsets: Vec::new() };
-        let (mut in_string, mut in_comment) = (false, false);
+        let mut in_string = false;
+        let mut in_comment = false;
         for (at, byte) in code.bytes().enumerate() {
             match byte {
-                b'\n' => (in_string, in_comment) = (false, false),
+                b'\n' => {
+                    in_string = false;
+                    in_comment = false;
+                }
                 b' ' | b',' => {}
                 _ if in_comment => {}
                 b'/' if !in_string && code[at..].starts_with("//") => in_comment = true,
@@ -121,7 +125,9 @@ impl Product {
         let files = places.chunk_by(|one, other| one.0 == other.0).map(|places| {
             let (path, text, _) = &self.0[places[0].0];
             let mut text = text.clone();
-            places.iter().rev().for_each(|(_, start, end, new)| text.replace_range(start..end, new));
+            for (_, start, end, new) in places.iter().rev() {
+                text.replace_range(start..end, new);
+            }
             (path.as_path(), text)
         });
         Ok(files.collect())

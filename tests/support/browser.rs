@@ -39,7 +39,8 @@ impl Browser {
         command.arg(format!("--user-data-dir={}", profile.path().display()));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut child = command.spawn().expect("a shell");
-        let (orders, out) = (child.stdin.take().expect("a pipe"), child.stdout.take().expect("a pipe"));
+        let orders = child.stdin.take().expect("a pipe");
+        let out = child.stdout.take().expect("a pipe");
         let (send, messages) = channel();
         std::thread::spawn(move || {
             for message in BufReader::new(out).split(0).map_while(Result::ok) {

@@ -99,7 +99,9 @@ impl Tally {
     /// A table of all kinds of files and damage: noticed, and done.
     pub fn table(&self) -> String {
         let mut text = format!("{:<9}", "damage");
-        WAYS.iter().for_each(|way| _ = write!(text, " {:>12}", format!("{way:?}")));
+        for way in &WAYS {
+            let _ = write!(text, " {:>12}", format!("{way:?}"));
+        }
         for kind in KINDS {
             let _ = write!(text, "\n{:<9}", format!("{kind:?}"));
             for way in WAYS {

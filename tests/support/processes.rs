@@ -72,8 +72,12 @@ impl Processes {
     pub fn start_with_level(clusters: u16, highest_level: u32, edit: impl Fn(String) -> String) -> Processes {
         let mut all = Processes::new(clusters, edit);
         let servers = 1..=all.running.len();
-        servers.clone().for_each(|server| all.launch_with_level(server, highest_level));
-        servers.for_each(|server| all.listens(server));
+        for server in servers.clone() {
+            all.launch_with_level(server, highest_level);
+        }
+        for server in servers {
+            all.listens(server);
+        }
         all.begins();
         all
     }
@@ -101,8 +105,12 @@ impl Processes {
     }
 
     pub fn launch_all(&mut self, servers: &[usize]) {
-        servers.iter().for_each(|server| self.launch(*server));
-        servers.iter().for_each(|server| self.listens(*server));
+        for server in servers {
+            self.launch(*server);
+        }
+        for server in servers {
+            self.listens(*server);
+        }
     }
 
     pub fn launch(&mut self, server: usize) {
@@ -116,7 +124,8 @@ impl Processes {
 
     /// The command that starts a server.
     pub fn command(&self, server: usize, flag: &str) -> Command {
-        let (data, name) = (self.place(server).display().to_string(), format!("n{server}"));
+        let data = self.place(server).display().to_string();
+        let name = format!("n{server}");
         let mut command =
             bank(&["node", "--config", &self.path, "--server", &name, "--data-dir", &data, flag]);
         command.env("RUST_LOG", "warn");

@@ -269,7 +269,9 @@ impl Bank {
     /// a slot agree at all slots before it.
     pub fn digest(&self) -> u64 {
         let mut shares: Shares = self.tables().into_iter().map(AnyTable::share).collect();
-        self.first_parts().chain(self.last_parts()).for_each(|part| shares.add(part.share()));
+        for part in self.first_parts().chain(self.last_parts()) {
+            shares.add(part.share());
+        }
         shares.sum().wrapping_add(self.balances().share())
     }
 

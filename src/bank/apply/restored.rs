@@ -103,7 +103,9 @@ fn begin<T>(
     for Participant { sessions, locks, rules, notes, .. } in
         banks.iter_mut().map(|bank| &mut bank.participant)
     {
-        issuers.iter().for_each(|issuer| sessions.follow(issuer, rules.level));
+        for issuer in &issuers {
+            sessions.follow(issuer, rules.level);
+        }
         for session in notes.sessions().collect::<Vec<_>>() {
             notes.forget(session, sessions.mark(session));
         }
@@ -196,7 +198,8 @@ mod tests {
     }
 
     fn apply(bank: &mut Bank, put: impl FnOnce(&mut Vec<u8>)) -> BlockResult {
-        let (mut bytes, mut effects) = (Vec::new(), Effects::default());
+        let mut bytes = Vec::new();
+        let mut effects = Effects::default();
         put(&mut bytes);
         bank.apply(bank.applied().next(), &Value(bytes.into()), &mut effects);
         effects.results.remove(0)
@@ -234,7 +237,9 @@ mod tests {
         let mut bank = new_bank();
         let used = open(&mut bank[0]);
         assert_eq!(bank.each_mut().map(|bank| prepare(bank, used, 1)), [Status::Yes; 2]);
-        bank.iter_mut().for_each(|bank| outcome(bank, used, 1));
+        for bank in &mut bank {
+            outcome(bank, used, 1);
+        }
         let copy = bank.clone();
         let late = open(&mut bank[0]);
 
@@ -260,7 +265,9 @@ mod tests {
             let mut bank = new_bank();
             let session = open(&mut bank[0]);
             let voters = bank.iter_mut().zip(votes).filter(|(_, votes)| *votes);
-            voters.for_each(|(bank, _)| _ = prepare(bank, session, 1));
+            for (bank, _) in voters {
+                prepare(bank, session, 1);
+            }
             begin_anew(&mut bank, SECONDS).expect("numbers are left");
             let settled = if votes == [true; 2] { [Some(7), Some(13)] } else { [Some(10); 2] };
             for shard in 0..2 {
@@ -269,7 +276,9 @@ mod tests {
                 // outcome.
                 let vote = prepare(&mut bank[shard], session, 1);
                 assert!(votes == [true; 2] || !matches!(vote, Status::Yes), "{votes:?}: {vote:?}");
-                bank.iter_mut().for_each(|bank| outcome(bank, session, 1));
+                for bank in &mut bank {
+                    outcome(bank, session, 1);
+                }
             }
             assert_eq!(balances(&bank), settled, "{votes:?}");
         }
@@ -299,7 +308,9 @@ mod tests {
         let copied = open(&mut bank[0]);
         begin_anew(&mut bank, SECONDS).expect("numbers are left");
         let new = open(&mut bank[0]);
-        bank.iter_mut().for_each(|bank| _ = apply(bank, |out| command::put_close(out, new, 0)));
+        for bank in &mut bank {
+            apply(bank, |out| command::put_close(out, new, 0));
+        }
         let unused = |session| bank.each_ref().map(|bank| bank.sessions().lookup(TxnId { session, seq: 1 }));
         assert_eq!(unused(copied), [None, Some(Status::Closed)], "its issuer can tell");
         assert_eq!(unused(new), [Some(Status::Closed); 2]);
@@ -339,7 +350,8 @@ mod tests {
     #[cfg_attr(feature = "full", test)]
     fn banks_of_one_copy_issue_different_numbers() {
         // The first copy is of an unused bank.
-        let (mut copy, mut first) = (new_bank(), new_bank());
+        let mut copy = new_bank();
+        let mut first = new_bank();
         for seconds in [SECONDS, SECONDS + 120] {
             first = copy.clone();
             begin_anew(&mut first, seconds).expect("numbers are left");
@@ -353,7 +365,9 @@ mod tests {
         }
         // Without a clock, each copy of a copy still gets numbers of its own.
         let before = first[0].sessions().next_number();
-        (0..10_000).for_each(|_| _ = begin_anew(&mut first, 0).expect("numbers are left"));
+        for _ in 0..10_000 {
+            begin_anew(&mut first, 0).expect("numbers are left");
+        }
         assert_eq!(first[0].sessions().next_number(), before + 10_000 * SINCE_THE_COPY);
         begin_anew(&mut first, u64::MAX).expect("half of them are left");
         let why = (0..).find_map(|_| begin_anew(&mut first, 0).err());

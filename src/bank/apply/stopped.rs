@@ -24,7 +24,9 @@ impl StoppedShards<'_> {
 
     /// Applies a slot with one block.
     fn apply(&mut self, shard: ShardId, put: impl FnOnce(&mut Vec<u8>)) -> BlockResult {
-        let (bank, mut bytes, mut effects) = (&mut self.banks[shard.index()], Vec::new(), Effects::default());
+        let bank = &mut self.banks[shard.index()];
+        let mut bytes = Vec::new();
+        let mut effects = Effects::default();
         put(&mut bytes);
         bank.apply(bank.applied.next(), &Value(bytes.into()), &mut effects);
         self.events[shard.index()].extend_from_slice(effects.events.bytes());
@@ -79,7 +81,9 @@ impl StoppedShards<'_> {
         let rules = Rules { level: rules.level.max(level), ..rules };
         let accounts = self.banks.iter().map(Bank::total_accounts).max().unwrap_or_default();
         let mut users = Records::default();
-        self.banks.iter().for_each(|bank| _ = users.merge(bank.users.records()));
+        for bank in self.banks.iter() {
+            users.merge(bank.users.records());
+        }
         for shard in (1..=self.banks.len() as u16).map(ShardId) {
             if self.banks[shard.index()].participant.rules.level < rules.level {
                 self.apply(shard, |out| command::put_level(out, rules, env!("CARGO_PKG_VERSION")));
@@ -209,7 +213,8 @@ impl Bank {
 }
 
 fn put_outcome(out: &mut Vec<u8>, id: TxnId, name: Option<Fingerprint>, commits: bool, stamp: Option<Stamp>) {
-    let (range, bits) = (Range::one(id), command::bits([commits]));
+    let range = Range::one(id);
+    let bits = command::bits([commits]);
     match name {
         Some(name) => command::with_client_id::put_outcome(out, range, &bits, &[name]),
         None if commits && stamp.is_some() => command::put_stamped_outcome(out, range, &[stamp]),

@@ -63,7 +63,9 @@ fn put_header(out: &mut Vec<u8>, kind: Kind, participants: [ShardId; 2], range: 
 }
 
 fn put_records(out: &mut Vec<u8>, records: &[impl Copy + Into<TransferRecord>]) {
-    records.iter().for_each(|&record| out.extend_from_slice(record.into().as_bytes()));
+    for &record in records {
+        out.extend_from_slice(record.into().as_bytes());
+    }
 }
 
 pub(super) const NOBODY: [ShardId; 2] = [ShardId(0), ShardId(0)];
@@ -119,7 +121,9 @@ pub fn put_transaction(
     let records = (name.iter().len() + transfers.len()) * size_of::<TransferRecord>();
     let body_bytes = participants.len() * size_of::<U16>() + key.len() + text.len() + records;
     put_header(out, kind, [participants.len(), text.len()].map(|n| ShardId(n as u16)), range, body_bytes);
-    participants.iter().for_each(|shard| out.extend_from_slice(&shard.0.to_le_bytes()));
+    for shard in participants {
+        out.extend_from_slice(&shard.0.to_le_bytes());
+    }
     put_records(out, name.as_slice());
     out.extend_from_slice(key);
     out.extend_from_slice(text);
@@ -198,7 +202,9 @@ pub fn put_level(out: &mut Vec<u8>, rules: Rules, release: &str) {
 /// The value that readmits these servers. [`rejoined`] reads it.
 pub(crate) fn let_in(disks: &[(NodeId, Rejoined)]) -> Value {
     let mut out = Vec::new();
-    disks.iter().for_each(|(server, disk)| put_rejoin(&mut out, *server, disk.incarnation, disk.ballot));
+    for (server, disk) in disks {
+        put_rejoin(&mut out, *server, disk.incarnation, disk.ballot);
+    }
     Value(out.into())
 }
 

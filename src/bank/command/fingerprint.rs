@@ -60,7 +60,8 @@ mod tests {
 
     #[test]
     fn a_fingerprint_belongs_to_one_list() {
-        let (one, other) = (t(1, 2, 3), t(4, 5, 6));
+        let one = t(1, 2, 3);
+        let other = t(4, 5, 6);
         let all = [&[one, other][..], &[other, one], &[one], &[one, one]].map(Fingerprint::of);
         assert_eq!(all.map(Fingerprint::transfer), [None, None, Some(one), None]);
         assert!((1..all.len()).all(|i| !all[..i].contains(&all[i])), "{all:?}");

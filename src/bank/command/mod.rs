@@ -415,13 +415,16 @@ pub(crate) fn bit(bits: &[u8], i: usize) -> bool {
 
 /// Makes a bit set from booleans. The unused bits of the last byte are zero.
 pub(crate) fn bits(values: impl IntoIterator<Item = bool>) -> Bytes {
-    let (mut out, mut byte, mut count) = (Bytes::new(), 0, 0);
+    let mut out = Bytes::new();
+    let mut byte = 0;
+    let mut count = 0;
     for value in values {
         byte |= u8::from(value) << count;
         count += 1;
         if count == 8 {
             out.push(byte);
-            (byte, count) = (0, 0);
+            byte = 0;
+            count = 0;
         }
     }
     if count > 0 {
@@ -561,7 +564,8 @@ fn take<'a>(rest: &mut &'a [u8]) -> Result<Command<'a>, BlockError> {
 fn take_key(body: &[u8], bytes: usize) -> Option<(Option<Keyed<'_>>, &[u8])> {
     let (record, rest) = KeyRecord::read_from_prefix(body).ok()?;
     let (text, rest) = rest.split_at_checked(bytes).filter(|(text, _)| text.len() <= MAX_KEY_BYTES)?;
-    let (account, until) = (AccountId(record.account.get()), record.until.get());
+    let account = AccountId(record.account.get());
+    let until = record.until.get();
     let intent = Intent::decode(record.intent.map(|number| number.get()))?;
     Some((Some(Keyed { account, text, contents: record.contents.get(), until, intent }), rest))
 }
@@ -581,7 +585,9 @@ impl Header {
     }
 
     fn range(&self, max: usize) -> Result<Range, BlockError> {
-        let (session, first, count) = (self.session()?, self.first.get(), self.count.get());
+        let session = self.session()?;
+        let first = self.first.get();
+        let count = self.count.get();
         let fits = (1..=MAX_SEQUENCE).contains(&first) && (1..=max).contains(&(count as usize));
         fits.then_some(Range { session, first, count }).ok_or(BlockError::Range { first, count, max })
     }
@@ -621,7 +627,8 @@ impl Header {
     }
 
     fn session_command<'a>(&self, session: Session, body: &'a [u8]) -> Option<Command<'a>> {
-        let (number, numbers) = (session.number(), <[U64]>::ref_from_bytes(body).ok()?);
+        let number = session.number();
+        let numbers = <[U64]>::ref_from_bytes(body).ok()?;
         match (self.kind, self.first.get(), self.count.get() as usize, numbers) {
             (MARK, mark @ ..=MAX_SEQUENCE, 0, []) => Some(Command::Mark { session, mark }),
             (CLOSE, added, 0, []) => Some(Command::Close { session, added: added.try_into().ok()? }),
@@ -649,13 +656,14 @@ impl Header {
         let ascends = participants.first()?.get() > 0 && participants.is_sorted_by(|one, next| one < next);
         // Only a request that pays may have several transfers.
         let fits = range.count == 1 || key.is_none_or(|key| !key.intent.is_local());
-        let (id, name) = (range.id(range.first), name.first().map(|name| name.get().into()));
+        let id = range.id(range.first);
+        let name = name.first().map(|name| name.get().into());
         (ascends && fits).then_some(Command::Transaction { id, transaction, name })
     }
 
     fn batch<'a>(&self, range: Range, body: &'a [u8]) -> Option<Command<'a>> {
-        let (has_client_ids, participants) =
-            (self.has_client_ids == 1, self.participants.map(|p| ShardId(p.get())));
+        let has_client_ids = self.has_client_ids == 1;
+        let participants = self.participants.map(|p| ShardId(p.get()));
         let names = |bytes| records(bytes, if has_client_ids { range.count } else { 0 });
         let transfers = || TransferRecords::decode(body, Widths::from_code(self.widths.get())?, range.count);
         Some(match self.kind {

@@ -88,8 +88,8 @@ impl<'a> TransferRecords<'a> {
     /// If there is no such transfer.
     #[inline(always)]
     pub fn get(self, index: usize) -> Transfer {
-        let (row, [from, to, amount]) =
-            (&self.bytes[index * self.widths.row()..], self.widths.0.map(usize::from));
+        let row = &self.bytes[index * self.widths.row()..];
+        let [from, to, amount] = self.widths.0.map(usize::from);
         let number = |at: usize, width: usize| {
             let word = row[at..].first_chunk().expect("zeros follow the last row");
             u64::from_le_bytes(*word) & (u64::MAX >> (8 * (FULL - width)))

@@ -104,7 +104,9 @@ impl Image {
     fn encode_more(&mut self) {
         let out = &mut self.ready;
         if let Some(chunk) = self.balances.pop_front() {
-            chunk.iter().for_each(|account| out.extend_from_slice(&account.available().to_le_bytes()));
+            for account in chunk.iter() {
+                out.extend_from_slice(&account.available().to_le_bytes());
+            }
         } else if !self.first.is_empty() {
             out.append(&mut self.first);
         } else if let Some(chunk) = self.later.pop_front() {
@@ -170,8 +172,12 @@ impl Bank {
     /// The few parts before and after the tables, encoded.
     fn ends(&self) -> [Vec<u8>; 2] {
         let mut ends = [Vec::new(), Vec::new()];
-        self.first_parts().for_each(|part| part.encode(&mut ends[0]));
-        self.last_parts().for_each(|part| part.encode(&mut ends[1]));
+        for part in self.first_parts() {
+            part.encode(&mut ends[0]);
+        }
+        for part in self.last_parts() {
+            part.encode(&mut ends[1]);
+        }
         ends
     }
 }
@@ -218,7 +224,8 @@ pub struct Verifier {
 impl Verifier {
     pub fn new(cut: SnapshotInfo, topology: &Topology, shard: ShardId) -> Verifier {
         let (next_account, last) = topology.placement().first_accounts(shard).into_inner();
-        let (dense, left) = ((last + 1 - next_account) as usize * 8, cut.bytes);
+        let dense = (last + 1 - next_account) as usize * 8;
+        let left = cut.bytes;
         Verifier { cut, next_account, dense, left, digest: 0, part_bytes: MAX_PART_BYTES, open: Vec::new() }
     }
 
@@ -254,7 +261,8 @@ impl Verifier {
         }
         self.open.drain(..at);
         self.digest = parts.iter().map(Part::share).fold(self.digest, u64::wrapping_add);
-        let (SnapshotInfo { slot, digest: expected, .. }, found) = (self.cut, self.digest);
+        let SnapshotInfo { slot, digest: expected, .. } = self.cut;
+        let found = self.digest;
         match self.left {
             0 if !self.open.is_empty() => Err(ImageError::Impossible("it ends in the middle of a part")),
             0 if found != expected => Err(ImageError::Digest { slot, found, expected }),

@@ -24,7 +24,8 @@ fn topology(accounts: u64) -> Topology {
 fn apply(bank: &mut Bank, accounts: u64, session: Session, (kind, seq, n): (u8, u64, u64)) {
     let mut bytes = Vec::new();
     let range = command::Range { session, first: seq, count: 1 };
-    let (from, to) = (AccountId(n % 8 + 1), AccountId((n + seq) % 8 + 1));
+    let from = AccountId(n % 8 + 1);
+    let to = AccountId((n + seq) % 8 + 1);
     let across = Transfer { from, to: AccountId(accounts / 2 + to.0), amount: 3 };
     match kind {
         0 if n.is_multiple_of(2) => command::with_client_id::put_open(&mut bytes),
@@ -43,7 +44,8 @@ fn apply(bank: &mut Bank, accounts: u64, session: Session, (kind, seq, n): (u8, 
             command::put_more_sessions(&mut bytes);
         }
         8 => {
-            let (id, name) = (TxnId { session, seq }, n.is_multiple_of(2).then_some(across.into()));
+            let id = TxnId { session, seq };
+            let name = n.is_multiple_of(2).then_some(across.into());
             let back = Transfer { from: across.to, to: from, amount: n as i64 + 1 };
             command::put_transaction(&mut bytes, id, &BOTH, &[across, back], name, None);
         }
@@ -97,7 +99,9 @@ proptest! {
             prop_assert_eq!(u128::from(used + 10 * (topology.accounts / 2 - 8)), bank.total());
         }
         let (image, before) = (bank.image(piece), bank.clone());
-        more.iter().for_each(|step| apply(&mut bank, session(step.2), *step));
+        for step in &more {
+            apply(&mut bank, session(step.2), *step);
+        }
         let given = pieces(&image);
         prop_assert_eq!(given.iter().map(Vec::len).sum::<usize>() as u64, image.info().bytes);
         let again = taken(image.info(), &given, topology);
@@ -134,7 +138,8 @@ proptest! {
 fn pieces_of_another_size_and_unlikely_images_are_refused() {
     let topology = topology(150_000);
     let image = Bank::new(topology, D1).image(PIECE);
-    let (cut, pieces) = (image.info(), pieces(&image));
+    let cut = image.info();
+    let pieces = pieces(&image);
     assert!(cut.pieces() > 2);
     let mut incoming = Incoming::new(cut, &topology, D1).expect("a likely size");
     assert!(!incoming.push(&pieces[0][1..]) && !incoming.push(&[]));
@@ -228,7 +233,9 @@ fn full_sessions_are_read_back() {
 #[test]
 fn no_part_comes_twice() {
     let mut bank = Bank::new(topology(20), D1);
-    let (session, mut effects, mut bytes) = (Session::new(D1, 1), Effects::default(), Vec::new());
+    let session = Session::new(D1, 1);
+    let mut effects = Effects::default();
+    let mut bytes = Vec::new();
     command::put_open(&mut bytes);
     bank.apply(Slot(1), &Value(bytes.into()), &mut effects);
     let part = Part::Session(session, Arc::new(SessionState::new(9)));
@@ -293,11 +300,14 @@ fn a_bucket_is_split_only_if_it_exceeds_the_largest_part() {
     let part_bytes = 12 + 41 * 49;
     for (keys, reservations, more_parts) in [(49, 41, 0), (50, 41, 1), (49, 42, 1), (2000, 2000, 40 + 48)] {
         let bank = crowded_bank(keys, reservations);
-        let (whole, split) = (bank.image(256), bank.image_with(256, part_bytes));
+        let whole = bank.image(256);
+        let split = bank.image_with(256, part_bytes);
         let read = |image: &Image| {
             let mut incoming = Incoming::new(image.info(), &topology(20), D1).expect("a likely size");
             incoming.verifier.part_bytes = part_bytes;
-            pieces(image).iter().for_each(|piece| assert!(incoming.push(piece)));
+            for piece in &pieces(image) {
+                assert!(incoming.push(piece));
+            }
             incoming.finish()
         };
         assert_eq!(read(&split).as_ref(), Ok(&bank), "{keys} keys, {reservations} reservations");

@@ -139,7 +139,8 @@ impl Accounts {
 
     /// Adds an account whose name is not taken, and returns its position.
     pub(super) fn push(&mut self, row: Row) -> u32 {
-        let (position, rows) = (self.rows.len, &mut self.rows);
+        let position = self.rows.len;
+        let rows = &mut self.rows;
         self.index.insert(hash_name(row.name.as_bytes()), position);
         self.worlds += u32::from(row.name.is_world());
         rows.shares.add(row.share(position));
@@ -222,7 +223,8 @@ impl StateTable for Rows {
     }
 
     fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Self::Part)) -> Option<()> {
-        let (first, rows) = (self.taken, self.chunks.pop_front()?);
+        let first = self.taken;
+        let rows = self.chunks.pop_front()?;
         self.taken += rows.len() as u32;
         write((first, rows));
         Some(())

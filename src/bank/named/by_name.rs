@@ -36,7 +36,8 @@ fn rank(bucket: &[(u32, u32)], half: u32) -> usize {
         return bucket.iter().filter(|(other, _)| *other < half).count();
     }
     let likely = likely_rank(bucket, half);
-    let (start, end) = (likely.saturating_sub(NEAR), bucket.len().min(likely + NEAR));
+    let start = likely.saturating_sub(NEAR);
+    let end = bucket.len().min(likely + NEAR);
     let is_near =
         (start == 0 || bucket[start].0 < half) && (end == bucket.len() || bucket[end - 1].0 >= half);
     let (start, end) = if is_near { (start, end) } else { (0, bucket.len()) };
@@ -50,7 +51,8 @@ impl ByName {
 
     /// The positions of the accounts whose names may have this hash.
     pub(super) fn candidates(&self, hash: u64) -> impl Iterator<Item = u32> + '_ {
-        let (bucket, half) = (self.bucket(hash), upper_half(hash));
+        let bucket = self.bucket(hash);
+        let half = upper_half(hash);
         bucket[rank(bucket, half)..]
             .iter()
             .take_while(move |(other, _)| *other == half)
@@ -71,7 +73,8 @@ impl ByName {
 
     pub(super) fn insert(&mut self, hash: u64, position: u32) {
         self.0.resize(BUCKETS, Vec::new());
-        let (bucket, half) = (&mut self.0[hash as usize % BUCKETS], upper_half(hash));
+        let bucket = &mut self.0[hash as usize % BUCKETS];
+        let half = upper_half(hash);
         bucket.insert(rank(bucket, half), (half, position));
     }
 }
@@ -84,7 +87,9 @@ mod tests {
     fn hashes_that_crowd_one_end_of_one_bucket_are_found() {
         let hash = |n: u32| u64::from(if n < 300 { n / 2 } else { u32::MAX - n / 2 }) << u32::BITS;
         let mut index = ByName::default();
-        (0..400).for_each(|n| index.insert(hash(n), n));
+        for n in 0..400 {
+            index.insert(hash(n), n);
+        }
         for n in (0..400).step_by(2) {
             assert!(index.candidates(hash(n)).eq([n + 1, n]), "{n}");
         }

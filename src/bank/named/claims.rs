@@ -71,7 +71,9 @@ impl Claims {
     /// Brings the claim on an account into the cache.
     #[inline]
     pub(super) fn prefetch(&self, position: u32) {
-        self.accounts.get(&position).into_iter().for_each(prefetch_all);
+        if let Some(account) = self.accounts.get(&position) {
+            prefetch_all(account);
+        }
     }
 
     /// Adds to the reserved money of an account, or takes from it.

@@ -148,7 +148,8 @@ impl Ledger {
         entry: &LedgerEntry<'_>,
         plan: &Plan,
     ) -> LedgerLock {
-        let (vote, participants) = (self.stamp_at(block.wall), block.participants().collect());
+        let vote = self.stamp_at(block.wall);
+        let participants = block.participants().collect();
         LedgerLock {
             vote,
             participants,
@@ -252,7 +253,8 @@ impl Ledger {
 
     pub(super) fn expire(&mut self, wall: u64, key: u128, events: &mut Events) {
         // Each end has a stamp of its own, and none is dated back to its deadline (L3).
-        let (reservation, stamp) = (self.release(key), self.next_stamp(wall));
+        let reservation = self.release(key);
+        let stamp = self.next_stamp(wall);
         let NamedReservation { owner, entry, .. } = reservation;
         self.keys.push(KeyUse::new(end_of(key), 0, Purpose::Released, stamp, self.head.position));
         let details = Details { is_expiry: true, key: Some(short_hash(key)), ..Details::default() };
@@ -288,7 +290,8 @@ impl Ledger {
         events: &mut Events,
     ) {
         let line = |&Leg { mention, position, change, .. }: &Leg| {
-            let (balance, settled) = (self.accounts.get(position).balance, self.settled(position));
+            let balance = self.accounts.get(position).balance;
+            let settled = self.settled(position);
             Line { mention, position, change, balance, settled }
         };
         let facts = Facts { stamp, shard_time: self.time, shard_settled: self.all_settled(), details };

@@ -50,7 +50,8 @@ impl Anchor {
     #[must_use]
     pub fn follow(mut self, mut bytes: &[u8], limit: u64) -> Anchor {
         while let Some(event) = Event::frame(bytes).filter(|_| self.position < limit) {
-            (self, bytes) = (self.after(event), &bytes[event.len()..]);
+            self = self.after(event);
+            bytes = &bytes[event.len()..];
         }
         self
     }
@@ -244,11 +245,14 @@ impl<'a> Event<'a> {
 
     /// One line for each account of this shard that the event concerns, in the order of mentions.
     pub fn lines(&self) -> impl Iterator<Item = Line> + use<'a> {
-        let (mut rest, time) = (self.lines, self.shard_time);
+        let mut rest = self.lines;
+        let time = self.shard_time;
         std::iter::from_fn(move || {
             let rest = &mut rest;
-            let (mention, position) = (Mention(take(rest)?), take(rest)?);
-            let (change, balance) = (take_signed(rest)?, take_signed(rest)?);
+            let mention = Mention(take(rest)?);
+            let position = take(rest)?;
+            let change = take_signed(rest)?;
+            let balance = take_signed(rest)?;
             Some(Line { mention, position, change, balance, settled: time.checked_sub(take(rest)?)? })
         })
     }
@@ -296,7 +300,8 @@ impl<'a> Event<'a> {
     /// The event as readers see it, with the transfers of one account or of all. `None` if no bank
     /// writes such an event.
     pub fn to_entry(&self, only: Option<&[u8]>) -> Option<Entry> {
-        let (kind, Details { until, terms, backup, .. }) = (self.kind(), self.details);
+        let kind = self.kind();
+        let Details { until, terms, backup, .. } = self.details;
         let mut entry = Entry { until, backup: backup.map(Stamp::last_of), ..Entry::new(self.stamp, kind) };
         match kind {
             EntryKind::Open | EntryKind::Limit => entry.limit = terms.map(|(limit, _)| limit),
@@ -305,7 +310,8 @@ impl<'a> Event<'a> {
         let Some(request) = self.entry else { return Some(entry) };
         let account = |name| Account::from_bytes(name).ok();
         let text = |bytes| str::from_utf8(bytes).ok().map(String::from);
-        (entry.account, entry.key) = (Some(account(request.account)?), text(request.key)?);
+        entry.account = Some(account(request.account)?);
+        entry.key = text(request.key)?;
         if kind != EntryKind::Expire || !request.reference.is_empty() {
             entry.memo = text(request.memo)?;
         }
@@ -313,7 +319,8 @@ impl<'a> Event<'a> {
         // Nobody has asked for an expiry.
         if kind != EntryKind::Expire {
             entry.user = text(request.user)?;
-            (entry.date, entry.is_forced) = (request.date, request.is_forced);
+            entry.date = request.date;
+            entry.is_forced = request.is_forced;
             entry.annex.is_replayed = request.is_replayed;
         }
         if let Kind::Freeze(direction @ (Direction::In | Direction::Out)) = request.kind
@@ -324,7 +331,8 @@ impl<'a> Event<'a> {
         for one in
             request.transfers().filter(|one| only.is_none_or(|name| one.from == name || one.to == name))
         {
-            let (from, to) = (account(one.from)?, account(one.to)?);
+            let from = account(one.from)?;
+            let to = account(one.to)?;
             entry.transfers.push(NamedTransfer { from, to, amount: Amount(one.amount) });
             entry.annex.places.push(one.place);
         }
@@ -374,7 +382,8 @@ impl Events {
             has_held_memo,
         } = details;
         let until = until.or(prolonged);
-        let (start, out) = (self.0.len(), &mut self.0);
+        let start = self.0.len();
+        let out = &mut self.0;
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
         let fields = [(key, KEY), (until, UNTIL), (backup, BACKUP), (held_reference, HELD_REFERENCE)];
         let flags = fields.iter().map(|(field, bit)| flag(field.is_some(), *bit)).sum::<u8>();
@@ -389,7 +398,9 @@ impl Events {
             out.number(stamp.shard().0);
             out.number(shard_time - stamp.nanos());
             out.number(shard_time - shard_settled);
-            fields.iter().filter_map(|(field, _)| *field).for_each(|n| out.bytes(&n.to_le_bytes()));
+            for n in fields.iter().filter_map(|(field, _)| *field) {
+                out.bytes(&n.to_le_bytes());
+            }
             if let Some((limit, state)) = terms {
                 out.number(limit.code());
                 out.number(state as u8);

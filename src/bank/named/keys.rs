@@ -161,7 +161,8 @@ impl Finding {
     /// The first use of the key, and the end of its reservation.
     pub(super) fn uses(&self) -> (Option<Earlier>, Option<Earlier>) {
         let purpose = Purpose::ALL.into_iter().find(|purpose| *purpose as u8 == self.code % Finding::IS_SAME);
-        let (is_same, stamp) = (self.code & Finding::IS_SAME != 0, self.stamp.get());
+        let is_same = self.code & Finding::IS_SAME != 0;
+        let stamp = self.stamp.get();
         let found = purpose.map(|purpose| Earlier { purpose, is_same, stamp });
         match self.code & Finding::IS_END {
             0 => (found, None),
@@ -204,7 +205,8 @@ impl KeyUse {
 
     #[inline]
     pub(in crate::bank) fn share(&self) -> u64 {
-        let ([key, rest], [a, b]) = (halves(self.key), halves(self.contents));
+        let [key, rest] = halves(self.key);
+        let [a, b] = halves(self.contents);
         let small = u64::from(self.shard.0) << 8 | self.purpose as u64;
         share(LASTING_KEY, fold(fold(key, rest), fold(a, b)), fold(fold(self.event, self.nanos), small))
     }

@@ -27,10 +27,14 @@ pub(crate) struct Known<'a> {
 impl Ledger {
     /// Requests the memory that settling these locks will need.
     pub(in crate::bank) fn prefetch_locks<'a>(&self, locks: impl Iterator<Item = &'a LedgerLock> + Clone) {
-        locks.clone().for_each(prefetch_all);
+        for lock in locks.clone() {
+            prefetch_all(lock);
+        }
         for lock in locks {
             prefetch_all(&*lock.entry.0);
-            lock.key.iter().for_each(|key| self.keys.prefetch(key.hash));
+            if let Some(key) = &lock.key {
+                self.keys.prefetch(key.hash);
+            }
             for leg in &lock.legs {
                 prefetch_all(self.accounts.get(leg.position));
                 self.claims.prefetch(leg.position);
@@ -55,7 +59,8 @@ impl Ledger {
         entries: &[LedgerEntry<'a>],
         known: &mut [Known<'a>],
     ) {
-        let (known, mut hashes) = (&mut known[..entries.len()], [[None; 2]; Ledger::LOOK_AHEAD]);
+        let known = &mut known[..entries.len()];
+        let mut hashes = [[None; 2]; Ledger::LOOK_AHEAD];
         for ((entry, known), hashes) in entries.iter().zip(&mut *known).zip(&mut hashes) {
             let first = entry.transfers().next();
             let other = first.map(|first| if first.from == entry.account { first.to } else { first.from });
@@ -65,13 +70,13 @@ impl Ledger {
                 known.is_foreign[n] = !block.is_local() && self.is_foreign(block, name);
                 hashes[n] = (!known.is_foreign[n] && self.is_live(name)).then(|| hash_name(name));
             }
-            hashes.iter().flatten().for_each(|hash| self.accounts.index().prefetch_bucket(*hash));
+            for hash in hashes.iter().flatten() {
+                self.accounts.index().prefetch_bucket(*hash);
+            }
         }
-        hashes[..entries.len()]
-            .as_flattened()
-            .iter()
-            .flatten()
-            .for_each(|hash| self.accounts.index().prefetch(*hash));
+        for hash in hashes[..entries.len()].as_flattened().iter().flatten() {
+            self.accounts.index().prefetch(*hash);
+        }
         let accounts = known.iter_mut().flat_map(|known| &mut known.accounts);
         for ((_, position), hash) in accounts.zip(hashes.as_flattened()) {
             *position = hash.and_then(|hash| self.accounts.guess(hash));
@@ -88,7 +93,9 @@ impl Ledger {
         });
         for (name, position) in known.iter_mut().flat_map(|known| &mut known.accounts) {
             *position = position.filter(|position| self.accounts.is_at(name, *position));
-            position.iter().for_each(|position| self.claims.prefetch(*position));
+            for position in position.iter() {
+                self.claims.prefetch(*position);
+            }
         }
     }
 }

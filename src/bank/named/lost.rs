@@ -106,7 +106,10 @@ impl Ledger {
         (position, limit): (u32, Limit),
         events: &mut Events,
     ) -> Stamp {
-        self.accounts.edit(position, |row| (row.limit, row.opening) = (limit, Opening::with(limit)));
+        self.accounts.edit(position, |row| {
+            row.limit = limit;
+            row.opening = Opening::with(limit);
+        });
         let request = Request { kind: Kind::Limit(limit), ..entry.to_request() };
         let info = self.info(position);
         let details = Details { is_mended: true, terms: Some((limit, info.state)), ..Details::default() };
@@ -163,8 +166,8 @@ impl Ledger {
         events: &mut Events,
     ) -> Result<bool, Unadoptable> {
         let owner = self.accounts.find(entry.account).filter(|_| self.owns(entry.account));
-        let (hash, contents) =
-            (hash_key(entry.account, entry.key), contents_of(entry, self.other_row(entry), None));
+        let hash = hash_key(entry.account, entry.key);
+        let contents = contents_of(entry, self.other_row(entry), None);
         let is_late = entry.is_replayed_post() && self.keys.get(end_of(hash)).is_some_and(KeyUse::is_release);
         let lacks_hold = owner.is_some() && entry.kind == Kind::Post && !self.is_reserved(hash) && !is_late;
         let contents = if lacks_hold { LOST_HOLD } else { contents };

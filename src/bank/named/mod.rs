@@ -167,7 +167,9 @@ impl Ledger {
     /// apart from outcomes that only some of them have applied (L2). This visits every account.
     pub fn sums(&self) -> BTreeMap<&str, i128> {
         let mut sums = BTreeMap::new();
-        self.accounts().for_each(|(name, info)| *sums.entry(name.currency()).or_default() += info.balance);
+        for (name, info) in self.accounts() {
+            *sums.entry(name.currency()).or_default() += info.balance;
+        }
         sums
     }
 

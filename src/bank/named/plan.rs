@@ -203,7 +203,8 @@ impl Planning<'_> {
             None if is_certain => Ok(found),
             None => Err(Refusal::Pending),
         };
-        let ((first, end), ends_reservation) = (finding.uses(), ends_reservation(entry.kind));
+        let (first, end) = finding.uses();
+        let ends_reservation = ends_reservation(entry.kind);
         let Some(first) = earlier(key, first)? else {
             // The state proves this finding wrong. A second reservation would replace the first.
             if matches!(entry.kind, Kind::Hold { .. }) && ledger.reservations.get(key).is_some() {
@@ -261,13 +262,20 @@ impl Planning<'_> {
 
     /// The legs of all transfers. `spent` is the leg of the reservation that the first one spends.
     fn pay(&self, spent: Option<Leg>) -> Result<SmallVec<[Leg; 2]>, Refusal> {
-        let (mut legs, mut first) = (SmallVec::<[Leg; 2]>::new(), None::<Decline>);
-        spent.into_iter().for_each(|leg| legs.push(leg));
+        let mut legs = SmallVec::<[Leg; 2]>::new();
+        let mut first = None::<Decline>;
+        if let Some(leg) = spent {
+            legs.push(leg);
+        }
         for transfer in self.entry.transfers() {
             // Each transfer counts for itself, or a frozen account could serve as a corridor (L6).
             for direction in [Direction::Out, Direction::In] {
                 match self.leg(&transfer, direction) {
-                    Ok(leg) => leg.into_iter().for_each(|leg| legs.push(leg)),
+                    Ok(leg) => {
+                        if let Some(leg) = leg {
+                            legs.push(leg);
+                        }
+                    }
                     Err(decline) => first = Some(first.map_or(decline, |first| first.min(decline))),
                 }
             }
@@ -283,7 +291,8 @@ impl Planning<'_> {
     #[inline(always)]
     fn leg(&self, transfer: &EntryTransfer<'_>, direction: Direction) -> Result<Option<Leg>, Decline> {
         let EntryTransfer { place, from, to, amount } = *transfer;
-        let (sender, receiver) = ((from, Mention::sender(place)), (to, Mention::receiver(place)));
+        let sender = (from, Mention::sender(place));
+        let receiver = (to, Mention::receiver(place));
         let (((name, mention), other), change) = match direction {
             Direction::Out => ((sender, receiver), -i128::from(amount)),
             _ => ((receiver, sender), i128::from(amount)),
@@ -310,7 +319,8 @@ impl Planning<'_> {
 
     /// Checks a request that changes the account itself, or only takes its key.
     fn change(&self, position: u32) -> Result<Leg, Refusal> {
-        let (row, claim) = (self.ledger.accounts.get(position), self.ledger.claims.of(position));
+        let row = self.ledger.accounts.get(position);
+        let claim = self.ledger.claims.of(position);
         match self.entry.kind {
             Kind::Cancel => Ok(Leg::on(position)),
             _ if row.state == State::Closed => Err(Cause::Closed.into()),
@@ -323,9 +333,11 @@ impl Planning<'_> {
     /// Checks that the accounts allow these legs, whatever becomes of their locks and reservations
     /// (L1). An outcome cannot be refused.
     fn check(&self, legs: &[Leg]) -> Result<(), Refusal> {
-        let (mut first, mut is_contended) = (None::<Decline>, false);
+        let mut first = None::<Decline>;
+        let mut is_contended = false;
         for leg in legs {
-            let (row, claim) = (self.ledger.accounts.get(leg.position), self.ledger.claims.of(leg.position));
+            let row = self.ledger.accounts.get(leg.position);
+            let claim = self.ledger.claims.of(leg.position);
             if row.name.is_world() {
                 continue;
             }
@@ -351,7 +363,8 @@ fn net(legs: &mut SmallVec<[Leg; 2]>) {
     legs.dedup_by(|next, sum| {
         let is_same = next.position == sum.position;
         if is_same {
-            (sum.change, sum.reserved) = (sum.change + next.change, sum.reserved + next.reserved);
+            sum.change += next.change;
+            sum.reserved += next.reserved;
         }
         is_same
     });

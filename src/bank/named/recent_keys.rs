@@ -105,7 +105,9 @@ impl Eq for RecentKeys {}
 impl Hash for RecentKeys {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.uses.len.hash(state);
-        self.uses.iter().for_each(|used| used.hash(state));
+        for used in self.uses.iter() {
+            used.hash(state);
+        }
     }
 }
 
@@ -132,7 +134,8 @@ impl RecentKeys {
     /// The latest use of a key.
     #[inline]
     pub(super) fn get(&self, key: u128) -> Option<&KeyUse> {
-        let (bucket, uses) = (self.buckets.get(self.place_of(key))?, &self.uses);
+        let bucket = self.buckets.get(self.place_of(key))?;
+        let uses = &self.uses;
         // This rules out nearly every new key, without a branch to mispredict.
         let has_tag = bucket.tags.iter().fold(false, |has_tag, tag| has_tag | (*tag == key as u32));
         let has_spilled = uses.age(bucket.spilled).is_some();
@@ -158,12 +161,16 @@ impl RecentKeys {
 
     #[inline]
     fn list(&mut self, key: u128, age: usize) {
-        let (number, place) = (self.uses.first + age as u64, self.place_of(key));
+        let number = self.uses.first + age as u64;
+        let place = self.place_of(key);
         let bucket = &mut self.buckets[place];
         let is_free = |number: &u32| u32::from(self.uses.age(*number).is_none());
         let free = bucket.numbers.iter().rfold(0, |free, number| free << 1 | is_free(number));
         match free.trailing_zeros() as usize {
-            at @ ..PLACES => (bucket.tags[at], bucket.numbers[at]) = (key as u32, number as u32),
+            at @ ..PLACES => {
+                bucket.tags[at] = key as u32;
+                bucket.numbers[at] = number as u32;
+            }
             _ => {
                 bucket.spilled = number as u32;
                 self.spilled.insert(key, number);
@@ -186,7 +193,8 @@ impl RecentKeys {
     /// Forgets the uses whose events lie before this position of the journal.
     pub(super) fn forget(&mut self, position: u64) {
         let old = self.uses.iter().take_while(|used| used.event < position);
-        let (mut count, mut shares) = (0, Shares::default());
+        let mut count = 0;
+        let mut shares = Shares::default();
         for used in old {
             shares.add(used.share());
             count += 1;
@@ -244,7 +252,8 @@ mod tests {
     use crate::ledger::Stamp;
 
     fn image(keys: &RecentKeys) -> Vec<Vec<KeyUse>> {
-        let (mut table, mut parts) = (keys.table().clone(), Vec::new());
+        let mut table = keys.table().clone();
+        let mut parts = Vec::new();
         while table.pop_parts(0, &mut |part| parts.push(part)).is_some() {}
         parts
     }

@@ -133,7 +133,9 @@ impl Ledger {
     fn look_ahead_at_events(&self, events: &[Event<'_>]) -> [u128; Ledger::LOOK_AHEAD] {
         let positions =
             events.iter().flat_map(Event::positions).filter(|position| *position < self.accounts.len());
-        positions.for_each(|position| prefetch_all(self.accounts.get(position)));
+        for position in positions {
+            prefetch_all(self.accounts.get(position));
+        }
         let mut keys = [0; Ledger::LOOK_AHEAD];
         hash_keys(events.iter().filter_map(|event| event.details.key.and(event.entry.as_ref())), |n, key| {
             keys[n] = key;
@@ -182,7 +184,8 @@ impl Ledger {
                     (Kind::Limit(_), false) => row.set_limit(limit),
                     _ => {}
                 }
-                (row.limit, row.state) = (limit, state);
+                row.limit = limit;
+                row.state = state;
             });
         }
         key.map_or(Some(()), |key| self.replay_key(event, entry, key, other))

@@ -213,7 +213,8 @@ mod tests {
                 assert!(cut.iter().eq(before), "round {round}");
             }
             assert_eq!((accounts.len(), accounts.iter().count()), (len, len));
-            let (mut again, mut balances) = (Accounts::default(), accounts.iter().map(Account::available));
+            let mut again = Accounts::default();
+            let mut balances = accounts.iter().map(Account::available);
             again.extend(balances.by_ref().take(len / 3));
             again.extend(balances);
             assert_eq!(again, accounts);

@@ -49,7 +49,8 @@ impl Balances {
     /// A shard that has none of its accounts yet.
     pub(in crate::bank) fn empty(topology: Topology, shard: ShardId) -> Balances {
         let (first_account, last) = topology.placement().first_accounts(shard).into_inner();
-        let (first_count, total) = ((last + 1 - first_account) as usize, topology.accounts);
+        let first_count = (last + 1 - first_account) as usize;
+        let total = topology.accounts;
         let (accounts, shares, changes) = Default::default();
         Balances { topology, shard, first_account, first_count, total, accounts, shares, changes }
     }

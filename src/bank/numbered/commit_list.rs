@@ -71,10 +71,15 @@ impl BlockCommits {
     pub(crate) fn add_locals(&mut self, all: Range<usize>) {
         let whole = all.start.next_multiple_of(8).min(all.end)..(all.end / 8 * 8).max(all.start);
         if whole.start >= whole.end {
-            return all.for_each(|i| self.add_local(i));
+            for i in all {
+                self.add_local(i);
+            }
+            return;
         }
         self.bits[whole.start / 8..whole.end / 8].fill(!0);
-        (all.start..whole.start).chain(whole.end..all.end).for_each(|i| self.add_local(i));
+        for i in (all.start..whole.start).chain(whole.end..all.end) {
+            self.add_local(i);
+        }
     }
 
     /// Transaction `i`, which belongs to this transfer across shards, took effect here. Calls come
@@ -135,7 +140,8 @@ fn put_transfers(
         }
     }
     // Each number is written at full width, and the next one overwrites the unused bytes.
-    let (start, row) = (out.len(), widths.iter().sum::<usize>());
+    let start = out.len();
+    let row = widths.iter().sum::<usize>();
     let end = start + transfers.len() * row;
     out.resize(end + FULL, 0);
     let mut at = start;
@@ -197,14 +203,15 @@ fn decode_as<T>(
                 Command::Transfers { range, records, .. } => {
                     let bits = rest.take((range.count as usize).div_ceil(8))?;
                     let set = range.seqs().zip(records.iter()).enumerate().filter(|(i, _)| bit(bits, *i));
-                    set.for_each(|(_, (seq, transfer))| add(range.id(seq), transfer, None));
+                    for (_, (seq, transfer)) in set {
+                        add(range.id(seq), transfer, None);
+                    }
                 }
                 Command::Transaction { id, transaction, .. } if transaction.is_local() => {
                     let committed = bit(rest.take(1)?, 0);
-                    transaction
-                        .transfers()
-                        .filter(|_| committed)
-                        .for_each(|transfer| add(id, transfer, None));
+                    for transfer in transaction.transfers().filter(|_| committed) {
+                        add(id, transfer, None);
+                    }
                 }
                 outcome @ Command::Outcome { range, .. } => {
                     let bits = rest.take((range.count as usize).div_ceil(8))?;
@@ -257,7 +264,8 @@ impl<'a> Rest<'a> {
 
     fn transfer(&mut self, widths: [u8; 3]) -> Result<Transfer, HistoryError> {
         let [from, to, amount] = widths.map(usize::from);
-        let (from, to) = (AccountId(self.number(from)?), AccountId(self.number(to)?));
+        let from = AccountId(self.number(from)?);
+        let to = AccountId(self.number(to)?);
         Ok(Transfer { from, to, amount: self.number(amount)? as i64 })
     }
 }
@@ -271,8 +279,8 @@ mod tests {
     use crate::base::types::{Session, ShardId, TxnId};
 
     fn outcome(count: usize) -> Value {
-        let (range, mut bytes) =
-            (Range { session: Session::new(ShardId(1), 1), first: 5, count: count as u32 }, Vec::new());
+        let range = Range { session: Session::new(ShardId(1), 1), first: 5, count: count as u32 };
+        let mut bytes = Vec::new();
         command::put_outcome(&mut bytes, range, &bits(std::iter::repeat_n(true, count)));
         Value(bytes.into())
     }
@@ -293,7 +301,9 @@ mod tests {
             let command = command::blocks(&value.0).next().expect("a block").expect("of ours");
             let (mut bytes, mut commits) = (Vec::new(), BlockCommits::default());
             commits.begin(committed.len());
-            committed.iter().enumerate().for_each(|(i, committed)| commits.add_cross_shard(i, committed.transfer));
+            for (i, committed) in committed.iter().enumerate() {
+                commits.add_cross_shard(i, committed.transfer);
+            }
             commits.put(&mut bytes, &command);
             prop_assert_eq!(decode(Slot(9), std::slice::from_ref(&value), &bytes), Ok(committed));
             prop_assert!(decode(Slot(9), std::slice::from_ref(&value), &bytes[..bytes.len() - 1]).is_err());

@@ -160,7 +160,8 @@ impl Attempt<'_> {
 impl NumberedAccounts {
     /// Looks the key of an attempt up by its hash.
     pub(in crate::bank) fn attempt<'a>(&self, keyed: Keyed<'a>, key: u128) -> Attempt<'a> {
-        let (entry, reservation) = (self.keys.get(key).copied(), self.reservations.get(key).copied());
+        let entry = self.keys.get(key).copied();
+        let reservation = self.reservations.get(key).copied();
         Attempt { keyed, key, entry, reservation, now: self.keys.clock().now, level: self.rules.level }
     }
 
@@ -185,7 +186,8 @@ impl NumberedAccounts {
             KeyChange::Post(reservation, _, contents) => {
                 self.reservations.insert(Reservation { is_posting: true, ..reservation });
                 // The lock has only this shard's transfers, so an undecided entry keeps their hash.
-                let (key, since) = (reservation.key, self.keys.clock().now);
+                let key = reservation.key;
+                let since = self.keys.clock().now;
                 if let Some(contents) = contents {
                     self.keys.table.insert(KeyEntry { key, contents, is_done: false, since });
                 }

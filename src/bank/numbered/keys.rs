@@ -37,7 +37,8 @@ impl Entry for KeyEntry {
 
     fn share(&self) -> u64 {
         let KeyEntry { key, contents, is_done, since } = *self;
-        let ([key, rest], [a, b]) = (halves(key), halves(contents));
+        let [key, rest] = halves(key);
+        let [a, b] = halves(contents);
         [rest, a, b, u64::from(is_done), since].into_iter().fold(stem(KEY, key), share_of)
     }
 }
@@ -140,7 +141,9 @@ mod tests {
                     }
                     3 => {
                         forgotten = forgotten.max(time);
-                        (0..SWEEP).for_each(|_| keys.tick(time, time));
+                        for _ in 0..SWEEP {
+                            keys.tick(time, time);
+                        }
                         model.retain(|_, entry| !entry.is_older(forgotten));
                         prop_assert_eq!(keys.table.len(), model.len());
                     }
@@ -151,7 +154,9 @@ mod tests {
             prop_assert_eq!(keys.table.iter().count(), keys.table.len());
             prop_assert_eq!(snapshot.0.table.iter().count(), snapshot.1);
             let mut anew = Keys { clock: keys.clock(), ..Keys::default() };
-            model.values().rev().for_each(|entry| _ = anew.table.insert(*entry));
+            for entry in model.values().rev() {
+                anew.table.insert(*entry);
+            }
             prop_assert_eq!(anew, keys);
         }
     }

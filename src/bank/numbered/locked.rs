@@ -172,7 +172,9 @@ mod tests {
             if asks {
                 assert_eq!(locked.sums(7, legs[..1].iter().copied()).debits, 5);
             }
-            legs[1..].iter().for_each(|leg| locked.add(*leg, leg.index == 7));
+            for leg in &legs[1..] {
+                locked.add(*leg, leg.index == 7);
+            }
             let credits = i64::MAX as u128;
             assert_eq!(locked.sums(7, legs.into_iter()), Sums { locks: 4, debits: 5, credits: 3 * credits });
             assert!(legs[..3].iter().all(|leg| !locked.remove(*leg)));

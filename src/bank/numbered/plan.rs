@@ -301,7 +301,8 @@ impl NumberedAccounts {
 /// Replaces all legs of each account by their sum, in place.
 fn add_up(legs: &mut Vec<Leg>) -> Result<(), Reason> {
     legs.sort_unstable_by_key(|leg| leg.index);
-    let (mut read, mut written) = (0, 0);
+    let mut read = 0;
+    let mut written = 0;
     while let Some(same) = legs[read..].chunk_by(|one, next| one.index == next.index).next() {
         let sum: i128 = same.iter().map(|leg| i128::from(leg.change)).sum();
         // Another shard will refuse a credit of more than all money. Here it would not fit.

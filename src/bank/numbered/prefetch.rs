@@ -55,7 +55,9 @@ impl<'a> TransfersAhead<'a> {
     /// Finding an account is a cache miss of its own. Those overlap only in a short loop.
     #[inline(never)]
     fn load(&mut self, accounts: &NumberedAccounts, later: std::ops::Range<usize>) {
-        later.clone().for_each(|index| self.next[index % (2 * DISTANCE)] = self.records.get(index));
+        for index in later.clone() {
+            self.next[index % (2 * DISTANCE)] = self.records.get(index);
+        }
         for transfer in later.map(|index| &self.next[index % (2 * DISTANCE)]) {
             accounts.balances.prefetch(transfer.from);
             accounts.balances.prefetch(transfer.to);

@@ -98,7 +98,9 @@ impl Reservations {
         if all.iter().any(|one| balances.index(one.transfer.from).is_none()) {
             return Err(Impossible("it reserves money of another shard"));
         }
-        all.iter().for_each(|one| self.insert(*one));
+        for one in all {
+            self.insert(*one);
+        }
         Ok(())
     }
 

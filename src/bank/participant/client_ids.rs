@@ -66,7 +66,9 @@ impl Table {
         if place.taken.swap(true, Relaxed) {
             return false;
         }
-        place.numbers.iter().zip(name.0).for_each(|(place, number)| place.store(number, Relaxed));
+        for (place, number) in place.numbers.iter().zip(name.0) {
+            place.store(number, Relaxed);
+        }
         true
     }
 
@@ -97,7 +99,9 @@ impl Listed {
             // A clone has written another name here, or this sequence number had another one
             // before. This clone needs a table of its own.
             let table = Table::default();
-            self.places().filter(|own| *own != at).for_each(|own| _ = table.write(own, self.table.read(own)));
+            for own in self.places().filter(|own| *own != at) {
+                table.write(own, self.table.read(own));
+            }
             table.write(at, name);
             self.table = Arc::new(table);
         }
@@ -171,14 +175,18 @@ impl Eq for Names {}
 impl Hash for Names {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.len.hash(state);
-        self.iter().for_each(|name| name.hash(state));
+        for name in self.iter() {
+            name.hash(state);
+        }
     }
 }
 
 impl FromIterator<(u64, Fingerprint)> for Names {
     fn from_iter<I: IntoIterator<Item = (u64, Fingerprint)>>(names: I) -> Names {
         let mut all = Names::default();
-        names.into_iter().for_each(|(seq, name)| all.insert(seq, name));
+        for (seq, name) in names {
+            all.insert(seq, name);
+        }
         all
     }
 }

@@ -45,7 +45,8 @@ impl Expired {
         while let Some((start, end)) = self.touched(first, last) {
             self.spans.remove(&start);
             self.shares.remove(span_share(start, end));
-            (first, last) = (first.min(start), last.max(end));
+            first = first.min(start);
+            last = last.max(end);
         }
         self.spans.insert(first, last);
         self.shares.add(span_share(first, last));

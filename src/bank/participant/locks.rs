@@ -238,7 +238,9 @@ impl<L: Lock> StateTable for LockTable<L> {
         let Some((session, locks)) = self.sessions.pop_first() else {
             return self.pop_general().map(write);
         };
-        locks.iter(session).for_each(|(id, lock)| write((id, lock.clone())));
+        for (id, lock) in locks.iter(session) {
+            write((id, lock.clone()));
+        }
         Some(())
     }
 

@@ -122,7 +122,9 @@ impl Clone for SessionState {
 
 impl SessionState {
     pub(crate) fn new(window: u64) -> SessionState {
-        let (ring, names, overflow) = (VecDeque::new(), Names::default(), BTreeMap::new());
+        let ring = VecDeque::new();
+        let names = Names::default();
+        let overflow = BTreeMap::new();
         SessionState { mark: 1, window, ring, names, overflow, closed: false, naming: false }
     }
 
@@ -250,7 +252,8 @@ impl SessionState {
     /// The number of bytes that an image needs for this session, beyond those of a session without
     /// registers.
     pub(crate) fn image_bytes(&self) -> usize {
-        let (name, overflow) = (size_of::<(u64, Fingerprint)>(), size_of::<u64>() + 1);
+        let name = size_of::<(u64, Fingerprint)>();
+        let overflow = size_of::<u64>() + 1;
         self.ring.len() + name * self.names.len() + overflow * self.overflow.len()
     }
 
@@ -370,7 +373,8 @@ impl TryFrom<SessionImage> for SessionState {
         if !overflow.iter().all(|(seq, code)| beyond(seq) && known(code)) {
             return Err("no such register beside the ring");
         }
-        let (ring, overflow) = (ring.0.iter().copied().collect(), overflow.into_iter().collect());
+        let ring = ring.0.iter().copied().collect();
+        let overflow = overflow.into_iter().collect();
         let names = names.into_iter().collect();
         let state = SessionState { mark, window: SESSION_WINDOW, ring, names, overflow, closed, naming };
         if state.names.iter().any(|(seq, _)| seq < mark || state.get(seq) == Register::Empty) {

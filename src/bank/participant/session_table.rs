@@ -160,7 +160,8 @@ impl SessionTable {
     pub(crate) fn take(&mut self, id: Session) -> ActiveSession {
         let state = self.state(id).expect("B3: the session was admitted");
         let state = std::mem::replace(state, SessionState::new(0));
-        let (stems, change) = (Stems::new(id), Shares::default());
+        let stems = Stems::new(id);
+        let change = Shares::default();
         ActiveSession { id, image_bytes: state.image_bytes(), state, stems, change }
     }
 
@@ -203,7 +204,8 @@ impl StateTable for SessionTable {
 
 /// The share of everything that a shard remembers of a session, except its locks.
 pub(crate) fn session_share(session: Session, state: &SessionState) -> u64 {
-    let (stems, id) = (Stems::new(session), |seq| TxnId { session, seq });
+    let stems = Stems::new(session);
+    let id = |seq| TxnId { session, seq };
     let flags = [(CLOSED, state.is_closed()), (NAMING, state.is_naming())];
     let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(tag, _)| share(tag, session.0, 0));
     let registers = state.registers().map(|(seq, register)| stems.register_share(id(seq), register));

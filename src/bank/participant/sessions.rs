@@ -240,7 +240,8 @@ impl Sessions {
     }
 
     pub(crate) fn set_limits(&mut self, limits: &Limits) {
-        (self.first_places, self.more_places) = (limits.sessions, limits.more_sessions);
+        self.first_places = limits.sessions;
+        self.more_places = limits.more_sessions;
         if std::mem::replace(&mut self.window, limits.session_window) != self.window {
             self.known.set_window(self.window);
         }
@@ -347,7 +348,9 @@ impl Sessions {
             _ if issuer == self.shard => {}
             None => {
                 // A session that expired here in the meantime stays expired.
-                live.for_each(|number| _ = self.admit(Session::new(issuer, number), level));
+                for number in live {
+                    let _ = self.admit(Session::new(issuer, number), level);
+                }
                 self.floors.insert(issuer, self.floor(issuer).max(session.number() + 1));
             }
             Some(span) => {
@@ -430,9 +433,13 @@ impl Sessions {
         // it again.
         let known = self.known_of(issuer.shard).map(|(session, _)| session);
         let forgotten: Vec<Session> = known.filter(|session| !issuer.known.contains(*session)).collect();
-        forgotten.into_iter().for_each(|session| _ = self.known.remove(session));
+        for session in forgotten {
+            self.known.remove(session);
+        }
         // A session that has expired here stays expired.
-        issuer.issued().for_each(|(session, _)| _ = self.admit(session, level));
+        for (session, _) in issuer.issued() {
+            let _ = self.admit(session, level);
+        }
         self.floors.insert(issuer.shard, issuer.next_number);
         self.expired.remove_all(issuer.shard);
     }

@@ -139,7 +139,8 @@ impl BlockResult {
 
     /// Packs statuses. `common` is the one that most of them have.
     pub(crate) fn pack(common: Status, statuses: &[Status]) -> BlockResult {
-        let (mut bits, mut rest) = (Bytes::from_elem(!0, statuses.len().div_ceil(8)), Bytes::new());
+        let mut bits = Bytes::from_elem(!0, statuses.len().div_ceil(8));
+        let mut rest = Bytes::new();
         if let Some(last) = bits.last_mut() {
             *last >>= statuses.len().next_multiple_of(8) - statuses.len();
         }

@@ -113,7 +113,8 @@ impl<E: Entry> Chunk<E> {
     /// Keeps the entries for which `keeps` holds. Their memory stays for new ones, unless most of
     /// it would be unused for long.
     fn retain(&mut self, mut keeps: impl FnMut(&E) -> bool) {
-        let (mut numbers, mut kept) = (Vec::with_capacity(self.len()), 0..);
+        let mut numbers = Vec::with_capacity(self.len());
+        let mut kept = 0..;
         self.entries
             .retain(|entry| numbers.push_mut(if keeps(entry) { kept.next() } else { None }).is_some());
         self.index
@@ -232,7 +233,9 @@ impl<E: Entry + Eq> Eq for Table<E> {}
 impl<E: Entry + Hash> Hash for Table<E> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.len.hash(state);
-        self.iter().for_each(|entry| entry.hash(state));
+        for entry in self.iter() {
+            entry.hash(state);
+        }
     }
 }
 
@@ -260,17 +263,23 @@ impl<E: Entry> Table<E> {
     pub(crate) fn prefetch(&self, keys: &[u128]) {
         let buckets = || keys.iter().filter_map(|key| self.buckets.get(bucket_of::<E>(*key)));
         let chunks = || buckets().filter_map(|bucket| bucket.chunks().first());
-        buckets().for_each(|bucket| prefetch(bucket));
+        for bucket in buckets() {
+            prefetch(bucket);
+        }
         for chunk in chunks().map(Arc::as_ptr) {
             // The reference counts lie in front of the chunk.
             prefetch(chunk.wrapping_byte_sub(2 * size_of::<usize>()));
             prefetch(chunk.wrapping_add(1).wrapping_byte_sub(1));
         }
         for chunk in chunks() {
-            let (index, free) = (chunk.index.as_ptr_range(), chunk.entries.as_ptr_range().end);
+            let index = chunk.index.as_ptr_range();
+            let free = chunk.entries.as_ptr_range().end;
             let lines = (0..chunk.len()).step_by(CACHE_LINE / size_of::<Place>());
-            lines.map(|rank| index.start.wrapping_add(rank)).chain([index.end]).for_each(prefetch);
-            [free, free.wrapping_add(1)].into_iter().for_each(prefetch);
+            for line in lines.map(|rank| index.start.wrapping_add(rank)).chain([index.end]) {
+                prefetch(line);
+            }
+            prefetch(free);
+            prefetch(free.wrapping_add(1));
         }
     }
 
@@ -369,7 +378,8 @@ impl<E: Entry> Table<E> {
             self.buckets.pop();
         }
         let bucket = self.buckets.pop()?;
-        let (mut part, mut left) = (Vec::with_capacity(bucket.len().min(max)), Vec::new());
+        let mut part = Vec::with_capacity(bucket.len().min(max));
+        let mut left = Vec::new();
         for chunk in bucket.chunks() {
             let taken = chunk.len().min(max - part.len());
             part.extend(chunk.iter().take(taken).cloned());
@@ -453,7 +463,9 @@ mod tests {
 
     fn table_of(keys: impl Iterator<Item = u128>) -> Table<u128> {
         let mut table = Table::default();
-        keys.for_each(|key| assert_eq!(table.insert(key), None));
+        for key in keys {
+            assert_eq!(table.insert(key), None);
+        }
         table
     }
 
@@ -469,7 +481,8 @@ mod tests {
 
     #[test]
     fn a_crowded_bucket_is_a_set() {
-        let (mut table, mut model) = (table_of(chosen_keys()), chosen_keys().collect::<BTreeSet<_>>());
+        let mut table = table_of(chosen_keys());
+        let mut model = chosen_keys().collect::<BTreeSet<_>>();
         assert_eq!(table, table_of(chosen_keys().rev()));
         // Both ways of removing keys empty whole chunks.
         for key in model.extract_if(..2 << 120, |_| true) {

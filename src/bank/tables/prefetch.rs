@@ -18,7 +18,9 @@ pub(crate) fn prefetch<T>(address: *const T) {
 /// Requests the beginning of a value, or all of it if it is small.
 #[inline]
 pub(crate) fn prefetch_all<T: ?Sized>(value: &T) {
-    let (start, last) =
-        (std::ptr::from_ref(value).cast::<u8>(), size_of_val(value).clamp(1, 4 * CACHE_LINE) - 1);
-    (0..last).step_by(CACHE_LINE).chain([last]).for_each(|offset| prefetch(start.wrapping_add(offset)));
+    let start = std::ptr::from_ref(value).cast::<u8>();
+    let last = size_of_val(value).clamp(1, 4 * CACHE_LINE) - 1;
+    for offset in (0..last).step_by(CACHE_LINE).chain([last]) {
+        prefetch(start.wrapping_add(offset));
+    }
 }

@@ -88,7 +88,9 @@ mod tests {
         let numbers =
             (0..64).flat_map(|bits| [(1 << bits) - 1, 1 << bits, 0x9e37_79b9_7f4a_7c15_u64 >> bits]);
         let mut bytes = Vec::new();
-        numbers.clone().for_each(|number| Writer::append(&mut bytes, MAX_BYTES, |out| out.number(number)));
+        for number in numbers.clone() {
+            Writer::append(&mut bytes, MAX_BYTES, |out| out.number(number));
+        }
         let rest = &mut &bytes[..];
         assert!(std::iter::from_fn(|| take::<u64>(rest)).eq(numbers));
     }
@@ -98,7 +100,9 @@ mod tests {
         let mut bytes = vec![7];
         Writer::append(&mut bytes, MAX_BYTES + 3 * MAX_WIDE_BYTES, |out| {
             out.number(u64::MAX);
-            [i128::MIN, i128::MAX, -1].into_iter().for_each(|number| out.signed(number));
+            for number in [i128::MIN, i128::MAX, -1] {
+                out.signed(number);
+            }
         });
         assert_eq!(take::<u32>(&mut &bytes[1..]), None);
         let rest = &mut &bytes[1..];

@@ -92,7 +92,8 @@ impl Placement {
     /// Returns the shard of a later account, and how many later accounts the shard has before it.
     pub fn later_place(&self, account: AccountId) -> Option<(ShardId, u64)> {
         let number = account.0.checked_sub(self.first + 1).filter(|_| account.0 <= Topology::MAX_ACCOUNTS)?;
-        let (block, place) = (number / Self::BLOCK, number % Self::BLOCK);
+        let block = number / Self::BLOCK;
+        let place = number % Self::BLOCK;
         Some((ShardId((block % self.shards) as u16 + 1), block / self.shards * Self::BLOCK + place))
     }
 
@@ -101,7 +102,8 @@ impl Placement {
         if u64::from(shard.0) > self.shards {
             return 0;
         }
-        let (later, round) = (total.saturating_sub(self.first), self.shards * Self::BLOCK);
+        let later = total.saturating_sub(self.first);
+        let round = self.shards * Self::BLOCK;
         let before = u64::from(shard.0 - 1) * Self::BLOCK;
         later / round * Self::BLOCK + (later % round).saturating_sub(before).min(Self::BLOCK)
     }

@@ -25,7 +25,8 @@ mod tests {
         let bytes: Vec<u8> = (0..70_000_u32).map(|n| (n.wrapping_mul(0x9e37_79b9) >> 24) as u8).collect();
         for length in (0..1100).chain([4096, 65_537]) {
             let bytes = &bytes[length % 67..][..length];
-            let (expected, (first, rest)) = (::crc32c::crc32c(bytes), bytes.split_at(length / 3));
+            let expected = ::crc32c::crc32c(bytes);
+            let (first, rest) = bytes.split_at(length / 3);
             assert_eq!([crc32c(bytes), crc32c_append(crc32c(first), rest)], [expected; 2], "{length} bytes");
         }
     }

@@ -29,7 +29,9 @@ fn lacks_instructions() -> bool {
 #[inline]
 fn by_ring(parts: &[&[u8]]) -> [u8; 32] {
     let mut message = SmallVec::<[u8; 4 * BLOCK]>::new();
-    parts.iter().for_each(|part| message.extend_from_slice(part));
+    for part in parts {
+        message.extend_from_slice(part);
+    }
     ring::digest::digest(&ring::digest::SHA256, &message).as_ref().as_chunks().0[0]
 }
 
@@ -47,7 +49,8 @@ pub(crate) fn of_each<'a, const PARTS: usize>(
     messages: impl Iterator<Item = [&'a [u8]; PARTS]>,
     mut take: impl FnMut(usize, [u8; 32]),
 ) {
-    let (mut blocks, mut places) = (SmallVec::<[_; 32]>::new(), SmallVec::<[_; 32]>::new());
+    let mut blocks = SmallVec::<[_; 32]>::new();
+    let mut places = SmallVec::<[_; 32]>::new();
     for parts in messages {
         let start = blocks.len();
         pad(&parts, &mut blocks);
@@ -57,7 +60,9 @@ pub(crate) fn of_each<'a, const PARTS: usize>(
     if lacks_instructions() && places.len() > 1 && side_by_side(&blocks, &places, &mut take) {
         return;
     }
-    places.iter().enumerate().for_each(|(n, place)| take(n, compress(&blocks[place.clone()])));
+    for (n, place) in places.iter().enumerate() {
+        take(n, compress(&blocks[place.clone()]));
+    }
 }
 
 /// Hashes padded messages eight at a time. Returns `false` if the processor cannot do that.
@@ -85,7 +90,9 @@ fn side_by_side(
                 hashes[n] = zerocopy::transmute!(state.each_ref().map(|words| words[n].to_be_bytes()));
             }
         }
-        (first..).zip(&hashes[..places.len()]).for_each(|(n, hash)| take(n, *hash));
+        for (n, hash) in (first..).zip(&hashes[..places.len()]) {
+            take(n, *hash);
+        }
     }
     true
 }
@@ -99,11 +106,13 @@ pub(crate) fn truncate(hash: [u8; 32]) -> u128 {
 /// Appends the blocks of a message: its bytes, a single bit, zeros, and its length in bits.
 #[inline]
 fn pad(parts: &[&[u8]], blocks: &mut SmallVec<impl Array<Item = [u8; BLOCK]>>) {
-    let (start, length) = (blocks.len(), parts.iter().map(|part| part.len()).sum::<usize>());
+    let start = blocks.len();
+    let length = parts.iter().map(|part| part.len()).sum::<usize>();
     for _ in 0..(length + 1 + size_of::<u64>()).div_ceil(BLOCK) {
         blocks.push([0; BLOCK]);
     }
-    let (bytes, mut at) = (blocks[start..].as_flattened_mut(), 0);
+    let bytes = blocks[start..].as_flattened_mut();
+    let mut at = 0;
     for part in parts {
         bytes[at..at + part.len()].copy_from_slice(part);
         at += part.len();

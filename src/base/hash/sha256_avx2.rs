@@ -40,7 +40,8 @@ pub(super) fn compress(state: &mut [Words; 8], blocks: [&[u8; 64]; WIDTH]) {
         *words = vector(column);
     }
     for t in 16..64 {
-        let (x, y) = (schedule[t - 15], schedule[t - 2]);
+        let x = schedule[t - 15];
+        let y = schedule[t - 2];
         let sigma0 = xor3(rotate(x, 7), rotate(x, 18), shift(x, 3));
         let sigma1 = xor3(rotate(y, 17), rotate(y, 19), shift(y, 10));
         schedule[t] = add(add(schedule[t - 16], sigma0), add(schedule[t - 7], sigma1));

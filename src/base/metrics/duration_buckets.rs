@@ -38,7 +38,9 @@ impl Durations {
 
     /// Adds the records of `other`.
     pub fn add(&mut self, other: &Durations) {
-        self.counts.iter_mut().zip(other.counts).for_each(|(mine, theirs)| *mine += theirs);
+        for (mine, theirs) in self.counts.iter_mut().zip(other.counts) {
+            *mine += theirs;
+        }
         self.sum = self.sum.saturating_add(other.sum);
     }
 

@@ -136,7 +136,9 @@ mod tests {
     #[test]
     fn counts_add_up_by_reason() {
         let mut all = Counts::default();
-        Reason::ALL.into_iter().for_each(|reason| all.abort(Some(reason)));
+        for reason in Reason::ALL {
+            all.abort(Some(reason));
+        }
         all.abort(Some(Reason::InsufficientBalance));
         all.abort(None);
         let aborted: Vec<(&str, u64)> = all.aborted().collect();
@@ -151,7 +153,9 @@ mod tests {
     #[test]
     fn damage_counts_beyond_what_is_named() {
         let mut metrics = ServerMetrics::default();
-        (0..20).for_each(|n| metrics.record_damage(&n.to_string()));
+        for n in 0..20 {
+            metrics.record_damage(&n.to_string());
+        }
         assert_eq!((metrics.damage_found, metrics.damage.len()), (20, 16));
     }
 }

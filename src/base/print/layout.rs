@@ -152,7 +152,8 @@ impl Grid {
     fn bare_table(&self, columns: &[usize], widths: &[usize]) -> String {
         let line = |row: &Vec<Entry>| {
             let cells = columns.iter().filter_map(|column| {
-                let (entry, width) = (row.get(*column)?, widths[*column]);
+                let entry = row.get(*column)?;
+                let width = widths[*column];
                 let text = entry.tone.paint(&entry.text);
                 let fill = " ".repeat(width.saturating_sub(width_of(&text)));
                 Some(if self.right.contains(column) { fill + &text } else { text + &fill })
@@ -266,7 +267,9 @@ pub(crate) fn cluster_title(shard: ShardId) -> String {
 /// right.
 pub(crate) fn plain(header: &[&str], rows: Vec<Vec<String>>, numbers: Range<usize>) -> String {
     let mut grid = Grid::new(header.iter().copied()).right(numbers);
-    rows.into_iter().for_each(|row| grid.add(row));
+    for row in rows {
+        grid.add(row);
+    }
     grid.to_string()
 }
 

@@ -79,7 +79,9 @@ fn write_lines() {
             let _ = writeln!(bytes, "{}", super::json_record(Level::Warn, None, &text).unwrap_or(text));
         }
         // One write for each line keeps the lines of several processes apart.
-        bytes.split_inclusive(|byte| *byte == b'\n').for_each(|line| _ = io::stderr().write_all(line));
+        for line in bytes.split_inclusive(|byte| *byte == b'\n') {
+            let _ = io::stderr().write_all(line);
+        }
     }
 }
 
@@ -90,7 +92,9 @@ mod tests {
     #[test]
     fn lines_beyond_the_limit_are_only_counted() {
         let mut queue = Queue { bytes: Vec::new(), dropped: 0, is_writing: true };
-        (0..10).for_each(|_| queue.push(&vec![b'x'; MAX_BYTES / 4]));
+        for _ in 0..10 {
+            queue.push(&vec![b'x'; MAX_BYTES / 4]);
+        }
         assert_eq!((queue.bytes.len(), queue.dropped), (MAX_BYTES, 6), "Q4");
     }
 }

@@ -53,13 +53,15 @@ impl Records {
     /// Takes the newer records of `other`, except those that would exceed [`Records::MAX_BYTES`].
     /// Returns whether it took any.
     pub(crate) fn merge(&mut self, other: &Records) -> bool {
-        let (mut bytes, mut has_changed) = (self.bytes(), false);
+        let mut bytes = self.bytes();
+        let mut has_changed = false;
         for (key, record) in other.newer_than(self).0 {
             let freed = self.0.get(&key).map_or(0, |old| record_bytes(&key, old));
             let after = bytes - freed + record_bytes(&key, &record);
             if after <= Records::MAX_BYTES {
                 self.0.insert(key, record);
-                (bytes, has_changed) = (after, true);
+                bytes = after;
+                has_changed = true;
             }
         }
         has_changed
@@ -98,7 +100,9 @@ pub(crate) mod tests {
         ];
         for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
             let mut merged = Records::default();
-            order.iter().for_each(|index| _ = merged.merge(&copies[*index]));
+            for index in &order {
+                merged.merge(&copies[*index]);
+            }
             assert_eq!(merged, records(&[("a", 2, 0), ("b", 5, 2), ("c", 1, 1)]), "{order:?}");
             assert!(copies.iter().all(|copy| !merged.merge(copy)), "U1: an old copy changes nothing");
         }

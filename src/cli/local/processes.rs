@@ -81,7 +81,8 @@ impl Starting {
             self.launch(server);
         }
         let ready = self.launcher.ready.hear();
-        let (data, failed) = (&self.data, &mut self.failed);
+        let data = &self.data;
+        let failed = &mut self.failed;
         for started in &mut self.started {
             started.listens |= ready.contains(&started.child.id());
         }
@@ -124,7 +125,8 @@ impl Starting {
     /// each failure.
     fn outcome(mut self) -> Result<(), CommandError> {
         for started in self.started.iter().filter(|s| !s.listens) {
-            let (server, said) = (started.server, started.last_words(&self.data));
+            let server = started.server;
+            let said = started.last_words(&self.data);
             self.failed.push(format!("{server} does not listen after {START_STOP_TIMEOUT:?}: {said}"));
         }
         for cluster in &self.leaderless {

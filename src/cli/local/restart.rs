@@ -56,7 +56,8 @@ pub fn restart(path: &Path, data: Option<PathBuf>, patience: Duration) -> Result
     let _lock = lock(&data)?;
     let left: Vec<NodeId> = pids(&data, config.context.roster()).into_keys().collect();
     if left.is_empty() {
-        let (shown, bank) = (data.display(), configuration::argument(path));
+        let shown = data.display();
+        let bank = configuration::argument(path);
         return Err(CommandError::failure(format!(
             "no server of `bank up` runs in {shown}; start them with `bank up {bank}`"
         )));
@@ -95,7 +96,8 @@ fn lock(data: &Path) -> Result<File, CommandError> {
 /// Checks as much of a server's start as can be checked while it still runs.
 fn check(path: &Path, config: &ClusterConfig, data: &Path, server: NodeId) -> Result<(), CommandError> {
     node::configure(path, &server.to_string())?;
-    let (context, dir) = (&config.context, server_dir(data, server));
+    let context = &config.context;
+    let dir = server_dir(data, server);
     let expected = Expected { cluster_id: Some(context.cluster_id), topology: context.topology, server };
     expect_identity(&FileDisk::look(&dir), expected).or_usage(dir.display())?;
     let endpoints = &context.addresses[&server];
@@ -165,7 +167,8 @@ impl Waiter {
         patience: Duration,
         mut attempt: impl FnMut() -> Result<T, Obstacle>,
     ) -> Result<T, CommandError> {
-        let (begun, mut told) = (Instant::now(), Told::default());
+        let begun = Instant::now();
+        let mut told = Told::default();
         loop {
             let why = match attempt() {
                 Ok(result) => return Ok(result),
@@ -321,7 +324,8 @@ fn order(
         let why = format!("{} is the only server of its cluster; {WITH_OUTAGE}", joined(left));
         return Err(Obstacle::Lasting(CommandError::failure(why)));
     }
-    let (mut ready, mut reasons) = (Vec::new(), String::new());
+    let mut ready = Vec::new();
+    let mut reasons = String::new();
     for (server, readiness) in said {
         match readiness {
             Readiness::Follows | Readiness::Leads => ready.push(*server),

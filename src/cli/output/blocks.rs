@@ -56,7 +56,8 @@ pub(crate) fn blocks(value: &[u8], letters: Letters) -> Vec<String> {
         }
         Ok(Command::Ledger(block)) => {
             let shards: Vec<String> = block.participants().map(|shard| shard.to_string()).collect();
-            let (ids, wall) = (range(block.range), block.wall / 1_000_000);
+            let ids = range(block.range);
+            let wall = block.wall / 1_000_000;
             let requests = joined(block.entries().map(request));
             format!("named accounts {ids} for {} at wall time {wall} ms: {requests}", shards.join(" "))
         }

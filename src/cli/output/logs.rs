@@ -117,7 +117,9 @@ fn notes(replicas: &[Replica]) -> Vec<String> {
     for Replica { server, state, log } in replicas {
         match log {
             Ok(log) => {
-                log.gaps.iter().for_each(|gap| gaps.entry(*gap).or_default().push(*server));
+                for gap in &log.gaps {
+                    gaps.entry(*gap).or_default().push(*server);
+                }
                 notes.extend(omission(*server, log));
             }
             Err(why) if *state != ServerState::Crashed => notes.push(why.to_string()),

@@ -108,13 +108,15 @@ impl Overview<'_> {
             None if !self.has_run() => format!("The bank is idle, after {all} since its servers started."),
             None if span.is_zero() => Tone::Title.paint("No server has answered a transfer yet."),
             None if self.all_commits > self.own_commits() => {
-                let (rate, work) = (title(committed, span), duration(span));
+                let rate = title(committed, span);
+                let work = duration(span);
                 format!("{rate} (your {committed} in {work} of work); {all} by all clients")
             }
             None => {
                 let last = self.last_set.filter(|last| last.span != span && !last.span.is_zero());
                 let last = last.map(|last| format!("; {} in the last set", rate(last.committed, last.span)));
-                let (work, last) = (duration(span), last.unwrap_or_default());
+                let work = duration(span);
+                let last = last.unwrap_or_default();
                 format!("{} ({committed} in {work} of work){last}", title(committed, span))
             }
         }

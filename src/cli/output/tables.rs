@@ -135,7 +135,9 @@ fn waits(row: &RowReport, failures: &[CoordinatorFailure]) -> impl Iterator<Item
 
 /// Says who became the leader, and how long that took.
 pub(crate) fn failover(failover: &Failover) -> String {
-    let (name, to, took) = (cluster(failover.shard), failover.to, duration(failover.took));
+    let name = cluster(failover.shard);
+    let to = failover.to;
+    let took = duration(failover.took);
     let cause =
         failover.from.map_or("it got its majority back".into(), |from| format!("the leader {from} failed"));
     format!("Failover in {name}: {cause}, and {to} was elected {took} later.")
@@ -186,7 +188,8 @@ pub fn modified(report: &SetReport, rows: Rows) -> String {
 /// Balances on each server, with the clusters side by side. `servers` has a row for each of these
 /// servers.
 pub fn balances(balances: &Balances, servers: &[ServerRow], rows: Rows, letters: Letters) -> String {
-    let (mut tables, mut states) = (Vec::new(), Vec::new());
+    let mut tables = Vec::new();
+    let mut states = Vec::new();
     for cluster in servers.chunk_by(|one, other| one.shard == other.shard) {
         let accounts: Vec<_> =
             balances.iter().filter(|(_, on)| on.contains_key(&cluster[0].server)).collect();
@@ -216,7 +219,8 @@ pub(crate) fn statement(statement: &Statement, letters: Letters) -> String {
     let mut table = Grid::new(["amount", "account", "balance", "key or id"]).right(0..3);
     for movement in &statement.movements {
         let key = movement.key.as_ref().map(|key| key_text(key));
-        let (amount, other) = (format!("{:+}", movement.amount), letters.account(movement.other));
+        let amount = format!("{:+}", movement.amount);
+        let other = letters.account(movement.other);
         let name = key.unwrap_or_else(|| movement.id.to_string());
         table.add([amount, other, movement.balance.to_string(), name]);
     }

@@ -123,7 +123,8 @@ impl Total {
 
     /// The sum, and whether it is right. Money counts as lost only if nothing else explains it.
     pub fn verdict(&self) -> String {
-        let (sum, expected) = (self.sum(), self.expected);
+        let sum = self.sum();
+        let expected = self.expected;
         let began = format!("The bank began with {expected} units.");
         let unsure = |why: String| (Tone::Unsure, format!("The total is not known now: {why}. {began}"));
         let (tone, text) = if let Some(split) = self.clusters(ShardMoney::is_split) {

@@ -13,12 +13,14 @@ use crate::runner::report::{Change, ServerState};
 /// others from their change.
 pub(crate) fn apply(runner: &mut Runner, change: Change, servers: &[NodeId]) -> Result<String, CommandError> {
     let failovers = runner.whole_run().failovers.len();
-    let (mut wanted, mut unchanged) = (Vec::new(), Vec::new());
+    let mut wanted = Vec::new();
+    let mut unchanged = Vec::new();
     for &server in servers {
         if is_needless(runner, change, server)? { unchanged.push(server) } else { wanted.push(server) }
     }
     let results = runner.change_all(&wanted, change)?;
-    let (mut changed, mut notes) = (Vec::new(), Vec::new());
+    let mut changed = Vec::new();
+    let mut notes = Vec::new();
     for (server, result) in wanted.into_iter().zip(results) {
         match result {
             Err(e) => notes.push(format!("error: {e}")),
@@ -47,8 +49,8 @@ pub(crate) fn apply(runner: &mut Runner, change: Change, servers: &[NodeId]) -> 
 
 /// Disconnects the leader of a cluster, and says what came of it.
 pub(crate) fn fail_leader(runner: &mut Runner, cluster: ShardId) -> Result<String, CommandError> {
-    let (failovers, before) =
-        (runner.whole_run().failovers.len(), runner.servers.with_state(ServerState::Live));
+    let failovers = runner.whole_run().failovers.len();
+    let before = runner.servers.with_state(ServerState::Live);
     let server = runner.fail_leader(cluster)?;
     let said = match before.contains(&server) {
         true => format!("{server} has failed; it was the leader, and is disconnected"),

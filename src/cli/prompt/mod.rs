@@ -142,8 +142,8 @@ impl Session<'_> {
                 _ => format!("{all}; `next` runs the first, `help` lists all commands"),
             };
         }
-        let (bank, accounts) =
-            (shape(&self.runner.servers.context().grown_topology()), self.runner.servers.count_accounts());
+        let bank = shape(&self.runner.servers.context().grown_topology());
+        let accounts = self.runner.servers.count_accounts();
         let offered = hints::at_start(self.runner, sets);
         format!("{bank}, with accounts 1 to {accounts}. For example:\n{offered}")
     }

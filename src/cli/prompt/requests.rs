@@ -23,7 +23,9 @@ pub(super) fn execute(runner: &mut Runner, typed: &Typed) -> Result<String, Comm
     if let (Op::Ledger { user, .. }, Some(security)) = (&mut op, runner.servers.context().security()) {
         *user = security.user().unwrap_or_default().into();
     }
-    made_up.into_iter().for_each(print::remark);
+    if let Some(note) = made_up {
+        print::remark(note);
+    }
     let outcome = runner.request(&op)?;
     let outages = match outcome {
         Outcome::Unknown | Outcome::Aborted(Reason::NoQuorum) => runner.servers.health().outages(),

@@ -17,7 +17,8 @@ pub(super) fn run(
     is_json: bool,
     mut ask: impl FnMut(&Op) -> Result<Reading, CommandError>,
 ) -> Result<String, CommandError> {
-    let (began, mut entries) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut entries = Vec::new();
     loop {
         let page = match ask(&Op::Query(Arc::new(read.question(began.elapsed()))))? {
             Reading::Page(page) => page,
@@ -59,7 +60,9 @@ fn balances(accounts: &[Account], all @ Balances { at, balances }: &Balances, is
         return json::balances(accounts, all).to_string();
     }
     let mut table = Grid::new(["account", "balance"]).right([1]).bare();
-    pairs.for_each(|(account, balance)| table.add([safe(account.as_str()), balance]));
+    for (account, balance) in pairs {
+        table.add([safe(account.as_str()), balance]);
+    }
     format!("{table}\n{}", moment(*at))
 }
 
@@ -70,7 +73,9 @@ fn books(all @ Books { at, currencies }: &Books, is_json: bool) -> String {
         return json::books(all).to_string();
     }
     let mut table = Grid::new(["currency", "from world", "in accounts"]).right([1, 2]).bare();
-    rows.for_each(|row| table.add(row));
+    for row in rows {
+        table.add(row);
+    }
     format!("{table}\n{}", moment(*at))
 }
 
@@ -80,7 +85,9 @@ fn sums(all @ Books { at, currencies }: &Books, is_json: bool) -> String {
         return json::sums(all).to_string();
     }
     let mut table = Grid::new(["currency", "sum"]).right([1]).bare();
-    rows.for_each(|row| table.add(row));
+    for row in rows {
+        table.add(row);
+    }
     format!("{table}\n{}", moment(*at))
 }
 
@@ -100,7 +107,9 @@ fn account_table(accounts: &[ListedAccount]) -> String {
         return "no accounts".into();
     }
     let mut table = Grid::new(ListedAccount::FIELDS).right([1, 2]).bare();
-    accounts.iter().for_each(|account| table.add(account.texts().map(|text| safe(&text))));
+    for account in accounts {
+        table.add(account.texts().map(|text| safe(&text)));
+    }
     table.to_string()
 }
 

@@ -10,7 +10,8 @@ const OTHER_FLAGS: [&str; 2] = ["--id", "--consistency"];
 /// Splits a line at its spaces. A word, or the value in `--memo="a b"`, may stand in quotes. Only a
 /// quote before a space or the end of the line closes it, so apostrophes need no escape.
 pub(crate) fn split(line: &str) -> Result<Vec<String>, Invalid> {
-    let (mut words, mut rest) = (Vec::new(), line.trim());
+    let mut words = Vec::new();
+    let mut rest = line.trim();
     while !rest.is_empty() {
         let mut end = rest.find(char::is_whitespace).unwrap_or(rest.len());
         let flag = rest[..end].find('=').filter(|_| rest.starts_with("--")).map_or("", |at| &rest[..=at]);
@@ -41,9 +42,12 @@ fn count_values(word: &str) -> Option<usize> {
 /// stay as they are, whatever they look like. So does everything behind `--`. Also returns
 /// whether `--json` was among the flags of a request that has it.
 pub(super) fn without_flags(words: &[String]) -> (Vec<&str>, bool) {
-    let (page, mut is_json) = (words.first().and_then(|name| Page::of(name)), false);
+    let page = words.first().and_then(|name| Page::of(name));
+    let mut is_json = false;
     let mut rest = words.iter().map(String::as_str).peekable();
-    let (mut plain, mut flags, mut without_value) = (Vec::from_iter(rest.next()), Vec::new(), None);
+    let mut plain = Vec::from_iter(rest.next());
+    let mut flags = Vec::new();
+    let mut without_value = None;
     while let Some(word) = rest.next() {
         if word == "--" {
             plain.extend(&mut rest);

@@ -282,9 +282,12 @@ impl RelayLoop {
     fn turn(&mut self, poller: &mut Poller, batches: &Receiver<Batch>, patience: Duration) -> Option<()> {
         let timeout = if self.is_idle() { IDLE_TICK } else { TICK };
         let (now, received) = poller.receive(&mut self.conns, timeout.min(patience))?;
-        received.into_iter().for_each(|item| self.take(now, item));
+        for item in received {
+            self.take(now, item);
+        }
         if self.is_idle() {
-            (self.gateway.silent_since, self.failures) = (now, 0);
+            self.gateway.silent_since = now;
+            self.failures = 0;
         }
         if self.must_leave(now) || self.gateway.leads && self.is_idle() {
             self.change_gateway(now);
@@ -341,9 +344,11 @@ impl RelayLoop {
     #[inline(always)]
     fn on_answer(&mut self, now: Time, CallAnswer { tag, result }: CallAnswer) {
         // Any answer counts, because the ping may have found no room behind many calls.
-        (self.gateway.silent_since, self.gateway.is_pinged) = (now, false);
+        self.gateway.silent_since = now;
+        self.gateway.is_pinged = false;
         if tag == PING {
-            (self.gateway.is_ready, self.failures) = (true, 0);
+            self.gateway.is_ready = true;
+            self.failures = 0;
             self.gateway.version = version_in(&result);
             self.refusals.remove(&self.servers[0]);
             let timeouts = match result {
@@ -352,7 +357,8 @@ impl RelayLoop {
                 _ => self.conns.context.timeouts,
             };
             let mut told = self.told.lock();
-            (told.timeouts, told.is_outdated) = (timeouts, false);
+            told.timeouts = timeouts;
+            told.is_outdated = false;
         } else if let CallResult::Leads(leads, ref cuts) = result {
             let roster = self.conns.context.roster();
             self.told.lock().cuts = cuts.iter().copied().filter(|cut| roster.has_shard(cut.child)).collect();
@@ -467,7 +473,8 @@ impl RelayLoop {
         self.told.lock().is_outdated |= self.gateway.is_ready;
         self.told.lock().suitable_until = None;
         self.are_addresses_stale = true;
-        (self.gateway, self.probe) = (Gateway { silent_since: now, ..Gateway::default() }, None);
+        self.gateway = Gateway { silent_since: now, ..Gateway::default() };
+        self.probe = None;
         self.sent_replays = 0;
         for pending in self.sent.take_all() {
             match pending.caller {
@@ -531,7 +538,8 @@ impl RelayLoop {
         let is_quiet = now.since(gateway.silent_since) >= self.conns.context.timeouts.election();
         if !gateway.is_pinged && (is_quiet || !gateway.is_ready) {
             self.conns.send(token, kind::CALL, &Call::PING);
-            (gateway.is_pinged, gateway.silent_since) = (true, now);
+            gateway.is_pinged = true;
+            gateway.silent_since = now;
         }
         if !gateway.is_ready || gateway.leave_by.is_some() {
             return;
@@ -544,7 +552,9 @@ impl RelayLoop {
             let (later, known): (VecDeque<_>, _) =
                 self.unsent.drain(..).partition(|next| first_version(&next.op) > version);
             self.unsent = known;
-            later.into_iter().for_each(|pending| self.reply(pending, Outcome::Unsupported, None, None));
+            for pending in later {
+                self.reply(pending, Outcome::Unsupported, None, None);
+            }
         }
         while self.sent.len() < self.window(now)
             && let Some(next) = self.unsent.front()
@@ -566,7 +576,9 @@ impl RelayLoop {
         let (payments, others): (VecDeque<_>, _) =
             self.unsent.drain(..).partition(|next| next.op.is_transaction());
         self.unsent = others;
-        payments.into_iter().for_each(|pending| self.reply(pending, Outcome::Skipped, None, None));
+        for pending in payments {
+            self.reply(pending, Outcome::Skipped, None, None);
+        }
     }
 
     /// The number of calls that may be in progress.

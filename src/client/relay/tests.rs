@@ -284,7 +284,8 @@ fn a_caller_leaves_new_connections_to_the_thread() {
 }
 
 fn unconnected() -> RelayLoop {
-    let (topology, timeouts) = (Topology::default(), Timeouts::default());
+    let topology = Topology::default();
+    let timeouts = Timeouts::default();
     let context = Context { cluster_id: 1, topology, timeouts, addresses: BTreeMap::new() };
     RelayLoop::new(Poller::new(context).expect("a poll").1, vec![NodeId(1)])
 }
@@ -296,7 +297,8 @@ fn pending(since: Time) -> Pending {
 /// Two busy programs at one gateway would otherwise leave it idle most of the time.
 #[test]
 fn a_busy_gateway_gets_a_call_for_each_one_that_it_answers() {
-    let (mut relay, now) = (unconnected(), Time::default());
+    let mut relay = unconnected();
+    let now = Time::default();
     let [.., last] = [now; 3].map(|since| relay.sent.insert(pending(since)));
     relay.on_answer(now, CallAnswer { tag: last, result: CallResult::Busy });
     assert_eq!([now, now + BUSY_PAUSE].map(|now| relay.window(now)), [2, MAX_IN_FLIGHT]);
@@ -304,7 +306,8 @@ fn a_busy_gateway_gets_a_call_for_each_one_that_it_answers() {
 
 #[test]
 fn a_call_that_comes_back_keeps_its_age() {
-    let (mut relay, hour) = (unconnected(), Time::default() + Duration::from_secs(3600));
+    let mut relay = unconnected();
+    let hour = Time::default() + Duration::from_secs(3600);
     let tag = relay.sent.insert(pending(Time::default()));
     relay.give_up_unsent(hour);
     relay.on_answer(hour, CallAnswer { tag, result: CallResult::Busy });
@@ -316,7 +319,8 @@ fn a_call_that_comes_back_keeps_its_age() {
 #[test]
 fn an_operation_that_has_waited_for_too_long_is_never_sent() {
     let mut relay = unconnected();
-    let (before, after) = (Time::default(), Time::default() + Duration::from_secs(3600));
+    let before = Time::default();
+    let after = Time::default() + Duration::from_secs(3600);
     relay.unsent.extend([after, before].map(pending));
     relay.give_up_unsent(after);
     assert_eq!(relay.unsent.iter().map(|pending| pending.since).collect::<Vec<_>>(), [after]);

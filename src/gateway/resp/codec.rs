@@ -261,7 +261,9 @@ impl Reply {
             },
             Reply::Array(items) => {
                 put_length(b'*', items.len(), out);
-                items.iter().for_each(|item| item.encode(protocol, out));
+                for item in items {
+                    item.encode(protocol, out);
+                }
             }
             Reply::Shared(reply) => reply.encode(protocol, out),
             Reply::Map(pairs) => {

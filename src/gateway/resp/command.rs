@@ -163,7 +163,8 @@ fn hello(version: &[u8], options: &[&[u8]]) -> Result<Command, Failure> {
         Some(_) => return Err(Failure::new(Code::NoProto, "unsupported protocol version")),
         None => return Err(error("Protocol version is not an integer or out of range")),
     };
-    let (mut login, mut name) = (None, None);
+    let mut login = None;
+    let mut name = None;
     let mut options = options;
     loop {
         options = match options {

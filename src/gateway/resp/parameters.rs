@@ -13,7 +13,8 @@ pub(crate) fn matching(patterns: &[String], parameters: &[(&str, String)]) -> Re
 
 /// Whether a name matches a pattern, where `*` stands for any characters and `?` for one.
 fn matches(pattern: &[u8], name: &[u8]) -> bool {
-    let (mut at, mut read) = (0, 0);
+    let mut at = 0;
+    let mut read = 0;
     // Position to resume from if the text after the last star does not match: the star then takes
     // one more character. An earlier star never needs more, so the effort is at most the product of
     // both lengths.
@@ -24,11 +25,15 @@ fn matches(pattern: &[u8], name: &[u8]) -> bool {
                 retry = Some((at + 1, read + 1));
                 at += 1;
             }
-            Some(expected) if *expected == b'?' || *expected == name[read] => (at, read) = (at + 1, read + 1),
+            Some(expected) if *expected == b'?' || *expected == name[read] => {
+                at += 1;
+                read += 1;
+            }
             _ => {
                 let Some((after_star, next)) = retry else { return false };
                 retry = Some((after_star, next + 1));
-                (at, read) = (after_star, next);
+                at = after_star;
+                read = next;
             }
         }
     }

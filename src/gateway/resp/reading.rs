@@ -118,13 +118,16 @@ mod tests {
 
     fn listed(pages: &[&[Entry]], is_xread: bool, protocol: Protocol) -> String {
         let mut listing = Listing::default();
-        pages.iter().for_each(|page| listing.add(page));
+        for page in pages {
+            listing.add(page);
+        }
         flat(listing.finish(is_xread, protocol).into_iter().flatten().collect())
     }
 
     #[test]
     fn pages_join_into_the_replies_of_redis_streams() {
-        let (one, open) = ([Entry::new(at(), EntryKind::Open)], format!("*2 {AT} *2 type open"));
+        let one = [Entry::new(at(), EntryKind::Open)];
+        let open = format!("*2 {AT} *2 type open");
         for (protocol, null, stream) in [(Protocol::Resp2, "*-1", "*1 *2"), (Protocol::Resp3, "_", "%1")] {
             assert_eq!([false, true].map(|is_xread| listed(&[&[]], is_xread, protocol)), ["*0", null]);
             assert_eq!(listed(&[&one, &[], &one], false, protocol), format!("*2 {open} {open}"));
@@ -159,7 +162,8 @@ mod tests {
 
     #[test]
     fn sums_are_strings_and_errors_say_whether_to_ask_again() {
-        let (world, sum) = ("world/EUR".parse::<Account>().expect("a name"), 1 << 70);
+        let world = "world/EUR".parse::<Account>().expect("a name");
+        let sum = 1 << 70;
         let answer = Balances { at: at(), balances: vec![-sum] };
         assert_eq!(
             shown(balances(std::slice::from_ref(&world), &answer)),

@@ -132,7 +132,8 @@ impl Queue {
             ));
         }
         if self.transfers.is_empty() {
-            (self.id, self.key) = (id, key.clone());
+            self.id = id;
+            self.key = key.clone();
         }
         self.transfers.push(transfer);
         Ok(Reply::Simple("QUEUED".into()))

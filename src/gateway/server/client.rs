@@ -122,7 +122,9 @@ impl Client {
     /// Accepts no more requests.
     pub(crate) fn close(&mut self) {
         self.is_closing = true;
-        self.http.iter_mut().for_each(|http| http.exchange.close());
+        if let Some(http) = &mut self.http {
+            http.exchange.close();
+        }
     }
 
     /// The size of the parts that have yet to leave.
@@ -205,7 +207,8 @@ impl Client {
                 Reply::OK
             }
             Command::Reset => {
-                (self.protocol, self.name) = (Protocol::default(), String::new());
+                self.protocol = Protocol::default();
+                self.name = String::new();
                 self.logged_in = None;
                 Reply::Simple("RESET".into())
             }
@@ -272,7 +275,8 @@ mod tests {
         client.queue(None);
         client.queue(Some(Reply::OK));
         client.answer_in_parts(|_| vec![vec![b'-'; PART / 2]; 3].into());
-        let (mut first, mut second) = (Vec::new(), Vec::new());
+        let mut first = Vec::new();
+        let mut second = Vec::new();
         assert_eq!((client.take_replies(&mut first), client.unsent_bytes()), (0, PART / 2));
         assert_eq!((client.has_reply(), client.take_replies(&mut second)), (true, 2));
         assert!(first.len() == PART && second.ends_with(b"-+OK\r\n") && !client.has_reply());

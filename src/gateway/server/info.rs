@@ -55,7 +55,9 @@ pub(super) fn text(sections: &[String], shard: &Shard, load: &Load) -> String {
 }
 
 fn server(shard: &Shard, load: &Load) -> Fields {
-    let (topology, ledger, journal) = (shard.topology(), shard.bank().ledger(), JournalStatus::of(shard));
+    let topology = shard.topology();
+    let ledger = shard.bank().ledger();
+    let journal = JournalStatus::of(shard);
     vec![
         ("redis_version", REDIS_VERSION.into()),
         ("redis_mode", "standalone".into()),
@@ -116,7 +118,8 @@ fn stats(load: &Load) -> Fields {
 }
 
 fn replication(shard: &Shard) -> Fields {
-    let (replica, bank) = (shard.replica(), shard.bank());
+    let replica = shard.replica();
+    let bank = shard.bank();
     vec![
         ("role", REDIS_ROLE.into()),
         ("connected_slaves", "0".into()),

@@ -418,7 +418,8 @@ impl Gateway {
                 Some(Ok(resp::parameters::matching(&patterns, &info::parameters(&self.settings))))
             }
             command => {
-                let (token, client) = (from.token, self.clients.entry(from.token).or_default());
+                let token = from.token;
+                let client = self.clients.entry(from.token).or_default();
                 Some(Ok(client.answer_locally(token, command)))
             }
         }
@@ -473,10 +474,12 @@ impl Gateway {
     #[inline(always)]
     fn begin(&mut self, now: Time, from: Requester, op: Op, form: Form) {
         self.statements += usize::from(matches!(op, Op::Statement(..)));
-        let (timing, names_bytes) =
-            (Timing::of(&self.topology, self.coordinator.map(), &op), names_bytes(&op));
+        let timing = Timing::of(&self.topology, self.coordinator.map(), &op);
+        let names_bytes = names_bytes(&op);
         self.names_bytes += names_bytes;
-        self.questions.count_of(&op).into_iter().for_each(|count| *count += 1);
+        if let Some(count) = self.questions.count_of(&op) {
+            *count += 1;
+        }
         let tag = self.pending.next_tag();
         let coordinator = &mut self.coordinator;
         let pipeline = match from {
@@ -569,7 +572,9 @@ impl Gateway {
                 }
                 self.statements -= usize::from(matches!(op, Op::Statement(..)));
                 self.names_bytes -= names_bytes;
-                self.questions.count_of(&op).into_iter().for_each(|count| *count -= 1);
+                if let Some(count) = self.questions.count_of(&op) {
+                    *count -= 1;
+                }
                 if !matches!(from, Requester::Nobody) {
                     self.progress.last = now;
                     self.deliver(now, conns, from, (&op, form), answer.outcome);

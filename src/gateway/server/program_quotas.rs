@@ -35,7 +35,8 @@ impl Programs {
 
     pub(crate) fn begun(&mut self, token: usize, op: &Op) {
         let count = self.open.entry(token).or_default();
-        (count.all, self.all) = (count.all + 1, self.all + usize::from(!waits(op)));
+        count.all += 1;
+        self.all += usize::from(!waits(op));
         count.long += usize::from(is_long(op));
     }
 
@@ -84,12 +85,16 @@ mod tests {
     /// Somebody who may only read asks as often as possible, and connects again and again.
     #[test]
     fn busy_programs_leave_room_for_others() {
-        let (read, statement) = (Op::Read(AccountId(1), Detail::Balance), Op::Statement(AccountId(1), 1000));
-        let (mut programs, mut all, mut statements) = (Programs::default(), 0, 0);
+        let read = Op::Read(AccountId(1), Detail::Balance);
+        let statement = Op::Statement(AccountId(1), 1000);
+        let mut programs = Programs::default();
+        let mut all = 0;
+        let mut statements = 0;
         for token in 1..=50 {
             while programs.may_begin(token, &statement, Budget::default().allowance(all), statements) {
                 programs.begun(token, &statement);
-                (all, statements) = (all + 1, statements + 1);
+                all += 1;
+                statements += 1;
             }
             while programs.may_begin(token, &read, Budget::default().allowance(all), statements) {
                 programs.begun(token, &read);

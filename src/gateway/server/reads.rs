@@ -121,7 +121,9 @@ impl Reads {
         if let Some(place) = self.jobs.iter().find_map(|job| job.read.follow_up().and(job.place)) {
             coordinator.stop_pipeline(place);
         }
-        self.jobs.into_iter().filter_map(|job| job.place).for_each(|place| coordinator.release(place));
+        for place in self.jobs.into_iter().filter_map(|job| job.place) {
+            coordinator.release(place);
+        }
     }
 
     /// Adds a read, unless too much waits already.
@@ -404,7 +406,8 @@ mod tests {
     #[test]
     fn consumers_and_other_readers_have_places_of_their_own() {
         let op = |line| Op::Query(Arc::new(read(line).question(Duration::ZERO)));
-        let (blocked, prompt) = (op("XREAD BLOCK 0 STREAMS journal 0"), op("XREAD STREAMS journal 0"));
+        let blocked = op("XREAD BLOCK 0 STREAMS journal 0");
+        let prompt = op("XREAD STREAMS journal 0");
         let mut questions = Questions::within(Budget::default());
         for (op, most) in [
             (&blocked, Questions::MAX_WAITING),
@@ -422,7 +425,8 @@ mod tests {
 
     #[test]
     fn a_connection_queues_a_limited_number_of_names() {
-        let (long, mut reads) = (read(&format!("BALANCES{}", " a/EUR".repeat(1000))), Reads::default());
+        let long = read(&format!("BALANCES{}", " a/EUR".repeat(1000)));
+        let mut reads = Reads::default();
         let job = |number| Job {
             number,
             read: long.clone(),

@@ -22,8 +22,9 @@ impl Timing {
                 Scope::of(transfer, topology)? == Scope::IntraShard
             }
             Op::Transaction { transfers, .. } | Op::Keyed { transfers, .. } => {
-                let (home, mut is_within) = (topology.placement().home_of(transfers.first()?.from)?, true);
-                for transfer in transfers.iter() {
+                let home = topology.placement().home_of(transfers.first()?.from)?;
+                let mut is_within = true;
+                for transfer in transfers {
                     is_within &= validate(topology, transfer).ok()? == (home, home);
                 }
                 is_within

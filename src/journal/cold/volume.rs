@@ -250,7 +250,9 @@ impl Volume {
 impl Volume {
     /// Lets the calls in progress seem to have begun long ago.
     pub(in crate::journal) fn age_calls(&self) {
-        self.health.lock().calls.values_mut().for_each(|(_, slow_from)| *slow_from -= 2 * HANGING);
+        for (_, slow_from) in self.health.lock().calls.values_mut() {
+            *slow_from -= 2 * HANGING;
+        }
     }
 
     pub(in crate::journal) fn has_calls(&self) -> bool {

@@ -133,9 +133,12 @@ pub(super) fn open<D: Disk>(disk: &D, name: &str) -> io::Result<Option<D::File>>
 
 /// Removes the files whose writing was interrupted.
 pub(super) fn remove_unfinished(disk: &impl Disk) -> io::Result<()> {
-    let mut names =
+    let names =
         disk.list()?.into_iter().filter(|name| name.starts_with(PREFIX) && name.ends_with(&unfinished("")));
-    names.try_for_each(|name| remove(disk, &name))
+    for name in names {
+        remove(disk, &name)?;
+    }
+    Ok(())
 }
 
 /// Removes a file, unless it is missing.
@@ -196,7 +199,9 @@ pub(super) fn read_headers(disk: &impl Disk) -> io::Result<BTreeMap<u64, Header>
 ///
 /// The directory cannot be read.
 pub fn held(disk: &impl Disk) -> io::Result<u64> {
-    let (headers, mut spans, mut end) = (read_headers(disk)?, Vec::new(), Anchor::default());
+    let headers = read_headers(disk)?;
+    let mut spans = Vec::new();
+    let mut end = Anchor::default();
     while let Some(span) = headers.get(&end.position).and_then(Header::span).filter(|span| span.start == end)
     {
         spans.push(span);
@@ -259,7 +264,9 @@ impl<D: Disk> Files<D> {
     ///
     /// The directory cannot be read.
     pub fn open(disk: D, file_bytes: u64) -> io::Result<Files<D>> {
-        let (headers, spans, notices) = (read_headers(&disk)?, Arc::default(), Vec::new());
+        let headers = read_headers(&disk)?;
+        let spans = Arc::default();
+        let notices = Vec::new();
         let mut files = Files {
             disk,
             file_bytes,
@@ -361,7 +368,9 @@ impl<D: Disk> Files<D> {
             let active = self.active.take().map_or_else(|| self.begin(head), Ok)?;
             let (file, span) = self.active.insert(active);
             file.write_at(&rest[..(end.position - head.position) as usize], HEADER_BYTES + span.bytes())?;
-            (span.end, self.head, head) = (end, Some(end), end);
+            span.end = end;
+            self.head = Some(end);
+            head = end;
             if end.position >= limit {
                 self.seal()?;
             }
@@ -478,14 +487,16 @@ impl<D: Disk> Files<D> {
     /// wherever they meet.
     fn settle(&mut self, trusted: Anchor) -> io::Result<()> {
         self.remove_repeated(trusted.position)?;
-        let (mut limit, mut below) = (trusted, trusted.position);
+        let mut limit = trusted;
+        let mut below = trusted.position;
         while let Some((&position, _)) = self.headers.range(..below).next_back() {
             self.fit_stub(position, limit);
             let header = self.headers[&position];
             let fitting =
                 header.span().filter(|span| span.end == limit || span.end.position < limit.position);
             let span = if fitting.is_some() { fitting } else { self.adopt(position, limit)? };
-            (limit, below) = (span.map_or(limit, |span| span.start), position);
+            limit = span.map_or(limit, |span| span.start);
+            below = position;
         }
         self.list_spans(trusted.position);
         Ok(())
@@ -561,7 +572,8 @@ impl<D: Disk> Files<D> {
 
     /// Sets a file aside whose events are not those of this journal. It stays for inspection.
     fn reject(&mut self, position: u64) -> io::Result<()> {
-        let (name, aside) = (file_name(position), file_name(position) + REJECTED);
+        let name = file_name(position);
+        let aside = file_name(position) + REJECTED;
         self.disk.rename(&name, &aside)?;
         self.headers.remove(&position);
         let text = format!(
@@ -607,7 +619,8 @@ impl<D: Disk> Files<D> {
     ///
     /// The disk is full or has failed.
     pub fn check(&mut self, span: Span) -> io::Result<Option<Vec<u8>>> {
-        let (position, is_active) = (span.start.position, self.active() == Some(span));
+        let position = span.start.position;
+        let is_active = self.active() == Some(span);
         if let Some(file) = self.cold_file(position) {
             self.check_stub(file)?;
             return Ok(self.check_cold(span));
@@ -616,7 +629,8 @@ impl<D: Disk> Files<D> {
         let bytes = self.read(position, 0, span.bytes())?;
         let reached = span.start.follow(&bytes, span.end.position);
         if reached == span.end {
-            let (header, whole) = (Header::read(&self.disk, position)?, Span { is_damaged: false, ..span });
+            let header = Header::read(&self.disk, position)?;
+            let whole = Span { is_damaged: false, ..span };
             let has_bad_header =
                 header.start != Some(span.start) || !is_active && header.end != Some(span.end);
             if has_bad_header && span.bytes() > 0 {

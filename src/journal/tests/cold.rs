@@ -293,7 +293,9 @@ fn files_wait_for_a_full_volume_and_then_leave_a_full_disk() {
 #[test]
 fn a_lost_index_is_built_from_the_cold_directory() {
     let (moved, cold) = Tiered::moved(&old_payment(), 40);
-    moved.server.files("index-").iter().for_each(|name| moved.server.disk.take_away(name));
+    for name in &moved.server.files("index-") {
+        moved.server.disk.take_away(name);
+    }
     let mut tiered = Tiered::start(&moved.server, Some(&cold));
     assert!(!tiered.server.shard.has_whole_journal());
     tiered.run(1);
@@ -306,7 +308,9 @@ fn a_repair_fetches_only_a_few_files_ahead_of_their_moves() {
     let (mut tiered, cold) = Tiered::moved(&old_payment(), 100);
     let intact = cold.contents(&file_name(0));
     let names = cold.list().expect("a directory");
-    names.iter().filter(|name| name.starts_with("journal-")).for_each(|name| flip(&cold, name, 80));
+    for name in names.iter().filter(|name| name.starts_with("journal-")) {
+        flip(&cold, name, 80);
+    }
     cold.set_capacity(Some(cold.used()));
     tiered.run(20);
     assert!(!tiered.server.shard.has_whole_journal());
@@ -332,7 +336,9 @@ fn a_state_that_lags_behind_cold_files_keeps_them() {
     let (disk, mut files) = written(&pieces);
     files.seal().expect("space");
     let spans = files.sealed().clone();
-    spans.iter().for_each(|span| files.leave_stub(*span).expect("space"));
+    for span in spans.iter() {
+        files.leave_stub(*span).expect("space");
+    }
     let is_unchanged = |files: &Files<MemDisk>| *files.sealed() == spans && files.oldest_hot_span().is_none();
     for known in 1..pieces.len() {
         let mut replaying = reopened(&disk.copy(), &pieces[..known]);
@@ -362,14 +368,17 @@ fn a_server_with_stubs_needs_to_know_its_cold_directory() {
 fn only_stubs() -> (MemDisk, Files<MemDisk>) {
     let (disk, mut files) = written(&pieces("a"));
     files.seal().expect("space");
-    files.sealed().clone().iter().for_each(|span| files.leave_stub(*span).expect("space"));
+    for span in files.sealed().clone().iter() {
+        files.leave_stub(*span).expect("space");
+    }
     (disk, files)
 }
 
 #[test]
 fn a_lost_or_damaged_stub_is_reported_and_written_again() {
     let (disk, mut files) = only_stubs();
-    let (span, stub) = (files.sealed()[0], disk.contents(&file_name(0)));
+    let span = files.sealed()[0];
+    let stub = disk.contents(&file_name(0));
     for count in 1..=2 {
         if count == 1 {
             disk.take_away(&file_name(0));
@@ -384,7 +393,8 @@ fn a_lost_or_damaged_stub_is_reported_and_written_again() {
 #[test]
 fn a_file_that_never_opens_lets_the_others_be_checked() {
     let (_, mut files) = only_stubs();
-    let (good, bad) = (files.sealed()[0], files.sealed()[1]);
+    let good = files.sealed()[0];
+    let bad = files.sealed()[1];
     files.prepare_for_index(bad);
     files.load_failed(bad.start.position);
     files.check(good).and(files.check(bad)).expect("space");
@@ -408,7 +418,8 @@ fn an_audit_does_not_read_the_volume_of_another_server() {
 #[test]
 fn a_remote_server_remains_a_source_without_one_cold_file() {
     let (disk, mut files) = written(&pieces("a"));
-    let (moved, hot) = (files.sealed()[0], files.sealed()[1]);
+    let moved = files.sealed()[0];
+    let hot = files.sealed()[1];
     files.leave_stub(moved).expect("space");
     let inventory = Inventory::of(&disk).expect("a directory");
     let ask = move |extent: Extent| {

@@ -38,7 +38,9 @@ impl Growing {
             let mut server = Server::found(me, Limits { journal_file_bytes: 4096, ..limits() });
             server.shard = server.shard.with_roster(roster, server.now);
             server.range.session = Session::new(BOTH[usize::from(me == ME)], 1);
-            roster.servers().for_each(|other| server.turn(Input::Remote(two_phase::Input::Connected(other))));
+            for other in roster.servers() {
+                server.turn(Input::Remote(two_phase::Input::Connected(other)));
+            }
             server
         };
         let servers: Vec<Server> = roster.servers().map(found).collect();
@@ -56,7 +58,9 @@ impl Growing {
             accounts,
             stamps,
         };
-        roster.servers().for_each(|server| bank.step(two_phase::Input::Connected(server)));
+        for server in roster.servers() {
+            bank.step(two_phase::Input::Connected(server));
+        }
         bank.for_all(|account| ledger::Request::open(account, Limit::NONE));
         bank.deposit("first");
         bank.step(two_phase::Input::Submit { tag: 1, op: Op::Query(Query::Books.into()) });
@@ -67,7 +71,9 @@ impl Growing {
 
     fn map(&self) -> BucketMap {
         let mut map = TOPOLOGY.placement().founding_map();
-        self.servers.iter().for_each(|server| _ = map.learn(server.shard.bank().ledger().map().cuts()));
+        for server in &self.servers {
+            map.learn(server.shard.bank().ledger().map().cuts());
+        }
         map
     }
 
@@ -78,7 +84,9 @@ impl Growing {
 
     /// Executes a request that concerns one shard.
     fn execute(&mut self, request: &ledger::Request) -> Stamp {
-        self.servers.iter_mut().for_each(|server| server.wall += 1000);
+        for server in &mut self.servers {
+            server.wall += 1000;
+        }
         let map = self.map();
         let home = request.account().home_in(&map).expect("an owner");
         let server = &mut self.servers[home.index()];
@@ -139,7 +147,9 @@ impl Growing {
 
     /// Continues a split until it needs this step.
     fn split_until(&mut self, (parent, child): (u16, u16), goal: Next) {
-        self.servers.iter_mut().for_each(|server| server.wall += 1000);
+        for server in &mut self.servers {
+            server.wall += 1000;
+        }
         for _ in 0..1000 {
             let status = |server: &Server| server.shard.bank().split_status();
             let shards: Vec<_> = self.servers[..child.into()].iter().map(status).collect();
@@ -310,7 +320,9 @@ fn a_cut_in_any_round_hides_no_entry_from_a_waiting_consumer() {
             bank.execute(&hold("ends the wait", &own(0)));
         }
         bank.submit(Op::Query(Query::Stream { selection, wait_ms: 1000 }.into()));
-        (0..(rounds - 1).max(1)).for_each(|_| bank.tick());
+        for _ in 0..(rounds - 1).max(1) {
+            bank.tick();
+        }
         // The coordinator stands still, and its answers wait for it.
         let waiting = std::mem::replace(&mut bank.coordinator, bank.stale.clone());
         bank.split_until(SPLITS[0], Next::Finishing);
@@ -318,7 +330,9 @@ fn a_cut_in_any_round_hides_no_entry_from_a_waiting_consumer() {
         bank.split(SPLITS[0]);
         let last = bank.execute(&hold("in the child", &bank.account_of(3)));
         bank.coordinator = waiting;
-        answers.into_iter().for_each(|response| bank.step(two_phase::Input::Response { from: ME, response }));
+        for response in answers {
+            bank.step(two_phase::Input::Response { from: ME, response });
+        }
         let page = reading::page(Some(bank.reading()));
         assert_eq!(stamps(&page.entries).last(), Some(&last), "G7: a cut in round {rounds}");
     }
@@ -333,7 +347,9 @@ fn a_child_holds_a_question_until_its_cut_and_never_calls_an_account_unknown() {
     bank.submit(lookup.clone());
     assert_eq!(bank.reading(), Err(Unread::Incomplete(ShardId(3))), "G7");
     bank.submit(lookup);
-    (0..10).for_each(|_| bank.tick());
+    for _ in 0..10 {
+        bank.tick();
+    }
     bank.step(two_phase::Input::TurnEnd);
     assert!(bank.out.answers.is_empty() && bank.out.send.is_empty(), "G7: {:?}", bank.out);
     bank.is_copying = true;
@@ -344,7 +360,9 @@ fn a_child_holds_a_question_until_its_cut_and_never_calls_an_account_unknown() {
 fn an_account_keeps_its_past_in_a_grandchild() {
     let mut bank = Growing::new();
     bank.for_all(|account| hold("card", account).reference("order"));
-    SPLITS.into_iter().for_each(|pair| bank.split(pair));
+    for pair in SPLITS {
+        bank.split(pair);
+    }
     let account = bank.account_of(4);
     let deposit = bank.entries(Query::Lookup { account: account.clone(), key: "first".into() })[0].stamp;
     let reversal = Reversal::of(deposit).request(&bank.read(Subject::Original(deposit))).expect("L8");
@@ -398,7 +416,9 @@ fn a_list_of_reservations_that_spans_cuts_has_each_once() {
             assert!(page.len() == count || rest.is_none(), "J8: only the last page is short");
             listed.extend(stamps(&page));
             assert!(listed.len() <= made.len(), "J8: reservations are repeated");
-            splits.next().into_iter().for_each(|pair| bank.split(pair));
+            if let Some(pair) = splits.next() {
+                bank.split(pair);
+            }
             next = rest;
         }
         assert_eq!(sorted(listed), made, "J8");

@@ -9,14 +9,18 @@ use crate::journal::{Files, RecentEvents, Span};
 /// The pieces of a journal with five files. Journals of different names have equal lengths.
 pub(super) fn pieces(name: &str) -> Vec<Piece> {
     let mut server = Server::new(2, limits());
-    (10..28).for_each(|key| _ = server.done(&pay(&format!("{name}{key}"), &own(0), &own(1))));
+    for key in 10..28 {
+        server.done(&pay(&format!("{name}{key}"), &own(0), &own(1)));
+    }
     server.pieces.into_values().collect()
 }
 
 pub(super) fn written<'a>(pieces: impl IntoIterator<Item = &'a Piece>) -> (MemDisk, Files<MemDisk>) {
     let disk = MemDisk::new();
     let mut files = Files::open(disk.clone(), FILE_BYTES).expect("a directory");
-    pieces.into_iter().for_each(|piece| files.write(piece).expect("space"));
+    for piece in pieces {
+        files.write(piece).expect("space");
+    }
     (disk, files)
 }
 
@@ -42,7 +46,8 @@ fn repair(files: &mut Files<MemDisk>, peers: &mut [Files<MemDisk>]) {
     let limits = Limits { piece_bytes: 200, ..limits() };
     let fetcher =
         |peers: usize| Fetcher::new((1..=peers as u16).map(NodeId).collect(), &Timeouts::default(), &limits);
-    let (mut asking, mut serving) = (fetcher(peers.len()), fetcher(1));
+    let mut asking = fetcher(peers.len());
+    let mut serving = fetcher(1);
     for _ in 0..200 {
         let now = asking.due;
         asking.ask(now, &files.lacking());
@@ -106,7 +111,8 @@ fn two_damaged_copies_make_a_whole_one() {
 
 #[test]
 fn a_foreign_copy_with_other_boundaries_does_not_block_the_true_one() {
-    let (pieces, foreign) = (pieces("a"), pieces("abc"));
+    let foreign = pieces("abc");
+    let pieces = pieces("a");
     let mut files = reopened(&MemDisk::new(), &pieces);
     repair(&mut files, &mut [written(&foreign).1, written(&pieces).1]);
     assert!(check_all(&mut files) == bytes(&pieces));
@@ -129,11 +135,13 @@ fn a_file_that_can_be_read_again_is_whole_again() {
 
 #[test]
 fn events_with_right_checksums_and_another_hash_are_neither_fetched_nor_kept() {
-    let (pieces, foreign) = (pieces("a"), pieces("b"));
+    let foreign = pieces("b");
+    let pieces = pieces("a");
     let (disk, liar) = written(&foreign);
     let mut files = reopened(&disk.copy(), &pieces);
     assert!(matches!(files.notices[..], [Notice::Damaged(_)]), "{:?}", files.notices);
-    let (lacking, mut peers) = (files.lacking(), [liar, written(&pieces).1]);
+    let lacking = files.lacking();
+    let mut peers = [liar, written(&pieces).1];
     repair(&mut files, &mut peers[..1]);
     assert!(!lacking.is_empty() && files.lacking() == lacking);
     repair(&mut files, &mut peers);
@@ -155,7 +163,9 @@ fn the_header_of_the_open_file_is_checked_too() {
     flip(&disk, &files.active().expect("a file").file_name(), 20);
     check_all(&mut files);
     assert!(matches!(files.notices[..], [Notice::Damaged(_)]), "{:?}", files.notices);
-    pieces[3..].iter().for_each(|piece| files.write(piece).expect("space"));
+    for piece in &pieces[3..] {
+        files.write(piece).expect("space");
+    }
     assert!(files.lacking().is_empty() && check_all(&mut reopened(&disk, &pieces)) == bytes(&pieces));
 }
 
@@ -169,7 +179,9 @@ fn events_ahead_of_a_restarted_state_are_kept() {
             let mut files = Files::open(disk.copy(), FILE_BYTES).expect("a directory");
             let [first, last] = [pieces[restart].start, pieces[pieces.len() - 1].end].map(Piece::empty);
             let all = [&first].into_iter().chain(pieces[restart..].iter().take(again)).chain([&last]);
-            all.for_each(|piece| files.write(piece).expect("space"));
+            for piece in all {
+                files.write(piece).expect("space");
+            }
             assert!(
                 files.lacking().is_empty() && check_all(&mut files) == bytes(&pieces),
                 "{restart}, {again}"
@@ -185,11 +197,14 @@ fn a_short_copy_mends_a_damaged_one() {
     let pieces = pieces("a");
     let offset = |n: usize| (HEADER_BYTES + pieces[n].start.position) as usize + 20;
     for damaged in [None, Some(0), Some(1)] {
-        let ((whole, long), (short, _)) = (written(&pieces), written(&pieces[..3]));
+        let (whole, long) = written(&pieces);
+        let (short, _) = written(&pieces[..3]);
         let first = long.sealed()[0];
         assert!(first.end.position > pieces[2].end.position);
         flip(&whole, &first.file_name(), offset(2));
-        damaged.into_iter().for_each(|n| flip(&short, &first.file_name(), offset(n)));
+        if let Some(n) = damaged {
+            flip(&short, &first.file_name(), offset(n));
+        }
         let mut files = reopened(&MemDisk::new(), &pieces);
         repair(&mut files, &mut [long, reopened(&short, &pieces)]);
         assert!(files.lacking().is_empty() && check_all(&mut files) == bytes(&pieces), "{damaged:?}");

@@ -20,8 +20,8 @@ fn post(key: &str, amount: u64) -> ledger::Request {
 #[test]
 fn an_old_key_gets_the_answers_of_a_recent_one() {
     let mut server = Server::new(2, limits());
-    let (void, cancel) =
-        (|key| ledger::Request::void(key, &own(0)), |key| ledger::Request::cancel(key, &own(0)));
+    let void = |key| ledger::Request::void(key, &own(0));
+    let cancel = |key| ledger::Request::cancel(key, &own(0));
     let paid = pay("paid", &own(0), &own(1));
     let first = [
         paid,
@@ -79,7 +79,8 @@ fn an_old_key_gets_the_answers_of_a_recent_one() {
 
 /// A server whose first key is in the index alone, and the request that has used the key.
 fn with_an_old_key() -> (Server, ledger::Request) {
-    let (mut server, request) = (Server::new(2, limits()), pay("old", &own(0), &own(1)));
+    let mut server = Server::new(2, limits());
+    let request = pay("old", &own(0), &own(1));
     server.done(&request);
     server.fill(12);
     assert!(server.shard.bank().ledger().forgotten() >= FILE_BYTES);
@@ -106,8 +107,11 @@ fn no_flipped_bit_in_the_index_pays_twice() {
 #[test]
 fn a_leader_without_its_index_executes_no_key_until_that_is_rebuilt() {
     let (server, request) = with_an_old_key();
-    let mut server =
-        server.restart(|disk| server.files("index-").iter().for_each(|name| disk.take_away(name)));
+    let mut server = server.restart(|disk| {
+        for name in &server.files("index-") {
+            disk.take_away(name);
+        }
+    });
     server.is_kept = false;
     assert_eq!(server.execute(&request).0, PENDING);
     assert!(!server.shard.has_whole_journal());
@@ -170,7 +174,9 @@ fn a_request_with_more_old_keys_than_one_turn_reads_is_searched_whole() {
         let response = server.submit(|out| {
             for (n, block) in (0..).zip(requests.chunks(50)) {
                 let entries = |out: &mut Vec<u8>| {
-                    block.iter().for_each(|one| command::put_entry(out, one, "", |_| true))
+                    for one in block {
+                        command::put_entry(out, one, "", |_| true);
+                    }
                 };
                 command::put_ledger(
                     out,

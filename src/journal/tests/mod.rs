@@ -100,7 +100,9 @@ impl Server {
     /// A new server with so many accounts.
     fn new(accounts: usize, limits: Limits) -> Server {
         let mut server = Server::found(ME, limits);
-        (0..accounts).for_each(|n| _ = server.done(&ledger::Request::open(&own(n), Limit::NONE)));
+        for n in 0..accounts {
+            server.done(&ledger::Request::open(&own(n), Limit::NONE));
+        }
         server
     }
 
@@ -229,8 +231,11 @@ impl Server {
 
     /// Makes so many transfers with new keys.
     fn fill(&mut self, transfers: u64) {
-        let (from, to) = (own(0), own(1));
-        (0..transfers).for_each(|_| _ = self.done(&pay(&format!("fill-{}", self.range.first), &from, &to)));
+        let from = own(0);
+        let to = own(1);
+        for _ in 0..transfers {
+            self.done(&pay(&format!("fill-{}", self.range.first), &from, &to));
+        }
     }
 
     /// `None` while the question waits.

@@ -13,13 +13,16 @@ const ACCOUNTS: usize = 4;
 /// A history in which many outcomes come long after their votes, some with much higher stamps.
 fn random_history(rng: &mut StdRng) -> Server {
     let mut server = Server::new(ACCOUNTS, limits());
-    let (accounts, foreign): (Vec<_>, _) = ((0..ACCOUNTS).map(own).collect(), account_in(BOTH[1], 0));
+    let accounts: Vec<_> = (0..ACCOUNTS).map(own).collect();
+    let foreign = account_in(BOTH[1], 0);
     let mut locks: Vec<(Range, Stamp)> = Vec::new();
     for step in 0..400 {
         server.wall += [0, 1, LATE_NANOS / 7, LATE_NANOS][rng.random_range(0..4)];
         // The last account is a quiet one.
         let from = rng.random_range(0..ACCOUNTS - usize::from(step % 40 > 0));
-        let (one, other, key) = (&accounts[from], &accounts[(from + 1) % (ACCOUNTS - 1)], step.to_string());
+        let one = &accounts[from];
+        let other = &accounts[(from + 1) % (ACCOUNTS - 1)];
+        let key = step.to_string();
         let transfer = |from, to| ledger::Request::transfer(&key, from, to, Amount(step + 1));
         match rng.random_range(0..6) {
             _ if step >= 380 => {}
@@ -71,7 +74,8 @@ fn pages_and_past_balances_follow_the_order_of_stamps() {
     let mut rng = StdRng::seed_from_u64(1);
     let mut server = random_history(&mut rng);
     assert!(server.files("index-").len() < server.files("journal-").len() / 4, "runs were merged");
-    let (all, present) = (sorted(&server, None), Some(Stamp::last_of(server.shard.bank().ledger().time())));
+    let all = sorted(&server, None);
+    let present = Stamp::last_of(server.shard.bank().ledger().time());
     let accounts: Vec<Account> = (0..ACCOUNTS).map(own).chain([own(0).world()]).collect();
     let lines: Vec<Vec<Entry>> = accounts.iter().map(|account| sorted(&server, Some(account))).collect();
     for round in 0..600 {
@@ -79,7 +83,7 @@ fn pages_and_past_balances_follow_the_order_of_stamps() {
             let stamp = all[rng.random_range(0..all.len())].stamp;
             [stamp, stamp.next(), stamp.previous()][rng.random_range(0..3)]
         });
-        let to = to.min(present.expect("a stamp"));
+        let to = to.min(present);
         let selection =
             Selection { from: from.min(to), to, count: [1, 3, 1000][round % 3], is_reversed: round % 2 == 0 };
         let (query, known) = match rng.random_range(0..=ACCOUNTS) {
@@ -92,7 +96,7 @@ fn pages_and_past_balances_follow_the_order_of_stamps() {
             expected.reverse();
         }
         expected.truncate(selection.count);
-        assert_eq!(page(server.read(query.clone(), present)).entries, expected, "{query:?}");
+        assert_eq!(page(server.read(query.clone(), Some(present))).entries, expected, "{query:?}");
 
         let last = |lines: &Vec<Entry>| {
             lines.iter().rfind(|line| line.stamp <= to).and_then(|line| line.balance).unwrap_or(0)
@@ -118,7 +122,8 @@ fn pages_that_are_cut_add_up_to_the_selection() {
         server.done(&ledger::Request::transact(&key.to_string(), &own(0), transfers));
     }
     for selection in [Selection::ALL.count(55), Selection::ALL.reversed()] {
-        let (mut next, mut pages) = (Some(Query::Statement { account: own(1), selection }), Vec::new());
+        let mut next = Some(Query::Statement { account: own(1), selection });
+        let mut pages = Vec::new();
         while let Some(query) = next {
             let page = page(server.read(query.clone(), None));
             assert!(codec_bytes(&page) < crate::base::config::limits::CLIENT_FRAME_BYTES);
@@ -142,7 +147,8 @@ fn codec_bytes(page: &Page) -> usize {
 /// hide line 50 from a statement that waits only once.
 #[test]
 fn a_statement_waits_twice() {
-    let (mut server, foreign) = (Server::new(1, limits()), account_in(BOTH[1], 0));
+    let mut server = Server::new(1, limits());
+    let foreign = account_in(BOTH[1], 0);
     let first = (server.done(&pay("1", &own(0), &foreign)), server.range);
     assert_eq!(server.read(Query::Statement { account: own(0), selection: Selection::ALL }, None), None);
     let second = (server.done(&pay("2", &own(0), &foreign)), server.range);

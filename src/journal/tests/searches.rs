@@ -43,7 +43,11 @@ fn a_reference_finds_reservations_and_their_ends_also_through_a_new_index() {
     server.wall += 61_000_000_000;
     server.fill(10);
     let runs = server.files("index-");
-    let restarted = server.restart(|disk| runs.iter().for_each(|run| disk.remove(run).expect("a file")));
+    let restarted = server.restart(|disk| {
+        for run in &runs {
+            disk.remove(run).expect("a file");
+        }
+    });
     for mut server in [server, restarted] {
         let mut find = |text: &str, selection| -> Vec<String> {
             let found = server.entries(Subject::Reference { text: text.into(), selection });
@@ -205,7 +209,8 @@ fn a_long_sum_lets_other_questions_pass_and_is_computed_once() {
 fn reservations_that_end_between_pages_hide_no_others() {
     let mut server = Server::new(2, limits());
     let made: Vec<Stamp> = (0..30).map(|key| server.done(&hold(&key.to_string()))).collect();
-    let (mut listed, mut next) = (Vec::new(), Some(HoldCursor::of(&own(0))));
+    let mut listed = Vec::new();
+    let mut next = Some(HoldCursor::of(&own(0)));
     while let Some(cursor) = next {
         let Listed::Holds(holds, rest) = server.list(Subject::Holds { cursor, count: 4 }) else {
             panic!("accounts")

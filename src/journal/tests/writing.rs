@@ -10,7 +10,8 @@ use crate::wal::{Kept, Unsynced};
 fn only_confirmed_events_are_written() {
     let mut server = Server::new(2, limits());
     for _ in 0..10 {
-        let (before, written) = (server.shard.confirmed_digest(), server.shard.journal_progress().written);
+        let before = server.shard.confirmed_digest();
+        let written = server.shard.journal_progress().written;
         server.fill(1);
         assert_eq!(
             server.shard.journal_progress().written > written,

@@ -227,7 +227,8 @@ impl<'a> Words<'a> {
         if account.is_world() {
             return Err(Invalid::World(account));
         }
-        let (amount, world) = (text(self.next("the amount")?).parse()?, account.world());
+        let amount = text(self.next("the amount")?).parse()?;
+        let world = account.world();
         let (from, to) = if self.verb == Verb::Deposit { (world, account) } else { (account, world) };
         Ok(Request::single(Kind::Transfer, NamedTransfer { from, to, amount }))
     }
@@ -260,7 +261,8 @@ impl<'a> Words<'a> {
     }
 
     fn numbered(&mut self, account: &[u8]) -> Result<Command, Invalid> {
-        let (account, options) = (number(account)?, self.options()?);
+        let account = number(account)?;
+        let options = self.options()?;
         if options.memo.or(options.date).or(options.reference).is_some() || options.is_forced {
             return Err(syntax("only named accounts, such as alice/EUR, take MEMO, DATE, REF and FORCE"));
         }

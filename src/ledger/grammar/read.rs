@@ -24,8 +24,11 @@ impl<'a> Words<'a> {
     }
 
     fn statement(&mut self) -> Result<Query, Invalid> {
-        let (account, mut selection) = (self.owner()?, Selection::ALL);
-        let (mut from, mut to, mut count) = (None, None, None);
+        let account = self.owner()?;
+        let mut selection = Selection::ALL;
+        let mut from = None;
+        let mut to = None;
+        let mut count = None;
         loop {
             self.values(&mut [("FROM", &mut from), ("TO", &mut to), ("COUNT", &mut count)])?;
             if !self.skip("REV") {
@@ -45,7 +48,8 @@ impl<'a> Words<'a> {
             Some(_) => Some(self.owner()?),
             None => return Err(self.missing("the stream")),
         };
-        let (first, last) = (time(self.next("the range")?)?, time(self.next("the end of the range")?)?);
+        let first = time(self.next("the range")?)?;
+        let last = time(self.next("the end of the range")?)?;
         let mut count = None;
         self.values(&mut [("COUNT", &mut count)])?;
         let selection = match self.verb {
@@ -60,7 +64,8 @@ impl<'a> Words<'a> {
     }
 
     fn xread(&mut self) -> Result<Read, Invalid> {
-        let (mut count, mut block) = (None, None);
+        let mut count = None;
+        let mut block = None;
         self.values(&mut [("COUNT", &mut count), ("BLOCK", &mut block)])?;
         if !self.skip("STREAMS") {
             return Err(self.rest.first().map_or(self.missing("STREAMS"), |word| self.unexpected(word)));
@@ -92,14 +97,16 @@ impl<'a> Words<'a> {
     }
 
     fn balances(&mut self) -> Result<Query, Invalid> {
-        let (mut accounts, mut at) = (Vec::new(), None);
+        let mut accounts = Vec::new();
+        let mut at = None;
         self.values(&mut [("AT", &mut at)])?;
         while accounts.is_empty() || !self.rest.is_empty() {
             accounts.push(self.account()?);
             self.values(&mut [("AT", &mut at)])?;
         }
         if accounts.len() > Query::MAX_ACCOUNTS {
-            let (most, given) = (Query::MAX_ACCOUNTS, accounts.len());
+            let most = Query::MAX_ACCOUNTS;
+            let given = accounts.len();
             return Err(syntax(&format!(
                 "BALANCES takes up to {most} accounts, not {given}; ask for the others AT the stamp of the first reply"
             )));
@@ -108,7 +115,8 @@ impl<'a> Words<'a> {
     }
 
     fn lookup(&mut self) -> Result<Query, Invalid> {
-        let (account, mut key) = (self.owner()?, None);
+        let account = self.owner()?;
+        let mut key = None;
         self.values(&mut [("KEY", &mut key)])?;
         match key.ok_or_else(|| self.missing("KEY"))? {
             key if (1..=MAX_KEY_BYTES).contains(&key.len()) => {

@@ -18,7 +18,8 @@ fn checked(line: &str) -> Result<Command, Invalid> {
 #[test]
 fn the_words_give_the_request_that_a_program_would_build() {
     let [a, b] = ["a/EUR", "b/EUR"].map(|name| name.parse::<Account>().expect("a name"));
-    let (five, date) = (Amount(5), "2026-11-30".parse().expect("a date"));
+    let five = Amount(5);
+    let date = "2026-11-30".parse().expect("a date");
     let both = [NamedTransfer::new(&b, &a, five), NamedTransfer::new(&a, &b, five)];
     for (line, request) in [
         ("OPEN a/EUR", Request::open(&a, Limit::ZERO)),
@@ -55,7 +56,8 @@ fn numbered_accounts_come_here_only_for_transact_and_cancel() {
     for line in ["TRANSFER 1 2 3", "TRANSFER -1 2.0 x", "HOLD 1", "BALANCE 7 FULL", "HISTORY", "PING a/EUR"] {
         assert_eq!(parsed(line), None, "{line}");
     }
-    let (account, key) = (AccountId(2), KeyText::from_slice(b"k"));
+    let account = AccountId(2);
+    let key = KeyText::from_slice(b"k");
     assert_eq!(checked("CANCEL 2 KEY k"), Ok(Command::Cancel { account, key: key.clone() }));
     let transfers =
         [(2, 3), (1, 2)].map(|(a, b)| Transfer { from: AccountId(a), to: AccountId(b), amount: 5 });
@@ -126,8 +128,10 @@ fn a_transaction_has_limits_on_its_transfers_and_their_names() {
 #[test]
 fn the_words_of_a_read_give_its_question() {
     let [a, world] = ["a/EUR", "world/EUR"].map(|name| name.parse::<Account>().expect("a name"));
-    let (day, all) = ("2026-11-30".parse::<Moment>().expect("a day"), Selection::ALL);
-    let (within, stamp) = (all.from(day.start()).to(day.end()), "1798236286123-145600000002");
+    let day = "2026-11-30".parse::<Moment>().expect("a day");
+    let all = Selection::ALL;
+    let within = all.from(day.start()).to(day.end());
+    let stamp = "1798236286123-145600000002";
     let behind = all.after(stamp.parse().expect("a stamp"));
     let lines = |selection| Query::Statement { account: a.clone(), selection };
     let stream = |selection| Query::Stream { selection, wait_ms: 0 };
@@ -148,7 +152,8 @@ fn the_words_of_a_read_give_its_question() {
     ] {
         assert_eq!(checked(line), Ok(Command::Read(Read::new(query).into())), "{line}");
     }
-    let (now, endless) = (Duration::ZERO, Duration::MAX);
+    let now = Duration::ZERO;
+    let endless = Duration::MAX;
     for (line, from, count, block) in [
         ("XREAD STREAMS journal 0", Some(Stamp::ZERO), usize::MAX, now),
         ("XREAD COUNT 0 BLOCK 0 STREAMS journal $", None, usize::MAX, endless),
@@ -205,7 +210,8 @@ fn a_mistake_in_a_read_gets_its_cause_and_a_remedy() {
 #[test]
 fn no_filter_and_no_cursor_fails_in_silence() {
     let accounts = AccountCursor::default().prefix("a").currency("EUR").to_string();
-    let (holds, long) = (HoldCursor::default(), "x".repeat(129));
+    let holds = HoldCursor::default();
+    let long = "x".repeat(129);
     assert_eq!(
         checked(&format!("ACCOUNTS CURSOR {accounts} PREFIX a")),
         checked("accounts currency EUR prefix a count 5000")

@@ -73,7 +73,8 @@ impl Sample {
         let metrics = &status.metrics;
         let mut transfers = metrics.served.within;
         transfers.add(&metrics.served.across);
-        let (uptime, decisions) = (status.uptime, metrics.led_durations);
+        let uptime = status.uptime;
+        let decisions = metrics.led_durations;
         Sample { uptime, counts: metrics.counts, transfers, decisions, tally }
     }
 
@@ -116,7 +117,8 @@ mod tests {
 
     #[test]
     fn samples_cover_the_last_minutes() {
-        let (mut samples, mut status) = (Samples::default(), Status::new(NodeId(1)));
+        let mut samples = Samples::default();
+        let mut status = Status::new(NodeId(1));
         for second in 0..1000 {
             status.uptime = Duration::from_secs(second);
             status.metrics.counts.committed = second;

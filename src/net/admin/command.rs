@@ -169,7 +169,9 @@ pub(crate) mod tests {
 
     /// S1, whose state differs from that of S2, and which does not hear S3.
     pub(crate) fn disputed() -> Shard {
-        let (topology, timeouts, now) = (Topology::default(), Timeouts::default(), Time(1_000_000));
+        let topology = Topology::default();
+        let timeouts = Timeouts::default();
+        let now = Time(1_000_000);
         let [s1, s2, s3] = [1, 2, 3].map(NodeId);
         let restored = DurableState::default();
         let replica = Replica::new(s1, vec![s1, s2, s3], timeouts, now, 1, restored);

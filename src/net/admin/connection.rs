@@ -158,7 +158,8 @@ impl AdminConnection {
         command: &AdminCommand,
         timeout: Duration,
     ) -> Result<Report, AskError> {
-        (self.patience, self.begun) = (timeout, Instant::now());
+        self.patience = timeout;
+        self.begun = Instant::now();
         self.ask(command)
     }
 
@@ -247,11 +248,13 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = Address::from(listener.local_addr().expect("an address"));
         let addresses = [(NodeId(1), address.into())].into();
-        let (topology, timeouts) = (Topology::default(), Timeouts::default());
+        let topology = Topology::default();
+        let timeouts = Timeouts::default();
         let context = Context { cluster_id: 1, topology, timeouts, addresses };
         let server = std::thread::spawn(move || {
             [&[1][..], &[2, 3]].map(|numbers| {
-                let (mut stream, mut frames) = (listener.accept().expect("a connection").0, Vec::new());
+                let mut stream = listener.accept().expect("a connection").0;
+                let mut frames = Vec::new();
                 for number in numbers {
                     encode(kind::REPORT, &mut frames, |out| {
                         codec::encode(
@@ -270,7 +273,9 @@ mod tests {
             let report = connections.ask(&context, NodeId(1), &AdminCommand::Accounts { at_least: 0 });
             assert!(matches!(report, Ok(Report::Accounts(number)) if number == expected), "{report:?}");
             // However slow the machine is, the connection counts as just used.
-            connections.0.values_mut().for_each(|connection| connection.begun += ANSWER_TIMEOUT);
+            for connection in connections.0.values_mut() {
+                connection.begun += ANSWER_TIMEOUT;
+            }
         }
         server.join().expect("the server has answered");
     }
@@ -282,7 +287,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = Address::from(listener.local_addr().expect("an address"));
         let addresses = [(NodeId(1), address.into())].into();
-        let (topology, timeouts) = (Topology::default(), Timeouts::default());
+        let topology = Topology::default();
+        let timeouts = Timeouts::default();
         let context = Context { cluster_id: 1, topology, timeouts, addresses };
         assert_eq!(patience(&AdminCommand::Status), Duration::from_secs(5));
         let within = Duration::from_secs(1);

@@ -56,7 +56,9 @@ impl Failures {
     pub fn add(&mut self, other: &Failures) {
         let mine = self.aborted.iter_mut().chain([&mut self.unknown]);
         let theirs = other.aborted.into_iter().chain([other.unknown]);
-        mine.zip(theirs).for_each(|(mine, theirs)| *mine = mine.saturating_add(theirs));
+        for (mine, theirs) in mine.zip(theirs) {
+            *mine = mine.saturating_add(theirs);
+        }
     }
 
     /// Returns the counts that were added after `earlier`, or `None` if one of them has fallen.
@@ -92,7 +94,8 @@ mod tests {
     #[test]
     fn only_transactions_that_do_not_commit_count() {
         let transfer = Op::Transfer(Transfer { from: AccountId(1), to: AccountId(2), amount: 3 });
-        let (no_quorum, mut failures) = (Outcome::Aborted(Reason::NoQuorum), Failures::default());
+        let no_quorum = Outcome::Aborted(Reason::NoQuorum);
+        let mut failures = Failures::default();
         failures.count(&Op::Read(AccountId(1), Detail::Balance), &no_quorum);
         failures.count(&transfer, &Outcome::Committed);
         assert_eq!(failures, Failures::default());

@@ -114,7 +114,8 @@ pub struct Finding {
 
 impl Finding {
     pub fn new(kind: Kind, text: impl Into<String>) -> Finding {
-        let (name, severity) = (kind.name(), kind.severity());
+        let name = kind.name();
+        let severity = kind.severity();
         Finding { kind: name.into(), severity, text: text.into(), about: None, is_unready: false }
     }
 

@@ -30,7 +30,8 @@ impl GrowthStatus {
     /// Reports a copy that has stopped for good.
     pub(crate) fn finding(&self) -> Option<Finding> {
         let copy = self.split.copy?;
-        let (parent, fault) = (copy.parent.shard.0, copy.fault?);
+        let parent = copy.parent.shard.0;
+        let fault = copy.fault?;
         let text = format!("its copy of C{parent} has stopped: {fault}; {}", remedy(fault));
         Some(Finding::new(Kind::CopyFailed, text))
     }
@@ -65,7 +66,8 @@ pub(crate) fn outdated_file<'a>(
     roster: Roster,
     statuses: impl IntoIterator<Item = &'a Status>,
 ) -> Option<String> {
-    let (counted, listed) = (counted_clusters(statuses), roster.clusters());
+    let counted = counted_clusters(statuses);
+    let listed = roster.clusters();
     (counted > listed).then(|| {
         format!(
             "C{} is missing from this configuration; use the file that the last `bank add` wrote",

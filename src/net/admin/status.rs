@@ -125,7 +125,8 @@ pub struct JournalStatus {
 
 impl JournalStatus {
     pub(crate) fn of(shard: &Shard) -> JournalStatus {
-        let (length, progress) = (shard.bank().ledger().head().position, shard.journal_progress());
+        let length = shard.bank().ledger().head().position;
+        let progress = shard.journal_progress();
         // Until the files are compared with the state, their progress says nothing.
         let in_memory = shard.unwritten_events().next().map_or(length, |piece| piece.start.position);
         let unwritten = length.saturating_sub(progress.written.max(in_memory));
@@ -194,7 +195,8 @@ impl Status {
             damage: self.metrics.damage.clone(),
             ..self.metrics
         };
-        let (awaited, stopped) = (self.awaited.clone(), self.stopped.clone());
+        let awaited = self.awaited.clone();
+        let stopped = self.stopped.clone();
         Status {
             elections: Vec::new(),
             metrics,

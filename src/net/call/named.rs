@@ -127,8 +127,8 @@ mod tests {
 
     #[test]
     fn every_kind_of_request_comes_back() {
-        let (calls, mut bytes): (Vec<NamedCall>, _) =
-            ((7..).zip(requests().into_iter().map(Arc::new)).collect(), vec![0]);
+        let calls: Vec<NamedCall> = (7..).zip(requests().into_iter().map(Arc::new)).collect();
+        let mut bytes = vec![0];
         assert!(calls.iter().all(|(tag, request)| put_call(&mut bytes, 1, *tag, request)));
         assert_eq!(decode_calls(&bytes[1..]), Some(calls));
     }
@@ -163,7 +163,8 @@ mod tests {
         let large = (0..999).fold(Request::transfer("k", &from, &to, Amount(1)), |all, _| {
             all.and_transfer(&from, &to, Amount(1))
         });
-        let (mut first, mut second) = (Vec::new(), Vec::new());
+        let mut first = Vec::new();
+        let mut second = Vec::new();
         assert!(put_call(&mut first, 0, 1, small) && !put_call(&mut first, 0, 2, &large));
         assert!(put_call(&mut second, 0, 2, &large) && !put_call(&mut second, 0, 3, small));
     }

@@ -55,7 +55,9 @@ impl Poller {
             return None;
         }
         let now = self.now();
-        self.events.iter().filter(|event| event.token() != WAKER).for_each(|event| conns.wake(event));
+        for event in self.events.iter().filter(|event| event.token() != WAKER) {
+            conns.wake(event);
+        }
         conns.dial_resolved(now);
         received.reserve(self.last_received);
         conns.receive(now, &mut received);
@@ -109,7 +111,9 @@ impl<C: Send + 'static> ClientThread<C> {
 
 impl<C> ClientThread<C> {
     pub(crate) fn wake(&self) {
-        self.thread.iter().for_each(|handle| handle.thread().unpark());
+        if let Some(handle) = &self.thread {
+            handle.thread().unpark();
+        }
         let _ = self.waker.wake();
     }
 }

@@ -106,8 +106,8 @@ impl Conns {
 
     /// Logs how many connections were refused or closed since the last report.
     pub(super) fn report_limit(&mut self) {
-        let (refused, closed) =
-            (std::mem::take(&mut self.limit.refused), std::mem::take(&mut self.limit.closed));
+        let refused = std::mem::take(&mut self.limit.refused);
+        let closed = std::mem::take(&mut self.limit.closed);
         if refused + closed > 0 {
             log::warn!(
                 "there are {} connections, as many as there may be: {closed} idle ones were closed for newcomers, and \

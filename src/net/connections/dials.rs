@@ -66,7 +66,8 @@ impl Dial {
         self.token = None;
         // The connection lasted longer than any pause.
         if stood && now.since(self.retry_at) > LONGEST_REDIAL_PAUSE {
-            (self.failures, self.attempts) = (0, 0);
+            self.failures = 0;
+            self.attempts = 0;
         }
     }
 }
@@ -106,7 +107,8 @@ impl Conns {
         let (connection, found) = connected.inspect_err(failed).ok()?;
         let token = self.insert(connection, Role::Dialled(server), found, Audience::Anybody)?;
         let dial = self.dials.entry(server).or_default();
-        (dial.token, dial.unheard) = (Some(token), None);
+        dial.token = Some(token);
+        dial.unheard = None;
         let hello = self.context.hello(server, opener);
         self.send(token, kind::HELLO, &hello);
         let capabilities = self.capabilities;
@@ -159,7 +161,8 @@ impl Conns {
     /// Lets the next attempt to dial `server` begin at once, because it is said to be up.
     pub(crate) fn end_redial_pause(&mut self, now: Time, server: NodeId) {
         if let Some(dial) = self.dials.get_mut(&server) {
-            (dial.retry_at, dial.failures) = (dial.retry_at.min(now), 0);
+            dial.retry_at = dial.retry_at.min(now);
+            dial.failures = 0;
         }
     }
 

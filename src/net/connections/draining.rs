@@ -41,7 +41,8 @@ impl Conns {
     /// Continues as far as the socket allows.
     pub(super) fn step_draining(&mut self, token: usize) {
         let Some(draining) = self.draining.get_mut(&token) else { return };
-        let (before, now) = (draining.connection.bytes_out(), self.now);
+        let before = draining.connection.bytes_out();
+        let now = self.now;
         let open = draining.step(now);
         self.bytes_closed.1 += draining.connection.bytes_out() - before;
         if !open.unwrap_or(false) {

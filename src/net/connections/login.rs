@@ -207,7 +207,8 @@ impl Conns {
     pub(crate) fn login(&mut self, token: usize) -> Result<&Login, LoginError> {
         let conn = self.conns.get_mut(&token).ok_or(LoginError::Closed)?;
         if conn.login.is_none() {
-            let (is_encrypted, certificate) = (conn.connection.is_encrypted(), conn.connection.peer());
+            let is_encrypted = conn.connection.is_encrypted();
+            let certificate = conn.connection.peer();
             conn.login = Some(Login::of(self.security.as_deref(), is_encrypted, certificate)?);
         }
         Ok(conn.login.get_or_insert(Login::Missing))

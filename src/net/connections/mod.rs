@@ -472,7 +472,8 @@ impl Conns {
             bytes: (TURN_BYTES / many).clamp(SHARE_BYTES, Connection::READ_BUDGET),
             pipeline: self.pipeline,
         };
-        let (mut requests, mut bytes) = (TURN_REQUESTS, TURN_BYTES as u64);
+        let mut requests = TURN_REQUESTS;
+        let mut bytes = TURN_BYTES as u64;
         let first = self.first_client;
         let mut waiting = clients.range(first..).chain(clients.range(..first)).copied();
         while requests > 0 && bytes > 0 {
@@ -531,7 +532,8 @@ impl Conns {
         if matches!(conn.allowance, Allowance::Waiting { .. }) {
             return;
         }
-        let (before, earlier) = (conn.connection.bytes_in(), received.len());
+        let before = conn.connection.bytes_in();
+        let earlier = received.len();
         let was_small = conn.fits_small_buffer();
         let read = read::read(conn, token, share, received);
         let intake = Intake {
@@ -598,7 +600,8 @@ impl Conns {
     pub(crate) fn flush_quietly(&mut self) {
         for token in std::mem::take(&mut self.dirty) {
             let Some(conn) = self.conns.get_mut(&token) else { continue };
-            let (was_full, before) = (conn.connection.is_full(), conn.connection.bytes_out());
+            let was_full = conn.connection.is_full();
+            let before = conn.connection.bytes_out();
             let flushed = conn.connection.flush();
             if conn.connection.bytes_out() != before {
                 conn.active = self.now;

@@ -69,7 +69,8 @@ impl Attempts {
             *self = Attempts::default();
         }
         self.refusal.take_if(|_| !was_accepted);
-        (self.present_since, self.usable_since) = (None, None);
+        self.present_since = None;
+        self.usable_since = None;
         self.failure = Some((now, why.to_string()));
     }
 

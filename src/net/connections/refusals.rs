@@ -61,7 +61,8 @@ mod tests {
 
     #[test]
     fn many_refusals_take_few_lines() {
-        let (mut log, start) = (Lines { due: None, omitted: 0 }, Instant::now());
+        let mut log = Lines { due: None, omitted: 0 };
+        let start = Instant::now();
         let mut lines = |second, count| {
             let now = start + PAUSE * second;
             (0..count).filter_map(|_| log.next("refused", now)).collect::<Vec<_>>()

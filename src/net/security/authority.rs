@@ -61,7 +61,8 @@ impl Authority {
     ///
     /// Its files cannot be read, or do not belong together.
     pub fn open(dir: &Path) -> Result<Authority, SecurityError> {
-        let (certificate, key) = (dir.join(AUTHORITY), dir.join(KEY));
+        let certificate = dir.join(AUTHORITY);
+        let key = dir.join(KEY);
         let trusted = read_chain(&certificate)?;
         let key_text = read_secret(&key).map_err(|e| SecurityError::NoAuthorityKey(e.into()))?;
         let pair = KeyPair::from_pem(&key_text).map_err(|e| invalid(&key, e))?;

@@ -126,8 +126,8 @@ pub fn parse(der: &[u8]) -> Result<Certificate, SecurityError> {
     let hosts = names.iter().flat_map(|names| &names.value.general_names).filter_map(host).collect();
     let unit = parsed.subject().iter_organizational_unit().next().and_then(|unit| unit.as_str().ok());
     let generation = unit.and_then(|unit| unit.strip_prefix(GENERATION)).map(String::from);
-    let (expires, serial) =
-        (parsed.validity().not_after.timestamp(), format!("{:0SERIAL_DIGITS$x}", parsed.serial));
+    let expires = parsed.validity().not_after.timestamp();
+    let serial = format!("{:0SERIAL_DIGITS$x}", parsed.serial);
     Ok(Certificate { subject, hosts, generation, expires, serial })
 }
 

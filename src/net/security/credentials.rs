@@ -80,7 +80,8 @@ impl Credentials {
             roots.add(root).map_err(|e| invalid(&authority, explain(&e)))?;
         }
         let roots = Arc::new(roots);
-        let (chain, key) = (certificate::read_chain(&own_file)?, certificate::read_key(&key_file)?);
+        let chain = certificate::read_chain(&own_file)?;
+        let key = certificate::read_key(&key_file)?;
         let named = |e: rustls::Error| invalid(&own_file, explain(&e));
         #[expect(
             deprecated,
@@ -114,7 +115,8 @@ impl Credentials {
             .with_client_auth_cert(chain.clone(), key)
             .map_err(named)?;
         dialler.resumption = Resumption::disabled();
-        let (acceptor, dialler) = (Arc::new(acceptor), Arc::new(dialler));
+        let acceptor = Arc::new(acceptor);
+        let dialler = Arc::new(dialler);
         Ok(Credentials { acceptor, dialler, own, authority_expires, chain, roots, verifier })
     }
 }

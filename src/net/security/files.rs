@@ -79,7 +79,8 @@ fn inherit(file: &File, old: &Metadata, usual: u32) -> io::Result<()> {
     if let Err(e) = fchown(file, Some(old.uid()), group)
         && mode & OTHERS == 0
     {
-        let (user, group) = (old.uid(), old.gid());
+        let user = old.uid();
+        let group = old.gid();
         let why =
             format!("it must keep its owner {user}:{group} ({e}); run this command as that user or as root");
         return Err(io::Error::new(e.kind(), why));

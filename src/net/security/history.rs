@@ -315,7 +315,8 @@ mod tests {
 
     #[test]
     fn a_file_keeps_the_history_where_older_releases_skip_it() {
-        let (dir, (_, mut users)) = (tempfile::tempdir().expect("a directory"), file_and_bank());
+        let dir = tempfile::tempdir().expect("a directory");
+        let (_, mut users) = file_and_bank();
         users.set("app", user(UserRole::Read));
         users.remove("shop").expect("a user");
         users.revoke(SERIAL, "S2");

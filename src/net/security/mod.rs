@@ -193,8 +193,10 @@ impl Security {
 
     /// Looks at the files of a server, unless it did so within the last second.
     pub(crate) fn condition(&self) -> Condition {
-        let (credentials, users) = (self.credentials(), self.users_of_file());
-        let (certificates, rights) = (self.credentials.refusal(), self.users.refusal());
+        let credentials = self.credentials();
+        let users = self.users_of_file();
+        let certificates = self.credentials.refusal();
+        let rights = self.users.refusal();
         let in_force = credentials.as_ref().ok();
         let [no_credentials, no_users] =
             [credentials.as_ref().err(), users.as_ref().err()].map(|e| e.map(ToString::to_string));

@@ -45,7 +45,8 @@ impl<T> Reloaded<T> {
         let mut current = self.current.lock();
         let Some(current) = &mut *current else {
             let versions = self.versions();
-            let (value, looked) = (Arc::new(read(None)?), Instant::now());
+            let value = Arc::new(read(None)?);
+            let looked = Instant::now();
             *current = Some(Current { value: value.clone(), versions, looked, refusal: None, failures: 0 });
             return Ok(value);
         };
@@ -71,7 +72,8 @@ impl<T> Reloaded<T> {
         match read(Some(&current.value)) {
             Ok(value) => {
                 log::info!("{} has changed, and was read again", self.files[self.files.len() - 1].display());
-                (current.value, current.refusal) = (Arc::new(value), None);
+                current.value = Arc::new(value);
+                current.refusal = None;
             }
             Err(e) => {
                 let refusal = format!("{e}; the earlier contents stay in force");

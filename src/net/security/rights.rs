@@ -99,7 +99,9 @@ fn check_named(user: &User, request: &Request) -> Result<(), Lack> {
     if let Some(act) = act_of_treasury(request) {
         require(user.has_treasury(), || Lack::Treasury(act))?;
     }
-    request.transfers().iter().try_for_each(|transfer| own("take money from", &transfer.from))?;
+    for transfer in request.transfers() {
+        own("take money from", &transfer.from)?;
+    }
     match request.kind() {
         Kind::Open(_) => own("open", request.account()),
         Kind::Limit(_) | Kind::Freeze(_) | Kind::Unfreeze | Kind::Close => own("change", request.account()),
@@ -233,7 +235,8 @@ mod tests {
             ]
         };
         let ask = |user: &User, query: &Query| check(user, &Op::Query(query.clone().into()));
-        let (reader, numbered) = (User::new(UserRole::Read), treasurer(Some("1-9"), None));
+        let reader = User::new(UserRole::Read);
+        let numbered = treasurer(Some("1-9"), None);
         let bound = treasurer(None, Some("alice/*"));
         for (own, foreign) in about(alice).iter().zip(&about(bob)) {
             assert_eq!([ask(&bound, own), ask(&reader, foreign)], [Ok(()), Ok(())], "{own:?}");
@@ -274,7 +277,8 @@ mod tests {
 
     #[test]
     fn a_user_who_is_bound_to_names_only_gets_no_numbered_account() {
-        let (account, key) = (AccountId(5), || b"k"[..].into());
+        let account = AccountId(5);
+        let key = || b"k"[..].into();
         let transfer = Transfer { from: account, to: AccountId(1), amount: 1 };
         let id = "D1-2:7".parse().expect("an id");
         for op in [

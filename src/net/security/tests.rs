@@ -76,7 +76,8 @@ impl Pair {
 
     /// Runs both ends until `done` holds. Returns the error of each end that failed.
     fn run(&mut self, mut done: impl FnMut(&mut [Connection; 2]) -> bool) -> [Option<String>; 2] {
-        let (mut events, mut failed) = (Events::with_capacity(8), [None, None]);
+        let mut events = Events::with_capacity(8);
+        let mut failed = [None, None];
         while !done(&mut self.ends) && failed.iter().any(Option::is_none) {
             for (end, failed) in self.ends.iter_mut().zip(&mut failed).filter(|(_, failed)| failed.is_none())
             {
@@ -102,7 +103,9 @@ impl Pair {
             }
             self.poll.poll(&mut events, Some(TEST_TIMEOUT)).expect("a poll");
             assert!(!events.is_empty(), "nothing happens any more: {failed:?}");
-            events.iter().for_each(|event| self.ends[event.token().0].announce(event));
+            for event in &events {
+                self.ends[event.token().0].announce(event);
+            }
         }
         failed
     }
@@ -135,7 +138,9 @@ fn both_ends_prove_their_names_and_exchange_frames_of_any_size() {
 
 #[test]
 fn a_wrong_certificate_is_refused_with_its_cause() {
-    let (bank, other, old) = (secrets(usual_expiry()), secrets(usual_expiry()), secrets(a_minute_ago()));
+    let bank = secrets(usual_expiry());
+    let other = secrets(usual_expiry());
+    let old = secrets(a_minute_ago());
     let [s1, s2] = [S1, S2].map(Subject::Server);
     let alice = Subject::User("alice".into());
     let refusals = |dialler: &Security, acceptor: Arc<Security>| {
@@ -202,7 +207,8 @@ fn a_refused_file_is_tried_again_although_it_has_not_changed() {
     let reloaded = Reloaded::new(vec![dir.path().join("file")]);
     assert_eq!(reloaded.get(|_| Ok::<_, &str>(1)), Ok(1.into()));
     std::fs::write(dir.path().join("file"), "2").expect("a file");
-    let (began, mut attempts) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut attempts = 0;
     let mut read = |_: Option<&i32>| {
         attempts += 1;
         if attempts < 3 { Err("no access") } else { Ok(2) }
@@ -232,9 +238,11 @@ fn a_good_certificate_stays_in_force_until_another_good_one_comes() {
         (&|dir| copy(dir, dir, &[("S2.crt", "S1.crt"), ("S2.key", "S1.key")]), "of S2, not of S1"),
     ];
     let attempt = |spoil: Spoil, reason: &str| {
-        let (good, renewed) = (usual_expiry() - 2000, usual_expiry());
+        let good = usual_expiry() - 2000;
+        let renewed = usual_expiry();
         let dir = secrets(good);
-        let (server, client) = (of(&dir, s1.clone()), of(&dir, Subject::Server(S2)));
+        let server = of(&dir, s1.clone());
+        let client = of(&dir, Subject::Server(S2));
         let authority = std::fs::read(dir.path().join("ca.crt")).expect("it");
         assert_eq!((server.condition().refused, client.check().ok()), (Vec::new(), Some(())));
         spoil(&dir);

@@ -130,7 +130,8 @@ impl fmt::Display for Accounts {
             return f.write_str("all");
         }
         for (index, range) in self.0.iter().enumerate() {
-            let (first, last) = (range.start(), range.end());
+            let first = range.start();
+            let last = range.end();
             f.write_str(if index > 0 { ", " } else { "" })?;
             if first == last { write!(f, "{first}")? } else { write!(f, "{first}-{last}")? }
         }
@@ -381,7 +382,8 @@ mod tests {
     #[test]
     fn fields_that_older_servers_would_refuse_are_comments_for_them() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (accounts, generation) = ("2-4".parse().ok(), Some(User::new_generation()));
+        let accounts = "2-4".parse().ok();
+        let generation = Some(User::new_generation());
         let shop = User { accounts, generation, treasury: true, ..User::new(UserRole::Transfer) };
         let paused = User { role: UserRole::Read, ..shop.clone() };
         let users = Users::from(BTreeMap::from([("shop".into(), shop), ("7".into(), paused)]));

@@ -90,7 +90,8 @@ impl<D: SharedDisk> Node<D> {
         token: usize,
         inputs: &mut Vec<Input>,
     ) {
-        let (who, reply) = (self.conns.name(token), ReplyTo::Connection(token));
+        let who = self.conns.name(token);
+        let reply = ReplyTo::Connection(token);
         if !command.is_question() && !self.conns.login(token).is_ok_and(Login::is_operator) {
             refusals::LOGINS.log(format_args!("{}: {who} may not send {command:?}", self.me));
             let why = format!("{}: this command needs a user with the role operator", self.me);
@@ -157,7 +158,9 @@ impl<D: SharedDisk> Node<D> {
                     self.conns.close_all(&mut Vec::new());
                     self.gateway.cut_off();
                     self.gateway_links.close_all(now, &mut self.gateway);
-                    self.probes.iter_mut().for_each(|probes| probes.conns.close_all(&mut Vec::new()));
+                    if let Some(probes) = &mut self.probes {
+                        probes.conns.close_all(&mut Vec::new());
+                    }
                     inputs.clear();
                 }
                 Report::Done
@@ -245,7 +248,9 @@ impl<D: SharedDisk> Node<D> {
                 false => self.conns.end_redial_pause(now, *peer),
             }
         }
-        closed.into_iter().for_each(|item| self.take(state, now, item, inputs));
+        for item in closed {
+            self.take(state, now, item, inputs);
+        }
         inputs.push(Input::Absent(absent));
         Report::Done
     }

@@ -139,8 +139,11 @@ mod tests {
 
     impl Watcher {
         fn new() -> Watcher {
-            let (topology, timeouts, now) = (Topology::default(), Timeouts::default(), Time(1_000_000));
-            let (me, cluster) = (NodeId(1), [1, 2, 3].map(NodeId).to_vec());
+            let topology = Topology::default();
+            let timeouts = Timeouts::default();
+            let now = Time(1_000_000);
+            let me = NodeId(1);
+            let cluster = [1, 2, 3].map(NodeId).to_vec();
             let replica = Replica::new(me, cluster, timeouts, now, 1, DurableState::default());
             let shard = Shard::new(me, topology, timeouts, now, replica, Bank::new(topology, ShardId(1)));
             Watcher { now, shard, clocks: Clocks::new(&timeouts) }
@@ -169,7 +172,9 @@ mod tests {
         }
 
         fn lasting(&mut self, errors: &[i64]) -> ([Option<u128>; 2], Option<String>) {
-            (0..5).for_each(|_| _ = self.second(errors));
+            for _ in 0..5 {
+                self.second(errors);
+            }
             self.second(errors)
         }
     }

@@ -23,7 +23,8 @@ pub(super) struct Facts {
 
 impl Facts {
     pub(super) fn of(shard: &Shard) -> Facts {
-        let (progress, forgotten) = (shard.journal_progress(), shard.bank().ledger().forgotten());
+        let progress = shard.journal_progress();
+        let forgotten = shard.bank().ledger().forgotten();
         Facts { progress, forgotten, is_whole: shard.has_whole_journal() }
     }
 }

@@ -68,7 +68,9 @@ impl<D: SharedDisk> Node<D> {
         // Probes need a turn after an event of theirs, and now and then to dial again.
         if let Some(probes) = self.probes.as_mut().filter(|p| !self.failed && (is_due || p.conns.has_more()))
         {
-            probes.turn(now).into_iter().for_each(|refusal| self.take(state, now, refusal, &mut Vec::new()));
+            for refusal in probes.turn(now) {
+                self.take(state, now, refusal, &mut Vec::new());
+            }
         }
         if is_due {
             self.inspect_at = now + INSPECT_EVERY;
@@ -100,10 +102,12 @@ impl<D: SharedDisk> Node<D> {
 
     /// Logs each cut of this server's shard once in the life of the process.
     fn log_cuts(&mut self, cuts: &[Cut]) {
-        let (me, shard) = (self.me, self.conns.context.roster().shard_of(self.me));
+        let me = self.me;
+        let shard = self.conns.context.roster().shard_of(self.me);
         let own = cuts.iter().filter(|cut| cut.parent == shard || cut.child == shard);
         for cut in own.skip(self.logged_cuts) {
-            let (parent, child) = (cut.parent.0, cut.child.0);
+            let parent = cut.parent.0;
+            let child = cut.child.0;
             let time = humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_nanos(cut.nanos));
             log::info!("{me}: C{parent} gave half of its named accounts to C{child} in the cut of {time}");
             self.logged_cuts += 1;
@@ -258,7 +262,8 @@ mod tests {
 
     #[test]
     fn certificates_are_reported_in_their_last_thirty_days() {
-        let (expires, authority_expires) = (Some(100 * DAY_SECONDS), Some(110 * DAY_SECONDS));
+        let expires = Some(100 * DAY_SECONDS);
+        let authority_expires = Some(110 * DAY_SECONDS);
         let said = |date: i64| -> Vec<String> {
             let condition = Condition { expires, authority_expires, ..Condition::default() };
             let cause = |finding: Finding| finding.text.split(';').next().unwrap_or_default().to_string();

@@ -223,7 +223,8 @@ impl<D: SharedDisk> Node<D> {
         let me = shard.id();
         let topology = context.topology;
         let incarnation = wal.identity().incarnation;
-        let (statements, gateway_waker) = (Statements::new(me, waker.clone()), waker.clone());
+        let statements = Statements::new(me, waker.clone());
+        let gateway_waker = waker.clone();
         let audits = Audits::new(me, waker.clone(), &context);
         status.lock().last_backup = last_backup(wal.disk());
         let data = directories.data.clone().unwrap_or_default();
@@ -296,7 +297,9 @@ impl<D: SharedDisk> Node<D> {
                     WAKER => {}
                     token @ (LISTENER | SECOND_LISTENER) => self.listeners.wake(token, now),
                     Token(token) if token >= FIRST_PROBE => {
-                        self.probes.iter_mut().for_each(|probes| probes.conns.wake(event));
+                        if let Some(probes) = &mut self.probes {
+                            probes.conns.wake(event);
+                        }
                     }
                     Token(token) if token >= GATEWAY_FIRST_CONN => self.gateway_links.conns.wake(event),
                     _ => self.conns.wake(event),
@@ -395,7 +398,8 @@ impl<D: SharedDisk> Node<D> {
             clock: self.clock,
             flushed: Instant::now(),
         };
-        let (shard, wal) = (&mut state.shard, &mut state.wal);
+        let shard = &mut state.shard;
+        let wal = &mut state.wal;
         match self.tap.as_mut().filter(|tap| tap.is_on()) {
             None => drive::turn(now, shard, wal, inputs.drain(..), &mut ports),
             Some(tap) => {
@@ -433,8 +437,8 @@ impl<D: SharedDisk> Node<D> {
     }
 
     fn publish(&mut self, state: &mut State<D>, now: Time) {
-        let ((bytes_in, bytes_out), (own_in, own_out)) =
-            (self.conns.bytes(), self.gateway_links.conns.bytes());
+        let (bytes_in, bytes_out) = self.conns.bytes();
+        let (own_in, own_out) = self.gateway_links.conns.bytes();
         self.publisher.turn().damage.extend(state.damage.drain(..).map(Damage::Other));
         let figures = LoopState {
             uptime: uptime(self.clock.now()),
@@ -485,7 +489,9 @@ impl<D: SharedDisk> Node<D> {
                 self.handshake.heard_from(from, now);
                 if let Some(decided) = message.as_paxos().and_then(Message::decided) {
                     self.publisher.note_decided(decided);
-                    self.users.iter_mut().for_each(|users| users.note_decided(decided));
+                    if let Some(users) = &mut self.users {
+                        users.note_decided(decided);
+                    }
                 }
                 inputs.push(Input::Peer { from, message });
             }
@@ -573,7 +579,9 @@ impl<D: SharedDisk> Node<D> {
         {
             self.conns.exempt_witness(token, m.from);
             self.note_timeouts(m.from, token);
-            wall.into_iter().for_each(|wall| self.clocks.read(now, m.from, wall));
+            if let Some(wall) = wall {
+                self.clocks.read(now, m.from, wall);
+            }
         } else if role != Role::Peer(m.from) {
             return;
         }
@@ -581,7 +589,9 @@ impl<D: SharedDisk> Node<D> {
         if let Some(process) = m.asks {
             self.conns.has_started(now, m.from, process, &mut closed);
         }
-        closed.into_iter().for_each(|item| self.take(state, now, item, inputs));
+        for item in closed {
+            self.take(state, now, item, inputs);
+        }
         inputs.push(Input::Testimony(m));
     }
 

@@ -76,10 +76,14 @@ impl<D: SharedDisk> Node<D> {
         if news.addresses != self.conns.context.addresses {
             let mut closed = Vec::new();
             self.conns.move_to(&news.addresses, &mut closed);
-            closed.into_iter().for_each(|item| self.take(state, now, item, inputs));
+            for item in closed {
+                self.take(state, now, item, inputs);
+            }
             self.gateway_links.move_to(now, &news.addresses, &mut self.gateway);
             let mut probing = self.probes.take().map(|probes| probes.conns);
-            probing.iter_mut().for_each(|conns| conns.move_to(&news.addresses, &mut Vec::new()));
+            if let Some(conns) = &mut probing {
+                conns.move_to(&news.addresses, &mut Vec::new());
+            }
             let conns = || probing.map_or_else(|| self.conns.sibling(FIRST_PROBE), Ok);
             self.probes = Probes::of(self.me, &self.conns.context, conns).unwrap_or_else(|e| {
                 log::warn!("{} cannot check the client addresses of its cluster: {e}", self.me);

@@ -43,7 +43,8 @@ pub(super) struct Surroundings {
 
 /// The page of metrics. `now` is the uptime.
 pub(super) fn page(status: Status, now: Duration, around: Surroundings) -> String {
-    let (shard, started) = (around.roster.shard_of(status.server), around.started);
+    let shard = around.roster.shard_of(status.server);
+    let started = around.started;
     let labels = [("server", status.server.to_string()), ("shard", shard.to_string())];
     let labels = labels.into_iter().map(|(name, value)| (name.into(), value.into()));
     let mut server = Registry::with_prefix_and_labels("shardpaxosbank", labels);

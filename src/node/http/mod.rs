@@ -246,7 +246,8 @@ impl Server {
                 return Ok(true);
             }
             conn.connection.end()?;
-            (conn.stage, conn.deadline) = (Stage::Leaving(0), now + LINGER.min(self.patience));
+            conn.stage = Stage::Leaving(0);
+            conn.deadline = now + LINGER.min(self.patience);
         }
         match &mut conn.stage {
             Stage::Leaving(behind) => conn.connection.discard(behind, LINGER_BYTES),
@@ -264,8 +265,8 @@ impl Server {
             Access::CheckPassword(credentials) => {
                 let hash = access::hash_of(security, &credentials.user);
                 self.passwords.check(token, conn.remote.ip(), credentials, hash.clone())?;
-                (conn.stage, conn.deadline) =
-                    (Stage::LoggingIn(request.into(), hash), now + LONGEST_PAUSE + self.patience);
+                conn.stage = Stage::LoggingIn(request.into(), hash);
+                conn.deadline = now + LONGEST_PAUSE + self.patience;
                 return Ok(());
             }
         };
@@ -299,7 +300,8 @@ impl Conn {
     fn answer(&mut self, answer: &Answer, head_only: bool, deadline: Instant) {
         // The buffer is empty, and takes one answer of any size.
         let _ = self.connection.queue_encoded(&encode(answer, head_only));
-        (self.stage, self.deadline) = (Stage::Answering, deadline);
+        self.stage = Stage::Answering;
+        self.deadline = deadline;
     }
 }
 

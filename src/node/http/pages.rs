@@ -80,7 +80,8 @@ impl Pages {
         let server = status.lock().server;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let started = now.saturating_sub(uptime(clock.now())).as_secs_f64();
-        let (roster, security) = (context.roster(), context.security().cloned());
+        let roster = context.roster();
+        let security = context.security().cloned();
         let console = Console::new(server, context);
         Pages {
             server,

@@ -35,13 +35,22 @@ fn s(seconds: f64) -> Duration {
 fn leader() -> Status {
     let mut status = Status::new(NodeId(4));
     status.uptime = s(100.0);
-    (status.role, status.leader) = (Role::Leader, Some(NodeId(4)));
+    status.role = Role::Leader;
+    status.leader = Some(NodeId(4));
     status.led_until = s(100.3);
     status.ballot = Ballot::new(7, NodeId(4));
-    (status.decided, status.applied, status.lag) = (Slot(42), Slot(42), 3);
-    (status.digest, status.level) = (0xbeef, 1);
-    (status.queued, status.queued_bytes, status.in_flight, status.in_doubt) = (5, 640, 2, 9);
-    (status.log_bytes, status.keys, status.accounts) = (8 << 20, 12, 5000);
+    status.decided = Slot(42);
+    status.applied = Slot(42);
+    status.lag = 3;
+    status.digest = 0xbeef;
+    status.level = 1;
+    status.queued = 5;
+    status.queued_bytes = 640;
+    status.in_flight = 2;
+    status.in_doubt = 9;
+    status.log_bytes = 8 << 20;
+    status.keys = 12;
+    status.accounts = 5000;
     status.last_backup = 1_700_000_000;
     let clocks = ClockDifferences { within_cluster: Some(s(0.25)), between_clusters: None };
     let journal = JournalStatus { length: 900, unwritten: 34, unindexed: 35, lacking: 36 };
@@ -57,7 +66,9 @@ fn leader() -> Status {
     }
     metrics.record_led(17, s(99.0), s(0.002));
     metrics.record_damage("wal-00000001.seg: \"a\\b\"\nat 4096");
-    (metrics.served.refused, metrics.served.connections, metrics.served.under_way) = (6, 4, 8);
+    metrics.served.refused = 6;
+    metrics.served.connections = 4;
+    metrics.served.under_way = 8;
     metrics.served.repeated = 17;
     for (served, seconds) in [
         (&mut metrics.served.within, 0.001),
@@ -66,7 +77,9 @@ fn leader() -> Status {
     ] {
         served.record(s(seconds));
     }
-    (metrics.messages_in, metrics.bytes_in, metrics.wal_bytes) = (3, 300, 4096);
+    metrics.messages_in = 3;
+    metrics.bytes_in = 300;
+    metrics.wal_bytes = 4096;
     status
 }
 
@@ -305,7 +318,9 @@ fn a_server_is_ready_while_it_leads_or_follows() {
 
 #[test]
 fn what_keeps_a_server_from_being_ready_is_named() {
-    let (soon, now, late) = (s(100.1), s(100.3), s(105.0));
+    let soon = s(100.1);
+    let now = s(100.3);
+    let late = s(105.0);
     let cases = [
         ("stopped", soon, Status { stopped: Some("no disk".into()), ..leader() }),
         ("stalled", late, Status { led_until: s(200.0), ..leader() }),
@@ -370,7 +385,8 @@ fn a_brief_status_is_the_same_without_what_is_long() {
 
 /// A bank whose servers have no addresses.
 fn context() -> Context {
-    let (topology, timeouts) = (Topology::default(), Timeouts::default());
+    let topology = Topology::default();
+    let timeouts = Timeouts::default();
     Context { cluster_id: 1, topology, timeouts, addresses: BTreeMap::new() }
 }
 
@@ -378,7 +394,8 @@ fn context() -> Context {
 fn start(mut status: Status, patience: Duration) -> Http {
     let clock = Clock::start();
     // The status must not age while a slow machine runs the test.
-    (status.uptime, status.led_until) = (LIMIT, LIMIT);
+    status.uptime = LIMIT;
+    status.led_until = LIMIT;
     let pages = Pages::new(Arc::new(Mutex::new(status)), context(), clock);
     serve_within(SocketAddr::from(([127, 0, 0, 1], 0)), pages, patience).expect("a port and a thread")
 }
@@ -469,7 +486,8 @@ fn long_requests_are_refused() {
 #[test]
 fn a_client_that_sends_nothing_is_cut_off_and_keeps_nobody_waiting() {
     let http = start(leader(), Duration::from_secs(2));
-    let (silent, mut begun) = (connect(http.address()), connect(http.address()));
+    let silent = connect(http.address());
+    let mut begun = connect(http.address());
     begun.write_all(b"GET /metrics HTTP/1.1\r\nHost: b").expect("it is sent");
     assert_eq!(get(http.address(), "/readyz").0, 200);
     assert_eq!((rest(silent), rest(begun)), (String::new(), String::new()));
@@ -519,11 +537,13 @@ struct Alone {
 impl Alone {
     fn start() -> Alone {
         let topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 10, initial_balance: 10 };
-        let (dir, clock, timeouts) =
-            (tempfile::tempdir().expect("a directory"), Clock::start(), Timeouts::default());
+        let dir = tempfile::tempdir().expect("a directory");
+        let clock = Clock::start();
+        let timeouts = Timeouts::default();
         let local = SocketAddr::from(([127, 0, 0, 1], 0));
         let (listener, address) = listen(local).expect("a port");
-        let (me, cluster_id) = (NodeId(1), 1);
+        let me = NodeId(1);
+        let cluster_id = 1;
         let addresses = BTreeMap::from([(me, Address::from(address).into())]);
         let context = Context { cluster_id, topology, timeouts, addresses };
         let log =
@@ -533,7 +553,8 @@ impl Alone {
         let (control, commands) = unbounded();
         let status = Arc::new(Mutex::new(Status::new(me)));
         let pages = Pages::new(status.clone(), context.clone(), clock);
-        let (listeners, waking) = (vec![(listener, Audience::Anybody)], waker.clone());
+        let listeners = vec![(listener, Audience::Anybody)];
+        let waking = waker.clone();
         let event_loop =
             EventLoop { poll, waker: waking, listeners, control: commands, status, admin: false, reach: 0 };
         let setup = prepare(me, context.clone(), timeouts.into(), clock, log, event_loop).expect("restore");
@@ -551,7 +572,8 @@ impl Alone {
     }
 
     fn transfer(&self, tag: u64, amount: i64) -> Outcome {
-        let (from, to) = (AccountId(1), AccountId(2));
+        let from = AccountId(1);
+        let to = AccountId(2);
         let op = Op::Transfer(Transfer { from, to, amount });
         let rows = vec![Row { tag, op }];
         self.client.send(Command::Rows { rows, in_flight: 1, race: false });

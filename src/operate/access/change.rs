@@ -94,7 +94,8 @@ impl Bank {
 impl<'a> Change<'a> {
     /// Waits for other commands on this machine, and finds the present users.
     pub(super) fn begin(bank: &'a Bank, reach: Reach) -> Result<Change<'a>, CommandError> {
-        let (_lock, file) = (bank.lock()?, bank.users());
+        let _lock = bank.lock()?;
+        let file = bank.users();
         let servers = match if reach == Reach::Servers { bank.ask_servers() } else { Ok(None) } {
             Err(e) if file.as_ref().is_ok_and(Users::live_in_the_bank) => {
                 return Err(CommandError::usage(format!("{e}; --offline changes only {FILE}")));
@@ -133,7 +134,8 @@ impl<'a> Change<'a> {
             let takes_over = fits && servers.as_ref().is_some_and(Servers::can_take_over);
             if takes_over {
                 users.hand_over();
-                let (count, file) = (count(users.by_name.len() as u64, "user"), bank.dir.join(FILE));
+                let count = count(users.by_name.len() as u64, "user");
+                let file = bank.dir.join(FILE);
                 print::note(format_args!(
                     "The bank takes over the {count} of {}, in place of those in the servers' files",
                     file.display()
@@ -220,7 +222,8 @@ impl<'a> Change<'a> {
     /// Whether no server would hear of the change. A bank that has not started yet may get new
     /// users in this way.
     fn is_in_vain(&self) -> bool {
-        let (before, after) = (&self.before, &self.users);
+        let before = &self.before;
+        let after = &self.users;
         let only_adds = before.revoked() == after.revoked()
             && before.by_name.iter().all(|(name, user)| after.by_name.get(name) == Some(user));
         let has_logins = self.context.security().is_some_and(|security| security.is_required());

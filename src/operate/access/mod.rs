@@ -142,7 +142,8 @@ pub fn create_certificates(path: &Path) -> Result<String, CommandError> {
         let users = Users::from(BTreeMap::from([(OPERATOR.to_string(), operator)]));
         users.store(&bank.dir).map_err(CommandError::usage)?;
     }
-    let (users, mut created) = (bank.users()?, 0);
+    let users = bank.users()?;
+    let mut created = 0;
     for subject in context.roster().servers().map(Subject::Server).chain([first]) {
         if !certificate::files(&bank.dir, &subject).iter().all(|file| file.exists()) {
             bank.issue(&authority, subject, &users, &[])?;
@@ -180,7 +181,8 @@ pub(super) fn certify_all_servers(path: &Path, dir: &Path) -> Result<(), Command
 
 fn certify_servers(bank: &Bank, servers: &[NodeId]) -> Result<(), CommandError> {
     let _lock = bank.lock()?;
-    let (authority, users) = (bank.authority()?, Users::default());
+    let authority = bank.authority()?;
+    let users = Users::default();
     // Names that all servers share, such as that of a load balancer, hold for the new ones too.
     let context = &bank.config.context;
     let names = |server| bank.certificate(&Subject::Server(server)).map(|found| found.hosts);
@@ -188,7 +190,10 @@ fn certify_servers(bank: &Bank, servers: &[NodeId]) -> Result<(), CommandError> 
     let of_peers: Vec<Vec<String>> = context.roster().peers_of(NodeId(1)).filter_map(names).collect();
     let mut shared = names(NodeId(1)).unwrap_or_default();
     shared.retain(|name| !own.contains(name) && of_peers.iter().all(|names| names.contains(name)));
-    servers.iter().try_for_each(|server| bank.issue(&authority, Subject::Server(*server), &users, &shared))
+    for server in servers {
+        bank.issue(&authority, Subject::Server(*server), &users, &shared)?;
+    }
+    Ok(())
 }
 
 /// Issues new certificates with new keys for these servers and users, or for all. `hosts` replace
@@ -201,7 +206,8 @@ pub fn renew_certificates(path: &Path, names: &[String], hosts: &[String]) -> Re
     hosts.iter().try_for_each(|host| authority::check_host(host)).or_usage("--host")?;
     let bank = Bank::open(path)?;
     let _lock = bank.lock()?;
-    let (authority, file) = (bank.authority()?, bank.users()?);
+    let authority = bank.authority()?;
+    let file = bank.users()?;
     // Another machine may have replaced a user since this file was written.
     let users = if file.live_in_the_bank() || !names.is_empty() { bank.present_users()? } else { file };
     let held = certificates(&bank.dir)?.into_iter().filter_map(|(subject, ..)| subject);
@@ -378,7 +384,8 @@ pub struct NewUser {
 /// The name is invalid, the files of the bank's secrets cannot be read or written, or some server
 /// lacks the change.
 pub fn add_user(path: &Path, new: NewUser, reach: Reach) -> Result<String, CommandError> {
-    let (name, role) = (new.name.clone(), new.role);
+    let name = new.name.clone();
+    let role = new.role;
     check_name(&name).map_err(CommandError::usage)?;
     let bank = Bank::open(path)?;
     // Others need not wait for the lock while somebody types.
@@ -483,7 +490,8 @@ fn bind(user: &mut User, accounts: Option<Choice<Accounts>>, names: Option<Choic
         }
     }
     if user.accounts == Some(Accounts::all()) && user.names == Some(Names::all()) {
-        (user.accounts, user.names) = (None, None);
+        user.accounts = None;
+        user.names = None;
     }
     Some(())
 }

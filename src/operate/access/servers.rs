@@ -118,7 +118,8 @@ impl Servers {
 
 /// Gives the records to one server, and waits until its shard has stored them.
 fn store(mut connection: UsersConnection, records: &Records) -> Result<(), Lack> {
-    let (begun, mut news) = (Instant::now(), records.clone());
+    let begun = Instant::now();
+    let mut news = records.clone();
     let mut with_majority = begun;
     loop {
         match connection.ask(&UsersRequest::Write(std::mem::take(&mut news)))? {

@@ -56,7 +56,8 @@ impl Balances {
 
     /// Carries an event out, and says how its lines differ from the result.
     pub(super) fn apply(&mut self, shard: ShardId, map: &BucketMap, event: &Event<'_>) -> Option<String> {
-        let (entry, mut problem) = (event.entry?, None);
+        let entry = event.entry?;
+        let mut problem = None;
         if event.kind() == EntryKind::Open {
             self.open(Account::from_bytes(entry.account).ok()?.world().as_bytes());
             self.opened += 1;
@@ -84,7 +85,8 @@ impl Balances {
             };
             // Going on from the line keeps one wrong amount from spoiling all later lines.
             let before = std::mem::replace(&mut self.balances[position as usize], line.balance);
-            let (name, balance) = (text(name), before.saturating_add(change));
+            let name = text(name);
+            let balance = before.saturating_add(change);
             if line.change != change {
                 let said = line.change;
                 problem.get_or_insert(format!(

@@ -22,7 +22,9 @@ pub(super) struct Cuts {
 impl Cuts {
     pub(super) fn of(sources: &Sources) -> Cuts {
         let mut map = sources.topology.placement().founding_map();
-        sources.shards.iter().flatten().for_each(|source| _ = map.learn(source.claim.cuts()));
+        for source in sources.shards.iter().flatten() {
+            map.learn(source.claim.cuts());
+        }
         Cuts { map, anchors: BTreeMap::new() }
     }
 

@@ -96,10 +96,9 @@ impl Matching {
         let settles = request.key.as_ref().and_then(|key| key.strip_prefix(SETTLES)?.parse::<Stamp>().ok());
         self.settling.extend(settles.filter(|_| entry.is_forced).map(|partial| (partial, event.stamp)));
         let transfers = std::mem::take(&mut request.transfers);
-        let (common, mut agrees) = (
-            Common { request, user: entry.user.into(), hash: entry.contents(), identity: entry.identity() },
-            true,
-        );
+        let common =
+            Common { request, user: entry.user.into(), hash: entry.contents(), identity: entry.identity() };
+        let mut agrees = true;
         let known = match self.incomplete.entry(spot.stamp) {
             Entry::Occupied(known) => {
                 agrees = known.get().common == common && !known.get().has_side(spot.shard);

@@ -68,7 +68,8 @@ pub enum Subject {
 /// The audit cannot begin.
 pub fn audit(args: &AuditArgs) -> Result<Exit, CommandError> {
     let proofs: Vec<_> = args.since.iter().map(|since| Proof::read(since)).collect::<Result<_, _>>()?;
-    let (proofs, sources) = (proofs.concat(), Sources::around_cuts(|| Sources::of(&args.subject))?);
+    let proofs = proofs.concat();
+    let sources = Sources::around_cuts(|| Sources::of(&args.subject))?;
     if let Some(proof) =
         proofs.iter().find(|proof| !(1..=sources.shards.len()).contains(&proof.shard.0.into()))
     {
@@ -118,8 +119,11 @@ fn examine(sources: Sources, proofs: &[Proof]) -> Report {
     let cuts = Cuts::of(&sources);
     let one_sided = cuts.one_sided(&sources);
     let Sources { shards, mut differences, .. } = sources;
-    one_sided.into_iter().for_each(|difference| differences.add(difference));
-    let (matching, keys) = (Matching::new(cuts.map.clone()), Keys::default());
+    for difference in one_sided {
+        differences.add(difference);
+    }
+    let matching = Matching::new(cuts.map.clone());
+    let keys = Keys::default();
     let mut books = Books { cuts, matching, keys, differences, has_gap: shards.iter().any(Vec::is_empty) };
     let walks =
         (1..).map(ShardId).zip(shards).map(|(shard, sources)| Walk::new(shard, sources, proofs, &books.cuts));
@@ -127,7 +131,9 @@ fn examine(sources: Sources, proofs: &[Proof]) -> Report {
     // Each journal is read backwards, and then forwards.
     let bytes = 2 * walks.iter().map(|walk| walk.head().position).sum::<u64>();
     let bar = progress::bar(bytes > JOURNAL_FILE_BYTES, bytes, "auditing {wide_bar} {percent} %, {eta} left");
-    walks.iter_mut().for_each(|walk| walk.begin(&bar));
+    for walk in &mut walks {
+        walk.begin(&bar);
+    }
     let mut turns: BinaryHeap<_> = (0..walks.len()).map(|index| Reverse((0, index))).collect();
     while let Some(Reverse((_, index))) = turns.pop() {
         turns.extend(walks[index].step(&mut books, &bar).map(|time| Reverse((time, index))));

@@ -19,7 +19,10 @@ pub(super) struct Proof {
 impl fmt::Display for Proof {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:", self.shard, self.anchor.position)?;
-        self.anchor.hash.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        for byte in &self.anchor.hash {
+            write!(f, "{byte:02x}")?;
+        }
+        Ok(())
     }
 }
 

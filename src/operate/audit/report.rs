@@ -89,14 +89,20 @@ impl Difference {
 impl Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.shard)?;
-        self.server.iter().try_for_each(|server| write!(f, ", {server}"))?;
-        self.file.iter().try_for_each(|file| write!(f, "/{file}"))?;
+        if let Some(server) = &self.server {
+            write!(f, ", {server}")?;
+        }
+        if let Some(file) = &self.file {
+            write!(f, "/{file}")?;
+        }
         match (self.offset, self.position) {
             (Some(offset), _) => write!(f, " at offset {offset}")?,
             (None, Some(position)) => write!(f, " at byte {position}")?,
             (None, None) => {}
         }
-        self.stamp.iter().try_for_each(|stamp| write!(f, ", stamp {stamp}"))?;
+        if let Some(stamp) = &self.stamp {
+            write!(f, ", stamp {stamp}")?;
+        }
         write!(f, ": {}", self.problem)
     }
 }
@@ -143,7 +149,8 @@ impl Differences {
             let mut own =
                 copies.iter().filter(|copy| difference.server.as_ref().is_none_or(|name| *name == copy.name));
             if let Some((copy, file)) = own.find_map(|copy| Some((copy, copy.file_at(position)?))) {
-                (difference.server, difference.file) = (Some(copy.name.clone()), Some(file.name()));
+                difference.server = Some(copy.name.clone());
+                difference.file = Some(file.name());
                 difference.offset = Some(file.offset_of(position));
             }
         }
@@ -183,8 +190,10 @@ impl Report {
         let Differences { listed, count: differences, .. } = &self.differences;
         let mut lines: Vec<String> = listed.iter().map(Difference::to_string).collect();
         for ShardSummary { proof, events, accounts, copies, .. } in self.audited() {
-            let (events, accounts) = (count(*events, "event"), count(*accounts, "account"));
-            let (shard, bytes) = (proof.shard, count(proof.anchor.position, "byte"));
+            let events = count(*events, "event");
+            let accounts = count(*accounts, "account");
+            let shard = proof.shard;
+            let bytes = count(proof.anchor.position, "byte");
             lines.push(format!("{shard}: {events} in {bytes}, {accounts}; read from {}", joined(copies)));
         }
         for idle in self.shards.iter().filter(|shard| shard.is_idle && !shard.copies.is_empty()) {

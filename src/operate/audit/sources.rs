@@ -73,7 +73,10 @@ impl Source {
     fn add(&mut self, page: AuditAnswer) {
         let Source { claim, copy } = self;
         match page {
-            AuditAnswer::Head(head, settled) => (claim.head, claim.settled) = (head, settled),
+            AuditAnswer::Head(head, settled) => {
+                claim.head = head;
+                claim.settled = settled;
+            }
             AuditAnswer::Balances(balances) => claim.balances.extend(balances),
             AuditAnswer::Tail(pieces) => {
                 copy.tail.extend(pieces.into_iter().map(|(start, end, bytes)| Piece { start, end, bytes }))
@@ -90,7 +93,9 @@ impl Source {
         let pages = state.pages(&disk)?;
         let copy = JournalCopy::new(name, move |extent| extent.read(&disk));
         let mut source = Source { claim: Claim::default(), copy };
-        pages.for_each(|page| source.add(page));
+        for page in pages {
+            source.add(page);
+        }
         Ok(source)
     }
 
@@ -113,7 +118,9 @@ impl Source {
         let earlier_length = Some(status.ledger.as_ref().map_or(0, |ledger| ledger.journal.length));
         let claim = Claim { hides_votes, earlier_length, ..Claim::default() };
         let mut source = Source { claim, copy: JournalCopy::new(server.to_string(), read) };
-        pages.into_iter().for_each(|page| source.add(page));
+        for page in pages {
+            source.add(page);
+        }
         Ok(source)
     }
 }
@@ -266,7 +273,9 @@ impl Sources {
                 memories.add_log(&name, &shard, &memory);
                 Source::on_disk(name.clone(), Disclosure::of(&shard), FileDisk::look(dir))
             });
-            source.iter_mut().for_each(|source| source.claim.earlier_length = earlier_length);
+            if let Ok(source) = &mut source {
+                source.claim.earlier_length = earlier_length;
+            }
             found.push((roster.shard_of(identity.server), name, source));
         }
         let mut sources = Sources::counted(first.topology, found);

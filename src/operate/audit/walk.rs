@@ -125,14 +125,18 @@ impl Walk {
             }
             let events = self.read(part, &mut books.differences);
             books.has_gap |= events.len() as u64 != part.bytes();
-            (self.events, self.taken) = (if self.position.is_some() { events } else { Vec::new() }, 0);
+            self.events = if self.position.is_some() { events } else { Vec::new() };
+            self.taken = 0;
             self.start = part.start;
             bar.inc(part.bytes());
         }
-        let (shard, position) = (self.shard, self.position?);
+        let shard = self.shard;
+        let position = self.position?;
         let Some(event) = Event::decode(&self.events[self.taken..]).filter(is_possible) else {
             books.differences.add(Difference::new(shard, "no bank writes such an event").at(position));
-            (self.position, self.taken, books.has_gap) = (None, self.events.len(), true);
+            self.position = None;
+            self.taken = self.events.len();
+            books.has_gap = true;
             return Some(0);
         };
         let spot = Spot { shard, position, stamp: event.stamp };
@@ -150,7 +154,9 @@ impl Walk {
             self.writer = books.cuts.writer(shard, cut.nanos);
             self.balances.divide(cut, self.writer, &books.cuts.map);
         }
-        problems.into_iter().flatten().for_each(|problem| books.differences.add(spot.differs(problem)));
+        for problem in problems.into_iter().flatten() {
+            books.differences.add(spot.differs(problem));
+        }
         self.position = Some(end);
         self.taken += event.bytes.len();
         self.count += 1;
@@ -171,7 +177,8 @@ impl Walk {
     /// Reads a part from all copies. If none leads to its hash, this returns the events that can be
     /// read all the same, because their content may show where they were changed.
     fn read(&mut self, part: Part, differences: &mut Differences) -> Vec<u8> {
-        let (shard, mut stretch) = (self.shard, Stretch::new(&mut self.copies, part));
+        let shard = self.shard;
+        let mut stretch = Stretch::new(&mut self.copies, part);
         let verified = stretch.verified();
         let is_intact = verified.is_some();
         let events = verified.unwrap_or_else(|| stretch.assemble(0));
@@ -187,7 +194,9 @@ impl Walk {
                 true => compare(shard, (copy, stored, claim.head), part, &events, &mut is_new),
                 false => vec![lost(shard, copy, part, &events)],
             };
-            found.into_iter().for_each(|difference| differences.add(difference.of(&copy.name)));
+            for difference in found {
+                differences.add(difference.of(&copy.name));
+            }
             let head = claim.head;
             if is_intact && head.position > part.start.position && is_inside(&head) && !is_reached(head) {
                 let problem =
@@ -208,12 +217,14 @@ impl Walk {
 
     /// Reports what has become of each copy, and gives the differences of this shard their files.
     pub(super) fn finish(self, differences: &mut Differences) -> ShardSummary {
-        let (shard, head) = (self.shard, self.head());
+        let shard = self.shard;
+        let head = self.head();
         if self.copies.is_empty() {
             differences.add(Difference::new(shard, "not audited: no copy of its journal can be read"));
         }
         for proof in self.proofs.iter().filter(|_| !self.copies.is_empty()) {
-            let (now, before) = (head.position, proof.position);
+            let now = head.position;
+            let before = proof.position;
             let problem = format!("the journal has {now} bytes, but had {before} at the earlier audit");
             differences.add(Difference::new(shard, problem));
         }
@@ -252,7 +263,8 @@ fn is_possible(event: &Event<'_>) -> bool {
 
 /// The difference of one copy in a part that no copy has intact.
 fn lost(shard: ShardId, copy: &JournalCopy, part: Part, events: &[u8]) -> Difference {
-    let (first, end) = (part.start.position, part.end.position);
+    let first = part.start.position;
+    let end = part.end.position;
     if events.len() as u64 == part.bytes() {
         let problem = format!("the events from here to byte {end} do not lead to their hash, in any copy");
         return Difference::new(shard, problem).at(first);
@@ -274,9 +286,11 @@ fn compare(
     events: &[u8],
     is_new: &mut impl FnMut(Option<u64>) -> bool,
 ) -> Vec<Difference> {
-    let (mut found, mut next) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut next = 0;
     for event in Event::all(if stored == events { &[] } else { events }) {
-        let (position, own) = (part.start.position + next as u64, &stored[next..][..event.bytes.len()]);
+        let position = part.start.position + next as u64;
+        let own = &stored[next..][..event.bytes.len()];
         next += own.len();
         let Some(first) = own.iter().zip(event.bytes).position(|(own, right)| own != right) else { continue };
         let file = copy.file_at(position);

@@ -25,7 +25,9 @@ pub(crate) fn check(topology: &Topology, banks: &[Bank]) -> Result<(), Imbalance
     for (shard, bank) in topology.roster().with_clusters(banks.len() as u16).shards().zip(banks) {
         // No lock outlasts a cut, so the map tells which of its accounts are here (G3).
         let map = bank.ledger().map();
-        bank.ledger().sums().into_iter().for_each(|(currency, sum)| add(currency, sum));
+        for (currency, sum) in bank.ledger().sums() {
+            add(currency, sum);
+        }
         for (id, lock) in bank.locks().iter().filter_map(|(id, lock)| Some((id, lock.ledger()?))) {
             let mut statuses =
                 lock.participants.iter().map(|other| banks.get(other.index())?.sessions().status(id));

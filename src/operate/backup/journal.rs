@@ -154,7 +154,8 @@ impl Verified {
                 let events = self.events(part)?;
                 let mut stretch = Stretch::new(&mut self.copies, part);
                 let (copy, stored) = stretch.stored(server);
-                let (name, mut stored) = (copy.name.clone(), stored.to_vec());
+                let name = copy.name.clone();
+                let mut stored = stored.to_vec();
                 // The server's event may be longer, and reach beyond the part.
                 let end = Anchor { position: part.end.position + Event::MAX_BYTES as u64, ..part.end };
                 let beyond = Part { start: part.end, end, ..part };
@@ -263,7 +264,9 @@ pub(super) fn fetch(
         return Err(FetchError::OtherHistory);
     }
     // The end of the next file, and those of its events that are known.
-    let (bar, mut end, mut later) = (bar(head.position, "fetching a journal"), head, Vec::new());
+    let bar = bar(head.position, "fetching a journal");
+    let mut end = head;
+    let mut later = Vec::new();
     let mut lost = None;
     for (part, events) in trace_back(copies, head) {
         let Some(mut events) = events else {
@@ -354,7 +357,8 @@ mod tests {
     /// A backup of the first twelve events. The log has the last two.
     fn backup(disks: &[&MemDisk]) -> Result<MemDisk, Lost> {
         let copy = |disk: &&MemDisk| JournalCopy::on_disk("S".into(), disk.copy());
-        let (mut copies, target): (Vec<_>, _) = (disks.iter().map(copy).collect(), MemDisk::new());
+        let mut copies: Vec<_> = disks.iter().map(copy).collect();
+        let target = MemDisk::new();
         copies[0].tail.push(piece(10..12));
         let mut verified = Verified::new(copies, piece(0..12).end)?;
         verified.write(&mut [Files::open(target.clone(), FILE_BYTES).expect("a disk")], &[]).expect("space");
@@ -364,7 +368,9 @@ mod tests {
     #[test]
     fn a_backup_has_the_same_files_whatever_the_servers_have() {
         let expected = contents(&disk(&[0, 12]));
-        let (one, other, ahead) = (disk(&[0, 3, 7, 10]), disk(&[0, 4, 6]), disk(&[0, 20]));
+        let one = disk(&[0, 3, 7, 10]);
+        let other = disk(&[0, 4, 6]);
+        let ahead = disk(&[0, 20]);
         assert_eq!(contents(&backup(&[&ahead]).expect("it has more than enough")), expected);
         overwrite(&one, 150, b"damage");
         overwrite(&other, 250, b"damage");
@@ -386,9 +392,11 @@ mod tests {
     /// Fetches the first twelve events after a backup of this history.
     fn fetched(disks: &[&MemDisk], earlier: Anchor) -> Result<MemDisk, FetchError> {
         let copy = |disk: &&MemDisk| JournalCopy::on_disk("S".into(), disk.copy());
-        let (mut copies, target): (Vec<_>, _) = (disks.iter().map(copy).collect(), MemDisk::new());
+        let mut copies: Vec<_> = disks.iter().map(copy).collect();
+        let target = MemDisk::new();
         let mut files = Files::open(target.clone(), FILE_BYTES).expect("a disk");
-        let (journal_bytes, journal_hash) = (earlier.position, super::super::manifest::hex(&earlier.hash));
+        let journal_bytes = earlier.position;
+        let journal_hash = super::super::manifest::hex(&earlier.hash);
         let earlier = History { restoration: 0, decided_slot: 0, journal_bytes, journal_hash };
         fetch(&mut copies, piece(0..12).end, Some(&earlier), FILE_BYTES, |span, bytes| {
             files.store(span, bytes)
@@ -398,14 +406,16 @@ mod tests {
 
     #[test]
     fn a_fetched_journal_has_the_same_files_and_continues_the_earlier_one() {
-        let (expected, earlier) = (contents(&disk(&[0, 12])), piece(0..7).end);
+        let expected = contents(&disk(&[0, 12]));
+        let earlier = piece(0..7).end;
         for restarts in [&[0, 12][..], &[0, 1, 2, 7, 11, 20]] {
             let files = fetched(&[&disk(&[0, 7]), &disk(restarts)], earlier).expect("the same history");
             assert_eq!(contents(&files), expected);
         }
         // The earlier backup ends with a vote that was never decided.
         let overruled = disk(&[0, 7]);
-        let (start, bytes) = (piece(0..7).end, Value::from_slice(&event(77)));
+        let start = piece(0..7).end;
+        let bytes = Value::from_slice(&event(77));
         let mut files = Files::open(overruled.clone(), FILE_BYTES).expect("a disk");
         files
             .write(&Piece { start, end: start.after(&event(77)), bytes })
@@ -421,7 +431,8 @@ mod tests {
 
     #[test]
     fn a_backup_takes_no_event_that_does_not_lead_to_the_hash() {
-        let (forged, honest) = (disk(&[0, 10]), disk(&[0, 10]));
+        let forged = disk(&[0, 10]);
+        let honest = disk(&[0, 10]);
         overwrite(&forged, 100, &event(77));
         assert_eq!(contents(&backup(&[&forged, &honest]).expect("one is honest")), contents(&disk(&[0, 12])));
         honest.remove(&name(0)).expect("a file");
@@ -433,7 +444,8 @@ mod tests {
 
     #[test]
     fn a_file_of_a_backup_fills_a_gap_between_the_smaller_files_of_a_server() {
-        let (server, copy) = (disk(&[0, 1, 2, 3, 12]), disk(&[0, 7]));
+        let server = disk(&[0, 1, 2, 3, 12]);
+        let copy = disk(&[0, 7]);
         server.remove(&name(2)).expect("a file");
         server.overwrite(&name(0), copy.contents(&name(0)).expect("a file"));
         let mut files = Files::open(server.clone(), FILE_BYTES).expect("a disk");

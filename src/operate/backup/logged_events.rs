@@ -24,7 +24,8 @@ impl From<Vec<Piece>> for LoggedEvents {
 
 impl LoggedEvents {
     pub(super) fn push(&mut self, piece: Piece, spool: &mut Spool) -> Result<(), CommandError> {
-        let (start, end) = (self.tail.first().unwrap_or(&piece).start, piece.end);
+        let start = self.tail.first().unwrap_or(&piece).start;
+        let end = piece.end;
         let bytes = end.position - start.position;
         self.tail.push(piece);
         if bytes >= CHUNK_BYTES as u64 && spool.dir().is_some() {

@@ -140,7 +140,9 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, Comm
 
 /// Warns of the faults of single disks, and refuses a copy with gaps unless it is to be salvaged.
 fn check_complete(backup: &Backup, salvage: bool, remedy: &str) -> Result<(), CommandError> {
-    backup.faults.iter().for_each(|fault| print::note(format_args!("warning: {fault}")));
+    for fault in &backup.faults {
+        print::note(format_args!("warning: {fault}"));
+    }
     if backup.left_out.is_empty() || salvage {
         return Ok(());
     }
@@ -161,12 +163,15 @@ fn write_files(
     mut store_journal: impl FnMut(ShardId, Anchor, LoggedEvents) -> Result<(), CommandError>,
 ) -> Result<String, CommandError> {
     let Backup { cluster_id, topology, banks, events, lineages, decided, left_out, .. } = backup;
-    let (mut shards, mut histories, mut files) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let mut shards = Vec::new();
+    let mut histories = Vec::new();
+    let mut files = BTreeMap::new();
     for (shard, bank) in with_shards(banks) {
         store_journal(shard, bank.ledger().head(), std::mem::take(&mut events[shard.index()]))?;
         let mut image = bank.image(limits::PIECE_BYTES);
         let SnapshotInfo { slot, digest, bytes, .. } = image.info();
-        let (name, mut pieces) = (format!("shard-{}.image", shard.0), 0..image.info().pieces());
+        let name = format!("shard-{}.image", shard.0);
+        let mut pieces = 0..image.info().pieces();
         create(&to.join(&name), |mut file| pieces.try_for_each(|_| file.write_all(&image.next_piece())))?;
         shards.push(ShardFile {
             shard: shard.0,
@@ -195,7 +200,9 @@ fn write_files(
     let settled = owners.map(|ledger| ledger.all_settled()).min().filter(|time| *time > 0);
     let up_to = settled.map(|time| Stamp::last_of(time).to_string());
     let made_at = humantime::format_rfc3339_seconds(made_at).to_string();
-    let (cluster_id, topology, left_out) = (format!("{cluster_id:032x}"), *topology, left_out.clone());
+    let cluster_id = format!("{cluster_id:032x}");
+    let topology = *topology;
+    let left_out = left_out.clone();
     let content = Content { format, cluster_id, topology, shards, left_out };
     let manifest = Manifest::new(content, Details { made_at, up_to, files, histories }, lineages);
     create(&to.join(MANIFEST), |mut file| writeln!(file, "{}", serde_json::to_string_pretty(&manifest)?))?;
@@ -205,7 +212,9 @@ fn write_files(
 /// The text of `users.toml`, if the bank holds its users. Any file may be out of date then (U1).
 fn users_in(banks: &[Bank]) -> Option<String> {
     let mut records = Records::default();
-    banks.iter().for_each(|bank| _ = records.merge(bank.users().records()));
+    for bank in banks {
+        records.merge(bank.users().records());
+    }
     Some(Users::from_records(&records)).filter(Users::live_in_the_bank).map(|users| users.to_text())
 }
 

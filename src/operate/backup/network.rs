@@ -42,7 +42,9 @@ const JOURNAL_ATTEMPTS: usize = 3;
 /// Copies the bank of a configuration into a new or empty directory, or into that of its previous
 /// backup. A copy that lacks decided slots is written only with `salvage`, and is still a failure.
 pub fn backup_servers(path: &Path, to: &Path, salvage: bool) -> Result<Exit, CommandError> {
-    let (made_at, begun, config) = (SystemTime::now(), Instant::now(), configuration::load(path)?);
+    let made_at = SystemTime::now();
+    let begun = Instant::now();
+    let config = configuration::load(path)?;
     let mut settings = OldSettings::read(path)?;
     let (statuses, absent) = usable_servers(&config, path)?;
     let context = Rc::new(config.context.clone());
@@ -84,7 +86,8 @@ type Absent = (NodeId, String);
 
 /// The servers that can be read, with the leaders last, because they have the most to do.
 fn usable_servers(config: &ClusterConfig, path: &Path) -> Result<(Vec<Status>, Vec<Absent>), CommandError> {
-    let (said, roster) = (ask_all(&config.context), config.context.roster());
+    let said = ask_all(&config.context);
+    let roster = config.context.roster();
     if said.values().all(|said| matches!(said, Err(AskError::Unreachable(_)))) {
         let advice = advise_start(&config.context, path);
         return Err(CommandError::usage(format!("{advice}, or name their directories instead of --config")));
@@ -95,7 +98,8 @@ fn usable_servers(config: &ClusterConfig, path: &Path) -> Result<(Vec<Status>, V
     {
         return Err(CommandError::usage(refusal));
     }
-    let (mut usable, mut absent) = (Vec::new(), Vec::new());
+    let mut usable = Vec::new();
+    let mut absent = Vec::new();
     for (server, said) in said {
         match said {
             Ok(status) if !status.is_of_older_release() => usable.push(status),
@@ -179,7 +183,8 @@ impl Fetch {
         let bar = progress::bar(true, u64::MAX, "reading the states and their logs: {decimal_bytes}");
         let cache = Rc::new(BlockCache::new(file, bar.clone()));
         let source = |server: &Rc<Server>| {
-            let (server, cache) = (server.clone(), cache.clone());
+            let server = server.clone();
+            let cache = cache.clone();
             Source {
                 name: server.id.to_string(),
                 open: move || Overlay::new(remote::freeze(&server, &cache)),

@@ -97,7 +97,8 @@ impl Place {
 /// Moves the content of a directory into another one, and removes it.
 fn merge(from: &Path, to: &Path) -> io::Result<()> {
     for name in names(from)? {
-        let (from, to) = (from.join(&name), to.join(&name));
+        let from = from.join(&name);
+        let to = to.join(&name);
         if from.is_dir() && to.is_dir() {
             merge(&from, &to)?;
         } else if from.is_file() && from.metadata()?.len() == 0 {

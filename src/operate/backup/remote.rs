@@ -84,7 +84,8 @@ impl Server {
         if let Some(why) = self.given_up.borrow().clone() {
             return Err(io::Error::other(why));
         }
-        let (begun, kept) = (Instant::now(), self.connection.take());
+        let begun = Instant::now();
+        let kept = self.connection.take();
         let is_new = kept.is_none();
         let connection =
             kept.map_or_else(|| AdminConnection::open(&self.context, self.id, ANSWER_TIMEOUT), Ok);
@@ -208,7 +209,8 @@ impl BlockCache {
     }
 
     fn fetch(&self, server: &Server, file: &FrozenFile, range: Range<u64>) -> io::Result<Block> {
-        let (offset, length) = (range.start, (range.end - range.start) as u32);
+        let offset = range.start;
+        let length = (range.end - range.start) as u32;
         let owner = (!file.is_shared() || offset == 0).then_some(server.id);
         let name = (server.shard, owner, file.name.clone(), offset);
         let known = self.latest.borrow().get(&name).copied();
@@ -241,7 +243,8 @@ pub(super) fn freeze(server: &Rc<Server>, cache: &Rc<BlockCache>) -> FrozenDisk 
     let opening =
         Rc::new(Opening { server: server.clone(), cache: cache.clone(), blocks: RefCell::default() });
     FrozenDisk::new(files, move |file, stored| {
-        let (opening, file) = (opening.clone(), file.clone());
+        let opening = opening.clone();
+        let file = file.clone();
         Ok(Box::new(move |buf, offset| opening.read(&file, stored, buf, offset)))
     })
 }
@@ -273,7 +276,8 @@ impl Opening {
                 self.blocks.borrow_mut().entry((file.name.clone(), start)).or_insert_with(fetch).clone();
             let (part, rest) = buf.split_at_mut(buf.len().min((end - offset) as usize));
             self.cache.file.read_exact_at(part, block.map_err(io::Error::other)?.at + offset - start)?;
-            (offset, buf) = (offset + part.len() as u64, rest);
+            offset += part.len() as u64;
+            buf = rest;
         }
         Ok(())
     }

@@ -87,11 +87,13 @@ fn write_servers(args: &RestoreArgs) -> Result<Exit, CommandError> {
     let directions = NewBank { cluster_id, topology, settings, banks: &banks, journals, events }.write(to)?;
     let mut text = String::new();
     for ((shard, bank), (slot, before)) in with_shards(&banks).zip(copied) {
-        let (now, servers) = (bank.digest(), joined(topology.roster().servers_of(shard)));
+        let now = bank.digest();
+        let servers = joined(topology.roster().servers_of(shard));
         let digests = format!("digest {before:016x}, with new session numbers {now:016x}");
         text += &format!("{shard}: slot {slot}, {digests}, equal at {servers}\n");
     }
-    let (named, made) = (currencies::describe(&banks), manifest.describe());
+    let named = currencies::describe(&banks);
+    let made = manifest.describe();
     Ok(finish(&format!("{text}{named}{made}{directions}"), &manifest.content.left_out))
 }
 
@@ -228,7 +230,9 @@ mod tests {
     fn only_the_clusters_that_count_get_marks() {
         let topology = Topology { clusters: 2, ..Topology::default() };
         let mut banks = [1, 2, 3].map(|shard| Bank::new(topology, ShardId(shard)));
-        banks.iter_mut().for_each(|bank| bank.apply(Slot(1), &Value::noop(), &mut Effects::default()));
+        for bank in &mut banks {
+            bank.apply(Slot(1), &Value::noop(), &mut Effects::default());
+        }
         let marks = marks(&banks);
         assert_eq!([1, 2, 3].map(|shard| marks.shard(ShardId(shard)).decided), [1, 1, 0].map(Slot), "G2");
     }

@@ -74,7 +74,8 @@ impl OldSettings {
         topology: Topology,
         clusters: u16,
     ) -> Result<String, CommandError> {
-        let (path, shown) = (dir.join(configuration::DEFAULT), to.join(configuration::DEFAULT));
+        let path = dir.join(configuration::DEFAULT);
+        let shown = to.join(configuration::DEFAULT);
         let resized = self.resized(topology)?;
         // The servers of a resized bank get new certificates, which must not replace the old ones.
         let may_keep_path = resized.is_none();
@@ -85,7 +86,8 @@ impl OldSettings {
         let is_secured =
             config_file::check(&shown, &text).map_err(CommandError::failure)?.context.security().is_some();
         fs::write(&path, text).or_failure(cannot_be("written", &path))?;
-        let (file, bank) = (shown.display(), argument(&shown));
+        let file = shown.display();
+        let bank = argument(&shown);
         let mut said = match self.configuration {
             Some(_) if resized.is_some() => format!(
                 "{file} is the old configuration with this id and new servers; all clients need it.\nEach \
@@ -141,7 +143,9 @@ impl OldSettings {
         changes.extend(certificates.filter(|_| !keeps_path).map(|named| (named.span(), CERTIFICATES.into())));
         changes.sort_by_key(|(span, _)| std::cmp::Reverse(span.start));
         let mut text = old.to_string();
-        changes.into_iter().for_each(|(span, value)| text.replace_range(span, &format!("\"{value}\"")));
+        for (span, value) in changes {
+            text.replace_range(span, &format!("\"{value}\""));
+        }
         Ok((text, keeps_path))
     }
 
@@ -188,7 +192,9 @@ fn default_configuration(
     clusters: u16,
 ) -> Result<String, CommandError> {
     let topology = Topology { clusters, ..founding };
-    let (dir, hosts, locks) = (PathBuf::new(), Vec::new(), Locks::default());
+    let dir = PathBuf::new();
+    let hosts = Vec::new();
+    let locks = Locks::default();
     let args = InitArgs { dir, topology, hosts, base_port: BASE_PORT, locks, tls: false, config_only: true };
     let [all, founders] = [clusters, founding.clusters].map(|count| format!("\nclusters = {count}"));
     Ok(init::example(&args, cluster_id)?.replacen(&all, &founders, 1))

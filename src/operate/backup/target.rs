@@ -22,7 +22,8 @@ pub(super) fn fill<T>(
     to: &Path,
     fill: impl FnOnce(&Path) -> Result<T, CommandError>,
 ) -> Result<T, CommandError> {
-    let (exists, partial) = (to.is_dir(), check(to)?);
+    let exists = to.is_dir();
+    let partial = check(to)?;
     let parent = partial.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let made = fs::create_dir_all(parent).and_then(|()| DirBuilder::new().mode(0o700).create(&partial));
     made.or_failure(cannot_be("made", &partial))?;
@@ -75,7 +76,9 @@ pub(super) fn sync(path: &Path) -> io::Result<()> {
 pub(super) fn seal(path: &Path) -> io::Result<()> {
     let is_dir = path.is_dir();
     if is_dir {
-        names(path)?.iter().try_for_each(|name| seal(&path.join(name)))?;
+        for name in &names(path)? {
+            seal(&path.join(name))?;
+        }
     }
     fs::set_permissions(path, Permissions::from_mode(if is_dir { 0o700 } else { 0o600 }))?;
     sync(path)
@@ -86,6 +89,8 @@ pub(super) fn seal(path: &Path) -> io::Result<()> {
 fn move_up(partial: &Path, to: &Path) -> io::Result<()> {
     let mut names = names(partial)?;
     names.sort_by_key(|name| name == Path::new(MANIFEST));
-    names.iter().try_for_each(|name| fs::rename(partial.join(name), to.join(name)))?;
+    for name in &names {
+        fs::rename(partial.join(name), to.join(name))?;
+    }
     fs::remove_dir(partial)
 }

@@ -34,10 +34,14 @@ impl Update {
     /// Removes what an earlier attempt has left, and marks the old files that go.
     pub(super) fn finish(self) -> io::Result<()> {
         let Update { disks: [old, new], wanted: [kept, written], .. } = self;
-        new.list()?.iter().filter(|name| !written.contains(*name)).try_for_each(|name| new.remove(name))?;
+        for name in new.list()?.iter().filter(|name| !written.contains(*name)) {
+            new.remove(name)?;
+        }
         let goes = |name: &String| !kept.contains(name) && !written.contains(name);
         let present = Inventory::of(&old).unwrap_or_default().files;
-        present.iter().map(StoredFile::name).filter(goes).try_for_each(|name| new.create(&name).map(drop))?;
+        for name in present.iter().map(StoredFile::name).filter(goes) {
+            new.create(&name).map(drop)?;
+        }
         // Nobody may copy this into the directory of a server.
         fs::remove_file(new.dir().join(FileDisk::LOCK))?;
         if new.list()?.is_empty() { fs::remove_dir(new.dir()) } else { Ok(()) }

@@ -52,7 +52,9 @@ impl Format {
 }
 
 fn transfer_rows(entry: &Entry) -> String {
-    let (stamp, time, kind) = (entry.stamp, entry.stamp.to_rfc3339(), entry.kind);
+    let stamp = entry.stamp;
+    let time = entry.stamp.to_rfc3339();
+    let kind = entry.kind;
     let account = entry.account.as_ref().map_or("", Account::as_str);
     let [account, key, memo, user, reference] =
         [account, &entry.key, &entry.memo, &entry.user, entry.reference()].map(cell);

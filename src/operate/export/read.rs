@@ -127,7 +127,9 @@ impl Reader {
         let present = self.ask(range, Bank::present)?;
         let known = range.to.min(present);
         let (to, wait_ms) = if range.is_followed { (range.to, WAIT_MS) } else { (known, 0) };
-        let (mut from, mut first, mut is_behind) = (range.from.stamp, None, true);
+        let mut from = range.from.stamp;
+        let mut first = None;
+        let mut is_behind = true;
         self.send(Event::Begun)?;
         // Only a question without an end shows a cursor from the history that a restore has
         // dropped.
@@ -189,12 +191,14 @@ impl Reader {
         if !range.is_followed {
             return Ok(question(&self.bank)?);
         }
-        let (mut answer, mut said) = (question(&self.bank.with_timeout(NOTICED)), None);
+        let mut answer = question(&self.bank.with_timeout(NOTICED));
+        let mut said = None;
         while let Some(obstacle) = answer.as_ref().err().and_then(obstacle) {
             if said.as_ref() != Some(&obstacle) {
                 self.send(Event::Note(format!("waiting for the bank: {obstacle}")))?;
             }
-            (answer, said) = (question(&self.bank), Some(obstacle));
+            answer = question(&self.bank);
+            said = Some(obstacle);
         }
         if said.is_some() && answer.is_ok() {
             self.send(Event::Note("the bank answers again, and the export continues".into()))?;

@@ -77,7 +77,8 @@ struct Output {
 impl Output {
     fn open() -> io::Result<Output> {
         let file = print::buffered().get_ref().as_fd().try_clone_to_owned()?.into();
-        let (is_terminal, opened) = (print::out_is_terminal(), Instant::now());
+        let is_terminal = print::out_is_terminal();
+        let opened = Instant::now();
         Ok(Output { file, is_terminal, opened, bar: ProgressBar::hidden(), count: 0, last: None })
     }
 
@@ -93,7 +94,8 @@ impl Output {
 
     fn add(&mut self, piece: &Piece) -> io::Result<()> {
         self.put(&piece.text)?;
-        (self.count, self.last) = (self.count + piece.count, piece.last);
+        self.count += piece.count;
+        self.last = piece.last;
         let count = HumanCount(self.count as u64);
         let message = match self.last {
             Some(last) => format!("{count} entries, up to {}", last.to_rfc3339()),

@@ -169,7 +169,8 @@ mod tests {
             let leads = server.0 % 3 == 1;
             let leader = Some(NodeId(server.0 - (server.0 - 1) % 3));
             let role = if leads { Role::Leader } else { Role::Follower };
-            let (uptime, led_until) = (Duration::from_secs(1), Duration::from_secs(2));
+            let uptime = Duration::from_secs(1);
+            let led_until = Duration::from_secs(2);
             let mut status = Status { role, leader, uptime, led_until, level: 1, ..Status::new(server) };
             if servers.contains(&server.0) {
                 change(&mut status);
@@ -276,7 +277,8 @@ mod tests {
             let mut ledger =
                 LedgerStatus { accounts: status.server.0.into(), keys: 8, ..LedgerStatus::default() };
             ledger.clocks.within_cluster = Some(Duration::from_millis(250));
-            (status.applied, status.ledger) = (Slot(10 - ledger.accounts), Some(ledger));
+            status.applied = Slot(10 - ledger.accounts);
+            status.ledger = Some(ledger);
         };
         let table = health(tell, &[2, 3]).ledger_table().expect("two servers tell them");
         let table = strip_str(&table).to_string().replace([' ', '│'], "");
@@ -285,8 +287,14 @@ mod tests {
 
     #[test]
     fn the_slowest_server_and_open_transfers_show() {
-        let behind =
-            health(|status| (status.decided, status.applied, status.in_doubt) = (Slot(9), Slot(4), 7), &[1]);
+        let behind = health(
+            |status| {
+                status.decided = Slot(9);
+                status.applied = Slot(4);
+                status.in_doubt = 7;
+            },
+            &[1],
+        );
         let line = behind.table().lines().find(|line| line.contains("C1")).expect("a row").to_string();
         assert!(line.contains("9 ┆") && line.contains("7 ┆"), "{line}");
     }

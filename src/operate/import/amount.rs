@@ -210,7 +210,9 @@ mod tests {
 
     fn parse(text: &str, column: &[&str]) -> Result<u64, AmountError> {
         let mut amounts = Amounts::default();
-        column.iter().chain([&text]).for_each(|cell| amounts.observe(cell));
+        for cell in column.iter().chain([&text]) {
+            amounts.observe(cell);
+        }
         amounts.parse(text, Unit::default()).map(|amount| amount.0)
     }
 
@@ -229,7 +231,9 @@ mod tests {
             (&["9223372036854775808"], TooLarge),
             (&["5 EUR", "€5", "NaN", "#VALUE!", "15 00", "e", "+", "-", "."], NoNumber),
         ] {
-            texts.iter().for_each(|text| assert_eq!(parse(text, &[]), Err(error), "{text}"));
+            for text in texts {
+                assert_eq!(parse(text, &[]), Err(error), "{text}");
+            }
         }
     }
 
@@ -237,7 +241,9 @@ mod tests {
     fn major_units_are_converted_exactly_or_refused() {
         let cents = |text, neighbour, decimal_mark| {
             let mut amounts = Amounts::new(decimal_mark);
-            [text, neighbour].into_iter().for_each(|cell| amounts.observe(cell));
+            for cell in [text, neighbour] {
+                amounts.observe(cell);
+            }
             amounts.parse_signed(text, Unit { currency: "EUR", decimals: Some(2) })
         };
         for (texts, expected) in [
@@ -253,7 +259,9 @@ mod tests {
             (&["1.50E+03"], Err(Rounded)),
             (&["$5", "5 USD", "1.2.3", "1,50.00", "--5", "€", "5 DR"], Err(NoNumber)),
         ] {
-            texts.iter().for_each(|text| assert_eq!(cents(text, "7", None), expected, "{text}"));
+            for text in texts {
+                assert_eq!(cents(text, "7", None), expected, "{text}");
+            }
         }
         assert_eq!(cents("1.500", "-2,50", None), Ok(150_000));
         assert_eq!(cents("1.500", "2.50", None), Err(Ambiguous));

@@ -209,7 +209,9 @@ mod tests {
 
     fn parse(text: &str, column: &[&str], given: Option<DateOrder>) -> Result<String, DateError> {
         let mut dates = Dates::new(given);
-        column.iter().chain([&text]).zip(1..).for_each(|(cell, line)| dates.observe(cell, line));
+        for (cell, line) in column.iter().chain([&text]).zip(1..) {
+            dates.observe(cell, line);
+        }
         dates.parse(text).map(|date| date.to_string())
     }
 
@@ -242,7 +244,9 @@ mod tests {
             (&["30/11/26"], ShortYear),
             (&["2026-02-30", "2026-30-11", "31/31/2026", "03042026", "2026-11", "today", "12:00"], NoDate),
         ] {
-            texts.iter().for_each(|text| assert_eq!(parse(text, &[], None), Err(error), "{text}"));
+            for text in texts {
+                assert_eq!(parse(text, &[], None), Err(error), "{text}");
+            }
         }
     }
 

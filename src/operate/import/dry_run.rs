@@ -38,7 +38,8 @@ pub(super) fn rows_of(request: &Request, has_references: bool) -> String {
     if let Kind::Open(limit) = request.kind() {
         return format!("{account},{limit}\n");
     }
-    let (key, memo) = (csv::cell(request.key.as_deref().unwrap_or_default()), csv::cell(&request.memo));
+    let key = csv::cell(request.key.as_deref().unwrap_or_default());
+    let memo = csv::cell(&request.memo);
     let date = request.date.map(|date| date.to_string()).unwrap_or_default();
     let last =
         if has_references { format!(",{}", csv::cell(request.labels.reference())) } else { String::new() };

@@ -104,8 +104,12 @@ pub fn import(args: &ImportArgs) -> Result<Exit, CommandError> {
     args.layout.check().map_err(CommandError::usage)?;
     let config = (!args.is_dry_run).then(|| configuration::load(&args.config)).transpose()?;
     let mut plan = plan_of(&Source::open(&args.file).or_usage(&name)?, &args.layout).or_usage(&name)?;
-    plan.notes.iter().for_each(|note| args.note(note));
-    plan.warnings.iter().for_each(|warning| args.warn(warning));
+    for note in &plan.notes {
+        args.note(note);
+    }
+    for warning in &plan.warnings {
+        args.warn(warning);
+    }
     let Some(config) = config else { return dry_run::show(&plan).or_failure(&name) };
     if is_down(&config.context) {
         return Err(CommandError::usage(advise_start(&config.context, &args.config)));

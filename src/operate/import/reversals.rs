@@ -56,7 +56,9 @@ impl Originals {
             for (step, result) in ready.iter().zip(&results) {
                 match result {
                     Ok(executed) => {
-                        self.stamps.get_mut(&step.line).into_iter().for_each(|stamp| *stamp = executed.stamp)
+                        if let Some(stamp) = self.stamps.get_mut(&step.line) {
+                            *stamp = executed.stamp;
+                        }
                     }
                     Err(error) if may_pass(error) => {}
                     Err(_) => steps = &[],

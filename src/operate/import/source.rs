@@ -101,8 +101,11 @@ fn from_utf16(mut input: impl BufRead, unit: Utf16) -> Result<File, Mistake> {
 
 /// Returns the first line that is not UTF-8, provided that the whole file looks like Windows-1252.
 fn first_legacy_line(input: impl BufRead) -> Result<Option<usize>, Mistake> {
-    let (mut line, mut previous, mut run) = (1, 0, Vec::new());
-    let (mut legacy, mut has_utf8) = (None, false);
+    let mut line = 1;
+    let mut previous = 0;
+    let mut run = Vec::new();
+    let mut legacy = None;
+    let mut has_utf8 = false;
     for byte in input.bytes().chain([Ok(b'\n')]) {
         let byte = byte?;
         if !byte.is_ascii() && run.len() < MAX_RUN {

@@ -175,7 +175,8 @@ fn check_currencies(banks: &[Bank]) -> Result<(), Irreconcilable> {
 
 /// The transactions in doubt that abort only because shards that are not whole have no vote.
 fn doubts(are_whole: &[bool], banks: &[Bank]) -> Vec<Item> {
-    let (mut items, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut items = Vec::new();
+    let mut seen = BTreeSet::new();
     for (id, lock) in banks.iter().flat_map(|bank| bank.locks().iter()).filter(|(id, _)| seen.insert(*id)) {
         let status = |shard: &ShardId| banks.get(shard.index())?.sessions().status(id);
         let silent: Vec<_> = lock

@@ -74,7 +74,9 @@ impl Unfinished {
 
 impl Evidence {
     pub(super) fn new(mut map: BucketMap, banks: &[Bank]) -> Evidence {
-        banks.iter().for_each(|bank| _ = map.learn(bank.ledger().map().cuts()));
+        for bank in banks {
+            map.learn(bank.ledger().map().cuts());
+        }
         let mut locks: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (shard, bank) in (1..).map(ShardId).zip(banks) {
             for (id, lock) in bank.locks().iter().filter_map(|(id, lock)| Some((id, lock.ledger()?))) {
@@ -196,7 +198,9 @@ impl Repairs {
             }
         }
         for Unfinished { stamp, locks, .. } in &self.unfinished {
-            locks.iter().for_each(|(shard, id)| shards.end_lock(*shard, *id, true, Some(*stamp)));
+            for (shard, id) in locks {
+                shards.end_lock(*shard, *id, true, Some(*stamp));
+            }
         }
     }
 

@@ -146,7 +146,9 @@ impl Evidence {
 
     /// Looks at consecutive slots in the log of a shard, and the transactions that commit in them.
     pub(super) fn add(&mut self, banks: &[Bank], shard: ShardId, values: &[Value], committed: &[WithName]) {
-        values.iter().for_each(|value| self.add_prepares(banks, shard, value));
+        for value in values {
+            self.add_prepares(banks, shard, value);
+        }
         self.has_commits |= !committed.is_empty();
         for own in committed.chunk_by(|(one, _), (next, _)| one.id == next.id) {
             let (first, name) = own[0];
@@ -236,14 +238,20 @@ impl Evidence {
 
 impl Changes {
     pub(super) fn end_locks(&self, shards: &mut StoppedShards<'_>) {
-        self.locks.iter().for_each(|(shard, id, commits)| shards.end_lock(*shard, *id, *commits, None));
+        for (shard, id, commits) in &self.locks {
+            shards.end_lock(*shard, *id, *commits, None);
+        }
     }
 
     /// Makes the changes, and names the accounts that have spent the money which they should
     /// return.
     pub(super) fn make(self, shards: &mut StoppedShards<'_>, items: &mut Vec<Item>) {
-        self.sessions.into_iter().for_each(|session| shards.expire(session));
-        self.keys.into_iter().for_each(|(shard, key)| shards.free_key(shard, key));
+        for session in self.sessions {
+            shards.expire(session);
+        }
+        for (shard, key) in self.keys {
+            shards.free_key(shard, key);
+        }
         for (account, change) in self.balances {
             let owed = shards.change_balance(account, change) - change;
             items.extend((owed > 0).then_some(Item::Owes(account, owed)));

@@ -69,7 +69,9 @@ impl Donor {
         bank: &mut Bank,
         journals: &mut (impl Journals + ?Sized),
     ) -> Result<bool, Irreconcilable> {
-        let (head, time, own) = (bank.ledger().head(), bank.ledger().time(), bank.ledger().map().cuts());
+        let head = bank.ledger().head();
+        let time = bank.ledger().time();
+        let own = bank.ledger().map().cuts();
         let has_parted =
             |bank: &Bank| bank.ledger().map().cuts().iter().any(|cut| self.parts_from(bucket, cut));
         // Unless a cut depends on the relative's history, the shard keeps its own.
@@ -108,7 +110,9 @@ fn length_through_cut(events: &[u8]) -> usize {
 
 /// Joins the cuts in all journals, and checks that one bank can have made them.
 fn join_cuts(mut map: BucketMap, donors: &[Donor]) -> Result<BucketMap, Irreconcilable> {
-    donors.iter().for_each(|donor| _ = map.learn(&donor.cuts));
+    for donor in donors {
+        map.learn(&donor.cuts);
+    }
     for cut in donors.iter().flat_map(|donor| &donor.cuts) {
         if map.cut_for(cut.child) != Some(cut)
             || map.buckets_at(cut.nanos, cut.parent).upper_half() != cut.buckets

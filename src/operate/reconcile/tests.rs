@@ -23,9 +23,11 @@ struct Log {
 
 impl Log {
     fn apply(&mut self, put: impl FnOnce(&mut Vec<u8>)) {
-        let (mut bytes, mut effects) = (Vec::new(), Effects::default());
+        let mut bytes = Vec::new();
+        let mut effects = Effects::default();
         put(&mut bytes);
-        let (slot, value) = (self.bank.applied().next(), Value::from_slice(&bytes));
+        let slot = self.bank.applied().next();
+        let value = Value::from_slice(&bytes);
         self.bank.apply(slot, &value, &mut effects);
         self.committed.extend(effects.committed_with_names(slot, &value));
         self.values.push(value);
@@ -79,9 +81,13 @@ fn the_lock_of_a_rival_does_not_commit() {
 
 #[test]
 fn a_refused_list_does_not_undo_a_transfer_that_it_contains() {
-    let (mut logs, paid) = (logs(), transfer(1, 3));
-    logs[..2].iter_mut().for_each(|log| log.commit(paid));
-    let (shards, name) = ([1, 2, 3].map(ShardId), Fingerprint::of(&[paid, transfer(3, 5)]));
+    let mut logs = logs();
+    let paid = transfer(1, 3);
+    for log in &mut logs[..2] {
+        log.commit(paid);
+    }
+    let shards = [1, 2, 3].map(ShardId);
+    let name = Fingerprint::of(&[paid, transfer(3, 5)]);
     logs[0].apply(|out| command::put_transaction(out, shared_id().id(1), &shards, &[paid], Some(name), None));
     assert_eq!(recovered_balances(&logs), [6, 10, 14, 10, 10, 10, 10, 10]);
 }
@@ -96,14 +102,15 @@ fn one_transfer_is_completed_while_its_rival_is_undone() {
 
 #[test]
 fn a_refused_outcome_does_not_name_a_transaction() {
-    let (paid, rival) = (transfer(1, 5), transfer(2, 6));
+    let paid = transfer(1, 5);
+    let rival = transfer(2, 6);
     for outcomes in [[paid, rival], [rival, paid]] {
         let mut logs = logs();
         logs[0].prepare(paid);
         logs[0].apply(|out| {
-            outcomes
-                .iter()
-                .for_each(|one| with_client_id::put_outcome(out, shared_id(), &[1], &[(*one).into()]));
+            for one in &outcomes {
+                with_client_id::put_outcome(out, shared_id(), &[1], &[(*one).into()]);
+            }
         });
         logs[2].prepare(rival);
         assert_eq!(recovered_balances(&logs), [6, 10, 10, 10, 14, 10, 10, 10], "{outcomes:?}");

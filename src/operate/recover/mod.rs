@@ -83,13 +83,18 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
     let _locks: Vec<_> = dirs.iter().map(lock).collect::<Result<_, _>>()?;
     let sources = sources(&dirs);
     let newer_backup = report::newer_backup(&dirs, &backups);
-    let (identity, mut remains, faults) =
-        remains::read(&sources, &backups).inspect_err(|_| newer_backup.iter().for_each(print::note))?;
+    let (identity, mut remains, faults) = remains::read(&sources, &backups).inspect_err(|_| {
+        if let Some(item) = &newer_backup {
+            print::note(item);
+        }
+    })?;
     if (identity.cluster_id, identity.topology) != (config.context.cluster_id, config.context.topology) {
         return Err(CommandError::usage("it is the configuration of another bank than these directories")
             .about(args.config.display()));
     }
-    faults.iter().for_each(|fault| print::note(format_args!("warning: {fault}")));
+    for fault in &faults {
+        print::note(format_args!("warning: {fault}"));
+    }
     let journal = |shard, bank: &Bank, events| {
         find_journal(&dirs, &backups, shard, bank.ledger().head(), events)
             .map_err(|lost| NoJournal::of(shard, &lost))
@@ -105,8 +110,9 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
     if !args.is_confirmed {
         confirm(&banks)?;
     }
-    let (cluster_id, topology, settings) =
-        (rand::random(), identity.topology, OldSettings::read(&args.config)?);
+    let cluster_id = rand::random();
+    let topology = identity.topology;
+    let settings = OldSettings::read(&args.config)?;
     print::remark(
         NewBank { cluster_id, topology, settings, banks: &banks, journals, events }.write(&args.to)?,
     );
@@ -203,7 +209,9 @@ fn plan<D: Disk, F: Fn() -> D>(
         return Err(unbalanced(surplus, &items));
     }
     remains.truncate(banks.len());
-    remains.iter_mut().zip(are_whole).for_each(|(shard, is_whole)| shard.is_whole = is_whole);
+    for (shard, is_whole) in remains.iter_mut().zip(are_whole) {
+        shard.is_whole = is_whole;
+    }
     short_logs
         .retain(|(id, _)| remains[..founders].iter().any(|other| other.shard() != *id && !other.is_whole));
     items.extend(short_logs.into_iter().map(|(id, first)| Item::Unchecked(id, first)));

@@ -20,7 +20,8 @@ const DATING_ERROR: Duration = Duration::from_secs(1);
 
 /// Says how much is left of a shard, whose named accounts have reached this time.
 pub(super) fn describe(remains: &Remains, time: u64) -> String {
-    let (shard, last) = (remains.shard(), remains.last());
+    let shard = remains.shard();
+    let last = remains.last();
     let servers = remains.source();
     if last == Slot::ZERO {
         return format!(

@@ -66,7 +66,8 @@ impl Survivors {
                 find(donor, &states[shard.index()].bank, logged[donor.index()].clone())?;
         }
         for (child, parent, end) in copies {
-            let (bank, name) = (&states[child.index()].bank, format!("its copy in {child}"));
+            let bank = &states[child.index()].bank;
+            let name = format!("its copy in {child}");
             if !bank.ledger().has_buckets() {
                 journals[child.index()] = find(child, bank, Vec::new())?;
             }

@@ -150,7 +150,8 @@ fn run(
             }
         };
         if progress.last_gain().elapsed() > args.timeout {
-            let (seconds, verdict) = (args.timeout.as_secs(), poll::look(context).1.verdict());
+            let seconds = args.timeout.as_secs();
+            let verdict = poll::look(context).1.verdict();
             return Err(CommandError::failure(format!(
                 "no progress for {seconds} s: {obstacle}\n{verdict}\n{UNFINISHED}"
             )));

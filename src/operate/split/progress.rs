@@ -67,7 +67,8 @@ impl Progress {
         let resumes =
             matches!((self.furthest, stage), (Stage::Counting(ShardId(2..)), Stage::Copying { .. }));
         if stage > self.furthest || resumes {
-            (self.furthest, self.last_gain) = (stage, now);
+            self.furthest = stage;
+            self.last_gain = now;
             if stage == Stage::Cutting {
                 print::note(format_args!("{} has caught up, and {} makes the cut", self.child, self.parent));
             }

@@ -35,8 +35,10 @@ fn slots(sent: &[(NodeId, Message)], to: NodeId) -> Vec<u64> {
 #[test]
 fn time_outs_are_spread_over_a_whole_time_out() {
     let timeouts = Timeouts::default();
-    let (election, pause) = (timeouts.election(), timeouts.heartbeat() * 2);
-    let (mut waits, mut pauses) = (Vec::new(), Vec::new());
+    let election = timeouts.election();
+    let pause = timeouts.heartbeat() * 2;
+    let mut waits = Vec::new();
+    let mut pauses = Vec::new();
     for random in 0..200 {
         let start = DurableState::default();
         let mut s1 = Replica::new(S1, CLUSTER.to_vec(), timeouts, Time(0), random << 32, start);
@@ -120,7 +122,8 @@ fn a_candidate_fetches_what_others_know_as_decided_before_it_leads() {
         let entries = ballots.iter().map(|b| (*b, value(b.round as usize))).collect();
         Message::Entries(Entries { first: Slot(first), entries })
     };
-    let (old, young) = (Ballot::new(0, S3), Ballot::new(2, S3));
+    let old = Ballot::new(0, S3);
+    let young = Ballot::new(2, S3);
     let later = now + Timeouts::default().election();
     let mut out = Output::default();
     s1.message(later, S2, entries(3, &[old, old, young]), &mut out);
@@ -149,7 +152,8 @@ fn a_candidate_fetches_what_others_know_as_decided_before_it_leads() {
 /// P2, slot by slot: S1's own votes and those of S2, each with the higher ballot in one slot.
 #[test]
 fn a_leader_proposes_the_vote_of_the_highest_ballot() {
-    let (low, high) = (Ballot::new(1, S2), Ballot::new(2, S3));
+    let low = Ballot::new(1, S2);
+    let high = Ballot::new(2, S3);
     let start = DurableState {
         promised: high,
         decided: Slot(3),
@@ -270,7 +274,8 @@ fn a_server_that_hears_enough_others_goes_on_searching() {
 #[test]
 fn a_leader_keeps_one_window_in_flight() {
     let (mut s1, now) = leader();
-    let (ballot, window) = (s1.promised(), limits::WINDOW_SLOTS);
+    let ballot = s1.promised();
+    let window = limits::WINDOW_SLOTS;
     let mut proposed = 0;
     let sent = step(&mut s1, now, |r, out| {
         while r.can_propose() && proposed < 2 * window {
@@ -283,7 +288,11 @@ fn a_leader_keeps_one_window_in_flight() {
     assert!(slots(&sent, S3).is_empty(), "S3 has not said yet where it stands");
     step(&mut s1, now, |r, out| r.message(now, S2, accepted(ballot, 5), out));
     assert_eq!(s1.decided(), Slot(5));
-    step(&mut s1, now, |r, out| (0..2).for_each(|_| _ = r.propose(value(1), out)));
+    step(&mut s1, now, |r, out| {
+        for _ in 0..2 {
+            r.propose(value(1), out);
+        }
+    });
     assert!(!s1.can_propose());
     // S3 is two windows behind. It receives one window, and more once it has accepted some.
     let sent = step(&mut s1, now, |r, out| r.message(now, S3, accepted(ballot, 3), out));

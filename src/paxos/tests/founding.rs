@@ -191,7 +191,9 @@ fn a_provisional_disk_founds_no_bank_of_those_that_vote() {
     let mut s1 = provisional(3);
     let ballot = ask(&mut s1, &[(S2, false), (S3, false)]);
     for (from, n) in [(S2, 2), (S3, 3)] {
-        let (decided, votes, incarnation) = (Slot::ZERO, vec![], disk(n));
+        let decided = Slot::ZERO;
+        let votes = vec![];
+        let incarnation = disk(n);
         let promise = Promise { ballot, decided, votes, loss: None, incarnation, voter: true };
         step(&mut s1, NOW, |r, out| r.message(NOW, from, Message::Promise(promise), out));
     }
@@ -247,7 +249,8 @@ fn a_founder_votes_after_damage_to_a_later_vote() {
     let entry = Vote::Cast(ballot, Value::from_slice(&[1, 1, 1, 2, 2, 3, 3]));
     for (first, votes) in [(entry, true), (Vote::Lost(Some(ballot)), false)] {
         let votes_left = [(Slot(1), first), (Slot(2), Vote::Lost(Some(ballot)))].into();
-        let (known, hidden) = (Slot::ZERO, Slot::ZERO);
+        let known = Slot::ZERO;
+        let hidden = Slot::ZERO;
         let loss = Loss { known, votes: votes_left, hidden, gaps: Vec::new() };
         assert_eq!(provisional(3).with_loss(Some(loss)).votes(), votes);
     }
@@ -284,7 +287,8 @@ fn a_server_that_lost_the_entry_that_names_it_gets_it_from_a_candidate() {
 /// after S3's report, and hands it out.
 #[test]
 fn a_candidate_learns_the_entry_that_a_missing_voter_needs() {
-    let (first, founding) = (Ballot::new(4, S2), Value::from_slice(&[4, 1, 1, 2, 2, 3, 3]));
+    let first = Ballot::new(4, S2);
+    let founding = Value::from_slice(&[4, 1, 1, 2, 2, 3, 3]);
     let mut s1 = provisional(3);
     let accept =
         Accept { ballot: first, decided: Slot::ZERO, first: Slot(1), values: vec![founding.clone()] };

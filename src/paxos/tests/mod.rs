@@ -200,7 +200,8 @@ fn a_follower_that_just_lost_its_leader_does_not_claim_that_there_is_no_quorum()
 fn a_leader_that_is_read_from_all_the_time_notices_that_nobody_hears_it() {
     let (mut s1, start) = leader();
     let timeouts = Timeouts::default();
-    let (pause, mut now) = (Duration::from_millis(20), start);
+    let pause = Duration::from_millis(20);
+    let mut now = start;
     assert!(pause < timeouts.heartbeat());
     while s1.is_leader() {
         assert!(now.since(start) <= timeouts.election() + timeouts.heartbeat() + pause, "it still leads");
@@ -223,7 +224,8 @@ fn a_leader_that_is_read_from_all_the_time_notices_that_nobody_hears_it() {
 fn a_promise_does_not_stand_in_for_the_record_of_the_decided_slot() {
     let start = DurableState { decided: Slot(3), ..DurableState::default() };
     let mut s2 = Replica::new(S2, vec![S1, S2, S3], Timeouts::default(), Time(0), 1, start);
-    let (first, now) = (Ballot::new(1, S1), Time(10_000_000));
+    let first = Ballot::new(1, S1);
+    let now = Time(10_000_000);
     let mut records = Vec::new();
     let mut turn = |now: Time, act: &mut dyn FnMut(&mut Replica, &mut Output)| {
         let mut out = Output::default();

@@ -75,12 +75,14 @@ fn a_learner_compares_its_decided_slots_with_a_candidate() {
     let report = Message::Learner(Learner { ballot, decided: Slot(3), incarnation: NEW });
     for (decided, answer) in [(Slot(2), report), (Slot(4), Message::Fetch(Fetch { from: Slot(4) }))] {
         let mut s1 = replica(false, &[S1, S2, S3]);
-        let (now, prepare) = (s1.next_deadline(), Message::Prepare(Prepare { ballot, decided }));
+        let now = s1.next_deadline();
+        let prepare = Message::Prepare(Prepare { ballot, decided });
         assert_eq!(step(&mut s1, now, |r, out| r.message(now, S2, prepare, out)), [(S2, answer)]);
     }
     // A candidate may become a learner before its own prepare is durable.
     let mut s1 = replica(false, &[S1, S2, S3]);
-    let (now, own) = (s1.next_deadline(), Prepare { ballot: Ballot::new(5, S1), decided: Slot(2) });
+    let now = s1.next_deadline();
+    let own = Prepare { ballot: Ballot::new(5, S1), decided: Slot(2) };
     assert_eq!(step(&mut s1, now, |r, out| r.message(now, S1, Message::Prepare(own), out)), []);
 }
 
@@ -170,7 +172,8 @@ fn entry(disk: u8) -> (Ballot, Value) {
 fn candidate_of_five(votes: Vec<(Ballot, Value)>) -> (Replica, Time) {
     fn names(value: &Value) -> Vec<(NodeId, Rejoined)> {
         let [server, disk] = value.0[..] else { return Vec::new() };
-        let (incarnation, ballot) = (Incarnation(u128::from(disk)), Ballot::new(1, S5));
+        let incarnation = Incarnation(u128::from(disk));
+        let ballot = Ballot::new(1, S5);
         vec![(NodeId(u16::from(server)), Rejoined { incarnation, ballot })]
     }
     let start = DurableState { promised: Ballot::new(1, S5), decided: Slot(3), votes };

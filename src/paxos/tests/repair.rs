@@ -117,7 +117,8 @@ fn a_damaged_server_vouches_again_in_a_later_ballot() {
     };
     let accept = |round: u64, decided: u64, first: u64, values: &[u8]| {
         let values = values.iter().map(|byte| value(*byte)).collect();
-        let (ballot, decided) = (Ballot::new(round, S2), Slot(decided));
+        let ballot = Ballot::new(round, S2);
+        let decided = Slot(decided);
         Message::Accept(Accept { ballot, decided, first: Slot(first), values })
     };
     // A leader that does not know the slot as decided may have been deposed by the ballot that
@@ -160,10 +161,13 @@ fn a_damaged_server_vouches_again_in_a_later_ballot() {
 /// that, its next start would find them missing again.
 #[test]
 fn a_server_that_voted_anew_for_every_doubtful_slot_says_so_on_disk() {
-    let (mut s1, mut records) = (damaged(), Vec::new());
+    let mut s1 = damaged();
+    let mut records = Vec::new();
     for (decided, first, byte) in [(4, 4, 4), (5, 5, 5), (5, 6, 6), (5, 7, 7), (5, 8, 8)] {
         assert!(s1.is_repairing() && !records.iter().any(|record| matches!(record, Record::Vouch(_))));
-        let (ballot, decided, values) = (Ballot::new(2, S2), Slot(decided), vec![value(byte)]);
+        let ballot = Ballot::new(2, S2);
+        let decided = Slot(decided);
+        let values = vec![value(byte)];
         let mut out = Output::default();
         let accept = Accept { ballot, decided, first: Slot(first), values };
         s1.message(Time(0), S2, Message::Accept(accept), &mut out);
@@ -175,10 +179,12 @@ fn a_server_that_voted_anew_for_every_doubtful_slot_says_so_on_disk() {
 /// The last vote in question takes the last space on the disk.
 #[test]
 fn a_full_disk_puts_off_the_record_of_a_repair() {
-    let (mut s1, now) = (damaged(), Time(0));
+    let mut s1 = damaged();
+    let now = Time(0);
     let vouches = |out: &Output| out.records.iter().filter(|r| matches!(r, Record::Vouch(_))).count();
     for (decided, slot) in [(4, 4), (5, 5), (5, 6), (5, 7), (5, 8)] {
-        let (ballot, values) = (Ballot::new(2, S2), vec![value(slot as u8)]);
+        let ballot = Ballot::new(2, S2);
+        let values = vec![value(slot as u8)];
         let mut out = Output::default();
         let one_vote = s1.limits.reserve_bytes / 4 + record_bytes(&values[0]);
         s1.set_free_space(now, Some(one_vote), &mut out);
@@ -200,7 +206,8 @@ fn a_full_disk_puts_off_the_record_of_a_repair() {
 /// them in this ballot. Once S1 no longer leads, it continues to read.
 #[test]
 fn a_leader_decides_nothing_by_its_own_old_log() {
-    let (mut s1, ballot) = (damaged(), Ballot::new(3, S1));
+    let mut s1 = damaged();
+    let ballot = Ballot::new(3, S1);
     let now = campaign(&mut s1, 1, Ballot::ZERO, &[S2]);
     for from in [S2, S3] {
         let promise = Promise { ballot, ..sound(&[4, 5]) };
@@ -224,7 +231,8 @@ fn a_leader_decides_nothing_by_its_own_old_log() {
 /// lead, because no server could be elected after it.
 #[test]
 fn a_leader_begins_a_new_ballot_for_who_forgot_votes() {
-    let (mut s2, now) = (damaged(), Time(1_000_000));
+    let mut s2 = damaged();
+    let now = Time(1_000_000);
     let mut out = Output::default();
     let beat = Heartbeat { ballot: Ballot::new(2, S2), round: 1, decided: Slot(3), phase1_end: Slot(0) };
     s2.message(now, S2, Message::Heartbeat(beat), &mut out);
@@ -238,7 +246,8 @@ fn a_leader_begins_a_new_ballot_for_who_forgot_votes() {
         [(Some(ForgottenVotes::None), true), (Some(ForgottenVotes::OfOlderBallots), false), (None, false)];
     for (third, renews) in third {
         let (mut leader, now) = leader();
-        let (ballot, later) = (leader.promised(), now + Duration::from_secs(5));
+        let ballot = leader.promised();
+        let later = now + Duration::from_secs(5);
         let mut out = Output::default();
         for (from, forgotten_votes) in [(S2, Some(ForgottenVotes::OfThisBallot)), (S3, third)] {
             if let Some(forgotten_votes) = forgotten_votes {

@@ -32,7 +32,9 @@ pub(super) fn open_logs(topology: Topology, data: &Path) -> Result<Found, Comman
     // Before anything is changed, all directories must belong together. The first one identifies
     // the bank.
     let mut identities: Vec<(NodeId, Identity)> = Vec::new();
-    let (mut missing, mut empty, mut excluded) = (None, Vec::new(), BTreeMap::new());
+    let mut missing = None;
+    let mut empty = Vec::new();
+    let mut excluded = BTreeMap::new();
     for server in topology.roster().servers() {
         let dir = server_dir(data, server);
         if !dir.exists() {

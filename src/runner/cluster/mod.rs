@@ -151,7 +151,10 @@ pub(crate) fn remove_server_dirs(data: &Path) -> Result<(), CommandError> {
         disks.push(FileDisk::open(dir).map_err(CommandError::usage)?);
     }
     let remove = |dir: &Path| std::fs::remove_dir_all(dir).or_usage(cannot_be("removed", dir));
-    disks.iter().try_for_each(|disk| remove(disk.dir()))
+    for disk in &disks {
+        remove(disk.dir())?;
+    }
+    Ok(())
 }
 
 /// Whether this is a directory with the name of a server.
@@ -291,7 +294,8 @@ impl Cluster {
                 "{server} is left out; `restart {server} --rejoin` at the prompt starts it on an empty directory"
             );
         }
-        let (mut listeners, mut servers) = (BTreeMap::new(), BTreeMap::new());
+        let mut listeners = BTreeMap::new();
+        let mut servers = BTreeMap::new();
         for server in topology.roster().servers() {
             let port = Port::reserve(0).or_usage(format_args!("{server}: no port on this machine"))?;
             let (listener, _) = listen(port.address()).or_usage(server)?;
@@ -303,7 +307,9 @@ impl Cluster {
             servers.iter().map(|(id, s)| (*id, Endpoints::from(Address::from(s.port.address())))).collect();
         let context = Context { cluster_id, topology, timeouts: settings.timeouts, addresses };
         let excluded = excluded.into_keys().collect();
-        let (clock, recorder, console) = (Clock::start(), Recorder::default(), None);
+        let clock = Clock::start();
+        let recorder = Recorder::default();
+        let console = None;
         let mut cluster = Cluster { context, settings, data, servers, excluded, clock, recorder, console };
         for (server, log) in logs {
             let listener = listeners.remove(&server).expect("every server has one");
@@ -320,7 +326,8 @@ impl Cluster {
         let listeners = vec![(listener, Audience::Anybody)];
         // The console asks the servers like an operator. They listen on this machine only, whose
         // users could move money as well.
-        let (admin, reach) = (true, witness_reach(&self.context.topology));
+        let admin = true;
+        let reach = witness_reach(&self.context.topology);
         let event_loop =
             EventLoop { poll, waker: waker.clone(), listeners, control: commands, status, admin, reach };
         let setup = prepare(server, self.context.clone(), self.settings, self.clock, log, event_loop)?;
@@ -423,7 +430,8 @@ pub fn prepare<D: SharedDisk>(
     }
     let Settings { timeouts, keep, locks, highest_level, .. } = settings;
     let snapshot_bytes = keep.snapshot_bytes();
-    let (keys, key_ms) = (keep.keys as usize, keep.key_ms());
+    let keys = keep.keys as usize;
+    let key_ms = keep.key_ms();
     let limits = Limits { snapshot_bytes, keys, key_ms, highest_level, locks, ..Limits::default() };
     let journal_held = journal::held(wal.disk()).or_usage(server)?;
     let config = ServerConfig { server, topology: context.topology, timeouts, limits, journal_held };
@@ -518,10 +526,9 @@ impl Fleet for Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        self.servers
-            .values_mut()
-            .filter_map(|server| server.running.take())
-            .for_each(|running| running.stop(Control::Finish));
+        for running in self.servers.values_mut().filter_map(|server| server.running.take()) {
+            running.stop(Control::Finish);
+        }
     }
 }
 

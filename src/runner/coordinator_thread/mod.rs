@@ -111,7 +111,8 @@ impl CoordinatorThread {
         tap: Option<Tap>,
     ) -> io::Result<CoordinatorThread> {
         let (reports, news) = unbounded();
-        let (topology, timeouts) = (context.topology, context.timeouts);
+        let topology = context.topology;
+        let timeouts = context.timeouts;
         let thread = ClientThread::spawn("coordinator", context, move |poller, conns, commands| {
             let now = poller.now();
             let coordinator =
@@ -241,7 +242,9 @@ impl CoordinatorLoop {
             self.answer(now, answer);
         }
         record(&self.tap, || What::Down);
-        self.run.iter_mut().for_each(|run| run.segment.has_died = true);
+        if let Some(run) = &mut self.run {
+            run.segment.has_died = true;
+        }
         self.finish_run();
     }
 
@@ -256,7 +259,8 @@ impl CoordinatorLoop {
                     };
                     let left = rows.len();
                     let segment = Segment::default();
-                    let (first_sent, last_done) = (None, now);
+                    let first_sent = None;
+                    let last_done = now;
                     self.run = Some(Run {
                         rows,
                         states: Vec::with_capacity(left),
@@ -303,7 +307,8 @@ impl CoordinatorLoop {
                 while run.unanswered() < run.max_in_flight
                     && let Some(row) = run.rows.get(run.states.len())
                 {
-                    let (tag, op) = (row.tag, row.op.clone());
+                    let tag = row.tag;
+                    let op = row.op.clone();
                     record(&self.tap, || What::Submitted { tag, op: op.clone() });
                     let input = match run.pipeline {
                         Some(pipeline) => Input::Enqueue { pipeline, tag, op },

@@ -70,7 +70,8 @@ fn an_answer_that_arrives_with_the_end_of_its_connection_counts() {
     turn();
     let (mut stream, _) = listener.accept().expect("the coordinator dials");
     stream.set_nonblocking(true).expect("a socket");
-    let (mut reader, mut opened) = (FrameReader::new(), false);
+    let mut reader = FrameReader::new();
+    let mut opened = false;
     loop {
         match next_request(&mut stream, &mut reader, &mut turn) {
             Request::Submit { request, .. } if opened => {
@@ -84,7 +85,8 @@ fn an_answer_that_arrives_with_the_end_of_its_connection_counts() {
                 opened = true;
             }
             Request::Probe { request, .. } => {
-                let (ballot, decided) = (Ballot::new(1, S1), Slot(1));
+                let ballot = Ballot::new(1, S1);
+                let decided = Slot(1);
                 answer(
                     &mut stream,
                     &Response::Leading { request, ballot, decided, level: 0, cuts: Vec::new() },

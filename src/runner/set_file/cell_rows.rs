@@ -33,8 +33,10 @@ pub(super) fn begins_row(text: &str) -> bool {
 /// Splits a cell at each separator that a transaction or the end follows. Those in parentheses
 /// and in quoted keys separate nothing.
 pub(super) fn split(cell: &str, commas: Commas) -> Vec<&str> {
-    let (mut rows, mut from) = (Vec::new(), 0);
-    let (mut depth, mut closing) = (0usize, None);
+    let mut rows = Vec::new();
+    let mut from = 0;
+    let mut depth = 0usize;
+    let mut closing = None;
     for (at, c) in cell.char_indices() {
         let behind = at + c.len_utf8();
         match c {

@@ -100,7 +100,8 @@ impl Columns {
     /// The usual column for a field of the column `at`, or the name of a column that is none of
     /// ours.
     fn place(&self, at: usize, field: &str) -> Result<usize, &str> {
-        let (has_bracket, has_server) = (field.starts_with(['[', '［']), begins_with_server(field));
+        let has_bracket = field.starts_with(['[', '［']);
+        let has_server = begins_with_server(field);
         let lacks_live = self.0.iter().all(|(_, meaning)| *meaning != Meaning::List(LIVE));
         let is_list = match at {
             // Outcomes depend on this list, so even a malformed one is not passed over.

@@ -50,7 +50,9 @@ impl Model {
                 }
             },
         };
-        next.into_iter().for_each(|next| _ = self.keys.0.insert(name.clone(), next));
+        if let Some(next) = next {
+            self.keys.0.insert(name.clone(), next);
+        }
         outcome
     }
 
@@ -61,7 +63,8 @@ impl Model {
         known: Option<Known>,
         transfers: &[Transfer],
     ) -> (Outcome, Option<Known>) {
-        let (first, reused) = (transfers[0], Outcome::Aborted(Reason::IdReused));
+        let first = transfers[0];
+        let reused = Outcome::Aborted(Reason::IdReused);
         let done = Some(Known::Done(transfers.to_vec()));
         match (action, known) {
             (Action::Pay, None) => match self.transfer(transfers) {

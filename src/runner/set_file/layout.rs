@@ -64,8 +64,10 @@ impl Form {
             _ => Order::USUAL,
         };
         if is_triple {
-            let mut above = all_rows.map_while(Result::ok).take_while(|row| row.line < first.line);
-            above.try_for_each(|row| order.check(&row))?;
+            let above = all_rows.map_while(Result::ok).take_while(|row| row.line < first.line);
+            for row in above {
+                order.check(&row)?;
+            }
         }
         if is_bare {
             warnings.add(Kind::NoNumbers, first.line, || {
@@ -138,7 +140,8 @@ impl<'a> Layout<'a> {
                     || triples::find(&row.fields).is_some() && !self.has_set_numbers()
             };
             if self.form.is_some() || looks_like_number(first) || begins_row(first) || has_data() {
-                let (line, fields) = (row.line, self.arrange(row, warnings)?);
+                let line = row.line;
+                let fields = self.arrange(row, warnings)?;
                 return Ok(Some(DataRow { line, fields, commented_out, comment: comment.text }));
             }
             check_lines(&row)?;
@@ -180,7 +183,8 @@ impl<'a> Layout<'a> {
 
     /// Returns the number of the set that begins in this comment, if the comment is a disabled row.
     fn start_of_set(&self, comment: &Row<'_>) -> Option<u64> {
-        let (number, command) = (comment.fields.first()?, comment.fields.get(1)?);
+        let number = comment.fields.first()?;
+        let command = comment.fields.get(1)?;
         let (number, _) = set_number(number.trim_start_matches(MARKS)).ok()?;
         are_transactions(command, self.topology).then_some(number)
     }

@@ -18,7 +18,9 @@ impl Letters {
             let ends = word.split(['-', '.']).filter(|end| matches!(end.as_bytes(), [b'A'..=b'z']));
             let mut ends = ends.filter_map(|end| cell::account(end).ok());
             if let Some(first) = ends.next() {
-                (first.0..=ends.next().unwrap_or(first).0).for_each(|account| letters.0 |= 1 << account);
+                for account in first.0..=ends.next().unwrap_or(first).0 {
+                    letters.0 |= 1 << account;
+                }
             }
         }
         letters

@@ -19,7 +19,8 @@ impl Model {
             let Command::Transfer(transfer @ Transfer { from, amount, .. }) = row.command else {
                 unreachable!("only transfers meet locks")
             };
-            let (balance, amount) = (i128::from(self.balance(from)), i128::from(amount));
+            let balance = i128::from(self.balance(from));
+            let amount = i128::from(amount);
             let depends_on_locks = balance - debit(from) < amount && amount <= balance + credit(from);
             outcomes.push(match depends_on_locks && self.is_sent(&[transfer]) {
                 true => Outcome::Aborted(Reason::LockContention),

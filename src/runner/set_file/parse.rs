@@ -360,7 +360,9 @@ impl Sets {
                     "no set has a list of live servers: all servers are live in each".to_string()
                 });
             }
-            self.file.sets.iter_mut().for_each(|set| set.live = self.topology.roster().servers().collect());
+            for set in &mut self.file.sets {
+                set.live = self.topology.roster().servers().collect();
+            }
         }
         for set in self.file.sets.iter_mut().filter(|_| !self.leaders.is_empty()) {
             self.file.leader_failures.extend(leaders::resolve(set, &self.leaders, &self.topology));

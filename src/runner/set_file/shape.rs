@@ -53,18 +53,21 @@ struct Named {
 /// Returns the bank for a file if it is another one than `usual`.
 pub fn guess(bytes: &[u8], usual: &Topology, commas: Commas) -> Option<Guess> {
     let named = Named::read(&decode(bytes).ok()?, usual, commas);
-    let (mut topology, mut evidence) = (*usual, Vec::new());
+    let mut topology = *usual;
+    let mut evidence = Vec::new();
     let servers = named.servers.last().map_or(0, |server| server.0);
     // Fifteen servers may as well be three clusters of five.
     let has_one_division = servers.is_multiple_of(3) && [5, 7, 9].iter().all(|n| !servers.is_multiple_of(*n));
     if 2 * named.with_letters > named.rows && servers <= LETTER_SERVERS {
-        (topology.clusters, topology.servers_per_cluster) = (1, LETTER_SERVERS);
+        topology.clusters = 1;
+        topology.servers_per_cluster = LETTER_SERVERS;
         evidence.push(format!("its accounts are letters and it names no server beyond S{LETTER_SERVERS}"));
     } else if named.servers.len() == usize::from(servers)
         && named.servers.len() > usual.roster().server_count()
         && has_one_division
     {
-        (topology.clusters, topology.servers_per_cluster) = (servers / 3, 3);
+        topology.clusters = servers / 3;
+        topology.servers_per_cluster = 3;
         evidence.push(format!("it names {servers} servers"));
     }
     // The first account beyond the bank is the usual test of `unknown-account`.
@@ -83,7 +86,8 @@ impl Named {
     /// Passes over whatever is malformed, which the parser reports later.
     fn read(text: &str, usual: &Topology, commas: Commas) -> Named {
         let any = Topology { clusters: 1000, servers_per_cluster: 3, ..*usual };
-        let (mut named, mut layout) = (Named::default(), Layout::new(text, &any));
+        let mut named = Named::default();
+        let mut layout = Layout::new(text, &any);
         while let Ok(Some(row)) = layout.next_row(&mut Warnings::default()) {
             for list in [row.field(2), row.field(3)] {
                 let Ok(Some(servers)) = cell::servers(list, "servers", &any) else { continue };

@@ -40,7 +40,8 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
         true => Err(io::Error::other("more than 1 GiB; accepted: several smaller files")),
         false => Ok(()),
     };
-    let (file, mut bytes) = (File::open(path)?, Vec::new());
+    let file = File::open(path)?;
+    let mut bytes = Vec::new();
     check(file.metadata()?.len())?;
     // Pipes and devices do not know their length.
     file.take(FILE_BYTES + 1).read_to_end(&mut bytes)?;

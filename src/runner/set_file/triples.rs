@@ -81,7 +81,9 @@ impl Order {
 impl fmt::Display for Order {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut names = [""; 3];
-        self.0.into_iter().zip(NAMES).for_each(|(column, words)| names[column] = words[0]);
+        for (column, words) in self.0.into_iter().zip(NAMES) {
+            names[column] = words[0];
+        }
         f.write_str(&names.join(", "))
     }
 }

@@ -99,7 +99,10 @@ impl Background {
     pub(crate) fn response_sent(&mut self, server: NodeId, to: Place, step: usize, response: &Response) {
         let peers = self.roster.cluster_of(server);
         if let Response::Leading { .. } = response {
-            return peers.for_each(|peer| _ = self.searches.remove(&(to, peer)));
+            for peer in peers {
+                self.searches.remove(&(to, peer));
+            }
+            return;
         }
         let Some(search) = self.searches.get_mut(&(to, server)) else { return };
         let Some((_, probe)) = search.probe.filter(|(request, _)| *request == response.number()) else {

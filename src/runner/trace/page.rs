@@ -89,7 +89,11 @@ pub(crate) fn html(about: &About, sets: &[String]) -> String {
             "title" => page += &escaped(&about.title),
             "style" => page += STYLE,
             "data" => page += &data,
-            "scripts" => SCRIPTS.iter().for_each(|script| page += script),
+            "scripts" => {
+                for script in &SCRIPTS {
+                    page += script;
+                }
+            }
             _ => {}
         }
         page += rest;

@@ -174,7 +174,8 @@ impl Recorder {
 
     /// Adds what one thread has seen, in the order of time. A recording that is full ends.
     pub fn add(&self, events: Vec<Event>) {
-        let (run, count) = (self.run(), events.len());
+        let run = self.run();
+        let count = events.len();
         if run == 0 || count == 0 {
             return;
         }
@@ -233,7 +234,9 @@ pub(crate) fn coordinator_sends(
             }
             Request::Read { request, .. } | Request::LocalRead { request, .. } => {
                 let tag = coordinator.reader_of(*to, *request);
-                tag.into_iter().for_each(|tag| add(What::Reads { to: *to, request: *request, tag }));
+                if let Some(tag) = tag {
+                    add(What::Reads { to: *to, request: *request, tag });
+                }
             }
             Request::Status { .. }
             | Request::Journal { .. }

@@ -108,7 +108,9 @@ pub(crate) fn replay(topology: &Topology, events: &[Event]) -> Slots {
     };
     let missing: Vec<_> =
         proposals.iter().filter(|(key, _)| decided(**key)).map(|(key, (_, value))| (*key, *value)).collect();
-    missing.into_iter().for_each(|(key, value)| _ = values.entry(key).or_insert(value));
+    for (key, value) in missing {
+        values.entry(key).or_insert(value);
+    }
     let known = proposals.into_iter().map(|(key, (_, value))| (key, value));
     let mut slots: Slots = known.chain(values.clone()).map(|(key, value)| (key, entries(&value.0))).collect();
     let clusters = states.keys().next_back().map_or(0, |(shard, _)| shard.0);
@@ -169,14 +171,17 @@ impl Ledger {
             if is_of_named_accounts(&command) {
                 // No row shows them, so they need not be applied one by one.
                 let mut guarded = Vec::new();
-                guards.take().into_iter().for_each(|guards| guards.put(&mut guarded));
+                if let Some(guards) = guards.take() {
+                    guards.put(&mut guarded);
+                }
                 guarded.extend_from_slice(block);
                 self.apply_bytes(&guarded)?;
                 all.extend(entries(block));
                 continue;
             }
             for (i, seq) in range.seqs().enumerate() {
-                let (id, purpose) = (range.id(seq), purpose(&command, i));
+                let id = range.id(seq);
+                let purpose = purpose(&command, i);
                 let mut transfers = transfers(&command, i);
                 let lock = self.bank.locks().get(&id);
                 let has_key = match &command {
@@ -277,8 +282,10 @@ fn transfers(command: &Command<'_>, i: usize) -> Vec<Transfer> {
 
 /// A block with transaction `i` of this one only.
 fn alone(command: &Command<'_>, i: usize, id: TxnId) -> Vec<u8> {
-    let (mut out, range) = (Vec::new(), Range::one(id));
-    let (name, transfers) = (command.name(i), transfers(command, i));
+    let mut out = Vec::new();
+    let range = Range::one(id);
+    let name = command.name(i);
+    let transfers = transfers(command, i);
     let commit = |commits| command::bits([command::bit(commits, i)]);
     match (*command, name) {
         (Command::Transfers { .. }, Some(_)) => {

@@ -64,7 +64,9 @@ impl ServerTap {
         if tapped.tap.run != tapped.tap.recorder.run() {
             tapped.begin(at, shard);
         }
-        inputs.iter().for_each(|input| tapped.received(at, input));
+        for input in &inputs {
+            tapped.received(at, input);
+        }
         let done = drive::turn(now, shard, wal, inputs, &mut tapped);
         let events = tapped.events;
         self.recorder.add(events);
@@ -170,7 +172,8 @@ impl<P: Ports, C: Fn(&P) -> Time> Ports for Tapped<'_, P, C> {
 
     fn synced(&mut self, stats: &CommitStats) {
         self.ports.synced(stats);
-        let (at, votes) = ((self.clock)(self.ports), std::mem::take(&mut self.fresh));
+        let at = (self.clock)(self.ports);
+        let votes = std::mem::take(&mut self.fresh);
         self.push(at, What::Synced { since: self.since, votes });
     }
 

@@ -80,7 +80,9 @@ pub(crate) fn tell(topology: &Topology, record: &Record, subjects: &[Subject], d
         let at = joiner.carrier(shard, Some(slot), entries);
         joiner.slots.insert((shard, slot), at);
     }
-    record.events.iter().zip(callers(&record.events)).for_each(|(event, caller)| joiner.take(event, caller));
+    for (event, caller) in record.events.iter().zip(callers(&record.events)) {
+        joiner.take(event, caller);
+    }
     joiner.finish(subjects)
 }
 
@@ -170,14 +172,17 @@ impl<'a> Joiner<'a> {
     /// `caller` is the other end of the event's connection, if that is known.
     fn take(&mut self, event: &'a Event, caller: Option<Place>) {
         let Event { at, place, what } = event;
-        let (at, place) = (*at, *place);
+        let at = *at;
+        let place = *place;
         match what {
             What::Sent { to, packet } => self.sent(at, place, caller.unwrap_or(*to), packet),
             What::Received { from, packet } => self.received(at, place, caller.unwrap_or(*from), packet),
             What::Synced { since, votes } => {
                 let step =
                     self.step(Step { at: *since, until: Some(at), from: place, to: place, ballot: None });
-                votes.iter().for_each(|slot| self.add_to_slot(place, *slot, step, Role::Disk));
+                for slot in votes {
+                    self.add_to_slot(place, *slot, step, Role::Disk);
+                }
             }
             What::Applied { slot, .. } => self.applied(at, place, *slot),
             What::Paxos(paxos::Event::Leading { ballot, .. }) => {
@@ -273,7 +278,9 @@ impl<'a> Joiner<'a> {
                 let Some(open) = self.proposed.get_mut(&(place, m.ballot)) else { return };
                 let later = open.split_off(&m.position.next());
                 let accepted = std::mem::replace(open, later);
-                accepted.into_iter().for_each(|slot| self.add_to_slot(place, slot, step, Role::Accepted));
+                for slot in accepted {
+                    self.add_to_slot(place, slot, step, Role::Accepted);
+                }
             }
             Message::Heartbeat(m) => {
                 let key = (place, m.ballot, m.round);
@@ -460,7 +467,9 @@ impl<'a> Joiner<'a> {
 /// Drops the steps that belong to no row.
 fn keep_used(steps: Vec<Step>, rows: &mut [RowStory]) -> Vec<Step> {
     let mut numbers = vec![None; steps.len()];
-    rows.iter().flat_map(|row| &row.parts).for_each(|part| numbers[part.step] = Some(0));
+    for part in rows.iter().flat_map(|row| &row.parts) {
+        numbers[part.step] = Some(0);
+    }
     let mut kept = Vec::new();
     for (step, number) in steps.into_iter().zip(&mut numbers) {
         if number.is_some() {

@@ -114,7 +114,8 @@ fn a_transfer_across_shards_shows_votes_balances_and_every_server() {
     let leaders = places(&story, row, Role::Answer);
     assert_eq!((leaders.len(), places(&story, row, Role::Accepted).len()), (2, 4));
     assert!(story.steps.iter().all(|step| step.until >= Some(step.at)), "every message has arrived");
-    let (submitted, answered) = (row.submitted.expect("a time"), row.answered.expect("a time"));
+    let submitted = row.submitted.expect("a time");
+    let answered = row.answered.expect("a time");
     let first = |role| row.parts.iter().find(|part| part.role == role).map(|part| story.steps[part.step].at);
     assert!(
         submitted <= first(Role::Request).expect("a step") && first(Role::Answer).expect("a step") < answered
@@ -139,7 +140,8 @@ fn equal_probes_that_overtake_each_other_confuse_no_connections() {
     let probe = || Packet::Request(message::Request::Probe { request: 1, campaign: true });
     let sent = |place| (place, What::Sent { to: leader, packet: probe() });
     let received = |from| (leader, What::Received { from, packet: probe() });
-    let (other, others_connection) = (Place::Server(NodeId(4)), Place::Connection(ClientId(999)));
+    let other = Place::Server(NodeId(4));
+    let others_connection = Place::Connection(ClientId(999));
     let probes = [sent(other), sent(Place::Coordinator(client)), received(own), received(others_connection)];
     record.events.splice(..0, probes.map(|(place, what)| Event { at: Time::default(), place, what }));
     let probed = story::tell(&TOPOLOGY, &record, &subjects, &[]);
@@ -271,7 +273,8 @@ fn leader(world: &World) -> NodeId {
 fn an_election_shows_phase_1_in_the_rows_that_waited_for_it() {
     let (mut world, client) = world(TOPOLOGY);
     let recorder = record(&mut world);
-    let (old, begun) = (leader(&world), world.now);
+    let old = leader(&world);
+    let begun = world.now;
     world.fail(old);
     let tags = run(&mut world, client, &[transfer(1, 2, 1), transfer(5, 6, 1)]);
     let record = recorder.end();
@@ -297,7 +300,9 @@ fn an_election_shows_phase_1_in_the_rows_that_waited_for_it() {
 fn an_abort_for_lack_of_a_quorum_shows_the_search_that_failed() {
     let (mut world, client) = world(TOPOLOGY);
     let recorder = record(&mut world);
-    [5, 6].into_iter().for_each(|server| world.fail(NodeId(server)));
+    for server in [5, 6] {
+        world.fail(NodeId(server));
+    }
     run(&mut world, client, &[Op::Read(AccountId(5), Detail::Balance)]);
     // The coordinator knows of the outage by now, and sends nothing for this transfer.
     let tags = run(&mut world, client, &[transfer(1, 5, 1)]);
@@ -317,10 +322,9 @@ fn the_shards_finish_the_transfer_of_a_dead_coordinator_while_a_read_waits() {
     let (mut world, dying) = world(TOPOLOGY);
     let recorder = record(&mut world);
     // The votes never arrive, so the coordinator sends no outcome.
-    TOPOLOGY
-        .roster()
-        .servers()
-        .for_each(|server| world.hold(sim::Place::Server(server), sim::Place::Client(dying)));
+    for server in TOPOLOGY.roster().servers() {
+        world.hold(sim::Place::Server(server), sim::Place::Client(dying));
+    }
     let mut tags = vec![world.submit(dying, transfer(1, 5, 3))];
     world.run_until(world.now + Duration::from_millis(20));
     world.kill_client(dying);
@@ -351,14 +355,18 @@ fn a_recording_holds_so_many_events_and_says_if_there_were_more() {
     };
     add(1);
     recorder.begin(2);
-    [4, 3].into_iter().for_each(add);
+    for item in [4, 3] {
+        add(item);
+    }
     let record = recorder.end();
     assert_eq!(
         (record.events.iter().map(|e| e.at.0).collect::<Vec<_>>(), record.is_cut),
         (vec![3, 4], false)
     );
     recorder.begin(2);
-    [5, 6, 7, 8].into_iter().for_each(add);
+    for item in [5, 6, 7, 8] {
+        add(item);
+    }
     assert!(!recorder.is_on(), "a full recording costs nothing more");
     let record = recorder.end();
     assert_eq!((record.events.len(), record.is_cut), (2, true));
@@ -367,7 +375,9 @@ fn a_recording_holds_so_many_events_and_says_if_there_were_more() {
 #[test]
 fn transactions_of_named_accounts_are_replayed_beside_the_rows() {
     let (mut world, client) = world(TOPOLOGY);
-    TOPOLOGY.roster().servers().for_each(|server| world.set_wall_clock(server, 0));
+    for server in TOPOLOGY.roster().servers() {
+        world.set_wall_clock(server, 0);
+    }
     world.run_until(world.now + Duration::from_secs(1));
     let names = || ('a'..='z').map(|holder| format!("{holder}/EUR").parse::<Account>().expect("a name"));
     let of_shard = |shard| names().find(|name| name.home(&TOPOLOGY.placement()) == Some(ShardId(shard)));

@@ -147,7 +147,8 @@ pub struct Divergence {
 impl fmt::Display for Divergence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let others: Vec<String> = self.others.iter().map(|(id, _)| id.to_string()).collect();
-        let (first, last) = (self.agreed.unwrap_or_default().next(), self.slot);
+        let first = self.agreed.unwrap_or_default().next();
+        let last = self.slot;
         write!(
             f,
             "the state of {} differs from that of {} since one of the slots {first} to {last}",
@@ -318,7 +319,9 @@ impl Comparison {
     /// Restarts the time-outs of all disputes after a disconnection, during which no report could
     /// arrive.
     pub(crate) fn resume(&mut self) {
-        self.views.values_mut().for_each(|view| view.disputed = None);
+        for view in self.views.values_mut() {
+            view.disputed = None;
+        }
         self.news = true;
     }
 
@@ -377,7 +380,8 @@ impl Comparison {
     }
 
     fn send(&mut self, now: Time, out: &mut Output) {
-        let (me, peers) = (self.me, self.peers());
+        let me = self.me;
+        let peers = self.peers();
         let reported = |view: &View| view.reports.contains_key(&me);
         for (slot, view) in self.views.iter_mut().filter(|(_, view)| reported(view) && !view.sent) {
             view.sent = true;

@@ -64,7 +64,9 @@ impl World {
         let PeerMessage::Digests(m) = message else { panic!("only digests are sent here") };
         let left = self.wire.len();
         self.turn(to.0, |server, out| server.hear(from, &m, out));
-        self.wire[left..].iter_mut().for_each(|sent| sent.3 = true);
+        for sent in &mut self.wire[left..] {
+            sent.3 = true;
+        }
     }
 
     fn deliver_all(&mut self) {
@@ -299,7 +301,8 @@ fn under_load_news_gets_around_a_link_that_is_cut() {
 #[cfg_attr(feature = "full", test)]
 fn one_wrong_server_never_stops_both_of_two_that_agree() {
     let mut seed = 7;
-    let (mut both, mut one) = (0, 0);
+    let mut both = 0;
+    let mut one = 0;
     for _ in 0..2000 {
         let mut world = World::new(3);
         for (id, digest) in [(1, RIGHT), (2, WRONG), (3, RIGHT)] {

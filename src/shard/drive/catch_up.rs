@@ -37,7 +37,8 @@ pub(super) fn read_pieces(
     for read in pieces {
         let bytes = wal.read_piece(read.slot, read.n).unwrap_or_else(|e| {
             // W2: other servers have the same snapshot, or the receiver can do without it.
-            let (slot, why) = (read.slot, e.to_string());
+            let slot = read.slot;
+            let why = e.to_string();
             out.events.push(Event::SnapshotDamaged { slot, why });
             // Other errors may be temporary, such as a lack of file descriptors.
             if matches!(e.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) {

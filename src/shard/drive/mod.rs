@@ -103,12 +103,24 @@ fn send_now(round: &mut Output, ports: &mut impl Ports) {
     for (to, message) in round.peers.drain(..) {
         ports.peer(to, &message);
     }
-    round.replies.drain(..).for_each(|(to, response)| ports.client(to, response));
-    round.remote.drain(..).for_each(|(to, request)| ports.remote(to, request));
-    round.testimonies.drain(..).for_each(|(to, testimony)| ports.testimony(to, testimony));
-    round.connect.drain(..).for_each(|to| ports.connect(to));
-    round.paxos.events.drain(..).for_each(|event| ports.paxos_event(event));
-    round.events.drain(..).for_each(|event| ports.shard_event(event));
+    for (to, response) in round.replies.drain(..) {
+        ports.client(to, response);
+    }
+    for (to, request) in round.remote.drain(..) {
+        ports.remote(to, request);
+    }
+    for (to, testimony) in round.testimonies.drain(..) {
+        ports.testimony(to, testimony);
+    }
+    for to in round.connect.drain(..) {
+        ports.connect(to);
+    }
+    for event in round.paxos.events.drain(..) {
+        ports.paxos_event(event);
+    }
+    for event in round.events.drain(..) {
+        ports.shard_event(event);
+    }
 }
 
 /// Appends the records as one group, and syncs once (P1).
@@ -120,7 +132,9 @@ fn persist(
 ) -> std::io::Result<()> {
     if !records.is_empty() {
         ports.flush();
-        records.iter().for_each(|record| wal.append(record));
+        for record in records {
+            wal.append(record);
+        }
     }
     // This comes after the records: the header of a record must not state slots as decided whose
     // values are in later records, or older votes would count as these values. It is necessary even
@@ -203,7 +217,8 @@ fn reserve_space(
 /// Makes a restored server a witness for its own cluster, and for the `reach` nearest ones on
 /// either side (W4). Its driver calls [`remember`] after each turn.
 pub(crate) fn watch<D: Disk>(shard: Shard, random: u64, wal: &Wal<D>, reach: u16) -> Shard {
-    let ((incarnation, origin), (reincarnation, bytes)) = (wal.counts_as(), wal.memory());
+    let (incarnation, origin) = wal.counts_as();
+    let (reincarnation, bytes) = wal.memory();
     let disk = DiskMark { incarnation, is_founder: origin == Origin::Founder, synced: wal.synced_bytes() };
     shard.with_witness(Start { memory: Memory::decode(reincarnation, bytes), disk, process: random, reach })
 }

@@ -32,7 +32,8 @@ pub(crate) fn load(
 
 /// The error of a disk whose snapshot yields no bank.
 fn refused_snapshot(slot: Slot, error: ImageError) -> StorageError {
-    let (file, what) = (format!("the snapshot of slot {slot}"), error.to_string());
+    let file = format!("the snapshot of slot {slot}");
+    let what = error.to_string();
     match error {
         ImageError::NewerRules(_) => StorageError::Unusable(what),
         _ => StorageError::Damaged { file, offset: None, what },

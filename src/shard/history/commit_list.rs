@@ -59,7 +59,8 @@ pub(crate) struct CommitList {
 impl CommitList {
     /// Starts after the slot `noted`. Everything up to there is in the log, or will never be.
     pub(crate) fn new(noted: Slot, digest_slots: u64) -> CommitList {
-        let (bytes, closed) = (Vec::new(), VecDeque::new());
+        let bytes = Vec::new();
+        let closed = VecDeque::new();
         CommitList { digest_slots, from: noted.next(), bytes, closed, secured: 0 }
     }
 
@@ -149,7 +150,9 @@ mod tests {
     }
 
     fn apply(list: &mut CommitList, slots: std::ops::RangeInclusive<u64>) {
-        slots.for_each(|slot| list.applied(Slot(slot), &[slot as u8]));
+        for slot in slots {
+            list.applied(Slot(slot), &[slot as u8]);
+        }
     }
 
     /// After a jump, a later confirmation refers to another state than the one that was computed

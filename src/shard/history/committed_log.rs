@@ -92,7 +92,9 @@ impl Listing {
         self.committed.append(&mut part.committed);
         self.keys.append(&mut part.keys);
         self.phases.append(&mut part.phases);
-        part.gaps.into_iter().for_each(|(from, to)| self.gap(from, to));
+        for (from, to) in part.gaps {
+            self.gap(from, to);
+        }
     }
 
     /// Takes out the keys of the committed transactions.

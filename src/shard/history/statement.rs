@@ -57,13 +57,15 @@ impl Reader {
     ) -> Result<Statement, StorageError> {
         let (oldest, mut segment) = log.segments();
         let mut lines = Lines::new(wanted);
-        let (mut last, mut together) = (wanted.slot, 0);
+        let mut last = wanted.slot;
+        let mut together = 0;
         let mut end = End::LogEnds;
         while last > Slot::ZERO && !lines.is_complete() {
             let is_full = lines.is_full();
             let summary = self.summaries.get(&segment).filter(|summary| summary.to == last);
             if let Some(summary) = summary.filter(|summary| !is_full && !summary.may_have(wanted.account)) {
-                (last, together) = (Slot(summary.from.0 - 1), 0);
+                last = Slot(summary.from.0 - 1);
+                together = 0;
             } else {
                 let before = last;
                 let mut accounts = BTreeSet::new();
@@ -117,7 +119,9 @@ struct Lines<'a> {
 
 impl Lines<'_> {
     fn new(wanted: &Wanted) -> Lines<'_> {
-        let (movements, unnamed, keys) = (Vec::new(), BTreeSet::new(), BTreeMap::new());
+        let movements = Vec::new();
+        let unnamed = BTreeSet::new();
+        let keys = BTreeMap::new();
         Lines { wanted, money: wanted.money.into(), movements, unnamed, keys }
     }
 
@@ -239,7 +243,9 @@ impl Lines<'_> {
     }
 
     fn finish(mut self) -> Vec<Movement> {
-        self.movements.iter_mut().for_each(|movement| movement.key = self.keys.get(&movement.id).cloned());
+        for movement in &mut self.movements {
+            movement.key = self.keys.get(&movement.id).cloned();
+        }
         self.movements
     }
 }
@@ -261,10 +267,9 @@ impl Summary {
         let bits = (accounts.len() * 8).next_power_of_two().clamp(64, SUMMARY_BITS);
         let mut summary = Summary { from, to, bits: vec![0; bits / 64] };
         for account in accounts {
-            summary
-                .places(*account)
-                .into_iter()
-                .for_each(|place| summary.bits[place / 64] |= 1 << (place % 64));
+            for place in summary.places(*account) {
+                summary.bits[place / 64] |= 1 << (place % 64);
+            }
         }
         summary
     }

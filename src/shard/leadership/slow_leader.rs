@@ -67,13 +67,15 @@ impl SlowLeaderDetector {
     pub(crate) fn is_too_slow(&mut self, now: Time, timeouts: &Timeouts) -> bool {
         let Some(due) = self.due.take_if(|due| *due <= now) else { return false };
         if due.since(self.since) >= timeouts.election() * STRETCH {
-            (self.since, self.late) = (due, Duration::ZERO);
+            self.since = due;
+            self.late = Duration::ZERO;
         }
         let late = now.since(due).saturating_sub(timeouts.heartbeat() / 2);
         self.late += late.min(timeouts.election() / 2);
         let slow = self.late >= timeouts.election() && now >= self.not_before;
         if slow {
-            (self.since, self.late) = (now, Duration::ZERO);
+            self.since = now;
+            self.late = Duration::ZERO;
         }
         slow
     }
@@ -105,7 +107,9 @@ mod tests {
         let timeouts = Timeouts::default();
         let mut slow_leader = SlowLeaderDetector::default();
         slow_leader.begin(Time(0), &timeouts);
-        let (mut now, mut found, mut n) = (Time(0), Vec::new(), 0);
+        let mut now = Time(0);
+        let mut found = Vec::new();
+        let mut n = 0;
         while now < Time(5_000_000) {
             if slow_leader.is_too_slow(now, &timeouts) {
                 slow_leader.leave(now, &timeouts);
@@ -132,7 +136,8 @@ mod tests {
         assert!(found(|_| 40).is_empty());
         assert!(found(|n| if n % 4000 == 3 { 2_000 } else { 1 }).is_empty());
         // Pauses far apart do not add up, even if few deadlines were met between them.
-        let (timeouts, mut slow_leader) = (Timeouts::default(), SlowLeaderDetector::default());
+        let timeouts = Timeouts::default();
+        let mut slow_leader = SlowLeaderDetector::default();
         for pause in 1..5 {
             let begins = Time(pause * 60_000_000);
             slow_leader.watch(begins, true, &timeouts);

@@ -103,7 +103,9 @@ impl Copier {
     ) {
         let received = self.received.take();
         let Some(copy) = copy.filter(|copy| copy.fault.is_none()) else {
-            (self.asked, self.due, self.proposed) = (None, None, 0);
+            self.asked = None;
+            self.due = None;
+            self.proposed = 0;
             return;
         };
         // Proposals are lost if the disks are full, and the later ones are then void.
@@ -181,7 +183,8 @@ mod tests {
         let response = Response::Journal { request: REQUEST, position: 0, bytes, boundary: 0 };
         let input = Input::Response { from: NodeId(1), response };
         let demand = crate::shard::Input::Remote(input.clone()).demand(&settings.limits);
-        let (mut copier, mut queue) = (Copier::default(), ProposalQueue::default());
+        let mut copier = Copier::default();
+        let mut queue = ProposalQueue::default();
         copier.receive(Time(0), input, &settings);
         copier.end_turn(Time(0), Some(copy), true, &settings, &mut queue, &mut Output::default());
         assert_eq!((queue.len(), queue.blocks().map(record_bytes).sum::<u64>()), (13, demand), "W1");

@@ -259,7 +259,8 @@ impl JournalState {
             .needs_events(confirmed)
             .filter(|end| (self.sync_asked + 1..=progress.written).contains(end))
         {
-            (self.sync_asked, orders.syncs) = (needed, true);
+            self.sync_asked = needed;
+            orders.syncs = true;
         }
         orders
     }
@@ -354,7 +355,9 @@ mod tests {
     fn a_snapshot_confirms_no_event_that_was_computed_before_it() {
         let at = |position| Anchor { position, ..Anchor::default() };
         let mut tail = Tail::default();
-        (1..=2).for_each(|n| tail.applied(Slot(n), at(n - 1), at(n), &[0]));
+        for n in 1..=2 {
+            tail.applied(Slot(n), at(n - 1), at(n), &[0]);
+        }
         tail.jump(Slot(1), at(9));
         assert!(tail.hand_over(Slot(9)).iter().map(|piece| piece.end.position).eq([1, 9]));
     }

@@ -140,7 +140,8 @@ impl KeyClock {
             return;
         }
         if self.logged_at.is_none() {
-            (self.logged_at, self.last_tick) = (Some(now), now);
+            self.logged_at = Some(now);
+            self.last_tick = now;
         }
         // A leader can hand over only while no slot is open.
         let hands_over = role.is_stepping_down && queue.is_empty();

@@ -193,7 +193,8 @@ impl ProposalQueue {
         &mut self,
         mut refusal_for: impl FnMut(&Queued) -> Option<Refusal>,
     ) -> Vec<(Requester, Response)> {
-        let (mut refused, mut bytes) = (Vec::new(), 0);
+        let mut refused = Vec::new();
+        let mut bytes = 0;
         self.queue.retain(|queued| {
             let Some(why) = refusal_for(queued) else { return true };
             bytes += queued.blocks.len();
@@ -215,7 +216,9 @@ impl ProposalQueue {
         for batch in self.batches.values_mut() {
             // Its blocks remain in the slot, so their results need a place.
             let requests = batch.requests.iter_mut().filter(|request| request.requester == gone);
-            requests.for_each(|request| request.requester = Requester::Nobody);
+            for request in requests {
+                request.requester = Requester::Nobody;
+            }
         }
         let before = self.len();
         self.queue.retain(|queued| queued.requester != gone);

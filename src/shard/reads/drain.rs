@@ -150,7 +150,9 @@ impl Drain {
         if !self.is_active() {
             self.later.unwatch_ended(bank);
         } else if self.is_overtaken(bank, value) {
-            self.awaited.iter().for_each(|account| self.later.watch(*account, bank));
+            for account in &self.awaited {
+                self.later.watch(*account, bank);
+            }
             self.released.append(&mut self.kept);
             self.has_started_over = true;
         }
@@ -207,7 +209,9 @@ impl Drain {
     ) -> Vec<(Requester, Response)> {
         if self.is_active() {
             let is_over = |account: &AccountRef| !waiting.contains(account) || served.contains(account);
-            self.awaited.extract_if(.., is_over).for_each(|account| self.later.unwatch(account));
+            for account in self.awaited.extract_if(.., is_over) {
+                self.later.unwatch(account);
+            }
             self.last_active = now;
             if self.is_active() && (self.ends <= now || conditions.is_stepping_down) {
                 self.give_up(waiting, bank);

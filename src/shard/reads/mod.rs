@@ -288,7 +288,9 @@ impl Reads {
     pub(super) fn begin_round(&mut self, replica: &mut Replica, out: &mut Output) {
         if replica.is_leader() && self.pending.iter().any(|r| r.round.is_none()) {
             let round = replica.begin_round(&mut out.paxos);
-            self.pending.iter_mut().for_each(|r| _ = r.round.get_or_insert(round));
+            for r in &mut self.pending {
+                r.round.get_or_insert(round);
+            }
         }
     }
 
@@ -301,11 +303,9 @@ impl Reads {
             read.round.is_some_and(|round| round <= confirmed)
                 && read.deadline + settings.timeouts.in_doubt() <= now + settings.timeouts.read()
         };
-        self.pending
-            .iter_mut()
-            .take(excess)
-            .filter(is_stuck)
-            .for_each(|read| read.deadline = read.deadline.min(now));
+        for read in self.pending.iter_mut().take(excess).filter(is_stuck) {
+            read.deadline = read.deadline.min(now);
+        }
     }
 
     /// Starts a pass over the pending questions, unless there is nothing to do. The caller must
@@ -427,7 +427,8 @@ impl Reads {
         let request = read.request;
         match read.question {
             Question::Leading => {
-                let (ballot, decided) = (replica.promised(), replica.decided());
+                let ballot = replica.promised();
+                let decided = replica.decided();
                 // Others may contradict this state (P4). To hide the level would be worse: a
                 // coordinator would take new accounts for unknown ones.
                 let level = bank.rules().level;

@@ -49,7 +49,8 @@ impl InDoubt {
     /// long a transaction usually takes, because a drain may have prolonged the others.
     pub(crate) fn settle(&mut self, now: Time, range: Range, undisturbed: Time) {
         let end = range.seqs().end;
-        let (first, last) = (range.first, end - 1);
+        let first = range.first;
+        let last = end - 1;
         let before = self.runs.range(..=range.id(first)).next_back().map(|(first, _)| *first);
         let from = before.filter(|before| before.session == range.session).unwrap_or(range.id(first));
         let mut over = Vec::new();
@@ -64,7 +65,9 @@ impl InDoubt {
                 }
             }
         }
-        over.iter().for_each(|begin| _ = self.runs.remove(begin));
+        for begin in &over {
+            self.runs.remove(begin);
+        }
     }
 
     /// The longest time for which a transaction was in doubt recently.
@@ -109,7 +112,9 @@ mod tests {
             for (count, at) in sizes {
                 let range = Range { session, first, count };
                 in_doubt.add(Time(0), range, Time(at));
-                range.seqs().for_each(|seq| _ = model.insert(seq, (at, range.first)));
+                for seq in range.seqs() {
+                    model.insert(seq, (at, range.first));
+                }
                 // Some runs have a gap between them.
                 first += u64::from(count) + at % 2;
             }
@@ -138,9 +143,9 @@ mod tests {
         let session = Session::new(ShardId(1), 1);
         let range = |first, count| Range { session, first, count };
         let mut in_doubt = InDoubt::default();
-        [range(1, 4), range(6, 2), range(8, 3)]
-            .into_iter()
-            .for_each(|run| in_doubt.add(Time(0), run, Time(5)));
+        for run in [range(1, 4), range(6, 2), range(8, 3)] {
+            in_doubt.add(Time(0), run, Time(5));
+        }
         // This settles only the first transaction of the last run.
         in_doubt.settle(Time(0), range(3, 2), Time(0));
         in_doubt.settle(Time(0), range(6, 3), Time(0));

@@ -175,7 +175,9 @@ impl SessionExpiry {
 
     /// Lets the idle time of every session begin now.
     pub(crate) fn count_all_as_used(&mut self, now: Time, after: Duration) {
-        self.used.values_mut().for_each(|used| *used = now);
+        for used in self.used.values_mut() {
+            *used = now;
+        }
         self.check_at = self.check_at.map(|_| now + after / USED_TIMEOUT_DIVISOR);
     }
 
@@ -266,7 +268,9 @@ impl SessionExpiry {
             let issued: Vec<Session> = bank.sessions().issued().map(|(session, _)| session).collect();
             for (session, live) in &mut retire {
                 live.extend(issued.iter().take_while(|older| *older < session));
-                live.iter().for_each(|session| self.is_heard_of(*session));
+                for session in live.iter() {
+                    self.is_heard_of(*session);
+                }
             }
         }
         let pause = if check.more { BACKLOG_INTERVAL_DIVISOR } else { CHECK_INTERVAL_DIVISOR };
@@ -290,7 +294,8 @@ impl SessionExpiry {
 
     /// The sessions that no other shard knows and that should be forgotten, the longest idle first.
     fn idle_and_unheard(&mut self, check: &mut Check, bank: &Bank) -> Vec<Session> {
-        let (mut forget, mut gone) = (Vec::new(), Vec::new());
+        let mut forget = Vec::new();
+        let mut gone = Vec::new();
         for session in &self.unheard {
             if bank.sessions().is_expired(*session) {
                 gone.push(*session);
@@ -413,7 +418,8 @@ mod tests {
         let limits = Limits { sessions: 33, ..Limits::default() };
         let mut bank = Bank::new(Topology::default(), ShardId(1)).with_limits(&limits);
         let mut idle = SessionExpiry::begin(Time(0), Some(AFTER), &bank);
-        let (mut open, mut effects) = (Vec::new(), Effects::default());
+        let mut open = Vec::new();
+        let mut effects = Effects::default();
         command::put_open(&mut open);
         for number in 1..=31 {
             bank.apply(bank.applied().next(), &Value::from_slice(&open), &mut effects);
@@ -465,7 +471,8 @@ mod tests {
     #[test]
     fn the_first_use_of_a_session_holds_up_no_expiry() {
         let (mut idle, mut bank) = crowd(|number| 60 - number);
-        let (mut open, mut effects) = (Vec::new(), Effects::default());
+        let mut open = Vec::new();
+        let mut effects = Effects::default();
         command::with_client_id::put_open(&mut open);
         bank.apply(bank.applied().next(), &Value::from_slice(&open), &mut effects);
         idle.used(at(60), Some(AFTER), &effects.used, true, &bank);
@@ -492,7 +499,8 @@ mod tests {
     fn what_is_being_forgotten_holds_up_expiries_until_it_is_gone() {
         let (mut idle, mut bank) = crowd(|number| 60 - number);
         let apply = |idle: &mut SessionExpiry, bank: &mut Bank, seconds, put: &dyn Fn(&mut Vec<u8>)| {
-            let (mut blocks, mut effects) = (Vec::new(), Effects::default());
+            let mut blocks = Vec::new();
+            let mut effects = Effects::default();
             put(&mut blocks);
             bank.apply(bank.applied().next(), &Value::from_slice(&blocks), &mut effects);
             idle.used(at(seconds), Some(AFTER), &effects.used, true, bank);
@@ -512,7 +520,9 @@ mod tests {
             });
         }
         assert_eq!(due(&mut idle, &bank, 120, true), Expiring::default(), "nobody needs a place");
-        (0..3).for_each(|_| apply(&mut idle, &mut bank, 120, &command::put_open));
+        for _ in 0..3 {
+            apply(&mut idle, &mut bank, 120, &command::put_open);
+        }
         assert_eq!(due(&mut idle, &bank, 200, true), Expiring::default());
         assert_eq!(due(&mut idle, &bank, 210, false).forget, [fresh]);
     }
@@ -531,7 +541,9 @@ mod tests {
             effects.used
         };
         let mut blocks = Vec::new();
-        (0..40).for_each(|_| command::put_open(&mut blocks));
+        for _ in 0..40 {
+            command::put_open(&mut blocks);
+        }
         let sessions = apply(&mut idle, &mut bank, &blocks, 0);
         let transfers = vec![Transfer { from: AccountId(1), to: AccountId(2), amount: 0 }; 4_096];
         for (n, session) in sessions.into_iter().take(10).enumerate() {
@@ -551,9 +563,9 @@ mod tests {
         // Eight places should be free, and four are.
         assert_eq!(retired(&mut idle, &bank, 80), [1, 11]);
         let mut blocks = Vec::new();
-        [1, 11]
-            .iter()
-            .for_each(|number| command::put_close(&mut blocks, Session::new(ShardId(1), *number), 0));
+        for number in &[1, 11] {
+            command::put_close(&mut blocks, Session::new(ShardId(1), *number), 0);
+        }
         apply(&mut idle, &mut bank, &blocks, 80);
         assert_eq!(retired(&mut idle, &bank, 160), [1, 11], "these are enough");
     }
@@ -564,8 +576,12 @@ mod tests {
         let mut bank = Bank::new(Topology::default(), ShardId(1)).with_shipped_rules();
         let mut effects = Effects::default();
         let mut blocks = Vec::new();
-        (0..5_000).for_each(|_| command::put_open(&mut blocks));
-        (0..5_000).for_each(|_| command::with_client_id::put_open(&mut blocks));
+        for _ in 0..5_000 {
+            command::put_open(&mut blocks);
+        }
+        for _ in 0..5_000 {
+            command::with_client_id::put_open(&mut blocks);
+        }
         bank.apply(bank.applied().next(), &Value::from_slice(&blocks), &mut effects);
         let mut idle =
             SessionExpiry::begin(Time(0), Some(AFTER), &Bank::new(Topology::default(), ShardId(1)));
@@ -599,7 +615,8 @@ mod tests {
 
         // These sessions receive no more transactions, so they expire before any other.
         let mut idle = SessionExpiry::begin(at(0), Some(AFTER), &bank);
-        let (mut open, mut effects) = (Vec::new(), Effects::default());
+        let mut open = Vec::new();
+        let mut effects = Effects::default();
         command::put_open(&mut open);
         bank.apply(bank.applied().next(), &Value::from_slice(&open), &mut effects);
         idle.used(at(1), Some(AFTER), &effects.used, true, &bank);

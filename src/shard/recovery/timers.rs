@@ -48,9 +48,13 @@ impl RecoveryTimers {
         settings: &Settings,
         jitter: &mut Jitter,
     ) {
-        effects.tally.prepared.iter().for_each(|range| self.watch(now, *range, settings, jitter));
+        for range in &effects.tally.prepared {
+            self.watch(now, *range, settings, jitter);
+        }
         // This comes second, because one slot may hold both a prepare and its outcome.
-        effects.tally.settled.iter().for_each(|range| self.in_doubt.settle(now, *range, undisturbed));
+        for range in &effects.tally.settled {
+            self.in_doubt.settle(now, *range, undisturbed);
+        }
     }
 
     /// Removes the timers that have run out. Each is then passed to [`RecoveryTimers::on_timeout`].
@@ -96,7 +100,9 @@ impl RecoveryTimers {
         if range.count > 1 {
             let is_locked = |seq: &u64| bank.locks().get(&range.id(*seq)).is_some();
             let locked: Vec<u64> = range.seqs().filter(is_locked).collect();
-            locked.into_iter().for_each(|seq| self.arm(now, now, one(seq), settings, jitter));
+            for seq in locked {
+                self.arm(now, now, one(seq), settings, jitter);
+            }
             return None;
         }
         let id = range.id(range.first);

@@ -108,7 +108,8 @@ mod tests {
         snapshot_schedule: &mut SnapshotSchedule,
         mut blocks: impl FnMut(&mut Vec<u8>),
     ) -> (u64, u64) {
-        let (mut decided, mut effects) = (0, Effects::default());
+        let mut decided = 0;
+        let mut effects = Effects::default();
         loop {
             let mut bytes = Vec::new();
             blocks(&mut bytes);
@@ -152,7 +153,8 @@ mod tests {
         let (mut bank, mut snapshot_schedule, limits) = shard(10, 5_000);
         let session = Session::new(ShardId(1), 1);
         until_a_snapshot(&mut bank, &mut snapshot_schedule, command::with_client_id::put_open);
-        let (mut next, mut last) = (1, 0);
+        let mut next = 1;
+        let mut last = 0;
         for _ in 0..5 {
             let (decided, bytes) = until_a_snapshot(&mut bank, &mut snapshot_schedule, |out| {
                 let transfers = [Transfer { from: AccountId(1), to: AccountId(2), amount: 0 }; 10];

@@ -257,7 +257,8 @@ fn a_leader_forgets_drains_in_vain_that_matter_no_more() {
 
 /// A transaction of two payments to account 1.
 fn two_payments(seq: u64) -> Value {
-    let (id, mut blocks) = (TxnId { session: SESSION, seq }, Vec::new());
+    let id = TxnId { session: SESSION, seq };
+    let mut blocks = Vec::new();
     let transfers = [3, 4].map(|from| Transfer { from: AccountId(from), to: AccountId(1), amount: 1 });
     command::put_transaction(&mut blocks, id, &[ShardId(1), ShardId(2)], &transfers, None, None);
     Value(blocks.into())

@@ -16,7 +16,8 @@ fn forget(shard: &mut Shard, now: Time, position: u64) {
 
 /// Adds S2's digest of the last slot without prompting a report. Returns the confirmed slot.
 fn agree(shard: &mut Shard, now: Time) -> Slot {
-    let (slot, digest) = (shard.bank().applied(), shard.bank().digest());
+    let slot = shard.bank().applied();
+    let digest = shard.bank().digest();
     let mut out = Output::default();
     shard.comparison.hear(S2, &Digests { slot, reports: [(S2, digest)].into(), asks: false }, &mut out);
     turn(shard, now, Input::TurnEnd);
@@ -40,7 +41,9 @@ fn a_server_asks_for_the_confirmation_of_events_whose_keys_it_has_forgotten() {
 fn a_server_that_lacks_events_tries_a_later_slot_if_its_peers_have_passed_the_first() {
     let (mut shard, now) = watched(leader_of_three());
     shard.journal_orders(Progress { lacking: 1, ..Progress::default() });
-    (0..2).for_each(|_| forget(&mut shard, now, 0));
+    for _ in 0..2 {
+        forget(&mut shard, now, 0);
+    }
     assert_eq!(agree(&mut shard, now), Slot::ZERO, "it waits for the answers about slot 1");
     assert_eq!(agree(&mut shard, now + Timeouts::default().election()), Slot(2), "J2");
 }

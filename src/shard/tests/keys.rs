@@ -65,7 +65,8 @@ impl Leader {
     fn request(&mut self, keys: impl IntoIterator<Item = u32>, to: u64, intent: Intent<Deadline>) -> Input {
         let transfers = [Transfer { from: AccountId(1), to: AccountId(to), amount: 1 }];
         let shards = &[ShardId(1), ShardId(2)][..if to <= 2 || intent.is_local() { 1 } else { 2 }];
-        let (contents, mut blocks) = (hash_contents(&transfers), Vec::new());
+        let contents = hash_contents(&transfers);
+        let mut blocks = Vec::new();
         for text in keys.into_iter().map(u32::to_le_bytes) {
             let key = Keyed { account: AccountId(1), text: &text, contents, until: u64::MAX, intent };
             let id = TxnId { session: SESSION, seq: self.next_seq };
@@ -216,10 +217,12 @@ fn the_time_keeps_pace_with_the_clock_of_its_leader() {
 
 #[test]
 fn a_leader_admits_no_more_keys_than_its_limit() {
-    let (mut leader, late) = (Leader::new(5), Status::Keyed(KeyAnswer::Late));
+    let mut leader = Leader::new(5);
+    let late = Status::Keyed(KeyAnswer::Late);
     assert_eq!(leader.attempt(1, Intent::Hold(Deadline(60_000))), DONE);
     // The first request is in an open slot when the others arrive.
-    let (first, mut out) = (leader.request(2..4, 2, Intent::Pay), Output::default());
+    let first = leader.request(2..4, 2, Intent::Pay);
+    let mut out = Output::default();
     leader.shard.step_all(leader.now, vec![first, Input::TurnEnd], &mut out);
     let others = vec![leader.request([4], 2, Intent::Pay), leader.request(5..8, 2, Intent::Pay)];
     let statuses = leader.statuses(others);
@@ -270,7 +273,8 @@ fn a_transaction_with_both_a_name_and_a_key_is_refused() {
     let transfers = [Transfer { from: AccountId(1), to: AccountId(3), amount: 1 }];
     let contents = hash_contents(&transfers);
     let key = Keyed { account: AccountId(1), text: b"a", contents, until: 60_000, intent: Intent::Post };
-    let (id, shards) = (TxnId { session: SESSION, seq: 1 }, [ShardId(1), ShardId(2)]);
+    let id = TxnId { session: SESSION, seq: 1 };
+    let shards = [ShardId(1), ShardId(2)];
     for name in [None, Some(transfers[0].into())] {
         let mut blocks = Vec::new();
         command::put_transaction(&mut blocks, id, &shards, &transfers, name, Some(key));

@@ -48,7 +48,8 @@ fn turn(shard: &mut Shard, now: Time, input: Input) -> Output {
 }
 
 fn turn_of_many(shard: &mut Shard, now: Time, inputs: Vec<Input>) -> Output {
-    let (mut out, mut all) = (Output::default(), Output::default());
+    let mut out = Output::default();
+    let mut all = Output::default();
     shard.step_all(now, inputs, &mut out);
     loop {
         shard.step(now, Input::TurnEnd, &mut out);
@@ -184,7 +185,8 @@ fn read(request: u64) -> Input {
 #[test]
 fn reads_beyond_the_limit_are_answered_busy() {
     let (mut shard, now) = alone();
-    let (most, mut out) = (limits::WAITING_READS as u64, Output::default());
+    let most = limits::WAITING_READS as u64;
+    let mut out = Output::default();
     for number in 0..most {
         shard.step(now, read(number), &mut out);
     }
@@ -244,7 +246,9 @@ fn a_cluster_is_led_as_long_as_its_leader_is_heard() {
     let timeout = Timeouts::default().election();
     assert_eq!(shard.replica().led_until(now), None, "promises confirm no leader");
     let echo = |ballot| {
-        let (round, position, forgotten_votes) = (1, Slot::ZERO, crate::paxos::message::ForgottenVotes::None);
+        let round = 1;
+        let position = Slot::ZERO;
+        let forgotten_votes = crate::paxos::message::ForgottenVotes::None;
         let reply =
             HeartbeatReply { ballot, round, position, space: None, forgotten_votes, incarnation: DISK };
         from_s2(Message::HeartbeatReply(reply))
@@ -253,7 +257,8 @@ fn a_cluster_is_led_as_long_as_its_leader_is_heard() {
     turn(&mut shard, heard, echo(Ballot::new(1, S1)));
     let later = now + Duration::from_millis(20);
     assert_eq!(shard.replica().led_until(later), Some(heard + timeout), "S2 and S1 are a majority");
-    let (decided, phase1_end) = (Slot::ZERO, Slot::ZERO);
+    let decided = Slot::ZERO;
+    let phase1_end = Slot::ZERO;
     let ballot = Ballot::new(2, S2);
     turn(&mut shard, later, from_s2(Message::Heartbeat(Heartbeat { ballot, round: 1, decided, phase1_end })));
     let even_later = later + timeout;
@@ -325,7 +330,8 @@ fn a_leader_that_is_none_any_more_abandons_its_recoveries() {
     assert!(shard.bank().is_locked(AccountId(1)) && shard.bank().locks().get(&id).is_some());
     // The transaction is due after twice the time-out at the latest. S1 hears from S2 all the
     // while.
-    let (prepared, mut now) = (now, now);
+    let prepared = now;
+    let mut now = now;
     let mut out = Output::default();
     while !out.events.contains(&Event::Recovering { id }) {
         assert!(now.since(prepared) <= Timeouts::default().in_doubt() * 2, "it stays in doubt");

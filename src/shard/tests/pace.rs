@@ -9,7 +9,8 @@ fn sent_within(
     time: Duration,
     is_wanted: fn(&PeerMessage) -> bool,
 ) -> Vec<Time> {
-    let (mut now, mut sent) = (start, Vec::new());
+    let mut now = start;
+    let mut sent = Vec::new();
     while now < start + time {
         let mut out = Output::default();
         shard.step_all(now, vec![Input::WallTime(1), Input::Timer { random: 1 }, Input::TurnEnd], &mut out);

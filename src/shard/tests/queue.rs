@@ -23,7 +23,8 @@ fn blocks_of_the_leader_wait_only_once() {
     for server in [S2, NodeId(3)] {
         turn(&mut shard, now, Input::Supports { server, level });
     }
-    let (ballot, decided) = (Ballot::new(1, S1), Slot::ZERO);
+    let ballot = Ballot::new(1, S1);
+    let decided = Slot::ZERO;
     for _ in 0..20 {
         now = now + Timeouts::default().election() / 2;
         let accepted = Accepted { ballot, position: Slot::ZERO, incarnation: DISK };

@@ -58,7 +58,8 @@ fn a_snapshot_under_newer_rules_stops_the_server() {
         let bank = Bank::new(shard.settings.topology, ShardId(1));
         let lagging = Shard::new(S1, shard.settings.topology, shard.settings.timeouts, now, replica, bank);
         let mut lagging = lagging.with_limits(Limits { highest_level, ..Limits::default() });
-        let (mut image, mut out) = (ahead.image(limits::PIECE_BYTES), Output::default());
+        let mut image = ahead.image(limits::PIECE_BYTES);
+        let mut out = Output::default();
         lagging.step(now, from_s2(Message::Snapshot(image.info())), &mut out);
         let piece = Message::Piece { slot: Slot(1), n: 0, bytes: Value(image.next_piece().into()) };
         lagging.step(now, from_s2(piece), &mut out);
@@ -80,7 +81,8 @@ fn a_shard_issues_more_sessions_once_all_shards_have_the_rules_for_it() {
         assert_eq!(out.connect, [S2], "the leader of the other shard");
         turn(&mut shard, now, Input::Remote(two_phase::Input::Connected(S2)));
         // The recoverer numbers its requests, and a leader may answer any of them.
-        let (ballot, decided) = (Ballot::new(1, S2), Slot(1));
+        let ballot = Ballot::new(1, S2);
+        let decided = Slot(1);
         for request in 1..20 {
             let response = Response::Leading { request, ballot, decided, level, cuts: Vec::new() };
             turn(&mut shard, now, Input::Remote(two_phase::Input::Response { from: S2, response }));
@@ -109,7 +111,9 @@ fn only_the_directory_tells_the_founding_level() {
             Identity { cluster_id: 1, topology: THREES, server: S1, incarnation: 1, origin: Origin::Founder };
         let disk = MemDisk::new();
         let wal = Wal::format(disk.clone(), identity, 8192).expect("a new disk");
-        recorded.into_iter().for_each(|level| wal.record_founding_level(level).expect("a sound disk"));
+        if let Some(level) = recorded {
+            wal.record_founding_level(level).expect("a sound disk");
+        }
         let expected = Expected { cluster_id: Some(1), topology: THREES, server: S1 };
         let (mut wal, recovered) = Wal::open(disk, expected).expect("it was just formatted");
         let shard =

@@ -173,6 +173,8 @@ fn a_child_gets_no_list_of_live_sessions() {
     let mut shard = shard.with_roster(THREES.roster().with_clusters(3), start);
     decide(&mut shard, start, 3);
     assert!(!shard.bank().sessions().issues_more());
-    (1..=10).for_each(|n| shard.retire_sessions(start + after(8) * n, &mut Output::default()));
+    for n in 1..=10 {
+        shard.retire_sessions(start + after(8) * n, &mut Output::default());
+    }
     assert!(format!("{:?}", shard.recoverer).contains("expired_around: Some"));
 }

@@ -14,7 +14,9 @@ pub(super) fn transfer(request: u64) -> Input {
 
 /// An answer of S2 with this much free space.
 pub(super) fn echo(space: Option<u64>) -> Input {
-    let (ballot, round, position) = (Ballot::new(1, S1), 1, Slot::ZERO);
+    let ballot = Ballot::new(1, S1);
+    let round = 1;
+    let position = Slot::ZERO;
     let reply = HeartbeatReply {
         ballot,
         round,

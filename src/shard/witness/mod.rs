@@ -314,7 +314,9 @@ impl Witness {
             self.rounds = self.rounds_left().saturating_sub(1);
             self.due = now + if self.rounds > 0 { self.heartbeat } else { self.pause };
             self.may_store = true;
-            led.into_iter().for_each(|led| self.raise(self.home(), led));
+            if let Some(led) = led {
+                self.raise(self.home(), led);
+            }
         }
         let home = self.home();
         let has_buckets = !map.buckets(home).is_empty();

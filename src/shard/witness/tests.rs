@@ -75,7 +75,8 @@ fn a_witness_that_was_away_exposes_a_disk_that_has_grown_since() {
 /// Otherwise the witness would answer with the progress of this very process.
 #[test]
 fn a_disk_that_has_grown_since_its_start_is_sound() {
-    let (mut sound, mut witness) = (start(S1, 11, disk(1, 500), Memory::default()), witness_of_500());
+    let mut sound = start(S1, 11, disk(1, 500), Memory::default());
+    let mut witness = witness_of_500();
     sync(&mut sound, 9_000);
     assert!(!meet(&mut sound, &mut witness));
     assert_eq!(witness.memory.disks_of(S1), [disk(1, 9_000)]);

@@ -124,8 +124,11 @@ impl Acceptances {
     /// Checks a server that has ended a turn, with all its records durable, or that was just
     /// restored.
     pub(crate) fn observe(&mut self, server: &Shard) {
-        let (me, replica) = (server.id(), server.replica());
-        let (promised, position, decided) = (replica.promised(), replica.position(), replica.decided());
+        let me = server.id();
+        let replica = server.replica();
+        let promised = replica.promised();
+        let position = replica.position();
+        let decided = replica.decided();
         let disk = (me, replica.membership().mine());
         let holds = self.disks.entry(disk).or_default();
         let mut fresh = Vec::new();
@@ -154,8 +157,11 @@ impl Acceptances {
         let known = holds.positions.entry(promised).or_default();
         *known = position.max(*known);
         let led = std::mem::replace(&mut holds.led, replica.is_leader().then_some((promised, decided)));
-        let (shard, majority) = (self.roster.shard_of(me), self.roster.majority());
-        fresh.into_iter().for_each(|slot| self.check_vote(disk, shard, slot));
+        let shard = self.roster.shard_of(me);
+        let majority = self.roster.majority();
+        for slot in fresh {
+            self.check_vote(disk, shard, slot);
+        }
         if !replica.is_leader() {
             return;
         }

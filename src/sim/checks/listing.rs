@@ -15,11 +15,13 @@ impl World {
     pub(crate) fn check_statements(&mut self) {
         for server in self.servers.values().filter(|server| server.is_up() && !server.flipped) {
             let Some(Running { shard, wal, .. }) = &server.running else { continue };
-            let (bank, topology) = (shard.bank(), self.options.topology);
+            let bank = shard.bank();
+            let topology = self.options.topology;
             let account = AccountId(*topology.placement().first_accounts(shard.shard()).start());
             let (Some(balance), slot) = (bank.balance(account), bank.applied()) else { continue };
             let money = balance + bank.reservations().of(account);
-            let (count, unwritten) = (1 + slot.0 as usize % 40, shard.unwritten_commits().collect());
+            let count = 1 + slot.0 as usize % 40;
+            let unwritten = shard.unwritten_commits().collect();
             let wanted = Wanted { account, count, money, slot, unwritten };
             let statement = Reader::default().read(&wal.reader(), &wanted, || true);
             let statement = statement.unwrap_or_else(|e| panic!("B3: {}: {}", server.id, e.what()));

@@ -21,10 +21,9 @@ impl World {
     pub(in crate::sim) fn check_pipelines(&mut self) {
         let mut pipelines: BTreeMap<(u32, u64), Vec<&Asked>> = BTreeMap::new();
         for (client, asked) in self.all_asked() {
-            asked
-                .pipeline
-                .into_iter()
-                .for_each(|id| pipelines.entry((client, id.number)).or_default().push(asked));
+            if let Some(id) = asked.pipeline {
+                pipelines.entry((client, id.number)).or_default().push(asked);
+            }
         }
         let mut events = Events::new();
         for event in self.checker.events.iter().filter(|event| !event.is_expiry) {
@@ -49,7 +48,9 @@ impl World {
                 assert!(has_had, "O2: {account} was read with {}, which it never had", info.balance);
             }
         }
-        (0..compared).for_each(|_| self.coverage.see(Seen::Sequential));
+        for _ in 0..compared {
+            self.coverage.see(Seen::Sequential);
+        }
     }
 }
 

@@ -59,7 +59,8 @@ impl Told {
     /// Checks a server that was just restored from its disk: it must know everything that it told
     /// others.
     pub fn check(&self, server: &Shard) {
-        let (me, replica) = (server.id(), server.replica());
+        let me = server.id();
+        let replica = server.replica();
         assert!(
             replica.promised() >= self.promised,
             "P1: {me} sent {} in ballot {} and restarts with the promise {}",

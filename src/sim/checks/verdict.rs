@@ -181,7 +181,9 @@ impl World {
         // The moments of the clients begin after moment 0.
         for operation in &mut all {
             operation.invoked += 1;
-            operation.replied.iter_mut().for_each(|(at, _)| *at += 1);
+            if let Some((at, _)) = &mut operation.replied {
+                *at += 1;
+            }
         }
         all.extend(reservations.operations());
         all.sort_by_key(|o| o.invoked);

@@ -188,7 +188,9 @@ pub(crate) fn inflict(rng: &mut SplitMix64, disk: &MemDisk, name: &str, harm: Da
         Damage::Bit => content[at as usize] ^= 1 << rng.below(8),
         Damage::Noise => {
             let end = (at + 1 + rng.below(64)).min(written);
-            content[at as usize..end as usize].iter_mut().for_each(|byte| *byte ^= rng.below(255) as u8 + 1);
+            for byte in &mut content[at as usize..end as usize] {
+                *byte ^= rng.below(255) as u8 + 1;
+            }
         }
         Damage::Sector => {
             disk.ruin(name, at);

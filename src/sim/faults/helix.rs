@@ -52,7 +52,8 @@ impl World {
     fn spoil(&mut self, id: NodeId, strand: u64, strands: u64) {
         let disk = self.servers[&id].disk.inner.clone();
         let mut spots = Vec::new();
-        let (mut decided, mut top) = (Slot::ZERO, Slot::ZERO);
+        let mut decided = Slot::ZERO;
+        let mut top = Slot::ZERO;
         let found = survey(&disk, |seen| {
             // A lost record may have replaced the votes in front of it, unless the log shows that
             // their slots were decided.

@@ -41,7 +41,8 @@ impl World {
         let Some(witness) = self.witness(id).filter(|witness| !witness.stands_aside()) else { return };
         let Some(running) = server.running.as_ref().filter(|_| !server.is_gone()) else { return };
         let mark = DiskMark { synced: running.wal.synced_bytes(), ..witness.disk() };
-        let (disk, told) = (server.disk.inner.copy(), server.told.clone());
+        let disk = server.disk.inner.copy();
+        let told = server.told.clone();
         self.server(id).image = Some(Image { disk, mark, told, flipped: server.flipped });
         self.note(|| format!("an image of the disk of {id} is taken"));
     }
@@ -68,7 +69,9 @@ impl World {
         disk.kill();
         disk.set_capacity(None);
         server.swap_disk(SimDisk::default());
-        (server.disk.inner, server.told, server.flipped) = (disk, told, flipped);
+        server.disk.inner = disk;
+        server.told = told;
+        server.flipped = flipped;
         server.disks += 1;
         server.rollback = Some(rollback);
         self.checker.acceptances.forget(id, Slot::ZERO);
@@ -129,7 +132,8 @@ impl World {
         );
         let Some(Rollback { seen, .. }) = server.rollback else { return };
         if witness.stored().reincarnation().is_some_and(|stored| stored != seen.incarnation) {
-            (server.rollback, server.rejoining) = (None, true);
+            server.rollback = None;
+            server.rejoining = true;
             self.coverage.see(Seen::RolledBack);
         } else {
             assert!(witness.stands_aside(), "W4: {id} takes part with a disk that a witness knows to be old");

@@ -46,7 +46,8 @@ fn sealed_files(disk: &MemDisk) -> Files<MemDisk> {
 fn intact_parts(disk: &MemDisk, journal: &[u8]) -> Vec<Range<u64>> {
     let files = sealed_files(disk);
     let part = |name: String| {
-        let (start, file) = (journal_position(&name)?, disk.open(&name).ok()?);
+        let start = journal_position(&name)?;
+        let file = disk.open(&name).ok()?;
         // A restart may have sealed the file before its end.
         let span = files.spans().find(|span| span.start.position == start);
         let sealed = span.map_or(u64::MAX, |span| JOURNAL_HEADER_BYTES + span.bytes());
@@ -77,9 +78,13 @@ fn first_gap(mut parts: Vec<Range<u64>>, range: Range<u64>) -> Option<u64> {
 impl Run {
     pub(crate) fn harm_journals(&mut self) {
         if self.plan.swarm.keeper_stall > 0 && self.chance(self.plan.swarm.keeper_stall) {
-            let (id, length_us) = (self.any_server(), self.below(3_000_000));
-            let (cluster, all) = (self.world.options.roster().cluster_of(id), self.world.rng.one_in(3));
-            cluster.filter(|one| all || *one == id).for_each(|one| self.world.stall_keeper(one, length_us));
+            let id = self.any_server();
+            let length_us = self.below(3_000_000);
+            let cluster = self.world.options.roster().cluster_of(id);
+            let all = self.world.rng.one_in(3);
+            for one in cluster.filter(|one| all || *one == id) {
+                self.world.stall_keeper(one, length_us);
+            }
         }
         if self.plan.swarm.journal_damage == 0 || !self.chance(self.plan.swarm.journal_damage) {
             return;
@@ -111,7 +116,9 @@ impl World {
 
     fn delete_index(&mut self, id: NodeId) {
         let names = self.index_files(id);
-        names.iter().for_each(|name| self.servers[&id].disk.inner.take_away(name));
+        for name in &names {
+            self.servers[&id].disk.inner.take_away(name);
+        }
         self.coverage.see_if(!names.is_empty(), Seen::IndexDeleted);
         self.note(|| format!("the index of {id} is deleted"));
     }
@@ -126,7 +133,8 @@ impl World {
 
     /// Damages a file of a journal, if other servers have all of its events for good.
     fn damage_journal(&mut self, id: NodeId) {
-        let (roster, disk) = (self.options.roster(), self.servers[&id].disk.inner.clone());
+        let roster = self.options.roster();
+        let disk = self.servers[&id].disk.inner.clone();
         let files: Vec<(u64, String)> =
             names(&disk).into_iter().filter_map(|name| Some((journal_position(&name)?, name))).collect();
         if files.is_empty() {
@@ -143,7 +151,8 @@ impl World {
         }
         let Some(harm) = self.damage_file(id, name) else { return };
         let file_bytes = self.options.limits.journal_file_bytes;
-        let (limit, server) = ((start / file_bytes + 1) * file_bytes, self.server(id));
+        let limit = (start / file_bytes + 1) * file_bytes;
+        let server = self.server(id);
         server.journal_faults.damaged.push((*start, harm));
         if server.running.is_some() && end < limit {
             server.journal_faults.doomed.push(end..limit + EVENT_BYTES);
@@ -186,7 +195,8 @@ impl World {
 
     /// Checks that a power failure could take no event before a server's own new snapshot (J2).
     pub(crate) fn check_synced(&self, id: NodeId, snapshot: Slot) {
-        let (server, shard) = (&self.servers[&id], self.options.roster().shard_of(id));
+        let server = &self.servers[&id];
+        let shard = self.options.roster().shard_of(id);
         let end = self.checker.journal_end(shard, snapshot);
         if end > 0 && !server.was_sent_snapshot && !server.flipped && !server.journal_faults.has_occurred {
             let gap = first_gap(durable_parts(&server.disk.inner, self.checker.journal(shard)), 0..end);
@@ -216,7 +226,8 @@ impl World {
     /// Whether the running servers of a shard have its whole journal among them. Panics if a part
     /// is missing that no fault has taken (J2).
     pub(crate) fn has_every_part(&self, shard: ShardId) -> bool {
-        let (journal, roster) = (self.checker.journal(shard), self.options.roster());
+        let journal = self.checker.journal(shard);
+        let roster = self.options.roster();
         let applied = |id| Some(self.servers[&id].running.as_ref()?.shard.bank().ledger().head().position);
         let up = roster.servers_of(shard).filter(|id| self.servers[id].is_up());
         let whole = 0..up.filter_map(applied).max().unwrap_or_default();
@@ -239,7 +250,8 @@ impl World {
         let shard = &server.running.as_ref().filter(|_| server.is_up())?.shard;
         let ledger = shard.bank().ledger();
         if !shard.has_whole_journal() {
-            let (progress, forgotten) = (shard.journal_progress(), ledger.forgotten());
+            let progress = shard.journal_progress();
+            let forgotten = ledger.forgotten();
             return Some(format!("J2: {id} has {progress:?}, and has forgotten the keys before {forgotten}"));
         }
         let gap = first_gap(self.present_parts(id), 0..ledger.head().position)?;
@@ -253,7 +265,8 @@ impl World {
 
     /// Checks the hashes in the sealed files of a server whose journal is whole (J1).
     pub(crate) fn check_seals(&mut self, id: NodeId) {
-        let (disk, shard) = (&self.servers[&id].disk.inner, self.options.roster().shard_of(id));
+        let disk = &self.servers[&id].disk.inner;
+        let shard = self.options.roster().shard_of(id);
         let files = sealed_files(disk);
         for anchor in files.spans().flat_map(|span| [span.start, span.end]) {
             assert!(self.checker.has_anchor(shard, anchor), "J1: a file of {id} names {anchor:?}");

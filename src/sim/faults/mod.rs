@@ -36,7 +36,8 @@ impl Run {
         if self.plan.swarm.ledger == 0 || !self.chance(100) {
             return;
         }
-        let (id, now) = (self.any_server(), self.world.now);
+        let id = self.any_server();
+        let now = self.world.now;
         let server = &self.world.servers[&id];
         if server.running.is_some()
             && server.highest_level < self.world.options.releases.highest_level(id, now)
@@ -129,7 +130,8 @@ impl Run {
             let server = self.any_server();
             self.world.helix(topology.roster().shard_of(server));
         }
-        let (wipe, damage) = (self.chance(self.plan.swarm.wipe), self.chance(self.plan.swarm.damage));
+        let wipe = self.chance(self.plan.swarm.wipe);
+        let damage = self.chance(self.plan.swarm.damage);
         if wipe || damage {
             let id = self.any_server();
             let server = &self.world.servers[&id];

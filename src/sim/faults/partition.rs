@@ -73,7 +73,8 @@ impl World {
         let topology = self.options.topology;
         let peers = topology.roster().peers_of(id);
         peers.map(move |peer| {
-            let (me, peer) = (Place::Server(id), Place::Server(peer));
+            let me = Place::Server(id);
+            let peer = Place::Server(peer);
             [(me, peer), (peer, me)]
         })
     }

@@ -77,7 +77,9 @@ impl World {
             server.leaves_by.is_some_and(|by| left && server.inbox.is_empty() || by <= now)
         };
         let all: Vec<NodeId> = self.servers.values().filter(done).map(|s| s.id).collect();
-        all.into_iter().for_each(|id| self.stop(id, false, false));
+        for id in all {
+            self.stop(id, false, false);
+        }
     }
 
     /// Cuts the power in the middle of a write, so that a part of it is kept.
@@ -144,7 +146,9 @@ impl World {
             server.disk.inner.kill();
         }
         self.events.cancel_turn(Place::Server(id));
-        self.recoverers.values_mut().for_each(|all| _ = all.remove(&id));
+        for all in self.recoverers.values_mut() {
+            all.remove(&id);
+        }
         self.drop_clients(id);
         self.drop_connections(Place::Server(id));
     }
@@ -170,7 +174,8 @@ impl World {
         for (server, connection) in self.connections.remove_all_of(owner) {
             let at = Time(self.now.0 + 1 + self.rng.below(20_000));
             let packet = Packet::Close(connection);
-            let (to, packet) = (Place::Server(server), Box::new(packet));
+            let to = Place::Server(server);
+            let packet = Box::new(packet);
             self.schedule(at, Event::Arrive { from: owner, to, packet });
         }
     }
@@ -178,7 +183,8 @@ impl World {
     /// Starts a server from its disk. Returns false if it does not start.
     pub fn start(&mut self, id: NodeId) -> bool {
         let Options { topology, timeouts, limits, retention, .. } = self.options;
-        let (now, random) = (self.now, self.rng.next_u64());
+        let now = self.now;
+        let random = self.rng.next_u64();
         let limits = self.options.releases.limits(id, now, limits);
         let timeouts = self.options.releases.timeouts(Some(id), now, timeouts);
         let roster = self.options.roster();
@@ -190,7 +196,9 @@ impl World {
         let expected = Expected { cluster_id: Some(1), topology, server: id };
         let mut situations = Vec::new();
         let misreads = server.misreading.take_request();
-        let (mut damaged, mut named, mut misled) = (false, false, false);
+        let mut damaged = false;
+        let mut named = false;
+        let mut misled = false;
         let started = Wal::open(server.disk.clone(), expected).and_then(|(mut wal, recovered)| {
             situations.extend(recovered.torn.is_some().then_some(Seen::TornTailCut));
             situations.extend(recovered.snapshot.is_some().then_some(Seen::StartedFromSnapshot));
@@ -215,7 +223,9 @@ impl World {
             let journal = Threads::open(&server.disk, &shard).map_err(io("the journal", "open it"))?;
             Ok(Running { shard, wal, journal })
         });
-        situations.into_iter().for_each(|situation| self.coverage.see(situation));
+        for situation in situations {
+            self.coverage.see(situation);
+        }
         match (started, server.disk_fault) {
             (Ok(_), Some(DiskFault::Wiped)) => panic!("W3: {id} starts from a wiped disk"),
             (Ok(running), _) => {
@@ -297,7 +307,9 @@ impl World {
         server.told.check(&running.shard);
         let replica = running.shard.replica();
         server.healing = replica.is_repairing();
-        let (promised, decided, last) = (replica.promised(), replica.decided(), running.wal.last_slot());
+        let promised = replica.promised();
+        let decided = replica.decided();
+        let last = running.wal.last_slot();
         let view = Observed { restored: true, durable: true, misled, disk_damaged: false };
         self.checker.observe(&running.shard, view, |slot| running.value(slot));
         server.misreading.started(misled);
@@ -305,7 +317,9 @@ impl World {
         let copy = running.shard.bank().ledger().copy_status();
         self.coverage.see_if(copy.is_some_and(|copy| copy.next > 0), Seen::CopyRestarted);
         server.running = Some(running);
-        server.tap.iter_mut().for_each(ServerTap::restarted);
+        if let Some(item) = &mut server.tap {
+            ServerTap::restarted(item);
+        }
         server.record(self.now, What::Up);
         self.exchange_levels(id);
         self.exchange_timeouts();
@@ -356,7 +370,9 @@ impl World {
     pub(crate) fn replace_disk(&mut self, id: NodeId) {
         let server = self.server(id);
         assert!(server.lost && server.running.is_none(), "only disks of servers that are lost are replaced");
-        (server.lost, server.disk_fault, server.flipped) = (false, None, false);
+        server.lost = false;
+        server.disk_fault = None;
+        server.flipped = false;
         self.insert_new_disk(id);
         self.start(id);
     }
@@ -392,13 +408,15 @@ impl World {
         }
         let server = self.server(id);
         assert!(!server.lost && server.disk_fault.is_none(), "the disk that is taken out is sound");
-        let (disk, told) = (server.disk.clone(), std::mem::take(&mut server.told));
+        let disk = server.disk.clone();
+        let told = std::mem::take(&mut server.told);
         let taken = RemovedDisk { disk, told, flipped: std::mem::take(&mut server.flipped) };
         match server.other.replace(taken) {
             None => self.insert_new_disk(id),
             Some(RemovedDisk { disk, told, flipped }) => {
                 server.swap_disk(disk);
-                (server.told, server.flipped) = (told, flipped);
+                server.told = told;
+                server.flipped = flipped;
                 server.rejoining = true;
                 self.checker.acceptances.forget(id, Slot::ZERO);
                 self.note(|| format!("{id} gets its other disk back"));
@@ -413,7 +431,8 @@ impl World {
         let server = self.server(id);
         assert!(server.running.is_none(), "only stopped servers are wiped");
         server.swap_disk(SimDisk::default());
-        (server.disk_fault, server.rollback) = (Some(DiskFault::Wiped), None);
+        server.disk_fault = Some(DiskFault::Wiped);
+        server.rollback = None;
     }
 
     /// Restarts a server with a memory fault, which makes its state wrong from some slot on (P4).
@@ -459,7 +478,9 @@ impl World {
         self.drop_clients(id);
         self.drop_connections(Place::Server(id));
         self.hash.add(&("fail", self.now, id));
-        self.recoverers.values_mut().for_each(|all| _ = all.remove(&id));
+        for all in self.recoverers.values_mut() {
+            all.remove(&id);
+        }
         let server = self.server(id);
         server.failed = true;
         // The server's thread closes every connection, but its core learns only that it is back.

@@ -208,7 +208,8 @@ impl Run {
             (7, &[victim, ..]) if self.world.servers[&leader].leads() && self.world.can_spare(victim) => {
                 self.world.note(|| format!("plot: the disk of {victim} will be believed lost, and return"));
                 self.world.exchange_disk(victim);
-                let (others, until) = (others.split_off(1), self.soon(1_000_000, 3_000_000));
+                let others = others.split_off(1);
+                let until = self.soon(1_000_000, 3_000_000);
                 self.plot = Some(Plot::Replaced { leader, victim, others, until });
             }
             (4.., &[victim, unaware]) if self.world.servers[&leader].leads() => {

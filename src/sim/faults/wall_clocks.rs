@@ -65,7 +65,9 @@ impl World {
 
 impl Run {
     pub(crate) fn set_wall_clocks(&mut self) {
-        self.world.options.roster().servers().for_each(|id| self.reset_wall_clock(id));
+        for id in self.world.options.roster().servers() {
+            self.reset_wall_clock(id);
+        }
     }
 
     /// Gives a clock its usual error. That of the stray server is often wrong by years on top.
@@ -88,7 +90,8 @@ impl Run {
         if !self.chance(self.plan.wall_faults.changes) {
             return;
         }
-        let (id, now) = (self.any_server(), self.world.now);
+        let id = self.any_server();
+        let now = self.world.now;
         let by_us = self.below(4_000_000) as i64 - 2_000_000;
         let rate = [900_000, 1_000_000, 1_000_000, 1_100_000][self.below(4) as usize];
         self.world

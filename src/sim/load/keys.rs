@@ -64,7 +64,9 @@ impl Run {
                 }
             }
         }
-        let (account, key, mut other) = (*account, key.clone(), transfers.to_vec());
+        let account = *account;
+        let key = key.clone();
+        let mut other = transfers.to_vec();
         if self.world.rng.one_in(15) {
             return Some(Op::on_key(account, key, Intent::Cancel));
         }

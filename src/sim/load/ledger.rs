@@ -228,7 +228,8 @@ impl Run {
 
     /// A transfer between this account and another one, which may be `world`.
     fn transfer_of(&mut self, account: &Account) -> NamedTransfer {
-        let (other, amount) = (self.any_named(account.currency()), self.any_amount());
+        let other = self.any_named(account.currency());
+        let amount = self.any_amount();
         match self.below(10) {
             0 => NamedTransfer::new(account, &account.world(), amount),
             3.. if other != *account => NamedTransfer::new(account, &other, amount),
@@ -249,7 +250,8 @@ impl Run {
 
     /// Moves money, or reserves it for a short time.
     fn payment(&mut self, account: &Account) -> Request {
-        let (NamedTransfer { from, to, amount }, key) = (self.transfer_of(account), self.new_key());
+        let NamedTransfer { from, to, amount } = self.transfer_of(account);
+        let key = self.new_key();
         if !self.world.rng.one_in(5) {
             return self.extend(Request::transfer(&key, &from, &to, amount));
         }
@@ -262,7 +264,8 @@ impl Run {
     /// Voids a reservation, or posts all of it, a part, or too much.
     fn end_reservation(&mut self) -> Option<Request> {
         let hold = self.earlier(|load| &load.holds)?;
-        let (key, NamedTransfer { amount: Amount(held), .. }) = (hold.key.as_ref()?, &hold.transfers[0]);
+        let key = hold.key.as_ref()?;
+        let NamedTransfer { amount: Amount(held), .. } = &hold.transfers[0];
         let amount = match self.below(10) {
             0..3 => return Some(Request::void(key, &hold.account)),
             3..6 => 1 + held / 2,

@@ -53,7 +53,9 @@ impl World {
             Outcome::Unsupported => return,
             other => panic!("J4: {other:?} is no answer to {query:?}"),
         };
-        answer.iter().for_each(|reading| self.checker.told_reading(query, reading));
+        if let Ok(reading) = answer {
+            self.checker.told_reading(query, reading);
+        }
         let is_before_cut =
             query.at().zip(self.checker.map().cuts().last()).is_some_and(|(at, cut)| at.nanos() < cut.nanos);
         self.coverage.see_if(is_before_cut && answer.is_ok(), Seen::ReadBeforeCut);
@@ -146,8 +148,8 @@ impl Run {
             return Some(Stamp::new(cut.nanos - 1 + self.below(3), ShardId(self.below(6) as u16)));
         }
         let back = if self.world.rng.one_in(2) { self.below(count.min(4)) } else { self.below(count) };
-        let (stamp, server) =
-            (self.world.checker.events[(count - 1 - back) as usize].stamp, self.any_server());
+        let stamp = self.world.checker.events[(count - 1 - back) as usize].stamp;
+        let server = self.any_server();
         Some(match self.below(12) {
             0 => stamp.previous(),
             1 => stamp.next(),
@@ -160,7 +162,8 @@ impl Run {
     }
 
     fn any_selection(&mut self) -> Selection {
-        let (one, other) = (self.perhaps_stamp(), self.perhaps_stamp());
+        let one = self.perhaps_stamp();
+        let other = self.perhaps_stamp();
         let (from, to) = if one.zip(other).is_some_and(|(a, b)| a > b) { (other, one) } else { (one, other) };
         let count = if self.world.rng.one_in(4) { usize::MAX } else { self.below(8) as usize };
         let all = Selection::ALL.from(from.unwrap_or(Stamp::ZERO)).to(to.unwrap_or(Stamp::MAX)).count(count);
@@ -213,7 +216,9 @@ impl Run {
             assert!(self.world.now < end, "long after healing: {work}");
             self.calm(250_000);
         }
-        servers.iter().for_each(|id| self.world.check_seals(*id));
+        for id in &servers {
+            self.world.check_seals(*id);
+        }
         // A shard whose cluster has an old server takes no questions.
         if whole.len() == roster.shards().count() && self.world.checker.has_named_accounts_everywhere() {
             self.read_everything();

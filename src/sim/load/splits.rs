@@ -133,7 +133,9 @@ impl Run {
     }
 
     fn operate(&mut self, split: PlannedSplit) {
-        (1..=split.child.0).for_each(|shard| self.poll_status(ShardId(shard)));
+        for shard in 1..=split.child.0 {
+            self.poll_status(ShardId(shard));
+        }
         let statuses: Vec<SplitStatus> = self.operator.statuses.values().cloned().collect();
         if statuses.len() <= split.child.index() {
             return;
@@ -195,7 +197,9 @@ impl Run {
         while let Some(split) = self.pending_split()
             && self.finish_split(split)
         {}
-        (0..STEPS_WITH_LOAD).for_each(|_| self.work_calmly());
+        for _ in 0..STEPS_WITH_LOAD {
+            self.work_calmly();
+        }
         self.rest();
     }
 

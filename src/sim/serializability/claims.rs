@@ -78,7 +78,8 @@ impl Claims {
             Some((_, Reply::Aborted(LockContention | NoQuorum | StorageFull | IdReused | NoSession))) => {}
             Some((replied, Reply::Aborted(InsufficientBalance))) => match debits[..] {
                 [(account, delta)] => {
-                    let (low, high) = (None, Some(-delta - 1));
+                    let low = None;
+                    let high = Some(-delta - 1);
                     self.observations.push(Observation {
                         operation: index,
                         invoked,
@@ -111,7 +112,9 @@ impl Claims {
         match operation.replied {
             None | Some((_, Reply::Aborted(Reason::LockContention | Reason::NoQuorum))) => {}
             Some((replied, Reply::Balance(balance))) => {
-                let (invoked, low, high) = (operation.invoked, Some(balance.into()), Some(balance.into()));
+                let invoked = operation.invoked;
+                let low = Some(balance.into());
+                let high = Some(balance.into());
                 self.observations.push(Observation {
                     operation: index,
                     invoked,

@@ -142,7 +142,9 @@ impl Component {
                 }
             }
             if let Kind::Effect { changes, .. } = &node.kind {
-                changes.iter().for_each(|(stretch, delta)| balances[*stretch as usize] += delta);
+                for (stretch, delta) in changes.iter() {
+                    balances[*stretch as usize] += delta;
+                }
             }
         }
         violated
@@ -317,7 +319,8 @@ impl<'a> Search<'a> {
     }
 
     fn run(&mut self, budget: u64) -> Answer {
-        let (mut restarts, mut next_restart) = (1, RESTART);
+        let mut restarts = 1;
+        let mut next_restart = RESTART;
         loop {
             match self.solver.settle() {
                 Err(Contradiction) => return Answer::Impossible,

@@ -54,7 +54,9 @@ pub(crate) fn violation(operations: &[Operation], part: &Component) -> Failure {
     for i in at_fault.iter().take(NAMED) {
         let node = claims.iter().find(|n| n.operation as usize == *i).expect("they come from the claims");
         write!(text, "\n  {}", describe(operations, *i)).expect("a string takes everything");
-        node.claims().for_each(|claim| text.push_str(&surroundings(operations, &part, &index, node, claim)));
+        for claim in node.claims() {
+            text.push_str(&surroundings(operations, &part, &index, node, claim));
+        }
     }
     if at_fault.len() > NAMED {
         write!(text, "\n  and {} more", at_fault.len() - NAMED).expect("a string takes everything");
@@ -161,7 +163,8 @@ fn shortest_prefix(part: &Component, effort: &mut u64) -> Component {
     let mut replies: Vec<u64> = part.nodes.iter().filter_map(|n| n.replied).collect();
     replies.sort_unstable();
     replies.dedup();
-    let (mut low, mut high) = (0, replies.len());
+    let mut low = 0;
+    let mut high = replies.len();
     let mut best = part.clone();
     while low < high {
         let middle = (low + high) / 2;

@@ -222,7 +222,9 @@ impl Solver {
         self.weight += self.weight / 32;
         if self.weight > 1 << 50 {
             self.weight >>= 40;
-            self.blame.iter_mut().for_each(|b| *b >>= 40);
+            for b in &mut self.blame {
+                *b >>= 40;
+            }
         }
     }
 
@@ -435,7 +437,9 @@ impl Solver {
         let top = conflict.iter().map(|l| self.level[l.var()]).max().unwrap_or(0);
         if top == 0 {
             self.contradictory = true;
-            conflict.iter().for_each(|l| self.granted[l.var()] = true);
+            for l in &conflict {
+                self.granted[l.var()] = true;
+            }
             return;
         }
         self.back_to(top);

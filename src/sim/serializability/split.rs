@@ -60,7 +60,9 @@ pub(crate) fn split(initial: i128, effects: &[Effect], observations: &[Observati
     }
     let stretch_of = stretches(&runs, &mut groups);
     for sides in &sides {
-        sides.windows(2).for_each(|pair| groups.unite(pair[0], pair[1]));
+        for pair in sides.windows(2) {
+            groups.unite(pair[0], pair[1]);
+        }
     }
     let mut place = vec![u32::MAX; runs.len()];
     let mut parts: Vec<Component> = Vec::new();
@@ -202,7 +204,8 @@ impl Groups {
     }
 
     fn unite(&mut self, a: u32, b: u32) {
-        let (a, b) = (self.find(a), self.find(b));
+        let a = self.find(a);
+        let b = self.find(b);
         // The smaller number becomes the root, so that the result does not depend on the order of
         // calls.
         self.0[a.max(b) as usize] = a.min(b);

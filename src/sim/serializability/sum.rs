@@ -126,7 +126,8 @@ impl Sum {
             return None;
         }
         // From the other end: the sums from which the remaining terms can reach the goal.
-        let (mut wanted, mut shifted) = (vec![0u64; words], vec![0u64; words]);
+        let mut wanted = vec![0u64; words];
+        let mut shifted = vec![0u64; words];
         wanted[goal / 64] = 1 << (goal % 64);
         for (i, term) in free.iter().enumerate().rev() {
             let row = &made[words * i..words * (i + 1)];
@@ -138,7 +139,9 @@ impl Sum {
                 let taken = with != flip;
                 forced.push(if taken == (term.delta > 0) { term.lit } else { !term.lit });
             }
-            wanted.iter_mut().zip(&shifted).for_each(|(a, b)| *a |= b);
+            for (a, b) in wanted.iter_mut().zip(&shifted) {
+                *a |= b;
+            }
         }
         Some(forced)
     }
@@ -232,10 +235,14 @@ fn or_shifted_up(to: &mut [u64], row: &[u64], by: i128) {
     if by >= to.len() as i128 * 64 {
         return;
     }
-    let (words, bits) = (by as usize / 64, by as u32 % 64);
+    let words = by as usize / 64;
+    let bits = by as u32 % 64;
     let to = &mut to[words..];
     if bits == 0 {
-        return to.iter_mut().zip(row).for_each(|(to, word)| *to |= word);
+        for (to, word) in to.iter_mut().zip(row) {
+            *to |= word;
+        }
+        return;
     }
     to[0] |= row[0] << bits;
     for ((to, low), high) in to[1..].iter_mut().zip(row).zip(&row[1..]) {
@@ -248,10 +255,14 @@ fn or_shifted_down(to: &mut [u64], row: &[u64], by: i128) {
     if by >= to.len() as i128 * 64 {
         return;
     }
-    let (words, bits) = (by as usize / 64, by as u32 % 64);
+    let words = by as usize / 64;
+    let bits = by as u32 % 64;
     let row = &row[words..];
     if bits == 0 {
-        return to.iter_mut().zip(row).for_each(|(to, word)| *to |= word);
+        for (to, word) in to.iter_mut().zip(row) {
+            *to |= word;
+        }
+        return;
     }
     to[row.len() - 1] |= row[row.len() - 1] >> bits;
     for ((to, low), high) in to.iter_mut().zip(row).zip(&row[1..]) {

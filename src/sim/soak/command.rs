@@ -25,7 +25,8 @@ pub fn parse_range(text: &str) -> Result<(u64, u64), CommandError> {
 /// them. The command fails if a rule was violated.
 pub fn run_seed(seed: u64, log: bool, trace: Option<&Path>) -> Result<Exit, CommandError> {
     let Some(dir) = trace else { return Ok(conclude(one(seed, log, None))) };
-    let (flag, page) = (format!("--trace {}", dir.display()), dir.join("index.html"));
+    let flag = format!("--trace {}", dir.display());
+    let page = dir.join("index.html");
     std::fs::create_dir_all(dir).or_usage(&flag)?;
     let recorder = Recorder::default();
     recorder.begin(LIMIT);
@@ -74,7 +75,9 @@ fn report(totals: &Totals) {
     say(totals.text());
     if let Some((first, others)) = totals.violations.split_first() {
         describe(first);
-        others.iter().for_each(say);
+        for other in others {
+            say(other);
+        }
     } else if !totals.is_good() {
         let why = "some situations were never met, or too many transcripts not judged";
         say(format_args!("these runs prove less than they should: {why}"));

@@ -85,7 +85,8 @@ impl Totals {
                 self.unjudged.extend((!summary.judged).then_some(summary.seed));
                 self.coverage.merge(&summary.coverage);
                 if summary.rest_us > self.longest_rest_us {
-                    (self.longest_rest_us, self.longest_rest_seed) = (summary.rest_us, summary.seed);
+                    self.longest_rest_us = summary.rest_us;
+                    self.longest_rest_seed = summary.seed;
                 }
             }
             Err(violation) => self.violations.push(violation),
@@ -108,7 +109,8 @@ impl Totals {
             self.longest_rest_seed,
         );
         if !self.unjudged.is_empty() {
-            let (n, some) = (self.unjudged.len(), joined(self.unjudged.iter().take(10)));
+            let n = self.unjudged.len();
+            let some = joined(self.unjudged.iter().take(10));
             let more = if n > 10 { ", …" } else { "" };
             let _ = write!(text, "\n{n} transcripts were too hard to judge, of seeds {some}{more}");
         }
@@ -153,7 +155,11 @@ pub fn soak(plan: &Plan) -> Result<Totals, CommandError> {
             bar.set_position(queue.first_unfinished() - plan.first);
         }
     };
-    thread::scope(|scope| (0..jobs).for_each(|_| _ = scope.spawn(work)));
+    thread::scope(|scope| {
+        for _ in 0..jobs {
+            scope.spawn(work);
+        }
+    });
     bar.finish_and_clear();
     queue.into_inner().into_totals()
 }

@@ -35,7 +35,8 @@ pub(super) struct Queue<'a> {
 
 impl<'a> Queue<'a> {
     pub(super) fn new(plan: &'a Plan, totals: Totals) -> Queue<'a> {
-        let (first, now) = (totals.next, Instant::now());
+        let first = totals.next;
+        let now = Instant::now();
         Queue {
             plan,
             totals,
@@ -67,7 +68,9 @@ impl<'a> Queue<'a> {
         self.totals.wall += now - std::mem::replace(&mut self.counted, now);
         self.waiting.insert(seed, run);
         while let Some(run) = self.waiting.remove(&self.totals.next) {
-            run.into_iter().for_each(|run| self.totals.add(run));
+            if let Some(run) = run {
+                self.totals.add(run);
+            }
             self.totals.next += 1;
             if let Some(file) = &self.plan.progress
                 && self.follows_block(self.totals.next)
@@ -134,7 +137,9 @@ mod tests {
         let mut queue = Queue::new(&plan, Totals::default());
         assert!(iter::from_fn(|| queue.take()).eq(0..plan.end));
         let slow = BLOCK + 1;
-        (0..plan.end).rev().filter(|seed| *seed != slow).for_each(|seed| queue.finish(seed, violation(seed)));
+        for seed in (0..plan.end).rev().filter(|seed| *seed != slow) {
+            queue.finish(seed, violation(seed));
+        }
         let saved = resume(&file, &plan).expect("the first block");
         assert_eq!((saved.next, saved.runs), (BLOCK, BLOCK));
         queue.finish(slow, violation(slow));
@@ -148,11 +153,16 @@ mod tests {
         let file = directory.path().join("progress.json");
         let plan = plan(&file, false);
         let mut queue = Queue::new(&plan, Totals::default());
-        let (taken, failed) = (0..2 * BLOCK + 1, BLOCK + 1);
-        taken.clone().for_each(|seed| assert_eq!(queue.take(), Some(seed)));
+        let taken = 0..2 * BLOCK + 1;
+        let failed = BLOCK + 1;
+        for seed in taken.clone() {
+            assert_eq!(queue.take(), Some(seed));
+        }
         queue.finish(failed, violation(failed));
         assert_eq!(queue.take(), None);
-        taken.filter(|seed| *seed != failed).for_each(|seed| queue.finish(seed, None));
+        for seed in taken.filter(|seed| *seed != failed) {
+            queue.finish(seed, None);
+        }
         assert_eq!(queue.into_totals().expect("totals").next, failed);
         assert_eq!(resume(&file, &plan).expect("the first block").next, BLOCK);
     }

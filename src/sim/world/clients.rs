@@ -187,7 +187,9 @@ impl World {
             for asked in client.asked.values().filter(|a| !a.is_answered()) {
                 let Some(transfer) = asked.unnamed() else { continue };
                 let step = self.checker.step_of(id, transfer);
-                step.into_iter().for_each(|step| self.coverage.see(step));
+                if let Some(step) = step {
+                    self.coverage.see(step);
+                }
             }
             self.departed.extend(client.asked.into_values().map(|asked| (id, asked)));
         }
@@ -266,7 +268,8 @@ impl World {
         let tag = self.next_tag;
         self.next_tag += 1;
         let client = self.clients.get_mut(&id).expect("only living clients are asked");
-        let (since, invoked) = (since.unwrap_or_default(), self.checker.next_moment());
+        let since = since.unwrap_or_default();
+        let invoked = self.checker.next_moment();
         client.asked.insert(
             tag,
             Asked {
@@ -295,7 +298,8 @@ impl World {
     pub(crate) fn client_turn(&mut self, id: u32) {
         let now = self.now;
         let Some(client) = self.clients.get_mut(&id).filter(|c| !c.paused) else { return };
-        let (clock, successor) = (client.clock, client.successor);
+        let clock = client.clock;
+        let successor = client.successor;
         let local = clock.local(now);
         let mut out = two_phase::Output::default();
         client.spinning = if client.inbox.is_empty() { client.spinning + 1 } else { 0 };
@@ -338,7 +342,9 @@ impl World {
             self.note(|| format!("K{id} {event:?}"));
         }
         self.send_requests(id, out.send);
-        out.connect.into_iter().for_each(|to| self.connect(me, to));
+        for to in out.connect {
+            self.connect(me, to);
+        }
         for two_phase::Answer { tag, outcome, .. } in out.answers {
             self.answered(id, tag, outcome);
         }
@@ -349,7 +355,8 @@ impl World {
 
     /// Sends the requests of one turn, as far as the buffers of the connections take them.
     pub(crate) fn send_requests(&mut self, id: u32, requests: Vec<(NodeId, Request)>) {
-        let (me, mut buffered) = (Place::Client(id), BTreeMap::<NodeId, usize>::new());
+        let me = Place::Client(id);
+        let mut buffered = BTreeMap::<NodeId, usize>::new();
         for (to, request) in requests {
             let bytes = buffered.entry(to).or_default();
             if *bytes >= self.buffer_bytes {
@@ -402,7 +409,9 @@ impl World {
             let is_read = matches!(&outcome, Outcome::Read(answer) if answer.is_ok());
             self.coverage.see_if(is_read && self.checker.has_cut_since(asked.invoked), Seen::ReadAcrossCut);
         }
-        let (op, since, committed) = (asked.op.clone(), asked.since, asked.committed);
+        let op = asked.op.clone();
+        let since = asked.since;
+        let committed = asked.committed;
         if outcome == Outcome::Aborted(Reason::UnknownAccount) && !matches!(op, Op::Account(_)) {
             let is_true = !asked.had_accounts;
             assert!(is_true, "B5: K{id} was told that an account of {op:?} does not exist");

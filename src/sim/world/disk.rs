@@ -97,10 +97,9 @@ impl StableLog for FaultyLog<'_> {
     fn read(&self, from: Slot, max_bytes: usize) -> io::Result<Vec<(Slot, Ballot, Value)>> {
         let mut entries = self.wal.read(from, max_bytes)?;
         if let Some((wrong, misread)) = &self.misread {
-            entries
-                .iter_mut()
-                .filter(|(slot, ..)| slot == wrong)
-                .for_each(|(.., value)| *value = misread.clone());
+            for (.., value) in entries.iter_mut().filter(|(slot, ..)| slot == wrong) {
+                *value = misread.clone();
+            }
         }
         Ok(entries)
     }

@@ -102,17 +102,20 @@ impl World {
     pub(crate) fn stall_keeper(&mut self, id: NodeId, length_us: u64) {
         let until = Time(self.now.0 + length_us);
         let Some(running) = &mut self.server(id).running else { return };
-        (running.journal.stalled_until, running.journal.keeps) = (until, None);
+        running.journal.stalled_until = until;
+        running.journal.keeps = None;
         self.note(|| format!("the keeper of {id} stalls until {until:?}"));
         self.wake_threads(id);
     }
 
     /// Schedules the work that the threads have got.
     fn wake_threads(&mut self, id: NodeId) {
-        let (now, most_us) = (self.now, self.thread_lag_us);
+        let now = self.now;
+        let most_us = self.thread_lag_us;
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         let Some(running) = &mut server.running else { return };
-        let (threads, clock) = (&mut running.journal, server.clock);
+        let threads = &mut running.journal;
+        let clock = server.clock;
         let mut lagging = |at: Time| Time(at.0 + 1 + if most_us > 0 { self.rng.below(most_us) } else { 0 });
         // A keeper without events has nothing to do, and its news would only cause turns.
         let has_events = running.shard.bank().ledger().head().position > 0;

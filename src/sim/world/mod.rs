@@ -399,7 +399,9 @@ impl World {
     pub(crate) fn break_link(&mut self, a: Place, b: Place) {
         let links = [(a, b), (b, a)];
         let lost = self.events.remove_packets(|a, b, packet| packet.is_payload() && links.contains(&(a, b)));
-        lost.iter().for_each(|(.., packet)| packet.breaks_off());
+        for (.., packet) in &lost {
+            packet.breaks_off();
+        }
         self.coverage.see_if(!lost.is_empty(), Seen::FrameBroken);
         for (owner, end) in links {
             let Place::Server(server) = end else { continue };
@@ -445,7 +447,8 @@ impl World {
             }
             let all = self.checker.decided(self.options.roster().shard_of(server.id));
             if shard.bank().applied() != all {
-                let (id, applied) = (server.id, shard.bank().applied());
+                let id = server.id;
+                let applied = shard.bank().applied();
                 return Some(format!("P4: {id} has applied {applied} of {all} slots"));
             }
             if self.must_stop(server.id) {

@@ -49,12 +49,15 @@ impl Releases {
     pub fn draw(rng: &mut SplitMix64, servers: &BTreeSet<NodeId>) -> Releases {
         let locks =
             [None, Some(Locks::Exclusive), Some(Locks::Shared), Some(Locks::Shared)][rng.below(4) as usize];
-        let (upgrades, differs) = (rng.one_in(3), rng.one_in(6));
+        let upgrades = rng.one_in(3);
+        let differs = rng.one_in(6);
         let upgrade_at = Time(rng.below(4_000_000));
         let mut some = |all: bool| servers.iter().copied().filter(|_| all && rng.one_in(2)).collect();
-        let (old, differing) = (some(upgrades), some(differs));
+        let old = some(upgrades);
+        let differing = some(differs);
         let late = servers.iter().copied().nth(rng.below(2 * servers.len() as u64) as usize);
-        let (keeps_first_rules, locks) = (locks.is_none(), locks.unwrap_or_default());
+        let keeps_first_rules = locks.is_none();
+        let locks = locks.unwrap_or_default();
         Releases {
             old,
             old_level: 0,

@@ -58,7 +58,8 @@ impl Server {
 
 impl World {
     pub(crate) fn server_turn(&mut self, id: NodeId) {
-        let (now, random) = (self.now, self.rng.next_u64());
+        let now = self.now;
+        let random = self.rng.next_u64();
         let (low, high) = self.options.sync_us;
         let sync_us = low + self.rng.below(high - low + 1);
         if !self.servers[&id].is_up() || !self.awaits_witness(id) {
@@ -75,7 +76,8 @@ impl World {
         };
         inputs.extend(self.read_wall_clock(id));
         let server = self.server(id);
-        let (local, sync_us) = (server.clock.local(now), sync_us * server.disk_slowness);
+        let local = server.clock.local(now);
+        let sync_us = sync_us * server.disk_slowness;
         let Some(running) = &mut server.running else { return };
         server.disk.inner.set_time(now.0);
         let before = Before::of(running, &server.disk);
@@ -134,7 +136,8 @@ impl World {
         self.checker.observe(&running.shard, observed, |slot| running.value(slot));
         // W2: the next record has to say how far slots are decided. Otherwise the record would
         // count for less than it proves.
-        let (said, decided) = (running.wal.decided(), running.shard.replica().decided());
+        let said = running.wal.decided();
+        let decided = running.shard.replica().decided();
         assert!(
             !durable || said >= decided,
             "W2: the log of {id} records slot {said} as decided instead of {decided}"

@@ -112,7 +112,9 @@ impl BucketOrder {
     }
 
     fn note_accounts(&mut self, buckets: &[u16], place: usize) {
-        buckets.iter().for_each(|bucket| _ = self.by_bucket.insert((*bucket).into(), place));
+        for bucket in buckets {
+            self.by_bucket.insert((*bucket).into(), place);
+        }
     }
 }
 
@@ -192,11 +194,9 @@ impl Batches {
         for (place, (participants, queue)) in self.others.iter().enumerate() {
             if queue.items[0].buckets().is_some() && queue.items[0].reserve() != Reserve::Claimed {
                 order.note_batch(participants, place);
-                queue
-                    .items
-                    .iter()
-                    .filter_map(Txn::buckets)
-                    .for_each(|buckets| order.note_accounts(buckets, place));
+                for buckets in queue.items.iter().filter_map(Txn::buckets) {
+                    order.note_accounts(buckets, place);
+                }
             }
         }
     }
@@ -242,8 +242,9 @@ mod tests {
     /// A pipeline that fills an account and then pays from it relies on that order.
     #[test]
     fn named_transactions_keep_the_order_of_each_account_in_few_batches() {
-        let (topology, mut rng, mut batches) =
-            (Topology::default(), SmallRng::seed_from_u64(1), Batches::default());
+        let topology = Topology::default();
+        let mut rng = SmallRng::seed_from_u64(1);
+        let mut batches = Batches::default();
         for tag in 0..2000 {
             let [from, to] =
                 [0..1000, 1000..2000].map(|numbers| format!("{}/EUR", rng.random_range(numbers)));

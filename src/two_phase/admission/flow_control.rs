@@ -43,21 +43,27 @@ pub(crate) fn held_groups(
             .iter()
             .zip(&group.votes)
             .filter(|(shard, votes)| votes.is_none() && is_asked(group, shard));
-        silent.for_each(|(shard, _)| windows[shard.index()].unvoted_bytes += group.block_bytes());
+        for (shard, _) in silent {
+            windows[shard.index()].unvoted_bytes += group.block_bytes();
+        }
     }
     for (id, group) in executed().filter(|(_, group)| group.first_sent.is_none()) {
         let shards =
             || group.participants.iter().filter(|shard| is_asked(group, shard)).map(|shard| shard.index());
         let is_full = |window: Window| window.is_reserved || window.unvoted_bytes >= limits.unvoted_bytes;
         if shards().all(|index| links[index].leader().is_some() && !is_full(windows[index])) {
-            shards().for_each(|index| windows[index].unvoted_bytes += group.block_bytes());
+            for index in shards() {
+                windows[index].unvoted_bytes += group.block_bytes();
+            }
             continue;
         }
         held.insert(*id);
         // Q3: other shards do not wait for one that has stalled.
         let is_moving = |index: usize| !links[index].has_stalled(now, timeouts);
         let holds_others = shards().all(is_moving);
-        shards().for_each(|index| windows[index].is_reserved |= holds_others || !is_moving(index));
+        for index in shards() {
+            windows[index].is_reserved |= holds_others || !is_moving(index);
+        }
     }
     held
 }

@@ -153,7 +153,9 @@ pub(crate) fn await_level(
         // The search may need longer to show that a shard has no majority, and it would begin
         // anew with each operation.
         let silent = links.iter_mut().filter(|link| link.level.last_probe < unsent.first_probe);
-        silent.for_each(|link| link.level.unreachable());
+        for link in silent {
+            link.level.unreachable();
+        }
     }
     let below = || links_below_level(unsent, links);
     let is_current = below().all(|link| link.level.last_probe >= unsent.first_probe);

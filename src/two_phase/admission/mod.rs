@@ -107,7 +107,9 @@ impl Coordinator {
     /// Goes on with a transaction whose session is known to exist.
     pub(super) fn execute_with_client_id(&mut self, now: Time, unsent: Unsent, out: &mut Output) {
         let Unsent { tag, work: Work::Txn(txn), .. } = unsent else { unreachable!("reads have no ids") };
-        txn.participants().iter().for_each(|shard| self.links.search_unless_watched(now, *shard));
+        for shard in txn.participants().iter() {
+            self.links.search_unless_watched(now, *shard);
+        }
         match txn.client_id() {
             // Every shard supports a single transfer, so it needs nothing else.
             Some(id) if txn.needs().is_none() => {

@@ -138,7 +138,9 @@ impl AdmissionQueue {
             txn.is_none()
         };
         self.queue.retain(&mut stays);
-        self.parked.values_mut().for_each(|parked| parked.retain(&mut stays));
+        for parked in self.parked.values_mut() {
+            parked.retain(&mut stays);
+        }
         overdue
     }
 
@@ -203,7 +205,9 @@ impl AdmissionQueue {
     /// Queues the retries whose pause is over.
     pub(crate) fn end_pauses(&mut self, now: Time) {
         while let Some(end) = self.next_pause_end().filter(|end| *end <= now) {
-            self.release(Wait::Pause(end)).into_iter().for_each(|unsent| self.push(unsent));
+            for unsent in self.release(Wait::Pause(end)) {
+                self.push(unsent);
+            }
         }
     }
 

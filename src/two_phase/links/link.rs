@@ -114,7 +114,9 @@ impl SentRequest {
     ) -> impl Iterator<Item = (TaskId, BlockResult)> {
         let mut results = results.into_iter().skip(self.marks);
         self.tasks.iter().zip(&self.blocks).map_while(move |(id, blocks)| {
-            results.by_ref().take(blocks.guards).for_each(drop);
+            for _ in 0..blocks.guards {
+                results.next();
+            }
             if blocks.own == 1 {
                 return Some((*id, results.next()?));
             }
@@ -240,7 +242,9 @@ impl ShardLink {
     pub(crate) fn remove_all(&mut self, is_over: impl Fn(TaskKind) -> bool) {
         let ids: Vec<TaskId> =
             self.tasks.iter().filter(|(_, task)| is_over(task.kind)).map(|(id, _)| *id).collect();
-        ids.into_iter().for_each(|id| _ = self.remove(id));
+        for id in ids {
+            self.remove(id);
+        }
     }
 
     /// Removes every task of a group.

@@ -225,7 +225,9 @@ impl Links {
 
     /// Removes the tasks that `is_over` selects, at all shards.
     pub(super) fn cancel(&mut self, is_over: impl Fn(TaskKind) -> bool) {
-        self.all.iter_mut().for_each(|link| link.remove_all(&is_over));
+        for link in &mut self.all {
+            link.remove_all(&is_over);
+        }
     }
 
     /// Adds the task for a question. Returns `false` if the shard is known to lack a majority.
@@ -246,7 +248,9 @@ impl Links {
 
     /// Removes the tasks of a group at all shards.
     pub(super) fn cancel_group(&mut self, group_id: u64) {
-        self.iter_mut().for_each(|link| link.remove_group(group_id));
+        for link in self.iter_mut() {
+            link.remove_group(group_id);
+        }
     }
 
     /// Takes out the task of a refused request whose only task was to open a session for a client,

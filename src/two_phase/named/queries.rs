@@ -97,7 +97,8 @@ impl Queries {
         if shards.is_empty() {
             return Some(join(open));
         }
-        (open.asked, open.missing) = (shards.len(), shards.len());
+        open.asked = shards.len();
+        open.missing = shards.len();
         let reads = matches!(open.ask, Ask::Read { .. } | Ask::Resume { .. });
         let question = Question::Books { cost: reads.then(|| open.query.cost()) };
         self.0.insert(tag, open);
@@ -129,7 +130,8 @@ impl Queries {
             }
             Err(why) => return Some(Err(why)),
             Ok(Told::Time { time, wall }) => {
-                (open.time, open.wall) = (open.time.max(time), open.wall.max(wall))
+                open.time = open.time.max(time);
+                open.wall = open.wall.max(wall);
             }
             Ok(Told::Reading(part)) => open.parts.push(part),
         }
@@ -254,7 +256,9 @@ fn join(OpenQuery { query, map, parts, .. }: OpenQuery) -> QueryResult {
         (Some(Reading::Balances(Balances { at, mut balances })), _) => {
             for part in parts {
                 let Reading::Balances(part) = part else { continue };
-                balances.iter_mut().zip(part.balances).for_each(|(sum, balance)| *sum += balance);
+                for (sum, balance) in balances.iter_mut().zip(part.balances) {
+                    *sum += balance;
+                }
             }
             Reading::Balances(Balances { at, balances })
         }
@@ -263,7 +267,8 @@ fn join(OpenQuery { query, map, parts, .. }: OpenQuery) -> QueryResult {
                 let Reading::Books(part) = part else { continue };
                 for (currency, totals) in part.currencies {
                     let sum = currencies.entry(currency).or_default();
-                    (sum.issued, sum.held) = (sum.issued + totals.issued, sum.held + totals.held);
+                    sum.issued += totals.issued;
+                    sum.held += totals.held;
                 }
             }
             if currencies.len() > Query::MAX_CURRENCIES {

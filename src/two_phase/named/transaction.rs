@@ -86,7 +86,9 @@ impl NamedTxn {
         let mut buckets = SmallVec::new();
         let mut participants = Participants::of(&[ShardId(1)]);
         if has_several_owners(map) {
-            concerned(&request).for_each(|account| buckets.push(bucket_of(account.as_bytes())));
+            for account in concerned(&request) {
+                buckets.push(bucket_of(account.as_bytes()));
+            }
             participants = Participants::among(buckets.iter().map(|bucket| map.home(|| *bucket)));
         }
         let key_home = match participants[..] {

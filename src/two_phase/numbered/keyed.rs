@@ -62,8 +62,8 @@ impl Key {
         text: KeyText,
         transfers: &[Transfer],
     ) -> Key {
-        let (account, contents) =
-            (owner.unwrap_or_else(|| transaction::payer(transfers)), hash_contents(transfers));
+        let account = owner.unwrap_or_else(|| transaction::payer(transfers));
+        let contents = hash_contents(transfers);
         let home = topology.placement().home_of(account).expect("the transfers are valid");
         Key {
             account,

@@ -160,7 +160,9 @@ impl Pipeline {
             _ => self.uses.add(op, open),
         };
         predecessors.retain(|earlier| self.state(*earlier) != State::Ended);
-        predecessors.iter().for_each(|earlier| self.entry(*earlier).successors.push(number));
+        for earlier in &predecessors {
+            self.entry(*earlier).successors.push(number);
+        }
         self.entries.push_back(Entry {
             tag,
             state: if predecessors.is_empty() { State::Started } else { State::Arriving },
@@ -206,7 +208,9 @@ impl Pipeline {
     }
 
     pub(super) fn wake_successors(&self, number: u64, agenda: &mut Agenda) {
-        self[number].successors.iter().for_each(|later| self.wake(*later, agenda));
+        for later in &self[number].successors {
+            self.wake(*later, agenda);
+        }
     }
 
     /// Takes out an operation with its tag, if it waits for nothing.
@@ -294,7 +298,9 @@ impl Pipeline {
     /// Skips all operations that have not started.
     pub(super) fn stop(&mut self, agenda: &mut Agenda) {
         self.is_stopped = true;
-        self.numbers().for_each(|number| self.wake(number, agenda));
+        for number in self.numbers() {
+            self.wake(number, agenda);
+        }
     }
 
     /// Notes that an operation has its answer. It ends when all of its predecessors have ended.

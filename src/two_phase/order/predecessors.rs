@@ -71,7 +71,9 @@ impl LastUses {
                     uses.voted = open.end;
                 }
                 uses.write = open.end;
-                uses.reads.drain(..).for_each(&mut follow);
+                for read in uses.reads.drain(..) {
+                    follow(read);
+                }
                 return;
             }
             if uses.reads.get(uses.reads.len() / 2).is_some_and(|middle| *middle < open.start) {

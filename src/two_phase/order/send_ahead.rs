@@ -221,9 +221,9 @@ impl Planner<'_> {
     fn add_batch(&mut self, now: Time, shape: Shape, out: &mut Output) -> Option<usize> {
         let Sender { session, links, timeouts, limits, .. } = &mut self.sender;
         let shards = &shape.participants[..];
-        shards
-            .iter()
-            .for_each(|shard| level_gate::ask_for_level(now, *shard, Feature::Guards, links, timeouts, out));
+        for shard in shards {
+            level_gate::ask_for_level(now, *shard, Feature::Guards, links, timeouts, out);
+        }
         let is_ready = |shard: &ShardId| {
             links[shard.index()].level.has(Feature::Guards) && links[shard.index()].leader().is_some()
         };

@@ -45,7 +45,9 @@ impl Lookups {
     pub(super) fn begin(&mut self, now: Time, tag: u64, id: TxnId, links: &mut Links, out: &mut Output) {
         let founders = (1..=links.map().founders()).map(ShardId);
         if links.is_lazy() {
-            founders.clone().for_each(|shard| links.search_if_idle(now, shard));
+            for shard in founders.clone() {
+                links.search_if_idle(now, shard);
+            }
         }
         if founders.clone().any(|shard| links.lacks_quorum(shard)) {
             return out.answer(tag, Outcome::NoAnswer);

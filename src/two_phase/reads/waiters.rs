@@ -41,11 +41,15 @@ impl Waiters {
     pub(crate) fn answer(&mut self, links: &Links, all_sent: bool, out: &mut Output) {
         if !self.confirms.is_empty() && links.iter().all(|l| l.servers.reach != Reach::Searching) {
             let reaches: Vec<Reach> = links.iter().map(|l| l.servers.reach).collect();
-            self.confirms.drain(..).for_each(|tag| out.answer(tag, Outcome::Confirmed(reaches.clone())));
+            for tag in self.confirms.drain(..) {
+                out.answer(tag, Outcome::Confirmed(reaches.clone()));
+            }
         }
         let settled = |l: &ShardLink| l.tasks.is_empty() || l.servers.reach == Reach::NoQuorum;
         if !self.settles.is_empty() && all_sent && links.iter().all(settled) {
-            self.settles.drain(..).for_each(|tag| out.answer(tag, Outcome::Settled));
+            for tag in self.settles.drain(..) {
+                out.answer(tag, Outcome::Settled);
+            }
         }
     }
 }

@@ -190,7 +190,9 @@ impl ClientSessions {
         }
         self.known.remove(&session);
         let outcome = if status == Some(Status::Expired) { Outcome::Forgotten } else { Outcome::Unknown };
-        waiting.into_iter().for_each(|unsent| out.answer(unsent.tag, outcome.clone()));
+        for unsent in waiting {
+            out.answer(unsent.tag, outcome.clone());
+        }
         Vec::new()
     }
 
@@ -198,7 +200,9 @@ impl ClientSessions {
     /// session exists.
     fn drop_touch(&mut self, session: Session, admission: &mut AdmissionQueue, out: &mut Output) {
         let waiting = self.end_touch(session, admission);
-        waiting.into_iter().for_each(|unsent| out.answer(unsent.tag, Outcome::Unknown));
+        for unsent in waiting {
+            out.answer(unsent.tag, Outcome::Unknown);
+        }
     }
 
     /// The issuer has answered, or cannot. Returns the transactions that waited for it.

@@ -104,7 +104,9 @@ impl Retirements {
         });
         out.events.push(Event::Retiring { session });
         links.extend_to(ShardId(clusters), now);
-        retirement.shards().for_each(|shard| links.ask(now, shard, TaskKind::Close { session }));
+        for shard in retirement.shards() {
+            links.ask(now, shard, TaskKind::Close { session });
+        }
     }
 
     /// Takes the next step after a shard has answered a task of this kind.
@@ -131,7 +133,8 @@ impl Retirements {
         };
         done.insert(shard);
         let counted = usize::from(retirement.clusters);
-        let (done, issuer) = (done.len(), session.shard());
+        let done = done.len();
+        let issuer = session.shard();
         if expires && done == counted {
             self.0.remove(&session);
             out.events.push(Event::SessionExpired { session });
@@ -140,7 +143,9 @@ impl Retirements {
             links.add_task(issuer, TaskKind::Expire { session });
         } else if !expires && done == counted {
             let first = retirement.shards().filter(|shard| *shard != issuer || done == 1);
-            first.for_each(|shard| _ = links.add_task(shard, TaskKind::Expire { session }));
+            for shard in first {
+                links.add_task(shard, TaskKind::Expire { session });
+            }
         }
     }
 

@@ -80,7 +80,9 @@ fn ask_others_again(group_id: u64, part: usize, groups: &mut Groups, links: &mut
     };
     let others = (0..group.votes.len()).filter(|other| *other != part && !over(&group.votes[*other]));
     let others: Vec<usize> = others.collect();
-    others.iter().for_each(|other| group.votes[*other] = None);
+    for other in &others {
+        group.votes[*other] = None;
+    }
     let shards: Vec<ShardId> = others.iter().map(|other| group.participants[*other]).collect();
     for shard in shards {
         links[shard.index()].remove_group(group_id);

@@ -9,7 +9,9 @@ const NEW: AccountId = AccountId(5);
 /// All leaders report rules with which the bank may grow.
 fn client() -> World {
     let mut world = World::client();
-    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, HIGHEST_LEVEL));
+    for link in world.coordinator.links.iter_mut() {
+        link.level.reported(0, HIGHEST_LEVEL);
+    }
     world
 }
 

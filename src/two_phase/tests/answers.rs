@@ -299,7 +299,8 @@ fn a_shard_that_contradicts_an_outcome_is_reported_and_confirms_nothing() {
     world.turn([answered(&out.send, S1, Status::Yes)]);
     let out = world.later(millis(1), []);
     let out = world.turn([answered(&out.send, S2, Status::Invalid)]);
-    let (reported, dropped) = (&out.events[0], &out.events[1]);
+    let reported = &out.events[0];
+    let dropped = &out.events[1];
     assert!(matches!(reported, Event::Protocol { from: S2, .. }));
     assert_eq!(*dropped, Event::RecoveryDropped { id: txn(1) }, "S1 asks again");
 }
@@ -335,7 +336,8 @@ fn reads_follow_a_new_leader() {
     let at_s1 = world.turn([ask(1, Op::Read(AccountId(1), Detail::Balance))]);
     let old = read_number(&at_s1.send, S1);
     let found = |request| {
-        let (ballot, decided) = (Ballot::new(9, S2), Slot(1));
+        let ballot = Ballot::new(9, S2);
+        let decided = Slot(1);
         Input::Response {
             from: S2,
             response: Response::Leading { request, ballot, decided, level: 0, cuts: Vec::new() },

@@ -20,13 +20,17 @@ impl Banks {
     fn set_level(&mut self, level: u32) {
         let mut bytes = Vec::new();
         command::put_level(&mut bytes, Rules { level, locks: Locks::Shared }, "test");
-        [0, 1].into_iter().for_each(|index| _ = self.apply(index, &Value::from_slice(&bytes)));
+        for index in [0, 1] {
+            self.apply(index, &Value::from_slice(&bytes));
+        }
     }
 
     fn grow(&mut self, total: u64) {
         let mut bytes = Vec::new();
         command::put_grow(&mut bytes, total);
-        [0, 1].into_iter().for_each(|index| _ = self.apply(index, &Value::from_slice(&bytes)));
+        for index in [0, 1] {
+            self.apply(index, &Value::from_slice(&bytes));
+        }
     }
 
     fn apply(&mut self, index: usize, value: &Value) -> Vec<BlockResult> {
@@ -62,7 +66,8 @@ impl Banks {
 
     /// Answers everything until nothing more is sent.
     fn run(&mut self, world: &mut World, inputs: Vec<Input>) -> Vec<(u64, Outcome)> {
-        let (mut inputs, mut answers) = (inputs, Vec::new());
+        let mut inputs = inputs;
+        let mut answers = Vec::new();
         for _ in 0..50 {
             let out = world.later(Duration::from_millis(2), inputs);
             answers.extend(told(&out));
@@ -74,7 +79,9 @@ impl Banks {
 
 fn world(level: u32) -> World {
     let mut world = World::new(Coordinator::new(TOPOLOGY, Timeouts::default(), START));
-    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, level));
+    for link in world.coordinator.links.iter_mut() {
+        link.level.reported(0, level);
+    }
     world
 }
 
@@ -179,7 +186,9 @@ fn a_copy_does_not_hear_that_the_money_is_missing_which_it_moved() {
 #[test]
 fn a_question_about_the_time_finds_the_next_leader() {
     let mut world = World::client();
-    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, HIGHEST_LEVEL));
+    for link in world.coordinator.links.iter_mut() {
+        link.level.reported(0, HIGHEST_LEVEL);
+    }
     world.leading.clear();
     let mut answers = Vec::new();
     for tag in 0..20 {
@@ -218,7 +227,8 @@ fn a_name_refused_under_old_rules_stays_refused() {
 fn a_key_is_protected_while_an_account_is_looked_for() {
     let mut banks = Banks::new(HIGHEST_LEVEL);
     banks.grow(6);
-    let (mut first, mut second) = (world(HIGHEST_LEVEL), world(HIGHEST_LEVEL));
+    let mut first = world(HIGHEST_LEVEL);
+    let mut second = world(HIGHEST_LEVEL);
     // Its session is open.
     assert_eq!(banks.run(&mut first, vec![submit(1, 2, 1)]), [(1, Outcome::Committed)]);
     let order = [transfer(3, 5, 4)];
@@ -248,7 +258,8 @@ fn each_shard_speaks_for_its_own_accounts() {
     command::put_grow(&mut bytes, 2048);
     banks.apply(1, &Value::from_slice(&bytes));
     let mut world = world(HIGHEST_LEVEL);
-    let (ours, theirs) = (AccountId(5), AccountId(5 + crate::base::config::Placement::BLOCK));
+    let ours = AccountId(5);
+    let theirs = AccountId(5 + crate::base::config::Placement::BLOCK);
     let read = Input::Submit { tag: 1, op: Op::Read(theirs, Detail::Balance) };
     assert_eq!(banks.run(&mut world, vec![read]), [(1, Outcome::Balance(0))]);
     let refused = |tag| vec![(tag, Outcome::Aborted(Reason::UnknownAccount))];
@@ -267,7 +278,8 @@ fn each_shard_speaks_for_its_own_accounts() {
 fn a_slow_leader_carries_out_transfers_with_keys() {
     let mut banks = Banks::new(HIGHEST_LEVEL);
     let mut world = world(HIGHEST_LEVEL);
-    let (mut inputs, mut answers) = (vec![with_key(1, &[transfer(1, 2, 4)])], Vec::new());
+    let mut inputs = vec![with_key(1, &[transfer(1, 2, 4)])];
+    let mut answers = Vec::new();
     let mut late = std::collections::VecDeque::new();
     for _ in 0..150 {
         let out = world.later(Duration::from_millis(100), std::mem::take(&mut inputs));

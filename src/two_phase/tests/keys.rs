@@ -21,7 +21,9 @@ fn keyed(tag: u64) -> Input {
 /// The leaders report rules with keys, and S1 its time.
 fn client() -> World {
     let mut world = World::client();
-    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, HIGHEST_LEVEL));
+    for link in world.coordinator.links.iter_mut() {
+        link.level.reported(0, HIGHEST_LEVEL);
+    }
     world
 }
 
@@ -61,7 +63,8 @@ fn answer_with(out: &Output, status: Status) -> Input {
 /// suspension.
 #[test]
 fn all_attempts_have_the_limit_of_the_first() {
-    let (mut world, limit) = (client(), crate::base::config::limits::ATTEMPT_MS);
+    let mut world = client();
+    let limit = crate::base::config::limits::ATTEMPT_MS;
     let out = world.turn([keyed(7)]);
     let out = world.turn([clock(&out, 5_000, false)]);
     assert_eq!(until(&out), 5_000 + limit);
@@ -239,7 +242,8 @@ fn a_reservation_is_counted_from_the_time_of_the_present_leader() {
 
 fn hold(tag: u64, ms: u64) -> Input {
     let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
-    let (key, intent) = (b"table"[..].into(), Intent::Hold(Ttl(ms)));
+    let key = b"table"[..].into();
+    let intent = Intent::Hold(Ttl(ms));
     Input::Submit { tag, op: Op::Keyed { owner: None, key, transfers: [transfer].into(), intent } }
 }
 

@@ -78,7 +78,9 @@ impl World {
         let mut all = Output::default();
         let mut inputs: Vec<Input> = inputs.into_iter().collect();
         loop {
-            inputs.drain(..).for_each(|input| self.coordinator.step(self.now, input, &mut out));
+            for input in inputs.drain(..) {
+                self.coordinator.step(self.now, input, &mut out);
+            }
             self.coordinator.step(self.now, Input::TurnEnd, &mut out);
             let turn = std::mem::take(&mut out);
             all.connect.extend(turn.connect);
@@ -87,7 +89,8 @@ impl World {
             for (to, request) in turn.send {
                 match request {
                     Request::Probe { request, .. } if self.leading.contains(&to) => {
-                        let (ballot, decided) = (Ballot::new(1, to), Slot(1));
+                        let ballot = Ballot::new(1, to);
+                        let decided = Slot(1);
                         let response =
                             Response::Leading { request, ballot, decided, level: 0, cuts: Vec::new() };
                         inputs.push(Input::Response { from: to, response });
@@ -235,7 +238,9 @@ fn shard_turn(
     inputs: impl IntoIterator<Item = shard::Input>,
 ) -> Vec<(ClientId, Response)> {
     let mut out = shard::Output::default();
-    inputs.into_iter().for_each(|input| shard.step(now, input, &mut out));
+    for input in inputs {
+        shard.step(now, input, &mut out);
+    }
     let mut replies = Vec::new();
     loop {
         shard.step(now, shard::Input::TurnEnd, &mut out);
@@ -262,7 +267,8 @@ fn a_read_of_an_account_that_stays_locked_is_sent_once_and_ends() {
     let client = ClientId(2);
     let mut inputs =
         vec![Input::Disconnected(S2), Input::Submit { tag: 7, op: Op::Read(AccountId(1), Detail::Balance) }];
-    let (mut reads, mut answers) = (0, Vec::new());
+    let mut reads = 0;
+    let mut answers = Vec::new();
     while world.now < START + timeouts.read() * 4 {
         let out = world.turn(std::mem::take(&mut inputs));
         answers.extend(out.answers.into_iter().map(|a| (world.now, a.tag, a.outcome)));
@@ -336,7 +342,9 @@ fn abandoned_recoveries_leave_nothing_behind() {
     assert_eq!(kinds(&first.send, S2).len(), 10);
     // One half waits for S2's answer, the other half waits to be sent.
     let mut out = Output::default();
-    (11..=20).for_each(|seq| world.coordinator.step(world.now, recover(seq), &mut out));
+    for seq in 11..=20 {
+        world.coordinator.step(world.now, recover(seq), &mut out);
+    }
     let out = world.turn([Input::Abandon]);
     let dropped: Vec<Event> = (1..=20).map(|seq| Event::RecoveryDropped { id: txn(seq) }).collect();
     assert_eq!(out.events, dropped);

@@ -20,7 +20,9 @@ fn moving_account() -> Account {
 fn with_added_shard() -> World {
     let coordinator = World::client().coordinator.with_roster(TOPOLOGY.roster().with_clusters(3), START);
     let mut world = World::new(coordinator);
-    world.coordinator.links[..2].iter_mut().for_each(|link| link.level.reported(0, LEVEL_OF_0_4));
+    for link in &mut world.coordinator.links[..2] {
+        link.level.reported(0, LEVEL_OF_0_4);
+    }
     world.later(Timeouts::default().election() * 2, []);
     world
 }

@@ -12,7 +12,9 @@ pub(super) fn account_in(shard: u16) -> Account {
 
 pub(super) fn client() -> World {
     let mut world = World::client();
-    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, LEVEL_OF_0_3));
+    for link in world.coordinator.links.iter_mut() {
+        link.level.reported(0, LEVEL_OF_0_3);
+    }
     world
 }
 
@@ -134,7 +136,8 @@ fn named_accounts_wait_for_the_level_of_every_shard_that_can_be_reached() {
 /// would close the connection, again and again.
 #[test]
 fn the_answers_to_the_fences_of_one_request_fit_into_a_frame() {
-    let (mut world, count) = (client(), 24_000);
+    let mut world = client();
+    let count = 24_000;
     let request = std::sync::Arc::new(ledger::Request::open(&account_in(2), ledger::Limit::ZERO));
     let submit = |tag| Input::Submit { tag, op: Op::ledger(request.clone()) };
     world.turn((0..count).map(submit));
@@ -166,7 +169,9 @@ fn numbered_accounts_ignore_the_notes_of_another_client_with_the_same_ids() {
 #[test]
 fn a_huge_transfer_gets_locks_only_after_a_dry_run() {
     let mut world = client();
-    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, LEVEL_OF_0_4));
+    for link in world.coordinator.links.iter_mut() {
+        link.level.reported(0, LEVEL_OF_0_4);
+    }
     let is_dry_run = |sent: &[(NodeId, Request)]| match command::blocks(&frame(sent, S2).1.0).flatten().last()
     {
         Some(Command::Ledger(block)) => block.entries().all(|entry| entry.is_dry_run()),

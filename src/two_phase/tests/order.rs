@@ -114,7 +114,9 @@ fn a_transfer_stays_behind_one_that_another_shard_has_put_off() {
     shards.round();
     let tags = [pay(6, 1, 1), pay(1, 2, 1), pay(4, 1, 1500), pay(1, 2, 1), pay(5, 6, 1)]
         .map(|op| shards.enqueue(PipelineMode::Overlapping, op));
-    (0..10).for_each(|_| shards.round());
+    for _ in 0..10 {
+        shards.round();
+    }
     assert_eq!(tags.map(|tag| shards.answers.contains_key(&tag)), [true, true, false, false, true], "O3");
     shards.silent = None;
     assert_eq!(shards.run([Op::Read(AccountId(1), Detail::Balance)]), [Outcome::Balance(2499)]);
@@ -187,8 +189,8 @@ fn a_shard_that_is_down_does_not_make_a_pipeline_unsupported() {
     let mut world = World::client();
     world.coordinator.links[0].level.reported(0, LEVEL_OF_0_3);
     world.lose_s2();
-    let (pipeline, account) =
-        (PipelineId { number: 0, mode: PipelineMode::Overlapping }, named::account_in(1));
+    let pipeline = PipelineId { number: 0, mode: PipelineMode::Overlapping };
+    let account = named::account_in(1);
     let pay = |key| ledger::Request::transfer(key, &account, &account.world(), Amount(1));
     let all = [pay("a").reference("needs newer rules"), pay("b")].map(Op::ledger);
     world.turn((1..).zip(all).map(|(tag, op)| Input::Enqueue { pipeline, tag, op }));

@@ -108,7 +108,8 @@ fn the_stream_joins_the_sides_of_a_transaction_and_ends_with_a_page_that_was_cut
     let entry = |nanos, places: &[u16]| {
         let transfer =
             |place: &u16| NamedTransfer::new(&account_in(1), &account_in(2), Amount((*place).into()));
-        let (transfers, places) = (places.iter().map(transfer).collect(), places.to_vec());
+        let transfers = places.iter().map(transfer).collect();
+        let places = places.to_vec();
         Entry {
             transfers,
             annex: Annex { places, ..Annex::default() },
@@ -155,7 +156,9 @@ fn an_original_is_whole_only_if_its_parts_give_the_hash_of_its_request() {
     };
     for count in [1, 2] {
         let mut world = client();
-        world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, LEVEL_OF_0_4));
+        for link in world.coordinator.links.iter_mut() {
+            link.level.reported(0, LEVEL_OF_0_4);
+        }
         let out = world.turn([ask(crate::ledger::Subject::Original(stamp).into())]);
         let out = tell(&mut world, &out, [time(9), time(9)]);
         let joined = result(&tell(&mut world, &out, [part(1), part(count)]));

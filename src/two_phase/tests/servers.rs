@@ -7,7 +7,8 @@ use crate::two_phase::links::link::{SentRequest, ShardLink};
 /// until it is due.
 #[test]
 fn a_refused_connection_is_not_tried_again_at_once() {
-    let (timeouts, now) = (Timeouts::default(), Time(1_000_000));
+    let timeouts = Timeouts::default();
+    let now = Time(1_000_000);
     let mut link = ShardLink::new(ShardId(1), [NodeId(1)].into_iter(), now);
     assert_eq!(link.servers.probes(now, &timeouts), [(NodeId(1), false)]);
     link.connected(NodeId(1), false);
@@ -20,7 +21,9 @@ const S3: NodeId = NodeId(3);
 /// A shard of three connected servers whose search begins now.
 fn three() -> ShardLink {
     let mut link = ShardLink::new(ShardId(1), [S1, S2, S3].into_iter(), START);
-    [S1, S2, S3].iter().for_each(|s| link.connected(*s, true));
+    for s in &[S1, S2, S3] {
+        link.connected(*s, true);
+    }
     link.search(START, 10);
     link
 }
@@ -140,8 +143,12 @@ fn a_search_ends_at_once_if_it_is_lookup_consistent_that_a_majority_is_down() {
     let lacks = |absent: &[NodeId], unconnected: &[NodeId], refusing: &[NodeId]| {
         let mut link = three();
         link.servers.note_absent(absent);
-        unconnected.iter().for_each(|server| link.connected(*server, false));
-        refusing.iter().for_each(|server| link.servers.probe_refused(START, *server, &Refusal::NoQuorum));
+        for server in unconnected {
+            link.connected(*server, false);
+        }
+        for server in refusing {
+            link.servers.probe_refused(START, *server, &Refusal::NoQuorum);
+        }
         link.servers.lacks_quorum(START, &Timeouts::default())
     };
     assert!(lacks(&[S2, S3], &[S2, S3], &[S1]));

@@ -67,7 +67,9 @@ impl Shards {
 
     fn count_child(&mut self) {
         let clusters = self.child().0;
-        (1..=clusters).for_each(|server| assert!(self.split(NodeId(server), SplitStep::Count(clusters))));
+        for server in 1..=clusters {
+            assert!(self.split(NodeId(server), SplitStep::Count(clusters)));
+        }
     }
 
     /// Returns `false` if the parent has locks, and pauses instead.
@@ -96,7 +98,9 @@ impl Shards {
 
     fn wait(&mut self, rounds: usize) {
         self.rounds = 0;
-        (0..rounds).for_each(|_| self.round());
+        for _ in 0..rounds {
+            self.round();
+        }
     }
 
     fn start(&mut self, op: Op) -> u64 {
@@ -115,7 +119,9 @@ impl Shards {
         self.coordinator = new(topology, Timeouts::default(), self.now).with_roster(roster, self.now);
         self.under_way.clear();
         self.out = Output::default();
-        roster.servers().for_each(|server| self.step(Input::Connected(server)));
+        for server in roster.servers() {
+            self.step(Input::Connected(server));
+        }
     }
 
     /// The balance at the owner, once the outcomes have arrived.
@@ -276,7 +282,9 @@ fn a_split_at_any_moment_leaves_the_results_of_a_pipeline_as_they_are() {
                 "O1: seed {seed}: {outcome:?}"
             );
         }
-        accounts.iter().for_each(|account| assert_eq!(shards.balance(account), one_by_one.balance(account)));
+        for account in &accounts {
+            assert_eq!(shards.balance(account), one_by_one.balance(account));
+        }
     }
 }
 

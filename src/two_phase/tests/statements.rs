@@ -27,7 +27,8 @@ fn a_statement_waits_for_new_rules() {
 fn a_statement_is_refused_if_the_rules_stay_old() {
     let mut world = World::client();
     world.turn([Input::Submit { tag: 1, op: Op::Statement(AccountId(1), 10) }]);
-    let (heartbeat, patience) = (Timeouts::default().heartbeat(), Timeouts::default().read());
+    let heartbeat = Timeouts::default().heartbeat();
+    let patience = Timeouts::default().read();
     let answers = loop {
         assert_eq!(world.coordinator.next_deadline(), Some(world.now + heartbeat));
         let out = world.later(heartbeat, []);
@@ -42,7 +43,9 @@ fn a_statement_is_refused_if_the_rules_stay_old() {
 #[test]
 fn a_leader_gets_a_few_at_a_time() {
     let mut world = World::client();
-    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, HIGHEST_LEVEL));
+    for link in world.coordinator.links.iter_mut() {
+        link.level.reported(0, HIGHEST_LEVEL);
+    }
     let op = Op::Statement(AccountId(1), 10);
     let out = world.turn((0..40).map(|tag| Input::Submit { tag, op: op.clone() }));
     let first = asked(&out);

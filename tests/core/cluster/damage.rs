@@ -56,7 +56,9 @@ fn comes_to_rest(world: &mut World) -> bool {
 /// to be decided everywhere.
 fn disks() -> (BTreeMap<NodeId, MemDisk>, Slot) {
     let disks: BTreeMap<NodeId, MemDisk> = [S1, S2, S3].map(|id| (id, MemDisk::new())).into();
-    disks.iter().for_each(|(id, disk)| drop(wal(disk, *id)));
+    for (id, disk) in &disks {
+        wal(disk, *id);
+    }
     let mut world = start(&disks).expect("they are new");
     world.elect();
     for _ in 0..4 {
@@ -107,7 +109,8 @@ fn files(disk: &MemDisk) -> Vec<(String, Vec<u8>, usize)> {
 #[cfg_attr(feature = "full", test)]
 fn every_flipped_byte_is_healed_or_refused() {
     let (disks, decided) = disks();
-    let (mut healed, mut refused) = (0, 0);
+    let mut healed = 0;
+    let mut refused = 0;
     for (name, content, written) in files(&disks[&S1]) {
         // Blocks are mostly zeros, so a sample of them is enough.
         let step = |at: usize| match name == "wal-00000001.seg" {
@@ -141,7 +144,8 @@ fn every_flipped_byte_is_healed_or_refused() {
 #[cfg_attr(feature = "full", test)]
 fn every_cut_is_healed_or_refused() {
     let (disks, decided) = disks();
-    let (mut healed, mut refused) = (0, 0);
+    let mut healed = 0;
+    let mut refused = 0;
     for (name, content, written) in files(&disks[&S1]) {
         let segment = name.ends_with(".seg");
         for len in (0..content.len()).filter(|len| segment && (4096..written).contains(len) || len % 101 == 0)
@@ -172,7 +176,9 @@ fn a_decided_value_that_nobody_has_stops_the_cluster_by_name() {
         })
         .expect("formatted");
         let mut content = disk.contents("wal-00000001.seg").expect("segment");
-        places.into_iter().for_each(|at| content[at] ^= 0xff);
+        for at in places {
+            content[at] ^= 0xff;
+        }
         disk.overwrite("wal-00000001.seg", content);
     };
     for whole_somewhere in [false, true] {

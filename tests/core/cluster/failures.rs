@@ -45,7 +45,8 @@ fn world(seed: u64) -> World {
 /// Submits thirty transfers one after the other, so that each gets its own slot.
 fn work(world: &mut World, client: u32, round: u64) {
     for n in 0..30 {
-        let (from, to) = (AccountId(1 + n % 6), AccountId(1 + (n + 1 + round) % 6));
+        let from = AccountId(1 + n % 6);
+        let to = AccountId(1 + (n + 1 + round) % 6);
         if from != to {
             world.submit(client, Op::Transfer(Transfer { from, to, amount: 1 + n as i64 }));
         }

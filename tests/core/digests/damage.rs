@@ -59,20 +59,21 @@ const ATTEMPTS: usize = 8;
 /// each of these to `applied`. Panics if the bank does, or if its last image cannot be loaded.
 pub fn apply_damaged(log: &Log, random: &mut SplitMix64, mut applied: impl FnMut(&Command<'_>)) {
     let all: Vec<&[u8]> = log.slots().flat_map(|(_, value, _)| command::encoded_blocks(&value.0)).collect();
-    let (mut bank, mut effects) = (log.empty_bank(), Effects::default());
+    let mut bank = log.empty_bank();
+    let mut effects = Effects::default();
     for (slot, value, _) in log.slots() {
         let mut blocks = Vec::new();
         for block in command::encoded_blocks(&value.0) {
             let attempts = if random.one_in(DAMAGED_BLOCKS) && is_from_client(block) { ATTEMPTS } else { 0 };
             let damaged = (0..attempts).find_map(|_| {
-                let (mut bytes, other) = (block.to_vec(), all[below(random, all.len())]);
+                let mut bytes = block.to_vec();
+                let other = all[below(random, all.len())];
                 damage(random, &mut bytes, other);
                 (bytes != block && is_from_client(&bytes)).then_some(bytes)
             });
-            damaged
-                .iter()
-                .flat_map(|bytes| command::blocks(bytes).flatten())
-                .for_each(|block| applied(&block));
+            for block in damaged.iter().flat_map(|bytes| command::blocks(bytes).flatten()) {
+                applied(&block);
+            }
             blocks.extend_from_slice(damaged.as_deref().unwrap_or(block));
         }
         bank.apply(slot, &Value(blocks.into()), &mut effects);

@@ -77,7 +77,8 @@ impl Log {
         let log = |(shard, values): (ShardId, Vec<Value>)| {
             let slots = Vec::new();
             let mut log = Log { seed, topology, shard, session_window, sessions, more_sessions, slots };
-            let (mut bank, mut effects) = (log.empty_bank(), Effects::default());
+            let mut bank = log.empty_bank();
+            let mut effects = Effects::default();
             for value in values {
                 bank.apply(bank.applied().next(), &value, &mut effects);
                 log.slots.push((value, Marks::of(&bank, &effects)));

@@ -68,7 +68,8 @@ fn every_eighth_stored_log_gives_the_same_digests_results_and_images() {
 
 fn replay<'a>(logs: impl Iterator<Item = &'a Log>) {
     for log in logs {
-        let (mut bank, mut effects) = (log.empty_bank(), Effects::default());
+        let mut bank = log.empty_bank();
+        let mut effects = Effects::default();
         for (slot, value, marks) in log.slots() {
             bank.apply(slot, value, &mut effects);
             assert_eq!(Marks::of(&bank, &effects), *marks, "P4: slot {slot} of {log}");
@@ -80,7 +81,8 @@ fn replay<'a>(logs: impl Iterator<Item = &'a Log>) {
 #[cfg_attr(feature = "full", test)]
 fn a_bank_from_an_image_continues_in_the_same_way() {
     for log in LOGS.iter() {
-        let (mut bank, mut effects) = (log.empty_bank(), Effects::default());
+        let mut bank = log.empty_bank();
+        let mut effects = Effects::default();
         for (slot, value, marks) in log.slots() {
             bank.apply(slot, value, &mut effects);
             assert_eq!(Marks::of(&bank, &effects), *marks, "P4: slot {slot} of {log}");
@@ -138,7 +140,8 @@ fn stored_logs_have_every_kind_of_block_at_every_level() {
 
 #[cfg_attr(feature = "full", test)]
 fn commands_from_outside_never_panic() {
-    let (mut random, mut applied) = (SplitMix64::new(1), BTreeMap::<&str, usize>::new());
+    let mut random = SplitMix64::new(1);
+    let mut applied = BTreeMap::<&str, usize>::new();
     for log in LOGS.iter().cycle().take(3 * LOGS.len()) {
         apply_damaged(log, &mut random, |block| *applied.entry(kind(block)).or_default() += 1);
     }

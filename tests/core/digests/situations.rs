@@ -142,9 +142,12 @@ impl Situation {
 }
 
 pub fn situations(log: &Log) -> BTreeSet<Situation> {
-    let (mut bank, mut effects, mut all) = (log.empty_bank(), Effects::default(), BTreeSet::new());
+    let mut bank = log.empty_bank();
+    let mut effects = Effects::default();
+    let mut all = BTreeSet::new();
     for (slot, value, _) in log.slots() {
-        let (level, excludes) = (bank.rules().level, bank.rules().excludes());
+        let level = bank.rules().level;
+        let excludes = bank.rules().excludes();
         bank.apply(slot, value, &mut effects);
         for (block, result) in command::blocks(&value.0).zip(&effects.results) {
             let kind = kind(&block.expect("a decided block"));

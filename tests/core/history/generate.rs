@@ -165,7 +165,9 @@ pub fn transaction(transfers: &[Transfer], refusal: Option<Reason>, balances: &m
     if after.iter().any(|balance| *balance < 0) {
         return Reply::Aborted(Reason::InsufficientBalance);
     }
-    balances.iter_mut().zip(after).for_each(|(balance, after)| *balance = after as u64);
+    for (balance, after) in balances.iter_mut().zip(after) {
+        *balance = after as u64;
+    }
     Reply::Committed
 }
 

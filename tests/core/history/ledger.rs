@@ -17,12 +17,16 @@ const SECOND: u64 = 1_000_000_000;
 /// The verdict on a bank of one shard that has carried these requests out, one each second.
 fn verdict(requests: &[Request]) -> String {
     let topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 1 };
-    let (mut writes, mut events, shard) = (Vec::new(), Vec::new(), ShardId(1));
+    let mut writes = Vec::new();
+    let mut events = Vec::new();
+    let shard = ShardId(1);
     for (moment, request) in (1..).zip(requests) {
-        let (request, wall) = (request.clone().memo(&moment.to_string()), moment * SECOND);
+        let request = request.clone().memo(&moment.to_string());
+        let wall = moment * SECOND;
         let until =
             if let Kind::Hold { seconds } = request.kind() { Some(wall + seconds * SECOND) } else { None };
-        let (stamp, lines) = (Stamp::new(wall, shard), BTreeMap::new());
+        let stamp = Stamp::new(wall, shard);
+        let lines = BTreeMap::new();
         writes.push(Write { request: request.clone(), invoked: moment, replied: None });
         events.push(Event {
             shard,
@@ -109,7 +113,8 @@ const FALSIFICATIONS: [(&str, Falsification); 14] = [
     ("T6", |run| {
         let mut reads = run.reads.iter_mut().filter(|read| read.info.is_some() && !read.account.is_world());
         let stale = reads.find(|read| run.accounts.values().all(|last| Some(last) != read.info.as_ref()))?;
-        (stale.invoked, stale.answered) = (u64::MAX, u64::MAX);
+        stale.invoked = u64::MAX;
+        stale.answered = u64::MAX;
         Some(())
     }),
     ("H1", |run| {

@@ -108,7 +108,8 @@ fn a_budget_that_is_too_small_is_said_so() {
 #[cfg_attr(feature = "full", test)]
 fn random_tiny_histories_get_the_verdict_of_the_enumeration() {
     let mut rng = SplitMix64::new(7);
-    let (mut right, mut wrong) = (0, 0);
+    let mut right = 0;
+    let mut wrong = 0;
     for case in 0..40_000 {
         let operations = tiny(&mut rng);
         let topology =

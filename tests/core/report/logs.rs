@@ -14,7 +14,8 @@ use super::{assert_fits, assert_text, plain, transfer};
 
 /// A transfer in a slot. It has the number of the slot as its id.
 fn line(slot: u64, from: u64, to: u64) -> LogLine {
-    let (id, transfer) = (TxnId { session: Session::new(ShardId(1), 2), seq: slot }, transfer(from, to, 8));
+    let id = TxnId { session: Session::new(ShardId(1), 2), seq: slot };
+    let transfer = transfer(from, to, 8);
     let scope = Scope::of(&transfer, &Topology::default()).expect("accounts of the bank");
     LogLine { slot: Slot(slot), id, transfer, scope }
 }

@@ -87,9 +87,13 @@ fn results() -> Vec<RowReport> {
 /// The figures of a run with these results. S2 is cut off, and S3 has crashed.
 fn performance(results: &[RowReport]) -> Performance {
     let mut performance = Performance::default();
-    results.iter().for_each(|row| performance.count(row));
+    for row in results {
+        performance.count(row);
+    }
     // The coordinator records the latencies as it gets the replies.
-    results.iter().filter_map(|row| row.latency).for_each(|latency| performance.latency.record(latency));
+    for latency in results.iter().filter_map(|row| row.latency) {
+        performance.latency.record(latency);
+    }
     performance.span = Duration::from_millis(12);
     performance.syncs = 40;
     performance.peak_in_flight = 5;
@@ -171,7 +175,8 @@ fn long_report(rows: usize) -> SetReport {
 
 #[test]
 fn percentiles_are_right_to_three_digits() {
-    let (mut low, mut high) = (Latencies::default(), Latencies::default());
+    let mut low = Latencies::default();
+    let mut high = Latencies::default();
     assert_eq!(low.summary(), Summary::default());
     for value in 1..=10_000 {
         if value <= 5_000 { low.record(us(value)) } else { high.record(us(value)) }
@@ -482,8 +487,12 @@ fn wide_tables_fit_an_ordinary_terminal() {
     report.performance.servers = (1..=21).map(in_one_cluster).collect();
     for server in &mut report.performance.servers {
         let metrics = &mut server.metrics;
-        (metrics.messages_in, metrics.bytes_in, metrics.wal_bytes) = (u64::MAX, u64::MAX, u64::MAX);
-        (metrics.messages_out, metrics.dropped_messages, metrics.syncs) = (u64::MAX, u64::MAX, u64::MAX);
+        metrics.messages_in = u64::MAX;
+        metrics.bytes_in = u64::MAX;
+        metrics.wal_bytes = u64::MAX;
+        metrics.messages_out = u64::MAX;
+        metrics.dropped_messages = u64::MAX;
+        metrics.syncs = u64::MAX;
     }
     let text = tables::everything(&report);
     let lines = text.lines().filter(|line| !line.starts_with("set "));

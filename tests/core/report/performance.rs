@@ -153,7 +153,9 @@ fn each_scope_has_its_rate_and_its_average_latency() {
 fn damage_is_named() {
     let mut damaged = report().performance;
     let metrics = &mut damaged.servers[3].metrics;
-    (1..=20).for_each(|n| metrics.record_damage(&format!("snapshot-{n}: damaged: bad checksum of piece 0")));
+    for n in 1..=20 {
+        metrics.record_damage(&format!("snapshot-{n}: damaged: bad checksum of piece 0"));
+    }
     assert!(overview(&damaged).text().contains("found damage on their disks; `performance --all`"));
     let text = details(&damaged, None);
     let (_, told) = text.split_once("Damage found on disks since each server started:\n").expect(&text);

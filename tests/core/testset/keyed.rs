@@ -11,7 +11,8 @@ fn t(from: u64, to: u64, amount: i64) -> Transfer {
 
 #[test]
 fn keys_are_read_however_they_are_written() {
-    let (pay, hold) = (Action::Pay, Action::Hold { seconds: 60 });
+    let pay = Action::Pay;
+    let hold = Action::Hold { seconds: 60 };
     for (cell, transfer, key, action) in [
         ("\"(100, 501, 8) KEY rent\"", t(100, 501, 8), "rent", pay),
         ("\"(100, 501, 8), KEY rent\"", t(100, 501, 8), "rent", pay),

@@ -292,7 +292,9 @@ fn kind_of(outcome: &Outcome) -> &'static str {
 fn without_lines(mut file: SetFile) -> SetFile {
     for set in &mut file.sets {
         set.line = 0;
-        set.rows.iter_mut().for_each(|row| row.line = 0);
+        for row in &mut set.rows {
+            row.line = 0;
+        }
     }
     file.comments.clear();
     file

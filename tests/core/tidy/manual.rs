@@ -15,7 +15,9 @@ fn pages() -> BTreeMap<String, String> {
 
 /// The text between code blocks, and the blocks: each with its info string and its lines.
 fn split(text: &str) -> (String, Vec<(&str, String)>) {
-    let (mut prose, mut blocks, mut is_code) = (String::new(), Vec::new(), false);
+    let mut prose = String::new();
+    let mut blocks = Vec::new();
+    let mut is_code = false;
     for line in text.lines() {
         match line.strip_prefix("```") {
             Some(info) => {

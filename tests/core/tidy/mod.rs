@@ -6,6 +6,7 @@
 mod configuration;
 mod manual;
 mod messages;
+mod plain;
 mod seam;
 mod size;
 mod source;
@@ -212,7 +213,8 @@ fn check_imports(source: &Source) -> Vec<String> {
         // What `super` leads to in a module inside a file may have no row.
         let is_part = path[0] == "crate" || !part_of(&target).is_empty();
         if is_part && !may_use(&target) {
-            let (target, allowed) = (target.join("::"), allowed.join(", "));
+            let target = target.join("::");
+            let allowed = allowed.join(", ");
             complaints
                 .push(format!("{}:{line}: {own} may not use {target}; it may use [{allowed}]", source.path));
         }

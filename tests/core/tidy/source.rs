@@ -97,8 +97,14 @@ fn end_of_block_comment(chars: &[char], start: usize) -> usize {
     let mut i = start;
     while i < chars.len() {
         match (chars[i], chars.get(i + 1)) {
-            ('/', Some('*')) => (depth, i) = (depth + 1, i + 2),
-            ('*', Some('/')) => (depth, i) = (depth - 1, i + 2),
+            ('/', Some('*')) => {
+                depth += 1;
+                i += 2;
+            }
+            ('*', Some('/')) => {
+                depth -= 1;
+                i += 2;
+            }
             _ => i += 1,
         }
         if depth == 0 {
@@ -171,7 +177,8 @@ pub struct Named {
 /// Words, `::` and single characters, each with its line.
 pub fn tokens(code: &str) -> Vec<(usize, String)> {
     let mut tokens: Vec<(usize, String)> = Vec::new();
-    let (mut line, mut joins) = (1, false);
+    let mut line = 1;
+    let mut joins = false;
     let mut rest = code.chars().peekable();
     while let Some(c) = rest.next() {
         let is_word = c.is_alphanumeric() || c == '_';

@@ -8,7 +8,8 @@ use super::*;
 fn what_is_damaged_in_both_copies_is_refused() {
     let disk = MemDisk::new();
     sample(&disk);
-    let (mut refused, mut healed) = (0, 0);
+    let mut refused = 0;
+    let mut healed = 0;
     for (name, len) in [("identity", 4096), ("mark", 8192)] {
         for at in (0..len).filter(|at| at % 4096 < 70 || at % 97 == 0) {
             for cut in [false, true].into_iter().filter(|cut| !cut || at < 70) {
@@ -88,7 +89,8 @@ fn the_copies_have_a_name_that_earlier_releases_remove() {
 
 #[test]
 fn a_copied_mark_or_segment_of_another_life_is_noticed() {
-    let (disk, other) = (MemDisk::new(), MemDisk::new());
+    let disk = MemDisk::new();
+    let other = MemDisk::new();
     sample(&disk);
     let truth = Truth::of(&disk);
     Wal::format(other.clone(), Identity { incarnation: 100, ..identity() }, SEGMENT).expect("format");
@@ -134,7 +136,9 @@ fn a_mark_with_another_promise_is_refused() {
     let life = |groups: u64, round: u64| {
         let disk = MemDisk::new();
         let mut wal = format(disk.clone());
-        (1..=groups).for_each(|slot| commit(&mut wal, &[accept(slot, round, 1, 80)]));
+        for slot in 1..=groups {
+            commit(&mut wal, &[accept(slot, round, 1, 80)]);
+        }
         disk
     };
     for (group, offset) in [(2, 0), (3, 4096)] {

@@ -79,7 +79,9 @@ fn a_tail_of_zeros_is_torn_above_the_mark_and_damage_below() {
         drop(open(copy.clone()));
         Truth::of(&copy)
     };
-    let (mut torn, mut damaged, mut whole) = (0, 0, 0);
+    let mut torn = 0;
+    let mut damaged = 0;
+    let mut whole = 0;
     for from in 4096..bytes.len() {
         let mut cut = bytes.clone();
         cut[from..].fill(0);
@@ -120,7 +122,8 @@ fn a_flipped_byte_is_refused_or_named_or_changes_nothing() {
     let after = sample(&disk);
     let truth = Truth::of(&disk);
     let flip_each = &|flip: u8| {
-        let (mut refused, mut named) = (0, 0);
+        let mut refused = 0;
+        let mut named = 0;
         for name in disk.list().expect("list") {
             let bytes = disk.contents(&name).expect("file");
             for at in places(&bytes) {
@@ -156,7 +159,8 @@ fn a_flipped_byte_is_refused_or_named_or_changes_nothing() {
         let flips = [0x01, 0xff].map(|flip| scope.spawn(move || flip_each(flip)));
         flips.map(|flip| flip.join().expect("no byte went unnoticed"))
     });
-    let (refused, named) = (found[0].0 + found[1].0, found[0].1 + found[1].1);
+    let refused = found[0].0 + found[1].0;
+    let named = found[0].1 + found[1].1;
     // Refused are only identities that seem to come from another release.
     assert!(refused == 4 && named > 7_000, "{refused} {named}");
 }
@@ -183,7 +187,8 @@ fn a_flipped_byte_under_an_older_sync_point_costs_no_group_but_the_last() {
             sample(&whole);
             Truth::of(&whole)
         };
-        let (mut torn, mut named) = (0, 0);
+        let mut torn = 0;
+        let mut named = 0;
         for name in log_files(&disk) {
             let bytes = disk.contents(&name).expect("file");
             for at in 4096..bytes.len() {
@@ -215,7 +220,8 @@ fn records_out_of_place_are_not_taken_for_the_log() {
     commit(&mut wal, &[accept(1, 1, 1, 200)]);
     let before = said(&wal);
     let first = "wal-00000001.seg";
-    let (start, end) = (4096, 4096 + 256);
+    let start = 4096;
+    let end = 4096 + 256;
     drop(wal);
 
     // A second copy of the first group follows it.
@@ -314,7 +320,9 @@ fn nothing_may_stand_where_nothing_is_written() {
     // The place after the record that closes a segment.
     let disk = MemDisk::new();
     let mut wal = format(disk.clone());
-    (1..=2).for_each(|slot| commit(&mut wal, &[accept(slot, 1, 1, 504)]));
+    for slot in 1..=2 {
+        commit(&mut wal, &[accept(slot, 1, 1, 504)]);
+    }
     let truth = Truth::of(&disk);
     let end = 4096 + 56 + 504 + 56;
     let first = "wal-00000001.seg";
@@ -421,7 +429,8 @@ fn an_unreadable_sector_is_named_or_refused() {
     let disk = MemDisk::new();
     sample(&disk);
     let truth = Truth::of(&disk);
-    let (mut refused, mut named) = (0, 0);
+    let mut refused = 0;
+    let mut named = 0;
     for name in disk.list().expect("list") {
         let len = disk.contents(&name).expect("file").len();
         for at in (0..len).step_by(512) {
@@ -460,7 +469,8 @@ fn a_misdirected_or_lost_write_is_noticed() {
     let truth = Truth::of(&disk);
     let mut groups: BTreeMap<u64, (String, usize, usize)> = BTreeMap::new();
     survey(&disk, |seen| {
-        let (name, at) = (format!("wal-{:08}.seg", seen.segment), seen.offset as usize);
+        let name = format!("wal-{:08}.seg", seen.segment);
+        let at = seen.offset as usize;
         let end = at + 56 + seen.payload.len().next_multiple_of(8);
         let group = groups.entry(seen.group).or_insert((name.clone(), at, end));
         // Counts only the part of a group in its first segment, because each part is a separate
@@ -470,7 +480,8 @@ fn a_misdirected_or_lost_write_is_noticed() {
         }
     })
     .expect("formatted");
-    let (mut named, mut refused) = (0, 0);
+    let mut named = 0;
+    let mut refused = 0;
     for (name, from, to) in groups.values() {
         let bytes = disk.contents(name).expect("segment");
         for target in (4096..bytes.len() - (to - from)).step_by(8).map(Some).chain([None]) {
@@ -532,7 +543,8 @@ fn a_read_takes_no_other_record_for_the_value() {
     // again in the second segment.
     commit(&mut wal, &[accept(1, 1, 1, 8), accept(2, 1, 2, 8), accept(3, 1, 3, 8), Record::Decided(Slot(2))]);
     commit(&mut wal, &[accept(4, 1, 4, 700), accept(5, 1, 5, 8), accept(1, 1, 6, 8)]);
-    let (one, two) = ("wal-00000001.seg", "wal-00000002.seg");
+    let one = "wal-00000001.seg";
+    let two = "wal-00000002.seg";
     let bytes =
         |name: &str, at: usize, len: usize| disk.contents(name).expect("segment")[at..at + len].to_vec();
     let start = |slot: usize| 4096 + (slot - 1) * 64;

@@ -103,7 +103,8 @@ fn a_segment_is_made_in_pieces_while_the_last_one_is_used() {
     assert!(wal.prepare_ahead().expect("prepare") && !wal.prepare_ahead().expect("prepare"));
     assert_eq!((disk.counts().writes - before.writes, is_ready()), (1, false));
     let half = BLOCK + SEGMENT_BYTES / 2;
-    let (nearly, enough) = (half - 64 * 1024, half);
+    let nearly = half - 64 * 1024;
+    let enough = half;
     fill_to(&mut wal, nearly, BLOCK + 64);
     assert!(wal.prepare_ahead().expect("prepare") && !wal.prepare_ahead().expect("prepare"));
     assert!(!is_ready());
@@ -185,7 +186,8 @@ fn a_segment_is_ready_in_time_however_much_each_group_takes() {
     for (group, writes) in [(24 * 1024, 5), (64 * 1024, 5), (240 * 1024, 7)] {
         let disk = MemDisk::new();
         let mut wal = Wal::format(disk.clone(), identity(), SEGMENT_BYTES).expect("format");
-        let (mut slot, mut most) = (0, 0);
+        let mut slot = 0;
+        let mut most = 0;
         while log_files(&disk).len() < 4 {
             slot += 1;
             let before = disk.counts();
@@ -263,7 +265,9 @@ fn allocated_segments_keep_their_records_and_end_in_zeros() {
 
 #[test]
 fn a_disk_that_fills_up_during_an_allocation_loses_nothing() {
-    let (disk, segment, value) = (MemDisk::new(), 1024 * 1024, 200 * 1024);
+    let disk = MemDisk::new();
+    let segment = 1024 * 1024;
+    let value = 200 * 1024;
     let mut wal = Wal::format(disk.clone(), identity(), segment).expect("space");
     disk.set_capacity(Some(7 * segment / 2));
     let mut slots = 1..;
@@ -274,7 +278,9 @@ fn a_disk_that_fills_up_during_an_allocation_loses_nothing() {
     assert!(slots.start > 10 && log_files(&disk).len() > 3, "the fourth segment was begun");
     disk.set_capacity(None);
     assert_eq!(wal.secure(value, true).expect("space"), None);
-    slots.take(6).for_each(|slot| commit(&mut wal, &[accept(slot, 1, 2, value as usize)]));
+    for slot in slots.take(6) {
+        commit(&mut wal, &[accept(slot, 1, 2, value as usize)]);
+    }
     let before = said(&wal);
     drop(wal);
     disk.crash(|_| Kept::Lost);

@@ -206,7 +206,8 @@ fn random_histories_with_crashes_lose_nothing_confirmed() {
     let result = TestRunner::new(config).run(&steps, |steps| {
         let disk = MemDisk::new();
         let wal = format(disk.clone());
-        let (confirmed, given) = (Model::default(), Model::default());
+        let confirmed = Model::default();
+        let given = Model::default();
         let mut history =
             History { disk, wal, confirmed, given, byte: 0, failed: false, crash: None, hits: hits.get() };
         for step in steps {

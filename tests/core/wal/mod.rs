@@ -70,7 +70,9 @@ fn refusal<D: Disk>(disk: D) -> String {
 }
 
 fn commit<D: Disk>(wal: &mut Wal<D>, records: &[Record]) {
-    records.iter().for_each(|record| wal.append(record));
+    for record in records {
+        wal.append(record);
+    }
     wal.commit().unwrap_or_else(|e| panic!("{e}"));
 }
 
@@ -131,7 +133,8 @@ fn with_copy(disk: &MemDisk, name: &str, mut harm: impl FnMut(&mut Vec<u8>)) {
     let mut bytes = disk.contents(name).expect("a file");
     let mut spare = disk.contents(SPARE).expect("copies");
     let marks = spare.split_off(4096);
-    let (mut identity, mut marks) = (spare, marks);
+    let mut identity = spare;
+    let mut marks = marks;
     harm(&mut bytes);
     harm(if name == "mark" { &mut marks } else { &mut identity });
     disk.overwrite(name, bytes);
@@ -264,7 +267,9 @@ fn files_of_two_versions_make_one_log() {
 
     let (mut wal, recovered) = open(disk.clone());
     assert_eq!((said(&wal), recovered.damaged), (after[5].clone(), Vec::new()));
-    (5..9).for_each(|slot| commit(&mut wal, &[accept(slot, 5, 1, 400)]));
+    for slot in 5..9 {
+        commit(&mut wal, &[accept(slot, 5, 1, 400)]);
+    }
     let before = said(&wal);
     drop(wal);
     disk.kill();
@@ -322,7 +327,9 @@ fn a_group_larger_than_a_segment_is_one_group() {
     let mut wal = format(disk.clone());
     commit(&mut wal, &[accept(1, 1, 1, 500)]);
     let before = said(&wal);
-    (2..=12).for_each(|slot| wal.append(&accept(slot, 1, slot as u8, 500)));
+    for slot in 2..=12 {
+        wal.append(&accept(slot, 1, slot as u8, 500));
+    }
     let stats = wal.commit().expect("commit");
     assert!(stats.syncs >= 6 && stats.group == 2);
     let whole = said(&wal);
@@ -417,7 +424,9 @@ fn a_cut_that_was_not_synced_is_repeated() {
             let disk = MemDisk::new();
             let mut wal = format(disk.clone());
             commit(&mut wal, &[Record::Promise(ballot(1))]);
-            (1..=3).for_each(|slot| wal.append(&accept(slot, 1, 7, 200)));
+            for slot in 1..=3 {
+                wal.append(&accept(slot, 1, 7, 200));
+            }
             disk.fail_sync(1);
             assert!(wal.commit().is_err());
             disk.crash(|_| Kept::Sectors(!1));

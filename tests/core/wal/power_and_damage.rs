@@ -10,7 +10,9 @@ use shardpaxosbank::internal::wal::survey;
 fn harmed(harm: &str) -> (MemDisk, String) {
     let disk = MemDisk::new();
     let mut wal = format(disk.clone());
-    (1..=6).for_each(|slot| commit(&mut wal, &[accept(slot, 1, 1, 100)]));
+    for slot in 1..=6 {
+        commit(&mut wal, &[accept(slot, 1, 1, 100)]);
+    }
     wal.set_decided(Slot(5));
     commit(&mut wal, &[Record::Decided(Slot(5))]);
     let in_first = log_files(&disk)[0].clone();

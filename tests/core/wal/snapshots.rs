@@ -268,7 +268,9 @@ fn damage_falls_back_to_the_older_snapshot() {
     // A complete log needs no snapshot.
     let whole = MemDisk::new();
     drop(sample_with_snapshots(&whole, u64::MAX));
-    names.iter().for_each(|name| whole.remove(name).expect("remove"));
+    for name in &names {
+        whole.remove(name).expect("remove");
+    }
     let (wal, recovered) = open(whole);
     assert_eq!((recovered.snapshot, wal.read(Slot(1), LIMIT).expect("read").len()), (None, 40));
 }
@@ -279,7 +281,8 @@ fn a_missing_segment_is_damage_from_the_snapshot_on_and_none_before() {
     drop(sample_with_snapshots(&disk, u64::MAX));
     let files = log_files(&disk);
     let truth = Truth::of(&disk);
-    let (mut damaged, mut unharmed) = (0, 0);
+    let mut damaged = 0;
+    let mut unharmed = 0;
     for name in &files {
         let copy = disk.copy();
         copy.remove(name).expect("remove");
@@ -369,7 +372,9 @@ fn log_that_has_become_too_old_goes() {
     age(&all[2], 31);
     wal.retire_audit().expect("a sound disk");
     assert_eq!(names(), all[1..], "the log stays in one piece");
-    all[1..].iter().for_each(|name| age(name, 400));
+    for name in &all[1..] {
+        age(name, 400);
+    }
     wal.retire_audit().expect("a sound disk");
     assert_eq!(names()[0], format!("wal-{:08}.seg", wal.oldest_segment()));
     assert!(names().len() < all.len() - 1);
@@ -413,7 +418,9 @@ fn without_the_foreign_snapshot_that_it_went_on_from_a_server_knows_what_it_lack
         let disk = MemDisk::new();
         let mut wal = sample_with_snapshots(&disk, u64::MAX);
         wal.begin_snapshot(Box::new(State(100)), true).expect("begin");
-        (0..steps).for_each(|_| _ = wal.prepare_ahead().expect("space"));
+        for _ in 0..steps {
+            wal.prepare_ahead().expect("space");
+        }
         let answered = wal.snapshot() == Some(State(100).info());
         let done = !wal.has_work();
         drop(wal);
@@ -562,7 +569,9 @@ fn the_log_comes_before_a_snapshot_in_the_making() {
 fn a_snapshot_says_how_far_an_earlier_one_from_elsewhere_took_the_server() {
     let disk = MemDisk::new();
     let mut wal = Wal::format(disk.clone(), identity(), 1 << 16).unwrap_or_else(|e| panic!("{e}"));
-    (1..=11).for_each(|slot| commit(&mut wal, &[accept(slot, 1, 1, 20)]));
+    for slot in 1..=11 {
+        commit(&mut wal, &[accept(slot, 1, 1, 20)]);
+    }
     let mark = disk.contents("mark").expect("mark");
     write(&mut wal, 100, true);
     for slot in 101..=107 {

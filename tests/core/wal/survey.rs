@@ -15,7 +15,10 @@ fn verification_finds_what_recovery_refuses() {
     sample(&disk);
     let clean = survey(&disk, |_| {}).expect("a formatted directory");
     assert_eq!((clean.faults.len(), clean.torn, clean.groups, clean.segments), (0, None, 5, 3));
-    let (mut refused, mut healed, mut torn, mut unharmed) = (0, 0, 0, 0);
+    let mut refused = 0;
+    let mut healed = 0;
+    let mut torn = 0;
+    let mut unharmed = 0;
     let mut judge = |disk: MemDisk, what: &str| {
         let found = survey(&disk, |_| {}).expect("a formatted directory");
         match Wal::open(disk, expected()) {
@@ -101,7 +104,8 @@ fn verification_reads_the_log_of_a_directory_that_lost_its_identity() {
     sample(&disk);
     let clean = survey(&disk, |_| {}).expect("formatted");
     assert!(holds_log(&disk).expect("list"));
-    let (segment, offset) = ("wal-00000002.seg", 4096 + 20);
+    let segment = "wal-00000002.seg";
+    let offset = 4096 + 20;
     let mut bytes = disk.contents(segment).expect("a segment");
     bytes[offset] ^= 1;
     disk.overwrite(segment, bytes);
@@ -126,7 +130,9 @@ fn verification_reads_the_log_of_a_directory_that_lost_its_identity() {
         assert!(found.faults.iter().any(|fault| fault.what == what), "{:?}", found.faults);
         assert_eq!((found.segments, found.identity), (clean.segments, clean.identity));
         // Without any segment, nothing tells whose log it is, and there is nothing to read.
-        log_files(&copy).iter().for_each(|name| copy.remove(name).expect("remove"));
+        for name in &log_files(&copy) {
+            copy.remove(name).expect("remove");
+        }
         let found = survey(&copy, |_| {}).expect("a mark is left");
         assert_eq!((found.faults.len(), found.identity), (1, None));
     }
@@ -289,7 +295,9 @@ fn an_audit_goes_on_behind_damage() {
         for entry in &left {
             assert!(whole.contains(entry) || matches!(entry, Entry::Gap { .. }), "{at}: {entry:?}");
         }
-        (0..2).for_each(|n| without[n] += usize::from(!left.contains(&whole[n])));
+        for n in 0..2 {
+            without[n] += usize::from(!left.contains(&whole[n]));
+        }
     }
     assert!(
         without[0] > 150 && without[1] > 150 && without.iter().sum::<usize>() <= end - 4096 + 1,

@@ -65,7 +65,9 @@ fn a_copy_without_acknowledged_transfers_is_no_success() {
     let dir = temp();
     let [bank, copy, again] = places(dir.path());
     pay(&bank, 30);
-    ["S1", "S2", "S3"].into_iter().for_each(|server| damage(&bank.join(server), 30));
+    for server in ["S1", "S2", "S3"] {
+        damage(&bank.join(server), 30);
+    }
     let names_the_slots = |ran: Ran| {
         let err = ran.with_code(1).err;
         let parts =

@@ -52,7 +52,8 @@ fn fetch_three_times(all: &Processes, copy: &Path) {
     let fetched = || fetched_bytes(&all.path, &place);
     let [file, expected] = [&place, copy].map(|dir| dir.join("shard-1.journal").join(FIRST_FILE));
     let expected = fs::read(expected).expect("a file");
-    let ([logs, first], [_, second]) = (fetched(), fetched());
+    let [logs, first] = fetched();
+    let [_, second] = fetched();
     assert!(first > expected.len() / 2 && first < journal_bytes(all, 1) as usize * 11 / 10, "{first}");
     assert!(second == 0 && logs < 4 << 20, "{logs} bytes of logs, then {second} of the journal");
     fs::write(&file, &expected[..1000]).expect("a file");
@@ -66,10 +67,9 @@ fn the_first_line_and_the_first_key_outlive_three_disks_and_a_restore() {
     let connect = |all: &Processes| Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
     let [payer, payee] =
         ["a", "b"].map(|letter| format!("{}/EUR", letter.repeat(95)).parse::<Account>().expect("a name"));
-    let (bank, deposit) = (
-        connect(&all),
-        Request::deposit("first", &payer, Amount(1_000_000)).memo("the first line").reference("start"),
-    );
+    let bank = connect(&all);
+    let deposit =
+        Request::deposit("first", &payer, Amount(1_000_000)).memo("the first line").reference("start");
     for account in [&payer, &payee] {
         bank.execute(Request::open(account, Limit::ZERO)).expect("it opens");
     }
@@ -85,12 +85,15 @@ fn the_first_line_and_the_first_key_outlive_three_disks_and_a_restore() {
     drop(bank);
     replace_disks(&mut all);
 
-    let (copy, again) = (all.dir.path().join("copy"), all.dir.path().join("again"));
+    let copy = all.dir.path().join("copy");
+    let again = all.dir.path().join("again");
     backup(all.dir.path(), &copy).with_code(0);
     fetch_three_times(&all, &copy);
     let manifest = fs::read_to_string(copy.join("backup.json")).expect("a file");
     assert!(manifest.contains("\"format\": 3"), "earlier releases would restore it without its journal");
-    SERVERS.into_iter().for_each(|server| all.kill(server));
+    for server in SERVERS {
+        all.kill(server);
+    }
     let id = "000102030405060708090a0b0c0d0e0f";
     run(&["restore", &text(&copy), "--to", &text(&again), "--cluster-id", id]).with_code(0);
     for server in SERVERS {

@@ -29,8 +29,10 @@ fn manifest(copy: &Path) -> Value {
 #[cfg_attr(feature = "full", test)]
 fn interop_each_backup_replaces_the_previous_one_whole_or_not_at_all() {
     let mut all = Processes::start_clusters(2, |text| text);
-    let ([payer, payee], mut guest) = ([1, 2].map(|shard| name_in(&all, shard)), Guest::of(&all, 1));
-    let (config, dir) = (all.path.clone(), temp());
+    let [payer, payee] = [1, 2].map(|shard| name_in(&all, shard));
+    let mut guest = Guest::of(&all, 1);
+    let config = all.path.clone();
+    let dir = temp();
     let copy = dir.path().join("copy");
     guest.stamp(&format!("OPEN {payer} LIMIT 500"));
     guest.stamp(&format!("OPEN {payee}"));
@@ -43,11 +45,12 @@ fn interop_each_backup_replaces_the_previous_one_whole_or_not_at_all() {
     drop(other_backup);
 
     // Each attempt is killed at a later renaming of a file.
-    let (mut kept, mut replaced) = (0, 0);
+    let mut kept = 0;
+    let mut replaced = 0;
     for n in 1.. {
         let latest = guest.stamp(&format!("TRANSFER {payer} {payee} 1 KEY k{n}"));
-        let (plain, trace) =
-            (bank(&["backup", "--config", &config, "--to", &text(&copy)]), dir.path().join("trace"));
+        let plain = bank(&["backup", "--config", &config, "--to", &text(&copy)]);
+        let trace = dir.path().join("trace");
         let killed = format!("inject=/^rename:signal=KILL:when={n}");
         let ran = Running::start(traced(&plain, &trace, &["-e", "trace=/^rename", "-e", &killed])).finish();
         let before = std::mem::replace(&mut reached, up_to(&verify(&copy).with_code(0).out));
@@ -75,7 +78,8 @@ fn interop_each_backup_replaces_the_previous_one_whole_or_not_at_all() {
     for (id, why) in
         [("000102030405060708090a0b0c0d0e0f", "another history"), (&"ab".repeat(16), "another bank")]
     {
-        let (again, place) = (dir.path().join(id), dir.path().join(why));
+        let again = dir.path().join(id);
+        let place = dir.path().join(why);
         run(&["restore", &text(&copy), "--to", &text(&again), "--cluster-id", id]).with_code(0);
         backup(&again, &place).with_code(0);
         let before = manifest(&place);

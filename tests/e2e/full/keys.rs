@@ -10,7 +10,9 @@ fn a_burst_of_transfers_takes_no_more_keys_than_configured() {
     let mut guest = Guest::of(&all, 1);
     let transfer = |key| format!("TRANSFER 1 2 1 KEY order-{key}");
     eventually("the first key", || (guest.ask(&transfer(0)) == "+OK").then_some(()));
-    (1..80).for_each(|key| guest.send(&transfer(key)));
+    for key in 1..80 {
+        guest.send(&transfer(key));
+    }
     let replies: Vec<String> = (1..80).map(|_| guest.reply()).collect();
     for (key, mut reply) in (1..80).zip(replies) {
         // A change of leader may leave the outcome open.

@@ -63,7 +63,9 @@ fn interop_a_wrong_clock_is_named_and_so_is_a_cluster_of_them() {
     bank.record_when(1, r#"between="servers""#, (4 * HOUR) as f64);
     assert_eq!(bank.error_of_stamps("EUR"), 0, "L4: one clock dates nothing");
 
-    [1, 3].into_iter().for_each(|server| bank.restart_with_clock(server, ahead));
+    for server in [1, 3] {
+        bank.restart_with_clock(server, ahead);
+    }
     bank.status_says(0, "Warning at S1, S2 and S3: its clock is 5 h ahead of S4, S5 and S6;");
     let recording = Recording::of(&bank);
     recording.fires("BankClusterClocksWrong", r#"shard="D1""#);
@@ -78,7 +80,9 @@ fn interop_a_wrong_clock_is_named_and_so_is_a_cluster_of_them() {
     assert!(listed[3]["clock_difference_s"]["clusters"].as_f64() > Some((4 * HOUR) as f64), "{listed}");
     assert_eq!(bank.metric(1, "named_accounts"), 2.0);
 
-    (1..=3).for_each(|server| bank.restart_with_clock(server, |command| command));
+    for server in 1..=3 {
+        bank.restart_with_clock(server, |command| command);
+    }
     bank.status_says(1, "S1, S2 and S3: new stamps are 5 h ahead of the clocks");
     bank.status_says(1, "│ C1 ┆ 2 ┆ 0 ┆ 0 ┆");
 }

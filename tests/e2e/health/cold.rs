@@ -28,9 +28,9 @@ impl Tiered {
     }
 
     fn mount(&self, volume: &str) {
-        SERVERS
-            .into_iter()
-            .for_each(|server| fs::create_dir_all(self.dir(volume, server)).expect("a directory"));
+        for server in SERVERS {
+            fs::create_dir_all(self.dir(volume, server)).expect("a directory");
+        }
         let link = self.mount.with_extension("new");
         std::os::unix::fs::symlink(volume, &link)
             .and_then(|()| fs::rename(link, &self.mount))
@@ -46,8 +46,12 @@ impl Tiered {
     }
 
     fn restart(&mut self) {
-        SERVERS.into_iter().for_each(|server| self.paid.bank.all.stop(server));
-        SERVERS.into_iter().for_each(|server| self.launch(server, "--format"));
+        for server in SERVERS {
+            self.paid.bank.all.stop(server);
+        }
+        for server in SERVERS {
+            self.launch(server, "--format");
+        }
     }
 
     fn has_moved(&self, server: usize) {
@@ -61,7 +65,9 @@ impl Tiered {
     fn serves_only_new_keys(&self, key: &str, cause: &str) {
         let Paid { bank, client, accounts: [a, b], .. } = &self.paid;
         bank.status_says(1, cause);
-        SERVERS.into_iter().for_each(|server| bank.readyz_says(server, 200, "ok"));
+        for server in SERVERS {
+            bank.readyz_says(server, 200, "ok");
+        }
         let mut guest = Guest::of(&bank.all, 1);
         guest.send(&format!("TRANSFER {a} {b} 7 KEY first"));
         for (from, to) in [(a, b), (b, a)] {
@@ -126,7 +132,9 @@ impl Tiered {
         let to = |name: &str| target.path().join(name).display().to_string();
         run(&["audit", "--config", &config]).with_code(0);
         run(&["backup", "--config", &config, "--to", &to("online")]).with_code(0);
-        SERVERS.into_iter().for_each(|server| all.stop(server));
+        for server in SERVERS {
+            all.stop(server);
+        }
         run(&["wal", "verify", &dirs]).with_code(0);
         run(&["audit", "--dirs", &dirs]).with_code(0);
         run(&["backup", &dirs, "--to", &to("offline")]).with_code(0);
@@ -145,7 +153,9 @@ fn old_history_moves_and_new_keys_go_on_without_its_volume() {
     let mut tiered = Tiered { mount: paid.bank.all.dir.path().join("mount"), paid };
     tiered.mount("volume");
     tiered.restart();
-    SERVERS.into_iter().for_each(|server| tiered.has_moved(server));
+    for server in SERVERS {
+        tiered.has_moved(server);
+    }
     tiered.predicts_full_disks();
 
     // Opening a named pipe waits for ever, like a call to a file server that is gone.

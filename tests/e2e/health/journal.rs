@@ -123,11 +123,17 @@ fn a_flipped_bit_is_found_and_repaired_each_time() {
 #[cfg_attr(feature = "full", test)]
 fn no_server_is_ready_with_a_gap_that_none_can_fill() {
     let mut paid = Paid::long_ago();
-    SERVERS.into_iter().for_each(|server| paid.bank.all.kill(server));
+    for server in SERVERS {
+        paid.bank.all.kill(server);
+    }
     let saved = fs::read(paid.file(1)).expect("a sealed file");
-    SERVERS.into_iter().for_each(|server| fs::remove_file(paid.file(server)).expect("a file"));
+    for server in SERVERS {
+        fs::remove_file(paid.file(server)).expect("a file");
+    }
     paid.bank.all.launch_all(&SERVERS);
-    SERVERS.into_iter().for_each(|server| paid.bank.readyz_says(server, 503, "journal-incomplete: "));
+    for server in SERVERS {
+        paid.bank.readyz_says(server, 503, "journal-incomplete: ");
+    }
     paid.complains_of(2, "S2 is not ready: ");
     paid.bank.status_says(1, "C1 works, but S1: journal-incomplete: ");
     paid.bank.status_says(1, "if none of those has them, copy the journal's files from a backup");
@@ -160,7 +166,9 @@ fn interop_no_key_pays_twice_while_deleted_indexes_are_built_again() {
         fs::remove_file(paid.bank.all.place(server).join(&name)).expect("a file");
         tamper(&mut paid.bank, server, &format!("{name}.new"), "pwrite64:error=ENOSPC");
     }
-    SERVERS.into_iter().for_each(|server| paid.bank.readyz_says(server, 503, "index-behind: "));
+    for server in SERVERS {
+        paid.bank.readyz_says(server, 503, "index-behind: ");
+    }
     paid.bank.status_says(1, "C1 works, but S1: index-behind: ");
     let [from, to] = &paid.accounts;
     let mut guest = Guest::of(&paid.bank.all, 1);
@@ -181,7 +189,9 @@ fn interop_no_key_pays_twice_while_deleted_indexes_are_built_again() {
 #[cfg_attr(feature = "full", test)]
 fn interop_a_full_disk_under_the_journal_stops_no_server() {
     let mut bank = Watched::start(1, "");
-    SERVERS.into_iter().for_each(|server| tamper(&mut bank, server, FIRST_FILE, "pwrite64:error=ENOSPC"));
+    for server in SERVERS {
+        tamper(&mut bank, server, FIRST_FILE, "pwrite64:error=ENOSPC");
+    }
     let mut paid = Paid::at(bank);
     for server in SERVERS {
         paid.add_slots_until("an attempt to write", || paid.file(server).exists());

@@ -81,13 +81,17 @@ impl Recording {
     pub fn with(mut self, part: &str, value: f64) -> Recording {
         let mut found = self.0.iter_mut().flatten().filter(|(series, _)| series.contains(part)).peekable();
         assert!(found.peek().is_some(), "no series contains {part}");
-        found.for_each(|(_, old)| *old = value);
+        for (_, old) in found {
+            *old = value;
+        }
         self
     }
 
     /// Keeps only the series whose text contains `part`, so that long recordings stay quick.
     pub fn only(mut self, part: &str) -> Recording {
-        self.0.iter_mut().for_each(|samples| samples.retain(|series, _| series.contains(part)));
+        for samples in &mut self.0 {
+            samples.retain(|series, _| series.contains(part));
+        }
         self
     }
 
@@ -95,7 +99,9 @@ impl Recording {
     pub fn falling(mut self, part: &str) -> Recording {
         for (minute, samples) in (0..).zip(&mut self.0) {
             let chosen = samples.iter_mut().filter(|(series, _)| series.contains(part));
-            chosen.for_each(|(_, value)| *value -= f64::from(minute));
+            for (_, value) in chosen {
+                *value -= f64::from(minute);
+            }
         }
         self
     }

@@ -7,7 +7,9 @@ use crate::support::processes::Guest;
 #[test]
 fn a_full_key_table_is_a_fault() {
     let bank = Watched::start(1, "[keep]\nkeys = 20");
-    (1..=19).for_each(|key| bank.answers(1, &format!("TRANSFER 1 2 1 KEY k{key}"), "+OK"));
+    for key in 1..=19 {
+        bank.answers(1, &format!("TRANSFER 1 2 1 KEY k{key}"), "+OK");
+    }
     let nearly = bank.record_when(1, "transaction_keys{", 18.0);
     nearly.fires("BankKeysNearlyFull", r#"shard="D1""#).spares(r#"kind="keys-full""#);
     // A reservation counts as well.
@@ -22,7 +24,9 @@ fn a_full_key_table_is_a_fault() {
 fn an_undecided_transfer_is_found_in_a_busy_shard() {
     let mut bank = Watched::start(2, "");
     let signal_c2 = |bank: &Watched, signal| {
-        bank.all.running[3..].iter().flatten().for_each(|server| server.signal(signal));
+        for server in bank.all.running[3..].iter().flatten() {
+            server.signal(signal);
+        }
     };
     // The gateway has to believe in a leader of C2, or it does not ask C1 for a vote.
     eventually("a transfer in doubt", || {
@@ -32,7 +36,9 @@ fn an_undecided_transfer_is_found_in_a_busy_shard() {
         Guest::of(&bank.all, 1).ask("TRANSFER 2 12 1");
         (bank.metric(1, "in_doubt_age_seconds") > 1.0).then_some(())
     });
-    (4..=6).for_each(|server| bank.all.kill(server));
+    for server in 4..=6 {
+        bank.all.kill(server);
+    }
     let before = bank.record_when(1, "in_doubt_age_seconds", 5.0);
     let committed = || [1, 2, 3].map(|server| bank.metric(server, "transactions_committed"));
     let earlier = committed();
@@ -43,7 +49,9 @@ fn an_undecided_transfer_is_found_in_a_busy_shard() {
     let recording = before.scrape_when(&bank, "a ready server", |now| now.metric(1, "_ready{") == 1.0);
     recording.goes_on().fires("BankTransferUndecided", r#"shard="D1""#);
 
-    (4..=6).for_each(|server| bank.all.launch(server));
+    for server in 4..=6 {
+        bank.all.launch(server);
+    }
     eventually("the decision", || (bank.metric(1, "in_doubt_age_seconds") == 0.0).then_some(()));
 }
 

@@ -25,7 +25,8 @@ fn secured() -> (Watched, PathBuf) {
 #[cfg_attr(feature = "full", test)]
 fn a_file_that_is_not_in_force_is_a_fault_until_it_is_mended() {
     let (bank, dir) = secured();
-    let (users, certificate) = (dir.join("users.toml"), dir.join("S2.crt"));
+    let users = dir.join("users.toml");
+    let certificate = dir.join("S2.crt");
     fs::set_permissions(&users, Permissions::from_mode(0o644)).expect("its owner");
     let changed = fs::read_to_string(&users).expect("the users") + "\n";
     fs::write(&users, changed).expect("room");
@@ -56,7 +57,8 @@ fn certificates_near_their_end_are_warnings() {
     Recording::of(&bank).fires("BankCertificateExpires", r#"server="S2""#);
 
     let mut params = CertificateParams::default();
-    (params.is_ca, params.not_after) = (IsCa::Ca(BasicConstraints::Unconstrained), end.into());
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.not_after = end.into();
     let old = params.self_signed(&KeyPair::generate().expect("a key")).expect("an authority");
     let both = fs::read_to_string(dir.join("ca.crt")).expect("the authority") + &old.pem();
     fs::write(dir.join("ca.crt"), both).expect("room");
@@ -68,7 +70,9 @@ fn certificates_near_their_end_are_warnings() {
 fn failed_logins_of_clients_are_counted() {
     let (bank, _) = secured();
     let before = Recording::default().scrape(&bank);
-    (0..2).for_each(|_| bank.answers(1, "AUTH operator wrong", "-WRONGPASS"));
+    for _ in 0..2 {
+        bank.answers(1, "AUTH operator wrong", "-WRONGPASS");
+    }
     assert_eq!(bank.metric(1, "failed_logins_total"), 2.0);
     before.scrape(&bank).goes_on().fires("BankLoginsFail", r#"server="S1""#);
     bank.is_well();

@@ -39,13 +39,14 @@ fn time_outs_change_by_a_rolling_restart_while_money_crosses_shards() {
     rewrite(&bank.all.path, &text.replace("[servers]", slower));
     bank.status_says(0, "S5 and S6: the configuration has changed in [timeouts]; restart the server");
 
-    let (committed, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
+    let committed = AtomicU64::new(0);
+    let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let _ends = Raises(&is_over);
         scope.spawn(|| {
             let session = program.session().expect("a session");
             while !is_over.load(SeqCst) {
-                let [from, to] = if committed.load(SeqCst) % 2 == 0 { [1, 11] } else { [11, 1] };
+                let [from, to] = if committed.load(SeqCst).is_multiple_of(2) { [1, 11] } else { [11, 1] };
                 match session.transfer(AccountId(from), AccountId(to), 1) {
                     Ok(_) => _ = committed.fetch_add(1, SeqCst),
                     Err(e) => assert!(matches!(e, Error::Aborted { .. }), "{e}"),

@@ -15,8 +15,8 @@ const FIRST_SEGMENT: &str = "wal-00000001.seg";
 /// Restarts a server under strace, which tampers with its calls on one file.
 pub(super) fn tamper(bank: &mut Watched, server: usize, file: &str, injection: &str) {
     bank.all.kill(server);
-    let (file, trace) =
-        (bank.all.place(server).join(file), bank.all.dir.path().join(format!("trace-{server}")));
+    let file = bank.all.place(server).join(file);
+    let trace = bank.all.dir.path().join(format!("trace-{server}"));
     let options = ["-P", &file.display().to_string(), "-e", &format!("inject={injection}")];
     let command = traced(&bank.all.command(server, "--format"), &trace, &options);
     bank.all.launch_as(server, command);
@@ -27,7 +27,9 @@ pub(super) fn tamper(bank: &mut Watched, server: usize, file: &str, injection: &
 fn pay(bank: &Watched, times: usize) {
     let mut guest = Guest::of(&bank.all, 1);
     guest.send(&vec!["TRANSFER 1 2 1\r\nTRANSFER 2 1 1"; times].join("\r\n"));
-    (0..2 * times).for_each(|_| _ = guest.reply());
+    for _ in 0..2 * times {
+        guest.reply();
+    }
 }
 
 #[cfg_attr(feature = "full", test)]
@@ -78,7 +80,9 @@ fn interop_a_disk_that_hangs_stalls_its_server() {
 #[cfg_attr(feature = "full", test)]
 fn damage_that_is_found_at_the_start_is_reported() {
     let mut bank = Watched::start(1, "");
-    (0..20).for_each(|_| pay(&bank, 1));
+    for _ in 0..20 {
+        pay(&bank, 1);
+    }
     bank.all.agree();
     bank.all.kill(3);
     let segment = File::options().write(true).open(bank.all.place(3).join(FIRST_SEGMENT)).expect("a log");
@@ -116,18 +120,29 @@ fn a_server_with_another_state_is_reported_by_those_that_remain() {
     let mut bank = Watched::start(1, "");
     bank.answers(1, "TRANSFER 1 2 1", "+OK");
     bank.all.agree();
-    (1..=3).for_each(|server| bank.all.kill(server));
+    for server in 1..=3 {
+        bank.all.kill(server);
+    }
     let twin = Watched::new(1, "");
-    (1..=3).for_each(|server| copy_dir(&bank.all.place(server), &twin.all.place(server)));
-    let (mut bank, mut twin) = (bank.started(), twin.started());
+    for server in 1..=3 {
+        copy_dir(&bank.all.place(server), &twin.all.place(server));
+    }
+    let mut bank = bank.started();
+    let mut twin = twin.started();
     bank.answers(1, "TRANSFER 3 4 1", "+OK");
     twin.answers(1, "TRANSFER 5 6 1", "+OK");
     // No disk may be behind the one that it replaces.
     bank.all.kill(3);
-    (0..10).for_each(|_| pay(&twin, 1));
+    for _ in 0..10 {
+        pay(&twin, 1);
+    }
     twin.all.agree();
-    (1..=3).for_each(|server| twin.all.kill(server));
-    (0..20).for_each(|_| pay(&bank, 1));
+    for server in 1..=3 {
+        twin.all.kill(server);
+    }
+    for _ in 0..20 {
+        pay(&bank, 1);
+    }
     fs::remove_dir_all(bank.all.place(3)).expect("it can be removed");
     copy_dir(&twin.all.place(3), &bank.all.place(3));
     bank.all.launch(3);

@@ -65,7 +65,11 @@ fn an_event_stream_resumes_exactly_under_kills() {
         let pay = |n| _ = execute(Request::transfer(&format!("{round}-{n}"), &a, &b, Amount(1)));
         let victim = all.leader(cluster);
         thread::scope(|scope| {
-            scope.spawn(|| (0..PAYMENTS).for_each(pay));
+            scope.spawn(|| {
+                for item in 0..PAYMENTS {
+                    pay(item);
+                }
+            });
             let _open = read_up_to(&all, victim, round * PAYMENTS + 10);
             all.kill(victim);
             read_up_to(&all, victim % 6 + 1, 2 + (round + 1) * PAYMENTS);

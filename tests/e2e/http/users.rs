@@ -18,7 +18,9 @@ use crate::support::{Running, bank, eventually, put, run};
 pub(super) fn start(users: &[&str]) -> Processes {
     let mut all = three_shards(|text| text.replace("[servers]", "tls = \"required\"\n[servers]"));
     run(&["cert", "create", "--config", &all.path]).with_code(0);
-    users.iter().for_each(|user| add(&all, user, "kä:se"));
+    for user in users {
+        add(&all, user, "kä:se");
+    }
     all.launch_all(&[1, 2, 3]);
     eventually("the bank begins", || {
         (connect(&all, "operator").ask("GET /accounts").status == 200).then_some(())

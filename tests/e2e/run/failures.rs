@@ -43,7 +43,8 @@ fn locks_outlast_their_coordinator_however_slow_the_rows_below_are() {
 /// a majority beside the locks, and rows that the coordinator refuses itself.
 #[cfg_attr(feature = "full", test)]
 fn dying_coordinators_leave_the_outcomes_of_the_model() {
-    let (all, some) = ("[S1, S2, S3, S4, S5, S6, S7, S8, S9]", "[S1, S2, S3, S4, S7, S8]");
+    let all = "[S1, S2, S3, S4, S5, S6, S7, S8, S9]";
+    let some = "[S1, S2, S3, S4, S7, S8]";
     let text = format!(
         "1,CF (1, 2700, 8); (1, 2, 3); (1, 1002, 2); (1, 2, 9); (2700, 2, 18); (2700); (2700, 2, 18),{all}\n\
          2,CF (10, 2710, 11); (2710, 11, 12); (10, 11, 10); CF (2710, 10, 10),{all}\n\
@@ -69,11 +70,13 @@ fn nobody_waits_for_a_server_that_the_runner_has_disconnected() {
     let (mut runner, sets) = run_with(timeouts, text);
     let rows = sets.iter().flat_map(|set| &set.results).map(|row| row.outcome);
     let outcomes: Vec<RowOutcome> = rows.filter(|outcome| *outcome != RowOutcome::Done).collect();
-    let (done, refused) = (RowOutcome::Committed, RowOutcome::Aborted(Reason::NoQuorum));
+    let done = RowOutcome::Committed;
+    let refused = RowOutcome::Aborted(Reason::NoQuorum);
     assert_eq!(outcomes, [done, done, refused, done, done, refused, RowOutcome::Balance(10)]);
 
     // Each new leader has won an election, in a higher ballot than the one before.
-    let (failovers, views) = (runner.whole_run().failovers.clone(), runner.servers.views());
+    let failovers = runner.whole_run().failovers.clone();
+    let views = runner.servers.views();
     assert_eq!(failovers.iter().map(|failover| failover.shard.0).collect::<Vec<_>>(), [1, 1, 2, 3]);
     for (shard, elections) in [(1, 3), (2, 2), (3, 2)] {
         let won = views.iter().filter(|view| view.shard == ShardId(shard));

@@ -169,7 +169,8 @@ fn interop_the_pages_show_no_numbered_accounts_to_a_user_who_is_bound_to_names()
     add_user(&all, "app", "transfer", "", Some("secret")).with_code(0);
     let file = |name: &str| all.dir.path().join("certificates").join(name).display().to_string();
     let code = |login: &[&str], page: &str| {
-        let (url, ca) = (format!("https://localhost:{port}{page}"), file("ca.crt"));
+        let url = format!("https://localhost:{port}{page}");
+        let ca = file("ca.crt");
         tool(
             "curl",
             &[&["-s", "-o", "/dev/null", "-w", "%{http_code}", "--cacert", &ca, &url], login].concat(),

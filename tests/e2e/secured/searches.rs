@@ -39,8 +39,8 @@ fn a_search_shows_only_the_accounts_of_its_user() {
     }
     command(&all, "user add shop --role transfer --accounts 1-3").with_code(0);
     launch(&mut all);
-    let (boss, accounts) =
-        (connect(&all, "boss"), NAMES.map(|name| name.parse::<Account>().expect("a name")));
+    let boss = connect(&all, "boss");
+    let accounts = NAMES.map(|name| name.parse::<Account>().expect("a name"));
     let execute = |request: Request| boss.execute(request).expect("it takes effect");
     for (n, account) in accounts.iter().enumerate() {
         execute(Request::open(account, Limit::NONE));
@@ -54,7 +54,8 @@ fn a_search_shows_only_the_accounts_of_its_user() {
     let cursor = boss.list_accounts(&AccountCursor::default(), 1).expect("a page").1.expect("a cursor");
 
     for (user, flags, places) in USERS {
-        let (bank, mut redis) = (connect(&all, user), Encrypted::of(&all, user));
+        let bank = connect(&all, user);
+        let mut redis = Encrypted::of(&all, user);
         let own: Vec<Account> = places.iter().map(|n| accounts[*n].clone()).collect();
         let (listed, _) = bank.list_accounts(&AccountCursor::default(), 9).expect("a page");
         assert!(listed.iter().map(|one| &one.account).eq(&own), "U3: {user}");

@@ -42,7 +42,8 @@ fn set_mode(path: &Path, mode: u32) {
 fn hears(all: &Processes, user: &str, part: &str) {
     eventually(part, || {
         // S1 may show its previous certificate for another second, which the user may not trust.
-        let (Encrypted(mut line), mut reply) = (Encrypted::open(all, user).ok()?, String::new());
+        let Encrypted(mut line) = Encrypted::open(all, user).ok()?;
+        let mut reply = String::new();
         let sent = line.get_mut().write_all(b"TRANSFER 1 2 1 KEY k\r\n");
         let heard = sent.and_then(|()| line.read_line(&mut reply));
         heard.map_or_else(|e| e.to_string(), |_| reply).contains(part).then_some(())
@@ -62,7 +63,8 @@ fn a_refused_file_of_users_is_reported_and_comes_into_force_after_chmod() {
     let all = start(&[("shop", "transfer", "", None)]);
     hears(&all, "shop", "+OK");
     // An editor saves the file without the user, and with the usual mode of new files.
-    let (file, edited) = (secret(&all, "users.toml"), secret(&all, "edited"));
+    let file = secret(&all, "users.toml");
+    let edited = secret(&all, "edited");
     fs::write(&edited, "[operator]\nrole = \"operator\"\n").expect("a file");
     set_mode(&edited, 0o644);
     fs::rename(&edited, &file).expect("a new name");
@@ -172,7 +174,8 @@ fn further_names_of_servers_survive_a_renewal() {
 fn deployed_servers_have_the_names_that_their_clients_use() {
     for (file, host) in [("compose.yaml", "localhost"), ("kubernetes.yaml", "bank-clients")] {
         let text = fs::read_to_string(data(&format!("deploy/{file}"))).expect("a file");
-        let (dir, mut script) = (temp(), "set -e\n".to_string());
+        let dir = temp();
+        let mut script = "set -e\n".to_string();
         for words in text.lines().filter_map(|line| line.strip_prefix("#   bank ")) {
             script += &format!("echo password | \"$0\" {words}\n");
         }
@@ -201,7 +204,8 @@ fn interop_a_new_authority_overlaps_with_the_old_one() {
     hears(&all, "shop", "+OK");
     hears(&all, "late", "+OK");
     // OpenSSL also tells the two authorities apart, although they have the same name.
-    let (address, both) = (all.client_address(1), secret(&all, "ca.crt").display().to_string());
+    let address = all.client_address(1);
+    let both = secret(&all, "ca.crt").display().to_string();
     let port = address.rsplit(':').next().expect("a port");
     let ping = ["-p", port, "--tls", "--cacert", &both, "--cert", &late, "--key", &late_key, "PING"];
     assert_eq!(tool("redis-cli", &ping), "PONG\n");
@@ -214,14 +218,17 @@ fn interop_a_new_authority_overlaps_with_the_old_one() {
 #[test]
 fn the_logs_of_a_secured_bank_are_its_owners_alone() {
     let dir = temp();
-    let (place, port) = (dir.path().display().to_string(), base_port(1).to_string());
+    let place = dir.path().display().to_string();
+    let port = base_port(1).to_string();
     let config = format!("{place}/cluster.toml");
     let _stops = Stops(config.clone());
     run(&["init", &place, "--tls", "--clusters", "1", "--servers", "1", "--base-port", &port]).with_code(0);
     // As an earlier release has left them.
     fs::write(dir.path().join("S1.log"), "").expect("a file");
     let paths = ["S1", "S1.log"].map(|name| dir.path().join(name));
-    paths.iter().for_each(|path| set_mode(path, 0o755));
+    for path in &paths {
+        set_mode(path, 0o755);
+    }
     run(&["up", "--config", &config]).with_code(0);
     assert_eq!(paths.map(|path| fs::metadata(path).expect("it exists").mode() & 0o777), [0o700; 2]);
 }

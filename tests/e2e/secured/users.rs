@@ -54,7 +54,9 @@ impl Machines {
             command.env("BANK_CERTIFICATES", self.file(&format!("host-{server}"), ""));
             self.0.launch_as(*server, command);
         }
-        servers.iter().for_each(|server| self.0.listens(*server));
+        for server in servers {
+            self.0.listens(*server);
+        }
     }
 
     /// Starts a command of the operator `admin`, on its own machine.
@@ -116,7 +118,9 @@ fn changes_reach_a_cluster_that_was_down_and_no_file_undoes_them() {
     assert!(listed.contains("app") && listed.contains("till") && !listed.contains("shop"), "{listed}");
 
     // While no server runs, an old file gets a new user, and a change of the removed one.
-    (1..=3).for_each(|server| all.0.stop(server));
+    for server in 1..=3 {
+        all.0.stop(server);
+    }
     let dump = run(&["wal", "dump", &all.0.place(1).display().to_string()]).with_code(0).out;
     assert!(dump.contains("changes of users") && !dump.contains("argon2"), "{dump}");
     fs::copy(all.file("host-3", "users.toml"), all.file("certificates", "users.toml")).expect("a copy");
@@ -140,7 +144,9 @@ fn a_server_with_an_empty_disk_and_an_old_file_serves_no_removed_user() {
     for name in ["shop", "admin"] {
         command(&all.0, &format!("user remove {name}")).with_code(0);
     }
-    (1..=3).for_each(|server| all.0.kill(server));
+    for server in 1..=3 {
+        all.0.kill(server);
+    }
     fs::remove_dir_all(all.0.place(1)).expect("a directory");
     all.launch(&[1], "--rejoin");
     let writes_back = all.on_laptop("user add evil --role operator");
@@ -168,7 +174,8 @@ fn a_revoked_certificate_ends_and_its_user_stays() {
     let mut all = Machines::new(1);
     all.launch(&[1, 2, 3], "--format");
     let serial = |name: &str| certificate::read(&all.file("certificates", name)).expect("a file").serial;
-    let (stolen, of_server) = (serial("kept.crt"), serial("S2.crt"));
+    let stolen = serial("kept.crt");
+    let of_server = serial("S2.crt");
     command(&all.0, "cert renew shop S2").with_code(0);
     let [mut open, mut other] = ["kept", "shop"].map(|user| all.connect(2, user));
     assert_eq!([open.ask("TRANSFER 1 2 1\n"), other.ask("TRANSFER 1 2 1\n")], [["+OK"]; 2]);
@@ -206,7 +213,9 @@ fn under_older_rules_users_come_from_files() {
         command.args(["--highest-level", "4"]);
         all.0.launch_as(server, command);
     }
-    (1..=3).for_each(|server| all.0.listens(server));
+    for server in 1..=3 {
+        all.0.listens(server);
+    }
     let said = command(&all.0, "user remove shop").with_code(0).out;
     assert!(said.contains("The servers read their users from files"), "{said}");
     all.copy("users.toml", "host-1");
@@ -220,7 +229,8 @@ fn under_older_rules_users_come_from_files() {
 fn a_change_that_would_reach_no_server_is_refused() {
     let all = Machines::new(1);
     let users = || fs::read(all.file("laptop", "users.toml")).expect("a file");
-    let (before, revoke) = (users(), format!("cert revoke {}", all.file("laptop", "shop.crt").display()));
+    let before = users();
+    let revoke = format!("cert revoke {}", all.file("laptop", "shop.crt").display());
     for words in ["user remove shop", "user add shop --role read", &revoke] {
         let said = all.on_laptop(words).finish().with_code(2).err;
         assert!(

@@ -30,7 +30,8 @@ fn each_side_of_a_cut_comes_back_from_the_other() {
     run(&["audit", "--dirs", &grown.place, "--since", &hashes]).with_code(0);
 
     for (survivor, lost) in [("S1", "D2"), ("S2", "D1")] {
-        let (left, to) = (grown.file(survivor), beside(survivor));
+        let left = grown.file(survivor);
+        let to = beside(survivor);
         let report = run(&["recover", "--config", &grown.place, &left, &backup, "--to", &to, "--yes"])
             .with_code(0)
             .out;

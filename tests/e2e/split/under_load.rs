@@ -46,7 +46,8 @@ fn pay(client: &Bank, numbers: impl Iterator<Item = u64> + Clone) -> Vec<Stamp> 
 
 /// Follows the stream until it is quiet after the end. Returns the stamp and key of each payment.
 fn consume(client: &Bank, has_ended: &AtomicBool) -> Vec<(Stamp, String)> {
-    let (mut seen, mut selection) = (Vec::new(), Selection::ALL.count(1000));
+    let mut seen = Vec::new();
+    let mut selection = Selection::ALL.count(1000);
     loop {
         let is_last = has_ended.load(Ordering::SeqCst);
         let entries = eventually("the stream", || client.follow(selection, Duration::from_millis(200)).ok());
@@ -175,8 +176,9 @@ fn a_secured_bank_grows_to_four_clusters_and_loses_nothing() {
     let mut stamps = pay(&client.with_timeout(LIMIT), 0..HISTORY);
     let first_audit = put(grown.dir.path(), "audit.txt", &grown.run("audit", &[]).with_code(0).out);
 
-    let (has_grown, has_paid, next) =
-        (AtomicBool::new(false), AtomicBool::new(false), AtomicU64::new(HISTORY));
+    let has_grown = AtomicBool::new(false);
+    let has_paid = AtomicBool::new(false);
+    let next = AtomicU64::new(HISTORY);
     let seen = thread::scope(|scope| {
         let consumer = scope.spawn(|| consume(&client, &has_paid));
         scope.spawn(|| {

@@ -19,7 +19,9 @@ fn row<'a>(text: &'a str, start: &str) -> Vec<&'a str> {
 }
 
 fn assert_has(text: &str, parts: &[&str]) {
-    parts.iter().for_each(|part| assert!(text.contains(part), "no {part:?} in\n{text}"));
+    for part in parts {
+        assert!(text.contains(part), "no {part:?} in\n{text}");
+    }
 }
 
 #[cfg_attr(feature = "full", test)]
@@ -112,7 +114,8 @@ fn the_prompt_of_a_busy_bank_shows_its_rates_and_no_wrong_total() {
     let mut all = Processes::start_clusters(2, |text| text);
     let mut screen = Screen::start(bank(&["client", "--config", &all.path]), all.dir.path());
     screen.wait_for("bank> ");
-    let (right, is_over) = ("Total: 2000 units, as when the bank began.", AtomicBool::new(false));
+    let right = "Total: 2000 units, as when the bank began.";
+    let is_over = AtomicBool::new(false);
     let library = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
     let other = library.session().expect("a session");
     std::thread::scope(|scope| {

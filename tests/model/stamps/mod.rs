@@ -137,7 +137,9 @@ impl Stamps {
         pair.submit(0, Op::ledger(payment));
         pair.submit(1, Op::ledger(second));
         let Pair { nodes, clients, told, net, .. } = pair;
-        let (servers, will_recover, will_retry) = (Servers::new(nodes), bounds.recover, bounds.retries);
+        let servers = Servers::new(nodes);
+        let will_recover = bounds.recover;
+        let will_retry = bounds.retries;
         let first = State {
             servers: servers.first(),
             clients,
@@ -205,7 +207,9 @@ impl Stamps {
         let recovery = turned.recovered.map(|commits| if commits { commit } else { Recovery::Abort });
         state.recoveries[index] = recovery.or(state.recoveries[index]);
         state.servers[index] = turned.server;
-        turned.sent.into_iter().for_each(|packet| send(&mut state.net, packet));
+        for packet in turned.sent {
+            send(&mut state.net, packet);
+        }
         if state.will_recover[index] && state.servers[index].books.locks > 0 {
             state.will_recover[index] = false;
             self.server_turn(state, index, Turn::Pause);

@@ -53,7 +53,8 @@ impl Books {
     /// Applies the decided slots of a server to a new bank.
     fn of(node: &Node) -> Books {
         let mut bank = Bank::new(TOPOLOGY, TOPOLOGY.roster().shard_of(node.shard.id()));
-        let (mut books, mut effects) = (Books::default(), Effects::default());
+        let mut books = Books::default();
+        let mut effects = Effects::default();
         for slot in (1..=node.shard.bank().applied().0).map(Slot) {
             let settled = bank.ledger().all_settled();
             bank.apply(slot, node.decided_value(slot).expect("P2: the log has its slots"), &mut effects);
@@ -120,7 +121,8 @@ impl Servers {
     pub fn first(&self) -> [Shared<Server>; 2] {
         [0, 1].map(|index| {
             let node = &self.first[index];
-            let (applied, books) = (node.shard.bank().applied(), Arc::new(Books::of(node)));
+            let applied = node.shard.bank().applied();
+            let books = Arc::new(Books::of(node));
             Shared::new(Server { index, node: node.fingerprint, turns: Vec::new(), applied, books })
         })
     }
@@ -137,7 +139,9 @@ impl Servers {
             return turned.clone();
         }
         let mut node = Node::clone(&self.first[server.index]);
-        server.turns.iter().for_each(|turn| _ = run(&mut node, turn));
+        for turn in &server.turns {
+            run(&mut node, turn);
+        }
         let (sent, recovered) = run(&mut node, &key.1);
         let applied = node.shard.bank().applied();
         let books = if applied == server.applied { server.books.clone() } else { Arc::new(Books::of(&node)) };
@@ -165,8 +169,10 @@ fn run(node: &mut Node, turn: &Turn) -> (Vec<Packet>, Option<bool>) {
             Packet::Peer { .. } => unreachable!("each cluster has one server"),
         },
     };
-    let (server, client) = (node.shard.id(), recoverer(node));
-    let (mut packets, mut recovered) = (Vec::new(), None);
+    let server = node.shard.id();
+    let client = recoverer(node);
+    let mut packets = Vec::new();
+    let mut recovered = None;
     for sent in inputs.into_iter().flat_map(|input| node.turn(vec![input], None).sent) {
         match sent {
             Sent::Client(to, response) => packets.push(Packet::Response { from: server, to, response }),

@@ -18,13 +18,16 @@ const MAX_BATCH: u64 = 256;
 pub fn run(shared: &Shared, mut rng: SplitMix64) -> Record {
     let client = CoordinatorThread::start(shared.context.clone()).expect("a thread");
     let mut record = Record::default();
-    let (mut is_running, mut unresolved, mut next_at) = (false, 0, Instant::now());
+    let mut is_running = false;
+    let mut unresolved = 0;
+    let mut next_at = Instant::now();
     while (is_running || unresolved > 0 || !shared.is_ending()) && !shared.is_past_deadline() {
         if !is_running && !shared.is_ending() && next_at <= Instant::now() {
             let count = 1 + if rng.one_in(8) { rng.below(MAX_BATCH) } else { rng.below(MAX_BATCH / 8) };
             let rows = (0..count).map(|_| draw_row(shared, &mut rng, &mut record)).collect();
             client.send(Command::Rows { rows, in_flight: count as usize, race: true });
-            (is_running, next_at) = (true, Instant::now() + shared.interval() * count as u32);
+            is_running = true;
+            next_at = Instant::now() + shared.interval() * count as u32;
         }
         match client.news.recv_timeout(POLL) {
             Ok(News::Row { tag, outcome: Outcome::Unknown, .. }) => {

@@ -34,7 +34,9 @@ pub struct Flood(BufReader<TcpStream>);
 
 impl Flood {
     pub fn send(mut stream: TcpStream, [one, other]: &[String; 2]) -> io::Result<Flood> {
-        (0..REQUESTS).try_for_each(|key| stream.write_all(largest(one, other, key).as_bytes()))?;
+        for key in 0..REQUESTS {
+            stream.write_all(largest(one, other, key).as_bytes())?;
+        }
         Ok(Flood(BufReader::new(stream)))
     }
 

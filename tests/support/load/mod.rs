@@ -83,7 +83,8 @@ impl Load {
             is_quiet: AtomicBool::new(false),
         });
         let client = |number: u32| {
-            let (shared, rng) = (shared.clone(), SplitMix64::new(seed ^ u64::from(number) << 32));
+            let shared = shared.clone();
+            let rng = SplitMix64::new(seed ^ u64::from(number) << 32);
             thread::spawn(move || match number {
                 0 => coordinator::run(&shared, rng),
                 _ => redis::run(&shared, rng, number),
@@ -157,7 +158,9 @@ impl Load {
 impl Drop for Load {
     fn drop(&mut self) {
         *self.shared.deadline.lock() = Some(Instant::now());
-        self.clients.drain(..).chain(self.readers.drain(..)).for_each(|client| _ = client.join());
+        for client in self.clients.drain(..).chain(self.readers.drain(..)) {
+            let _ = client.join();
+        }
     }
 }
 

@@ -191,7 +191,8 @@ impl Client<'_> {
 
     /// Plans to repeat payments of named accounts, whose keys have to outlast all harm.
     fn look_back(&mut self) {
-        let (entries, now) = (&self.record.entries, Instant::now());
+        let entries = &self.record.entries;
+        let now = Instant::now();
         let paid: Vec<_> = entries.iter().enumerate().filter(|(_, entry)| is_named_payment(entry)).collect();
         let chosen = paid.iter().step_by(1 + paid.len() / LAST_REPETITIONS);
         self.planned.extend(chosen.map(|(index, entry)| ((now, *index), entry.request.clone())));
@@ -210,12 +211,14 @@ impl Client<'_> {
     }
 
     fn send_new(&mut self) {
-        let (interval, now) = (self.shared.interval(), Instant::now());
+        let interval = self.shared.interval();
+        let now = Instant::now();
         // The client catches up on only a few missed requests.
         self.next_at = self.next_at.max(now.checked_sub(interval * 8).unwrap_or(now));
         while self.open.len() < WINDOW && self.next_at <= now && !self.needs_session() {
             self.next_at += interval;
-            let (topology, key) = (self.shared.topology(), self.new_key());
+            let topology = self.shared.topology();
+            let key = self.new_key();
             let request = if let Some(customers) = &mut self.customers {
                 let fills = self.shared.fills_journals.load(Ordering::Relaxed);
                 let large = fills.then(|| customers.draw_large(&mut self.rng, &key)).flatten();
@@ -256,7 +259,9 @@ impl Client<'_> {
         if let Request::Pay(transfers) = &entry.request
             && transfers.len() > 1
         {
-            (0..=transfers.len()).try_for_each(|_| connection.reply().map(drop))?;
+            for _ in 0..=transfers.len() {
+                connection.reply().map(drop)?;
+            }
         }
         let reply = connection.reply()?;
         self.open.pop_front();

@@ -213,7 +213,9 @@ impl<'a> Ledger<'a> {
         let mut faults = Vec::new();
         let mut counts: BTreeMap<(u64, u64, i64), (usize, usize)> = BTreeMap::new();
         let numbers = |transfer: &Transfer| (transfer.from.0, transfer.to.0, transfer.amount);
-        self.transfers().for_each(|transfer| counts.entry(numbers(&transfer)).or_default().0 += 1);
+        for transfer in self.transfers() {
+            counts.entry(numbers(&transfer)).or_default().0 += 1;
+        }
         for (id, lists) in logs {
             // A shard lists only the transfers that concern its own accounts.
             let part = |list: &[Transfer], shard| -> Vec<Transfer> {
@@ -226,9 +228,9 @@ impl<'a> Ledger<'a> {
                 }
                 let is_new =
                     |transfer: &&Transfer| !earlier.iter().any(|(other, _)| concerns(*other, transfer));
-                list.iter()
-                    .filter(is_new)
-                    .for_each(|transfer| counts.entry(numbers(transfer)).or_default().1 += 1);
+                for transfer in list.iter().filter(is_new) {
+                    counts.entry(numbers(transfer)).or_default().1 += 1;
+                }
             }
         }
         let wrong = counts.into_iter().filter(|(_, (committed, listed))| committed != listed);
@@ -270,7 +272,8 @@ pub fn check_agreement(cluster: &[Replica]) -> Result<(), String> {
 fn check_lookups(records: &[Record], found: &BTreeMap<String, String>) -> Vec<String> {
     let fault = |entry: &Entry| {
         let Identity::Id(id) = &entry.identity else { return None };
-        let (found, (_, answer)) = (found.get(id)?, entry.answer?);
+        let found = found.get(id)?;
+        let (_, answer) = entry.answer?;
         let agrees = match answer {
             Answer::Done => found == "committed",
             _ => found.starts_with("aborted") || found == "never seen",

@@ -46,7 +46,8 @@ fn the_same_transfer_again_is_answered_from_the_record() {
 /// on the other, money would leave one account and never reach another.
 #[test]
 fn another_transfer_under_the_same_id_is_a_no_and_changes_nothing() {
-    let (across, other) = (t(1, 5, 3), t(2, 5, 4));
+    let across = t(1, 5, 3);
+    let other = t(2, 5, 4);
     let set: [fn(&mut Log, Session, Transfer) -> Status; 4] = [
         |log, s, t| log.prepare_with_client_id(s, 1, t),
         |log, s, t| log.fence_with_client_id(s, 1, t),
@@ -56,8 +57,8 @@ fn another_transfer_under_the_same_id_is_a_no_and_changes_nothing() {
     for (n, set) in set.into_iter().enumerate() {
         let (mut log, s) = Log::new();
         set(&mut log, s, across);
-        let (before, locks) =
-            (log.bank.sessions().status(TxnId { session: s, seq: 1 }), log.bank.locks().clone());
+        let before = log.bank.sessions().status(TxnId { session: s, seq: 1 });
+        let locks = log.bank.locks().clone();
         assert!(before.is_some());
         let balances = [1, 2].map(|account| log.balance(account));
         assert_eq!(log.prepare_with_client_id(s, 1, other), REUSED, "{n}");

@@ -14,10 +14,8 @@ impl Log {
     fn keyed(&mut self, id: (Session, u64), key: &str, until: u64, transfer: Transfer) -> Status {
         let account = transfer.from;
         let contents = hash_contents(&[transfer]);
-        let (key, id) = (
-            Keyed { account, text: key.as_bytes(), contents, until, intent: Intent::Pay },
-            TxnId { session: id.0, seq: id.1 },
-        );
+        let key = Keyed { account, text: key.as_bytes(), contents, until, intent: Intent::Pay };
+        let id = TxnId { session: id.0, seq: id.1 };
         let shards = if transfer.to.0 > 4 { &BOTH[..] } else { &BOTH[..1] };
         self.put(|out| command::put_transaction(out, id, shards, &[transfer], None, Some(key)))[0]
     }
@@ -81,11 +79,15 @@ fn a_shard_forgets_a_key_after_the_last_attempt() {
 fn the_clock_leaves_undecided_attempts_alone() {
     let (mut log, s) = Log::with_keys();
     assert_eq!(log.keyed((s, 1), "a", 1, t(1, 5, 3)), Status::Yes);
-    (1..200).for_each(|now| log.clock(now * 1000, now * 1000));
+    for now in 1..200 {
+        log.clock(now * 1000, now * 1000);
+    }
     assert_eq!(log.keyed((s, 2), "a", u64::MAX, t(1, 5, 3)), Status::Keyed(KeyAnswer::Pending));
     log.outcome(s, 1, true);
     assert_eq!((log.bank.keys().table.len(), log.balance(1)), (1, 7));
-    (200..400).for_each(|now| log.clock(now * 1000, now * 1000));
+    for now in 200..400 {
+        log.clock(now * 1000, now * 1000);
+    }
     assert!(log.bank.keys().table.is_empty());
 }
 

@@ -10,8 +10,8 @@ use crate::base::types::{AccountId, Session, ShardId, Transfer, TxnId};
 
 /// Every third amount gives a general lock.
 fn lock(amount: i64) -> Lock {
-    let (transfer, participants) =
-        (Transfer { from: AccountId(1), to: AccountId(9), amount }, [1, 2].map(ShardId));
+    let transfer = Transfer { from: AccountId(1), to: AccountId(9), amount };
+    let participants = [1, 2].map(ShardId);
     let leg = Leg { index: 0, change: -amount };
     if amount % 3 != 0 {
         return NumberedLock::Plain(
@@ -28,8 +28,8 @@ fn lock(amount: i64) -> Lock {
 /// Clients never reach this sequence number, but a snapshot from another server may claim it.
 #[test]
 fn the_last_sequence_has_none_behind_it() {
-    let (id, mut locks) =
-        (TxnId { session: Session::new(ShardId(1), 1), seq: u64::MAX }, LockTable::default());
+    let id = TxnId { session: Session::new(ShardId(1), 1), seq: u64::MAX };
+    let mut locks = LockTable::default();
     locks.insert(id, lock(1));
     assert!(locks.iter().eq([(id, &lock(1))]));
 }

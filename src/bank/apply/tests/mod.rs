@@ -222,7 +222,8 @@ fn registers_beside_the_window_are_no_more_than_it_has() {
         let count = left.min(command::MAX_COUNT as u32);
         let fenced = log.put(|out| command::put_fence(out, Range { session, first: seq, count }));
         assert!(fenced.iter().all(|s| *s == Status::Aborted(Reason::NoQuorum)), "{fenced:?}");
-        (seq, left) = (seq + u64::from(count), left - count);
+        seq += u64::from(count);
+        left -= count;
     }
     assert_eq!(log.fence(session, seq), Status::Busy);
     assert_eq!(log.outcome(session, seq, false), Status::Busy);
@@ -356,11 +357,9 @@ fn digest_anew(bank: &Bank) -> u64 {
     for issuer in BOTH.into_iter().filter(|issuer| bank.participant.sessions.floor(*issuer) > 0) {
         shares.push(share(FLOOR, u64::from(issuer.0), bank.participant.sessions.floor(issuer)));
     }
-    bank.participant
-        .sessions
-        .expired()
-        .iter()
-        .for_each(|(first, last)| shares.push(share(EXPIRED, first.0, last.0)));
+    for (first, last) in bank.participant.sessions.expired().iter() {
+        shares.push(share(EXPIRED, first.0, last.0));
+    }
     if bank.participant.sessions.issues_more() {
         shares.push(share(MORE_SESSIONS, 0, 0));
     }
@@ -408,7 +407,9 @@ fn states_that_have_become_equal_again_have_other_digests() {
         log.mark(s, 4);
         log.bank
     };
-    let (one, locked_more, turned) = (after(1, 2, 3), after(2, 2, 3), after(1, 3, 2));
+    let one = after(1, 2, 3);
+    let locked_more = after(2, 2, 3);
+    let turned = after(1, 3, 2);
     for other in [locked_more, turned] {
         assert_ne!(one.digest(), other.digest());
         assert_eq!(one, Bank { trail: one.trail, ..other });

@@ -33,7 +33,8 @@ impl Reserver {
 
     fn attempt_all(&mut self, intent: Intent<Deadline>, all: &[Transfer]) -> Status {
         self.seq += 1;
-        let (account, contents) = (all[0].from, hash_contents(all));
+        let account = all[0].from;
+        let contents = hash_contents(all);
         let key = Keyed { account, text: b"a", contents, until: self.until, intent };
         let shards =
             if all.iter().any(|t| t.to.0 > 4) && !intent.is_local() { &BOTH[..] } else { &BOTH[..1] };
@@ -93,7 +94,8 @@ fn reserved_money_goes_to_the_receiver_or_comes_back() {
 fn late_requests_leave_a_new_reservation_alone() {
     let mut bank = Reserver::new();
     assert_eq!(bank.attempt(HOLD, t(1, 2, 7)), DONE);
-    (bank.until, _) = (500, bank.clock(500));
+    bank.clock(500);
+    bank.until = 500;
     for (intent, transfer) in [(Intent::Void, BACK), (Intent::Post, t(1, 2, 7))] {
         assert_eq!(bank.attempt(intent, transfer), Status::Keyed(KeyAnswer::Late));
     }
@@ -104,7 +106,8 @@ fn late_requests_leave_a_new_reservation_alone() {
 #[test]
 fn late_requests_learn_nothing() {
     let mut bank = Reserver::new();
-    (bank.until, _) = (500, bank.clock(500));
+    bank.clock(500);
+    bank.until = 500;
     let newer = |bank: &mut Reserver, level| {
         bank.log.put(|out| command::put_level(out, Rules { level, locks: Locks::Shared }, ""));
         [(Intent::Void, BACK), (Intent::Post, t(1, 2, 7))].map(|(intent, t)| bank.attempt(intent, t))

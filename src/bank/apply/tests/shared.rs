@@ -108,7 +108,8 @@ fn the_level_never_sinks_and_unknown_rules_stop_the_server() {
     let later = Rules { level: 9, locks: Locks::Shared };
     assert_eq!(change_rules(&mut log, later), Status::Done);
     assert_eq!((change_rules(&mut log, SHARED), log.bank.rules()), (Status::Invalid, later));
-    let (mut bytes, mut effects) = (Vec::new(), Effects::default());
+    let mut bytes = Vec::new();
+    let mut effects = Effects::default();
     command::put_level(&mut bytes, later, "9.0.0");
     // What follows may be unreadable for this release.
     bytes.extend([0; 7]);

@@ -50,7 +50,8 @@ fn money_that_comes_in_may_go_out_at_the_same_moment() {
 #[test]
 fn several_shards_agree_on_several_transfers() {
     let (mut log, s) = Log::with_three_shards();
-    let (pays, gets) = ([t(1, 5, 9), t(9, 1, 4)], [t(2, 5, 3), t(9, 2, 4)]);
+    let pays = [t(1, 5, 9), t(9, 1, 4)];
+    let gets = [t(2, 5, 3), t(9, 2, 4)];
     for (seq, commit, after) in [(1, false, [10, 10]), (3, true, [5, 11])] {
         assert_eq!(log.transaction(s, seq, &ALL, &pays), Status::Yes);
         assert_eq!(log.transaction(s, seq + 1, &ALL, &gets), Status::Yes);

@@ -18,7 +18,8 @@ fn put_users(log: &mut Log, records: &Records) -> Status {
 
 #[test]
 fn a_shard_takes_only_newer_users_and_its_image_has_them() {
-    let (first, second) = (records(&[("a", 2, 90), ("b", 1, 5)]), records(&[("a", 1, 3), ("b", 2, 0)]));
+    let first = records(&[("a", 2, 90), ("b", 1, 5)]);
+    let second = records(&[("a", 1, 3), ("b", 2, 0)]);
     let mut older = at_level(4);
     assert_eq!(put_users(&mut older, &first), Status::Invalid);
     assert!(older.bank.users().records().is_empty());

@@ -99,12 +99,14 @@ impl<'a> LedgerBlock<'a> {
 
     /// Whether the block has exactly one valid entry for each sequence number.
     pub(crate) fn is_valid(&self) -> bool {
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for entry in self.entries() {
             if !entry.is_valid() || !self.is_local() && !entry.kind.pays() {
                 return false;
             }
-            (count, bytes) = (count + 1, bytes + entry.bytes.len());
+            count += 1;
+            bytes += entry.bytes.len();
         }
         (count, bytes) == (self.range.count, self.entries.len())
     }
@@ -190,7 +192,9 @@ pub fn put_ledger(
         range,
         &[0; 2 * size_of::<u64>()],
     );
-    participants.iter().for_each(|shard| out.extend_from_slice(&shard.0.to_le_bytes()));
+    for shard in participants {
+        out.extend_from_slice(&shard.0.to_le_bytes());
+    }
     out.resize(out.len() + range.count as usize * size_of::<Finding>(), 0);
     put_entries(out);
     set_length(&mut out[start..]);

@@ -157,7 +157,8 @@ impl<'a> LedgerEntry<'a> {
         let extras = if head.code & HAS_EXTRAS == 0 { Extras::new_zeroed() } else { *take(rest)? };
         let list = if head.code & IS_LIST == 0 { None } else { Some(take(rest)?) };
         let mut text = |length: u16| rest.split_off(..usize::from(length));
-        let (mut account, key) = (text(head.account_bytes.into())?, text(head.key_bytes.into())?);
+        let mut account = text(head.account_bytes.into())?;
+        let key = text(head.key_bytes.into())?;
         let user = text(head.user_bytes.into())?;
         let memo = text(extras.memo_bytes.get() & !MEMO_FLAGS)?;
         let (reference, link) = match extras.memo_bytes.get() & LABEL_FLAGS {
@@ -172,8 +173,8 @@ impl<'a> LedgerEntry<'a> {
             0 => None,
             code => Some(Date::try_from(code).ok()?),
         };
-        let (kind, is_forced) =
-            (decode_kind(head.code & !FLAGS, extras.argument.get())?, head.code & IS_FORCED != 0);
+        let kind = decode_kind(head.code & !FLAGS, extras.argument.get())?;
+        let is_forced = head.code & IS_FORCED != 0;
         Some(LedgerEntry {
             kind,
             is_forced,
@@ -193,7 +194,8 @@ impl<'a> LedgerEntry<'a> {
 
     #[inline]
     pub fn transfers(&self) -> impl Iterator<Item = EntryTransfer<'a>> + Clone + use<'a> {
-        let (mut rest, is_list) = (self.transfers, self.is_list());
+        let mut rest = self.transfers;
+        let is_list = self.is_list();
         std::iter::from_fn(move || take_transfer(&mut rest, is_list))
     }
 
@@ -283,7 +285,9 @@ impl<'a> LedgerEntry<'a> {
         let is_text = |text: &[u8], most: usize| {
             text.len() <= most && (text.is_ascii() || str::from_utf8(text).is_ok())
         };
-        let (mut rest, mut places, mut is_owner_checked) = (self.transfers, 0, false);
+        let mut rest = self.transfers;
+        let mut places = 0;
+        let mut is_owner_checked = false;
         while !rest.is_empty() {
             match take_transfer(&mut rest, self.is_list()) {
                 Some(transfer) if transfer.place >= places && transfer.is_valid() => {
@@ -322,7 +326,8 @@ impl<'a> LedgerEntry<'a> {
                 str::from_utf8(bytes).ok().map(Into::into)
             }
         };
-        let (mut transfers, mut rest) = (SmallVec::<[NamedTransfer; 1]>::new(), self.transfers);
+        let mut transfers = SmallVec::<[NamedTransfer; 1]>::new();
+        let mut rest = self.transfers;
         while !rest.is_empty() {
             let EntryTransfer { from, to, amount, .. } = take_transfer(&mut rest, self.is_list())?;
             transfers.push(NamedTransfer { from: account(from)?, to: account(to)?, amount: Amount(amount) });
@@ -358,8 +363,10 @@ fn take_labels<'a>(rest: &mut &'a [u8], flags: u16) -> Option<(&'a [u8], Option<
 fn take_transfer<'a>(rest: &mut &'a [u8], has_place: bool) -> Option<EntryTransfer<'a>> {
     let mut behind = *rest;
     let place = if has_place { take::<U16>(&mut behind)?.get() } else { 0 };
-    let ([from_bytes, to_bytes], amount) = (*take::<[u8; 2]>(&mut behind)?, varint::take(&mut behind)?);
-    let (from, to) = (behind.split_off(..from_bytes.into())?, behind.split_off(..to_bytes.into())?);
+    let [from_bytes, to_bytes] = *take::<[u8; 2]>(&mut behind)?;
+    let amount = varint::take(&mut behind)?;
+    let from = behind.split_off(..from_bytes.into())?;
+    let to = behind.split_off(..to_bytes.into())?;
     *rest = behind;
     Some(EntryTransfer { place, from, to, amount })
 }
@@ -423,7 +430,9 @@ fn hashed_head(kind: Kind, is_forced: bool) -> [u8; 10] {
 
 fn hash_list<'a>(kind: Kind, is_forced: bool, transfers: impl Iterator<Item = EntryTransfer<'a>>) -> u128 {
     let mut all = Vec::new();
-    transfers.for_each(|transfer| transfer.put(&mut all, false));
+    for transfer in transfers {
+        transfer.put(&mut all, false);
+    }
     hash_request(kind, is_forced, &all)
 }
 
@@ -448,8 +457,10 @@ pub(crate) fn entry_bytes(request: &Request, user: &str) -> usize {
 
 /// Appends the entry of a valid request. Of a list, it has the transfers that `is_own` selects.
 pub fn put_entry(out: &mut Vec<u8>, request: &Request, user: &str, is_own: impl Fn(&NamedTransfer) -> bool) {
-    let (start, (kind, argument)) = (out.len(), encode_kind(request.kind));
-    let (transfers, is_list) = ((0..).zip(&request.transfers), request.transfers.len() > 1);
+    let start = out.len();
+    let (kind, argument) = encode_kind(request.kind);
+    let transfers = (0..).zip(&request.transfers);
+    let is_list = request.transfers.len() > 1;
     let is_implied =
         matches!(&request.transfers[..], [only] if only.owner().as_bytes() == request.account.as_bytes());
     let account = if is_implied { "" } else { request.account.as_str() };
@@ -482,7 +493,9 @@ pub fn put_entry(out: &mut Vec<u8>, request: &Request, user: &str, is_own: impl 
         let hash = hash_list(request.kind, request.is_forced, transfers.clone().map(EntryTransfer::of));
         out.extend_from_slice(&hash.to_le_bytes());
     }
-    texts.iter().filter(|text| !text.is_empty()).for_each(|text| out.extend_from_slice(text.as_bytes()));
+    for text in texts.iter().filter(|text| !text.is_empty()) {
+        out.extend_from_slice(text.as_bytes());
+    }
     if !reference.is_empty() {
         out.push(reference.len() as u8);
         out.extend_from_slice(reference.as_bytes());
@@ -499,12 +512,15 @@ pub fn put_entry(out: &mut Vec<u8>, request: &Request, user: &str, is_own: impl 
 /// Appends the entry of a further participant, made from the `sides` that others have of the same
 /// transaction. It has all of their transfers.
 pub(crate) fn put_joined_entry(out: &mut Vec<u8>, sides: &[LedgerEntry<'_>]) {
-    let (start, first) = (out.len(), sides[0]);
+    let start = out.len();
+    let first = sides[0];
     out.extend_from_slice(&first.bytes[..first.bytes.len() - first.transfers.len()]);
     let mut transfers: Vec<_> = sides.iter().flat_map(LedgerEntry::transfers).collect();
     transfers.sort_by_key(|transfer| transfer.place);
     transfers.dedup_by_key(|transfer| transfer.place);
-    transfers.into_iter().for_each(|transfer| transfer.put(out, first.is_list()));
+    for transfer in transfers {
+        transfer.put(out, first.is_list());
+    }
     set_length(&mut out[start..]);
 }
 

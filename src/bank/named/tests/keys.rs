@@ -7,7 +7,9 @@ fn a_repetition_gets_the_first_stamp_whatever_has_happened_since() {
     let mut d1 = Shard::after(&[]);
     let opened = d1.done("OPEN a/EUR LIMIT 5");
     let first = d1.done("WITHDRAW a/EUR 5 KEY k MEMO one DATE 2026-01-01");
-    ["DEPOSIT a/EUR 5 KEY l", "LIMIT a/EUR 0", "CLOSE a/EUR"].iter().for_each(|line| _ = d1.done(line));
+    for line in &["DEPOSIT a/EUR 5 KEY l", "LIMIT a/EUR 0", "CLOSE a/EUR"] {
+        d1.done(line);
+    }
     assert_eq!(d1.send("TRANSFER a/EUR world/EUR 5 KEY k MEMO another"), Repeated(first));
     assert_eq!(d1.send("OPEN a/EUR LIMIT 5"), Repeated(opened));
     assert_eq!(d1.send("OPEN a/EUR"), No(Cause::Exists));
@@ -30,7 +32,8 @@ fn a_transfer_that_differs_in_anything_is_no_repetition() {
 
 #[test]
 fn a_reservation_is_recognised_after_its_receiver_was_opened() {
-    let (mut d1, hold) = (Shard::after(&["OPEN a/EUR LIMIT 9"]), "HOLD a/EUR b/EUR 1 KEY k TTL 9");
+    let mut d1 = Shard::after(&["OPEN a/EUR LIMIT 9"]);
+    let hold = "HOLD a/EUR b/EUR 1 KEY k TTL 9";
     let held = d1.done(hold);
     d1.done("OPEN b/EUR");
     assert_eq!(d1.send(hold), Repeated(held));
@@ -39,11 +42,14 @@ fn a_reservation_is_recognised_after_its_receiver_was_opened() {
 /// Accounts and keys are looked up ahead, before the earlier entries of the block take effect.
 #[test]
 fn an_entry_sees_the_accounts_and_keys_of_its_own_block() {
-    let (mut d1, pay) = (Shard::after(&[]), "TRANSFER a/EUR b/EUR 1 KEY k");
-    let (lines, range) =
-        (["OPEN a/EUR LIMIT 9", "OPEN b/EUR", pay, pay], Range { first: 1, count: 4, ..d1.range });
+    let mut d1 = Shard::after(&[]);
+    let pay = "TRANSFER a/EUR b/EUR 1 KEY k";
+    let lines = ["OPEN a/EUR LIMIT 9", "OPEN b/EUR", pay, pay];
+    let range = Range { first: 1, count: 4, ..d1.range };
     let entries = |out: &mut Vec<u8>| {
-        lines.iter().for_each(|line| command::put_entry(out, &request(line), "", |_| true))
+        for line in &lines {
+            command::put_entry(out, &request(line), "", |_| true);
+        }
     };
     let result = d1.apply(|out| command::put_ledger(out, range, &[D1], entries));
     let expected = [Status::Committed, Status::Committed, Status::Committed, Status::Keyed(KeyAnswer::Done)];

@@ -35,7 +35,8 @@ fn only_the_net_change_must_be_covered() {
 #[test]
 fn undecided_money_is_neither_spent_twice_nor_before_it_came() {
     let mut d1 = Shard::after(&["OPEN a/EUR", "DEPOSIT a/EUR 10 KEY in"]);
-    let (debit, credit) = (d1.yes("TRANSFER a/EUR B/EUR 7 KEY out"), d1.yes("TRANSFER B/EUR a/EUR 5 KEY k"));
+    let debit = d1.yes("TRANSFER a/EUR B/EUR 7 KEY out");
+    let credit = d1.yes("TRANSFER B/EUR a/EUR 5 KEY k");
     assert_eq!(d1.send("WITHDRAW a/EUR 4 KEY w"), CONTENDED);
     assert_eq!(d1.send("WITHDRAW a/EUR 15 KEY w"), CONTENDED);
     assert_eq!(d1.send("WITHDRAW a/EUR 16 KEY w"), No(Cause::Insufficient));
@@ -79,7 +80,9 @@ fn a_balance_fits_whatever_becomes_of_locks_and_reservations() {
 #[test]
 fn world_has_more_than_64_bits() {
     let mut d1 = Shard::after(&["OPEN a/EUR", "OPEN b/EUR"]);
-    ["a", "b"].iter().for_each(|name| _ = d1.done(&format!("DEPOSIT {name}/EUR {MAX} KEY k")));
+    for name in &["a", "b"] {
+        d1.done(&format!("DEPOSIT {name}/EUR {MAX} KEY k"));
+    }
     assert_eq!(d1.money("world/EUR").0, -2 * i128::from(MAX));
 }
 

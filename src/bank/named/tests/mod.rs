@@ -87,7 +87,9 @@ impl Shard {
         let range = Range { session: Session::new(D2, 1), first: 0, count: 1 };
         let mut shard =
             Shard { bank, effects: Effects::default(), journal: Vec::new(), wall: 1000 * SECOND, range };
-        lines.iter().for_each(|line| _ = shard.done(line));
+        for line in lines {
+            shard.done(line);
+        }
         shard
     }
 
@@ -228,7 +230,8 @@ fn an_event_has_the_request_and_the_balances() {
     assert_eq!(d1.effects.events.iter().count(), 0);
     d1.commit(vote);
     let [event] = d1.effects.events.iter().collect::<Vec<_>>()[..] else { panic!("one event") };
-    let (entry, settled) = (event.entry.expect("a request"), earlier.1.nanos() - 1);
+    let entry = event.entry.expect("a request");
+    let settled = earlier.1.nanos() - 1;
     assert_eq!((event.stamp, event.shard_time, event.shard_settled), (vote.1, vote.1.nanos(), settled));
     assert_eq!([entry.key, entry.memo, entry.user], [&b"k"[..], b"rent", b"ann"]);
     assert_eq!(entry.date, "2026-11-30".parse().ok());

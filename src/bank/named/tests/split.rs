@@ -77,7 +77,9 @@ impl Shard {
     fn catch_up(&mut self, parent: &Shard) {
         let first = self.bank.ledger().copy_status().expect("a copy").next;
         for (chunk, position) in parent.journal[first as usize..].chunks(61).zip((first..).step_by(61)) {
-            (0..2).for_each(|_| _ = self.apply(|out| command::put_copy(out, position, chunk)));
+            for _ in 0..2 {
+                self.apply(|out| command::put_copy(out, position, chunk));
+            }
         }
     }
 

@@ -100,10 +100,12 @@ fn the_outcome_decides_about_a_reservation_that_is_being_spent() {
 #[test]
 fn a_post_looks_at_the_deadline_itself() {
     let mut d1 = Shard::after(&["OPEN a/EUR LIMIT NONE", "HOLD a/EUR world/EUR 1 KEY last TTL 6"]);
-    let (hold, many) =
-        (request("HOLD a/EUR B/EUR 1 KEY k TTL 5"), Range { first: 100, count: 4096, ..d1.range });
+    let hold = request("HOLD a/EUR B/EUR 1 KEY k TTL 5");
+    let many = Range { first: 100, count: 4096, ..d1.range };
     let entries = |out: &mut Vec<u8>| {
-        many.seqs().for_each(|n| command::put_entry(out, &hold.clone().key(&n.to_string()), "", |_| true));
+        for n in many.seqs() {
+            command::put_entry(out, &hold.clone().key(&n.to_string()), "", |_| true);
+        }
     };
     d1.apply(|out| command::put_ledger(out, many, &[D1], entries));
     assert_eq!(d1.money("a/EUR"), (0, 4097));

@@ -126,7 +126,8 @@ pub(crate) fn servers(spec: &Spec, argument: &str, roster: Roster) -> Result<Vec
         Some((number(server), number(server)))
     };
     let wrong = |text: &str| {
-        let (servers, clusters) = (roster.server_count(), roster.clusters());
+        let servers = roster.server_count();
+        let clusters = roster.clusters();
         unexpected(format!("S is a server, S1 to S{servers}, a cluster, C1 to C{clusters}, or `all`"), text)
     };
     let items = items(argument, &["s", "n", "c", "d"]);

@@ -36,8 +36,10 @@ fn whole(line: &str, consumed: usize) -> Decoded {
 
 /// Decodes a stream that arrives in pieces of these sizes, which repeat.
 fn decode_pieces(stream: &[u8], sizes: &[usize]) -> Result<Vec<Args>, ProtocolError> {
-    let (mut rest, mut sizes) = (stream, sizes.iter().cycle());
-    let (mut buffer, mut requests) = (Vec::new(), Vec::new());
+    let mut rest = stream;
+    let mut sizes = sizes.iter().cycle();
+    let mut buffer = Vec::new();
+    let mut requests = Vec::new();
     while !rest.is_empty() {
         let (piece, later) = rest.split_at(rest.len().min(*sizes.next().expect("a cycle")));
         rest = later;

@@ -51,7 +51,8 @@ impl End {
     fn accept(&mut self, now: Time) -> (usize, StdStream) {
         let other =
             StdStream::connect(self.listener.local_addr().expect("an address")).expect("a connection");
-        let (token, _) = (self.conns.next_token, self.take_in(now));
+        let token = self.conns.next_token;
+        let _ = self.take_in(now);
         assert_eq!(self.conns.role(token), Some(Role::Stranger));
         (token, other)
     }
@@ -67,7 +68,9 @@ impl End {
 
     /// Reads until a connection is closed. Returns everything received until then.
     fn until_closed(&mut self) -> Vec<Item> {
-        let (start, mut events, mut received) = (Instant::now(), Events::with_capacity(16), Vec::new());
+        let start = Instant::now();
+        let mut events = Events::with_capacity(16);
+        let mut received = Vec::new();
         loop {
             self.conns.receive(START, &mut received);
             if received.iter().any(|i| matches!(i.received, Received::Closed)) {
@@ -75,7 +78,9 @@ impl End {
             }
             assert!(start.elapsed() < TEST_TIMEOUT, "nothing was closed");
             self.poll.poll(&mut events, Some(TEST_TIMEOUT)).expect("a poll");
-            events.iter().for_each(|event| self.conns.wake(event));
+            for event in &events {
+                self.conns.wake(event);
+            }
         }
     }
 }
@@ -171,7 +176,9 @@ fn what_clients_do_to_one_turn_is_bounded_and_each_has_its_turn() {
         end.conns.receive(START, &mut received);
         let requests = received.iter().filter(|item| item.role == Role::Resp).count();
         assert!(requests <= TURN_REQUESTS + SHARE_REQUESTS, "{requests} in one turn");
-        received.iter().for_each(|item| *seen.entry(item.token).or_default() += 1);
+        for item in &received {
+            *seen.entry(item.token).or_default() += 1;
+        }
         if turn == 4 {
             assert_eq!(seen.get(&peer), Some(&1), "a server waits for no client");
             assert_eq!(seen.get(&quiet), Some(&1), "nor does who sends little for who sends much");
@@ -216,7 +223,9 @@ fn a_connection_that_is_held_back_is_read_again_when_half_of_its_requests_are_an
 /// client that has yet to log in, the server would keep all of them.
 #[test]
 fn a_client_is_not_read_while_it_has_enough_under_way() {
-    [true, false].into_iter().for_each(is_read_up_to_sixteen_requests);
+    for item in [true, false] {
+        is_read_up_to_sixteen_requests(item);
+    }
 }
 
 fn is_read_up_to_sixteen_requests(is_admitted: bool) {
@@ -292,7 +301,9 @@ fn all_addresses_of_a_name_are_tried_in_turns_the_preferred_one_first() {
     let found: Vec<SocketAddr> = (1..=3).map(|port| SocketAddr::from(([127, 0, 0, 1], port))).collect();
     let mut dial = dials::Dial { attempts: usize::MAX - 1, ..dials::Dial::default() };
     // One address may be skipped where the counter wraps around.
-    (0..2).for_each(|_| _ = dial.next_of(&found));
+    for _ in 0..2 {
+        dial.next_of(&found);
+    }
     let tried: Vec<SocketAddr> = (0..30).map(|_| dial.next_of(&found)).collect();
     assert!(tried.chunks(3).all(|three| three == found), "{tried:?}");
 }
@@ -305,10 +316,8 @@ fn the_longest_idle_connection_makes_room_and_none_that_waits_for_an_answer() {
     end.conns.limit_connections(4);
     let second = Duration::from_secs(1);
     let (waits, _one) = end.accept(START);
-    (
-        end.conns.conns.get_mut(&waits).expect("it is there").role,
-        end.conns.conns.get_mut(&waits).expect("so").unanswered,
-    ) = (Role::Resp, 1);
+    end.conns.conns.get_mut(&waits).expect("it is there").role = Role::Resp;
+    end.conns.conns.get_mut(&waits).expect("so").unanswered = 1;
     let (operator, _two) = end.accept(START);
     end.conns.greet(operator, Role::Admin);
     let (oldest, _three) = end.accept(START + second);
@@ -346,8 +355,8 @@ fn a_peer_that_sends_nothing_is_dialled_anew_and_dead_ends_are_found_by_the_syst
     let opener = Opener::Peer { server: NodeId(1), incarnation: 1, process: 1 };
     let message = PeerMessage::Paxos(Message::GetPiece { slot: crate::base::types::Slot(64), n: 0 });
     let [to_silent, to_talking] = [S2, S3].map(|s| end.conns.dial(START, s, opener).expect("it listens"));
-    let (mut other, _second) =
-        (end.listener.accept().expect("a dial").0, end.listener.accept().expect("a dial"));
+    let mut other = end.listener.accept().expect("a dial").0;
+    let _second = end.listener.accept().expect("a dial");
     let socket = end.conns.conns[&to_silent].connection.stream();
     assert!(rustix::net::sockopt::socket_keepalive(socket).expect("a socket"));
     assert_eq!(rustix::net::sockopt::tcp_user_timeout(socket).expect("a socket"), 6000);
@@ -382,7 +391,8 @@ fn cut(socket: &impl AsRawFd) {
     // No packet has such a time to live. A socket filter would need root on some systems.
     let least: libc::c_int = 255;
     let len = size_of_val(&least) as libc::socklen_t;
-    let (level, option) = (libc::IPPROTO_IP, libc::IP_MINTTL);
+    let level = libc::IPPROTO_IP;
+    let option = libc::IP_MINTTL;
     // SAFETY: `len` is the length of the number, and the system copies it.
     let set = unsafe { libc::setsockopt(socket.as_raw_fd(), level, option, (&raw const least).cast(), len) };
     assert_eq!(set, 0);
@@ -514,11 +524,14 @@ fn what_is_queued_leaves_before_a_connection_ends() {
             let mut all = Vec::new();
             other.read_to_end(&mut all).map(|_| all.len())
         });
-        let (start, mut events) = (Instant::now(), Events::with_capacity(16));
+        let start = Instant::now();
+        let mut events = Events::with_capacity(16);
         while !reader.is_finished() {
             assert!(start.elapsed() < TEST_TIMEOUT, "the end does not come");
             end.poll.poll(&mut events, Some(Duration::from_millis(20))).expect("a poll");
-            events.iter().for_each(|event| end.conns.wake(event));
+            for event in &events {
+                end.conns.wake(event);
+            }
         }
         assert_eq!(reader.join().expect("no panic").expect("the end of the stream"), 3 << 20);
         end.conns.tend(START + Duration::from_secs(10), &mut Vec::new());
@@ -532,7 +545,9 @@ fn a_connection_that_is_to_end_does_so_in_time() {
     let mut end = End::new(&[]);
     let (token, _other) = end.accept(START);
     end.conns.greet(token, Role::Resp);
-    (0..4).for_each(|_| end.conns.reply(token, 0, &vec![0; 4 << 20]));
+    for _ in 0..4 {
+        end.conns.reply(token, 0, &vec![0; 4 << 20]);
+    }
     end.conns.drain(token, "it asked for that", &mut Vec::new());
     end.conns.tend(START + Duration::from_secs(59), &mut Vec::new());
     assert_eq!(end.conns.draining.len(), 1);
@@ -598,11 +613,14 @@ fn what_stands_behind_a_short_read_is_met() {
         let mut received = Vec::new();
         // When this request arrives, all events of a new connection are over.
         other.write_all(b"PING\r\n").expect("room");
-        let (mut events, start) = (Events::with_capacity(16), Instant::now());
+        let mut events = Events::with_capacity(16);
+        let start = Instant::now();
         while received.is_empty() {
             assert!(start.elapsed() < TEST_TIMEOUT, "the first request does not come");
             end.poll.poll(&mut events, Some(TEST_TIMEOUT)).expect("a poll");
-            events.iter().for_each(|event| end.conns.wake(event));
+            for event in &events {
+                end.conns.wake(event);
+            }
             end.conns.receive(START, &mut received);
             end.conns.receive(START, &mut received);
         }
@@ -618,7 +636,9 @@ fn what_stands_behind_a_short_read_is_met() {
         }
         // On loopback, data arrives before `send` returns, so one event covers everything.
         end.poll.poll(&mut events, Some(TEST_TIMEOUT)).expect("a poll");
-        events.iter().for_each(|event| end.conns.wake(event));
+        for event in &events {
+            end.conns.wake(event);
+        }
         received.clear();
         while end.conns.has_more() {
             end.conns.receive(START, &mut received);

@@ -86,7 +86,8 @@ mod tests {
 
     #[test]
     fn under_older_rules_the_file_is_enough() {
-        let (mut upgraded, mut empty) = (gate(true), gate(false));
+        let mut upgraded = gate(true);
+        let mut empty = gate(false);
         assert_eq!([4, 5].map(|now| upgraded.entry(at(now))), [Entry::Held, Entry::Served]);
         upgraded.caught_up_with_older_rules(at(1));
         empty.caught_up_with_older_rules(at(1));

@@ -82,7 +82,8 @@ impl UserKeeper {
             .security()
             .filter(|_| Feature::StoredUsers.is_in(conns.capabilities.highest_level))?
             .clone();
-        let (me, roster) = (shard.id(), conns.context.roster());
+        let me = shard.id();
+        let roster = conns.context.roster();
         let mut neighbours: BTreeSet<NodeId> =
             witnesses(shard.topology(), roster, me, WITNESS_REACH).collect();
         let counted = shard.bank().ledger().counted_clusters();
@@ -185,7 +186,8 @@ impl UserKeeper {
         self.users = Arc::new(Users::from_records(self.known.records()));
         self.propose_at = Time::default();
         if self.users.live_in_the_bank() {
-            let (users, revoked) = (self.users.by_name.len(), self.users.revoked().len());
+            let users = self.users.by_name.len();
+            let revoked = self.users.revoked().len();
             log::info!("{}: the bank's users are in force; users: {users}, revocations: {revoked}", self.me);
             self.security.follow_the_bank(self.users.clone());
             conns.end_outdated_logins();
@@ -261,12 +263,16 @@ impl UserKeeper {
     // ---- neighbours ----
 
     fn send_notes(&mut self, now: Time, shard: &Shard, conns: &mut Conns) {
-        let (digest, leads, asks) = (self.known.digest(), leads(shard), self.gate.is_some());
+        let digest = self.known.digest();
+        let leads = leads(shard);
+        let asks = self.gate.is_some();
         let has_changed = std::mem::replace(&mut self.announced, (digest, leads)) != (digest, leads);
         // Under older rules a server only answers, because its neighbours may run release 0.2.0.
         if has_rules(shard) && (has_changed || self.announce_at <= now) {
             self.announce_at = now + if asks { REPEAT_EVERY } else { COMPARE_EVERY };
-            self.neighbours.iter().for_each(|server| _ = self.owed.entry(*server).or_default());
+            for server in &self.neighbours {
+                self.owed.entry(*server).or_default();
+            }
         }
         for (server, with_records) in std::mem::take(&mut self.owed) {
             let is_peer = shard.topology().roster().same_cluster(server, self.me);
@@ -293,7 +299,9 @@ impl UserKeeper {
         if !is_proved || !conns.context.roster().has_server(from) {
             return;
         }
-        records.iter().for_each(|records| self.merge(records, conns));
+        if let Some(records) = &records {
+            self.merge(records, conns);
+        }
         let differs = digest != self.known.digest();
         if let Some(gate) = self.gate.as_mut().filter(|_| leads && (records.is_some() || !differs)) {
             gate.heard_leader(now, shard.topology().roster().shard_of(from));
@@ -364,7 +372,8 @@ fn leads(shard: &Shard) -> bool {
 
 /// Says how the file differs from the users in force, if it does.
 fn describe_file(file: &Users, bank: &Users) -> Option<Finding> {
-    let (difference, name) = (file.difference_from(bank), users::FILE);
+    let difference = file.difference_from(bank);
+    let name = users::FILE;
     if difference.ignored.is_empty() {
         let text = format!("its {name} lacks later changes; the users that the bank holds are in force");
         return difference.is_behind.then(|| Finding::new(Kind::UsersFileBehind, text));

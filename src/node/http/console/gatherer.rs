@@ -77,7 +77,8 @@ impl Gatherer {
     /// Starts the thread for the console of the server `me`.
     pub(crate) fn start(me: NodeId, context: Context, ask: Arc<Ask>) -> io::Result<Gatherer> {
         let (events, received) = unbounded();
-        let (published, now) = (Arc::<Mutex<Published>>::default(), Instant::now());
+        let published = Arc::<Mutex<Published>>::default();
+        let now = Instant::now();
         let worker = Worker {
             me,
             shown: shown(me, &context),
@@ -141,7 +142,8 @@ impl Drop for Gatherer {
 /// The clusters that the console shows, in order.
 fn shown(me: NodeId, context: &Context) -> Vec<ShardId> {
     let roster = context.roster();
-    let (own, count) = (roster.shard_of(me), SERVERS / roster.cluster_size());
+    let own = roster.shard_of(me);
+    let count = SERVERS / roster.cluster_size();
     let mut shown: Vec<ShardId> = roster.shards().take(count.max(1)).collect();
     if !shown.contains(&own) {
         shown.pop();
@@ -296,7 +298,9 @@ impl Worker {
         if known.is_asked || known.retry_at.is_some_and(|at| now < at) {
             return;
         }
-        let (ask, context, sender) = (self.ask.clone(), self.context.clone(), self.sender.clone());
+        let ask = self.ask.clone();
+        let context = self.context.clone();
+        let sender = self.sender.clone();
         let after = known.course.last_uptime();
         let asks = move || {
             let answers = ask(&context, server, &accounts, after);
@@ -355,12 +359,15 @@ impl Worker {
             if free == 0 || lookup.is_running || now < lookup.ask_at {
                 continue;
             }
-            let (context, sender, servers, sought) =
-                (self.context.clone(), self.sender.clone(), servers.clone(), sought.clone());
+            let context = self.context.clone();
+            let sender = self.sender.clone();
+            let servers = servers.clone();
+            let sought = sought.clone();
             let asks =
                 move || _ = sender.send(Event::Found(sought.clone(), look_up(&context, &servers, &sought)));
             if Builder::new().name(format!("{} console", self.me)).spawn(asks).is_ok() {
-                (lookup.is_running, lookup.ask_at) = (true, now);
+                lookup.is_running = true;
+                lookup.ask_at = now;
                 free -= 1;
             }
         }
@@ -389,9 +396,11 @@ impl Worker {
             let said = overview::account(&self.context, *account, &self.servers)?;
             Some((*account, said.to_string()))
         });
-        let (bank, accounts) = (Some(bank.to_string()), accounts.collect());
+        let bank = Some(bank.to_string());
+        let accounts = accounts.collect();
         let mut published = self.published.lock();
-        (published.bank, published.accounts) = (bank, accounts);
+        published.bank = bank;
+        published.accounts = accounts;
         published.found.retain(|sought, _| self.lookups.contains_key(sought));
     }
 

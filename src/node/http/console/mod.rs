@@ -89,7 +89,9 @@ impl Console {
                 Some(started.map_err(|e| Answer::new(503, &format!("no thread for the console: {e}")))?);
         }
         let news = self.news.lock().clone();
-        gatherer.iter().zip(news).for_each(|(gatherer, news)| gatherer.follow(news));
+        for (gatherer, news) in gatherer.iter().zip(news) {
+            gatherer.follow(news);
+        }
         Ok(gatherer.as_ref().map(|gatherer| gatherer.show(&search, accounts, rights)).unwrap_or_default())
     }
 }

@@ -83,7 +83,8 @@ fn verdict(clusters: &[Cluster], servers: &Servers) -> Value {
     if !silent.is_empty() {
         return json!({"state": "unsure", "lines": [format!("Waiting for the answer of {}", silent.join(", "))]});
     }
-    let (is_well, findings) = (clusters.iter().all(Cluster::is_well), health::finding_lines(clusters));
+    let is_well = clusters.iter().all(Cluster::is_well);
+    let findings = health::finding_lines(clusters);
     let state = match findings.first() {
         _ if clusters.iter().any(Cluster::is_out) => "bad",
         Some((Severity::Fault, _)) => "bad",
@@ -199,7 +200,9 @@ pub(super) fn is_mostly_redis(changes: &[Change]) -> bool {
 fn latencies(servers: &Servers, steps: &[Seconds]) -> Value {
     let in_step = |step: &[Seconds]| {
         let mut sum = Change::default();
-        servers.values().filter_map(|known| known.course.between(step[0], step[1])).for_each(|c| sum.add(&c));
+        for c in servers.values().filter_map(|known| known.course.between(step[0], step[1])) {
+            sum.add(&c);
+        }
         sum
     };
     let changes: Vec<Change> = steps.windows(2).map(in_step).collect();
@@ -225,7 +228,9 @@ fn outcomes(context: &Context, clusters: &[Cluster], servers: &Servers, seconds:
         members.iter().find(saw_all).map(count).or_else(|| members.iter().map(count).max())
     };
     let mut failures = Failures::default();
-    servers.values().for_each(|known| failures.add(&known.course.totals().failures));
+    for known in servers.values() {
+        failures.add(&known.course.totals().failures);
+    }
     let mut aborted: Vec<(&str, u64)> = failures.aborted().collect();
     aborted.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     let older = servers.iter().filter(|(_, known)| known.status().is_some() && !known.course.has_tallies());

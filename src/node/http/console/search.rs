@@ -116,11 +116,15 @@ impl Search {
             Sought::Named(account) => Op::Account(account.clone()),
             Sought::Past(question) => question.op(),
         };
-        self.account
+        for op in self
+            .account
             .map(|account| Op::Read(account, Detail::Balance))
             .into_iter()
             .chain(self.sought.iter().map(op))
-            .try_for_each(|op| login.check(&op))
+        {
+            login.check(&op)?;
+        }
+        Ok(())
     }
 }
 

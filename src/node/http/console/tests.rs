@@ -37,7 +37,8 @@ fn status(server: NodeId) -> Status {
     let mut status = Status::new(server);
     status.role = if leader == server { Role::Leader } else { Role::Follower };
     status.leader = Some(leader);
-    (status.uptime, status.led_until) = (Duration::from_secs(100), Duration::from_secs(101));
+    status.uptime = Duration::from_secs(100);
+    status.led_until = Duration::from_secs(101);
     status
 }
 
@@ -255,8 +256,8 @@ fn an_outage_is_the_first_line_of_the_verdict() {
 /// A server that applies twenty transactions a second, after this uptime. All of them cross
 /// shards. Each second it has one sync of 2 ms, and a client of it sees one abort.
 fn busy(seconds: u64) -> Sample {
-    let (mut status, mut tally) =
-        (status(NodeId(1)), Tally { half_commits: 20 * seconds, ..Tally::default() });
+    let mut status = status(NodeId(1));
+    let mut tally = Tally { half_commits: 20 * seconds, ..Tally::default() };
     status.uptime = Duration::from_secs(seconds);
     status.metrics.counts.committed = 20 * seconds;
     let transfer = Op::Transfer(Transfer { from: AccountId(1), to: AccountId(2), amount: 3 });
@@ -359,7 +360,9 @@ fn a_single_redis_transfer_does_not_hide_the_latency_of_other_clients() {
 #[test]
 fn a_quantile_lies_in_its_range() {
     let mut durations = Durations::default();
-    (0..99).for_each(|_| durations.record(Duration::from_micros(400)));
+    for _ in 0..99 {
+        durations.record(Duration::from_micros(400));
+    }
     durations.record(Duration::from_millis(4));
     let counts = std::array::from_fn(|i| durations.counts()[i] as f64);
     assert!((0.25..0.5).contains(&quantile(&counts, 0.5).expect("some")));

@@ -66,7 +66,8 @@ pub(super) struct Totals {
 fn growth(earlier: &Sample, later: &Sample) -> Option<Totals> {
     later.uptime.checked_sub(earlier.uptime)?;
     later.counts.committed.checked_sub(earlier.counts.committed)?;
-    let (before, after) = (earlier.tally.unwrap_or_default(), later.tally.unwrap_or_default());
+    let before = earlier.tally.unwrap_or_default();
+    let after = later.tally.unwrap_or_default();
     after.syncs.count().checked_sub(before.syncs.count())?;
     Some(Totals {
         half_commits: later.half_commits().checked_sub(earlier.half_commits())?,
@@ -117,7 +118,8 @@ impl Course {
 
     /// Returns the change between two times, or `None` if the server did not run all the time.
     pub(crate) fn between(&self, from: Seconds, to: Seconds) -> Option<Change> {
-        let ((before, first), (after, last)) = (self.at(from)?, self.at(to)?);
+        let (before, first) = self.at(from)?;
+        let (after, last) = self.at(to)?;
         let ranges = |first: [f64; RANGES], last: [f64; RANGES]| std::array::from_fn(|i| last[i] - first[i]);
         (before == after).then(|| Change {
             committed: last.committed - first.committed,
@@ -139,7 +141,8 @@ impl Course {
         let ranges = |before: &Durations, after: &Durations| {
             std::array::from_fn(|i| mix(before.counts()[i], after.counts()[i]))
         };
-        let (first, last) = (&before.sample, &after.sample);
+        let first = &before.sample;
+        let last = &after.sample;
         let change = Change {
             committed: mix(first.half_commits(), last.half_commits()) / 2.0,
             transfers: ranges(&first.transfers, &last.transfers),
@@ -189,8 +192,12 @@ impl Course {
 impl Change {
     pub(crate) fn add(&mut self, other: &Change) {
         self.committed += other.committed;
-        self.transfers.iter_mut().zip(other.transfers).for_each(|(mine, theirs)| *mine += theirs);
-        self.decisions.iter_mut().zip(other.decisions).for_each(|(mine, theirs)| *mine += theirs);
+        for (mine, theirs) in self.transfers.iter_mut().zip(other.transfers) {
+            *mine += theirs;
+        }
+        for (mine, theirs) in self.decisions.iter_mut().zip(other.decisions) {
+            *mine += theirs;
+        }
     }
 }
 
@@ -201,13 +208,15 @@ pub(super) fn quantile(counts: &[f64; RANGES], share: f64) -> Option<f64> {
     if total < 0.5 {
         return None;
     }
-    let (mut left, mut lower) = (share * total, 0.0);
+    let mut left = share * total;
+    let mut lower = 0.0;
     for (bound, count) in Durations::BOUNDS_US.iter().zip(counts) {
         let upper = *bound as f64 / 1e3;
         if left <= *count && *count > 0.0 {
             return Some(lower + (upper - lower) * left / count);
         }
-        (left, lower) = (left - count, upper);
+        left -= count;
+        lower = upper;
     }
     Some(lower)
 }

@@ -62,7 +62,8 @@ fn forge(mut journal: &mut [u8], old: &[u8], new: &[u8]) {
 
 /// The sources of a bank in which one shard has another journal, with its hash.
 fn with_journal(bank: &Growing, shard: usize, journal: &[u8]) -> Sources {
-    let (mut sources, start) = (sources(bank), Anchor::default());
+    let mut sources = sources(bank);
+    let start = Anchor::default();
     let Source { claim, copy } = &mut sources.shards[shard - 1][0];
     claim.head = start.follow(journal, u64::MAX);
     copy.tail = vec![Piece { start, end: claim.head, bytes: Value::from_slice(journal) }];
@@ -80,13 +81,16 @@ fn a_child_must_have_the_past_of_its_parent() {
     assert_finds(with_journal(&bank, 2, &forged), &[], &["up to this split, the journal must equal"]);
     assert_finds(with_journal(&bank, 1, &uncut), &[], &["a split into D2, which its journal lacks"]);
     let mut silent = sources(&bank);
-    silent.shards.iter_mut().flatten().for_each(|source| source.claim.growth = None);
+    for source in silent.shards.iter_mut().flatten() {
+        source.claim.growth = None;
+    }
     assert_finds(silent, &[], &["the states do not have this split"]);
 }
 
 #[test]
 fn a_cut_on_one_side_is_a_difference_only_if_it_lasts() {
-    let (mut before, after) = (Growing::new(), Growing::with_two_shards());
+    let mut before = Growing::new();
+    let after = Growing::with_two_shards();
     let mut takes = [after.with(&[1], &before), after.clone()].into_iter();
     let second = Sources::around_cuts(|| Ok(sources(&takes.next().expect("two attempts"))));
     assert_finds(second.expect("states"), &[], &[]);

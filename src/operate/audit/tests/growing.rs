@@ -89,11 +89,14 @@ impl Growing {
     }
 
     pub(crate) fn apply(&mut self, shard: u16, put: impl FnOnce(&mut Vec<u8>)) -> BlockResult {
-        let (index, mut bytes, mut effects) = (ShardId(shard).index(), Vec::new(), Effects::default());
+        let index = ShardId(shard).index();
+        let mut bytes = Vec::new();
+        let mut effects = Effects::default();
         put(&mut bytes);
         self.wall += 1000;
         command::set_wall_time(&mut bytes, self.wall);
-        let (bank, value) = (&mut self.banks[index], Value(bytes.into()));
+        let bank = &mut self.banks[index];
+        let value = Value(bytes.into());
         bank.apply(bank.applied().next(), &value, &mut effects);
         self.logs[index].push(value);
         self.journals[index].extend_from_slice(effects.events.bytes());
@@ -102,13 +105,17 @@ impl Growing {
 
     fn map(&self) -> BucketMap {
         let mut map = FOUNDED.placement().founding_map();
-        self.banks.iter().for_each(|bank| _ = map.learn(bank.ledger().map().cuts()));
+        for bank in &self.banks {
+            map.learn(bank.ledger().map().cuts());
+        }
         map
     }
 
     pub(crate) fn vote(&mut self, request: &Request) -> Voted {
         self.range.first += 1;
-        let (map, range, is_whole) = (self.map(), self.range, self.sends_whole_lists);
+        let map = self.map();
+        let range = self.range;
+        let is_whole = self.sends_whole_lists;
         let paid =
             request.transfers().iter().flat_map(|one| [&one.from, &one.to]).filter(|_| request.kind().pays());
         let homes: BTreeSet<_> =
@@ -136,7 +143,9 @@ impl Growing {
     }
 
     pub(crate) fn finish(&mut self, voted: &Voted) {
-        voted.shards.iter().filter(|_| voted.shards.len() > 1).for_each(|shard| self.tell(shard.0, voted));
+        for shard in voted.shards.iter().filter(|_| voted.shards.len() > 1) {
+            self.tell(shard.0, voted);
+        }
     }
 
     pub(crate) fn execute(&mut self, request: &Request) {
@@ -176,7 +185,9 @@ impl Growing {
     }
 
     pub(crate) fn count(&mut self, child: u16) {
-        (1..=child).for_each(|shard| assert!(self.step(shard, SplitStep::Count(child))));
+        for shard in 1..=child {
+            assert!(self.step(shard, SplitStep::Count(child)));
+        }
     }
 
     /// Lets the parent cut. The child does not hear of that.

@@ -59,7 +59,9 @@ impl Story {
         for (shard, number) in [(1, 0), (1, 1), (2, 0), (3, 0), (3, 1)] {
             story.execute(&[shard], &Request::open(&account(shard, number), Limit::NONE));
         }
-        let (payer, payee, ttl) = (account(1, 0), account(2, 0), Duration::from_secs(1000));
+        let payer = account(1, 0);
+        let payee = account(2, 0);
+        let ttl = Duration::from_secs(1000);
         story.execute(&[1], &Request::deposit("in", &payer, Amount(DEPOSIT)));
         story.execute(&[1, 2], &Request::transfer("across", &payer, &payee, Amount(ACROSS)));
         story.execute(&[1], &Request::hold("card", &payer, &payee, Amount(9), ttl));
@@ -75,7 +77,9 @@ impl Story {
     }
 
     fn apply(&mut self, shard: u16, put: impl FnOnce(&mut Vec<u8>)) {
-        let (mut bytes, mut effects, index) = (Vec::new(), Effects::default(), ShardId(shard).index());
+        let mut bytes = Vec::new();
+        let mut effects = Effects::default();
+        let index = ShardId(shard).index();
         put(&mut bytes);
         let bank = &mut self.banks[index];
         bank.apply(bank.applied().next(), &Value::from_slice(&bytes), &mut effects);
@@ -90,8 +94,8 @@ impl Story {
     fn commit_in(&mut self, told: &[u16], shards: &[u16], request: &Request) {
         self.seq += 1;
         let range = Range { session: Session::new(ShardId(1), 1), first: self.seq, count: 1 };
-        let (participants, wall): (Vec<_>, _) =
-            (shards.iter().copied().map(ShardId).collect(), self.seq * 1_000_000_000);
+        let participants: Vec<_> = shards.iter().copied().map(ShardId).collect();
+        let wall = self.seq * 1_000_000_000;
         for shard in &participants {
             let is_here = |account: &Account| account.home(&TOPOLOGY.placement()) == Some(*shard);
             let is_own = |transfer: &NamedTransfer| is_here(&transfer.from) || is_here(&transfer.to);
@@ -112,7 +116,8 @@ impl Story {
     }
 
     fn piece(&self, shard: u16) -> Piece {
-        let (start, bytes) = (Anchor::default(), self.events[ShardId(shard).index()].concat());
+        let start = Anchor::default();
+        let bytes = self.events[ShardId(shard).index()].concat();
         Piece { start, end: start.follow(&bytes, u64::MAX), bytes: Value::from_slice(&bytes) }
     }
 
@@ -167,8 +172,8 @@ impl Story {
     /// The words with which a difference names the deposit at a server.
     fn place_of_deposit(&self, server: &str) -> String {
         let (before, rest) = self.events[0].split_at(self.find(1, "in"));
-        let (offset, stamp) =
-            (HEADER_BYTES + before.concat().len(), Event::decode(&rest[0]).expect("an event").stamp);
+        let offset = HEADER_BYTES + before.concat().len();
+        let stamp = Event::decode(&rest[0]).expect("an event").stamp;
         format!("D1, {server}/{FIRST_FILE} at offset {offset}, stamp {stamp}: ")
     }
 }
@@ -178,7 +183,8 @@ pub(super) fn stopped(topology: Topology, banks: &[Bank], journals: &[Vec<u8>]) 
     let found = (1..).zip(banks).zip(journals).map(|((shard, bank), journal)| {
         let mut source =
             Source::on_disk("S".into(), Disclosure::of_bank(bank), MemDisk::new()).expect("a disk");
-        let (end, bytes) = (bank.ledger().head(), Value::from_slice(journal));
+        let end = bank.ledger().head();
+        let bytes = Value::from_slice(journal);
         source.copy.tail.push(Piece { start: Anchor::default(), end, bytes });
         (ShardId(shard), "S".into(), Ok(source))
     });
@@ -207,7 +213,9 @@ fn honest_books_pass_also_after_a_restore() {
     );
     story.commit_in(&[2], &[1, 2], &Request::transfer("late", &account(1, 0), &account(2, 0), Amount(1)));
     let added = begin_anew(&mut story.banks, 100).expect("numbers are left");
-    story.events.iter_mut().zip(added).for_each(|(events, added)| events.push(added));
+    for (events, added) in story.events.iter_mut().zip(added) {
+        events.push(added);
+    }
     assert_eq!(assert_finds(story.sources(), &[], &[]).in_doubt, 0);
 }
 
@@ -223,21 +231,23 @@ fn transactions_in_doubt_and_servers_that_lag_are_no_difference() {
     sources.shards[2] = vec![early.source("S7", 3, early.disk(3))];
     sources.shards[0].extend([early.source("S2", 1, early.disk(1)), story.source("S3", 1, MemDisk::new())]);
     sources.shards[0][2].copy.tail.push(story.piece(1));
-    sources.shards[0]
-        .iter_mut()
-        .for_each(|source| source.claim.earlier_length = Some(early.piece(1).end.position));
+    for source in &mut sources.shards[0] {
+        source.claim.earlier_length = Some(early.piece(1).end.position);
+    }
     assert_eq!(assert_finds(sources, &[], &[]).in_doubt, 2);
 }
 
 #[test]
 fn each_copy_is_compared_with_the_one_that_leads_to_the_hash() {
     let story = Story::new();
-    let (damaged, short) = (story.disk(1), story.disk(1));
+    let damaged = story.disk(1);
+    let short = story.disk(1);
     let mut bytes = damaged.contents(FIRST_FILE).expect("a file");
     bytes[HEADER_BYTES + 20] ^= 1;
     damaged.overwrite(FIRST_FILE, bytes);
     short.rename(FIRST_FILE, &format!("{FIRST_FILE}.rejected")).expect("a file");
-    let (mut sources, forged) = (story.sources(), story.with_other_deposit().disk(1));
+    let mut sources = story.sources();
+    let forged = story.with_other_deposit().disk(1);
     // The other files keep their true headers.
     let changed = story.disk(1);
     changed.overwrite(FIRST_FILE, forged.contents(FIRST_FILE).expect("a file"));
@@ -270,14 +280,17 @@ fn a_change_counts_where_an_interrupted_write_does_not() {
     );
     let mut sources = story.sources();
     sources.shards[0] = vec![story.source("S1", 1, torn), story.source("S2", 1, changed)];
-    sources.shards[0].iter_mut().for_each(|source| source.copy.tail.push(story.piece(1)));
+    for source in &mut sources.shards[0] {
+        source.copy.tail.push(story.piece(1));
+    }
     assert_finds(sources, &[], &[&story.place_of_deposit("S2")]);
 }
 
 #[test]
 fn an_amount_that_is_changed_in_every_copy_is_named() {
     let story = Story::new();
-    let (mut sources, disk) = (story.sources(), story.disk(1));
+    let mut sources = story.sources();
+    let disk = story.disk(1);
     let forged = story.with_other_deposit().disk(1).contents(FIRST_FILE).expect("a file");
     disk.overwrite(
         FIRST_FILE,
@@ -294,7 +307,8 @@ fn a_journal_that_is_rewritten_with_all_its_hashes_differs_from_the_earlier_audi
     let report = assert_finds(story.sources(), &[], &[]);
     let proofs = Proof::find(&report.to_text()).expect("three hashes");
     assert_eq!(Proof::find(&report.to_json().to_string()).as_ref(), Ok(&proofs));
-    let (shortened, mut rewritten) = (story.clone(), story.clone());
+    let shortened = story.clone();
+    let mut rewritten = story.clone();
     story.execute(&[1], &Request::deposit("more", &account(1, 0), Amount(1)));
     let later = Proof::find(&assert_finds(story.sources(), &proofs, &[]).to_text()).expect("three hashes");
     assert_finds(shortened.sources(), &later, &["D1: the journal has "]);
@@ -311,7 +325,9 @@ fn a_journal_that_is_rewritten_with_all_its_hashes_differs_from_the_earlier_audi
 
 #[test]
 fn the_sides_of_a_transaction_must_agree() {
-    let (mut across, mut inside, mut lacking) = (Story::new(), Story::new(), Story::new());
+    let mut across = Story::new();
+    let mut inside = Story::new();
+    let mut lacking = Story::new();
     across.forge(2, "across", b"across", b"beyond");
     assert_finds(across.sources(), &[], &["has another transaction under this stamp"]);
     inside.forge(3, "apart", &lowest_bytes(INSIDE), &lowest_bytes(INSIDE + 1));
@@ -326,7 +342,9 @@ fn a_side_is_lost_if_its_shard_is_settled_beyond_it() {
     let mut lacking = Story::new();
     lacking.events[2].pop();
     let mut sources = lacking.sources();
-    sources.shards.iter_mut().flatten().for_each(|source| source.claim.earlier_length = Some(0));
+    for source in sources.shards.iter_mut().flatten() {
+        source.claim.earlier_length = Some(0);
+    }
     assert_finds(sources, &[], &["D3, S7: its state gives ", "D3 lacks its side"]);
 }
 
@@ -334,7 +352,8 @@ fn a_side_is_lost_if_its_shard_is_settled_beyond_it() {
 fn a_balance_that_the_journal_does_not_explain_is_named() {
     let mut sources = Story::new().sources();
     sources.shards[1][0].claim.balances[1].1 += 1;
-    let (name, right) = (account(2, 0), ACROSS + 8);
+    let name = account(2, 0);
+    let right = ACROSS + 8;
     let expected =
         format!("D2, S4: its state gives {name} a balance of {}, but the journal {right}", right + 1);
     assert_finds(sources, &[], &[&expected]);
@@ -351,8 +370,11 @@ fn no_stamp_or_key_may_come_twice() {
 #[test]
 fn too_many_keys_are_sampled() {
     let mut story = Story::new();
-    (0..200).for_each(|n| story.execute(&[1], &Request::cancel(&format!("key {n}"), &account(1, 0))));
-    let (mut keys, journal) = (Keys::with_capacity(64), story.events[0].concat());
+    for n in 0..200 {
+        story.execute(&[1], &Request::cancel(&format!("key {n}"), &account(1, 0)));
+    }
+    let mut keys = Keys::with_capacity(64);
+    let journal = story.events[0].concat();
     let mut repeated = || Event::all(&journal).filter_map(|event| keys.check(&event)).count();
     assert_eq!(repeated(), 0);
     assert!((1..=64).contains(&repeated()) && keys.sample() > 1);
@@ -360,7 +382,8 @@ fn too_many_keys_are_sampled() {
 
 #[test]
 fn a_side_without_a_lock_is_lost() {
-    let (payer, payee) = (account(2, 0), account(1, 0));
+    let payer = account(2, 0);
+    let payee = account(1, 0);
     let mut early = Story::new();
     early.commit_in(&[1], &[1, 2], &Request::transfer("locked", &payer, &payee, Amount(1)));
     let apart = Request::withdraw("lost", &payer, Amount(1)).and_transfer(&payee.world(), &payee, Amount(1));

@@ -93,7 +93,8 @@ impl<'a, D: Disk> Cluster<'a, D> {
         opened: Vec<D>,
         options: &Options,
     ) -> Self {
-        let (mut disks, mut faults) = (Vec::new(), Vec::new());
+        let mut disks = Vec::new();
+        let mut faults = Vec::new();
         for ((identity, source), disk) in dirs.iter().zip(opened) {
             let named = |what: String| format!("{}/{what}", source.name);
             match ServerLog::open(&source.name, *identity, disk, options.servers.get(&identity.server)) {
@@ -112,7 +113,8 @@ impl<'a, D: Disk> Cluster<'a, D> {
     /// state or has a newer snapshot (J6). Returns `false` if none does.
     pub(super) fn continue_from(&mut self, previous: &Rc<Base>) -> bool {
         let has_newer = |disk: &ServerLog<'_, D>| disk.snapshot_slot() > previous.lineage.snapshot;
-        let (mut leading, mut others) = (Vec::new(), Vec::new());
+        let mut leading = Vec::new();
+        let mut others = Vec::new();
         for disk in &mut self.disks {
             if disk.leads_to(previous) { leading.push(disk) } else { others.push(&*disk) }
         }
@@ -120,7 +122,9 @@ impl<'a, D: Disk> Cluster<'a, D> {
         // The state may end with votes, which a disk with a newer snapshot may have overruled.
         let is_chosen = others.is_empty() || leading.iter().any(|disk| has_decided(disk));
         if is_chosen && others.iter().all(|disk| has_newer(disk) && has_decided(disk)) {
-            leading.iter_mut().for_each(|disk| disk.previous = Some(previous.clone()));
+            for disk in &mut leading {
+                disk.previous = Some(previous.clone());
+            }
         }
         !leading.is_empty() || others.into_iter().any(has_newer)
     }
@@ -229,7 +233,8 @@ impl<'a, D: Disk> Cluster<'a, D> {
                 "{shard}: it takes snapshots faster than it can be read; try again when it is less busy"
             )));
         }
-        let (mut runs, mut from) = (Vec::new(), first);
+        let mut runs = Vec::new();
+        let mut from = first;
         let later = self.fetched.values.later_runs(first).take_while(|present| present.start <= known);
         for present in later.chain(std::iter::once(known.next()..known.next())) {
             if from < present.start {
@@ -339,7 +344,8 @@ impl<'a, D: Disk> Cluster<'a, D> {
     fn fetch_values(&mut self) -> Result<(), CommandError> {
         let Fetched { spool, values, .. } = &mut self.fetched;
         for disk in &mut self.disks {
-            let (mut next, known) = (disk.start().next(), disk.promise.known());
+            let mut next = disk.start().next();
+            let known = disk.promise.known();
             while next <= known {
                 let (name, mut earlier) = match values.run_from(next) {
                     Some((name, run)) => (name, run.read()?),

@@ -110,7 +110,8 @@ pub(super) fn read<D: Disk, F: Fn() -> D>(
     // The ends of the logs and the faults in the previous reading.
     let mut before: Option<(Vec<Slot>, Vec<String>)> = None;
     // Witnesses may be ahead of a log that is read with them, but not of one that is read later.
-    let (mut attempt, mut earlier_marks) = (0, None);
+    let mut attempt = 0;
+    let mut earlier_marks = None;
     loop {
         attempt += 1;
         if attempt > 2 {
@@ -183,7 +184,8 @@ struct Sorted<'a, F> {
 /// Groups the directories by shard, and checks that they belong to one bank.
 fn sort<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<Sorted<'_, F>, CommandError> {
     let mut first: Option<(Identity, &str)> = None;
-    let (mut shards, mut nameless) = (Shards::new(), Vec::new());
+    let mut shards = Shards::new();
+    let mut nameless = Vec::new();
     for source in sources {
         let identity = match read_identity(&(source.open)()) {
             Ok((identity, _)) => identity,
@@ -248,7 +250,9 @@ impl<D: Disk, F: Fn() -> D> Reader<'_, F> {
             readings.insert(*shard, log.map(|log| (log, cluster.faults, memories)));
             fetched.insert(*shard, cluster.fetched);
         }
-        let (mut logs, mut faults, mut memories) = (Vec::new(), Vec::new(), Vec::new());
+        let mut logs = Vec::new();
+        let mut faults = Vec::new();
+        let mut memories = Vec::new();
         for shard in topology.roster().with_clusters(counted).shards() {
             let reading = readings.remove(&shard).unwrap_or_else(|| Err(not_here(shard)));
             let (log, own_faults, own_memories) = match reading {
@@ -265,7 +269,9 @@ impl<D: Disk, F: Fn() -> D> Reader<'_, F> {
             faults.extend(own_faults);
             memories.extend(own_memories);
         }
-        logs.iter_mut().for_each(|log| log.remembered = remembered(log.shard, &memories));
+        for log in &mut logs {
+            log.remembered = remembered(log.shard, &memories);
+        }
         Ok((logs, faults))
     }
 }
@@ -327,7 +333,8 @@ fn state_of_all(topology: &Topology, logs: &[ShardLog]) -> Result<Consistent, Co
 fn left_out(logs: &[ShardLog], banks: &[Bank], ends: &[Slot]) -> Vec<String> {
     let lost = logs.iter().filter_map(|log| log.lost.clone());
     let cut = logs.iter().zip(banks).zip(ends).filter_map(|((log, bank), end)| {
-        let (first, last) = (bank.applied().next(), log.last());
+        let first = bank.applied().next();
+        let last = log.last();
         (first <= last.min(*end)).then(|| {
             format!(
                 "{}: a copy lacks {}, because the directories of another shard lack their part in these \

@@ -94,7 +94,8 @@ impl ShardLog {
     /// Says so if the log ends before a decided slot, and damage is not the cause.
     pub(super) fn behind(&self, decided: Slot) -> Option<String> {
         (self.lost.is_none() && self.last() < decided).then(|| {
-            let (shard, lacking) = (self.shard, slots(self.last().next(), decided));
+            let shard = self.shard;
+let lacking = slots(self.last().next(), decided);
             format!("{shard}: a copy lacks {lacking}, which other servers remember; its directories are from the past")
         })
     }

@@ -17,7 +17,9 @@ fn try_recover_with(bank: &Growing, failure: Option<bool>) -> Result<(Growing, S
     let mut disks = Vec::new();
     for (server, log) in (1..).zip(&bank.logs).filter(|(_, log)| !log.is_empty()) {
         let (disk, mut wal) = blank_disk(FOUNDED, NodeId(server));
-        (1..).zip(log).for_each(|(slot, value)| wal.append(&vote(slot, value)));
+        for (slot, value) in (1..).zip(log) {
+            wal.append(&vote(slot, value));
+        }
         wal.append(&Record::Decided(Slot(log.len() as u64)));
         wal.commit().expect("space");
         disks.push(disk);
@@ -74,7 +76,9 @@ fn a_bank_founded_with_one_cluster_gets_its_lost_sides() {
     bank.execute(&requests[0]);
     bank.split(1, 2);
     let early = bank.clone();
-    requests[1..].iter().for_each(|request| bank.execute(request));
+    for request in &requests[1..] {
+        bank.execute(request);
+    }
     let mut gone = bank.clone();
     gone.logs[1..].fill(Vec::new());
     for (damaged, line) in [
@@ -83,7 +87,9 @@ fn a_bank_founded_with_one_cluster_gets_its_lost_sides() {
         (bank.with(&[2], &Growing::new()), "D2: reaches slot 1,"),
     ] {
         let mut recovered = assert_recovers(&damaged, bank.balances(), &[line]);
-        requests.iter().for_each(|request| recovered.execute(request));
+        for request in &requests {
+            recovered.execute(request);
+        }
         assert_eq!(recovered.balances(), [96, 105, 105, 94], "R2: no repetition pays");
     }
 }
@@ -106,7 +112,9 @@ fn the_locks_of_a_parent_that_lost_its_cut_take_effect_once() {
     let refused = Request::transfer("refused", &accounts()[1], &in_quarter(2, "nobody"), Amount(1));
     let votes = [pay("rent", 0, 2, 5), refused, post].map(|request| bank.vote(&request));
     let locked = bank.clone();
-    votes[..2].iter().for_each(|voted| bank.finish(voted));
+    for voted in &votes[..2] {
+        bank.finish(voted);
+    }
     bank.tell(1, &votes[2]);
     bank.split(1, 3);
     bank.execute(&pay("after", 0, 1, 1));
@@ -215,7 +223,9 @@ fn lost_openings_lost_holds_and_blocked_keys_replay_to_the_same_ledger() {
     let [_, payer, payee, _] = accounts();
     let openings = ["repeated", "waiting"].map(|holder| Request::open(&in_quarter(1, holder), Limit::NONE));
     let holds = openings.each_ref().map(|opening| hold("card", opening.account(), &payee));
-    openings.iter().chain(holds.as_flattened()).for_each(|request| bank.execute(request));
+    for request in openings.iter().chain(holds.as_flattened()) {
+        bank.execute(request);
+    }
     bank.sends_whole_lists = false;
     let partial = pay("list", 1, 0, 1).and_transfer(&payer, &payee, Amount(2));
     bank.execute(&partial);
@@ -247,11 +257,14 @@ fn random_history(rng: &mut SplitMix64) -> Growing {
         bank.follow(parent, child);
         let mut undecided = Vec::new();
         for step in 0..30 {
-            let (key, from) = (format!("{child} {}", step / 2), rng.below(4) as usize);
+            let key = format!("{child} {}", step / 2);
+            let from = rng.below(4) as usize;
             let to = (from + 1 + rng.below(3) as usize) % 4;
             match rng.below(7) {
                 _ if step == 20 => {
-                    undecided.drain(..).for_each(|voted| bank.finish(&voted));
+                    for voted in undecided.drain(..) {
+                        bank.finish(&voted);
+                    }
                     bank.cut(parent, child);
                 }
                 0 => bank.execute(&deposit(&key, from, 3)),
@@ -266,7 +279,9 @@ fn random_history(rng: &mut SplitMix64) -> Growing {
             }
         }
         bank.copy(child);
-        undecided.iter().for_each(|voted| bank.finish(voted));
+        for voted in &undecided {
+            bank.finish(voted);
+        }
     }
     bank
 }
@@ -279,7 +294,8 @@ fn no_surviving_event_is_lost_wherever_the_logs_of_a_growing_bank_end() {
         let mut surviving = BTreeSet::new();
         for (shard, log) in (1..).map(ShardId).zip(&mut bank.logs) {
             log.truncate(1 + rng.below(log.len() as u64 * 3 / 2) as usize);
-            let (mut state, mut effects) = (Bank::new(FOUNDED, shard), Effects::default());
+            let mut state = Bank::new(FOUNDED, shard);
+            let mut effects = Effects::default();
             for value in log {
                 state.apply(state.applied().next(), value, &mut effects);
                 surviving.extend(effects.events.iter().map(|event| event.stamp));

@@ -83,7 +83,9 @@ impl History {
     }
 
     fn apply(&mut self, shard: ShardId, put: impl FnOnce(&mut Vec<u8>)) -> BlockResult {
-        let (bank, mut bytes, mut effects) = (&mut self.banks[shard.index()], Vec::new(), Effects::default());
+        let bank = &mut self.banks[shard.index()];
+        let mut bytes = Vec::new();
+        let mut effects = Effects::default();
         put(&mut bytes);
         command::set_wall_time(&mut bytes, self.wall);
         let value = Value(bytes.into());
@@ -139,15 +141,18 @@ impl History {
     fn deliver(&mut self, index: usize) {
         let (shard, _, outcome) = self.outcomes.remove(index);
         self.apply(shard, |out| out.extend(outcome));
-        let (session, mark) = (self.range.session, self.outcomes.iter().map(|(_, seq, _)| *seq).min());
+        let session = self.range.session;
+        let mark = self.outcomes.iter().map(|(_, seq, _)| *seq).min();
         let mark = mark.unwrap_or(self.range.first + 1);
-        SHARDS
-            .into_iter()
-            .for_each(|shard| _ = self.apply(shard, |out| command::put_mark(out, session, mark)));
+        for shard in SHARDS {
+            self.apply(shard, |out| command::put_mark(out, session, mark));
+        }
     }
 
     fn deliver_all(&mut self) {
-        (0..self.outcomes.len()).for_each(|_| self.deliver(0));
+        for _ in 0..self.outcomes.len() {
+            self.deliver(0);
+        }
     }
 
     fn random(rng: &mut SplitMix64) -> History {
@@ -156,8 +161,10 @@ impl History {
             history.wall += 1000 * rng.below(2);
             let first = rng.below(6);
             let [from, to, third] = [0, 1 + rng.below(2), 3 + rng.below(3)].map(|more| (first + more) % 6);
-            let (key, amount) = (format!("key {step}"), 1 + rng.below(15));
-            let (payer, payee) = (account(from), account(to));
+            let key = format!("key {step}");
+            let amount = 1 + rng.below(15);
+            let payer = account(from);
+            let payee = account(to);
             let pay = Request::transfer(&key, &payer, &payee, Amount(amount)).memo("rent");
             match rng.below(10) {
                 _ if step < 8 => history.execute(&Request::open(&payer, Limit::ZERO)),
@@ -191,7 +198,9 @@ impl History {
             for server in TOPOLOGY.roster().servers_of(shard).take(if length.is_some() { 1 } else { 2 }) {
                 let kept = &log[..length.unwrap_or(log.len())];
                 let (disk, mut wal) = blank_disk(TOPOLOGY, server);
-                (1..).zip(kept).for_each(|(slot, value)| wal.append(&vote(slot, value)));
+                for (slot, value) in (1..).zip(kept) {
+                    wal.append(&vote(slot, value));
+                }
                 wal.append(&Record::Decided(Slot(kept.len() as u64 - 1)));
                 wal.commit().expect("space");
                 disks.push(disk);
@@ -238,7 +247,9 @@ impl Recovered {
 fn recover_again(banks: &[Bank], journals: &[Vec<u8>]) -> Vec<Item> {
     let survivors = banks.iter().map(|bank| Survivor { bank: bank.clone(), is_whole: false }).collect();
     let mut again = Reconciliation::new(TOPOLOGY, survivors);
-    SHARDS.into_iter().zip(journals).for_each(|(shard, journal)| _ = again.add_events(shard, journal));
+    for (shard, journal) in SHARDS.into_iter().zip(journals) {
+        again.add_events(shard, journal);
+    }
     again.finish(seconds_now(), &[]).expect("nothing more is lost").items
 }
 
@@ -361,8 +372,11 @@ fn money_that_cannot_be_taken_back_needs_an_account() {
 /// The survivor has a vote of a deposed leader, whose clock was ahead. Another value was decided.
 #[test]
 fn a_vote_that_contradicts_the_other_shards_is_dropped() {
-    let (mut history, [one, two]) = (History::new(), [1, 2].map(account_in));
-    [&one, &two].into_iter().for_each(|account| history.execute(&Request::open(account, Limit::NONE)));
+    let mut history = History::new();
+    let [one, two] = [1, 2].map(account_in);
+    for account in [&one, &two] {
+        history.execute(&Request::open(account, Limit::NONE));
+    }
     let mut deposed = history.logs[1].clone();
     let mut raise = Vec::new();
     command::put_raise(&mut raise, history.wall + 1_000_000);
@@ -379,9 +393,13 @@ fn a_vote_that_contradicts_the_other_shards_is_dropped() {
 /// The client has repeated its request, and the payee holds locks of both attempts.
 #[test]
 fn the_lock_of_the_attempt_that_committed_is_the_one_that_commits() {
-    let (mut history, [payer, payee]) = (History::new(), [1, 2].map(account_in));
-    [&payer, &payee].into_iter().for_each(|account| history.execute(&Request::open(account, Limit::NONE)));
-    let (request, session) = (Request::transfer("rent", &payer, &payee, Amount(5)), history.range.session);
+    let mut history = History::new();
+    let [payer, payee] = [1, 2].map(account_in);
+    for account in [&payer, &payee] {
+        history.execute(&Request::open(account, Limit::NONE));
+    }
+    let request = Request::transfer("rent", &payer, &payee, Amount(5));
+    let session = history.range.session;
     let attempt = |first| Range { session, first, count: 1 };
     let mut stamp = None;
     for (shard, first) in [(2, 10), (2, 11), (1, 10)] {
@@ -399,7 +417,8 @@ fn the_lock_of_the_attempt_that_committed_is_the_one_that_commits() {
 /// D1 pays D2, which pays D3. D1 has committed, D2 has lost everything, and D3 holds its lock.
 #[test]
 fn a_lock_behind_a_lost_shard_counts_for_the_whole_transaction() {
-    let (mut history, both) = (History::new(), [transfer(1, 3, 5), transfer(3, 5, 5)]);
+    let mut history = History::new();
+    let both = [transfer(1, 3, 5), transfer(3, 5, 5)];
     history.decide(&SHARDS, |out, range, shard| {
         let own = [&both[..1], &both, &both[1..]][shard.index()];
         command::put_transaction(out, range.id(range.first), &SHARDS, own, None, None);
@@ -416,12 +435,14 @@ fn a_lock_behind_a_lost_shard_counts_for_the_whole_transaction() {
 
 #[test]
 fn an_undone_post_asks_for_its_hold() {
-    let (mut history, both) = (History::new(), [transfer(1, 2, 8), transfer(3, 4, 1)]);
+    let mut history = History::new();
+    let both = [transfer(1, 2, 8), transfer(3, 4, 1)];
     for (count, intent) in [(1, Intent::Hold(Deadline(9000))), (2, Intent::Post)] {
         let contents = hash_contents(&both[..count]);
         let key = Keyed { account: AccountId(1), text: b"card", contents, until: 9000, intent };
         history.decide(&SHARDS[..count], |out, range, shard| {
-            let (own, key) = ([both[shard.index()]], (shard == SHARDS[0]).then_some(key));
+            let own = [both[shard.index()]];
+            let key = (shard == SHARDS[0]).then_some(key);
             command::put_transaction(out, range.id(range.first), &SHARDS[..count], &own, None, key);
         });
     }

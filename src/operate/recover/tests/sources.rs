@@ -31,7 +31,9 @@ impl History {
 
     /// The state and the journal of a shard after so many slots.
     fn replay(&self, shard: ShardId, slots: usize) -> (Bank, Piece) {
-        let (mut bank, mut effects, mut bytes) = (Bank::new(TOPOLOGY, shard), Effects::default(), Vec::new());
+        let mut bank = Bank::new(TOPOLOGY, shard);
+        let mut effects = Effects::default();
+        let mut bytes = Vec::new();
         let start = bank.ledger().head();
         for value in self.logs[shard.index()].iter().take(slots) {
             bank.apply(bank.applied().next(), value, &mut effects);
@@ -125,7 +127,8 @@ fn run_on_without(request: &Request, sends_whole_lists: bool) -> History {
     history.execute(request);
     history.deliver_all();
     history.apply(SHARDS[2], |out| command::put_raise(out, past.wall));
-    (history.logs[1], history.banks[1]) = (past.logs[1].clone(), past.banks[1].clone());
+    history.logs[1] = past.logs[1].clone();
+    history.banks[1] = past.banks[1].clone();
     history
 }
 
@@ -184,7 +187,8 @@ fn a_gap_in_all_logs_is_reported_if_numbered_accounts_are_used() {
 #[test]
 fn a_backup_that_contradicts_decided_slots_is_refused() {
     let common = History::with_accounts();
-    let (short, long) = (common.and_deposits(&[5000, 1]), common.and_deposits(&[2, 3, 4, 5]));
+    let short = common.and_deposits(&[5000, 1]);
+    let long = common.and_deposits(&[2, 3, 4, 5]);
     let mut numbered = common.clone();
     numbered.pay(transfer(3, 4, 1));
     for (disk, backup) in [

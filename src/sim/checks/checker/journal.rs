@@ -40,7 +40,8 @@ impl Checker {
             self.check_journal_block(shard, block);
         }
         let log = &mut self.logs[shard.index()];
-        let (journal, ledger) = (&mut log.journal, log.bank.ledger());
+        let journal = &mut log.journal;
+        let ledger = log.bank.ledger();
         for event in effects.events.iter() {
             journal.bytes.extend_from_slice(event.bytes);
             journal.head = journal.head.after(event.bytes);
@@ -50,7 +51,8 @@ impl Checker {
         assert_eq!(ledger.head(), journal.head, "J1: the events of {shard} lead to its hash");
         self.coverage.see_if(ledger.forgotten() > journal.forgotten, Seen::KeysLeftState);
         journal.ends.push(journal.head.position);
-        (journal.time, journal.forgotten) = (ledger.time(), ledger.forgotten());
+        journal.time = ledger.time();
+        journal.forgotten = ledger.forgotten();
     }
 
     fn check_journal_block(&mut self, shard: ShardId, block: Command<'_>) {
@@ -104,7 +106,9 @@ impl Checker {
 
     /// Checks the bytes that a server appends to a file of its journal (J2).
     pub(crate) fn appended(&self, server: &Shard, position: u64, bytes: &[u8]) {
-        let (id, shard, end) = (server.id(), server.shard(), position + bytes.len() as u64);
+        let id = server.id();
+        let shard = server.shard();
+        let end = position + bytes.len() as u64;
         let is_right = self.journal(shard).get(position as usize..end as usize) == Some(bytes);
         assert!(is_right, "J2: {id} writes wrong events from {position} to {end}");
         let slot = server.confirmed_digest().map_or(Slot::ZERO, |(slot, _)| slot);

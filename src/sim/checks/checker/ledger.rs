@@ -161,7 +161,8 @@ impl Checker {
         done.sort_unstable();
         done.dedup();
         let ended = effects.tally.transactions.iter().filter_map(|(id, _)| followed.locks.remove_entry(id));
-        let (ended, before): (Vec<(TxnId, Lock)>, u64) = (ended.collect(), followed.time);
+        let ended: Vec<(TxnId, Lock)> = ended.collect();
+        let before: u64 = followed.time;
         done.extend(ended.iter().map(|(id, _)| *id));
         for event in effects.events.iter() {
             if let Some(cut) = event.cut() {

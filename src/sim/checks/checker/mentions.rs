@@ -87,7 +87,9 @@ impl Checker {
     /// Records what a decided command and its results say. `statuses` has one for each transaction
     /// or session that the command names.
     pub(super) fn mentions(&mut self, shard: ShardId, block: Command<'_>, statuses: &[Status]) {
-        block.session().into_iter().for_each(|session| self.sessions.named(shard, session));
+        if let Some(session) = block.session() {
+            self.sessions.named(shard, session);
+        }
         let (range, participants, commits) = match block {
             Command::Open { .. } | Command::Rejoin { .. } | Command::Level { .. } | Command::MoreSessions => {
                 return;
@@ -96,27 +98,40 @@ impl Checker {
             Command::Split { .. } | Command::Copy { .. } => return,
             Command::Grow { .. } => return self.coverage.see(Seen::Grown),
             Command::Touch { session } => {
-                statuses.iter().for_each(|status| self.sessions.touched(shard, session, *status));
+                for status in statuses {
+                    self.sessions.touched(shard, session, *status);
+                }
                 let known = self.logs[shard.index()].bank.sessions().known().any(|s| s == session);
                 return self.coverage.see_if(known && statuses == [Status::Expired], Seen::NotForNames);
             }
             Command::Mark { session, mark } => {
                 let id = TxnId { session, seq: mark };
-                return statuses.iter().for_each(|s| self.sessions.mentioned(shard, id, *s, false));
+                for s in statuses {
+                    self.sessions.mentioned(shard, id, *s, false);
+                }
+                return;
             }
             Command::Close { .. } if statuses == [Status::Busy] => return,
             Command::Close { session, .. } => {
                 self.sessions.counts_at_close(shard, session, self.logs[shard.index()].lineage.added);
                 let coverage = &mut self.coverage;
-                return statuses.iter().for_each(|s| self.sessions.close(shard, session, *s, coverage));
+                for s in statuses {
+                    self.sessions.close(shard, session, *s, coverage);
+                }
+                return;
             }
             Command::Expire { session, live, expired } => {
                 self.sessions.span(session, expired);
                 let several = expired.is_some_and(|span| span.first < span.last);
                 self.coverage.see_if(several && shard != session.shard(), Seen::SpanExpired);
                 let live = live.iter().map(|number| Session::new(session.shard(), number.get()));
-                live.for_each(|session| self.sessions.named(shard, session));
-                return statuses.iter().for_each(|s| self.expired(shard, session, *s));
+                for session in live {
+                    self.sessions.named(shard, session);
+                }
+                for s in statuses {
+                    self.expired(shard, session, *s);
+                }
+                return;
             }
             Command::Transfers { range, .. } => (range, vec![shard], None),
             Command::Prepare { range, participants, .. } => (range, participants.to_vec(), None),
@@ -134,8 +149,10 @@ impl Checker {
             Command::Fence { range, .. } => (range, Vec::new(), None),
             Command::Outcome { range, commits, .. } => (range, Vec::new(), Some(commits)),
         };
-        if let Command::Transaction { id, transaction, .. } = &block {
-            transaction.key.iter().for_each(|key| self.attempted(shard, *id, key, statuses));
+        if let Command::Transaction { id, transaction, .. } = &block
+            && let Some(key) = &transaction.key
+        {
+            self.attempted(shard, *id, key, statuses);
         }
         for (i, (seq, status)) in range.seqs().zip(statuses).enumerate() {
             let id = TxnId { session: range.session, seq };

@@ -222,7 +222,9 @@ impl Checker {
         if restored {
             self.compared.insert(me, Slot::ZERO);
             // A restarted server is up again. A dispute about another slot may stop it once more.
-            self.stopped.values_mut().for_each(|all| _ = all.remove(&me));
+            for all in self.stopped.values_mut() {
+                all.remove(&me);
+            }
             // Each memory fault may stop one further server.
             self.stopped.retain(|(other, ..), _| *other != shard || !misled);
         }
@@ -264,7 +266,8 @@ impl Checker {
             }
         }
         if !misled {
-            let (applied, digest) = (server.bank().applied(), server.bank().digest());
+            let applied = server.bank().applied();
+            let digest = server.bank().digest();
             assert_eq!(digest, self.digest(shard, applied), "P4: the digest of {me} after slot {applied}");
             if let Some((slot, digest)) = server.confirmed_digest() {
                 assert_eq!(
@@ -325,7 +328,8 @@ impl Checker {
         assert_eq!(log.values.len() as u64 + 1, slot.0, "P2: slots are decided in order");
         let held: BTreeMap<TxnId, Vec<Transfer>> =
             log.bank.locks().iter().map(|(id, lock)| (id, lock.transfers().to_vec())).collect();
-        let (rules, reserved) = (log.bank.rules(), log.bank.reservations().table().len());
+        let rules = log.bank.rules();
+        let reserved = log.bank.reservations().table().len();
         log.bank.apply(slot, value, &mut effects);
         self.coverage.see_if(log.bank.rules() != rules && !held.is_empty(), Seen::RulesChanged);
         self.coverage.see_if(has_shared_account(&log.bank), Seen::Shared);
@@ -362,7 +366,9 @@ impl Checker {
             let transfers: Vec<Transfer> = done.iter().map(|done| done.transfer).collect();
             self.took_effect(shard, done[0].id, &transfers);
         }
-        of_ledger.into_iter().for_each(|id| self.took_effect(shard, id, &[]));
+        for id in of_ledger {
+            self.took_effect(shard, id, &[]);
+        }
         self.keys.end_slot();
         self.logs[shard.index()].lineage.added = self.ledger(shard).added_clusters();
         let sum: i128 = self.logs.iter().map(|l| l.bank.total() as i128).sum();

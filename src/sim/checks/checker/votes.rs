@@ -53,7 +53,9 @@ impl SentVotes {
                     let Some(range) = block.range().filter(|_| votes) else { continue };
                     let statuses = result.unpack().expect("a status for each transaction");
                     let votes = range.seqs().zip(statuses).filter(|(_, status)| *status == Status::Yes);
-                    votes.for_each(|(seq, _)| self.note(server, range.id(seq)));
+                    for (seq, _) in votes {
+                        self.note(server, range.id(seq));
+                    }
                 }
             }
             (Request::Status { id, .. }, Response::Status { status, .. })
@@ -78,7 +80,8 @@ impl SentVotes {
 
     /// Checks a read that arrived when `before` votes had been sent.
     fn check_read(&self, server: &Shard, account: AccountRef, name: impl Display, before: usize) {
-        let (me, locks) = (server.id(), server.bank().locks().iter());
+        let me = server.id();
+        let locks = server.bank().locks().iter();
         for (id, _) in locks.filter(|(_, lock)| lock.account_refs().any(|locked| locked == account)) {
             let sent = self.sent.get(&(server.shard(), id));
             assert!(

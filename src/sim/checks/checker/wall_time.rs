@@ -50,7 +50,8 @@ impl Checker {
 
     /// Whether a majority of a cluster's clocks may have shown this time.
     pub(super) fn clocks_have_reached(&self, shard: ShardId, wall: u64) -> bool {
-        let (roster, WallTimes { shown, now, allowance, .. }) = (self.roster, &self.walls);
+        let roster = self.roster;
+        let WallTimes { shown, now, allowance, .. } = &self.walls;
         let clocks = roster.servers_of(shard).filter_map(|server| shown.get(&server));
         let allowance = allowance.get(&shard).copied().unwrap_or_default();
         clocks.filter(|clock| now + clock.greatest_lead + allowance >= wall).count() >= roster.majority()

@@ -99,7 +99,9 @@ fn held_by(world: &World, server: NodeId) -> Option<Held> {
 fn replay(world: &World, shard: ShardId, held: &Held) -> Replayed {
     let values = [&world.checker.values(shard)[..held.decided], &held.votes].concat();
     let mut bank = Bank::new(world.options.topology, shard).with_limits(&world.options.limits);
-    let (mut effects, mut committed, mut journal) = (Effects::default(), Vec::new(), Vec::new());
+    let mut effects = Effects::default();
+    let mut committed = Vec::new();
+    let mut journal = Vec::new();
     for (slot, value) in (1..).map(Slot).zip(&values) {
         bank.apply(slot, value, &mut effects);
         committed.extend(effects.committed_with_names(slot, value));

@@ -26,7 +26,8 @@ struct Restarted<'a> {
 }
 
 fn apply(bank: &mut Bank, put: impl FnOnce(&mut Vec<u8>)) -> BlockResult {
-    let (mut bytes, mut effects) = (Vec::new(), Effects::default());
+    let mut bytes = Vec::new();
+    let mut effects = Effects::default();
     put(&mut bytes);
     bank.apply(bank.applied().next(), &Value(bytes.into()), &mut effects);
     effects.results.remove(0)
@@ -40,10 +41,8 @@ impl Restarted<'_> {
         let entry = LedgerEntry::decode(&bytes).expect("it was just encoded");
         let finding =
             self.events.iter().rev().find_map(|event| Finding::of(&entry, event)).map(|found| (0, found));
-        let (range, searched) = (
-            Range { session: self.session, first: self.bank.applied().0, count: 1 },
-            self.bank.ledger().head().position,
-        );
+        let range = Range { session: self.session, first: self.bank.applied().0, count: 1 };
+        let searched = self.bank.ledger().head().position;
         apply(&mut self.bank, |out| {
             command::put_ledger(out, range, participants, |out| out.extend(&bytes));
             command::set_range_code(out, self.range_code);
@@ -141,9 +140,9 @@ pub(super) fn check(
                 &whole.map(|(_, (request, _))| request).collect::<Vec<_>>(),
             );
         }
-        restarted
-            .iter_mut()
-            .for_each(|shard| _ = apply(&mut shard.bank, |out| command::put_forget(out, u64::MAX)));
+        for shard in &mut restarted {
+            apply(&mut shard.bank, |out| command::put_forget(out, u64::MAX));
+        }
     }
 }
 
@@ -178,7 +177,8 @@ fn repeat_earlier(
 ) {
     for event in &world.checker.events {
         let owner = home(map, &event.request);
-        let (request, shard) = (&event.request, &mut restarted[owner.index()]);
+        let request = &event.request;
+        let shard = &mut restarted[owner.index()];
         let spends = |post: &&Request| {
             (post.kind, &post.account, &post.key) == (Kind::Post, &request.account, &request.key)
         };

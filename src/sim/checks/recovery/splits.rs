@@ -11,7 +11,9 @@ use crate::sim::world::World;
 /// The owners of the buckets, by all cuts that have survived.
 pub(super) fn joined_map(world: &World, shards: &[Replayed]) -> BucketMap {
     let mut map = world.options.topology.placement().founding_map();
-    shards.iter().for_each(|shard| _ = map.learn(shard.bank.ledger().map().cuts()));
+    for shard in shards {
+        map.learn(shard.bank.ledger().map().cuts());
+    }
     map
 }
 

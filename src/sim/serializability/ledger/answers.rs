@@ -23,8 +23,13 @@ pub(super) fn check(
     known: &BTreeMap<Stamp, u64>,
 ) -> Result<(), Broken> {
     let judge = Judge { map: &transcript.map, transactions, states, known };
-    transcript.writes.iter().try_for_each(|write| judge.check_write(write))?;
-    transcript.reads.iter().try_for_each(|read| judge.check_read(read))
+    for write in &transcript.writes {
+        judge.check_write(write)?;
+    }
+    for read in &transcript.reads {
+        judge.check_read(read)?;
+    }
+    Ok(())
 }
 
 impl Transaction<'_> {
@@ -119,7 +124,8 @@ impl Judge<'_> {
         let sum = |side: fn(&NamedTransfer) -> &Account| -> i128 {
             request.transfers.iter().filter(|t| side(t) == account).map(|t| i128::from(t.amount.0)).sum()
         };
-        let (paid, received) = (sum(|transfer| &transfer.from), sum(|transfer| &transfer.to));
+        let paid = sum(|transfer| &transfer.from);
+        let received = sum(|transfer| &transfer.to);
         let holds = |info: &AccountInfo| {
             let left = info.available() + received - paid;
             match (decline.cause, info.state) {

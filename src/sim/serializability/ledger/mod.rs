@@ -199,7 +199,10 @@ impl Transcript {
         let known = self.known();
         answers::check(self, &transactions, &states, &known)?;
         let past = Past { map: &self.map, transactions: &transactions, changes: &changes, known: &known };
-        self.questions.iter().try_for_each(|question| past.check(question))
+        for question in &self.questions {
+            past.check(question)?;
+        }
+        Ok(())
     }
 
     /// The first moment at which a client had heard of each transaction, or a shard had applied it.
@@ -221,7 +224,8 @@ impl Transcript {
     fn transactions(&self) -> Result<Transactions<'_>, Broken> {
         let by_memo: BTreeMap<&str, &Request> =
             self.writes.iter().map(|write| (write.request.memo.as_str(), &write.request)).collect();
-        let (mut all, mut stamps) = (Transactions::new(), BTreeMap::new());
+        let mut all = Transactions::new();
+        let mut stamps = BTreeMap::new();
         for event in &self.events {
             let Event { shard, stamp, is_expiry, request: ref part, .. } = *event;
             ensure!(by_memo.contains_key(part.memo.as_str()), "L5", "nobody asked for {part} at {stamp}");

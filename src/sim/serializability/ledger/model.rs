@@ -201,7 +201,8 @@ impl Model {
     /// Carries out the transaction with the next stamp, and returns its effect on each account.
     pub(super) fn apply(&mut self, transaction: &Transaction<'_>) -> Result<Changes, Broken> {
         let Transaction { stamp, request, .. } = *transaction;
-        let (owner, mut changes) = (self.part(&request.account, &request.account), Changes::new());
+        let owner = self.part(&request.account, &request.account);
+        let mut changes = Changes::new();
         if let Kind::Open(limit) = request.kind {
             let new = Holder {
                 balance: 0,
@@ -240,7 +241,9 @@ impl Model {
             }
             _ => changes.entry(owner).or_default().terms = self.new_terms(transaction)?,
         }
-        changes.iter().try_for_each(|(part, change)| self.change(transaction, part, *change))?;
+        for (part, change) in &changes {
+            self.change(transaction, part, *change)?;
+        }
         Ok(changes)
     }
 
@@ -381,7 +384,8 @@ impl Model {
         holder.balance += change.balance;
         holder.reserved += change.reserved;
         holder.terms.extend(change.terms.map(|terms| (stamp, terms)));
-        let (balance, available) = (holder.balance, holder.balance - holder.reserved);
+        let balance = holder.balance;
+        let available = holder.balance - holder.reserved;
         ensure!(i64::try_from(balance).is_ok(), "L1", "{request} at {stamp} leaves {account} with {balance}");
         if change.balance < change.reserved {
             if request.is_forced || request.is_replayed {

@@ -126,7 +126,8 @@ impl Past<'_> {
                 ensure!(found.balances == expected, "J4", "{query:?} gives {found:?}, not {expected:?}");
             }
             (Query::Books | Query::Search(Subject::Books(_), _), Reading::Books(books)) => {
-                let (mut found, mut expected) = (books.currencies.clone(), self.totals(at));
+                let mut found = books.currencies.clone();
+                let mut expected = self.totals(at);
                 found.retain(|_, totals| *totals != Totals::default());
                 expected.retain(|_, totals| *totals != Totals::default());
                 ensure!(found == expected, "J4", "the books at {at} are {found:?}, not {expected:?}");
@@ -211,14 +212,15 @@ impl Past<'_> {
     fn entry(&self, stamp: Stamp, only: Option<&Account>) -> Entry {
         let transaction @ Transaction { request, is_expiry, events, .. } = &self.transactions[&stamp];
         let mut entry = Entry::new(stamp, transaction.entry_kind());
-        (entry.account, entry.key) =
-            (Some(request.account.clone()), request.key.as_deref().unwrap_or("").into());
+        entry.account = Some(request.account.clone());
+        entry.key = request.key.as_deref().unwrap_or("").into();
         if entry.kind != EntryKind::Expire || !request.labels.is_empty() {
             entry.memo = request.memo.to_string();
         }
         entry.annex.labels = request.labels.clone();
         if !is_expiry {
-            (entry.date, entry.is_forced) = (request.date, request.is_forced);
+            entry.date = request.date;
+            entry.is_forced = request.is_forced;
             entry.annex.is_replayed = request.is_replayed;
         }
         let is_hold = |other: &&Request| {

@@ -45,7 +45,8 @@ impl States {
                 info.balance += change.balance;
                 info.reserved += change.reserved;
                 if let Some(terms) = change.terms {
-                    (info.limit, info.state) = (terms.limit, terms.state());
+                    info.limit = terms.limit;
+                    info.state = terms.state();
                 }
                 if matches!(request.kind, Kind::Open(_)) {
                     info.opened = stamp;
@@ -82,9 +83,9 @@ impl States {
             ensure!(found == expected.as_ref(), "L2", "{part:?} ends as {found:?} instead of {expected:?}");
         }
         let mut sums: BTreeMap<&str, i128> = BTreeMap::new();
-        accounts
-            .iter()
-            .for_each(|((_, account), info)| *sums.entry(account.currency()).or_default() += info.balance);
+        for ((_, account), info) in accounts {
+            *sums.entry(account.currency()).or_default() += info.balance;
+        }
         ensure!(sums.values().all(|sum| *sum == 0), "L2", "the currencies add up to {sums:?}");
         Ok(())
     }

@@ -40,7 +40,8 @@ const UNLIMITED: [usize; 4] = [1, 2, 4, 5];
 
 /// The account that clients open in this place.
 fn account(number: usize) -> Account {
-    let (customer, currency) = (number / CURRENCIES.len(), CURRENCIES[number % CURRENCIES.len()]);
+    let customer = number / CURRENCIES.len();
+    let currency = CURRENCIES[number % CURRENCIES.len()];
     let width = if LONG_NAMES.contains(&customer) { 112 } else { 0 };
     format!("customer:{customer:0width$}/{currency}").parse().expect("a name")
 }
@@ -83,7 +84,8 @@ impl Customers {
         if !rng.one_in(10 + self.large / 50) {
             return None;
         }
-        let (currency, count) = (rng.below(CURRENCIES.len() as u64) as usize, LONG_NAMES.len() as u64);
+        let currency = rng.below(CURRENCIES.len() as u64) as usize;
+        let count = LONG_NAMES.len() as u64;
         let first = rng.below(count);
         let pair = [first, (first + 1 + rng.below(count - 1)) % count];
         let [a, b] = &pair.map(|place| account(LONG_NAMES[place as usize] * CURRENCIES.len() + currency));
@@ -97,9 +99,10 @@ impl Customers {
 
     /// Every third customer has an overdraft, and a few have no limit.
     fn open_next(&mut self) -> Request {
-        let (customer, account) = (self.requested / CURRENCIES.len(), account(self.requested));
+        let customer = self.requested / CURRENCIES.len();
+        let account = account(self.requested);
         self.requested += 1;
-        let overdraft = Amount(if customer % 3 == 0 { 50 } else { 0 });
+        let overdraft = Amount(if customer.is_multiple_of(3) { 50 } else { 0 });
         Request::open(
             &account,
             if UNLIMITED.contains(&customer) { Limit::NONE } else { Limit::of(overdraft) },
@@ -123,7 +126,9 @@ impl Customers {
         first: &Arc<Request>,
         entry: &Entry,
     ) -> Option<(Duration, Arc<Request>)> {
-        let (request, (_, answer), account) = (entry.request.named()?, entry.answer?, first.account());
+        let request = entry.request.named()?;
+        let (_, answer) = entry.answer?;
+        let account = first.account();
         let later = Duration::from_millis(rng.below(MAX_DELAY_MS));
         let Some(key) = entry.identity.key() else {
             let accounts = &mut self.opened[CURRENCIES.iter().position(|one| *one == account.currency())?];

@@ -25,7 +25,8 @@ impl Effect<'_> {
     /// The entry that stands for this request in the stream.
     pub fn streamed(&self) -> Streamed {
         let kind = expected_kind(self.request.kind());
-        let (account, key) = (Some(self.request.account().clone()), self.key.unwrap_or_default().into());
+        let account = Some(self.request.account().clone());
+        let key = self.key.unwrap_or_default().into();
         Streamed { stamp: self.stamp, kind, account, key, transfers: fingerprint(self.request.transfers()) }
     }
 
@@ -46,7 +47,8 @@ pub fn check_stream(reader: &str, stream: &[Streamed], effects: &[Effect]) -> Ve
     let mut unexplained: BTreeMap<Stamp, &Streamed> =
         stream.iter().map(|entry| (entry.stamp, entry)).collect();
     for effect in effects {
-        let (expected, Effect { stamp, request, .. }) = (effect.streamed(), effect);
+        let expected = effect.streamed();
+        let Effect { stamp, request, .. } = effect;
         // `VOID` also tells the stamp of an expiry.
         let expiry = (expected.kind == EntryKind::Void)
             .then(|| Streamed { kind: EntryKind::Expire, ..expected.clone() });
@@ -70,8 +72,10 @@ pub fn check_sights<'a>(sights: impl Iterator<Item = &'a Sight>, effects: &[Effe
     }
     // Walks back in time, and undoes the payments. `acknowledged` has the first reply among those
     // of each account that are undone.
-    let (mut sights, mut effects) = (sights.collect::<Vec<_>>(), effects.iter().rev().peekable());
-    let (mut acknowledged, mut faults) = (BTreeMap::<&Account, (u64, Stamp)>::new(), Vec::new());
+    let mut sights = sights.collect::<Vec<_>>();
+    let mut effects = effects.iter().rev().peekable();
+    let mut acknowledged = BTreeMap::<&Account, (u64, Stamp)>::new();
+    let mut faults = Vec::new();
     sights.sort_by_key(|sight| sight.at);
     for Sight { at, balances: seen, invoked } in sights.into_iter().rev() {
         while let Some(effect) = effects.next_if(|effect| effect.stamp > *at) {

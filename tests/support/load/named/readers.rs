@@ -70,7 +70,8 @@ fn keep_asking(
     mut rng: SplitMix64,
     mut ask: impl FnMut(&Bank, &mut SplitMix64, &mut Record) -> Result<bool, Error>,
 ) -> Record {
-    let (mut record, mut kept) = (Record::default(), None);
+    let mut record = Record::default();
+    let mut kept = None;
     while !shared.is_past_deadline() {
         let connected = kept.take().map_or_else(|| connect(&shared.context), Ok);
         match connected.and_then(|bank| Ok((ask(&bank, &mut rng, &mut record)?, bank))) {
@@ -110,7 +111,8 @@ fn behind(stream: &[Streamed]) -> Selection {
 
 /// Reads the stream from its beginning, which may lie before all harm.
 pub fn whole_stream(context: &Context, patience: Duration) -> Result<Vec<Streamed>, Error> {
-    let (bank, mut stream) = (retry(patience, || connect(context))?.with_timeout(patience), Vec::new());
+    let bank = retry(patience, || connect(context))?.with_timeout(patience);
+    let mut stream = Vec::new();
     loop {
         let entries = bank.journal(behind(&stream).count(MAX_PAGE as usize))?;
         // The verdict reports a stream that does not advance.

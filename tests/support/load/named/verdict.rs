@@ -27,7 +27,8 @@ pub fn judge(records: &[Record], state: &State) -> [Vec<String>; 8] {
     let impossible = answered.iter().filter(|one| !effects.allow(one));
     let refusals = impossible.map(|one| format!("{:?} has an impossible answer", one.entry)).collect();
     let (expected, order) = effects.replay();
-    let (effects, found) = (effects.in_order(), &state.named);
+    let effects = effects.in_order();
+    let found = &state.named;
     let streams = records.iter().filter_map(|record| record.stream.as_ref());
     let consumed = streams.flat_map(|stream| past::check_stream("the consumer", stream, &effects)).collect();
     let reread = past::check_stream("a later reader", &state.stream, &effects);
@@ -173,7 +174,9 @@ fn check_funds(
 
 fn check_sums(found: &BTreeMap<Account, NamedFunds>) -> Vec<String> {
     let mut sums: BTreeMap<&str, i64> = BTreeMap::new();
-    found.iter().for_each(|(account, funds)| *sums.entry(account.currency()).or_default() += funds.balance);
+    for (account, funds) in found {
+        *sums.entry(account.currency()).or_default() += funds.balance;
+    }
     let wrong = sums.into_iter().filter(|(_, sum)| *sum != 0);
     wrong
         .map(|(currency, sum)| format!("the balances in {currency} add up to {sum}, world included"))

@@ -27,7 +27,10 @@ impl Remains {
         let mut backups: Vec<&GivenBackup> =
             backups.iter().filter(|backup| self.shard().index() < backup.banks.len()).collect();
         backups.sort_by_key(|backup| backup.banks[self.shard().index()].applied());
-        backups.into_iter().try_for_each(|backup| self.consider(topology, cluster, backup))
+        for backup in backups {
+            self.consider(topology, cluster, backup)?;
+        }
+        Ok(())
     }
 
     /// Continues from the state in a backup, unless the log has that state or a later one.
@@ -37,7 +40,8 @@ impl Remains {
         cluster: &mut Cluster<'_, D>,
         backup: &GivenBackup,
     ) -> Result<(), CommandError> {
-        let (shard, name) = (self.shard(), format!("the backup {}", backup.dir.display()));
+        let shard = self.shard();
+        let name = format!("the backup {}", backup.dir.display());
         let bank = &backup.banks[shard.index()];
         let (decided, decided_head) = backup.decided[shard.index()];
         let slot = bank.applied();

@@ -199,7 +199,9 @@ pub(crate) fn read<D: Disk, F: Fn() -> D>(
         return Err(CommandError::usage("it is a backup of another bank than these directories")
             .about(foreign.dir.display()));
     }
-    let (mut all, mut clusters, mut memories) = (Vec::new(), Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut clusters = Vec::new();
+    let mut memories = Vec::new();
     let known =
         backups.iter().map(|backup| backup.banks.len() as u16).chain(shards.keys().map(|shard| shard.0));
     for shard in topology.roster().with_clusters(known.max().unwrap_or_default()).shards() {
@@ -213,7 +215,8 @@ pub(crate) fn read<D: Disk, F: Fn() -> D>(
         faults.append(&mut cluster.faults);
         faults.dedup();
         memories.extend(cluster.memories());
-        let (servers, known) = (dirs.iter().map(|(own, _)| own.server).collect(), cluster.known());
+        let servers = dirs.iter().map(|(own, _)| own.server).collect();
+        let known = cluster.known();
         all.push(Remains {
             certain: known.clamp(log.base.applied(), log.last()),
             log,

@@ -36,7 +36,8 @@ pub(super) fn disk_from(
     start: Option<&Bank>,
     records: &[Record],
 ) -> MemDisk {
-    let (disk, server) = (MemDisk::new(), NodeId(server));
+    let disk = MemDisk::new();
+    let server = NodeId(server);
     let incarnation = server.0.into();
     let identity = Identity { cluster_id: 7, topology, server, incarnation, origin: Origin::Founder };
     let mut wal = Wal::format(disk.clone(), identity, 1 << 16).expect("format");
@@ -73,7 +74,9 @@ pub(super) fn damage(disk: &MemDisk, slot: u64, part: usize) {
     };
     survey(disk, find).expect("a log");
     let mut bytes = disk.contents(SEGMENT).expect("a segment");
-    bytes[at..at + 4].iter_mut().for_each(|byte| *byte ^= 0x5a);
+    for byte in &mut bytes[at..at + 4] {
+        *byte ^= 0x5a;
+    }
     disk.overwrite(SEGMENT, bytes);
 }
 
@@ -116,7 +119,9 @@ fn the_disks_together_have_what_each_has_lost() {
         for decided in [6, 5, 3] {
             let log = votes(&six(), decided);
             let disks = cluster([&log, &log, &log]);
-            disks.iter().zip([2, 3, 4]).for_each(|(disk, slot)| damage(disk, slot, part));
+            for (disk, slot) in disks.iter().zip([2, 3, 4]) {
+                damage(disk, slot, part);
+            }
             let copy = copy_of(&disks);
             assert_whole(&copy, &six());
             assert_eq!(copy.faults.len(), 3, "{:?}", copy.faults);
@@ -138,7 +143,9 @@ fn slots_that_no_disk_has_are_named() {
     let log = votes(&six(), 6);
     let disks = cluster([&log, &log, &log]);
     for disk in &disks {
-        [5, 3].into_iter().for_each(|slot| damage(disk, slot, VALUE));
+        for slot in [5, 3] {
+            damage(disk, slot, VALUE);
+        }
     }
     let copy = copy_of(&disks);
     let named =
@@ -150,7 +157,8 @@ fn slots_that_no_disk_has_are_named() {
 #[test]
 fn a_lost_vote_is_not_taken_for_no_vote() {
     for part in [HEADER, VALUE] {
-        let (all, short) = (votes(&six(), 5), votes(&six()[..5], 5));
+        let all = votes(&six(), 5);
+        let short = votes(&six()[..5], 5);
         let disks = cluster([&all, &short, &all]);
         damage(&disks[0], 6, part);
         let copy = copy_of(&disks[..2]);
@@ -170,7 +178,8 @@ fn assert_contradiction(disks: &[MemDisk], what: &str) {
 #[test]
 fn disks_with_different_pasts_give_no_copy() {
     let other = [open(), mark(1, 2), mark(1, 9)];
-    let (first, second) = (votes(&six(), 6), votes(&other, 3));
+    let first = votes(&six(), 6);
+    let second = votes(&other, 3);
     assert_contradiction(&cluster([&first, &second, &second]), "different decided values for slot 3");
     assert_contradiction(&cluster([&votes(&six(), 2), &votes(&other, 2), &[]]), "slot 3 in ballot");
     let mut disks = cluster([&first, &first, &[]]);
@@ -213,7 +222,8 @@ fn a_restored_shard_does_not_mix_with_those_of_the_copied_bank() {
 fn a_cut_that_stays_is_a_loss() {
     let disk =
         |server, values: &[Value]| disk_from(TWO_ALONE, server, None, &votes(values, values.len() as u64));
-    let (early, late) = (disk(1, &[open()]), disk(1, &[open(), prepare(1)]));
+    let early = disk(1, &[open()]);
+    let late = disk(1, &[open(), prepare(1)]);
     let paid = disk(2, &[prepare(1), outcome(1, true)]);
     let copy = copy_of(&[early.copy(), paid.copy()]);
     assert!(copy.left_out.concat().starts_with("D2: a copy lacks slot 2, because"), "{:?}", copy.left_out);

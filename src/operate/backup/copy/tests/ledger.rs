@@ -49,7 +49,9 @@ impl Logs {
         let level = value(|out| command::put_level(out, Rules { level: 5, locks: Locks::Shared }, ""));
         let mut logs =
             Logs { values: [vec![level.clone(), open()], vec![level.clone()], vec![level]], seq: 0 };
-        (1..=3).for_each(|shard| logs.execute(shard, &Request::open(&account(shard), Limit::ZERO)));
+        for shard in 1..=3 {
+            logs.execute(shard, &Request::open(&account(shard), Limit::ZERO));
+        }
         logs.execute(1, &Request::deposit("first", &account(1), Amount(100)));
         logs.seq += 1;
         logs
@@ -75,7 +77,9 @@ impl Logs {
 
     fn commit(mut self, shards: &[u16]) -> Logs {
         let outcome = value(|out| command::put_stamped_outcome(out, one(1, self.seq), &[Some(payday())]));
-        shards.iter().for_each(|shard| self.push(*shard, outcome.clone()));
+        for shard in shards {
+            self.push(*shard, outcome.clone());
+        }
         self
     }
 
@@ -132,7 +136,9 @@ fn a_commit_without_all_of_its_votes_is_cut_off() {
 fn no_mark_takes_the_stamp_of_a_transaction_in_doubt() {
     let mut logs = Logs::new().vote(&[1, 2, 3]).commit(&[2, 3]);
     let passing = mark(1, logs.seq + 1);
-    [2, 3].into_iter().for_each(|shard| logs.push(shard, passing.clone()));
+    for shard in [2, 3] {
+        logs.push(shard, passing.clone());
+    }
     let mut banks = logs.restored();
     assert_eq!(balances(&banks), [40, 30, 30]);
     assert_eq!(ask(&mut banks, &[1, 2, 3], &payroll(), BEGIN + 61), Some(payday()));

@@ -79,7 +79,8 @@ fn lengths(one: &[Value], two: &[Value]) -> (u64, u64) {
 
 #[test]
 fn no_half_of_a_transfer_is_without_the_other() {
-    let (both, done) = ([open(), prepare(1)], [prepare(1), outcome(1, true)]);
+    let both = [open(), prepare(1)];
+    let done = [prepare(1), outcome(1, true)];
     // The second log was read after the outcome was known, and the first one before.
     assert_eq!(lengths(&both, &done), (2, 2));
     assert_eq!(lengths(&[open()], &done), (1, 1), "its debit is not there");
@@ -131,13 +132,15 @@ fn money_that_is_not_there_is_missed() {
 fn another_transfer_with_the_same_id_is_no_half_of_this_one() {
     let topology = Topology { clusters: 3, accounts: 12, ..TOPOLOGY };
     let transfer = |from, to| Transfer { from: AccountId(from), to: AccountId(to), amount: 3 };
-    let (held, done) = (transfer(1, 5), transfer(6, 9));
+    let held = transfer(1, 5);
+    let done = transfer(6, 9);
     let prepare = |shards: [u16; 2], transfer| {
         value(|out| command::with_client_id::put_prepare(out, one(1, 1), shards.map(ShardId), &[transfer]))
     };
     let commit = || value(|out| command::with_client_id::put_outcome(out, one(1, 1), &[1], &[done.into()]));
     let open = value(command::with_client_id::put_open);
-    let (one, others) = ([open, prepare([1, 2], held)], [prepare([2, 3], done), commit()]);
+    let one = [open, prepare([1, 2], held)];
+    let others = [prepare([2, 3], done), commit()];
     let logs = [log_of(topology, 1, &one), log_of(topology, 2, &others), log_of(topology, 3, &others)];
     let banks = consistent(&topology, &logs).expect("all money is there");
     assert_eq!(banks.iter().map(Bank::total).collect::<Vec<_>>(), [40, 37, 43]);

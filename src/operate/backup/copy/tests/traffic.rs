@@ -31,7 +31,8 @@ fn fetch(disks: &[MemDisk], previous: Option<&Backup>) -> Result<(Backup, usize)
     if let Some(Backup { banks, lineages, decided, .. }) = previous {
         for (shard, bank) in (1..).map(ShardId).zip(banks) {
             let mut base = Base::new(bank.clone());
-            (base.lineage, base.decided) = (lineages[shard.index()], decided[shard.index()]);
+            base.lineage = lineages[shard.index()];
+            base.decided = decided[shard.index()];
             options.previous.insert(shard, base.into());
         }
     }
