@@ -8,11 +8,11 @@ use shardpaxosbank::internal::security::users::{Accounts, UserRole};
 
 use crate::Config;
 
-/// Whether a change goes to the servers.
+/// The flag that keeps a change from being sent to the servers.
 #[derive(Args)]
 pub struct Offline {
-    /// Change only users.toml, and ask no server. The change takes effect when a server reads the
-    /// file, or with `bank user sync`.
+    /// Change only users.toml, and contact no server. The change takes effect when a server reads
+    /// the file, or with `bank user sync`.
     #[arg(long)]
     offline: bool,
 }
@@ -52,13 +52,13 @@ enum CertCommand {
         config: Config,
         /// Servers and users, such as S1; all of them by default.
         names: Vec<String>,
-        /// A further name or IP address by which clients reach the servers, such as that of a load
-        /// balancer. Repeat it for several. Later renewals keep these names unless they give
+        /// An additional name or IP address by which clients reach the servers, such as that of a
+        /// load balancer. Can be repeated. Later renewals keep these names unless they specify
         /// others. With this flag, only servers are renewed by default.
         #[arg(long = "host", value_name = "HOST")]
         hosts: Vec<String>,
     },
-    /// Revoke one certificate for good, and end its connections. Its user keeps its rights.
+    /// Revoke one certificate permanently, and close its connections. Its user keeps all rights.
     Revoke {
         #[command(flatten)]
         config: Config,
@@ -98,7 +98,8 @@ pub enum User {
         role: UserRole,
         /// The numbered accounts that the user may take money from, such as "1-1000, 2001", "all"
         /// or "none". A user with such a list has no named accounts unless --names gives it some. A
-        /// new user without either flag has all accounts. Another role does not lift a limit.
+        /// new user without either flag has all accounts. Changing the role does not remove the
+        /// list.
         #[arg(long)]
         accounts: Option<Choice<Accounts>>,
         /// The named accounts that the user may read, debit, open and change, such as
@@ -110,7 +111,7 @@ pub enum User {
         /// transfers, and freeze and close accounts. Operators always have this right.
         #[arg(long)]
         treasury: bool,
-        /// Take the right treasury away.
+        /// Withdraw the right that --treasury grants.
         #[arg(long, conflicts_with = "treasury")]
         no_treasury: bool,
         /// Read a password from standard input, for clients of the Redis protocol and for the HTTP
@@ -128,8 +129,8 @@ pub enum User {
         #[command(flatten)]
         offline: Offline,
     },
-    /// Give the bank the changes in users.toml, bring that file up to date, and check that every
-    /// server has all changes.
+    /// Send the changes in users.toml to the bank, update that file from the bank, and check that
+    /// every server has all changes.
     Sync {
         #[command(flatten)]
         config: Config,

@@ -1,5 +1,5 @@
-//! Takes those arguments of `bank client` out of the command line that clap cannot parse: a bank
-//! before the request, and the requests of the grammar.
+//! Removes the arguments of `bank client` that clap cannot parse from the command line: a bank's
+//! directory before the request, and the requests that `ledger::grammar` parses.
 
 use std::ffi::OsString;
 
@@ -13,7 +13,8 @@ use crate::request::Request;
 /// The options of requests for numbered accounts that may be written without dashes, too.
 const KEYWORDS: [&str; 3] = ["key", "ttl", "id"];
 
-/// Leaves in `arguments` what clap has to parse, and returns the request that it has taken out.
+/// Removes the request from `arguments` and returns it, if the grammar parses it. Clap parses the
+/// remaining arguments.
 pub fn take_request(arguments: &mut Vec<OsString>) -> Result<Option<Typed>, CommandError> {
     if arguments.get(1).is_none_or(|command| command != "client") {
         return Ok(None);
@@ -33,7 +34,8 @@ pub fn take_request(arguments: &mut Vec<OsString>) -> Result<Option<Typed>, Comm
     let words: Vec<String> = arguments[start..].iter().map(|word| word.to_string_lossy().into()).collect();
     match Typed::parse(&words) {
         None => add_dashes(&mut arguments[start..]),
-        // A valid request has such a word only as its key or memo.
+        // The request is invalid, so the word asks for help. In a valid one it would be a key or a
+        // memo.
         Some(Err(_)) if words.iter().any(|word| word == "--help" || word == "-h") => {
             arguments.truncate(start + 1);
             arguments.push("--help".into());
@@ -53,7 +55,8 @@ fn is_request(word: &OsString) -> bool {
     name == "help" || Request::has_subcommand(&name) || Page::of(&name).is_some()
 }
 
-/// Whether the first of these words is meant as the bank. Otherwise clap suggests a request for it.
+/// Whether the first of `words` is meant as the bank's directory. If not, clap treats it as a
+/// misspelled request.
 fn names_bank(words: &[OsString]) -> bool {
     words.first().is_some_and(|first| {
         let exists = configuration::locate(first.into()).is_file();

@@ -20,8 +20,8 @@ if a server cannot be read. For example:
 pub struct Audit {
     #[command(flatten)]
     bank: Named,
-    /// Prove that the past is unchanged since an earlier audit: one of its hashes, or a file with
-    /// its output. Can be repeated.
+    /// Prove that the history is unchanged since an earlier audit, given as one of its hashes or as
+    /// a file with its output. Can be repeated.
     #[arg(long, value_name = "HASH|FILE")]
     since: Vec<String>,
     /// Read these data directories, or directories that contain them, instead of asking servers.

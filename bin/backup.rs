@@ -35,17 +35,18 @@ pub struct Backup {
     /// The running bank. The default is $BANK_CONFIG, or ./cluster.toml if it is unset.
     #[arg(long, value_name = "BANK", value_parser = config_file(), conflicts_with = "dirs")]
     config: Option<PathBuf>,
-    /// A new or empty directory. Over the network, also that of the bank's previous backup.
+    /// A new or empty directory. For a running bank, it may also hold the previous backup.
     #[arg(long, value_name = "DIR")]
     to: Option<PathBuf>,
-    /// Write a copy even if damage keeps acknowledged transfers out of it. The exit code is 1 all
-    /// the same.
+    /// Write a backup even if acknowledged transfers are missing from it because of damage. The
+    /// exit code is still 1.
     #[arg(long, requires = "to")]
     salvage: bool,
 }
 
 impl Backup {
-    /// With `--to`, the word `verify` names a directory like any other.
+    /// Makes a backup, or verifies one. With `--to`, the word `verify` is just the name of a
+    /// directory.
     pub fn run(self) -> Result<Exit, CommandError> {
         let Backup { dirs, config, to, salvage } = self;
         match (&dirs[..], to) {

@@ -48,7 +48,7 @@ const LOCKS_HELP: &str = "Whether transfers in progress exclude others from thei
 
 const CONFIG_HELP: &str = "The directory that `bank init` created, or the bank's configuration file";
 
-/// The form of a set file, for people who have no manual.
+/// The format of a set file, for users who have no manual at hand.
 const SET_FILE_HELP: &str = "\
 A set file has a row for each transaction, for example:
 
@@ -144,7 +144,7 @@ enum Command {
     Import(import::Import),
     /// Write the transfers or the accounts as CSV or JSON lines.
     Export(export::Export),
-    /// Prove that the books add up and that their past is unchanged.
+    /// Check that the books balance and that history is unchanged.
     Audit(audit::Audit),
     /// Verify or print the write-ahead log in a data directory.
     #[command(after_help = "The server may be running. Nothing is changed.")]
@@ -167,7 +167,7 @@ enum Command {
     Backup(backup::Backup),
     /// Create a bank from a backup.
     Restore(backup::Restore),
-    /// Make a bank anew after the loss of most disks of a cluster.
+    /// Rebuild a bank after a cluster has lost most of its disks.
     Recover(recover::Recover),
     /// Test the servers' own code against simulated failures.
     Sim(Sim),
@@ -186,7 +186,7 @@ enum Command {
     },
 }
 
-/// A bank whose servers are processes.
+/// The `--config` flag, which selects a bank whose servers run as processes.
 #[derive(Args)]
 struct Config {
     #[arg(long = "config", help = CONFIG_HELP, value_name = "BANK", value_parser = config_file())]
@@ -194,7 +194,7 @@ struct Config {
     path: PathBuf,
 }
 
-/// A bank for a command that has no other operand, so that `--config` may be left out.
+/// Selects the bank of a command that has no other operand, either by an operand or by `--config`.
 #[derive(Args)]
 struct Named {
     #[arg(help = CONFIG_HELP, value_parser = config_file())]
@@ -206,7 +206,8 @@ struct Named {
 
 impl Named {
     fn path(self) -> PathBuf {
-        // To clap, the variable would count as the flag, and so conflict with the operand.
+        // Clap would treat the environment variable like the flag, and report a conflict with the
+        // operand.
         let variable = || std::env::var_os(configuration::VARIABLE).filter(|path| !path.is_empty());
         let named = self.bank.or(self.config).or_else(|| Some(configuration::locate(variable()?.into())));
         named.unwrap_or_else(|| configuration::DEFAULT.into())
@@ -221,7 +222,7 @@ fn config_file() -> impl TypedValueParser<Value = PathBuf> {
 #[derive(Subcommand)]
 enum WalCommand {
     /// Verify every byte of all records, snapshots and journals, compare the directories of each
-    /// cluster, and name every fault. Exit code 1 if there is one.
+    /// cluster, and list every fault. The exit code is 1 if there is one.
     Verify {
         /// A server's data directory, or a directory that contains several.
         dir: PathBuf,
@@ -268,8 +269,8 @@ fn slots(text: &str) -> Result<(u64, u64), BadValue> {
 struct Run {
     /// The set file; see below, and docs/start/set-files.md. Without one, a short tour runs.
     file: Option<PathBuf>,
-    /// Number of clusters; each holds one shard. By default 3. Without this flag and the next two,
-    /// the data directory or the file may choose another bank.
+    /// Number of clusters; each holds one shard. By default 3. If --clusters, --servers and
+    /// --accounts are all omitted, the data directory or the set file may determine them.
     #[arg(long, conflicts_with = "config")]
     clusters: Option<u16>,
     /// Servers in each cluster; an odd number, by default 3.
@@ -300,20 +301,20 @@ struct Run {
     /// directory is used.
     #[arg(long, conflicts_with = "config")]
     data_dir: Option<PathBuf>,
-    /// Decided values between two snapshots, in MiB; at least four times the balances of a shard,
-    /// at 8 bytes each.
+    /// Log to write between two snapshots, in MiB. It is raised to four times the size of a shard's
+    /// balances, at 8 bytes each.
     #[arg(long, default_value_t = Keep::default().snapshot_mib, conflicts_with = "config")]
     snapshot_mib: u32,
-    /// Log to keep although no restart needs it, in MiB.
+    /// Old log to keep for inspection although no restart needs it, in MiB.
     #[arg(long, default_value_t = Keep::default().audit_mib, conflicts_with = "config")]
     audit_mib: u32,
-    /// Days after which such log is removed; 0 to keep it regardless of its age.
+    /// Days after which that old log is removed; 0 keeps it regardless of its age.
     #[arg(long, default_value_t = Keep::default().audit_days, conflicts_with = "config")]
     audit_days: u32,
     /// Remove the servers' directories in the data directory first.
     #[arg(long, requires = "data_dir")]
     fresh: bool,
-    /// Use the servers of this bank, which run as processes, instead of starting some.
+    /// Use the running servers of this bank instead of starting servers.
     #[arg(long, value_name = "BANK", value_parser = config_file())]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -404,7 +405,7 @@ struct Node {
     /// volume. Each server needs its own, which must exist and be empty at first.
     #[arg(long, value_name = "DIR")]
     cold_dir: Option<PathBuf>,
-    /// A full file of the journal moves once its last entry is so old.
+    /// Move a full file of the journal once its last entry is this many hours old.
     #[arg(long, value_name = "HOURS", default_value_t = 24, requires = "cold_dir")]
     cold_after_hours: u32,
     /// Format the directory first if it holds no server yet. This flag can stay in the start
@@ -412,7 +413,7 @@ struct Node {
     /// they have readmitted it.
     #[arg(long)]
     format: bool,
-    /// Like --format, but never found a new bank: the directory replaces one that was lost or
+    /// Like --format, but never start a new bank: the directory replaces one that was lost or
     /// damaged.
     #[arg(long, conflicts_with = "format")]
     rejoin: bool,
@@ -423,7 +424,7 @@ struct Node {
     /// Write the process id to this file once the server listens.
     #[arg(long, value_name = "FILE")]
     pid_file: Option<PathBuf>,
-    /// Support only these levels of rules, like an earlier release. For tests of upgrades.
+    /// Support the rules only up to this level, like an earlier release. For tests of upgrades.
     #[arg(long, hide = true, value_name = "LEVEL")]
     highest_level: Option<u32>,
 }
@@ -444,18 +445,19 @@ struct Init {
     /// Initial balance of every account.
     #[arg(long, default_value_t = Topology::default().initial_balance)]
     balance: u64,
-    /// A host for the servers; can be repeated. The servers of each cluster use the hosts in turns.
-    /// With as many hosts as servers, each server has its own.
+    /// A host for the servers; can be repeated. The servers of each cluster are assigned to the
+    /// hosts round-robin. With as many hosts as servers, each server has its own.
     #[arg(long = "host", value_name = "HOST", default_value = "127.0.0.1")]
     hosts: Vec<String>,
-    /// The first server on a host uses the next port after this one, the port 100 above that for
-    /// clients, the port 200 above for its HTTP pages, and so on.
+    /// The n-th server on a host listens on this port plus n for other servers, plus 100 + n for
+    /// clients, and plus 200 + n for HTTP. The steps of 100 grow in a bank with 100 servers or
+    /// more.
     #[arg(long, default_value_t = 7000)]
     base_port: u16,
     #[arg(long, help = LOCKS_HELP, default_value_t = Locks::default())]
     locks: Locks,
-    /// Encrypt all connections, and ask everybody for a login. Creates certificates for the servers
-    /// and for the user operator.
+    /// Encrypt all connections, and require a login. Creates certificates for the servers and for
+    /// the user operator.
     #[arg(long)]
     tls: bool,
     /// Write only the configuration. `bank node --format` creates the directories elsewhere.
@@ -492,13 +494,13 @@ struct Sim {
     /// Run the seeds from A up to, but not including, B.
     #[arg(long, value_name = "A..B", value_parser = soak::parse_range, default_value = "0..10000")]
     seeds: (u64, u64),
-    /// Run only those of the seeds in which shards split.
+    /// Run only the seeds in which shards split.
     #[arg(long)]
     splits: bool,
     /// Start no new runs after this many minutes.
     #[arg(long, value_parser = minutes)]
     minutes: Option<f64>,
-    /// Runs at the same time; by default, one for each core.
+    /// Seeds to run in parallel; by default, one for each core.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: Option<u16>,
     /// Continue after a violation.
@@ -540,7 +542,8 @@ fn definitions() -> clap::Command {
     Cli::command().mut_subcommand("client", manual::with_named_accounts)
 }
 
-/// It is faster than the system's allocator, and uses huge pages, which make cache misses cheaper.
+/// mimalloc is faster than the system's allocator, and uses huge pages, which make cache misses
+/// cheaper.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -562,7 +565,8 @@ fn main() -> ExitCode {
     ExitCode::from(exit as u8)
 }
 
-/// `typed` is the request of `bank client`, if clap has not seen it.
+/// Runs a command. `typed` is the request of `bank client`, if the grammar has parsed it instead of
+/// clap.
 fn execute(command: Command, typed: Option<Typed>) -> Result<Exit, CommandError> {
     Ok(match command {
         Command::Demo(Demo { load, mode }) => {

@@ -35,7 +35,7 @@ pub struct Bench {
     /// Encrypt all connections. The servers are then processes.
     #[arg(long, conflicts_with_all = ["config", "pin"])]
     tls: bool,
-    /// Drive a bank that is already running, which changes its balances for good. It needs
+    /// Drive a bank that is already running, which changes its balances permanently. It needs
     /// allow_admin, and must have no other users meanwhile.
     #[arg(long, value_name = "BANK", value_parser = config_file())]
     config: Option<PathBuf>,
@@ -51,7 +51,7 @@ pub struct Bench {
     /// Operations that a client sends in one batch.
     #[arg(long, default_value_t = 8190, value_parser = clap::value_parser!(u32).range(1..=MAX_BATCH as i64))]
     batch: u32,
-    /// Batches that a client has under way at most.
+    /// Maximum number of batches that a client has in flight.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     in_flight: u32,
     /// Share of transfers that go across shards, 0 to 1.
@@ -68,19 +68,19 @@ pub struct Bench {
     #[arg(long, value_enum, default_value_t = Kind::Transfers, conflicts_with_all = ["reads"])]
     mix: Kind,
     /// Make transfers with random keys between named accounts, through the client library. The
-    /// servers then write their journals and indexes, too. A journal lasts for ever, so this cannot
+    /// servers then write their journals and indexes, too. A journal is permanent, so this cannot
     /// be used with --config.
     #[arg(long, conflicts_with_all = ["config", "reads", "mix"])]
     named: bool,
-    /// Send the transfers of --named as Redis clients do. Each batch under way has a connection to
-    /// the next server in turn, with a pipeline of up to 4096 requests.
+    /// Send the transfers of --named as Redis clients do. Each batch in flight has its own
+    /// connection, spread over the servers, with a pipeline of up to 4096 requests.
     #[arg(long, requires = "named", conflicts_with = "tls")]
     resp: bool,
     /// Send the transfers of --named to the HTTP API, with the connections of --resp. Each runs one
     /// request at a time, so use many clients with --batch 1.
     #[arg(long, requires = "named", conflicts_with_all = ["tls", "resp"])]
     http: bool,
-    /// Operations per second, submitted regardless of answers. Latency counts from the time at
+    /// Operations per second, submitted regardless of answers. Latency is measured from the time at
     /// which each was due.
     #[arg(long, value_parser = positive)]
     rate: Option<f64>,
@@ -103,7 +103,7 @@ pub struct Bench {
     /// directory.
     #[arg(long, value_name = "DIR")]
     report: Option<PathBuf>,
-    /// Accepted so that scripts which ask for the former forecast get an explanation.
+    /// Has no effect except an explanation for scripts of earlier releases that pass it.
     #[arg(
         long,
         hide = true,

@@ -12,7 +12,7 @@ use shardpaxosbank::types::ShardId;
 
 use crate::{Named, config_file};
 
-/// Names of clusters, behind an optional bank.
+/// The operands of both commands: an optional bank, followed by names of clusters.
 #[derive(Args)]
 struct Operands {
     /// The bank's directory or configuration file, which may be left out, and then each cluster by
@@ -49,12 +49,12 @@ impl Operands {
 pub struct Add {
     #[command(flatten)]
     operands: Operands,
-    /// A host for the new servers; can be repeated. They use the hosts in turns. A bank on this
-    /// machine needs none.
+    /// A host for the new servers; can be repeated. The servers are assigned to the hosts
+    /// round-robin. A bank on this machine needs none.
     #[arg(long = "host", value_name = "HOST")]
     hosts: Vec<String>,
-    /// As for `bank init`. By default, each server gets the first ports from those of S1 on that
-    /// the configuration leaves on its host.
+    /// As for `bank init`. By default, each server gets the lowest ports, starting from those of
+    /// S1, that no other server uses on its host.
     #[arg(long)]
     base_port: Option<u16>,
     /// The parent of the servers' directories; by default, the directory of the configuration.
@@ -86,8 +86,8 @@ pub struct Split {
     /// Split without asking.
     #[arg(long)]
     yes: bool,
-    /// Split even if the copy does not fit into the new data directories, because its old files
-    /// move to cold ones.
+    /// Split even if the copy does not fit into the new data directories. Use it if their old files
+    /// move to cold directories.
     #[arg(long)]
     no_space_check: bool,
     /// Give up after this many seconds without progress.

@@ -40,12 +40,13 @@ pub struct Import {
     /// List refused rows instead of stopping at the first one. This is much faster.
     #[arg(long)]
     keep_going: bool,
-    /// First open the accounts that the bank lacks, with this limit in minor units, or none.
+    /// First open the accounts that do not exist yet, with this overdraft limit in minor units, or
+    /// none.
     #[arg(long, value_name = "LIMIT", conflicts_with = "accounts")]
     open_missing: Option<Limit>,
     #[command(flatten)]
     config: Config,
-    /// Read a column under another name, as in from=Payer. An empty name passes it over.
+    /// Read a column under another name, as in from=Payer. An empty name ignores the column.
     #[arg(long, value_name = "COLUMN=NAME", help_heading = LAYOUT)]
     column: Vec<Renamed>,
     /// Read major units: with 2, 10.50 is 1050 and 7 is 700. Write exceptions as in 2,JPY=0.
@@ -60,7 +61,7 @@ pub struct Import {
     /// Book rows that have only one account against this one, such as world.
     #[arg(long, value_name = "NAME", conflicts_with = "accounts", help_heading = LAYOUT)]
     counter_account: Option<String>,
-    /// The account of all such rows, if the file does not name it.
+    /// The account of the rows that --counter-account applies to, if the file does not name it.
     #[arg(long, value_name = "NAME", requires = "counter_account", conflicts_with = "accounts", help_heading = LAYOUT)]
     statement_of: Option<String>,
     /// Make each key from the row's accounts, amount, date and memo, and from these columns.
@@ -70,7 +71,7 @@ pub struct Import {
     /// Pay equal rows of one transaction as often as they are listed.
     #[arg(long, conflicts_with = "accounts", help_heading = LAYOUT)]
     allow_equal_rows: bool,
-    /// Pass over rows with the amount 0, or with the same account on both sides.
+    /// Skip rows with the amount 0, or with the same account on both sides.
     #[arg(long, conflicts_with = "accounts", help_heading = LAYOUT)]
     skip_no_ops: bool,
     /// Leave out the rows with this value in a column of the file, as in Status=Pending.

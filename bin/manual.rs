@@ -40,8 +40,8 @@ pub fn grouped(command: clap::Command) -> clap::Command {
     command.override_help(help)
 }
 
-/// Adds the requests of the grammar to `bank client`. Clap only shows and suggests them, because
-/// [`take_request`](crate::arguments::take_request) parses them before.
+/// Adds the requests of `ledger::grammar` to `bank client`. Clap only shows and suggests them,
+/// because [`take_request`](crate::arguments::take_request) has parsed them already.
 pub fn with_named_accounts(client: clap::Command) -> clap::Command {
     let ending = format!("{NOTES}\n\n{}", client.get_after_help().cloned().unwrap_or_default());
     MANUAL.iter().fold(client.after_help(ending), |client, page| {
@@ -83,7 +83,7 @@ pub fn bad_arguments(e: &clap::Error) -> Exit {
         print::note(e.render().ansi().to_string().trim_end());
         return Exit::Usage;
     }
-    // Other commands take the bank's directory in this place.
+    // Many commands take the bank's directory as their first operand, so users try it here, too.
     if let Some(word) = e.get(ContextKind::InvalidSubcommand).map(ToString::to_string)
         && Path::new(&word).join(configuration::DEFAULT).exists()
     {
@@ -109,7 +109,7 @@ pub fn completions(mut command: clap::Command, shell: Shell) -> Exit {
     deliver(String::from_utf8_lossy(&script).trim_end(), Exit::Success)
 }
 
-/// Prints the man page of `bank`, or writes that of each command to a directory.
+/// Prints the man page of `bank`, or writes a page for each command to `dir`.
 pub fn man(command: clap::Command, dir: Option<&Path>) -> Result<Exit, CommandError> {
     if let Some(dir) = dir {
         return clap_mangen::generate_to(command, dir).map(|()| Exit::Success).or_usage(dir.display());

@@ -26,8 +26,8 @@ pub enum Request {
         to: u64,
         #[arg(allow_negative_numbers = true)]
         amount: i64,
-        /// SESSION:SEQUENCE, which makes it safe to repeat the transfer: under the same id, it
-        /// takes effect once.
+        /// SESSION:SEQUENCE, which makes it safe to retry the transfer: under the same id, it takes
+        /// effect once.
         #[arg(long, value_parser = transaction)]
         id: Option<TxnId>,
         #[arg(long, help = KEY_HELP, conflicts_with = "id", value_parser = key)]
@@ -38,7 +38,7 @@ pub enum Request {
         /// The transfers, such as 100,501,8 100,1501,3
         #[arg(required = true, value_name = "FROM,TO,AMOUNT", value_parser = testset::transfer)]
         transfers: Vec<Transfer>,
-        /// SESSION:SEQUENCE, which stands for the whole list and makes it safe to repeat it.
+        /// SESSION:SEQUENCE, one id for the whole list, which makes it safe to retry.
         #[arg(long, value_parser = transaction)]
         id: Option<TxnId>,
         #[arg(long, help = KEY_HELP, conflicts_with = "id", value_parser = key)]

@@ -291,7 +291,7 @@ fn hello(random: &mut SplitMix64) -> bool {
             0 => {
                 let peer = Opener::Peer { server: NodeId(2), incarnation: 5, process: 6 };
                 let opener = [peer, Opener::Client, Opener::Admin][below(random, 3)];
-                codec::encode(&Hello::new(7, (topology, timeouts), NodeId(1), opener), &mut bytes);
+                codec::encode(&Hello::new(7, topology, timeouts, NodeId(1), opener), &mut bytes);
             }
             1 => codec::encode(&Capabilities::up_to_level(3), &mut bytes),
             2 => {
@@ -319,7 +319,7 @@ fn hello(random: &mut SplitMix64) -> bool {
         codec::encode(hello, &mut again);
         assert_eq!(again, bytes, "two encodings of one hello");
         // It must not panic, whatever the hello claims.
-        let _ = hello.check(&Hello::new(7, (topology, timeouts), NodeId(1), hello.opener));
+        let _ = hello.check(&Hello::new(7, topology, timeouts, NodeId(1), hello.opener));
     }
     let others = [
         codec::decode_prefix::<(Capabilities, Option<Testimony>)>(&bytes).is_ok(),

@@ -1,15 +1,17 @@
-//! The monotonic clock of one thread, in the core's [`Time`]. It goes on while the machine sleeps:
-//! otherwise a coordinator would not notice that the bank has forgotten a key meanwhile (B4).
+//! A monotonic clock that yields the core's [`Time`]. It keeps running while the machine is
+//! suspended. Otherwise a coordinator would not notice that an idempotency key has expired in the
+//! meantime (B4).
 
 use std::time::{Duration, SystemTime};
 
 use crate::base::os::machine_uptime;
 use crate::base::types::Time;
 
-/// Starts at one second, so that times shortly before the start can be expressed.
+/// A monotonic clock. It starts at one second, so that times shortly before the start can be
+/// expressed.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
-    /// Since the machine started.
+    /// The machine's uptime when the clock started.
     origin: Duration,
 }
 
@@ -25,7 +27,7 @@ impl Clock {
     }
 }
 
-/// How long the clock had been running at `now`.
+/// Returns how long the clock has been running at `now`.
 pub(crate) fn uptime(now: Time) -> Duration {
     now.since(Time::default() + HEAD_START)
 }

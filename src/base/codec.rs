@@ -18,18 +18,18 @@ use crate::base::types::NodeId;
 pub(crate) const MAGIC: u64 = u64::from_le_bytes(*b"SHPXBANK");
 /// The newest version of the wire format that this release speaks.
 pub(crate) const VERSION: u32 = 15;
-/// The oldest one. A connection begins in this version, so that servers of both releases of a
-/// rolling upgrade understand it.
+/// The oldest version that this release speaks. A connection begins in this version, so that
+/// servers of both releases of a rolling upgrade understand it.
 pub(crate) const OLDEST_VERSION: u32 = 11;
 /// The last version of release 0.1.0, whose hellos name no capabilities.
 const LAST_WITHOUT_CAPABILITIES: u32 = 10;
-/// This release, for messages.
+/// The number of this release, for error messages.
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-/// Something that a program can ask of a server from a certain version of the wire format on.
+/// A feature that a server supports from a certain version of the wire format on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum WireFeature {
-    /// Calls for named accounts and their past.
+    /// Calls for named accounts and their history.
     NamedAccounts,
     /// Calls that cancel the key of a numbered account, or choose the account that owns it.
     KeyOperations,
@@ -41,21 +41,22 @@ pub(crate) enum WireFeature {
     Searches,
     /// Calls that an import marks as replayed.
     Replays,
-    /// A status comes with its findings.
+    /// A status includes the server's findings.
     Findings,
-    /// The console's samples come with their tallies.
+    /// The console's samples include their tallies.
     Tallies,
-    /// A status comes with the figures of named accounts.
+    /// A status includes the figures of named accounts.
     LedgerFigures,
     /// A server reads and changes the users for an operator.
     Users,
     /// A status names the newest version of its server, and the state of a split.
     VersionInStatus,
-    /// A server shows single slots, and lists its log with phases and named payments.
+    /// A server shows single slots, and lists its log with 2PC phases and with transfers of named
+    /// accounts.
     FullLog,
-    /// An audit hears of the locks of a state.
+    /// An audit receives the locks of the state that it checks.
     LocksInAudit,
-    /// A backup can ask about a log that the server has opened for it.
+    /// A backup can query a log that the server has opened for it.
     OpenedLogs,
     /// A listed log comes with its ballots.
     Ballots,
@@ -81,7 +82,7 @@ impl WireFeature {
         }
     }
 
-    /// Whether a program that speaks this version has the feature.
+    /// Whether a program that speaks `version` has the feature.
     pub(crate) const fn is_in(self, version: u32) -> bool {
         version >= self.version()
     }
@@ -102,9 +103,9 @@ pub mod kind {
     pub const ADMIN: u8 = 6;
     /// The report that answers a command.
     pub(crate) const REPORT: u8 = 7;
-    /// The [`Capabilities`](super::Capabilities) of the opener, directly behind its hello. A
-    /// server repeats them with a testimony or a note on users appended, and a program with its
-    /// [failures](crate::net::admin::failures). Release 0.2.0 skips all three.
+    /// The [`Capabilities`](super::Capabilities) of the opener, directly after its hello. A server
+    /// sends this frame again to carry a testimony or a note on users, and a client program to
+    /// carry its [failures](crate::net::admin::failures). Release 0.2.0 skips all three additions.
     pub const CAPABILITIES: u8 = 8;
     /// An operation for the gateway of a server, as a [`crate::net::call::Call`].
     pub(crate) const CALL: u8 = 9;
@@ -116,15 +117,15 @@ pub mod kind {
     pub(crate) const USERS_ANSWER: u8 = 12;
     /// [Calls](crate::net::call::named) for transactions of named accounts.
     pub(crate) const NAMED_CALLS: u8 = 13;
-    /// The answers to such calls that have taken effect.
+    /// The stamps that answer successful [`NAMED_CALLS`].
     pub(crate) const STAMPS: u8 = 14;
 }
 
 /// The party that opens a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum Opener {
-    /// A server of the same cluster, which only sends on this connection. `process` is random at
-    /// each start.
+    /// A server of the same cluster, which only sends on this connection. `process` is a random
+    /// number that changes at each start.
     Peer { server: NodeId, incarnation: u128, process: u64 },
     /// A coordinator, or a server of another cluster that recovers a transaction.
     Client,
@@ -134,8 +135,8 @@ pub enum Opener {
 
 /// The first frame of a connection. The acceptor refuses a hello that does not match, and says why.
 ///
-/// Every release can decode the hellos of all others, and so refuse them by name. This layout
-/// therefore never changes: anything new belongs into [`Capabilities`].
+/// Every release must be able to decode the hello of any other, to refuse it with a clear reason.
+/// This layout therefore never changes: new fields go into [`Capabilities`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Hello {
     pub magic: u64,
@@ -143,7 +144,8 @@ pub struct Hello {
     pub version: u32,
     pub cluster_id: u128,
     pub topology: Topology,
-    /// They may differ from the acceptor's, unless that runs release 0.2.0.
+    /// The opener's timeouts. They may differ from the acceptor's, unless the acceptor runs release
+    /// 0.2.0.
     pub timeouts: Timeouts,
     /// The server that the opener wants to reach.
     pub to: NodeId,
@@ -179,14 +181,15 @@ pub enum DecodeError {
 impl Hello {
     pub fn new(
         cluster_id: u128,
-        (topology, timeouts): (Topology, Timeouts),
+        topology: Topology,
+        timeouts: Timeouts,
         to: NodeId,
         opener: Opener,
     ) -> Hello {
         Hello { magic: MAGIC, version: OLDEST_VERSION, cluster_id, topology, timeouts, to, opener }
     }
 
-    /// Checks this hello against one that the acceptor would send to itself.
+    /// Checks a received hello against `own`, the hello that the acceptor would send to itself.
     pub fn check(&self, own: &Hello) -> Result<(), Mismatch> {
         let me = own.to;
         let roster = own.topology.roster();
@@ -208,7 +211,7 @@ impl Hello {
     }
 }
 
-/// What to do about a program that speaks another wire version.
+/// Returns the advice for a peer that speaks the unsupported wire `version`.
 fn remedy(version: u32) -> String {
     if version <= LAST_WITHOUT_CAPABILITIES {
         format!(
@@ -222,8 +225,8 @@ fn remedy(version: u32) -> String {
     }
 }
 
-/// What the opener's program can do. This frame can grow: later releases append fields, and earlier
-/// ones skip them.
+/// The versions and levels that the opener supports. This frame can grow: later releases append
+/// fields, and earlier ones skip them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Capabilities {
     pub oldest_version: u32,
@@ -239,8 +242,8 @@ impl Capabilities {
     }
 }
 
-/// Decodes the reason for a refusal. Release 0.1.0 names only wire versions, and release 0.2.0 only
-/// the time-out that differs, so this adds what to do.
+/// Decodes the reason for a refusal, and adds the remedy where an old server leaves it out: release
+/// 0.1.0 names only the wire versions, and release 0.2.0 only the timeout that differs.
 pub(crate) fn decode_rejection(payload: &[u8]) -> Result<String, DecodeError> {
     let reason: String = decode(payload)?;
     let version = reason.rsplit_once(", this is ").and_then(|(said, version)| {
@@ -277,7 +280,7 @@ pub(crate) fn encoded_len<T: Serialize>(message: &T) -> usize {
     size.bytes_written
 }
 
-/// Decodes a message to which later releases may append fields. Returns the bytes behind it, too.
+/// Decodes a message to which later releases may append fields. Also returns the bytes after it.
 pub fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), DecodeError> {
     let (message, read) = bincode::serde::decode_from_slice(bytes, format())?;
     Ok((message, &bytes[read..]))
@@ -295,7 +298,7 @@ mod tests {
 
     fn hello(version: u32) -> Hello {
         let opener = Opener::Peer { server: NodeId(2), incarnation: 5, process: 6 };
-        Hello { version, ..Hello::new(7, (Topology::default(), Timeouts::default()), NodeId(1), opener) }
+        Hello { version, ..Hello::new(7, Topology::default(), Timeouts::default(), NodeId(1), opener) }
     }
 
     fn refusal(version: u32) -> String {

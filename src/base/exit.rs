@@ -1,4 +1,4 @@
-//! How commands end: exit codes, and errors that carry one.
+//! Exit codes, and errors that carry one.
 
 use std::fmt::Display;
 use std::io;
@@ -7,17 +7,17 @@ use std::path::Path;
 use crate::base::print;
 use crate::base::print::layout::Tone;
 
-/// How the process ends.
+/// The exit code of the process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Exit {
     Success = 0,
-    /// Something failed that should work.
+    /// The command failed.
     Failure = 1,
     /// A file, flag or directory cannot be used. Nothing was started or changed.
     Usage = 2,
     /// The outcome of a transfer is unknown.
     Unknown = 3,
-    /// A server cannot start yet, or its address has changed, so another start may work
+    /// A server cannot start yet, or its address has changed, so a later start may succeed
     /// (`EX_TEMPFAIL` of sysexits.h).
     NotYet = 75,
     Interrupted = 130,
@@ -46,7 +46,7 @@ impl CommandError {
         CommandError::new(Exit::Failure, message)
     }
 
-    /// The same error with `subject: ` before its message.
+    /// Puts `subject: ` before the message.
     pub fn about(self, subject: impl Display) -> CommandError {
         CommandError { message: format!("{subject}: {}", self.message), ..self }
     }
@@ -67,7 +67,7 @@ impl CommandError {
     }
 }
 
-/// Turns any error into that of a command, with `subject: ` before its message.
+/// Converts any error into a [`CommandError`], with `subject: ` before its message.
 pub trait ResultExt<T> {
     fn or_usage(self, subject: impl Display) -> Result<T, CommandError>;
     fn or_failure(self, subject: impl Display) -> Result<T, CommandError>;
@@ -83,13 +83,14 @@ impl<T, E: Display> ResultExt<T> for Result<T, E> {
     }
 }
 
-/// The subject of an error about a file, such as `a.csv: cannot be read`.
+/// Returns the subject of an error about a file, such as `a.csv: cannot be read`, where `verb` is
+/// `read`.
 pub(crate) fn cannot_be(done: &str, path: &Path) -> String {
     format!("{}: cannot be {done}", path.display())
 }
 
-/// Prints the result of a command, which then ends with `exit`, or with [`Exit::Failure`] if the
-/// result cannot be written.
+/// Prints the result of a command. Returns `exit`, or [`Exit::Failure`] if the result cannot be
+/// written.
 pub fn deliver(result: impl Display, exit: Exit) -> Exit {
     after_output(print::line(result), exit)
 }

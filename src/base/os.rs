@@ -1,4 +1,4 @@
-//! Every call that only Linux has. A port to another system begins here.
+//! All system calls that are specific to Linux. A port to another system begins here.
 
 use std::ffi::{CString, OsStr};
 use std::fs::{self, File};
@@ -30,7 +30,7 @@ pub(crate) fn allocate(file: &File, len: u64) -> io::Result<()> {
     Ok(fallocate(file, FallocateFlags::empty(), 0, len)?)
 }
 
-/// Starts to write a range to the disk, and does not wait. A failure shows at the next sync.
+/// Starts to write a range to the disk, and does not wait. The next sync reports any failure.
 pub(crate) fn begin_writeback(file: &File, offset: u64, len: u64) {
     // SAFETY: the descriptor is open, and the call takes no pointers.
     unsafe {
@@ -38,7 +38,7 @@ pub(crate) fn begin_writeback(file: &File, offset: u64, len: u64) {
     };
 }
 
-/// Turns direct writes on or off. An error means that the file system refuses.
+/// Turns `O_DIRECT` on or off. An error means that the file system does not support it.
 pub(crate) fn set_direct_writes(file: &File, direct: bool) -> io::Result<()> {
     let mut flags = fcntl_getfl(file)?;
     flags.set(OFlags::DIRECT, direct);
@@ -49,7 +49,8 @@ pub(crate) fn is_tmpfs(dir: &Path) -> bool {
     statfs(dir).is_ok_and(|system| system.f_type == libc::TMPFS_MAGIC)
 }
 
-/// Whether `dir` is in memory or in a container's layer, and `other` is on another file system.
+/// Whether `dir` can be lost while `other` survives: `dir` is on tmpfs or in a container's writable
+/// layer, and `other` is on another file system.
 pub(crate) fn may_vanish_without(dir: &Path, other: &Path) -> bool {
     let device = |path: &Path| rustix::fs::stat(path).ok().map(|stat| stat.st_dev);
     let is_layer = statfs(dir).is_ok_and(|system| system.f_type == libc::OVERLAYFS_SUPER_MAGIC);
@@ -58,12 +59,12 @@ pub(crate) fn may_vanish_without(dir: &Path, other: &Path) -> bool {
 
 // ---- sockets ----
 
-/// Ends a TCP connection whose peer accepts no data for this long.
+/// Makes the kernel close a TCP connection whose peer acknowledges no data for `timeout`.
 pub(crate) fn set_delivery_timeout(socket: BorrowedFd<'_>, timeout: Duration) -> io::Result<()> {
     Ok(set_tcp_user_timeout(socket, u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX))?)
 }
 
-/// The time since the last acknowledgement, while TCP retransmits.
+/// Returns the time since the last acknowledgement if TCP is retransmitting, and `None` otherwise.
 pub(crate) fn unanswered_for(socket: BorrowedFd<'_>) -> Option<Duration> {
     let mut info: MaybeUninit<libc::tcp_info> = MaybeUninit::zeroed();
     let mut size = size_of::<libc::tcp_info>() as libc::socklen_t;
@@ -77,8 +78,8 @@ pub(crate) fn unanswered_for(socket: BorrowedFd<'_>) -> Option<Duration> {
     (info.tcpi_retransmits > 0).then(|| Duration::from_millis(info.tcpi_last_ack_recv.into()))
 }
 
-/// The address of a socket. A name that begins with `@` belongs to the abstract namespace, not to a
-/// directory.
+/// Returns the address of a Unix socket. A name that begins with `@` belongs to the abstract
+/// namespace, not to a directory.
 pub(crate) fn socket_of(name: &OsStr) -> io::Result<UnixAddr> {
     match name.as_bytes() {
         [b'@', rest @ ..] => UnixAddr::from_abstract_name(rest),
@@ -110,7 +111,7 @@ pub(crate) fn read_proc(name: &str) -> io::Result<String> {
     fs::read_to_string(proc_path(name))
 }
 
-/// A descriptor that always means this process, even if its id is used again.
+/// Opens a pidfd, which keeps referring to the process even if its id is reused.
 pub(crate) fn open_process(pid: u32) -> Option<OwnedFd> {
     pidfd_open(Pid::from_raw(pid.try_into().ok()?)?, PidfdFlags::empty()).ok()
 }
@@ -133,7 +134,8 @@ pub(crate) fn rename_thread(name: &str) -> io::Result<()> {
     Ok(rustix::thread::set_name(&CString::new(name)?)?)
 }
 
-/// Pins this thread to one core, and keeps it from interrupting others there.
+/// Pins this thread to the `index`-th allowed core, modulo their number. `SCHED_BATCH` keeps it
+/// from preempting other threads there.
 pub(crate) fn pin_thread(turn: usize) -> io::Result<()> {
     let allowed = sched_getaffinity(None)?;
     let cores: Vec<usize> = (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core)).collect();
@@ -156,14 +158,14 @@ pub(crate) fn pin_thread(turn: usize) -> io::Result<()> {
 
 // ---- time ----
 
-/// The time since the machine started, including the time for which it has slept.
+/// The time since the machine started, including the time for which it was suspended.
 pub(crate) fn machine_uptime() -> Duration {
     let time = clock_gettime(ClockId::Boottime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// Wakes the event loop with a precision of microseconds. The timeout of a poll is counted in
-/// milliseconds.
+/// A timerfd that wakes the event loop with a precision of microseconds. The timeout of a poll has
+/// only milliseconds.
 pub(crate) struct Timer(OwnedFd);
 
 impl Timer {

@@ -7,7 +7,8 @@ use parking_lot::Mutex;
 use crate::base::exit::CommandError;
 use crate::base::print::progress::server_bar;
 
-/// Servers handled at the same time. A disk gains from some parallelism, but not without limit.
+/// The number of servers that are handled at the same time. A disk gains from some parallelism, but
+/// not without limit.
 const AT_ONCE: usize = 16;
 
 /// Calls `work` for each item on several threads, and returns the results in the order of the
@@ -31,7 +32,7 @@ pub(crate) fn in_parallel<I: Send, T: Send>(
             let Some((number, item)) = queue.lock().next() else { return };
             let result = work(item);
             if result.is_err() {
-                // The other workers find no more work.
+                // Empties the queue, so that the other workers stop.
                 queue.lock().by_ref().for_each(drop);
             }
             results.lock().push((number, result));

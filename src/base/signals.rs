@@ -1,4 +1,4 @@
-//! Signals that ask this process to end: Ctrl-C, `kill`, and a terminal that closes.
+//! Handles the signals that ask this process to end: Ctrl-C, `kill`, and a terminal that closes.
 
 use std::mem::MaybeUninit;
 use std::ptr::null;
@@ -9,12 +9,12 @@ use signal_hook::iterator::Signals;
 
 use crate::base::exit::{CommandError, Exit, ResultExt};
 
-/// Calls `react` for each such signal, on a separate thread. If SIGHUP is ignored, as under
-/// `nohup`, it stays ignored.
+/// Calls `react` for each SIGINT, SIGTERM and SIGHUP, on a separate thread. If SIGHUP is ignored,
+/// as under `nohup`, it stays ignored.
 ///
 /// # Errors
 ///
-/// The system has no room for a thread or a pipe.
+/// A thread or a pipe cannot be created.
 pub(crate) fn on_termination(mut react: impl FnMut() + Send + 'static) -> Result<(), CommandError> {
     let hangup = (!is_ignored(SIGHUP)).then_some(SIGHUP);
     let handled = Signals::new([SIGINT, SIGTERM].into_iter().chain(hangup));
@@ -40,7 +40,7 @@ pub(crate) fn interrupt() -> Result<Receiver<()>, CommandError> {
     Ok(interrupt)
 }
 
-/// Like [`interrupt`], for a command that finishes its present piece of work. A second signal ends
+/// Like [`interrupt`], for a command that finishes its current piece of work. A second signal ends
 /// the process, because that work may be blocked.
 ///
 /// # Errors

@@ -1,4 +1,4 @@
-//! Memory and processor time of this process.
+//! The memory and CPU time that this process uses.
 
 use std::mem::MaybeUninit;
 use std::time::Duration;
@@ -14,7 +14,7 @@ pub(crate) fn memory_bytes() -> Option<(u64, u64)> {
     sizes.next()?.zip(sizes.next()?)
 }
 
-/// Processor time of all threads, in user code and in the system.
+/// Returns the user and the system CPU time of all threads.
 pub(crate) fn processor_time() -> (Duration, Duration) {
     let mut usage: MaybeUninit<libc::rusage> = MaybeUninit::zeroed();
     // SAFETY: the system fills the structure, and all zeros are a valid value too.

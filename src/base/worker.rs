@@ -21,7 +21,7 @@ pub(crate) struct Worker<Job, Output> {
     results: Receiver<Output>,
 }
 
-/// The thread's end of the queue of results.
+/// The worker thread's end of the queue of results.
 pub(crate) struct ResultSender<Output> {
     sender: Sender<Output>,
     waker: Option<Arc<Waker>>,
@@ -38,7 +38,8 @@ impl<Output> ResultSender<Output> {
 }
 
 impl<Job: Send + 'static, Output: Send + 'static> Worker<Job, Output> {
-    /// An owner without a waker has to poll for results.
+    /// Creates a worker without starting its thread. An owner without a waker has to poll for
+    /// results.
     pub(crate) fn new(
         server: Option<NodeId>,
         purpose: &'static str,
@@ -52,7 +53,7 @@ impl<Job: Send + 'static, Output: Send + 'static> Worker<Job, Output> {
     ///
     /// # Errors
     ///
-    /// The system has no thread left.
+    /// The thread cannot be created.
     pub(crate) fn ensure_started(
         &mut self,
         run: impl FnOnce(&Receiver<Job>, &ResultSender<Output>) + Send + 'static,
@@ -76,9 +77,9 @@ impl<Job: Send + 'static, Output: Send + 'static> Worker<Job, Output> {
         self.thread.as_ref().is_some_and(|(jobs, _)| jobs.send(job).is_ok())
     }
 
-    /// Queues the result of a job that the owner refuses to submit.
+    /// Queues `result` directly, as the answer to a job that the owner does not submit.
     pub(crate) fn refuse(&self, result: Output) {
-        // The receiver is in this struct.
+        // Sending cannot fail, because this struct owns the receiver.
         let _ = self.result_sender.send(result);
     }
 
@@ -88,7 +89,8 @@ impl<Job: Send + 'static, Output: Send + 'static> Worker<Job, Output> {
     }
 }
 
-/// Waits for the thread, because it may use the data directory, which may be opened again at once.
+/// Joins the thread, because it may be using the data directory, which the caller may reopen at
+/// once.
 impl<Job, Output> Drop for Worker<Job, Output> {
     fn drop(&mut self) {
         let Some((jobs, handle)) = self.thread.take() else { return };

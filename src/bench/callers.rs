@@ -49,7 +49,8 @@ impl Payment {
         )
     }
 
-    /// The names of the benchmark need no escapes in JSON.
+    /// Appends the transfer as an HTTP request. The benchmark's account names need no escapes in
+    /// JSON.
     fn put_http(&self, out: &mut Vec<u8>) {
         let Payment { from, to, amount, .. } = self;
         let body = format!(r#"{{"transfers":[{{"from":"{from}","to":"{to}","amount":"{amount}"}}]}}"#);
@@ -103,7 +104,7 @@ impl Caller {
     ///
     /// # Errors
     ///
-    /// One has ended in a way that no load explains.
+    /// A transfer has ended in a way that load alone cannot cause.
     pub(super) fn pay(&mut self, payments: &[Payment]) -> Result<Vec<Outcome>, CommandError> {
         match self {
             Caller::Library(bank) => {
@@ -176,7 +177,8 @@ fn post(stream: &mut BufReader<TcpStream>, payment: &Payment) -> io::Result<Outc
     problem["code"].as_str().and_then(outcome_of_code).ok_or_else(|| io::Error::other(problem.to_string()))
 }
 
-/// The outcome that a stamp or an error code stands for. `None` if no load explains the reply.
+/// Returns the outcome that a stamp or an error code stands for, or `None` for a reply that load
+/// alone cannot cause.
 fn outcome_of(reply: Token<'_>) -> Option<Outcome> {
     let Token::Error(text) = reply else {
         return matches!(reply, Token::Bulk(_)).then_some(Outcome::Committed);
@@ -188,7 +190,7 @@ fn outcome_of_code(code: &str) -> Option<Outcome> {
     match code {
         "UNKNOWN" => Some(Outcome::Unknown),
         "INSUFFICIENT" => Some(Outcome::Aborted(Reason::InsufficientBalance)),
-        // A server that refuses work counts as one that cannot reach its shard in time.
+        // A refusal because of overload is reported like a shard that cannot be reached in time.
         "NOQUORUM" | "BUSY" => Some(Outcome::Aborted(Reason::NoQuorum)),
         "LOCKED" => Some(Outcome::Aborted(Reason::LockContention)),
         _ => None,

@@ -12,7 +12,7 @@ use crate::net::admin::status::Status;
 use crate::runner::cluster::{Fleet, unexpected};
 use crate::runner::report::ServerState;
 
-/// Balances that are requested in one command.
+/// The number of balances that one command requests.
 const AT_ONCE: usize = 50_000;
 /// The time that servers get to reach the same state after the load has ended.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -89,12 +89,12 @@ pub(crate) fn agreement(fleet: &mut dyn Fleet, shard: ShardId) -> Result<Slot, C
 /// Waits for the [`agreement`] of every shard.
 pub(crate) fn all_agree(fleet: &mut dyn Fleet) -> Result<(), CommandError> {
     for shard in fleet.context().roster().shards() {
-        agreement(fleet, shard).map(drop)?;
+        agreement(fleet, shard)?;
     }
     Ok(())
 }
 
-/// Compares the bank with the outcomes that its clients know.
+/// Checks that the balances of the bank match the outcomes that its clients received.
 ///
 /// # Errors
 ///

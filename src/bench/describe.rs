@@ -1,4 +1,4 @@
-//! Sentences that tell the reader of a result what the benchmark ran, and what it checked.
+//! The sentences of a result that say what the benchmark ran, and what it checked.
 
 use crate::base::config::Topology;
 use crate::base::print::layout::{count, shape};

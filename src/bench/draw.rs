@@ -75,8 +75,8 @@ pub(crate) enum Kind {
     Read,
 }
 
-/// A submitted operation that waits for its outcome. It is small, because a batch of them has left
-/// the cache by the time the outcomes arrive.
+/// A submitted operation that waits for its outcome. It is kept small, because a batch of them has
+/// left the CPU cache by the time the outcomes arrive.
 #[derive(Clone, Copy)]
 pub(crate) struct Asked {
     pub from: AccountId,
@@ -111,7 +111,7 @@ pub(crate) struct Source {
     shards: Vec<RangeInclusive<u64>>,
     ranks: Ranks,
     rng: SmallRng,
-    /// The operations of the last transaction that did not fit into its batch.
+    /// The operations of the last SmallBank transaction that did not fit into its batch.
     rest: Vec<Asked>,
 }
 
@@ -124,7 +124,7 @@ enum Ranks {
 }
 
 impl Source {
-    /// `skew` is between 0 and 1.
+    /// Creates a source. `skew` is between 0 and 1.
     pub(crate) fn new(topology: &Topology, mix: Mix, skew: f64, seed: u64) -> Source {
         let ranks = match Zipf::new(topology.accounts as f64, skew / (1.0 - skew)) {
             Ok(zipf) if skew > 0.0 => Ranks::Zipf(zipf),
@@ -136,7 +136,8 @@ impl Source {
         Source { mix, shards, ranks, rng: SmallRng::seed_from_u64(seed), rest: Vec::new() }
     }
 
-    /// Appends operations until there are exactly so many. A fixed rate counts on that.
+    /// Fills `out` with exactly `count` operations. A load at a fixed rate relies on the exact
+    /// number.
     pub(crate) fn fill(&mut self, out: &mut Vec<Asked>, count: usize) {
         out.append(&mut self.rest);
         while out.len() < count {
@@ -162,7 +163,8 @@ impl Source {
         }
     }
 
-    /// One of the accounts is in the shard with this index.
+    /// Returns a transfer with a random amount. `shard` is the index of the shard of one of the two
+    /// accounts.
     #[inline(always)]
     fn transfer(&mut self, shard: usize, from: u64, to: u64) -> Asked {
         let amount = 1 + self.below(MAX_AMOUNT.into()) as u32;
@@ -194,7 +196,7 @@ impl Source {
         }
     }
 
-    /// A number below this one. The bias is less than one in a billion for any bank.
+    /// Draws a number below `limit`. The bias is less than one in a billion for any bank.
     #[inline(always)]
     fn below(&mut self, limit: u64) -> u64 {
         ((u128::from(self.rng.next_u64()) * u128::from(limit)) >> u64::BITS) as u64
@@ -214,7 +216,7 @@ impl Source {
             let other = self.below(self.shards.len() as u64 - 1) as usize;
             return self.account_of(other + usize::from(other >= shard));
         }
-        // Draws from all accounts of the shard but the first one.
+        // Draws from all accounts of the shard except `first`.
         let start = *self.shards[shard].start();
         let end = *self.shards[shard].end();
         let drawn = start + self.below(end - start);
@@ -257,7 +259,7 @@ impl Source {
     }
 
     /// Returns the savings and the checking account of the customer who owns an account. The cash
-    /// desk, and an account without a partner, stand for the first customer.
+    /// desk, and an account without a partner, are mapped to the first customer.
     fn customer(&self, shard: usize, account: u64) -> (u64, u64) {
         let start = *self.shards[shard].start();
         let end = *self.shards[shard].end();

@@ -1,10 +1,10 @@
 //! One thread that runs all clients in one mio loop. Each client has its own coordinator, session
 //! and connections.
 //!
-//! In a *closed loop*, a client has a fixed number of batches under way and submits the next one
+//! In a *closed loop*, a client has a fixed number of batches in flight and submits the next one
 //! when one is answered. In an *open loop*, batches become due at a fixed rate, regardless of
-//! answers, and wait while the client has as many under way as it may. Latency counts from the
-//! moment at which a batch became due, so a stall affects everything that it delays.
+//! answers, and wait while the client is at its limit of batches in flight. Latency is measured
+//! from the time at which a batch became due, so a stall shows in every batch that it delays.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -26,18 +26,18 @@ use crate::two_phase::{self, Answer, Coordinator, Op, Outcome, Output, Reach};
 
 const WAKER: Token = Token(0);
 const TIMER: Token = Token(1);
-/// The range of connection tokens of each client, larger than any number of connections that it
-/// opens.
+/// The number of mio tokens that are reserved for each client. No client opens that many
+/// connections.
 const STRIDE: usize = 1 << 24;
-/// The bits of a tag that number the operations of a batch.
+/// The number of low bits of a tag that hold an operation's index in its batch.
 const INDEX_BITS: u32 = 20;
-/// The tag of operations that belong to no batch.
+/// The tag of control operations, which belong to no batch.
 const LAST: u64 = u64::MAX;
 /// The longest sleep, and so the longest delay until an interrupt is noticed.
 pub(crate) const MAX_SLEEP: Duration = Duration::from_millis(100);
 /// The time for finding all leaders at the beginning, and for the last answers at the end.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
-/// The interval of the throughput over time.
+/// The length of the intervals in which commits are counted, for the throughput over time.
 pub(crate) const INTERVAL: Duration = Duration::from_millis(100);
 
 /// The largest batch.
@@ -47,14 +47,14 @@ pub const MAX_BATCH: usize = (1 << INDEX_BITS) - 8;
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum End {
     After(Duration),
-    /// After this many operations were answered since the warm-up.
+    /// The measurement ends once this number of operations has been answered after the warm-up.
     Operations(u64),
 }
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Load {
     pub clients: usize,
-    /// The maximum number of batches that one client has under way.
+    /// The maximum number of batches that one client has in flight.
     pub in_flight: usize,
     /// Operations in a batch.
     pub batch: usize,
@@ -74,7 +74,7 @@ pub(crate) struct Measured {
     pub reads: u64,
     pub aborted: BTreeMap<Reason, u64>,
     pub unknown: u64,
-    /// Reads without a balance as their outcome.
+    /// Reads that were refused.
     pub unread: u64,
     /// Latencies of operations, from the time at which their batch was due: transfers within a
     /// shard, transfers across shards, and reads.
@@ -83,9 +83,9 @@ pub(crate) struct Measured {
     pub read: Latencies,
     /// Latencies of batches, up to the last answer.
     pub batch: Latencies,
-    /// Commits in each [`INTERVAL`] of the measurement.
+    /// The number of commits in each [`INTERVAL`] of the measurement.
     pub course: Vec<u64>,
-    /// All answered transfers, including those of the warm-up and those under way at the end.
+    /// All answered transfers, including those of the warm-up and those in flight at the end.
     pub transfers_in_all: u64,
     /// The committed ones among `transfers_in_all`.
     pub committed_in_all: u64,
@@ -97,8 +97,9 @@ impl Measured {
         self.committed + self.reads + self.unknown + self.unread + self.aborted.values().sum::<u64>()
     }
 
-    /// Counts operations with one outcome and one latency, at this time of the measurement: so many
-    /// transfers within a shard, transfers across shards, and reads.
+    /// Records operations that share an outcome and a latency. `at` is the time since the start of
+    /// the measurement. `kinds` holds the numbers of transfers within a shard, of transfers across
+    /// shards, and of reads.
     pub(crate) fn count(&mut self, outcome: &Outcome, at: Duration, latency: Duration, kinds: [u64; 3]) {
         let [.., reads] = kinds;
         let count = kinds.iter().sum::<u64>();
@@ -117,7 +118,7 @@ impl Measured {
         }
     }
 
-    /// Counts commits at this time of the measurement.
+    /// Adds commits to the interval that contains `at`, a time since the start of the measurement.
     pub(crate) fn add_to_course(&mut self, at: Duration, committed: u64) {
         let interval = (at.as_micros() / INTERVAL.as_micros()) as usize;
         if self.course.len() <= interval {
@@ -126,14 +127,16 @@ impl Measured {
         self.course[interval] += committed;
     }
 
-    /// The commits per second among the first `count` and among the last, unless those overlap.
+    /// Returns the commits per second during the first `count` commits and during the last `count`,
+    /// or `None` if these overlap.
     pub(crate) fn first_and_last_rate(&self, count: u64) -> Option<[f64; 2]> {
         let before_last = self.committed.checked_sub(count).filter(|before| *before >= count)?;
         let last = self.seconds_until(self.committed) - self.seconds_until(before_last);
         Some([self.seconds_until(count), last].map(|seconds| count as f64 / seconds))
     }
 
-    /// The time that so many commits took, if they are spread evenly within each interval.
+    /// Returns the seconds that the first `count` commits took, assuming an even spread within each
+    /// interval.
     fn seconds_until(&self, mut count: u64) -> f64 {
         for (start, &commits) in (0..).map(|n| INTERVAL * n).zip(&self.course) {
             if count <= commits {
@@ -172,9 +175,9 @@ struct Batch {
     due: Time,
     asked: Vec<Asked>,
     left: usize,
-    /// Operations that were answered during the measurement.
+    /// The number of operations that were answered during the measurement.
     counted: u64,
-    /// Operations with an unknown outcome that is not resolved yet.
+    /// The indices of operations whose outcome is unknown and not resolved yet.
     unknown: BTreeSet<usize>,
 }
 
@@ -204,7 +207,7 @@ struct Driver<'a> {
     unresolved: u64,
     /// Operations of finished batches that were answered during the measurement.
     answered: u64,
-    /// The beginning of the warm-up, its end, and the end of the measurement.
+    /// The start of the warm-up. `measured_from` is its end, and `over` the end of the measurement.
     begun: Time,
     warm: Time,
     over: Option<Time>,
@@ -212,7 +215,7 @@ struct Driver<'a> {
     progress: &'a dyn Fn(f64),
 }
 
-/// Drives a bank. `progress` receives the completed share of the run.
+/// Puts a bank under load. `progress` receives the completed share of the run.
 ///
 /// # Errors
 ///
@@ -286,13 +289,14 @@ pub(crate) fn add_changes<'a>(changes: &mut [i64], committed: impl Iterator<Item
     }
 }
 
-/// Whether two answers can be counted together: both are commits of one batch, as nearly all are.
+/// Whether two answers can be recorded together: both are commits of one batch, as nearly all are.
 fn are_alike(one: &Answer, next: &Answer) -> bool {
     one.tag >> INDEX_BITS == next.tag >> INDEX_BITS
         && matches!((&one.outcome, &next.outcome), (Outcome::Committed, Outcome::Committed))
 }
 
-/// The answers to an operation that every client's coordinator executes outside of the load.
+/// The progress of a control operation, which every client's coordinator executes before or after
+/// the load.
 struct Question {
     left: usize,
     /// The last decided slot of each shard, according to the first answer to a `Confirm`.
@@ -460,8 +464,8 @@ impl Driver<'_> {
         self.touched = touched;
     }
 
-    /// Counts an answer to the current question. All shards need a leader, so a client that does
-    /// not know one for each asks again.
+    /// Records an answer to a control operation. All shards need a leader, so a client that does
+    /// not know one for each repeats its `Confirm`.
     fn answer_last(&mut self, n: usize, outcome: &Outcome, question: Option<&mut Question>) {
         let Some(question) = question else { return };
         if let Outcome::Confirmed(reaches) = outcome {
@@ -499,7 +503,7 @@ impl Driver<'_> {
         }
     }
 
-    /// Counts answers that are [alike](are_alike).
+    /// Records answers of client `n` that are [alike](are_alike).
     fn answer(&mut self, now: Time, n: usize, run: &[Answer]) {
         let client = &mut self.clients[n];
         let outcome = &run[0].outcome;
@@ -516,8 +520,8 @@ impl Driver<'_> {
         }
         for index in indices {
             let kind = batch.asked[index].kind;
-            // The second answer to an operation with an unknown outcome resolves it. It does not
-            // count as a result.
+            // A second answer to an operation resolves its unknown outcome, and is not recorded as
+            // another result.
             if !batch.unknown.is_empty() && batch.unknown.remove(&index) {
                 self.unresolved -= 1;
             } else {
@@ -545,8 +549,8 @@ impl Driver<'_> {
             }
         }
         if is_whole {
-            // Only finished batches count towards the end of the run. Reads are answered before
-            // transfers, so a short run would measure nothing else otherwise.
+            // Only finished batches bring the run nearer to its end. Reads are answered before
+            // transfers, so a short run would otherwise measure only reads.
             self.answered += batch.counted;
             client.under_way -= 1;
         }

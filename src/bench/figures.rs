@@ -30,7 +30,7 @@ pub(crate) struct Figures {
     /// The result of the final check, as a sentence.
     pub checked: String,
     pub measured: Measured,
-    /// By the name of the server, or [`CLIENTS`].
+    /// The costs by the name of the server, or by [`CLIENTS`].
     pub costs: BTreeMap<String, Cost>,
     pub floor: Option<Floor>,
 }
@@ -77,8 +77,8 @@ impl Figures {
         all.map(|ns| self.per_transfer(ns))
     }
 
-    /// The server that used the most processor time, and its nanoseconds for each transfer. With a
-    /// machine for each server, it would limit the rate.
+    /// Returns the server that used the most CPU time, and its nanoseconds per transfer. With a
+    /// machine for each server, this one would limit the rate.
     fn busiest_server(&self) -> Option<(&str, f64)> {
         let servers = self.costs.iter().filter(|(name, _)| *name != CLIENTS);
         let (ns, name) = servers.filter_map(|(name, cost)| Some((cost.processor_ns?, name))).max()?;
@@ -164,13 +164,14 @@ impl Figures {
         object
     }
 
-    /// The ratio of a batch's latency to that of the floor, at this percentile.
+    /// Returns the ratio of a batch's latency to that of the [floor](super::floor), at the quantile
+    /// `share`.
     fn times_the_floor(&self, share: f64) -> f64 {
         let floor = self.floor.as_ref().map_or(0, |floor| floor.latency.quantile(share));
         self.measured.batch.quantile(share) as f64 / floor.max(1) as f64
     }
 
-    /// The table has no borders, with which its columns would not fit a line.
+    /// Renders the latencies. The table has no borders, because it would be too wide with them.
     fn latency_table(&self) -> String {
         let header = ["µs", "count", "avg", "p50", "p90", "p99", "p99.9", "max"];
         let mut table = Grid::new(header).right(1..header.len()).bare();
@@ -201,7 +202,7 @@ impl Figures {
         }
         lines.push(self.latency_table());
 
-        // Only processes have a memory of their own.
+        // The column for memory appears only if the servers are separate processes.
         let columns = 5 + usize::from(self.costs.values().any(|cost| cost.memory.is_some()));
         let row = |(name, cost): (&String, &Cost)| {
             let number = |total: u64| format!("{:.1}", self.per_transfer(total));

@@ -1,5 +1,5 @@
-//! The floor: the cost of the bank's pattern of messages and syncs on this machine, without any
-//! protocol.
+//! The *floor*: a baseline that measures the cost of the bank's pattern of messages and syncs on
+//! this machine, without any protocol.
 //!
 //! A client sends frames of transfers to a leader. In each turn, the leader passes the received
 //! frames on to its followers. Each server appends them to a zero-filled file and syncs it, and
@@ -10,7 +10,7 @@
 //! There are no ballots, slots, checksums, sessions or recovery, so this system does not survive
 //! the loss of its leader. A system that survives it has to do at least the same work, so it can
 //! only be faster if it does that work better. This one sends everything to every follower at once,
-//! and writes through the page cache unless told otherwise.
+//! and writes through the page cache.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Write};
@@ -36,7 +36,7 @@ const RECORD: usize = 24;
 const PREFIX: usize = 4;
 /// The bytes of an answer to a frame.
 const ANSWER: usize = 4;
-/// The size of a server's file. At the end, the server continues at the beginning.
+/// The size of a server's file. Writes wrap around at its end.
 const FILE_BYTES: u64 = 64 << 20;
 /// Bytes that are read from one connection before the others get their turn.
 const READ_BUDGET: usize = 256 * 1024;
@@ -51,13 +51,13 @@ pub struct Pattern {
     pub connections: usize,
     /// Transfers in a frame.
     pub batch: usize,
-    /// Frames under way on each connection.
+    /// Frames in flight on each connection.
     pub in_flight: usize,
     /// Whether each server is pinned to a core.
     pub pinned: bool,
 }
 
-/// The result.
+/// The result of a measurement of the floor.
 #[derive(Clone, Default, Debug)]
 pub struct Floor {
     pub transfers: u64,
@@ -73,8 +73,8 @@ impl Floor {
     }
 }
 
-/// Runs the pattern for this time, after a warm-up of a tenth of it. The files are created in `dir`
-/// and removed with it.
+/// Runs the pattern for `span`, after a warm-up of a tenth of that. The files are created in `dir`,
+/// which the caller removes.
 ///
 /// # Errors
 ///
@@ -121,8 +121,8 @@ pub(super) fn wait(poll: &mut Poll, events: &mut Events, patience: Duration) -> 
     }
 }
 
-/// A zero-filled file that is written from the beginning to the end, again and again. Old content
-/// is not needed.
+/// A zero-filled file that is overwritten in a circle. It stands in for the write-ahead log, and is
+/// never read.
 struct Journal {
     file: RealFile,
     at: u64,
@@ -189,8 +189,8 @@ impl Pipe {
         Ok(())
     }
 
-    /// Appends the received bytes. Returns whether the connection is open, and whether there may be
-    /// more to read.
+    /// Appends the received bytes to `into`. Returns whether the connection is still open, and
+    /// whether there may be more to read.
     fn fill(&mut self, into: &mut Vec<u8>) -> io::Result<(bool, bool)> {
         let start = into.len();
         while into.len() - start < READ_BUDGET {
@@ -239,7 +239,7 @@ fn apply(balances: &mut [u64], bytes: &[u8]) -> usize {
     done
 }
 
-/// A follower: writes the received bytes to its file and reports how many it has.
+/// Runs a follower, which writes the received bytes to its file and reports how many it has.
 fn follow(listener: TcpListener, mut journal: Journal, accounts: u64, over: &AtomicBool) -> io::Result<()> {
     let mut poll = Poll::new()?;
     let mut events = Events::with_capacity(16);
@@ -298,7 +298,7 @@ struct Leader {
     poll: Poll,
     listener: TcpListener,
     followers: Vec<Follower>,
-    /// Each client's connection, and what was read from it and is no complete frame yet.
+    /// Each client's connection, with the bytes of its incomplete frame.
     clients: Vec<(Pipe, Vec<u8>)>,
     /// Clients from which there may be more to read.
     unread: Vec<usize>,
@@ -377,7 +377,7 @@ impl Leader {
         Ok(ready)
     }
 
-    /// Collects the complete frames of these clients.
+    /// Collects the complete frames of the clients in `ready`.
     fn read_frames(&mut self, ready: Vec<usize>) -> io::Result<Turn> {
         let mut turn = Turn { frames: self.spare.pop().unwrap_or_default(), ..Turn::default() };
         for n in ready {
@@ -431,7 +431,7 @@ impl Leader {
 
     /// The length of all frames that a majority has.
     fn decided(&self) -> u64 {
-        // The leader's own file has everything, so this many followers complete a majority.
+        // The leader's own file has everything, so `needed` followers complete a majority.
         let needed = self.followers.len().div_ceil(2);
         let mut acknowledged: Vec<u64> = self.followers.iter().map(|f| f.acknowledged).collect();
         acknowledged.sort_unstable_by(|a, b| b.cmp(a));

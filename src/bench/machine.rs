@@ -1,4 +1,4 @@
-//! Describes where and when a benchmark ran, so that its figures can be judged later.
+//! Describes where and when a benchmark ran, so that readers can put its figures in context.
 
 use std::time::SystemTime;
 
@@ -9,16 +9,17 @@ use crate::operate::configuration::shell_word;
 
 use crate::base::os;
 
-/// Above this load for each core, other programs take part of the processor.
+/// The load average per core above which other programs are likely to distort the figures.
 const BUSY: f64 = 0.25;
 
-/// The circumstances of a run. Create this before the run, because its load counts, too.
+/// The machine and time of a run. Create it before the run, whose own load would raise the load
+/// average.
 #[derive(Serialize)]
 pub(crate) struct Machine {
     pub date: String,
     pub version: &'static str,
     pub command: String,
-    /// The processor, its cores, the memory and the system.
+    /// The CPU, its cores, the memory and the kernel.
     #[serde(rename = "machine")]
     pub hardware: String,
     /// The average load of the last minute, if it was high.
@@ -45,7 +46,7 @@ impl Machine {
         }
     }
 
-    /// Says that other programs were running, if so.
+    /// Returns a warning if the machine was busy.
     pub(crate) fn warning(&self) -> Option<String> {
         let load = self.busy?;
         Some(format!(

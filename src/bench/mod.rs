@@ -2,12 +2,12 @@
 //! of resources.
 //!
 //! The servers are threads of this process, processes on this machine, or a bank that is already
-//! running. The clients are one thread with real connections, or users of the library if the
-//! accounts are named. A run has a result only if every server ends with the balances that the
-//! committed transfers produce.
+//! running. The clients are one thread with real connections, or, for named accounts, one thread
+//! for each batch in flight. A run has a result only if every server ends with the balances that
+//! the committed transfers produce.
 //!
-//! Deliberately absent: any knowledge of how a server works. The benchmark measures what any client
-//! could see. Only the kernel and the servers' own counters add to that.
+//! The benchmark knows nothing about how a server works. It measures what any client could see, and
+//! adds only figures from the kernel and the servers' own counters.
 
 mod callers;
 mod check;
@@ -50,7 +50,7 @@ use crate::operate::health::poll;
 use crate::operate::init::{InitArgs, init, port_stride};
 use crate::runner::cluster::{Cluster, DataDir, Fleet, Processes};
 
-/// The answer to `--predict`.
+/// The error for `--predict`.
 const NO_FORECAST: &str = "--predict: the forecast for many clusters is gone, because it overestimated them; bank bench \
                            measures instead, without --predict";
 
@@ -71,7 +71,7 @@ pub struct BenchArgs {
     pub place: Place,
     /// Whether the user has already agreed that the balances of a running bank change.
     pub is_confirmed: bool,
-    /// Whether each server thread is pinned to a core, including those of the floor.
+    /// Whether each server thread is pinned to a core, including those of the [`floor`].
     pub pinned: bool,
     pub locks: Locks,
     /// Whether connections with started processes are encrypted.
@@ -85,12 +85,12 @@ pub struct BenchArgs {
     pub mix: Mix,
     /// Whether the transfers have keys, and go between named accounts.
     pub named: bool,
-    /// How these transfers reach the bank.
+    /// The interface through which transfers of named accounts reach the bank.
     pub interface: Interface,
-    /// From 0 to 1, see [`draw`].
+    /// The skew of the choice of accounts, from 0 to 1; see [`draw`].
     pub skew: f64,
     pub seed: u64,
-    /// Also measure the floor, for this time.
+    /// If set, the [`floor`] is measured too, for this duration.
     pub floor: Option<Duration>,
     /// Make many runs, and write a page with their results into this directory.
     pub report: Option<PathBuf>,
@@ -142,7 +142,8 @@ fn load(config: &Path) -> Result<ClusterConfig, CommandError> {
     config_file::load(config).map_err(CommandError::usage)
 }
 
-/// Says that the run changes the balances of a running bank, and asks a user at a terminal.
+/// Warns that the run changes the balances of a running bank, and asks for confirmation at a
+/// terminal.
 fn confirm(config: &Path, is_confirmed: bool) -> Result<(), CommandError> {
     load(config)?;
     print::note(format_args!(
@@ -158,7 +159,7 @@ fn confirm(config: &Path, is_confirmed: bool) -> Result<(), CommandError> {
     ))
 }
 
-/// A bank that can be measured.
+/// The bank that is being measured, with the servers that were started for it.
 struct Bank {
     // The fields are dropped in this order: the servers stop before their directories are removed.
     fleet: Box<dyn Fleet>,
@@ -169,7 +170,7 @@ struct Bank {
     dir: DataDir,
 }
 
-/// Stops the processes that were started for the run.
+/// A guard that stops the server processes of the bank with this configuration when it is dropped.
 struct Stops(PathBuf);
 
 impl Drop for Stops {
@@ -229,7 +230,7 @@ impl Bank {
         Ok(bank)
     }
 
-    /// Returns the servers' counters, and the processor time used by the servers and the clients.
+    /// Returns the servers' counters, and the CPU time used by the servers and the clients.
     fn costs(&mut self) -> Result<BTreeMap<String, Cost>, CommandError> {
         let mut costs = BTreeMap::new();
         let threads = usage::threads()?;
@@ -328,7 +329,8 @@ fn measure(args: &BenchArgs, mut bank: Bank, stop: &AtomicBool) -> Result<Figure
     Ok(Figures { settings, description, checked, measured: finished.measured, costs, floor })
 }
 
-/// Describes the benchmark's load to the floor, which runs after the servers have stopped.
+/// Returns the pattern of messages that the [`floor`] imitates. The floor runs after the servers
+/// have stopped.
 fn pattern(args: &BenchArgs, topology: &Topology) -> floor::Pattern {
     floor::Pattern {
         followers: topology.roster().cluster_size() - 1,
@@ -340,7 +342,7 @@ fn pattern(args: &BenchArgs, topology: &Topology) -> floor::Pattern {
     }
 }
 
-/// The settings of the run, and the properties of the program.
+/// Returns the settings of the run and the properties of the build, as JSON.
 fn settings(args: &BenchArgs, topology: &Topology) -> Value {
     let Load { clients, in_flight, batch, rate, warm_up, end } = args.load;
     let (mix, cross, reads) = match args.mix {

@@ -2,7 +2,7 @@
 //! sends them: through [`Bank::execute_all`], as a Redis client, or over HTTP.
 //!
 //! Each numbered account has a named twin in the same shard, so both loads draw the same transfers.
-//! A call blocks, so each batch under way has a thread.
+//! A call blocks, so each batch in flight has a thread.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -23,7 +23,7 @@ use crate::ledger::{Account, Amount, Limit, Query, Request};
 use crate::net::connections::Context;
 use crate::two_phase::Outcome;
 
-/// The most batches that all clients together may have under way.
+/// The most batches that all clients together may have in flight.
 pub(crate) const MAX_THREADS: usize = 1024;
 const CURRENCY: &str = "EUR";
 /// The number of accounts that one call opens.
@@ -31,10 +31,10 @@ const OPENINGS: usize = 8192;
 /// The name of the library's threads.
 const RELAY: &str = "relay";
 
-/// The named accounts of a bank that was started for the run.
+/// The named twins of all numbered accounts, in a bank that was started for the run.
 pub(crate) struct Twins {
     config: ClusterConfig,
-    /// In the order of their numbers.
+    /// The twin of account `n` is at index `n - 1`.
     accounts: Vec<Account>,
 }
 
@@ -52,7 +52,9 @@ impl Twins {
             let mut results = bank.execute_all(openings);
             results.extend(bank.execute_all(deposits.filter(|_| balance.0 > 0)));
             let failure = results.into_iter().find_map(Result::err);
-            failure.map_or(Ok(()), Err).or_failure("the accounts cannot be opened")?;
+            if let Some(error) = failure {
+                return Err(CommandError::failure(error).about("the accounts cannot be opened"));
+            }
         }
         Ok(twins)
     }
@@ -61,8 +63,8 @@ impl Twins {
         Bank::connect_to(&self.config).or_failure("a client cannot connect")
     }
 
-    /// A caller for each batch under way. Those of a library share its connection, and other
-    /// clients go to all servers in turn.
+    /// Returns one caller for each batch in flight. Callers of the library share the connection of
+    /// their client. Other callers are spread over the servers round-robin.
     fn callers(&self, load: Load, interface: Interface) -> Result<Vec<Caller>, CommandError> {
         if interface != Interface::Library {
             let caller = if interface == Interface::Resp { Caller::Redis } else { Caller::Http };
@@ -80,7 +82,7 @@ impl Twins {
             .collect())
     }
 
-    /// Drives the bank, and also returns the processor time of the clients in nanoseconds.
+    /// Puts the bank under load. Also returns the CPU time of the clients in nanoseconds.
     pub(crate) fn drive(
         &self,
         load: Load,
@@ -114,7 +116,7 @@ impl Twins {
         Ok((run.tally.into_inner().finished, ran))
     }
 
-    /// Compares the books and all balances with the outcomes that the clients know.
+    /// Checks that the totals and all balances match the outcomes that the clients received.
     pub(crate) fn check(&self, finished: &Finished) -> Result<(), CommandError> {
         let bank = self.connect()?;
         let first = i128::from(self.config.context.topology.initial_balance);
@@ -142,8 +144,8 @@ impl Twins {
     }
 }
 
-/// Finds a name for each numbered account that belongs to the same shard, or to one that has split
-/// from it.
+/// Returns a name for each numbered account. The name belongs to the account's shard, or to one
+/// that has split from it.
 fn names(topology: &Topology) -> Vec<Account> {
     let placement = topology.placement();
     let sizes: Vec<usize> =
@@ -175,7 +177,7 @@ struct Tally {
 struct Run<'a> {
     twins: &'a Twins,
     load: Load,
-    /// The beginning of the warm-up, and its end.
+    /// The start of the warm-up. `measured_from` is its end.
     begun: Instant,
     warm: Instant,
     tally: Mutex<Tally>,
@@ -184,8 +186,7 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Sends one batch after another until the run is over, and returns the thread's processor
-    /// time.
+    /// Sends one batch after another until the run is over, and returns the thread's CPU time.
     fn send_batches(&self, caller: &mut Caller) -> Result<Option<u64>, CommandError> {
         let mut keys = SmallRng::seed_from_u64(rand::random());
         while let Some((due, batch)) = self.next_batch() {
@@ -218,7 +219,8 @@ impl Run<'_> {
         None
     }
 
-    /// Ends the measurement when its time or its number of operations is reached.
+    /// Whether the measurement is over. Ends it when its time or its number of operations is
+    /// reached.
     fn is_over(&self) -> bool {
         let mut tally = self.tally.lock();
         if !tally.is_over {
@@ -235,7 +237,7 @@ impl Run<'_> {
         tally.is_over
     }
 
-    /// Counts the outcomes of a batch, which a call returns all at once.
+    /// Records the outcomes of a batch, which a call returns all at once.
     fn record(&self, tally: &mut Tally, due: Instant, batch: &[Asked], outcomes: &[Outcome]) {
         let Finished { measured, changes, unresolved, .. } = &mut tally.finished;
         let now = Instant::now();

@@ -7,12 +7,12 @@ use crate::runner::trace::page::escaped;
 /// The size in pixels, which the page scales to its own width.
 const WIDTH: f64 = 760.0;
 const HEIGHT: f64 = 340.0;
-/// The edges of the area with the lines. The labels of the axes stand to its left and below it.
+/// The edges of the area with the lines. The labels of the axes are to its left and below it.
 const LEFT: f64 = 76.0;
 const RIGHT: f64 = WIDTH - 24.0;
 const TOP: f64 = 12.0;
 const BOTTOM: f64 = HEIGHT - 54.0;
-/// The width that the names of several lines take from that area.
+/// The width that the legend takes from that area, if a plot has several lines.
 const LEGEND: f64 = 120.0;
 /// Roughly how many ticks an axis has.
 const TICKS: f64 = 6.0;
@@ -31,7 +31,7 @@ pub(crate) enum Scale {
     Log,
 }
 
-/// What the numbers of an axis count.
+/// The unit of an axis.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Unit {
     One,
@@ -99,14 +99,14 @@ impl Scale {
             _ if least > most => 0.0..1.0,
             Scale::Linear => least.min(0.0)..if most > 0.0 { most * 1.05 } else { 1.0 },
             Scale::Log => {
-                // Sums of fractions lie a little beside the power of ten that they stand for.
+                // Rounding errors can put a value slightly above or below an exact power of ten.
                 let least = (least + 1e-6).floor();
                 least..(most - 1e-6).ceil().max(least + 1.0)
             }
         }
     }
 
-    /// The places of round numbers in a range.
+    /// Returns the positions of round numbers in `range`.
     fn ticks(self, range: &Range<f64>) -> Vec<f64> {
         let span = range.end - range.start;
         match self {
@@ -129,7 +129,7 @@ impl Scale {
     }
 }
 
-/// An axis that spans some values, and lies between two pixels.
+/// Maps the values of an axis to pixels.
 struct Ruler<'a> {
     axis: &'a Axis,
     places: Range<f64>,
@@ -180,14 +180,14 @@ pub(crate) fn svg(plot: &Plot) -> String {
     svg += &path(format!("M{LEFT} {TOP}V{BOTTOM}H{right}"), AXES);
     for (at, label) in x.ticks() {
         svg += &path(format!("M{at} {TOP}V{BOTTOM}"), GRID);
-        svg += &text((at, BOTTOM + 16.0), "middle", &label);
+        svg += &text(at, BOTTOM + 16.0, "middle", &label);
     }
     for (at, label) in y.ticks() {
         svg += &path(format!("M{LEFT} {at}H{right}"), GRID);
-        svg += &text((LEFT - 8.0, at), "end", &label);
+        svg += &text(LEFT - 8.0, at, "end", &label);
     }
-    svg += &text(((LEFT + right) / 2.0, HEIGHT - 14.0), "middle", plot.x.label);
-    let upright = text((-(TOP + BOTTOM) / 2.0, 10.0), "middle", plot.y.label);
+    svg += &text((LEFT + right) / 2.0, HEIGHT - 14.0, "middle", plot.x.label);
+    let upright = text(-(TOP + BOTTOM) / 2.0, 10.0, "middle", plot.y.label);
     svg += &format!(r#"<g transform="rotate(-90)">{upright}</g>"#);
     for (n, (series, colour)) in plot.series.iter().zip(COLOURS.iter().cycle()).enumerate() {
         let stroke = format!(r#"stroke="{colour}" stroke-width="2""#);
@@ -199,7 +199,7 @@ pub(crate) fn svg(plot: &Plot) -> String {
         if has_legend {
             let at = 24.0 + 20.0 * n as f64;
             svg += &path(format!("M{} {at}h18", right + 16.0), &stroke);
-            svg += &text((right + 40.0, at), "start", &series.name);
+            svg += &text(right + 40.0, at, "start", &series.name);
         }
     }
     svg + "</svg>"
@@ -209,7 +209,7 @@ fn path(steps: String, stroke: &str) -> String {
     format!(r#"<path d="{steps}" fill="none" {stroke}/>"#)
 }
 
-fn text((x, y): (f64, f64), anchor: &str, text: &str) -> String {
+fn text(x: f64, y: f64, anchor: &str, text: &str) -> String {
     format!(r#"<text x="{x}" y="{y}" dy="0.35em" text-anchor="{anchor}">{}</text>"#, escaped(text))
 }
 

@@ -26,10 +26,11 @@ const LOADS: [f64; 6] = [0.1, 0.25, 0.5, 0.75, 0.9, 1.0];
 const SKEWS: [f64; 6] = [0.0, 0.25, 0.5, 0.75, 0.9, 1.0];
 const ACCOUNTS: [u64; 4] = [1_000, 10_000, 100_000, 1_000_000];
 const CLUSTERS: [u16; 3] = [1, 2, 3];
-/// The shares of batches, or transfers, at which the percentile plot shows the latency.
+/// The quantiles at which the percentile plot shows the latency.
 const SHARES: [f64; 10] = [0.0, 0.25, 0.5, 0.75, 0.9, 0.95, 0.99, 0.995, 0.999, 0.9999];
 
-/// A run, with its series and the value that the series varies.
+/// A run that is still to be made: the name of its series, the value that the series varies, and
+/// its arguments.
 type Run = (&'static str, f64, BenchArgs);
 
 /// The results of a run.
@@ -205,7 +206,7 @@ fn cost_plot(id: &'static str, title: &'static str, scale: Scale, series: Series
     }
 }
 
-/// The circumstances of the runs.
+/// Returns the page's paragraph on the date, the machine and the command.
 fn about(machine: &Machine) -> String {
     let Machine { date, version, command, hardware, .. } = machine;
     let slow = (!build::IS_FAST_BUILD).then(|| format!("Note: {}.", build::SLOW_BUILD));

@@ -1,4 +1,4 @@
-//! The processor time and memory of threads and processes, as reported by the kernel.
+//! The CPU time and memory of threads and processes, as reported by the kernel.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use crate::base::exit::{CommandError, ResultExt};
 use crate::base::os;
 
-/// Returns the processor time of this process's threads in nanoseconds. Threads with the same name
-/// are added up.
+/// Returns the CPU time of this process's threads in nanoseconds. Threads with the same name are
+/// added up.
 ///
 /// # Errors
 ///
@@ -24,12 +24,12 @@ pub(crate) fn threads() -> Result<BTreeMap<String, u64>, CommandError> {
     Ok(ran)
 }
 
-/// Returns the processor time of the calling thread in nanoseconds.
+/// Returns the CPU time of the calling thread in nanoseconds.
 pub(crate) fn this_thread() -> Option<u64> {
     on_processor(&os::proc_path("thread-self"))
 }
 
-/// Returns the processor time of all threads of a process in nanoseconds.
+/// Returns the CPU time of all threads of a process in nanoseconds.
 ///
 /// # Errors
 ///

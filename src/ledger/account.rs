@@ -12,7 +12,7 @@ use crate::base::types::{ShardId, named_enum};
 use crate::ledger::invalid::shown;
 use crate::ledger::{Invalid, Limit, Stamp};
 
-/// The holder of the accounts through which money enters and leaves the bank.
+/// The name, without its currency, of the accounts through which money enters and leaves the bank.
 const WORLD: &str = "world";
 
 /// The name of an account, such as `alice/EUR` or `customer:42:savings/USD`.
@@ -47,7 +47,8 @@ impl Account {
         is_world(self.as_bytes())
     }
 
-    /// The shard that holds the account. `world` has a part in every shard, and so has no home.
+    /// The shard that holds the account before any split. `world` has a part in every shard, so it
+    /// gives `None`.
     pub fn home(&self, placement: &Placement) -> Option<ShardId> {
         self.home_in(&placement.founding_map())
     }
@@ -61,8 +62,8 @@ impl Account {
         self.0.as_bytes()
     }
 
-    /// Whether the whole name matches a pattern, in which `*` stands for any text. It looks for
-    /// each part between two stars once, so that no pattern and no name takes long.
+    /// Whether the whole name matches a pattern, in which `*` stands for any text. The search never
+    /// backtracks, so no pattern and no name takes long.
     pub(crate) fn matches(&self, pattern: &str) -> bool {
         let Some((start, pattern)) = pattern.split_once('*') else { return pattern == self.as_str() };
         let (middle, end) = pattern.rsplit_once('*').unwrap_or(("", pattern));
@@ -81,13 +82,13 @@ impl Account {
         }
     }
 
-    /// Whether an account can have this name.
+    /// Whether `name` is a valid name of an account.
     #[inline]
     pub(crate) fn is_name(name: &[u8]) -> bool {
         is_usual(name) || Account::check(name).is_ok()
     }
 
-    /// Returns the name as text if an account can have it.
+    /// Validates a name, and returns it as text.
     pub(crate) fn check(name: &[u8]) -> Result<&str, Invalid> {
         if name.len() > Account::MAX_BYTES {
             return Err(Invalid::NameLength { bytes: name.len() });
@@ -111,7 +112,7 @@ impl Account {
 fn is_usual(name: &[u8]) -> bool {
     let is_printable = |bytes: &[u8]| bytes.iter().fold(true, |all, byte| all & (b' '..=b'~').contains(byte));
     let currency = currency_of(name);
-    // Whole words are checked at once, and the last one may overlap the others.
+    // Eight bytes are checked at once. The last chunk may overlap the one before it.
     let are_printable = name.last_chunk::<8>().map_or_else(
         || is_printable(name),
         |last| is_printable(last) && name.as_chunks::<8>().0.iter().all(|word| is_printable(word)),
@@ -122,14 +123,15 @@ fn is_usual(name: &[u8]) -> bool {
         && are_printable
 }
 
-/// Small letters are no currency, because a slip would found a second euro.
+/// Whether `text` is a valid currency. Lower-case letters are refused, because a typo such as `eur`
+/// would create a second currency.
 pub(super) fn is_currency(text: &[u8]) -> bool {
     text.len() <= Account::MAX_CURRENCY_BYTES
         && text.first().is_some_and(u8::is_ascii_uppercase)
         && text.iter().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit())
 }
 
-/// The part of a name behind its last slash.
+/// The part of a name after its last slash.
 #[inline]
 pub(crate) fn currency_of(name: &[u8]) -> &[u8] {
     name.rsplit(|byte| *byte == b'/').next().unwrap_or_default()
@@ -145,8 +147,8 @@ pub(crate) fn is_world(name: &[u8]) -> bool {
     name.starts_with(WORLD.as_bytes()) && holder_of(name).len() == WORLD.len()
 }
 
-/// The bucket of an account, which decides its shard. Banks have stored their accounts by this
-/// function, so it never changes.
+/// The bucket of an account, which decides its shard. Stored data depends on this function, so it
+/// must never change.
 pub(crate) fn bucket_of(name: &[u8]) -> u16 {
     let holder = holder_of(name);
     let tag = holder.iter().position(|byte| *byte == b'{').and_then(|open| {
@@ -211,7 +213,8 @@ named_enum! {
 }
 
 impl State {
-    /// The state after a freeze, which adds to what is frozen.
+    /// Returns the state after a freeze in `direction`. A direction that is frozen already stays
+    /// frozen.
     pub(crate) fn frozen(self, direction: Direction) -> State {
         match (self, direction) {
             (State::Closed, _) => State::Closed,
@@ -227,16 +230,16 @@ impl State {
     }
 }
 
-/// An account at one moment. Amounts are in minor units.
+/// An account at one point in time. Amounts are in minor units.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct AccountInfo {
-    /// It includes what is reserved. Only that of `world` may exceed 64 bits.
+    /// The balance, including reserved money. Only that of `world` may exceed 64 bits.
     pub balance: i128,
     pub reserved: i128,
     pub limit: Limit,
     pub state: State,
-    /// [`Stamp::ZERO`] for `world`.
+    /// The stamp at which the account was opened. It is [`Stamp::ZERO`] for `world`.
     pub opened: Stamp,
 }
 
@@ -245,7 +248,7 @@ impl AccountInfo {
     pub(crate) const WORLD: AccountInfo =
         AccountInfo { balance: 0, reserved: 0, limit: Limit::NONE, state: State::Open, opened: Stamp::ZERO };
 
-    /// The balance without what is reserved. A debit may take this much, and the limit on top.
+    /// The balance without reserved money. A debit may take this amount plus the overdraft limit.
     pub fn available(&self) -> i128 {
         self.balance - self.reserved
     }

@@ -1,4 +1,4 @@
-//! Amounts of money, and limits on debts.
+//! Amounts of money, and overdraft limits.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,7 +14,7 @@ use crate::ledger::invalid::shown;
 pub struct Amount(pub u64);
 
 impl Amount {
-    /// The most that one transfer moves. The least is 1.
+    /// The largest amount of one transfer. The smallest is 1.
     pub const MAX: Amount = Amount(i64::MAX as u64);
 }
 
@@ -33,14 +33,14 @@ impl fmt::Display for Amount {
     }
 }
 
-/// How far the available balance of an account may fall below zero.
+/// An overdraft limit: how far the available balance of an account may fall below zero.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Limit(u64);
 
 impl Limit {
     /// No overdraft.
     pub const ZERO: Limit = Limit(0);
-    /// An overdraft of any size.
+    /// No limit, so an overdraft of any size is allowed.
     pub const NONE: Limit = Limit(u64::MAX);
 
     /// An overdraft up to this amount, or up to [`Amount::MAX`] if that is less.
@@ -48,12 +48,12 @@ impl Limit {
         Limit(amount.min(Amount::MAX).0)
     }
 
-    /// `None` for [`Limit::NONE`].
+    /// The size of the overdraft, or `None` for [`Limit::NONE`].
     pub fn amount(self) -> Option<Amount> {
         Some(Amount(self.0)).filter(|amount| *amount <= Amount::MAX)
     }
 
-    /// The form in the log.
+    /// The number that encodes the limit in the log.
     pub(crate) fn code(self) -> u64 {
         self.0
     }

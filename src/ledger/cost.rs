@@ -1,15 +1,16 @@
-//! The order in which questions about the past go when they compete for a shard's reader (Q3).
+//! Cost classes of history queries. When queries compete for a shard's journal reader, their class
+//! decides the order (Q3).
 
 use crate::ledger::{Query, Subject};
 
-/// How much of a shard a question may have to read.
+/// The amount of a shard's data that a query may have to read.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) enum Cost {
     /// One page of events, which the index finds.
     Page,
-    /// The names of all accounts or reservations, and the past of a few.
+    /// The names of all accounts or reservations, and the history of a few.
     List,
-    /// The past of all accounts.
+    /// The history of all accounts.
     Sum,
 }
 

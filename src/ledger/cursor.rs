@@ -1,7 +1,7 @@
 //! The cursors with which accounts and open reservations are listed in pages (J8).
 //!
-//! A list goes through one shard after the other, each in an order that all of its servers share.
-//! A cursor has the filter and the place of the next item, so no server keeps anything for it.
+//! A list goes through one shard after the other, each in an order that all of its servers share. A
+//! cursor contains the filter and the position of the next item, so no server keeps state for it.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,12 +15,14 @@ use crate::base::types::ShardId;
 use crate::ledger::invalid::shown;
 use crate::ledger::{Account, Filter, Invalid, Stamp};
 
-/// The place at which a list continues.
+/// The position at which a list continues.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Bookmark {
-    /// For reservations, a founder that stands for its descendants, too.
+    /// The shard to continue with. In a list of reservations it is a founding shard, and includes
+    /// the shards that have split from it.
     pub(crate) shard: ShardId,
-    /// The position of an account, or the hash of a reservation's key. `None` before the first.
+    /// The position of an account, or the hash of a reservation's key. It is `None` before the
+    /// first item.
     pub(crate) item: Option<u128>,
 }
 
@@ -30,8 +32,8 @@ impl Default for Bookmark {
     }
 }
 
-/// A list of accounts, and how far it has been read. The default is the beginning of all accounts
-/// at present. Its text is the cursor of `ACCOUNTS`.
+/// A list of accounts, and how far it has been read. The default starts a list of all current
+/// accounts. Its text form is the cursor of `ACCOUNTS`.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct AccountCursor {
     pub(crate) filter: Filter,
@@ -39,7 +41,8 @@ pub struct AccountCursor {
 }
 
 impl AccountCursor {
-    /// The cursor with this text, or else the beginning of the list with the given filter.
+    /// Parses the cursor `text`, and checks that `given` does not contradict it. Without a text,
+    /// starts a list with the filter `given`.
     pub(crate) fn resume(text: Option<&str>, given: Filter) -> Result<AccountCursor, Invalid> {
         let Some(text) = text else { return Ok(AccountCursor { filter: given, next: Bookmark::default() }) };
         let cursor: AccountCursor = text.parse()?;
@@ -67,7 +70,7 @@ impl AccountCursor {
         self
     }
 
-    /// Lists the accounts as they were at this moment.
+    /// Lists the accounts as they were at the stamp `at`.
     #[must_use]
     pub fn at(mut self, at: Stamp) -> AccountCursor {
         self.filter.at = Some(at);
@@ -75,8 +78,8 @@ impl AccountCursor {
     }
 }
 
-/// A list of open reservations, and how far it has been read. The default is the beginning of all
-/// of them. Its text is the cursor of `HOLDS`.
+/// A list of open reservations, and how far it has been read. The default starts a list of all of
+/// them. Its text form is the cursor of `HOLDS`.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct HoldCursor {
     pub(crate) payer: Option<Account>,
@@ -92,7 +95,7 @@ impl HoldCursor {
         Ok(cursor)
     }
 
-    /// The beginning of the reservations that this account would pay.
+    /// Starts a list of the reservations that `payer` would pay.
     pub fn of(payer: &Account) -> HoldCursor {
         HoldCursor { payer: Some(payer.clone()), next: Bookmark::default() }
     }
@@ -145,7 +148,8 @@ fn check_same<T: PartialEq>(keyword: &str, given: Option<T>, fixed: Option<T>) -
     Ok(())
 }
 
-/// Writes one field on each line. A checksum keeps a damaged cursor from skipping items in silence.
+/// Encodes a cursor with one field on each line. A checksum keeps a damaged cursor from silently
+/// skipping items.
 fn encode(next: Bookmark, filter: &[&str]) -> String {
     let lines = format!("{}\n{}\n{}", next.shard.0, text(&next.item), filter.join("\n"));
     URL_SAFE_NO_PAD.encode([lines.as_bytes(), &crc32c(lines.as_bytes()).to_le_bytes()].concat())

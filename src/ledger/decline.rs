@@ -12,9 +12,9 @@ named_enum! {
     #[non_exhaustive]
     #[repr(u8)]
     pub enum Cause {
-        /// The key was ruled out.
+        /// The idempotency key was cancelled.
         Cancelled = 1 => "cancelled",
-        /// The key stands for another request.
+        /// The idempotency key was used for a different request.
         KeyReused = 2 => "id-reused",
         /// No money is reserved under the key.
         NotReserved = 3 => "not-reserved",
@@ -61,7 +61,8 @@ impl Cause {
     }
 }
 
-/// A place at which a request names an account.
+/// A position at which a request names an account: as its owner, or as the sender or the receiver
+/// of a transfer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Mention(pub(crate) u16);
 
@@ -69,7 +70,7 @@ impl Mention {
     /// The account to which the request and its key belong.
     pub const OWNER: Mention = Mention(0);
 
-    /// The sender of the transfer at this place of the list, counted from 0.
+    /// The sender of the transfer with this index, counted from 0.
     pub fn sender(place: u16) -> Mention {
         Mention(2 * place + 1)
     }

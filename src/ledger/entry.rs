@@ -15,7 +15,7 @@ named_enum! {
         Hold => "hold",
         Post => "post",
         Void => "void",
-        /// The time of a reservation was over.
+        /// A reservation has expired.
         Expire => "expire",
         Cancel => "cancel",
         Open => "open",
@@ -29,7 +29,8 @@ named_enum! {
 }
 
 impl EntryKind {
-    /// Whether the transfers of such an entry have moved money. Others only name what is reserved.
+    /// Whether the transfers of such an entry have moved money. In other entries, they only
+    /// describe a reservation.
     pub fn moves_money(self) -> bool {
         matches!(self, EntryKind::Transfer | EntryKind::Post)
     }
@@ -44,57 +45,55 @@ impl EntryKind {
 pub struct Entry {
     pub stamp: Stamp,
     pub kind: EntryKind,
-    /// The account to which the request and its key belong. A restore has none. A user who is bound
-    /// to other names gets it only if it is in one of the [`transfers`](Entry::transfers).
+    /// The account to which the request and its key belong. A restore has none. A user whose rights
+    /// do not cover this account sees it only if it is in one of the
+    /// [`transfers`](Entry::transfers).
     pub account: Option<Account>,
-    /// This and the next two texts are empty if the request had none.
+    /// The idempotency key. Like `memo` and `user`, it is empty if the request had none.
     pub key: String,
     pub memo: String,
     pub user: String,
     pub date: Option<Date>,
     pub is_forced: bool,
-    /// In the order of the request.
+    /// The transfers, in the order of the request.
     pub transfers: Vec<NamedTransfer>,
     #[serde(rename = "places")]
     pub(crate) annex: Annex,
-    /// The end of the reservation that this entry makes, in nanoseconds since 1970.
+    /// The expiry of the reservation that this entry makes, in nanoseconds since 1970.
     pub until: Option<u64>,
     /// The new limit, if the entry opens an account or changes its limit.
     pub limit: Option<Limit>,
     /// The new state, if the entry freezes, unfreezes or closes an account.
     pub state: Option<State>,
-    /// The last stamp up to which a restore has kept everything. A consumer drops what it has read
-    /// behind that stamp, and reads on from there.
+    /// For a restore: the last stamp up to which the backup has everything. A consumer deletes what
+    /// it has read after that stamp, and continues to read from there.
     pub backup: Option<Stamp>,
     /// For a line: the net change of the account, which is positive for a credit.
     pub change: Option<i128>,
-    /// For a line: the balance afterwards, with the money that is reserved.
+    /// For a line: the balance afterwards, including reserved money.
     pub balance: Option<i128>,
 }
 
 impl Entry {
-    /// An entry without any field.
+    /// Returns an entry whose other fields are all empty.
     pub(crate) fn new(stamp: Stamp, kind: EntryKind) -> Entry {
-        let (key, memo, user, transfers, annex) = Default::default();
-        let (account, date, until, limit, state, backup, change, balance) = Default::default();
-        let is_forced = false;
         Entry {
             stamp,
             kind,
-            account,
-            key,
-            memo,
-            user,
-            date,
-            is_forced,
-            transfers,
-            annex,
-            until,
-            limit,
-            state,
-            backup,
-            change,
-            balance,
+            account: None,
+            key: String::new(),
+            memo: String::new(),
+            user: String::new(),
+            date: None,
+            is_forced: false,
+            transfers: Vec::new(),
+            annex: Annex::default(),
+            until: None,
+            limit: None,
+            state: None,
+            backup: None,
+            change: None,
+            balance: None,
         }
     }
 
@@ -109,7 +108,7 @@ impl Entry {
     }
 
     /// The names and texts of the fields that are not empty, as `XRANGE` and `STATEMENT` list them
-    /// behind the stamp. The transfers are JSON, and `until` is a time in RFC 3339.
+    /// after the stamp. The transfers are JSON, and `until` is a time in RFC 3339.
     pub fn fields(&self) -> Vec<(&'static str, String)> {
         fn text(value: Option<impl ToString>) -> String {
             value.map(|value| value.to_string()).unwrap_or_default()
@@ -148,7 +147,7 @@ impl Entry {
         times.into_iter().chain(self.fields()).map(field).collect()
     }
 
-    /// Amounts are strings, because JavaScript rounds large numbers.
+    /// Returns the transfers as JSON. Amounts are strings, because JavaScript rounds large numbers.
     pub(crate) fn transfers_as_json(&self) -> serde_json::Value {
         let object = |NamedTransfer { from, to, amount }: &NamedTransfer| serde_json::json!({ "from": from, "to": to, "amount": amount.to_string() });
         self.transfers.iter().map(object).collect()
@@ -161,7 +160,8 @@ impl Entry {
         let names =
             self.transfers.iter().map(|one| TRANSFER + one.from.as_bytes().len() + one.to.as_bytes().len());
         let account = self.account.as_ref().map_or(0, |account| account.as_bytes().len());
-        // A reader adds the transfer and the texts of a `HOLD` when its page is complete.
+        // The journal reader adds the transfer and the texts of the `HOLD` after it has filled the
+        // page, so their maximum size is assumed.
         let transfers =
             if self.kind == EntryKind::Void { TRANSFER + 2 * Account::MAX_BYTES } else { names.sum() };
         let texts = match self.kind {
@@ -174,7 +174,7 @@ impl Entry {
         FIELDS + account + self.key.len() + self.user.len() + texts + transfers + self.annex.mark_bytes()
     }
 
-    /// Takes the memo and the reference of another entry, each if this one has none.
+    /// Copies the memo and the reference of `other`, each only if this entry has none.
     pub(crate) fn inherit(&mut self, other: &Entry) {
         if self.memo.is_empty() {
             self.memo.clone_from(&other.memo);
@@ -184,9 +184,9 @@ impl Entry {
         }
     }
 
-    /// Adds the transfers that another shard has of the same transaction.
+    /// Adds the transfers of `other`, which is another shard's part of the same transaction.
     pub(crate) fn join(&mut self, other: Entry) {
-        // Only the shard of a `HOLD` knows its texts.
+        // Only the shard that holds a reservation has its memo and reference.
         self.inherit(&other);
         let own = std::mem::take(&mut self.annex.places).into_iter().zip(std::mem::take(&mut self.transfers));
         let mut all: Vec<_> = own.chain(other.annex.places.into_iter().zip(other.transfers)).collect();

@@ -3,7 +3,8 @@
 use crate::base::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 use crate::ledger::{Account, Amount, Request};
 
-/// Why a request, or a part of one, is wrong whatever the state of the bank. Nothing was sent.
+/// The reason why a request, or a part of one, is invalid regardless of the state of the bank.
+/// Nothing was sent.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Invalid {
@@ -69,7 +70,7 @@ pub enum Invalid {
     NoPayer(String),
     #[error("POST spends a reservation of {payer}, but the key belongs to {account}; name {payer} first")]
     ForeignReservation { account: String, payer: String },
-    /// The words of a request do not have its form.
+    /// The request does not follow the syntax of its command.
     #[error("{0}")]
     Syntax(String),
 }
@@ -80,7 +81,8 @@ impl Invalid {
     }
 }
 
-/// The beginning of a user's text, for an error. Control characters appear as escapes.
+/// Returns the beginning of a user's text, for an error message. Control characters appear as
+/// escapes.
 pub(super) fn shown(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(&text[..text.len().min(Account::MAX_BYTES)]);
     text.chars()

@@ -5,7 +5,8 @@ use smol_str::SmolStr;
 
 use crate::ledger::{Direction, PostKey, Stamp};
 
-/// Most transactions have no labels, and then these take one word.
+/// The reference and the link of a transaction. Most transactions have neither, so they are boxed
+/// and take one word.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Labels(Option<Box<(SmolStr, Option<Link>)>>);
 
@@ -18,8 +19,8 @@ pub(crate) enum Link {
 }
 
 impl Link {
-    /// The ten bytes in which logs, journals and frames hold a link. Those of a [`PostKey`] lie
-    /// beyond all stamps.
+    /// Encodes the link as a stamp, which logs, journals and frames hold in ten bytes. A
+    /// [`PostKey`] becomes a value above all real stamps.
     pub(crate) fn to_stored(self) -> Stamp {
         match self {
             Link::Reverses(stamp) => stamp,
@@ -66,32 +67,33 @@ impl Labels {
         *self = Labels::new(reference, self.link());
     }
 
-    /// Replaces the link, whatever it was.
+    /// Sets the link to the reversed entry. It replaces any link, including a post key.
     pub(crate) fn set_reverses(&mut self, reverses: Option<Stamp>) {
         *self = Labels::new(self.reference(), reverses.map(Link::Reverses));
     }
 
-    /// Replaces the link, whatever it was.
+    /// Sets the link to a post key. It replaces any link, including a reversed entry.
     pub(crate) fn set_post_key(&mut self, key: Option<PostKey>) {
         *self = Labels::new(self.reference(), key.map(Link::PostKey));
     }
 }
 
-/// The private part of an [`Entry`](super::Entry).
+/// The fields of an [`Entry`](super::Entry) that are not public.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Annex {
-    /// The place of each transfer in the request, by which the parts of several shards are joined.
+    /// The index of each transfer in the request. The parts of several shards are merged by these
+    /// indices.
     pub places: Vec<u16>,
     pub labels: Labels,
     /// Whether an import has [replayed](super::Request::replayed) the request.
     pub is_replayed: bool,
-    /// The direction of a `FREEZE`, if the other one was frozen before, so that the state does not
-    /// show it.
+    /// The direction of a `FREEZE`. It is set only if the other direction was frozen before,
+    /// because the new state then does not show it.
     pub direction: Option<Direction>,
 }
 
 impl Annex {
-    /// The bytes that the mark of a replay and the direction take in a frame.
+    /// The bytes that `is_replayed` and `direction` take in a frame.
     pub(super) fn mark_bytes(&self) -> usize {
         let has_direction = matches!(self.direction, Some(Direction::In | Direction::Out));
         size_of::<u16>() * (usize::from(self.is_replayed) + usize::from(has_direction))

@@ -1,7 +1,7 @@
 //! Named accounts as their users see them: names, amounts, stamps, requests and answers.
 //!
-//! A *named* account such as `alice/EUR` is opened by an application. It has a currency and a
-//! limit, and money enters and leaves the bank through `world/EUR`. A [`Request`] is one
+//! A *named* account such as `alice/EUR` is opened by an application. It has a currency and an
+//! overdraft limit, and money enters and leaves the bank through `world/EUR`. A [`Request`] is one
 //! transaction of such accounts, and its [`Stamp`] says when it took effect. Numbered accounts
 //! exist beside them, and money never moves between the two kinds.
 //!

@@ -9,12 +9,15 @@ use crate::ledger::{Date, Invalid, Stamp};
 const MILLISECOND: i128 = 1_000_000;
 const SECOND: i128 = 1000 * MILLISECOND;
 const DAY: i128 = 86_400 * SECOND;
-/// Smaller numbers are dates before 1974 as milliseconds, so their writer meant something else.
+/// Smaller numbers would be dates before 1974 as Unix milliseconds, so the user must have meant
+/// another unit.
 const MIN_MILLIS: u64 = 100_000_000_000;
-/// Redis libraries write this number for `+`. Lower numbers beyond the last stamp are refused.
+/// Redis libraries write this number for `+`. Lower numbers that lie beyond the last stamp are
+/// refused.
 const ENDLESS_MILLIS: u64 = i64::MAX as u64;
 
-/// A time as a user writes it. It covers all stamps that agree with the digits that it has.
+/// A time as a user writes it. It covers a range of stamps, which is as wide as the time is
+/// imprecise.
 ///
 /// | text | the stamps that it covers |
 /// |---|---|
@@ -24,13 +27,14 @@ const ENDLESS_MILLIS: u64 = i64::MAX as u64;
 /// | `2026-11-30T14:05:00+01:00` | those of this second, or of its fraction if it has one |
 /// | `0` or `-`, and `+` | none: they come before and after all stamps |
 ///
-/// Other ids of Redis streams, such as `0-0` and `1798236286123-0`, lie where Redis sorts them. A
-/// `(` before a time excludes what it covers from the range.
+/// Other ids of Redis streams, such as `0-0` and `1798236286123-0`, are ordered among the stamps as
+/// Redis would sort them. A `(` before a time makes that end of a range exclusive.
 ///
 /// ```
 /// use shardpaxosbank::ledger::{Moment, Selection};
 ///
-/// let (first, last): (Moment, Moment) = ("2026-11-01".parse()?, "2026-11-30".parse()?);
+/// let first: Moment = "2026-11-01".parse()?;
+/// let last: Moment = "2026-11-30".parse()?;
 /// let november = Selection::ALL.from(first.start()).to(last.end());
 /// assert_eq!(last.end().to_rfc3339(), "2026-11-30T23:59:59.999Z");
 /// # Ok::<(), shardpaxosbank::ledger::Invalid>(())
@@ -47,19 +51,21 @@ impl Moment {
         self.start
     }
 
-    /// The highest stamp of a range that ends at this time, and the stamp of a balance at it.
+    /// The highest stamp of a range that ends at this time. A balance at this time is read at this
+    /// stamp.
     pub fn end(self) -> Stamp {
         self.end
     }
 
-    /// The stamps of `length` nanoseconds. Times beyond those of stamps lie at their edges.
+    /// Returns the moment that covers `length` nanoseconds from `nanos` on. Times outside the range
+    /// of stamps are clamped.
     fn span(nanos: i128, length: i128) -> Moment {
         let limited = |nanos: i128| nanos.clamp(0, Stamp::MAX_NANOS.into()) as u64;
         let end = Stamp::last_of(limited(nanos + length - 1));
         Moment { start: Stamp::new(limited(nanos), ShardId(0)), end }
     }
 
-    /// Places an id of a Redis stream among the stamps. Most ids lie between two of them.
+    /// Converts an id of a Redis stream. Most ids lie between two stamps, and so cover none.
     fn id(millis: u64, sequence: u64) -> Moment {
         let whole = Moment::span(i128::from(millis) * MILLISECOND, MILLISECOND);
         let behind = |end: Stamp| Moment { start: end.next(), end };
@@ -116,9 +122,11 @@ impl FromStr for Moment {
 
     fn from_str(text: &str) -> Result<Moment, Invalid> {
         let excluding = |time: Moment| Moment { start: time.end.next(), end: time.start.previous() };
-        text.strip_prefix('(')
-            .map_or_else(|| Moment::parse(text), |time| Moment::parse(time).map(excluding))
-            .map_err(|remedy| Invalid::Time { text: shown(text.as_bytes()), remedy })
+        let moment = match text.strip_prefix('(') {
+            Some(time) => Moment::parse(time).map(excluding),
+            None => Moment::parse(text),
+        };
+        moment.map_err(|remedy| Invalid::Time { text: shown(text.as_bytes()), remedy })
     }
 }
 
@@ -131,13 +139,14 @@ fn midnight(day: &str) -> Option<i128> {
 /// The days from 1970 to the beginning of a month. January of the year 0 is month 0.
 fn days_before(month: i128) -> i128 {
     const DAYS_BEFORE_1970: i128 = 719_468;
-    // The years of this count begin in March, so that a leap day is the last day of one.
+    // In this calculation, years begin in March, so that a leap day is the last day of its year.
     let year = (month - 2) / 12;
     let month = (month - 2) % 12;
     year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 - DAYS_BEFORE_1970
 }
 
-/// Parses `14:05:00.25` into nanoseconds since midnight, and those of its last digit.
+/// Parses `14:05:00.25` into the nanoseconds since midnight, and the nanoseconds that one unit of
+/// its last digit is worth.
 fn time_of_day(text: &str) -> Option<(i128, i128)> {
     let (whole, fraction) = text.split_once('.').map_or((text, None), |(one, other)| (one, Some(other)));
     let (minutes, seconds) = whole.rsplit_once(':')?;

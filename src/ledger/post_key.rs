@@ -1,14 +1,14 @@
 //! The idempotency key of a `POST` over HTTP (A5).
 //!
 //! A post already has the key of its reservation, so its header `Idempotency-Key` is only recorded,
-//! as a hash, among its [labels](super::labels). Its stored form is that of a stamp beyond
+//! as a hash, among its [labels](super::labels). Its stored form is that of a stamp above
 //! [`Stamp::MAX`], which release 0.4.0 keeps without showing it.
 
 use crate::base::hash::sha256;
 use crate::base::types::ShardId;
 use crate::ledger::Stamp;
 
-/// These bits put a number beyond all stamps.
+/// With these bits set, a value is above all real stamps.
 const HIGH_BITS: u64 = 0b11 << 62;
 
 /// The hash of the idempotency key under which a reservation is posted.
@@ -16,7 +16,7 @@ const HIGH_BITS: u64 = 0b11 << 62;
 pub(crate) struct PostKey(Stamp);
 
 impl PostKey {
-    /// Banks store this hash, so it never changes.
+    /// Hashes a key. Banks store the result, so this function must never change.
     pub(crate) fn of(key: &str) -> PostKey {
         let hash = sha256::truncate(sha256::of(&[key.as_bytes()]));
         PostKey(Stamp::new(hash as u64 | HIGH_BITS, ShardId((hash >> u64::BITS) as u16)))

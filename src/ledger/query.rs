@@ -1,6 +1,7 @@
-//! Questions about the past of named accounts, and their answers.
+//! Queries about the history of named accounts, and their answers.
 //!
-//! Every answer is final: it covers only stamps up to which the accounts are settled (J4).
+//! Every answer is final: it covers only stamps up to which the accounts are *settled*, which means
+//! that no new transaction can get such a stamp (J4).
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use crate::ledger::{Account, Entry, Limit, List, Scope, Stamp, State, Subject};
 /// A part of a statement or of the journal.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Selection {
-    /// The range includes both stamps.
+    /// The range includes both `from` and `to`.
     pub(crate) from: Stamp,
     pub(crate) to: Stamp,
     pub(crate) count: usize,
@@ -43,7 +44,7 @@ impl Selection {
         Selection { to, ..self }
     }
 
-    /// Takes at most so many entries.
+    /// Takes at most `count` entries.
     #[must_use]
     pub fn count(self, count: usize) -> Selection {
         Selection { count, ..self }
@@ -60,19 +61,20 @@ impl Selection {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Page {
     pub entries: Vec<Entry>,
-    /// The stamp up to which the entries were settled. Later ones are not part of the answer.
+    /// The stamp up to which the history was final. Later entries are not part of the answer.
     pub settled: Stamp,
-    /// Whether the page ends early, because more entries would not fit.
+    /// Whether the page is truncated, because more entries would not fit.
     pub is_cut: bool,
 }
 
 impl Page {
-    /// The size of the entries at which a page is cut. It has at least one entry.
+    /// The size of the entries at which a page is truncated. A page has at least one entry.
     pub(crate) const MAX_BYTES: usize = 200_000;
 
-    /// Joins the pages that all shards gave for one selection. If each begins with a restore before
-    /// the selection, the cursor is from the history that it dropped, and the reader gets that
-    /// entry alone (J5).
+    /// Merges the pages that all shards returned for one selection.
+    ///
+    /// If every page begins with a restore entry from before the selection, the reader's cursor
+    /// points into history that the restore dropped. The reader then gets that entry alone (J5).
     pub(crate) fn merge(mut pages: Vec<Page>, selection: &Selection, settled: Stamp) -> Page {
         let is_early = |entry: &Entry| entry.stamp < selection.from;
         if pages.iter().all(|page| page.entries.first().is_some_and(is_early))
@@ -85,7 +87,7 @@ impl Page {
             page.entries.retain(|entry| !is_early(entry));
         }
         let is_before = |one: Stamp, other: Stamp| one != other && (one < other) != selection.is_reversed;
-        // A shard whose page was cut may have further entries behind its last one.
+        // A shard whose page was truncated may have more entries after its last one.
         let ends = pages.iter().filter(|page| page.is_cut).filter_map(|page| page.entries.last());
         let end = ends
             .map(|entry| entry.stamp)
@@ -95,7 +97,9 @@ impl Page {
         for entry in known.filter(|entry| end.is_none_or(|end| !is_before(end, entry.stamp))) {
             match all.get_mut(&entry.stamp) {
                 Some(first) => first.join(entry),
-                None => _ = all.insert(entry.stamp, entry),
+                None => {
+                    all.insert(entry.stamp, entry);
+                }
             }
         }
         let mut entries: Vec<Entry> = all.into_values().collect();
@@ -114,7 +118,7 @@ impl Page {
     }
 }
 
-/// The place at which a listing of all accounts continues.
+/// The position at which a listing of all accounts continues.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct ListCursor {
     pub shard: ShardId,
@@ -125,8 +129,8 @@ impl ListCursor {
     pub const FIRST: ListCursor = ListCursor { shard: ShardId(1), position: 0 };
 }
 
-/// A question about the past. Without `at`, the moment is one that follows everything that was
-/// acknowledged before the question.
+/// A query about history. Without `at`, it sees everything that was acknowledged before the query
+/// was sent.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum Query {
     /// The lines of an account other than `world`.
@@ -155,7 +159,8 @@ pub enum Query {
         first: ListCursor,
         at: Option<Stamp>,
     },
-    /// The gateway sets the scope of a user, whatever a program claims (U3).
+    /// A search, list or sum. The gateway sets the scope from the user's rights, whatever a program
+    /// sends (U3).
     Search(Subject, Scope),
 }
 
@@ -165,7 +170,8 @@ impl Query {
     /// The most currencies in the answer to [`Query::Books`].
     pub const MAX_CURRENCIES: usize = 4000;
 
-    /// Whether the question is within its limits. Those who make one tell their users why not.
+    /// Whether the query is within its limits. The code that builds a query gives users the
+    /// detailed error.
     pub(crate) fn is_valid(&self) -> bool {
         match self {
             Query::Statement { account, .. } => !account.is_world(),
@@ -176,7 +182,7 @@ impl Query {
         }
     }
 
-    /// The accounts that the question is about, or `None` if it is about all of them.
+    /// The accounts that the query reads, or `None` if it reads all of them.
     pub(crate) fn accounts(&self) -> Option<&[Account]> {
         match self {
             Query::Statement { account, .. } | Query::Lookup { account, .. } => {
@@ -190,8 +196,9 @@ impl Query {
         }
     }
 
-    /// The start of a stream without an end, if that is the stamp of an entry or follows one
-    /// directly. A time gives the shard 0 instead.
+    /// Returns the start of an open-ended stream if it is a cursor, which is the stamp of an entry
+    /// or the one directly after it. A start that was given as a time has the shard 0, and yields
+    /// `None`.
     pub(crate) fn cursor(&self) -> Option<Stamp> {
         let Query::Stream { selection: Selection { from, to, count: 1.., is_reversed: false }, .. } = *self
         else {
@@ -200,7 +207,7 @@ impl Query {
         (to >= Stamp::MAX && (1..u16::MAX).contains(&from.shard().0)).then_some(from)
     }
 
-    /// The moment that the question names.
+    /// The stamp at which the query reads, if it specifies one.
     pub(crate) fn at(&self) -> Option<Stamp> {
         match self {
             Query::Balances { at, .. } | Query::Accounts { at, .. } => *at,
@@ -209,7 +216,7 @@ impl Query {
         }
     }
 
-    /// The feature that a shard needs to answer the question.
+    /// The feature that a shard needs to answer the query.
     pub(crate) fn feature(&self) -> Feature {
         match self {
             Query::Search(Subject::HeldTexts(_), _) => Feature::HeldTexts,
@@ -222,7 +229,7 @@ impl Query {
         matches!(self, Query::Search(Subject::Sum(_), _))
     }
 
-    /// The range of the entries, if the question has one.
+    /// The range of the entries, if the query has one.
     pub(crate) fn selection(&self) -> Option<Selection> {
         match *self {
             Query::Statement { selection, .. }
@@ -235,7 +242,7 @@ impl Query {
         }
     }
 
-    /// The range of a question whose answer may have several pages.
+    /// The range of a query whose answer may have several pages.
     pub(super) fn selection_mut(&mut self) -> Option<&mut Selection> {
         match self {
             Query::Statement { selection, .. }
@@ -250,7 +257,7 @@ impl Query {
         self.selection().map(|selection| selection.to).or(self.at()).unwrap_or(Stamp::MAX)
     }
 
-    /// The question for the entries behind a page of its answer, if that was cut.
+    /// Returns the query for the entries after `page`, if that was truncated.
     pub fn rest(&self, page: &Page) -> Option<Query> {
         let last = page.entries.last().filter(|_| page.is_cut)?.stamp;
         let mut rest = self.clone();
@@ -258,23 +265,24 @@ impl Query {
         selection.count -= page.entries.len();
         *selection = match selection.is_reversed {
             true => selection.to(last.previous()),
-            // The rest ends where the first page would have, however busy the bank is.
+            // The rest ends where the first page would have ended, so paging finishes however busy
+            // the bank is.
             false => selection.after(last).to(selection.to.min(page.settled)),
         };
         Some(rest)
     }
 }
 
-/// The balances of some accounts at one moment, with the money that was reserved.
+/// The balances of some accounts at one stamp, including reserved money.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Balances {
     pub at: Stamp,
-    /// In the order of the question.
+    /// The balances, in the order of the accounts in the query.
     pub balances: Vec<i128>,
 }
 
-/// The totals of all currencies at one moment.
+/// The totals of all currencies at one stamp.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Books {
@@ -292,7 +300,7 @@ pub struct Totals {
     pub held: i128,
 }
 
-/// An account as it was at some moment.
+/// An account as it was at some stamp.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ListedAccount {
@@ -322,21 +330,22 @@ pub enum Reading {
     Page(Page),
     Balances(Balances),
     Books(Books),
-    /// It lacks `world`, and may be empty although the listing continues.
+    /// A page of accounts without `world`. It may be empty although the listing continues.
     Accounts {
         at: Stamp,
         accounts: Vec<ListedAccount>,
         next: Option<ListCursor>,
     },
     List(List),
-    /// The scope does not cover all transfers of a [`Subject::Original`].
+    /// The user may not see all transfers of a [`Subject::Original`].
     Hidden,
-    /// A [`Subject::Original`] that lacks transfers, with the hash of its whole request.
+    /// A [`Subject::Original`] of which some transfers are missing, with the hash of its whole
+    /// request.
     Partial(Page, u128),
 }
 
 impl Reading {
-    /// The stamp up to which the accounts of the answer were settled.
+    /// The stamp up to which the history in the answer is final.
     pub(crate) fn at(&self) -> Stamp {
         match self {
             Reading::Page(page) | Reading::Partial(page, _) => page.settled,
@@ -349,7 +358,7 @@ impl Reading {
     }
 }
 
-/// Why a question about the past has no answer.
+/// The reason why a query about history has no answer.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum Unread {
@@ -377,7 +386,7 @@ pub enum Unread {
 }
 
 impl Unread {
-    /// Whether the same question may be answered later.
+    /// Whether the same query may succeed later.
     pub fn is_temporary(&self) -> bool {
         !matches!(self, Unread::UnknownAccount(_) | Unread::Future | Unread::TooManyCurrencies)
     }

@@ -1,8 +1,8 @@
-//! The course of one reading request, which may take several questions to the bank.
+//! The state of one read request, which may take several queries to the bank.
 //!
-//! One answer is at most a page, and may end a wait early. The gateway, the library, `bank client`
-//! and the prompts each run the same loop: they ask [`Read::question`], and pass a page to
-//! [`Read::advance`], or a list to [`Read::collect`], until the reply is whole.
+//! The answer to one query is at most a page, and may end a wait early. The gateway, the library,
+//! `bank client` and the prompts therefore run the same loop: they send [`Read::next_query`], and
+//! pass a page to [`Read::advance`], or a list to [`Read::collect`], until the reply is complete.
 
 use std::mem::take;
 use std::time::Duration;
@@ -16,21 +16,23 @@ pub(crate) const JOURNAL: &str = "journal";
 
 /// The most entries in one reply.
 const MAX_ENTRIES: usize = 10_000;
-/// The size of the entries in one reply, at most. Only large transactions reach it.
+/// The maximum size of the entries in one reply. Only large transactions reach it.
 const MAX_BYTES: usize = 32_000_000;
-/// The longest wait of one question. Between two, a reader checks that somebody still listens.
+/// The longest time for which one query waits for new entries. Between two queries, the caller
+/// checks that its client is still connected.
 pub(crate) const MAX_WAIT_MS: u64 = 1000;
 
-/// A reading request, and how far it has come.
+/// A read request, and how much of its reply has been collected.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Read {
-    /// The next question, or the one that is under way.
+    /// The next query, or the one in flight.
     query: Query,
-    /// How long `XREAD` waits for an entry. Other requests have none.
+    /// The time for which `XREAD` waits for an entry. It is `None` for other requests.
     block: Option<Duration>,
-    /// The `COUNT` of `XREAD` with `$`, while its question is the one for the present.
+    /// The `COUNT` of `XREAD` with `$`. It is set only during the first query, which finds the
+    /// current end of the journal.
     count_from_now: Option<usize>,
-    /// The number and the size of the entries so far.
+    /// The number of entries so far. `bytes` is their size.
     entries: usize,
     bytes: usize,
     /// Whether the limits of a reply apply.
@@ -40,7 +42,8 @@ pub struct Read {
     follow_up: Option<FollowUp>,
 }
 
-/// A reply is refused instead of being cut, because its reader would take it for the whole.
+/// The error for a reply that would exceed the limits. Such a reply is refused instead of
+/// truncated, because the client would take it for complete.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "a reply has at most {MAX_ENTRIES} entries and {} MB, and this one would have more; ask with COUNT {fitting} or \
@@ -54,13 +57,14 @@ pub(crate) struct TooLong {
 impl Read {
     pub(super) fn new(mut query: Query) -> Read {
         if let Some(selection) = query.selection_mut() {
-            // One entry too many shows that the reply has to be refused.
+            // Fetching one entry more than the limit shows that the reply has to be refused.
             selection.count = selection.count.min(MAX_ENTRIES + 1);
         }
         Read { is_limited: true, ..Read::unlimited(query, None) }
     }
 
-    /// A request of the library, whose caller chooses how many entries it can hold.
+    /// Creates a read without limits on its reply, for the library, whose caller chooses how many
+    /// entries it can hold.
     pub(crate) fn unlimited(query: Query, block: Option<Duration>) -> Read {
         Read {
             query,
@@ -74,7 +78,7 @@ impl Read {
         }
     }
 
-    /// Checks a search, and limits its reply.
+    /// Validates a search, and limits the size of its reply.
     pub(crate) fn search(mut subject: Subject) -> Result<Read, Invalid> {
         subject.check()?;
         if let Subject::Accounts { count, .. } | Subject::Holds { count, .. } = &mut subject {
@@ -86,14 +90,15 @@ impl Read {
         Ok(Read::new(subject.into()))
     }
 
-    /// `REVERSE`, which first reads its entry.
+    /// Creates the read of `REVERSE`, which fetches the entry to reverse.
     pub(crate) fn reversing(reversal: Reversal) -> Result<Read, Invalid> {
         Request::check_texts(&reversal.memo, &reversal.reference)?;
         let read = Read::new(Subject::Original(reversal.stamp).into());
         Ok(Read { follow_up: Some(FollowUp::Reversal(reversal)), ..read })
     }
 
-    /// A post that first reads the lines under its key.
+    /// Creates the read of a post that does not name its accounts, which fetches the lines under
+    /// its key.
     pub(crate) fn posting(posting: Posting) -> Read {
         let Request { account, key, .. } = &posting.request;
         let query =
@@ -101,19 +106,20 @@ impl Read {
         Read { follow_up: Some(FollowUp::Post(posting)), ..Read::unlimited(query, None) }
     }
 
-    /// The write that the answer leads to, if the request does more than read.
+    /// The write that follows the read, if any.
     pub(crate) fn follow_up(&self) -> Option<&FollowUp> {
         self.follow_up.as_ref()
     }
 
-    /// `XREAD` from a stamp on, or else from the present.
+    /// Creates the read of `XREAD`, from a stamp on, or from the current end of the journal if
+    /// `from` is `None`.
     pub(super) fn following(from: Option<Stamp>, count: usize, block: Duration) -> Read {
         let selection = from.map_or(Selection::ALL.count(0), |from| Selection::ALL.from(from).count(count));
         let read = Read::new(Query::Stream { selection, wait_ms: 0 });
         Read { block: Some(block), count_from_now: from.is_none().then_some(count), ..read }
     }
 
-    /// The present question, without a wait. All questions of a request need the same rights.
+    /// The current query, without its wait. All queries of a request need the same rights.
     pub(crate) fn query(&self) -> &Query {
         &self.query
     }
@@ -128,8 +134,8 @@ impl Read {
         self.entries == 0 && self.block.is_some_and(|block| !block.is_zero())
     }
 
-    /// The next question, if the request has waited for so long. After [`Duration::MAX`], no
-    /// request waits any longer.
+    /// Returns the next query, given the time that the request has `waited` so far. With
+    /// [`Duration::MAX`], the query does not wait.
     pub(crate) fn question(&mut self, waited: Duration) -> Query {
         let block = self.block.filter(|_| self.entries == 0 && self.count_from_now.is_none());
         if let Query::Stream { wait_ms, .. } = &mut self.query {
@@ -139,15 +145,15 @@ impl Read {
         self.query.clone()
     }
 
-    /// Notes one shard's part of a list. Returns the page once it is full and the next item is
-    /// known, so only the last page is short, and only that one has no cursor.
+    /// Adds one shard's part of a list. Returns the page once it is full and the next item is
+    /// known. So only the last page is short, and only the last page has no cursor.
     pub(crate) fn collect(&mut self, List { at, accounts, holds, next }: List) -> Option<Listed> {
         let is_whole = |left: usize| next.is_none_or(|next| left == 0 && next.item.is_some());
         match &mut self.query {
             Query::Search(Subject::Accounts { cursor, count }, _) => {
                 *count = count.saturating_sub(accounts.len());
                 cursor.next = next.unwrap_or_default();
-                // J8: the first answer fixes the moment of all pages.
+                // J8: the first answer fixes the stamp at which all pages are read.
                 cursor.filter.at = Some(at);
                 self.list.accounts.extend(accounts);
                 is_whole(*count)
@@ -164,7 +170,7 @@ impl Read {
         }
     }
 
-    /// Notes the answer to the last question. Returns whether the reply needs another one.
+    /// Records the answer to the last query. Returns whether the reply needs another query.
     pub(crate) fn advance(&mut self, page: &Page) -> Result<bool, TooLong> {
         if let Some(count) = self.count_from_now {
             *self = Read::following(Some(page.settled.next()), count, self.block.unwrap_or_default());

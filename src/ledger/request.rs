@@ -25,7 +25,7 @@ impl NamedTransfer {
         NamedTransfer { from: from.clone(), to: to.clone(), amount }
     }
 
-    /// The first account other than `world`.
+    /// The sender, or the receiver if the sender is `world`.
     pub(crate) fn owner(&self) -> &Account {
         if self.from.is_world() { &self.to } else { &self.from }
     }
@@ -55,7 +55,7 @@ pub enum Kind {
     Hold {
         seconds: u64,
     },
-    /// Makes all transfers or none, and the first one with reserved money.
+    /// Makes all transfers or none. The first one spends reserved money.
     Post,
     Void,
     Cancel,
@@ -82,7 +82,8 @@ impl Kind {
         }
     }
 
-    /// The most transfers that such a request lists. It lists at least one, unless this is 0.
+    /// The maximum number of transfers in a request of this kind. Unless this is 0, the request has
+    /// at least one.
     pub(crate) fn max_transfers(self) -> usize {
         match self {
             Kind::Transfer | Kind::Post => Transfer::MAX_PER_TRANSACTION,
@@ -96,7 +97,8 @@ impl Kind {
         matches!(self, Kind::Transfer | Kind::Post)
     }
 
-    /// Whether the key is that of an earlier request, so that a made-up one is of no use.
+    /// Whether the request refers to the key of an earlier request, so that a generated key would
+    /// be useless.
     pub(crate) fn refers_to_key(self) -> bool {
         matches!(self, Kind::Post | Kind::Void | Kind::Cancel)
     }
@@ -108,9 +110,10 @@ impl Kind {
 
 /// One transaction of named accounts.
 ///
-/// Whatever moves or reserves money has a *key* of 1 to 128 bytes, such as the number of an order.
-/// The key belongs to the request's first account other than `world`, and is remembered for ever.
-/// A request that repeats an earlier one under its key changes nothing and gets the first stamp.
+/// Every request that moves or reserves money has an idempotency *key* of 1 to 128 bytes, such as
+/// the number of an order. The key belongs to the request's first account other than `world`, and
+/// is remembered forever. A retry under the same key changes nothing, and gets the stamp of the
+/// original.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[must_use = "a request does nothing until a bank executes it"]
 pub struct Request {
@@ -132,18 +135,17 @@ impl Request {
     pub const MAX_MEMO_BYTES: usize = 256;
     /// The size of the longest reference.
     pub const MAX_REFERENCE_BYTES: usize = 128;
-    /// The size of all names in the transfers of one request, which has to fit into a slot.
+    /// The maximum size of all names in the transfers of one request, which has to fit into a slot.
     pub const MAX_NAMES_BYTES: usize = 200_000;
 
     #[inline]
     pub(crate) fn new(kind: Kind, account: &Account) -> Request {
-        let (transfers, memo) = Default::default();
         Request {
             kind,
             account: account.clone(),
-            transfers,
+            transfers: SmallVec::new(),
             key: None,
-            memo,
+            memo: SmolStr::default(),
             date: None,
             is_forced: false,
             is_replayed: false,
@@ -168,7 +170,7 @@ impl Request {
         }
     }
 
-    /// Opens an account. Opening it again with the same limit is a repetition.
+    /// Opens an account. Opening it again with the same limit is a retry, and changes nothing.
     pub fn open(account: &Account, limit: Limit) -> Request {
         Request::new(Kind::Open(limit), account)
     }
@@ -189,7 +191,8 @@ impl Request {
     }
 
     /// Makes up to 1000 transfers, all or none. Only the net change of each account must be
-    /// covered. `account` owns the key, and has to pay in one of them or receive from `world`.
+    /// covered. `account` owns the key, and has to be the sender of one of them, or receive from
+    /// `world`.
     pub fn transact(
         key: &str,
         account: &Account,
@@ -216,12 +219,13 @@ impl Request {
         Request::new(Kind::Void, account).key(key)
     }
 
-    /// Rules an unused key out, so that no request with it ever takes effect.
+    /// Cancels an unused key, so that no request with it ever takes effect.
     pub fn cancel(key: &str, account: &Account) -> Request {
         Request::new(Kind::Cancel, account).key(key)
     }
 
-    /// Changes the limit. One below a present debt is accepted, and stops further debits.
+    /// Changes the overdraft limit. A limit below the current debt is accepted, and stops further
+    /// debits.
     pub fn limit(account: &Account, limit: Limit) -> Request {
         Request::new(Kind::Limit(limit), account)
     }
@@ -235,7 +239,7 @@ impl Request {
         Request::new(Kind::Unfreeze, account)
     }
 
-    /// Closes an account for good. It must have the balance 0 and no reservation.
+    /// Closes an account permanently. It must have the balance 0 and no reservation.
     pub fn close(account: &Account) -> Request {
         Request::new(Kind::Close, account)
     }
@@ -246,41 +250,41 @@ impl Request {
         self
     }
 
-    /// Sets the key. Opening an account takes none.
+    /// Sets the idempotency key. [`Request::open`] takes none.
     #[inline]
     pub fn key(self, key: &str) -> Request {
         Request { key: Some(key.into()), ..self }
     }
 
-    /// Sets a text that is recorded with the transaction. A repetition may have another one.
+    /// Sets a text that is recorded with the transaction. A retry may have a different memo.
     pub fn memo(self, memo: &str) -> Request {
         Request { memo: memo.into(), ..self }
     }
 
     /// Sets a text by which [`Bank::find`](crate::client::Bank::find) finds the transaction, such
-    /// as the number of an order. It need not be unique, and a repetition may have another one.
+    /// as the number of an order. It need not be unique, and a retry may have a different one.
     pub fn reference(mut self, reference: &str) -> Request {
         self.labels.set_reference(reference);
         self
     }
 
-    /// Sets the value date. A repetition may have another one.
+    /// Sets the value date. A retry may have a different one.
     pub fn date(self, date: Date) -> Request {
         Request { date: Some(date), ..self }
     }
 
-    /// Lets the transfers pass limits and freezing, as a chargeback must.
+    /// Makes the transfers ignore limits and freezes, as a chargeback must.
     pub fn force(self) -> Request {
         Request { is_forced: true, ..self }
     }
 
-    /// Says that the request has taken effect in another bank (L9). It then passes limits and
-    /// freezing, and a `POST` needs no open reservation. A repetition need not have this mark.
+    /// Marks the request as one that has already taken effect in another bank (L9). It then ignores
+    /// limits and freezes, and a `POST` needs no open reservation. A retry need not have this mark.
     pub(crate) fn replayed(self) -> Request {
         Request { is_replayed: true, ..self }
     }
 
-    /// Whether it copies the entry with which a recovery has blocked a key (R4).
+    /// Whether the request is the import of an entry with which `bank recover` blocked a key (R4).
     pub(crate) fn blocks_key(&self) -> bool {
         self.kind == Kind::Cancel && self.is_forced && self.is_replayed
     }
@@ -298,13 +302,13 @@ impl Request {
         &self.transfers
     }
 
-    /// The account that the request names at this place.
+    /// Returns the account that the request names at `mention`.
     pub fn account_at(&self, mention: Mention) -> &Account {
         let mut accounts = self.transfers.iter().flat_map(|transfer| [&transfer.from, &transfer.to]);
         usize::from(mention.0).checked_sub(1).and_then(|n| accounts.nth(n)).unwrap_or(&self.account)
     }
 
-    /// Whether the request has no key, and a made-up one would make it safe to repeat.
+    /// Whether the request has no key, although a generated one would make it safe to retry.
     #[inline]
     pub(crate) fn lacks_key(&self) -> bool {
         self.key.is_none() && !self.kind.refers_to_key() && !matches!(self.kind, Kind::Open(_))
@@ -377,7 +381,7 @@ impl Request {
             _ => return Err(Invalid::TransactionSize { transfers }),
         }
         for transfer in &self.transfers {
-            NamedTransfer::check(transfer)?;
+            transfer.check()?;
         }
         let first = self.transfers[0].owner();
         let bytes = self.names_bytes();

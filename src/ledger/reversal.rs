@@ -1,8 +1,9 @@
 //! The transaction that undoes an entry (L8).
 //!
-//! A reversal is an ordinary transaction with a derived key, so it happens at most once (L5). The
-//! key has two hashes. The first one names the entry by its account and key, which an import keeps.
-//! The second one covers the reversal's own transfers, so no other request can use the key up.
+//! A reversal is an ordinary transaction with a derived idempotency key, so it happens at most once
+//! (L5). The key has two hashes. The first one identifies the original entry by its account and
+//! key, which survive an import. The second one covers the reversal's own transfers, so no other
+//! request can take the key.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -13,18 +14,21 @@ use crate::ledger::{
     Account, Date, Entry, EntryKind, Kind, Labels, Link, NamedTransfer, Reading, Request, Stamp,
 };
 
-/// Banks store these keys, and other ones would refund again, so their form never changes.
+/// The prefix of a reversal's key. The form of these keys must never change: banks store them, and
+/// a different key would refund a payment a second time.
 const KEY_PREFIX: &str = "~reversal:";
 const HASH_BYTES: usize = 12;
 const HASH_CHARS: usize = HASH_BYTES / 3 * 4;
 /// The size of the *stem* of a key, which is its prefix and its first hash.
 const STEM_BYTES: usize = KEY_PREFIX.len() + HASH_CHARS;
 
-/// An import gives the rest of a partial transaction this text and its old stamp as its key, if
-/// the owner of its own key no longer pays in it (L9). Such an entry has no reversal.
+/// The prefix of the key that an import gives to the surviving part of a partly lost transaction,
+/// followed by its old stamp. It is used if the owner of the original key pays nothing in that part
+/// (L9). Such an entry cannot be reversed.
 pub(crate) const PARTIAL_KEY_PREFIX: &str = "~partial:";
 
-/// Whether an import has made this key. A client's own key may merely begin alike.
+/// Whether an import generated this key. A client's own key may have the same prefix, so the stamp
+/// is checked too.
 pub(crate) fn is_partial_key(key: &[u8]) -> bool {
     let stamp = str::from_utf8(key).ok().and_then(|key| key.strip_prefix(PARTIAL_KEY_PREFIX));
     stamp.is_some_and(|stamp| stamp.parse::<Stamp>().is_ok())
@@ -37,11 +41,11 @@ pub(crate) struct Reversal {
     pub is_forced: bool,
     pub memo: SmolStr,
     pub date: Option<Date>,
-    /// If it is empty, the reversal gets the reference of the entry.
+    /// The reference of the reversal. If it is empty, that of the original entry is used.
     pub reference: SmolStr,
 }
 
-/// Why an entry has no reversal.
+/// The reason why an entry cannot be reversed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Irreversible {
     #[error("no entry has the stamp {0}; nothing was done: FIND and LOOKUP show the stamp of a payment")]
@@ -69,7 +73,8 @@ impl Reversal {
         }
     }
 
-    /// The transaction, given the answer to [`Subject::Original`](super::Subject::Original).
+    /// Builds the reversing transaction from the answer to
+    /// [`Subject::Original`](super::Subject::Original).
     pub(crate) fn request(&self, original: &Reading) -> Result<Request, Irreversible> {
         let page = match original {
             Reading::Page(page) => page,
@@ -84,7 +89,8 @@ impl Reversal {
     }
 }
 
-/// The opposite transfers under their key, if the entry has moved money.
+/// Returns the opposite transfers under their derived key, or `None` if the entry has moved no
+/// money.
 fn undo(entry: &Entry) -> Option<Request> {
     let back = |one: &NamedTransfer| NamedTransfer::new(&one.to, &one.from, one.amount);
     let first = back(entry.transfers.first().filter(|_| entry.kind.moves_money())?);
@@ -93,7 +99,8 @@ fn undo(entry: &Entry) -> Option<Request> {
     Some(request.key(&key))
 }
 
-/// The account and the key under which a whole entry is reversed, if it has moved money.
+/// Returns the account and the key of the reversal of a complete entry, or `None` if it has moved
+/// no money.
 pub(crate) fn key_of(entry: &Entry) -> Option<(Account, String)> {
     let request = undo(entry)?;
     Some((request.account, request.key?.into()))
@@ -124,8 +131,8 @@ pub(super) fn misuses_key(request: &Request) -> bool {
     request.kind != Kind::Transfer || key != complete_key(&key[..STEM_BYTES], request)
 }
 
-/// Whether the transaction with this key undoes an entry. Below level 6, a shard kept only its own
-/// transfers, and then it can compare only the stem.
+/// Whether `key` is that of the reversal of `original`. Below level 6, a shard stored only its own
+/// transfers. Unless the original `is_complete`, only the stem is compared.
 pub(crate) fn is_key_of(key: &str, original: &Entry, is_whole: bool) -> bool {
     let compared = ..if is_whole { STEM_BYTES + HASH_CHARS } else { STEM_BYTES };
     undo(original).and_then(|request| request.key).is_some_and(|own| own.get(compared) == key.get(compared))

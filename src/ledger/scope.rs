@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ledger::{Account, Entry, NamedTransfer};
 
-/// Patterns of names, or by default the whole bank.
+/// The patterns of the names that a user may see. The default covers the whole bank.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Scope(Option<Vec<String>>);
 
@@ -21,15 +21,16 @@ impl Scope {
         self.covers(&transfer.from) || self.covers(&transfer.to)
     }
 
-    /// Leaves out the owner of an entry's key if it takes part only in other transfers.
+    /// Removes the owner of an entry's key if it is outside the scope and in none of the entry's
+    /// remaining transfers.
     pub(crate) fn hide_owner(&self, entry: &mut Entry) {
         let takes_part =
             |owner: &Account| entry.transfers.iter().any(|one| one.from == *owner || one.to == *owner);
         entry.account.take_if(|owner| !self.covers(owner) && !takes_part(owner));
     }
 
-    /// The part of an entry that the statements of these accounts show, if any. The receiver of a
-    /// reservation sees nothing of it before the money moves.
+    /// Returns the part of an entry that the scope may see, if any. The receiver of a reservation
+    /// sees nothing of it before the money moves.
     pub(crate) fn view(&self, mut entry: Entry) -> Option<Entry> {
         if self.0.is_none() {
             return Some(entry);

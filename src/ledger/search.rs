@@ -1,4 +1,4 @@
-//! *Searches*: the questions that find accounts, reservations and entries. They need level 6.
+//! *Searches*: the queries that find accounts, reservations and entries. They need level 6.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +9,7 @@ use crate::ledger::{
     Selection, Stamp,
 };
 
-/// Selects accounts by their names, and the moment of their balances.
+/// Selects accounts by their names, and sets the stamp at which their balances are read.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Filter {
     pub(crate) prefix: String,
@@ -44,12 +44,13 @@ impl Filter {
 /// The things that a search looks for.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum Subject {
-    /// At most so many accounts of one shard, without `world`.
+    /// At most `count` accounts of one shard, without `world`.
     Accounts {
         cursor: AccountCursor,
         count: usize,
     },
-    /// At most so many open reservations of one founding shard and its descendants.
+    /// At most `count` open reservations of one founding shard and the shards that have split from
+    /// it.
     Holds {
         cursor: HoldCursor,
         count: usize,
@@ -57,17 +58,18 @@ pub enum Subject {
     Books(Filter),
     /// Like `Books`, without `world`.
     Sum(Filter),
-    /// The entries with a reference.
+    /// The entries that have the reference `text`.
     Reference {
         text: String,
         selection: Selection,
     },
     /// The entry with this stamp.
     Entry(Stamp),
-    /// Like `Entry`, for a reversal. It is never answered in part (L8).
+    /// Like `Entry`, for a reversal. The answer never has only the transfers that the user may see
+    /// (L8).
     Original(Stamp),
-    /// The texts that the `HOLD`s under these keys pass on. Only coordinators ask this, from
-    /// level 7 on.
+    /// The memos and references of the `HOLD`s under these keys, which their posts and voids
+    /// inherit. Only coordinators send this, from level 7 on.
     HeldTexts(Vec<(Account, String)>),
 }
 
@@ -100,7 +102,7 @@ impl From<Subject> for Query {
     }
 }
 
-/// Consecutive accounts, or else open reservations.
+/// One shard's answer to a list: consecutive accounts or consecutive open reservations.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct List {
     pub(crate) at: Stamp,
@@ -118,7 +120,7 @@ impl List {
     }
 }
 
-/// A whole page of a list, and the cursor of the next one.
+/// A complete page of a list, and the cursor of the next one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Listed {
     Accounts(Vec<ListedAccount>, Option<AccountCursor>),

@@ -1,4 +1,4 @@
-//! The time at which a transaction took effect, and the day on which it counts.
+//! Stamps, which say when a transaction took effect, and value dates.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,12 +12,12 @@ use crate::ledger::invalid::shown;
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
 
-/// The time of a transaction of named accounts, and its number: no other transaction of the bank
-/// has the same stamp.
+/// The time of a transaction of named accounts. It is also its identifier: no other transaction of
+/// the bank has the same stamp.
 ///
-/// Stamps are a serial order, in which no money is spent before it came (L3). The text of a stamp
-/// has Unix milliseconds, a dash, a 1, six digits of nanoseconds and five of a shard, as in
-/// `1798236286123-145600000002`. Such texts sort as their stamps do.
+/// Stamps define a serial order, in which no money is spent before it has arrived (L3). The text of
+/// a stamp has Unix milliseconds, a dash, a 1, six digits of nanoseconds and five of a shard, as in
+/// `1798236286123-145600000002`. These texts sort in the same order as their stamps.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Stamp {
     nanos: u64,
@@ -29,7 +29,7 @@ impl Stamp {
     pub const ZERO: Stamp = Stamp { nanos: 0, shard: ShardId(0) };
     /// Comes after every transaction.
     pub const MAX: Stamp = Stamp::last_of(Stamp::MAX_NANOS);
-    /// The latest wall time that a log takes, in the year 2255.
+    /// The latest wall time that a log accepts, in the year 2255.
     pub(crate) const MAX_WALL_NANOS: u64 = 9_000_000_000_000_000_000;
     /// The latest time of a stamp. Its milliseconds still have 13 digits.
     pub(crate) const MAX_NANOS: u64 = 10_000_000_000_000_000_000 - 1;
@@ -71,7 +71,7 @@ impl Stamp {
 
     /// Like `to_string`, but fast enough for every reply.
     pub(crate) fn to_text(self) -> String {
-        // Redis libraries take the second part for a number, so it must not begin with 0.
+        // Redis libraries parse the second part as a number, so it must not begin with 0.
         let rest = (NANOS_PER_MILLI + self.nanos % NANOS_PER_MILLI) * 100_000 + u64::from(self.shard.0);
         let mut text = String::with_capacity(32);
         text.push_str(itoa::Buffer::new().format(self.nanos / NANOS_PER_MILLI));
@@ -131,7 +131,7 @@ impl Date {
             .then(|| Date(year * 10_000 + month * 100 + day))
     }
 
-    /// The form in the log, which has the digits of the text. It is never 0.
+    /// The number that encodes the date in the log, such as 20261130. It is never 0.
     pub(crate) fn code(self) -> u32 {
         self.0
     }

@@ -116,6 +116,6 @@ impl Context {
     }
 
     pub fn hello(&self, to: NodeId, opener: Opener) -> Hello {
-        Hello::new(self.cluster_id, (self.topology, self.timeouts), to, opener)
+        Hello::new(self.cluster_id, self.topology, self.timeouts, to, opener)
     }
 }

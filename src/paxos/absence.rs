@@ -1,15 +1,15 @@
-//! What a server does when an operator tells it which of its peers are down: it acts at once as it
-//! would after its time-outs.
+//! Handles an operator's report that some peers are down: the server acts at once as it would after
+//! its timeouts.
 //!
-//! Safety does not depend on the news being true. Each step here is one that a time-out may cause
-//! at any moment. False news may cost an election, and the requests that are refused meanwhile.
+//! Safety does not depend on the report being true. Each step here is one that a timeout may cause
+//! at any moment. A false report may cost an election, and the requests that are refused meanwhile.
 
 use crate::base::types::{NodeId, Time};
 use crate::paxos::output::Output;
 use crate::paxos::replica::{Replica, Role};
 
 impl Replica {
-    /// Stops waiting for the `absent` servers, and addresses all others at once, because they may
+    /// Stops waiting for the `absent` servers, and contacts all others at once, because they may
     /// just have returned.
     pub(crate) fn note_absent(&mut self, now: Time, absent: &[NodeId], out: &mut Output) {
         let absent: Vec<NodeId> = self.peers().into_iter().filter(|peer| absent.contains(peer)).collect();
@@ -23,7 +23,8 @@ impl Replica {
         }
         match self.role {
             Role::Leader(_) => _ = self.begin_round(out),
-            // Its pre-vote was lost or refused before the change. The next client starts a new one.
+            // The pre-vote was lost or refused before the report. The next client request starts a
+            // new one.
             Role::PreCandidate { .. } => self.resume(now, out),
             Role::Follower | Role::Candidate { .. } => self.election.end_search(),
         }

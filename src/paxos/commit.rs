@@ -8,8 +8,8 @@ impl Replica {
     /// Decides every slot that a majority has accepted in this leader's ballot: **the moment of
     /// commit**.
     ///
-    /// The majority is counted again for each slot. After a `Rejoin` another disk counts, which
-    /// does not know what the old one accepted (W3).
+    /// The majority is counted again for each slot, because a decided `Rejoin` replaces a server's
+    /// disk, and the new disk has not accepted what the old one had (W3).
     pub(super) fn decide_accepted(&mut self, now: Time, out: &mut Output) {
         let majority = self.majority();
         while let Role::Leader(leader) = &self.role
@@ -36,7 +36,7 @@ impl Replica {
         self.repair_log(out);
     }
 
-    /// Decides the next slot. If its value readmits servers, their new disks count from here on
+    /// Decides the next slot. If its value readmits servers, their new disks vote from here on
     /// (W3).
     fn decide_next(&mut self, now: Time, out: &mut Output) {
         let next = self.decided.next();

@@ -1,5 +1,5 @@
-//! What a replica does when its log has no space because the disk is full. This is no failure,
-//! because nothing was begun.
+//! The behaviour of a replica whose disk is full. This is not a write error: the replica never
+//! begins a write that would not fit.
 //!
 //! Before each turn the driver reports how many bytes of records are certain to fit, and the
 //! replica produces no more. It drops what does not fit, as if the message had been lost, and
@@ -13,13 +13,13 @@
 //! 3. The last quarter is for promises. A cluster that could not elect a leader could not answer
 //!    reads either.
 //!
-//! A server without space leads only where no other can: servers with space refuse its pre-vote,
-//! and a leader that runs out transfers its leadership to a majority that has space. One full disk
-//! therefore stops nothing. Where a majority lacks space, the leader continues to answer reads and
-//! refuses new work, which no majority could accept.
+//! A server without space leads only if no other can: servers with space refuse its pre-vote, and a
+//! leader that runs out steps down if a majority has space. One full disk therefore stops nothing.
+//! If a majority lacks space, the leader continues to answer reads and refuses new work, which no
+//! majority could accept.
 //!
-//! Deliberately absent: the source of space. [`crate::shard::drive`] asks the disk for it when
-//! this module says that it is time.
+//! This module does not allocate space. [`crate::shard::drive`] does that when
+//! [`Replica::asks_for_space`] is true.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ const ASK_AGAIN: Duration = Duration::from_secs(1);
 /// The state of a log on a full disk.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct FullDisk {
-    /// The bytes that still fit, including the records of the present turn.
+    /// The bytes that still fit, before the records of the current turn are subtracted.
     bytes: u64,
     ask_at: Time,
 }
@@ -43,9 +43,10 @@ pub(super) struct FullDisk {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct ProposalSpace {
     pub new_work: u64,
-    /// For all proposals together. What new work leaves of it is for outcomes, which free locks.
+    /// The space for all proposals together. The part above `new_work` is for outcomes, which free
+    /// locks.
     pub total: u64,
-    /// The part of `total` that a majority has, too.
+    /// The part of `total` for which a majority has space, too.
     pub shared: u64,
     /// Whether this leader is about to transfer its leadership to a server with space.
     pub transfers_leadership: bool,
@@ -101,7 +102,8 @@ impl Replica {
         self.full_disk.as_ref().map(|disk| disk.bytes)
     }
 
-    /// The most bytes that this server may write because of earlier turns.
+    /// The maximum number of bytes that this server may have to write because of messages from
+    /// earlier turns.
     pub(crate) fn demand(&self) -> u64 {
         match &self.role {
             // After phase 1, each of these votes may be proposed again.
@@ -125,13 +127,13 @@ impl Replica {
         self.limits.reserve_bytes / 4
     }
 
-    /// The space for acceptances, learned values and notes.
+    /// The space for acceptances, learned values and bookkeeping records.
     pub(super) fn space_to_accept(&self, out: &Output) -> u64 {
         self.left(out).saturating_sub(self.floor())
     }
 
-    /// The space for the list of committed transactions: what other records leave above the
-    /// reserve.
+    /// The space for the list of committed transactions, which gets only what other records leave
+    /// above the reserve.
     pub(crate) fn space_for_history(&self, out: &Output) -> u64 {
         self.left(out).saturating_sub(self.limits.reserve_bytes)
     }
@@ -149,7 +151,8 @@ impl Replica {
         self.full_disk.as_ref().is_none_or(|disk| disk.bytes > self.limits.reserve_bytes)
     }
 
-    /// What a leader may propose at the end of this turn, or `None` while no disk is full.
+    /// Returns the space for a leader's proposals at the end of this turn, or `None` while no disk
+    /// is full.
     pub(crate) fn space_to_propose(&self, now: Time, out: &Output) -> Option<ProposalSpace> {
         let Role::Leader(leader) = &self.role else { return None };
         if self.full_disk.is_none() && leader.progress.values().all(|p| p.space.is_none()) {
@@ -171,7 +174,8 @@ impl Replica {
         self.space_to_propose(now, &Output::default()).is_some_and(|space| space.new_work == 0)
     }
 
-    /// The space for acceptances that enough followers have to make a majority with the leader.
+    /// The space for acceptances on the followers that form a majority with the leader, if it picks
+    /// those with the most.
     fn space_of_majority(&self, now: Time) -> u64 {
         let mut spaces: Vec<u64> = self.spaces_of_others(now).chain([u64::MAX]).collect();
         spaces.sort_unstable_by(|one, other| other.cmp(one));

@@ -13,10 +13,10 @@ use crate::paxos::output::{Event, Output};
 use crate::paxos::repair::choose;
 use crate::paxos::replica::{Replica, Role};
 
-/// What a server knows about the leadership of its cluster, and when it acts if it hears nothing.
+/// A server's view of who leads its cluster, and its election timer.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Election {
-    /// The server that was last heard leading in the promised ballot.
+    /// The server from which the last message as leader of the promised ballot came.
     leader: Option<NodeId>,
     leader_heard: Time,
     /// When this server acts if no message arrives. Unused while it leads.
@@ -24,10 +24,11 @@ pub(super) struct Election {
     /// Until this time, another server may be about to lead: one whose ballot this server promised,
     /// or the one to which it transferred leadership. This server does not campaign meanwhile.
     yields_until: Option<Time>,
-    /// Since when this server has asked the others for a leader, if it knows none. Silence from
-    /// servers that nobody asked says nothing.
+    /// The time at which this server began to ask the others for a leader, if it knows none. Their
+    /// silence shows a lost majority only from then on.
     search_since: Option<Time>,
-    /// An operator has reported that the present search is in vain, because a majority is down.
+    /// Whether an operator has reported that a majority is down, so that the current search cannot
+    /// succeed.
     is_hopeless: bool,
     /// The number of the last pre-vote.
     attempt: u64,
@@ -56,7 +57,7 @@ impl Election {
         self.deadline
     }
 
-    /// Sets the deadline to between one and two times `pause` from now.
+    /// Sets the deadline to between one and two times `delay` from now.
     pub(crate) fn wait(&mut self, now: Time, pause: Duration) {
         self.deadline = now + pause + self.jitter(pause);
     }
@@ -69,11 +70,11 @@ impl Election {
         self.random = random;
     }
 
-    /// A pseudo-random duration up to `most`, derived from the driver's last random number.
+    /// Returns a pseudo-random duration up to `max`, derived from the driver's last random number.
     fn jitter(&mut self, most: Duration) -> Duration {
         if most.is_zero() {
-            // Drawing nothing keeps `random` unchanged: where time stands still, equal histories
-            // lead to equal states.
+            // `random` stays unchanged, so that equal histories lead to equal states in the model
+            // checker, where no time passes.
             return most;
         }
         self.random = self.random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
@@ -91,13 +92,13 @@ impl Election {
         self.leader = None;
     }
 
-    /// Waits no longer for a leader, or for a server that was about to lead.
+    /// Stops waiting for a leader, or for a server that was about to lead.
     pub(crate) fn miss_leader(&mut self) {
         self.leader = None;
         self.yields_until = None;
     }
 
-    /// Counts the search for a leader as long enough. The server still asks the others, at once.
+    /// Treats the search for a leader as timed out. The server still asks the others, at once.
     pub(crate) fn miss_majority(&mut self, now: Time) {
         self.miss_leader();
         self.is_hopeless = true;
@@ -119,12 +120,13 @@ impl Election {
         self.is_hopeless = false;
     }
 
-    /// Whether this server has searched for a leader for at least this long, or need not.
+    /// Whether this server has searched for a leader for at least `timeout`, or knows that the
+    /// search is hopeless.
     pub(crate) fn has_searched(&self, now: Time, timeout: Duration) -> bool {
         self.is_hopeless || self.search_since.is_some_and(|since| now.since(since) >= timeout)
     }
 
-    /// Lets another server campaign until this time.
+    /// Refrains from campaigning before `until`, to let another server finish.
     pub(crate) fn yield_until(&mut self, until: Time) {
         self.yields_until = self.yields_until.max(Some(until));
     }
@@ -135,8 +137,9 @@ impl Election {
     }
 }
 
-/// The vote of the highest ballot for each slot above `decided`. Slots that the candidate meanwhile
-/// knows as decided do not count: later entries may have invalidated votes for them.
+/// Returns the vote of the highest ballot for each slot above `decided`. Slots that the candidate
+/// has meanwhile learned to be decided are left out: later entries may have invalidated votes for
+/// them.
 pub(super) fn highest_votes<'a>(
     decided: Slot,
     promises: impl Iterator<Item = &'a Promise>,
@@ -152,11 +155,11 @@ pub(super) fn highest_votes<'a>(
 }
 
 impl Replica {
-    /// Campaigns now instead of at the next time-out if no leader is known. The server that clients
-    /// ask first calls this.
+    /// Campaigns now instead of at the next timeout if no leader is known. The server that clients
+    /// contact first calls this.
     ///
     /// It does nothing while another server may be about to lead. Otherwise two servers that hear
-    /// from their clients after each other's prepare would depose each other for ever.
+    /// from their clients after each other's prepare would depose each other forever.
     pub(crate) fn campaign_if_leaderless(&mut self, now: Time, out: &mut Output) {
         let yields = self.election.yields_until.is_some_and(|until| now < until);
         let free = matches!(self.role, Role::Follower) && (self.votes() || self.may_found());
@@ -166,7 +169,7 @@ impl Replica {
     }
 
     /// Continues after a disconnection. Any leadership of this server has ended long ago, and the
-    /// silence of others counts from now.
+    /// election timer restarts now.
     pub(crate) fn resume(&mut self, now: Time, out: &mut Output) {
         self.step_down(now, "the server was disconnected", out);
         self.election.miss_leader();
@@ -174,7 +177,7 @@ impl Replica {
         self.reset_deadline(now);
     }
 
-    /// The leader, if this server heard from it within an election time-out.
+    /// The leader, if this server heard from it within an election timeout.
     pub(super) fn live_leader(&self, now: Time) -> Option<NodeId> {
         match self.role {
             Role::Leader(_) => Some(self.me),
@@ -185,8 +188,8 @@ impl Replica {
         }
     }
 
-    /// Until when the evidence at this server shows that its cluster has a leader: one election
-    /// time-out after the latest evidence.
+    /// Returns the time until which this server can assume that its cluster has a leader: one
+    /// election timeout after the latest evidence.
     ///
     /// A leader's evidence is that a majority confirms its ballot, provided that every slot which
     /// phase 1 found is decided. A follower's evidence is a message from its leader. Without
@@ -206,9 +209,9 @@ impl Replica {
         self.report_loss(out);
         self.election.attempt += 1;
         self.election.search(now);
-        // Where a round trip takes longer than the pause between attempts, every answer belongs to
-        // an earlier attempt, so those count as well. Answers to an old attempt do not: a leader
-        // may have been elected since.
+        // If a round trip takes longer than the interval between attempts, every answer belongs to
+        // an earlier attempt, so recent attempts stay valid. Those older than an election timeout
+        // do not: a leader may have been elected since.
         let timeout = self.timeouts.election();
         if !matches!(self.role, Role::PreCandidate { .. }) {
             self.role = Role::PreCandidate { asked: BTreeMap::new(), grants: BTreeMap::new() };
@@ -217,9 +220,9 @@ impl Replica {
             asked.retain(|_, at| now.since(*at) <= timeout);
             asked.insert(self.election.attempt(), now);
         }
-        // A repeated pre-vote changes nothing anywhere, so it need not wait for a whole time-out.
-        // One that is known to be in vain does, or it would race with the server that clients ask
-        // first when the majority returns.
+        // A repeated pre-vote changes nothing anywhere, so it need not wait for a whole timeout. A
+        // hopeless one does wait, or it would race with the server that clients contact first when
+        // the majority returns.
         let pause = if self.election.is_hopeless { timeout } else { self.timeouts.heartbeat() * 2 };
         self.election.wait(now, pause);
         out.events.push(Event::PreVoteBegun);
@@ -262,7 +265,8 @@ impl Replica {
         let fresh = || grants.values().filter(|(at, _)| now.since(*at) <= timeout);
         // The candidate's own vote and those of others. A new bank needs every server instead (W3).
         let voters = 1 + fresh().filter(|(_, voter)| *voter).count();
-        // If the others can elect a leader, the campaigns of a provisional disk only hold them up.
+        // If the others can elect a leader, the campaigns of a provisional disk would only delay
+        // them.
         let may_found = !self.membership.is_founded
             && voters <= self.majority()
             && 1 + fresh().count() == self.servers.len();
@@ -302,7 +306,7 @@ impl Replica {
             self.reported_decided = self.reported_decided.max(m.known());
         }
         promises.insert(from, m);
-        // W2: a server that answers late may have what all others lack.
+        // W2: a server that answers late may have a value that all others have lost.
         *fetching &= promises.values().all(|promise| promise.loss.is_none());
         self.lead_if_prepared(now, out);
     }
@@ -329,10 +333,10 @@ impl Replica {
             }
             return;
         }
-        // W3: promises of replaced or provisional disks may not count.
+        // W3: promises of replaced or provisional disks may be invalid.
         let counting = self.counted_promises(out);
         if counting.len() < majority || !counting.contains_key(&me) {
-            // A decided value may replace the vote that keeps a promise from counting.
+            // A decided value may replace the vote that makes a promise invalid.
             self.ask_all(out);
         }
         if counting.len() < majority {
@@ -397,7 +401,8 @@ impl Replica {
         self.lead_if_prepared(now, out);
     }
 
-    /// Restarts the time-out of a campaign, because the transfer that it waits for makes progress.
+    /// Restarts the timeout of a campaign, because the snapshot or entries that it waits for are
+    /// arriving.
     pub(crate) fn catching_up(&mut self, now: Time) {
         if matches!(self.role, Role::Candidate { .. }) {
             self.reset_deadline(now);
@@ -483,7 +488,7 @@ impl Replica {
         }
     }
 
-    /// Gives the leader another election time-out, or a little more.
+    /// Restarts the election timer, with one to two election timeouts.
     pub(super) fn reset_deadline(&mut self, now: Time) {
         self.election.wait(now, self.timeouts.election());
     }

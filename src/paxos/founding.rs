@@ -1,6 +1,6 @@
-//! How a bank starts whose directories were formatted one by one (W3).
+//! The first start of a bank whose directories were formatted one by one (W3).
 //!
-//! A server's start line may format any empty directory. A disk that it formatted is *provisional*:
+//! `bank node --format` formats any empty directory. A disk formatted that way is *provisional*:
 //! the bank may already exist, and this disk may replace a lost one. A provisional disk votes only
 //! when its own log names it. A bank of such disks therefore starts with a *founding entry* in its
 //! first slot, which holds a `Rejoin` for one disk of each server.
@@ -19,9 +19,9 @@
 //!   majority is enough. A majority is also enough for the leaders of later ballots: the first
 //!   leader may have decided the entry and died before it told anybody.
 //!
-//! Directories that one command formats together, and those that release 0.1.0 formatted, are
-//! founders for certain, and no entry names them. That would protect nothing: every disk that a
-//! start line formats later is provisional, and has no say until it is readmitted.
+//! Directories that one command formats together, and those that release 0.1.0 formatted, are known
+//! to be founders, and no entry names them. An entry would protect nothing: every disk that
+//! `--format` formats later is provisional, and does not vote until it is readmitted.
 //!
 //! The first start of a bank therefore needs every server of a cluster for a moment. A cluster of
 //! one server founds its bank alone, and nobody can tell it that there was one before.
@@ -40,7 +40,8 @@ use crate::paxos::replica::{Replica, Role};
 const FIRST: Slot = Slot(1);
 
 impl Replica {
-    /// Whether the promises and acceptances of this server count, as far as it knows.
+    /// Whether this server is a voter, as far as it knows, so that its promises and acceptances
+    /// count towards a majority.
     pub(crate) fn votes(&self) -> bool {
         if self.decided < self.membership.outdated {
             return false;
@@ -57,8 +58,8 @@ impl Replica {
         self.membership.is_provisional() && ignorant && !self.votes()
     }
 
-    /// While a new bank waits for all servers of its cluster: those that have been silent for an
-    /// election time-out.
+    /// Returns the servers that keep a new bank from starting, because they have been silent for an
+    /// election timeout.
     pub(crate) fn awaited(&self, now: Time) -> Vec<NodeId> {
         let timeout = self.timeouts.election();
         if let Role::Leader(leader) = &self.role {
@@ -70,7 +71,8 @@ impl Replica {
         self.peers().into_iter().filter(silent).collect()
     }
 
-    /// The disks in a founding entry that this server has accepted and does not know as decided.
+    /// Returns the disks in the founding entry, if this server has accepted one and does not know
+    /// it to be decided.
     fn open_founding(&self) -> Option<Vec<(NodeId, Rejoined)>> {
         if self.decided >= FIRST {
             return None;
@@ -132,7 +134,7 @@ impl Replica {
         first.and_then(|value| self.founders(value)).is_some_and(|disks| self.is_among(&disks))
     }
 
-    /// The promises that count in this candidate's phase 1.
+    /// Returns the promises that are valid in this candidate's phase 1.
     pub(super) fn counted_promises(&self, out: &mut Output) -> BTreeMap<NodeId, Promise> {
         let Role::Candidate { promises, .. } = &self.role else { return BTreeMap::new() };
         let votes = highest_votes(self.decided, promises.values());

@@ -1,11 +1,12 @@
 //! The state that a server has only while it leads: the progress of each server, and the heartbeat
 //! rounds that were answered.
 //!
-//! A server counts for a slot that it accepted in this leader's ballot, and also for one that it
-//! knows as decided from a later ballot, for example from a snapshot (P2). That is safe. A majority
-//! promised the later ballot. This server is not part of it, or it would refuse this leader. So the
-//! majority that this leader counts shares another server with it. That other server voted for this
-//! leader's value before its promise, and the later ballot kept the value.
+//! A server counts towards the majority for a slot that it accepted in this leader's ballot, and
+//! also for one that it knows as decided from a later ballot, for example from a snapshot (P2).
+//! That is safe. A majority promised the later ballot. This server is not part of it, or it would
+//! refuse this leader. So the majority that this leader counts shares another server with it. That
+//! other server voted for this leader's value before its promise, and the later ballot kept the
+//! value.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -24,7 +25,8 @@ pub(crate) struct Progress {
     pub sent: Slot,
     /// The decided slot in the last message to this server.
     pub told: Slot,
-    /// When the server must be told of new decisions and proposals. `None` if it knows all of them.
+    /// The deadline for sending new decisions and proposals to this server. `None` if it has all of
+    /// them.
     pub tell_due: Option<Time>,
     /// The last [race](Leader::race) whose proposals it accepted, and how long that took.
     pub raced: (Slot, Duration),
@@ -37,13 +39,14 @@ pub(crate) struct Progress {
     pub heard: Time,
     /// Whether entries for it are being read from disk.
     pub reading: bool,
-    /// Whether the entries that it needs are gone. Nothing is sent until it reports its position.
+    /// Whether the entries that it needs have been deleted. Nothing is sent until it reports its
+    /// position.
     pub gone: bool,
     /// If its disk is full, how many bytes of records it would still accept.
     pub space: Option<u64>,
     /// Whether it has another disk than the one that the founding entry names (W3).
     pub replaced: bool,
-    /// Whether it may have forgotten votes (W2). `None` until it has reported this in the present
+    /// Whether it may have forgotten votes (W2). `None` until it has reported this in the current
     /// ballot.
     pub forgotten_votes: Option<ForgottenVotes>,
 }
@@ -78,8 +81,8 @@ pub(crate) struct Leader {
     /// The latest heartbeat round.
     pub round: u64,
     pub heartbeat_due: Time,
-    /// The last slot whose proposal went to all followers at once, to find the fastest ones, and
-    /// when.
+    /// The last *race*: the slot whose proposal went to all followers at once, to find the fastest
+    /// ones, and the time at which it was sent.
     pub race: (Slot, Time),
     /// Whether the next proposal goes to all followers at once.
     pub race_due: bool,
@@ -90,9 +93,9 @@ impl Leader {
         self.progress.get_mut(&server).expect("a leader tracks every server of its cluster")
     }
 
-    /// Whether a follower can hear of a proposal `later` than others. This holds if enough
-    /// followers to form a majority with the leader were faster than this one in the last race, and
-    /// none of them took longer than `later`. Before the first race no follower can wait.
+    /// Whether a proposal may reach `follower` up to `delay` later than the others. This holds if
+    /// enough followers to form a majority with the leader were faster than it in the last race,
+    /// and none of them took longer than `delay`. Before the first race no follower can wait.
     pub(crate) fn can_wait(&self, follower: NodeId, me: NodeId, majority: usize, later: Duration) -> bool {
         let rank = |id: NodeId| {
             let (race, took) = self.progress[&id].raced;

@@ -1,5 +1,5 @@
 //! How a leader hands its leadership to another server, so that its cluster need not wait for an
-//! election time-out. It does so before it stops, if it is too slow, or if an operator asks for it.
+//! election timeout. It does so before it stops, if it is too slow, or if an operator asks for it.
 //!
 //! Source: D. Ongaro, "Consensus: Bridging Theory and Practice" (2014), section 3.10. The most
 //! advanced follower starts phase 1 at once, without a pre-vote, whose purpose is to protect a
@@ -19,8 +19,8 @@ pub(crate) const STEP_DOWN_ON_REQUEST: &str = "an operator has chosen another se
 pub(crate) const STEP_DOWN_FOR_SLOWNESS: &str = "it is too slow, and transfers leadership to another server";
 
 impl Replica {
-    /// Steps down if no slot is in flight; the clients of an open slot could not be told its
-    /// outcome. Returns whether this server no longer leads.
+    /// Steps down, unless a slot is in flight, whose clients would never get its outcome. Returns
+    /// whether this server no longer leads.
     pub(crate) fn resign(
         &mut self,
         now: Time,
@@ -39,14 +39,15 @@ impl Replica {
         }
         self.step_down(now, why, out);
         // This server does not campaign before the others had their chance: they wait up to two
-        // election time-outs for a silent leader. Once one of them campaigns, this server waits for
+        // election timeouts for a silent leader. Once one of them campaigns, this server waits for
         // it like any follower.
         self.election.yield_until(now + self.timeouts.election() * 2);
         self.election.postpone(self.timeouts.election());
         true
     }
 
-    /// The best next leader: the most advanced follower that is able to lead, and that `is_fit`.
+    /// Returns the best next leader: the most advanced follower that is able to lead, and for which
+    /// `is_fit` is true.
     pub(crate) fn successor(&self, now: Time, is_fit: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let Role::Leader(leader) = &self.role else { return None };
         let able = leader.progress.iter().filter(|(server, progress)| {

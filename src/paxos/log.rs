@@ -80,8 +80,8 @@ impl Log {
 
     /// Drops the oldest decided entries until at most `keep_bytes` are left.
     pub fn trim(&mut self, decided: Slot, keep_bytes: usize) {
-        // Each entry counts 64 bytes more than its value, about what it takes in memory, so that
-        // empty values count, too.
+        // Each entry is charged 64 bytes on top of its value, about its overhead in memory, so that
+        // empty values are limited too.
         while self.floor < decided && self.bytes + 64 * self.entries.len() > keep_bytes {
             let (_, value) = self.entries.pop_front().expect("P2: entries reach up to the decided slot");
             self.bytes -= value.len();

@@ -1,11 +1,11 @@
-//! Which promises and votes count (W3): a server that lost its disk has forgotten its own, and
-//! reports the loss.
+//! Tracks which disk of each server is a voter (W3). A server that lost its disk has forgotten its
+//! promises and votes, so it must be readmitted before it votes again.
 //!
-//! Each life of a disk has an *incarnation*. A server that returns with a new one is a *learner*:
-//! it gives no answer that counts towards a majority, and receives what is decided. A majority
-//! without this server decides a `Rejoin` that names the new incarnation. The server then promises
-//! at least the ballot in that entry, and votes again. From then on, promises and votes of its old
-//! disk are ignored, even if they are still on their way.
+//! Each formatting of a disk has its own *incarnation*. A server that returns with a new one is a
+//! *learner*: it gives no answer that counts towards a majority, and only receives decided values.
+//! A majority without this server decides a `Rejoin` that names the new incarnation. The server
+//! then promises at least the ballot in that entry, and votes again. From then on, promises and
+//! votes of its old disk are ignored, even if they are still on their way.
 //! [`founding`](super::founding) covers disks that do not know whether the bank already exists.
 //!
 //! A candidate looks for such entries among the votes that phase 1 finds as well. Such an entry may
@@ -20,22 +20,22 @@ use crate::paxos::message::{Fetch, Heartbeat, Learner, Message, Outdated};
 use crate::paxos::output::Output;
 use crate::paxos::replica::{Replica, Role};
 
-/// Why a message from a replaced disk counts for nothing.
+/// The reason for ignoring a message from a replaced disk.
 pub(crate) const LOST_DISK_VOUCHED: &str = "the vote of a lost disk";
 /// Why a candidate discards a promise when it learns that the disk was replaced.
 pub(crate) const LOST_DISK_PROMISED: &str = "the promise of a lost disk";
 /// Why a leader steps down when it decides that another disk replaces its own.
 const REPLACED: &str = "another disk has replaced that of this server";
 
-/// Reads the `Rejoin`s in a value, and writes a value with the given ones. A replica does not know
-/// the meaning of values.
+/// Functions that read the `Rejoin`s in a value, and that write a value with given ones. The caller
+/// supplies them, because a replica does not know the format of values.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RejoinCodec {
     pub read: fn(&Value) -> Vec<(NodeId, Rejoined)>,
     pub write: fn(&[(NodeId, Rejoined)]) -> Value,
 }
 
-/// The incarnation of each server that counts.
+/// The incarnation with which each server may vote.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Membership {
     me: NodeId,
@@ -51,7 +51,8 @@ pub(crate) struct Membership {
     /// Whether the promise in this server's own `Rejoin` lacks a record of its own. The entry
     /// itself implies the promise, so a full disk may delay the record.
     pub(super) promise_unsaved: bool,
-    /// Whether a witness remembers decided slots of this shard, so that it is not new (W4).
+    /// Whether a witness remembers decided slots of this shard, which proves that the shard is not
+    /// new (W4).
     pub(super) is_founded: bool,
 }
 
@@ -64,15 +65,14 @@ impl Default for Membership {
 
 impl Membership {
     pub(crate) fn new(me: NodeId, mine: Incarnation, origin: Origin, codec: RejoinCodec) -> Membership {
-        let (rejoined, known, outdated) = Default::default();
         Membership {
             me,
             mine,
             origin,
-            rejoined,
+            rejoined: BTreeMap::new(),
             codec: Incidental(codec),
-            known,
-            outdated,
+            known: Slot::ZERO,
+            outdated: Slot::ZERO,
             promise_unsaved: false,
             is_founded: false,
         }
@@ -93,7 +93,7 @@ impl Membership {
         self.origin == Origin::Provisional
     }
 
-    /// Whether messages in which this disk of a server vouches for something count.
+    /// Whether promises and votes from this incarnation of `server` are valid.
     pub(crate) fn counts(&self, server: NodeId, incarnation: Incarnation) -> bool {
         self.rejoined.get(&server).is_none_or(|known| known.incarnation == incarnation)
     }
@@ -103,8 +103,8 @@ impl Membership {
         self.rejoined.get(&server).is_none_or(|known| known.incarnation != incarnation)
     }
 
-    /// Applies a decided `Rejoin`. Returns the ballot that this server promises by it, if it is its
-    /// own.
+    /// Applies a decided `Rejoin`. If it readmits this server's own disk, returns the ballot that
+    /// the server thereby promises.
     pub(super) fn rejoin(&mut self, server: NodeId, rejoined: Rejoined) -> Option<Ballot> {
         self.rejoined.insert(server, rejoined);
         (server == self.me && rejoined.incarnation == self.mine).then_some(rejoined.ballot)
@@ -120,8 +120,8 @@ impl Membership {
 }
 
 impl Replica {
-    /// Sets the history of this server's disk, and the replaced disks in the log (W3). A server
-    /// that was readmitted has promised the ballot in its own `Rejoin`.
+    /// Sets the origin of this server's disk, and the `Rejoin`s in its log (W3). A server that was
+    /// readmitted has promised the ballot in its own `Rejoin`.
     pub(crate) fn with_membership(
         mut self,
         membership: Membership,
@@ -145,7 +145,7 @@ impl Replica {
     }
 
     /// Makes this server a learner, because another disk has replaced its own. It remains one at
-    /// least until it knows everything that its informant knows as decided.
+    /// least until it has caught up with the decided slot in the message.
     pub(super) fn on_outdated(&mut self, now: Time, m: Outdated, out: &mut Output) {
         if m.incarnation == self.membership.mine && m.decided > self.decided {
             self.membership.outdated = m.decided;
@@ -153,13 +153,13 @@ impl Replica {
         }
     }
 
-    /// W4: gives up any role in the cluster, because this server's log may be from the past.
+    /// W4: gives up any role in the cluster, because this server's log may be a stale copy.
     pub(crate) fn withdraw(&mut self, now: Time, out: &mut Output) {
         self.step_down(now, "its directory is from the past", out);
         self.election.forget_leader();
     }
 
-    /// W4: makes this disk count as one that replaces a lost one. It is a learner until a `Rejoin`
+    /// W4: treats this disk as the replacement of a lost one. It is a learner until a `Rejoin`
     /// names the new incarnation.
     pub(crate) fn reincarnate(&mut self, now: Time, incarnation: Incarnation, out: &mut Output) {
         self.withdraw(now, out);
@@ -167,12 +167,12 @@ impl Replica {
         self.membership.origin = Origin::Replacement;
     }
 
-    /// W4: keeps this server from founding a bank, because its shard is known to have one.
+    /// W4: keeps this server from founding a bank, because its shard is known to exist already.
     pub(crate) fn forbid_founding(&mut self) {
         self.membership.is_founded = true;
     }
 
-    /// W3: counts another disk of a server from now on.
+    /// W3: makes a new disk of `server` its voter from now on.
     pub(crate) fn readmit(&mut self, now: Time, server: NodeId, rejoined: Rejoined, out: &mut Output) {
         let own = self.membership.rejoin(server, rejoined);
         if server == self.me && rejoined.incarnation != self.membership.mine {
@@ -193,7 +193,7 @@ impl Replica {
         }
     }
 
-    /// Whether this leader heard from the counted disk of a server within an election time-out.
+    /// Whether this leader heard from the voting disk of `server` within an election timeout.
     pub(crate) fn hears(&self, now: Time, server: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         leader.progress.get(&server).is_some_and(|p| now.since(p.heard) < self.timeouts.election())

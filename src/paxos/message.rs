@@ -41,7 +41,7 @@ pub enum Message {
 }
 
 impl Message {
-    /// The ballot of a message that only the owner of the ballot may write.
+    /// The ballot of a message that only the owner of that ballot may send.
     pub(crate) fn written_in(&self) -> Option<Ballot> {
         match self {
             Message::Prepare(m) => Some(m.ballot),
@@ -96,7 +96,7 @@ impl Message {
 /// "Would you follow me if I campaigned?" This changes nothing at the receiver.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct PreVote {
-    /// Identifies the attempt, so that answers to old attempts do not count.
+    /// Identifies the attempt, so that answers to old attempts can be ignored.
     pub attempt: u64,
     /// Whether the sender's log has space for new work. A server without space leads only where no
     /// other can.
@@ -110,7 +110,7 @@ pub struct PreVote {
 pub struct PreVoteReply {
     pub attempt: u64,
     /// Yes, unless this server heard from a leader other than the sender within the election
-    /// time-out, or has space in its log while the sender has none.
+    /// timeout, or has space in its log while the sender has none.
     pub granted: bool,
     /// The highest ballot that the answering server has promised. The campaign must use a higher
     /// one.
@@ -142,7 +142,7 @@ pub struct Promise {
     pub voter: bool,
 }
 
-/// "I have promised a higher ballot than the one you wrote in."
+/// "I have promised a higher ballot than that of your message."
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Refuse {
     pub ballot: Ballot,
@@ -185,9 +185,10 @@ pub struct Heartbeat {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum ForgottenVotes {
     None,
-    /// They matter until the server has accepted every slot that phase 1 of this ballot found.
+    /// The forgotten votes matter until the server has accepted every slot that phase 1 of this
+    /// ballot found.
     OfOlderBallots,
-    /// They matter until there is a later ballot.
+    /// The forgotten votes matter until there is a later ballot.
     OfThisBallot,
 }
 

@@ -39,7 +39,7 @@
 //! acceptances leave through [`Output::after`], which the driver releases only when all earlier
 //! records are on disk. So does a candidate's own `Prepare`, and the leader votes for its own
 //! proposals by a message to itself through the same list. A restarted server finds its promise on
-//! disk and campaigns only above it, so it never leads in a ballot of an earlier life.
+//! disk and campaigns only above it, so it never leads in a ballot that it used before the restart.
 //!
 //! A server whose log has no space drops what it cannot write, as if the message had been lost.
 //! [`disk_space`] defines the order in which the last bytes are spent.
@@ -50,8 +50,8 @@
 //! one heartbeat round for all reads of a turn. Once a majority has echoed it, the ballot was still
 //! in force after those reads arrived (P5).
 //!
-//! Deliberately absent: the meaning of values, clients, disks, clocks and random numbers. The
-//! driver supplies the last two.
+//! This module knows nothing about the meaning of values, or about clients and disks. The driver
+//! supplies the time and random numbers.
 //!
 //! Sources: L. Lamport, "Paxos Made Simple" (2001), §2.2 for the two phases and §3 for running them
 //! over a sequence of slots; D. Ongaro, "Consensus: Bridging Theory and Practice" (2014), §9.6 for

@@ -8,7 +8,7 @@ use crate::paxos::message::Message;
 pub struct Output {
     /// Records that must be durable before any message in `after` leaves.
     pub records: Vec<Record>,
-    /// Messages that vouch for nothing on disk and may leave at once.
+    /// Messages that depend on no record, and may leave at once.
     pub now: Vec<(NodeId, Message)>,
     /// Messages, also to this server itself, that may leave only when all records so far are
     /// durable (P1).
@@ -36,7 +36,7 @@ pub enum Purpose {
     CatchUp(NodeId),
     /// A candidate or learner asked for entries that it lacks.
     Fetch(NodeId),
-    /// This server's own log was damaged, and it needs the entries behind the damage (W2).
+    /// This server's own log was damaged, and it needs the entries after the damage (W2).
     Salvage,
 }
 
@@ -75,7 +75,7 @@ pub enum Event {
         from: NodeId,
         decided: Slot,
     },
-    /// W2: this server recovered values behind the damage from its own log.
+    /// W2: this server recovered values that follow the damage in its own log.
     Salvaged {
         decided: Slot,
     },
@@ -88,7 +88,7 @@ pub enum Event {
     },
     /// W2: a campaign failed because of damage. Either too few servers know their votes for a slot,
     /// or slots are decided and no server has their values. Each pair is the first and last slot of
-    /// a run.
+    /// a range.
     Lost {
         slots: Vec<(Slot, Slot)>,
         decided: bool,
@@ -97,7 +97,7 @@ pub enum Event {
         to: NodeId,
         from: Slot,
     },
-    /// The disk is full, and this many bytes still fit into the log.
+    /// The disk is full, and `room` bytes still fit into the log.
     SpaceShort {
         room: u64,
     },
@@ -107,7 +107,7 @@ pub enum Event {
     NoSpace {
         what: &'static str,
     },
-    /// A message that does not fit the present state of this server.
+    /// A message was ignored, because it does not fit the current state of this server.
     Ignored {
         from: NodeId,
         what: &'static str,
@@ -121,6 +121,6 @@ pub enum Standing {
     Following(NodeId),
     /// No leader is known, but a majority answers, so there will be one.
     Searching,
-    /// This server has asked for a leader for an election time-out, and no majority answered.
+    /// This server has asked for a leader for an election timeout, and no majority answered.
     NoQuorum,
 }

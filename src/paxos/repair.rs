@@ -1,11 +1,11 @@
 //! How a server whose disk lost records takes part in elections, and how it repairs its log (W2).
 //!
-//! Such a server knows its promise, or it would not have started, but not every vote. Its own
-//! promises in later campaigns therefore vouch slot by slot. They vouch for the votes that it
-//! knows. They do not vouch for a slot where it may have forgotten a vote, nor for any slot up to
-//! the last one that it knows as decided, as long as it lacks some of the values. A candidate
-//! needs, for every slot that is not decided, a majority that vouches ([`choose`]). Beyond that,
-//! every vote counts that some server remembers.
+//! Such a server knows its promise, or it would not have started, but not every vote. In later
+//! campaigns it therefore *vouches* slot by slot, which means that it is certain how it voted
+//! there. It vouches for the votes that it knows. It does not vouch for a slot where it may have
+//! forgotten a vote, nor for any slot up to the last one that it knows as decided, as long as it
+//! lacks some of the values. For every slot that is not decided, a candidate needs a majority that
+//! vouches ([`choose`]). It still considers every vote that any server remembers.
 //!
 //! Why this is safe: let (b, v) be the vote of the highest ballot that any promise reports for a
 //! slot. The members of a vouching majority have voted in no ballot above b, and have promised the
@@ -13,10 +13,10 @@
 //! be chosen, and whatever was chosen below b is v, because v was proposed in b.
 //!
 //! Lost values come from any server that has them, either before a campaign ends or from the next
-//! leader. Behind them, the server's own log continues. Forgotten votes stop mattering once the
-//! server has accepted every slot that phase 1 found, in a ballot above its promise at the start.
-//! That phase 1 did not count what the server had forgotten, so nothing else from earlier ballots
-//! can be chosen.
+//! leader. The server reads the slots after them from its own log. Forgotten votes stop mattering
+//! once the server has accepted every slot that phase 1 found, in a ballot above its promise at the
+//! start. That phase 1 did not count what the server had forgotten, so nothing else from earlier
+//! ballots can be chosen.
 //!
 //! # Rules during the repair
 //!
@@ -52,17 +52,19 @@ use crate::paxos::replica::{Replica, Role};
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Repair {
     loss: Loss,
-    /// Whether votes were forgotten and no record says yet that this is settled.
+    /// Whether votes were forgotten, and no `Vouch` record says yet that they have stopped
+    /// mattering.
     doubted: bool,
     /// The promise when the server started: no forgotten vote was cast in a higher ballot.
     promised: Ballot,
     /// The slot from which this server last read its own log.
     asked: Slot,
-    /// When to read on. Reading everything in one turn would delay all messages.
+    /// The time of the next read of the log. Reading everything in one turn would delay all
+    /// messages.
     pub(super) due: Option<Time>,
 }
 
-/// The pause between two reads of this server's own log.
+/// The interval between two reads of this server's own log.
 const SALVAGE_PAUSE: Duration = Duration::from_micros(100);
 /// The most slots for which one message lists lost values.
 const MAX_LISTED_SLOTS: u64 = 1 << 16;
@@ -122,7 +124,7 @@ impl Promise {
 
 /// Chooses the value that a new leader must propose for each slot above `decided`: the vote of the
 /// highest ballot (P2). The second result is the first slot for which no majority vouches, if there
-/// is one. The votes then count only for the slots before it.
+/// is one. The votes are then valid only for the slots before it.
 pub(crate) fn choose(
     promises: &BTreeMap<NodeId, Promise>,
     decided: Slot,
@@ -178,7 +180,7 @@ impl Replica {
         self.repair.is_some() || self.owes_vouch
     }
 
-    /// Whether the damage keeps some or all of this server's votes from counting (W2).
+    /// Whether damage has made this server forget votes that still matter (W2).
     pub(crate) fn lacks_votes(&self) -> bool {
         self.forgotten_votes() != ForgottenVotes::None
     }
@@ -188,7 +190,7 @@ impl Replica {
         self.repair.is_none() || slot <= self.log.last()
     }
 
-    /// What this server reports about its votes while some are lost.
+    /// Returns this server's report of its remaining votes, if some are lost.
     pub(crate) fn loss(&self) -> Option<Loss> {
         let Repair { loss, .. } = self.repair.as_ref()?;
         let mut votes = loss.votes.clone();
@@ -274,7 +276,7 @@ impl Replica {
     }
 
     /// Records that the forgotten votes above `slot` no longer matter. Without the record, the next
-    /// start would find them missing again, so it stays owed until it fits.
+    /// start would find them missing again, so on a full disk the write is retried until it fits.
     pub(super) fn vouch(&mut self, slot: Slot, out: &mut Output) {
         self.owes_vouch = !self.fits(&Value::noop(), out);
         if !self.owes_vouch {
@@ -314,8 +316,8 @@ impl Replica {
         }
     }
 
-    /// Settles the forgotten votes once this server has accepted every slot that phase 1 of its
-    /// ballot found.
+    /// Ends the doubts about forgotten votes once this server has accepted every slot that phase 1
+    /// of its ballot found.
     pub(super) fn settle_forgotten_votes(&mut self, phase1_end: Slot, out: &mut Output) {
         let promised = self.promised;
         let position = self.position;
@@ -331,10 +333,10 @@ impl Replica {
     }
 
     /// Learns decided values from phase 1 when a candidate cannot lead because no majority vouches
-    /// for the slot `doubtful`. For slots before it that are known as decided, phase 1 finds the
-    /// chosen value all the same (P2). Only slots count that were known as decided before the
+    /// for the slot `doubtful`. For earlier slots that are known as decided, phase 1 still finds
+    /// the chosen value (P2). This applies only to slots that were known as decided before the
     /// campaign: those that a promise reports may have been decided since, in a higher ballot.
-    /// Returns whether there was such a slot.
+    /// Returns whether it learned a slot.
     pub(super) fn learn_chosen(
         &mut self,
         now: Time,
@@ -379,15 +381,15 @@ impl Replica {
         out.now.extend(self.peers().into_iter().map(|peer| (peer, Message::Fetch(Fetch { from }))));
     }
 
-    /// Compares decided slots with a candidate, as a server that does not vote (W3). If damage
-    /// keeps every campaign from succeeding, no leader ever brings the two together.
+    /// Exchanges decided slots with a candidate, as a server that does not vote (W3). If damage
+    /// keeps every campaign from succeeding, no leader would ever do that for them.
     pub(super) fn compare_decided(&self, candidate: NodeId, m: &Prepare, out: &mut Output) {
         let decided = self.known();
         let incarnation = self.membership.mine();
         if decided > m.decided {
             out.now.push((candidate, Message::Learner(Learner { ballot: m.ballot, decided, incarnation })));
         }
-        // Each campaign postpones this server's time-out, so `ask_peers` may never be called.
+        // Each campaign postpones this server's timeout, so `ask_peers` may never be called.
         if m.decided > self.decided {
             out.now.push((candidate, Message::Fetch(Fetch { from: self.decided.next() })));
         }

@@ -17,8 +17,8 @@ use crate::paxos::message::*;
 use crate::paxos::output::{Event, Output, Standing};
 use crate::paxos::repair::Repair;
 
-/// How long a decided slot may lack a record that says so. After a crash, the server learns it from
-/// its peers again.
+/// The longest delay before a `Decided` record is written for a decided slot. If the server crashes
+/// first, it learns the decision from its peers again.
 const SAVE_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -66,7 +66,8 @@ pub struct Replica {
     /// The servers of the cluster, this one included.
     pub(super) servers: Vec<NodeId>,
     pub(super) timeouts: Timeouts,
-    /// The time between two heartbeats. Other servers may need a shorter one than `timeouts` has.
+    /// The time between two heartbeats. It may be shorter than `timeouts` says, if another server
+    /// has a shorter election timeout.
     pub(super) heartbeat_interval: Duration,
     pub(super) limits: Limits,
     pub(super) promised: Ballot,
@@ -78,15 +79,16 @@ pub struct Replica {
     pub(super) election: Election,
     /// When each peer last sent a message that shows that its disk votes (W3).
     pub(super) heard: BTreeMap<NodeId, Time>,
-    /// The decided slot in the last record that states one.
+    /// The decided slot according to the last record on disk.
     saved: Slot,
     save_due: Option<Time>,
     /// Set while the disk is full.
     pub(super) full_disk: Option<FullDisk>,
     pub(super) membership: Membership,
-    /// What this server lost through damage to its log, until all of it is repaired (W2).
+    /// The votes and values that this server lost through damage to its log, until all of it is
+    /// repaired (W2).
     pub(super) repair: Option<Repair>,
-    /// Whether a full disk has kept this server from recording that its doubts are settled (W2).
+    /// Whether a full disk has kept this server from writing its `Vouch` record (W2).
     pub(super) owes_vouch: bool,
     /// The highest slot that learners or servers with damaged disks reported as decided.
     pub(super) reported_decided: Slot,
@@ -288,7 +290,7 @@ impl Replica {
         }
     }
 
-    /// The decided slot, if no record states it yet.
+    /// Returns the decided slot, if it is not on disk yet.
     pub(crate) fn unsaved_decided(&self) -> Option<Slot> {
         (self.saved < self.decided).then_some(self.decided)
     }
@@ -300,7 +302,8 @@ impl Replica {
             self.repair_log(out);
         }
         if self.save_due.is_some_and(|due| due <= now) {
-            // Without space the record waits: after a restart, the peers tell what is decided.
+            // Without space the record is skipped: after a restart, the peers report what is
+            // decided.
             if self.fits(&Value::noop(), out) {
                 out.records.push(Record::Decided(self.decided));
                 self.saved = self.decided;
@@ -315,7 +318,7 @@ impl Replica {
         }
     }
 
-    /// Acts on the silence of a leader.
+    /// Reacts to an election timeout.
     fn seek_leader(&mut self, now: Time, out: &mut Output) {
         let votes = self.votes();
         if !votes {
@@ -338,7 +341,7 @@ impl Replica {
         let transfers_leadership = self.transfers_leadership(now);
         let remembers_votes = self.forgotten_votes() == ForgottenVotes::None;
         let leader = self.leading();
-        // This clock is independent of the rounds for reads, which must not delay check-quorum.
+        // This timer is independent of the rounds for reads, which must not delay check-quorum.
         leader.heartbeat_due = now + interval;
         leader.race_due = true;
         let renews = remembers_votes && leader.should_renew(me, majority, now, timeout);
@@ -379,8 +382,8 @@ impl Replica {
             self.membership.promise_unsaved = false;
             out.records.push(Record::Promise(self.promised));
         }
-        // The headers of records state what was decided before their turn. Only a separate record
-        // covers this turn.
+        // The header of each record holds the decided slot from before its turn. A decision of this
+        // turn needs a separate record.
         if self.saved < self.decided && self.save_due.is_none() {
             self.save_due = Some(now + SAVE_DELAY);
         }
@@ -480,7 +483,7 @@ impl Replica {
         }
         for (slot, value) in values {
             // P2: in each ballot, slot n+1 is accepted only after slot n. Slots up to the position
-            // are repetitions.
+            // are duplicates.
             if slot == self.position.next() {
                 if !self.fits(&value, out) {
                     // Treated as lost: the leader sends it again when there is space.

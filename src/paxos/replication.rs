@@ -1,18 +1,17 @@
-//! How a leader replicates its log, and which followers hear of a proposal first.
+//! The replication of a leader's log, and the choice of the followers that get a proposal first.
 //!
 //! A proposal goes at once to the fastest followers, as many as form a majority with the leader.
 //! The others receive several proposals together a little later, along with the decisions made
-//! meanwhile. Where processors or disks are shared, clients would otherwise wait for turns of
-//! servers that no majority needs. (I. Moraru, D. Andersen and M. Kaminsky, "There Is More
-//! Consensus in Egalitarian Parliaments", SOSP 2013, call a leader *thrifty* that sends to a
-//! majority only.)
+//! meanwhile. If CPUs or disks are shared, clients would otherwise wait for turns of servers that
+//! no majority needs. (I. Moraru, D. Andersen and M. Kaminsky, "There Is More Consensus in
+//! Egalitarian Parliaments", SOSP 2013, call a leader *thrifty* that sends to a majority only.)
 //!
 //! A periodic *race* identifies the fastest followers. Once in a heartbeat interval, the proposals
 //! of one turn go to all followers at once, and the leader measures how long each takes to accept
-//! them. No follower has to wait unless a majority was quicker than [`TELL_DELAY`]. If a disk or
-//! the network is slow, all followers therefore hear of everything at once, and a follower that
-//! stumbles does not delay the others. Where everything is quick, a stumble costs a moment until
-//! the next race.
+//! them. No follower has to wait unless a majority was quicker than [`NOTIFY_DELAY`]. If a disk or
+//! the network is slow, all followers therefore get everything at once, and a follower that stalls
+//! does not delay the others. If everything is quick, a stall costs a short delay until the next
+//! race.
 
 use std::time::Duration;
 
@@ -24,8 +23,8 @@ use crate::paxos::message::{Accept, Heartbeat, Message};
 use crate::paxos::output::{Output, Purpose};
 use crate::paxos::replica::{Replica, Role};
 
-/// The longest time for which a follower may lack news: a decision that the next `Accept` will
-/// report, or a proposal that others have received.
+/// The longest delay before a follower is sent a decision, or a proposal that other followers have
+/// received.
 const TELL_DELAY: Duration = Duration::from_millis(1);
 
 impl Replica {
@@ -51,7 +50,7 @@ impl Replica {
         out.now.push((to, Message::Heartbeat(Heartbeat { ballot, round, decided, phase1_end })));
     }
 
-    /// Sends each follower its news, if it is due.
+    /// Sends each follower the proposals and decisions that are due.
     pub(super) fn replicate(&mut self, now: Time, out: &mut Output) {
         let me = self.me;
         let decided = self.decided;
@@ -87,7 +86,8 @@ impl Replica {
         progress.tell_due = lacks.then(|| progress.tell_due.unwrap_or(now + TELL_DELAY));
     }
 
-    /// When a follower must be told of something that it lacks and can receive.
+    /// Returns the deadlines for sending followers the proposals and decisions that they lack and
+    /// can receive.
     pub(super) fn tell_due(&self, leader: &Leader) -> impl Iterator<Item = Time> {
         leader.progress.iter().filter_map(|(id, progress)| {
             let lacks = progress.told < self.decided || self.next_entries(*id).is_some();

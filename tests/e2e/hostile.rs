@@ -112,7 +112,7 @@ impl Bank {
 
     fn hello(&self, opener: Opener) -> Hello {
         let Context { cluster_id, topology, timeouts, .. } = self.context;
-        Hello::new(cluster_id, (topology, timeouts), NodeId(1), opener)
+        Hello::new(cluster_id, topology, timeouts, NodeId(1), opener)
     }
 
     fn noise(&mut self, bytes: usize) -> Vec<u8> {

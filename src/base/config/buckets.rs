@@ -1,8 +1,9 @@
-//! Which shard owns which buckets of named accounts, after any number of splits.
+//! The map from buckets of named accounts to the shards that own them, after any number of splits.
 //!
-//! The founding shards begin with equal ranges. A *cut* gives the upper half of a shard's range to
-//! an added shard, so the first bucket of a shard never changes. There is no central map: a shard
-//! knows the cuts in its own journal, and a coordinator joins what the shards tell it (G6).
+//! The shards with which a bank is created (its *founders*) begin with equal ranges. A *cut* gives
+//! the upper half of a shard's range to an added shard, so the first bucket of a shard never
+//! changes. There is no central map: a shard knows the cuts in its own journal, and a coordinator
+//! merges the cuts that the shards report (G6).
 
 use std::sync::Arc;
 
@@ -32,17 +33,17 @@ impl Buckets {
         self.len() == 0
     }
 
-    /// The buckets that a cut gives away. A single bucket has no such half.
+    /// The buckets that a cut gives away. The result is empty for a single bucket.
     pub fn upper_half(self) -> Buckets {
         Buckets { first: self.end - self.len() / 2, ..self }
     }
 }
 
-/// The moment at which a shard gave buckets to an added one (G4). Cuts are ordered by time.
+/// The event in which a shard gave buckets to an added shard (G4). Cuts are ordered by time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Cut {
-    /// The nanoseconds of its stamp. The parent's earlier events have lower ones, and all later
-    /// events of both sides have higher ones.
+    /// The time of the cut, in nanoseconds since 1970. The parent's earlier events have lower
+    /// stamps, and all later events of both shards have higher ones.
     pub nanos: u64,
     pub parent: ShardId,
     pub child: ShardId,
@@ -50,21 +51,22 @@ pub struct Cut {
     pub buckets: Buckets,
 }
 
-/// The owners of all buckets, as far as some cuts tell. A clone is cheap.
+/// The owners of all buckets, according to the cuts that the map contains. A clone is cheap.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct BucketMap {
     founders: u16,
-    /// In ascending order. A bank that never split has no list, and so counts no references.
+    /// The cuts in ascending order. It is `None` in a bank that never split, so that a clone
+    /// updates no reference count.
     cuts: Option<Arc<Vec<Cut>>>,
 }
 
 impl BucketMap {
-    /// The map of a new bank with so many shards.
+    /// Returns the map of a new bank with `founders` shards.
     pub(super) fn new(founders: u16) -> BucketMap {
         BucketMap { founders, cuts: None }
     }
 
-    /// The number of shards with which the bank was founded.
+    /// The number of shards with which the bank was created.
     #[inline]
     pub fn founders(&self) -> u16 {
         self.founders
@@ -76,7 +78,7 @@ impl BucketMap {
         self.cuts.as_deref().map_or(&[], Vec::as_slice)
     }
 
-    /// Adds all cuts that some shard or map knows. Returns whether one of them is new.
+    /// Adds `cuts` to the map. Returns whether any of them is new.
     pub fn learn(&mut self, cuts: &[Cut]) -> bool {
         let known = self.cuts().len();
         for cut in cuts {
@@ -93,13 +95,15 @@ impl BucketMap {
         self.cuts().iter().find(|cut| cut.child == child)
     }
 
-    /// The owner of a bucket. A bank with one shard need not compute the bucket.
+    /// Returns the shard that owns a bucket. `bucket` is a closure, because a bank with one shard
+    /// need not compute it.
     #[inline]
     pub fn home(&self, bucket: impl FnOnce() -> u16) -> ShardId {
         self.home_at(u64::MAX, bucket)
     }
 
-    /// The owner of a bucket at these nanoseconds. The moment of a cut belongs to the parent (G9).
+    /// Returns the owner of a bucket at the time `nanos`. At the exact time of a cut, that is still
+    /// the parent (G9).
     #[inline]
     pub fn home_at(&self, nanos: u64, bucket: impl FnOnce() -> u16) -> ShardId {
         if self.founders == 1 && self.cuts.is_none() {
@@ -119,7 +123,7 @@ impl BucketMap {
         self.buckets_at(u64::MAX, shard)
     }
 
-    /// The buckets of a shard at these nanoseconds.
+    /// Returns the buckets of a shard at the time `nanos`.
     pub fn buckets_at(&self, nanos: u64, shard: ShardId) -> Buckets {
         let bound = |shards: u16| {
             (u32::from(shards) * u32::from(Placement::BUCKETS)).div_ceil(self.founders.into()) as u16
@@ -145,8 +149,9 @@ impl BucketMap {
         (1..=self.founders).map(ShardId).chain(children)
     }
 
-    /// The number by which blocks and questions state the range that they assume for a shard (G6,
-    /// G7). It is the end of the range, or 0 for a founding range, as in those of older releases.
+    /// Returns the code for a shard's bucket range. Writes and reads carry it, so that the shard
+    /// can detect a stale map (G6, G7). It is the end of the range, or 0 for a range that no cut
+    /// has changed, which is also what older releases send.
     #[inline]
     pub fn range_code(&self, shard: ShardId) -> u16 {
         let is_cut = self.cuts().iter().any(|cut| cut.parent == shard || cut.child == shard);

@@ -3,24 +3,24 @@
 use super::Keep;
 use super::rules::{HIGHEST_LEVEL, Locks};
 
-/// Size of the largest value of a slot. It has room for 8,190 transfers of 24 bytes and their
-/// headers.
+/// Size of the largest value of a slot. It holds 8,190 transfers of 24 bytes and their headers.
 pub const VALUE_BYTES: usize = 256 * 1024;
 /// Number of slots that a leader keeps in flight above its decided one. It also bounds the votes in
 /// a promise.
 pub(crate) const WINDOW_SLOTS: u64 = 64;
-/// Size of the largest frame between servers: a promise with the votes of two whole windows, and
-/// room for headers. A server may restart one window behind the decided slot.
+/// Size of the largest frame between servers: a promise with the votes of two full windows, plus
+/// headers. A server may restart one window behind the decided slot.
 pub const PEER_FRAME_BYTES: usize = (2 * WINDOW_SLOTS as usize + 2) * (VALUE_BYTES + 256);
 /// Size of the largest frame from a client. Its contents must fit into one slot.
 pub const CLIENT_FRAME_BYTES: usize = VALUE_BYTES + 4096;
-/// Bytes of client requests that wait for the leader's next batch. The leader answers *busy* beyond
-/// it.
+/// Bytes of client requests that may wait for the leader's next batch. Above this limit, the leader
+/// answers *busy*.
 pub(crate) const QUEUE_BYTES: usize = 8 * 1024 * 1024;
-/// Number of linearizable reads that wait at one leader, or twice as many together with probes. The
-/// leader answers *busy* beyond it.
+/// Number of linearizable reads that may wait at one leader. Probes may fill the queue up to twice
+/// this number. Above the limit, the leader answers *busy*.
 pub(crate) const WAITING_READS: usize = 16_384;
-/// Number of a server's recoveries that may wait for one shard before it begins no more there.
+/// Number of transaction recoveries that a server may have waiting for one shard. At the limit, it
+/// starts no more that involve this shard.
 pub(crate) const RECOVERIES: usize = 256;
 /// Bytes of decided entries kept in memory for servers that lag a little. Older entries are read
 /// from disk.
@@ -32,29 +32,32 @@ pub const SESSION_WINDOW: u64 = 1 << 16;
 /// Number of unexpired sessions that one shard has issued. Every shard knows each of them. Requests
 /// to open another one are answered *busy*.
 pub const SESSIONS: usize = 1024;
-/// Replaces [`SESSIONS`] once all shards have left level 0. Each session counts once, and once
-/// more for each [`SESSION_PLACE_BYTES`] that it remembers.
+/// Replaces [`SESSIONS`] once all shards are above level 0. Each session counts once, and once more
+/// for each [`SESSION_UNIT_BYTES`] of state that it holds.
 pub const MORE_SESSIONS: usize = 65_536;
-/// Bytes that a session may remember in its own shard before it takes the place of another one.
-/// Sessions with full windows, or with all ids used up, are then about as many as at level 0.
+/// Bytes of state, in the shard that issued a session, for which the session counts once more
+/// against [`MORE_SESSIONS`]. The limit on sessions with full windows, or with all ids used up, is
+/// then about the same as at level 0.
 pub(crate) const SESSION_PLACE_BYTES: usize = 2048;
-/// The largest configurable number of keys that a shard remembers.
+/// The largest configurable number of idempotency keys that a shard remembers.
 pub(crate) const MAX_KEYS: u32 = 100_000_000;
 /// Milliseconds after which an attempt with a key is refused, because its client gave up long ago.
 /// Keys are remembered this much longer than configured.
 pub(crate) const ATTEMPT_MS: u64 = 600_000;
-/// Number of transactions in the largest block. At 24 bytes each, they leave room in a slot for
+/// Number of transactions in the largest block. At 24 bytes each, they leave space in a slot for
 /// outcomes.
 pub(crate) const GROUP_MAX: usize = 8190;
 /// Bytes that may wait to be written to one peer. Messages beyond it are dropped.
 pub(crate) const PEER_BUFFER_BYTES: usize = PEER_FRAME_BYTES;
 /// Bytes that may wait to be written to one client before the server stops reading from it.
 pub(crate) const CLIENT_BUFFER_BYTES: usize = 4 * 1024 * 1024;
-/// Bytes of transactions on which a coordinator awaits the vote of one shard. Further ones wait in
-/// the coordinator (Q1). They leave room for other requests in the connection's buffer.
+/// Bytes of transactions on which a coordinator may await the vote of one shard. Further
+/// transactions wait in the coordinator (Q1). The limit leaves space for other requests in the
+/// connection's buffer.
 pub(crate) const UNVOTED_BYTES: usize = 3 * 1024 * 1024;
-/// The most bytes of an image that general locks may take. Without a limit, one client could
-/// fill the memory of every server, because a session may have thousands of transactions in doubt.
+/// Maximum bytes that the locks of transactions other than plain transfers may take in a snapshot.
+/// Without a limit, one client could fill the memory of every server, because a session may have
+/// thousands of transactions in doubt.
 pub(crate) const LOCK_BYTES: u64 = 64 * 1024 * 1024;
 /// Default number of connections of clients and operators at one server.
 pub(crate) const CONNECTIONS: u32 = 4096;
@@ -63,29 +66,29 @@ pub(crate) const CONNECTIONS_LEAST: u32 = 16;
 /// Largest configurable number of connections.
 pub(crate) const MAX_CONNECTIONS: u32 = 1_000_000;
 /// Number of slots between two comparisons of digests. It equals the window of a leader, so
-/// comparisons cost next to nothing under load.
+/// comparisons cost almost nothing under load.
 pub(crate) const DIGEST_SLOTS: u64 = 64;
-/// Bytes of the log that a full disk reserves for entries that free locks: fences, outcomes, and
-/// what was in flight when the reserve began. A quarter of it is for promises alone.
+/// Bytes of the log that are reserved, when the disk is full, for entries that free locks: fences,
+/// outcomes, and the entries that were already in flight. A quarter of it is for promises alone.
 pub(crate) const RESERVE_BYTES: u64 = 1024 * 1024;
 /// Upper bound of the bytes that a record takes in the log in addition to its value.
 pub(crate) const RECORD_BYTES: u64 = 64;
-/// A server is a witness for so many clusters on either side of its own (W4), which are all
-/// clusters of a bank that has up to nine.
+/// The number of clusters on either side of its own for which a server is a witness (W4). In a bank
+/// with up to nine clusters, that covers all of them.
 pub(crate) const WITNESS_REACH: u16 = 4;
 /// Size of a segment file of the write-ahead log.
 pub const SEGMENT_BYTES: u64 = 4 * 1024 * 1024;
 /// Size of a piece of a snapshot.
 pub const PIECE_BYTES: u32 = 256 * 1024;
-/// A file of the journal has the events that begin within one range of this size.
+/// Each file of the journal holds the events that begin within one range of positions of this size.
 pub(crate) const JOURNAL_FILE_BYTES: u64 = 8 * 1024 * 1024;
-/// Bytes of confirmed events that may wait for their file. Beyond it, a server reports that its
-/// disk has no room for new work.
+/// Bytes of confirmed events that may wait to be written to the journal. Above this limit, a server
+/// reports that its disk is too full for new work.
 pub(crate) const UNWRITTEN_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Limits that change how work is divided, and nothing else.
+/// The limits that a server runs with. They change how work is divided, and nothing else.
 ///
-/// Servers run with the default. The simulator also uses limits so small that all work reaches
+/// Servers run with the default. The simulator also uses tiny limits, so that ordinary work reaches
 /// them. All servers and clients of a bank need the same limits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Limits {
@@ -99,15 +102,15 @@ pub struct Limits {
     pub catch_up_bytes: usize,
     /// Bytes of requests that wait for a leader's next batch.
     pub queue_bytes: usize,
-    /// Linearizable reads that wait at one leader, or twice as many together with probes.
+    /// See [`WAITING_READS`].
     pub waiting_reads: usize,
-    /// Recoveries of a server that may wait for one shard before it begins no more there.
+    /// See [`RECOVERIES`].
     pub recoveries: usize,
     /// Sequence numbers above its low-water mark that a session may use on one shard.
     pub session_window: u64,
     /// Unexpired sessions that one shard has issued.
     pub sessions: usize,
-    /// Replaces `sessions` once all shards have left level 0; see [`MORE_SESSIONS`].
+    /// Replaces `sessions` once all shards are above level 0; see [`MORE_SESSIONS`].
     pub more_sessions: usize,
     /// Transactions in one block.
     pub group_max: usize,
@@ -124,13 +127,13 @@ pub struct Limits {
     pub digest_slots: u64,
     /// Minimum bytes of decided values between two snapshots. `u64::MAX` turns snapshots off.
     pub snapshot_bytes: u64,
-    /// Bytes of a full log that are closed to new work, see [`RESERVE_BYTES`].
+    /// See [`RESERVE_BYTES`].
     pub reserve_bytes: u64,
     /// See [`JOURNAL_FILE_BYTES`].
     pub journal_file_bytes: u64,
     /// See [`UNWRITTEN_BYTES`].
     pub unwritten_bytes: u64,
-    /// Keys that a shard remembers. Coordinators refuse others beyond it.
+    /// Idempotency keys that a shard remembers. At the limit, coordinators refuse new keys.
     pub keys: usize,
     /// Milliseconds for which a shard remembers a key after its transaction.
     pub key_ms: u64,
@@ -138,8 +141,8 @@ pub struct Limits {
     pub attempt_ms: u64,
     /// The highest level of rules that this server supports.
     pub highest_level: u32,
-    /// The locks that a leader proposes, together with the highest level that all servers of its
-    /// cluster support. Level 0 has exclusive locks only.
+    /// The kind of locks that a leader proposes, together with the highest level that all servers
+    /// of its cluster support. Level 0 has exclusive locks only.
     pub locks: Locks,
 }
 

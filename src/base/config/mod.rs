@@ -1,4 +1,4 @@
-//! The configuration of a bank: topology, time-outs, settings and limits.
+//! The configuration of a bank: topology, timeouts, settings and limits.
 //!
 //! This module holds data and arithmetic only. [`crate::client::config_file`] reads `cluster.toml`
 //! and validates it with these types.

@@ -1,8 +1,9 @@
 //! The assignment of accounts to shards.
 //!
-//! The *first* accounts, with which a bank begins, are cut into one range per shard. The *later*
-//! ones, which `bank grow` adds, go to the shards in turn, a block at a time. No account moves.
-//! The name of a *named* account decides its bucket, and each shard has one range of buckets.
+//! The *first* accounts, with which a bank is created, are divided into one range per shard. The
+//! *later* ones, which `bank grow` adds, are dealt to the shards round-robin, a block at a time. No
+//! numbered account ever moves. The name of a *named* account decides its bucket, and each shard
+//! has one range of buckets.
 
 use std::ops::RangeInclusive;
 
@@ -10,20 +11,20 @@ use super::Topology;
 use crate::base::config::BucketMap;
 use crate::base::types::{AccountId, ShardId, Transfer, named_enum};
 
-/// Answers in which shard an account lives.
+/// Maps numbered accounts to their shards.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Placement {
     shards: u64,
     /// The number of first accounts.
     first: u64,
-    /// Each shard has this many first accounts, or one more.
+    /// The number of first accounts in each shard, rounded down.
     share: u64,
-    /// The number of shards, counted from D1, that have one more.
+    /// The number of shards, counted from D1, that have `share + 1` first accounts.
     larger: u64,
 }
 
 impl Placement {
-    /// When a bank grows, the shards get its new accounts in turn, this many at a time.
+    /// The number of consecutive later accounts that go to one shard.
     pub const BLOCK: u64 = 1024;
 
     /// The number of buckets for named accounts.
@@ -36,8 +37,8 @@ impl Placement {
         Placement { shards, first, share, larger }
     }
 
-    /// Returns the shard that holds an account, or will hold it if the bank ever has so many
-    /// accounts. `None` for numbers that no bank can have.
+    /// Returns the shard that holds an account, or will hold it once the bank has grown to include
+    /// it. Returns `None` for a number that no bank can have.
     pub fn home_of(&self, account: AccountId) -> Option<ShardId> {
         self.first_home_of(account).or_else(|| self.later_place(account).map(|(shard, _)| shard))
     }
@@ -89,7 +90,7 @@ impl Placement {
         start..=start + self.share + u64::from(before < self.larger) - 1
     }
 
-    /// Returns the shard of a later account, and how many later accounts the shard has before it.
+    /// Returns the shard of a later account, and its index among the later accounts of that shard.
     pub fn later_place(&self, account: AccountId) -> Option<(ShardId, u64)> {
         let number = account.0.checked_sub(self.first + 1).filter(|_| account.0 <= Topology::MAX_ACCOUNTS)?;
         let block = number / Self::BLOCK;

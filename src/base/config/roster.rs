@@ -2,7 +2,7 @@
 
 use crate::base::types::{NodeId, ShardId};
 
-/// Answers which servers replicate which shard, and how many of them must agree.
+/// Maps servers to the shards that they replicate, and gives the size of a majority.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Roster {
     clusters: u16,
@@ -15,7 +15,7 @@ impl Roster {
         Roster { clusters, cluster_size }
     }
 
-    /// Returns the roster with added clusters, so that it has at least so many.
+    /// Returns the roster extended to at least `clusters` clusters.
     #[must_use]
     pub fn with_clusters(self, clusters: u16) -> Roster {
         Roster { clusters: self.clusters.max(clusters), ..self }

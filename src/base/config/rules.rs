@@ -18,24 +18,25 @@ pub(crate) const LEVEL_OF_0_2: u32 = 4;
 pub(crate) const LEVEL_OF_0_3: u32 = 5;
 pub(crate) const LEVEL_OF_0_4: u32 = 6;
 
-/// Something that a shard can do from a certain level of its rules on. Code asks for a feature, and
-/// only [`Feature::level`] knows the numbers.
+/// A capability that a shard has from a certain level of its rules on. Code tests for a feature,
+/// and only [`Feature::level`] knows the numbers.
 ///
-/// No release ended at one of the levels 1 to 3. Logs may contain them all the same, so the bank
-/// applies their features, while coordinators and leaders wait for those of level 4.
+/// No release ended at one of the levels 1 to 3, but logs may contain them. The state machine
+/// therefore applies their features, while coordinators and leaders use them only from level 4 on.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Feature {
     /// A debit leaves the available balance when it is prepared, which shared [`Locks`] need.
     DebitsAtVote,
-    /// A shard has room for more sessions, and learns of expired ones by spans (T7).
+    /// A shard can hold more sessions, and expired sessions are announced to it in ranges (T7).
     MoreSessions,
-    /// The bank applies [`Feature::Transactions`].
+    /// The state machine applies the commands of [`Feature::Transactions`], but nobody sends them
+    /// yet.
     AppliesTransactions,
-    /// The bank applies [`Feature::Growth`].
+    /// The state machine applies the commands of [`Feature::Growth`], but nobody sends them yet.
     AppliesGrowth,
     /// Transactions of several transfers, and the keys and reservations of numbered accounts.
     Transactions,
-    /// No answer rests on an undecided transaction with the same key.
+    /// No answer depends on an undecided transaction with the same key.
     DecidedKeys,
     /// A bank can get more numbered accounts (B5).
     Growth,
@@ -63,13 +64,13 @@ pub(crate) enum Feature {
     Labels,
     /// Searches, lists and sums over named accounts.
     Searches,
-    /// A stream tells whether its cursor is from before a restore (J5).
+    /// A stream detects a cursor from before a restore (J5).
     ResumedStreams,
     /// A coordinator can read whether the key of a numbered account is used.
     KeyReads,
     /// A shard can give half of its named accounts to an added cluster.
     Splits,
-    /// A state can hold what `bank recover` leaves in it.
+    /// A shard's state can hold the records that `bank recover` adds.
     Recoveries,
     /// An added shard issues sessions, and every shard accepts them (G11).
     AddedIssuers,
@@ -77,9 +78,9 @@ pub(crate) enum Feature {
     Replays,
     /// A recovery prolongs reservations (R5).
     ProlongedReservations,
-    /// A shard tells others the texts of its reservations.
+    /// A shard can report the memo and reference of a reservation to other shards.
     HeldTexts,
-    /// A server tells its peers that it cannot read its cold files (J9).
+    /// A server reports to its peers that it cannot read its cold files (J9).
     ColdFileReports,
 }
 
@@ -100,7 +101,7 @@ impl Feature {
         }
     }
 
-    /// Whether rules of this level have the feature.
+    /// Whether the rules of `level` have the feature.
     #[inline]
     pub(crate) const fn is_in(self, level: u32) -> bool {
         level >= self.level()
@@ -120,7 +121,7 @@ named_enum! {
     }
 }
 
-/// A text that names no kind of [`Locks`].
+/// The error for a text that is not the name of a kind of [`Locks`].
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("must be \"shared\" or \"exclusive\", not {0:?}")]
 pub struct UnknownLocks(String);
@@ -149,7 +150,7 @@ impl Rules {
         feature.is_in(self.level)
     }
 
-    /// Whether an undecided transaction keeps all others away from its account.
+    /// Whether an undecided transaction excludes all others from its accounts.
     pub fn excludes(self) -> bool {
         self.locks == Locks::Exclusive
     }

@@ -13,17 +13,18 @@ use super::{Timeouts, limits};
 pub struct Keep {
     /// MiB of decided values between two snapshots, 1 to 1,000,000.
     ///
-    /// A shard whose balances take more than a quarter of this waits for four times their size. A
-    /// restart applies up to this much log again, and the disk keeps twice as much. All servers of
-    /// a bank should have the same value, so that they can send each other snapshots.
+    /// If a shard's balances take more than a quarter of this, the interval is four times their
+    /// size instead. A restart replays up to one interval of log, and the disk keeps two. All
+    /// servers of a bank should have the same value, so that they can send each other snapshots.
     pub snapshot_mib: u32,
     /// MiB of log that is kept for audits only, because no restart needs it, 0 to 1,000,000,000.
     pub audit_mib: u32,
     /// Maximum age of the audit log, 1 to 36,500 days. 0 sets no limit.
     pub audit_days: u32,
-    /// The number of transactions' keys that each shard remembers, 0 to 100,000,000.
+    /// The number of idempotency keys of numbered accounts that each shard remembers, 0 to
+    /// 100,000,000.
     pub keys: u32,
-    /// For how long it remembers them, 1 to 87,600 hours.
+    /// The time for which it remembers a key, 1 to 87,600 hours.
     pub key_hours: u32,
 }
 

@@ -1,25 +1,25 @@
-//! Time-outs of the protocol.
+//! Timeouts of the protocol.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Time-outs of the protocol. They decide how fast failures are noticed, but never whether money is
+/// Timeouts of the protocol. They decide how fast failures are noticed, but never whether money is
 /// safe, so servers and clients may have different ones.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Timeouts {
-    /// Interval at which an idle leader shows that it is alive.
+    /// Interval between the heartbeats of an idle leader.
     pub heartbeat_interval_ms: u64,
-    /// Silence after which a leader counts as lost. Each server adds up to the same time again at
-    /// random.
+    /// Time without a message from the leader after which a follower starts an election. Each
+    /// server adds a random delay of up to the same length.
     pub election_timeout_ms: u64,
     /// Time that a cross-shard transaction may stay in doubt before its participants finish it
     /// (T4).
     pub in_doubt_timeout_ms: u64,
     /// Time that a read waits for an undecided lock or for a confirmed leader (T6).
     pub read_timeout_ms: u64,
-    /// Silence after which a client counts a server as unreachable.
+    /// Time without an answer after which a client considers a server unreachable.
     pub unreachable_timeout_ms: u64,
     /// Time without use after which the shard that issued a session lets it expire (T7). 0 means
     /// never.
@@ -64,7 +64,7 @@ impl Timeouts {
     }
 
     /// The time within which a gateway answers every request that it has admitted (Q2). It is twice
-    /// as long as the waits for locks and for leaders.
+    /// as long as the waits for locks and for leaders together.
     pub(crate) fn answer(&self) -> Duration {
         3 * self.read() + 10 * self.unreachable()
     }
@@ -74,8 +74,8 @@ impl Timeouts {
         (self.session_idle_timeout_ms > 0).then(|| Duration::from_millis(self.session_idle_timeout_ms))
     }
 
-    /// Returns the first difference to `other`: the name of the time-out, its value here, and its
-    /// value there.
+    /// Returns the first timeout that differs from `other`: its name, its value in `self`, and its
+    /// value in `other`.
     pub fn difference(&self, other: &Timeouts) -> Option<(&'static str, u64, u64)> {
         [
             ("heartbeat_interval_ms", self.heartbeat_interval_ms, other.heartbeat_interval_ms),

@@ -1,4 +1,4 @@
-//! The numbers with which a bank is founded.
+//! The shape of a bank, which is fixed when the bank is created.
 
 use std::ops::RangeInclusive;
 
@@ -63,7 +63,7 @@ impl Topology {
         }
     }
 
-    /// The clusters with which the bank was founded, without any that were added.
+    /// The clusters with which the bank was created, without any that were added.
     #[inline]
     pub fn roster(&self) -> Roster {
         Roster::new(self.clusters, self.servers_per_cluster)

@@ -1,4 +1,4 @@
-//! CRC-32C, with the processor's widest instructions.
+//! CRC-32C, with the CPU's widest instructions.
 
 use crc_fast::{CrcAlgorithm, Digest};
 
@@ -7,7 +7,7 @@ pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(bytes)
 }
 
-/// The checksum of earlier bytes, whose checksum is `before`, and of these behind them.
+/// Extends the checksum `before` of earlier bytes by `bytes`.
 #[inline]
 pub(crate) fn crc32c_append(before: u32, bytes: &[u8]) -> u32 {
     let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, (!before).into());

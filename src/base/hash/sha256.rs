@@ -1,8 +1,8 @@
 //! SHA-256 of short messages that come in parts.
 //!
 //! Every transfer of named accounts needs several hashes of one to three blocks. Padding a message
-//! in one step is faster than a hasher that takes bytes as they come. On an x86 processor without
-//! SHA instructions, the vector code of `ring` is faster than the portable code of `sha2`.
+//! in one step is faster than a hasher that takes bytes as they come. On an x86 CPU without SHA
+//! instructions, the vector code of `ring` is faster than the portable code of `sha2`.
 
 use sha2::block_api::compress256;
 use smallvec::{Array, SmallVec};
@@ -12,7 +12,7 @@ const BLOCK: usize = 64;
 const INITIAL: [u32; 8] =
     [0x6a09e667, 0xbb67ae85, 0x3c6ef372, 0xa54ff53a, 0x510e527f, 0x9b05688c, 0x1f83d9ab, 0x5be0cd19];
 
-/// The hash of these parts, one after the other.
+/// Returns the hash of the concatenation of `parts`.
 #[inline]
 pub(crate) fn of(parts: &[&[u8]]) -> [u8; 32] {
     if lacks_instructions() { by_ring(parts) } else { by_blocks(parts) }
@@ -42,8 +42,8 @@ fn by_blocks(parts: &[&[u8]]) -> [u8; 32] {
     compress(&blocks)
 }
 
-/// Passes the hash of each message to `take`, with the message's number. All are padded first, so
-/// that the processor can work on several hashes at once.
+/// Passes the index and the hash of each message to `take`. All messages are padded first, so that
+/// the CPU can work on several hashes at once.
 #[inline]
 pub(crate) fn of_each<'a, const PARTS: usize>(
     messages: impl Iterator<Item = [&'a [u8]; PARTS]>,
@@ -65,7 +65,8 @@ pub(crate) fn of_each<'a, const PARTS: usize>(
     }
 }
 
-/// Hashes padded messages eight at a time. Returns `false` if the processor cannot do that.
+/// Hashes padded messages eight at a time. `ranges` has the blocks of each message. Returns `false`
+/// if the CPU lacks AVX2.
 #[cfg(target_arch = "x86_64")]
 fn side_by_side(
     blocks: &[[u8; BLOCK]],
@@ -84,7 +85,7 @@ fn side_by_side(
             // Any block will do for a message that has ended.
             let next =
                 |n: usize| &blocks[places.get(n).and_then(|place| place.clone().nth(step)).unwrap_or(0)];
-            // SAFETY: the processor has these instructions.
+            // SAFETY: the CPU has AVX2.
             unsafe { compress(&mut state, std::array::from_fn(next)) };
             for n in (0..places.len()).filter(|n| places[*n].len() == step + 1) {
                 hashes[n] = zerocopy::transmute!(state.each_ref().map(|words| words[n].to_be_bytes()));

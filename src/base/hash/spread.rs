@@ -6,7 +6,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 
 pub(crate) type DenseMap<K, V> = HashMap<K, V, BuildHasherDefault<Spread>>;
 
-/// Such numbers are dense, so spreading them by one multiplication is enough.
+/// A hasher for dense numbers, for which one multiplication spreads the bits well enough.
 #[derive(Default)]
 pub(crate) struct Spread(u64);
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Numbers of durations in a few fixed ranges, which monitoring systems can add up over servers and
-/// time. Unlike [`Latencies`], it is small and cheap to copy, and its sum is exact.
+/// A histogram with a few fixed ranges, which monitoring systems can add up over servers and time.
+/// Unlike [`Latencies`], it is small and cheap to copy, and its sum is exact.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Durations {
     /// One count per range, from the shortest. The last range has no upper bound.

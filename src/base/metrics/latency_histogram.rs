@@ -44,8 +44,7 @@ impl Latencies {
         }
     }
 
-    /// Returns the latency in microseconds that a share of all records, from 0 to 1, does not
-    /// exceed. Returns 0 without records.
+    /// Returns the quantile `share`, from 0 to 1, in microseconds. Returns 0 without records.
     pub fn quantile(&self, share: f64) -> u64 {
         // A histogram returns the upper end of a bucket, which may exceed the longest recorded
         // latency.

@@ -2,8 +2,7 @@
 //!
 //! This module reads no clock: callers measure and pass a [`Duration`].
 //!
-//! Deliberately absent: rates and units for people, which belong to [`crate::cli::output`],
-//! and sharing between threads.
+//! Formatting for people belongs to [`crate::cli::output`]. No type here is shared between threads.
 
 mod duration_buckets;
 mod latency_histogram;

@@ -11,7 +11,7 @@ use crate::base::types::Reason;
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Counts {
     /// Committed transactions of this shard that the server applied from its log. Every server of
-    /// the cluster counts each of them once, whoever led. Repetitions do not count, nor do
+    /// the cluster counts each of them once, whichever server led. Retries are not counted, nor are
     /// transactions that arrived in a snapshot or were applied before the start.
     pub committed: u64,
     /// Transactions that this shard refused, counted in the same way, in the order of
@@ -21,28 +21,31 @@ pub struct Counts {
     aborted_elsewhere: u64,
     pub elections_won: u64,
     pub leadership_losses: u64,
-    /// Decided slots at which other servers of the cluster reported another state. A server that
-    /// stops for this reason counts one more (P4).
+    /// Decided slots at which other servers of the cluster reported a different digest. A server
+    /// that stops for this reason adds one more (P4).
     pub digest_mismatches: u64,
     /// Decided values that damage destroyed and that the server restored from another one (W2).
     pub values_rewritten: u64,
-    /// Snapshots from other servers with which this server continued.
+    /// Snapshots that this server received from another server and installed.
     pub snapshots_installed: u64,
 }
 
 /// Requests that a server carried out for the clients of its gateway.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Served {
-    /// Times from reading a request to knowing its reply, for transfers within a shard, transfers
-    /// across shards, and reads. A reply *unknown* counts with the time until then.
+    /// The latencies of transfers within a shard, from reading a request to knowing its reply.
+    /// `across` has those of transfers across shards, and `reads` those of reads. A request whose
+    /// outcome is unknown is recorded when that reply is sent.
     pub within: Durations,
+    /// See `within`.
     pub across: Durations,
     pub reads: Durations,
     /// Requests that were refused because too many were in progress.
     pub refused: u64,
-    /// Repetitions of transfers that others in progress prevented.
+    /// Retries of transfers after a conflict with other transfers in progress.
     pub repeated: u64,
-    /// Present numbers of connections that have sent a request, and of requests in progress.
+    /// The current number of connections that have sent a request. `under_way` is the current
+    /// number of requests in progress.
     pub connections: u64,
     pub under_way: u64,
 }
@@ -79,7 +82,7 @@ pub struct ServerMetrics {
     pub led_latency: Latencies,
     /// The times of `led_latency` in fixed ranges.
     pub led_durations: Durations,
-    /// Time from the first proposal to the last decision. Only release 0.2.0 shows it.
+    /// Time from the first proposal to the last decision. Only clients of release 0.2.0 show it.
     pub led_span: Duration,
     /// Time of the first proposal on the server's own clock.
     pub led_first: Option<Duration>,
@@ -118,8 +121,8 @@ impl ServerMetrics {
         self.sync_durations.record(took);
     }
 
-    /// Records the decision of a slot that this server proposed. `decided` is a time of the
-    /// server's own clock.
+    /// Records the decision of a slot that this server proposed. `decided` is the time of the
+    /// decision on the server's own clock.
     pub fn record_led(&mut self, transactions: u64, decided: Duration, latency: Duration) {
         let first = *self.led_first.get_or_insert(decided.saturating_sub(latency));
         self.led_transactions += transactions;

@@ -1,6 +1,7 @@
 //! Tables and paragraphs that fit an ordinary terminal, with colours.
 //!
-//! Colours are escape sequences. [`crate::base::print`] removes them where nobody would see them.
+//! Colours are escape sequences. [`crate::base::print`] removes them from streams that do not show
+//! colours.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,20 +17,20 @@ use crate::base::config::Topology;
 use crate::base::print;
 use crate::base::types::ShardId;
 
-/// The columns of an ordinary terminal. All output fits into it, whatever the width of the present
+/// The columns of an ordinary terminal. All output fits into it, whatever the width of the actual
 /// terminal, so that the output of two runs can be compared.
 pub(crate) const WIDTH: usize = 80;
 
 /// Marks an empty cell.
 pub(crate) const NONE: &str = "—";
-/// Stands between clusters that are side by side.
+/// The separator between clusters that are printed side by side.
 pub(crate) const RULE: &str = " │ ";
 
-/// What a text says, which determines its colour.
+/// The meaning of a text, which determines its colour.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Tone {
     Plain,
-    /// Committed, or in order.
+    /// Committed, or healthy.
     Good,
     /// Aborted, or broken.
     Bad,
@@ -43,7 +44,7 @@ pub enum Tone {
 }
 
 impl Tone {
-    /// The text in this tone, unless it is empty.
+    /// Returns the text with the colour of this tone.
     pub(crate) fn paint(self, text: impl fmt::Display) -> String {
         let style = match self {
             Tone::Plain => Style::new(),
@@ -87,7 +88,7 @@ impl<T: fmt::Display> From<T> for Entry {
     }
 }
 
-/// A table. If it is too wide, its last columns continue below, behind a copy of the first one.
+/// A table. If it is too wide, its last columns continue below, with the first column repeated.
 #[derive(Clone, Debug)]
 pub(crate) struct Grid {
     header: Vec<Entry>,
@@ -122,12 +123,12 @@ impl Grid {
         self
     }
 
-    /// Adds a row, which may be short.
+    /// Adds a row, which may have fewer cells than the header.
     pub(crate) fn add(&mut self, row: impl IntoIterator<Item = impl Into<Entry>>) {
         self.rows.push(row.into_iter().map(Into::into).collect());
     }
 
-    /// A part of the columns as a table.
+    /// Renders `columns` as a table with borders.
     fn table(&self, columns: &[usize]) -> Table {
         let pick = |row: &[Entry]| -> Vec<Cell> {
             let cell = |column: &usize| {
@@ -148,7 +149,7 @@ impl Grid {
         table
     }
 
-    /// A part of the columns as lines without borders.
+    /// Renders `columns` as lines without borders.
     fn bare_table(&self, columns: &[usize], widths: &[usize]) -> String {
         let line = |row: &Vec<Entry>| {
             let cells = columns.iter().filter_map(|column| {
@@ -163,7 +164,8 @@ impl Grid {
         [&self.header].into_iter().chain(&self.rows).map(line).collect::<Vec<_>>().join("\n")
     }
 
-    /// The columns of each part, given the width of each column's content.
+    /// Divides the columns into parts that fit the terminal, given the width of each column's
+    /// content.
     fn parts(&self, widths: &[usize]) -> Vec<Vec<usize>> {
         // A table has one border more than columns, or one gap less.
         let (between, room) =
@@ -243,7 +245,7 @@ fn width_of(line: &str) -> usize {
     strip_str(line).map(|part| part.chars().count()).sum()
 }
 
-/// The parts that are not empty, each on lines of its own.
+/// Joins the parts that are not empty with line breaks.
 pub(crate) fn stack(parts: impl IntoIterator<Item = String>) -> String {
     parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
 }
@@ -253,18 +255,18 @@ pub(crate) fn joined(items: impl IntoIterator<Item = impl fmt::Display>) -> Stri
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
 }
 
-/// The name of the cluster that keeps a shard: C1 for D1.
+/// Returns the name of the cluster that replicates a shard: C1 for D1.
 pub fn cluster(shard: ShardId) -> String {
     format!("C{}", shard.0)
 }
 
-/// A heading with both names of a group of servers.
+/// Returns a heading such as `Cluster C1 (shard D1)`.
 pub(crate) fn cluster_title(shard: ShardId) -> String {
     Tone::Title.paint(format_args!("Cluster {} (shard {shard})", cluster(shard)))
 }
 
-/// A table with these rows, some of which may be short. The columns in `numbers` are aligned to the
-/// right.
+/// Renders a table. Rows may have fewer cells than the header. The columns in `numbers` are aligned
+/// to the right.
 pub(crate) fn plain(header: &[&str], rows: Vec<Vec<String>>, numbers: Range<usize>) -> String {
     let mut grid = Grid::new(header.iter().copied()).right(numbers);
     for row in rows {

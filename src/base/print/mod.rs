@@ -5,10 +5,11 @@
 //! `tests/core/tidy` enforces. The progress bars write to standard error directly,
 //! and ignore errors.
 //!
-//! Much of what is printed quotes users: keys, names, files. A terminal obeys some characters
-//! instead of showing them, so they are escaped here, whoever quotes them.
+//! Much of the output quotes users: keys, names, files. A terminal executes some characters instead
+//! of showing them, so this module escapes them in all output.
 //!
-//! A server can be asked for logs in JSON. Its remarks and notes then become records of that log.
+//! A *remark* is a line on standard output, and a *note* one on standard error. If a server logs in
+//! JSON, both become records of that log.
 
 pub mod layout;
 pub(crate) mod progress;
@@ -28,7 +29,8 @@ use serde_json::json;
 
 use crate::base::types::text::{is_hidden, push_escaped};
 
-/// Clears a terminal if it begins a line.
+/// The escape sequence that clears a terminal. [`escape_hidden`] keeps it only at the start of a
+/// text.
 pub(crate) const CLEAR: &str = "\x1b[H\x1b[2J\x1b[3J";
 
 /// Set if this process logs in JSON: the name of its server, if its arguments have one.
@@ -69,7 +71,7 @@ pub(crate) fn line(text: impl Display) -> io::Result<()> {
     out.flush()
 }
 
-/// Whether somebody would see a question, and could type an answer.
+/// Whether a user at a terminal would see a question, and could type an answer.
 pub(crate) fn is_interactive() -> bool {
     io::stdin().is_terminal() && notes_are_seen()
 }
@@ -93,8 +95,8 @@ pub fn obey_dumb_terminals() {
     }
 }
 
-/// The text as it may reach a stream. It has no colours, unless the stream is a terminal that shows
-/// them and the user wants them.
+/// Prepares `text` for a stream: escapes hidden characters, and strips colours unless the stream is
+/// a terminal that shows them.
 fn seen(text: &str, stream: &impl anstream::stream::RawStream) -> String {
     let text = escape_hidden(text);
     match text.contains('\x1b') && AutoStream::choice(stream) == ColorChoice::Never {
@@ -103,8 +105,8 @@ fn seen(text: &str, stream: &impl anstream::stream::RawStream) -> String {
     }
 }
 
-/// Writes hidden characters as `\u202e`, which JSON reads as the same character. Line feeds, tabs,
-/// colours and [`CLEAR`] stay.
+/// Replaces control and invisible characters by escapes such as `\u202e`, which JSON reads as the
+/// same character. Line feeds, tabs, colours and [`CLEAR`] stay.
 pub(crate) fn escape_hidden(text: &str) -> String {
     let is_colour = |rest: &str| {
         let parameters = rest.strip_prefix("\x1b[");
@@ -142,8 +144,8 @@ pub(crate) fn notes_have_colours() -> bool {
     AutoStream::choice(&io::stderr()) != ColorChoice::Never
 }
 
-/// Writes a line to standard output that does not affect the command's result. If it cannot be
-/// written, completed work stands and a server continues.
+/// Writes an informational line to standard output. A failure to write it does not fail the command
+/// or stop a server.
 pub fn remark(text: impl Display) {
     delivered(line(json_record(Level::Info, None, &text).unwrap_or_else(|| text.to_string())));
 }
@@ -163,7 +165,8 @@ pub(crate) fn mute_thread() {
     IS_MUTED.set(true);
 }
 
-/// Writes a line to standard error. An error is ignored, because no place is left to report it.
+/// Writes a line to standard error. A failure is ignored, because there is nowhere left to report
+/// it.
 pub fn note(text: impl Display) {
     if IS_MUTED.get() {
         return;
@@ -175,8 +178,9 @@ pub fn note(text: impl Display) {
     let _ = queue::Stderr.write_all(seen(&text, &io::stderr()).as_bytes());
 }
 
-/// Whether a command's output counts as written. A reader such as `head` may close the pipe once it
-/// has seen enough. Any other failure is reported on standard error.
+/// Whether a command's output was written successfully. A closed pipe is no failure, because a
+/// reader such as `head` closes it once it has enough. Any other error is reported on standard
+/// error.
 pub(crate) fn delivered(written: io::Result<()>) -> bool {
     match written {
         Err(e) if e.kind() != ErrorKind::BrokenPipe => {

@@ -1,4 +1,4 @@
-//! Progress bars on standard error, for work that takes longer than a moment.
+//! Progress bars on standard error, for slow work.
 //!
 //! Advance a bar with `inc`, and remove it with `finish_and_clear`. It stays hidden unless standard
 //! error is a terminal.
@@ -7,7 +7,8 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::base::print;
 
-/// Up to so many rows or servers, the work ends before a bar could be read.
+/// Work on at most this number of rows ends before a bar could be read, so it gets none.
+/// `FEW_SERVERS` is the same limit for servers.
 const FEW_ROWS: usize = 200;
 const FEW_SERVERS: usize = 30;
 
@@ -23,12 +24,13 @@ pub(crate) fn server_bar(total: usize, what: &str) -> ProgressBar {
     bar(total > FEW_SERVERS, total as u64, template).with_message(what.to_string())
 }
 
-/// A count without a known end, behind these words. It disappears when it is dropped.
+/// Shows `words` followed by a count that has no known end. It disappears when it is dropped.
 pub(crate) fn counter(words: &'static str) -> ProgressBar {
     bar(true, u64::MAX, "{msg} {human_pos}").with_message(words)
 }
 
-/// A bar over `total` steps, in the form of an indicatif template.
+/// Returns a bar over `total` steps, drawn by an indicatif `template`. It is hidden unless
+/// `is_wanted`.
 pub(crate) fn bar(is_wanted: bool, total: u64, template: &'static str) -> ProgressBar {
     if !is_wanted || !print::notes_are_seen() {
         return ProgressBar::hidden();

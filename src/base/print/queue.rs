@@ -1,5 +1,6 @@
-//! The standard error of a server. A thread writes it, so that a pipe that nobody reads stops no
-//! event loop (Q4). Lines that do not fit into its queue are dropped and counted.
+//! A queue for the standard error of a server. A separate thread writes it, so that a pipe that
+//! nobody reads cannot block an event loop (Q4). Lines that do not fit into the queue are dropped
+//! and counted.
 
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +10,7 @@ use log::Level;
 use parking_lot::{Condvar, Mutex};
 
 const MAX_BYTES: usize = 1024 * 1024;
-/// How long a process that ends waits for its last lines.
+/// The time for which an exiting process waits for its last lines to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 static IS_RUNNING: AtomicBool = AtomicBool::new(false);
@@ -49,7 +50,7 @@ impl Write for Stderr {
     }
 }
 
-/// Starts the thread. Without one, lines are written at once.
+/// Starts the writer thread. If that fails, lines are written directly.
 pub(crate) fn start() {
     let thread = std::thread::Builder::new().name("log".into()).spawn(write_lines);
     IS_RUNNING.store(thread.is_ok(), Ordering::Relaxed);

@@ -67,7 +67,8 @@ pub struct Incarnation(pub u128);
 pub enum Origin {
     /// One command formatted the directories of all servers together. The server votes.
     Founder,
-    /// The server's start line formatted the directory because it was empty. The bank may be older.
+    /// `bank node --format` formatted the directory because it was empty. The bank may have existed
+    /// before.
     Provisional,
     /// The directory replaces one that was lost.
     Replacement,
@@ -102,8 +103,8 @@ pub struct Ballot {
     pub server: u16,
 }
 
-/// A coordinator's session. The log of the shard in the upper 16 bits opens it, and its number is
-/// never reused.
+/// A coordinator's session. The upper 16 bits name the shard whose log opened it, and the rest is a
+/// number that is never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Session(pub u64);
 
@@ -186,8 +187,8 @@ impl Session {
     }
 }
 
-/// Parses a whole number of digits only, with leading zeros allowed. (`str::parse` also accepts a
-/// plus sign.)
+/// Parses a number that consists of digits only, with leading zeros allowed. (`str::parse` also
+/// accepts a plus sign.)
 pub(crate) fn digits<T: FromStr>(text: &str) -> Option<T> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
 }
@@ -277,12 +278,13 @@ pub enum Record {
     Accept { slot: Slot, ballot: Ballot, value: Value },
     /// A peer reported this value as decided, and holds it under `ballot`.
     Learn { slot: Slot, ballot: Ballot, value: Value },
-    /// Every slot up to this one is decided, and its value stands earlier in the log.
+    /// Every slot up to this one is decided, and its value is stored earlier in the log.
     Decided(Slot),
-    /// Lists which transactions of these decided slots committed. A long list continues in the next
-    /// records, of which `more` follow.
+    /// Lists which transactions of the decided slots `from` to `to` committed. A long list is split
+    /// over several records, and `more` is the number of those that follow.
     History { from: Slot, to: Slot, more: u16, bytes: Value },
-    /// Earlier votes for slots above this one no longer matter (W2).
+    /// Earlier votes for slots above this one no longer matter, so losing them to damage is
+    /// harmless (W2).
     Vouch(Slot),
 }
 
@@ -291,7 +293,8 @@ pub enum Record {
 pub enum Vote {
     /// It accepted this value in this ballot.
     Cast(Ballot, Value),
-    /// The disk lost the value of the vote in this ballot, or even whether there was a vote (W2).
+    /// Damage destroyed the value of the vote in this ballot. `None` means that even the ballot is
+    /// lost, or whether there was a vote at all (W2).
     Lost(Option<Ballot>),
 }
 
@@ -302,9 +305,9 @@ pub struct Loss {
     pub known: Slot,
     /// Known votes for slots above `known`.
     pub votes: BTreeMap<Slot, Vote>,
-    /// The server may have voted for any other slot up to this one.
+    /// Damage may hide a vote for any other slot up to this one.
     pub hidden: Slot,
-    /// Runs of slots up to `known` whose values are lost, as first and last slot.
+    /// The ranges of slots up to `known` whose values are lost, as first and last slot.
     pub gaps: Vec<(Slot, Slot)>,
 }
 
@@ -334,8 +337,8 @@ impl SnapshotInfo {
         self.bytes.div_ceil(u64::from(self.piece_bytes))
     }
 
-    /// Returns the offset and length of the `n`-th piece, counted from 0. The length is 0 behind
-    /// the last piece.
+    /// Returns the offset and length of the `n`-th piece, counted from 0. The length is 0 after the
+    /// last piece.
     pub fn piece(&self, n: u64) -> (u64, usize) {
         let whole = u64::from(self.piece_bytes);
         let start = n.saturating_mul(whole).min(self.bytes);
@@ -375,7 +378,7 @@ named_enum! {
 }
 
 impl Reason {
-    /// What is wrong with the bank, in words that follow "while".
+    /// Describes what is wrong with the bank, as a clause that can follow "while" in a message.
     pub fn obstacle(self) -> &'static str {
         match self {
             Reason::StorageFull => "the disks of a shard are full",
@@ -397,7 +400,8 @@ pub struct Transfer {
     pub amount: i64,
 }
 
-/// The key that a client gives to a transaction. One no longer than a UUID needs no allocation.
+/// The idempotency key that a client gives to a transaction. A key up to the length of a UUID needs
+/// no allocation.
 pub type KeyText = SmallVec<[u8; 36]>;
 /// The transfers of a transaction. A single one needs no allocation.
 pub type Transfers = SmallVec<[Transfer; 1]>;
@@ -473,8 +477,8 @@ impl fmt::Display for Transfer {
     }
 }
 
-/// A field that is no part of the state which the model checker compares and hashes, such as a
-/// buffer or a function.
+/// Wraps a field that equality and hashing ignore, such as a buffer or a function. The model
+/// checker then does not treat it as state.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Incidental<T>(pub T);
 

@@ -9,10 +9,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The first number takes precedence.
+/// The version of a record. Versions are compared lexicographically.
 pub type Version = (u64, u64);
 
-/// The values break a tie between equal versions.
+/// A value with its version. Between equal versions, the greater value wins.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Record {
     pub version: Version,
@@ -28,7 +28,8 @@ fn record_bytes(key: &str, record: &Record) -> usize {
 }
 
 impl Records {
-    /// So many bytes fit into one slot, and into one frame of a client.
+    /// The maximum encoded size of all records. It fits into one slot, and into one frame of a
+    /// client.
     pub(crate) const MAX_BYTES: usize = 248 * 1024;
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&String, &Record)> {

@@ -1,9 +1,9 @@
-//! Keeps the texts of users from taking effect where they are shown.
+//! Escapes the characters in users' texts that a terminal or a viewer would execute or hide.
 
 use std::fmt::Write;
 
-/// Whether a character takes effect instead of being shown: it controls a terminal, ends a line,
-/// changes the direction of the text around it, or takes no room.
+/// Whether a character has an effect instead of a glyph: it controls a terminal, ends a line,
+/// changes the direction of the text around it, or has no width.
 pub(crate) fn is_hidden(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{feff}')
@@ -18,7 +18,8 @@ pub(crate) fn push_escaped(text: &mut String, c: char) {
     }
 }
 
-/// Writes a value as JSON that is one line for every reader, because it has no hidden character.
+/// Encodes a value as JSON with all hidden characters escaped, so that no reader sees a line break
+/// in it.
 pub(crate) fn json_line(value: &serde_json::Value) -> String {
     let json = value.to_string();
     let mut line = String::with_capacity(json.len());

@@ -1,7 +1,7 @@
 //! Parses the words of a request. Redis clients, `bank client` and the prompts share this grammar.
 //!
-//! Keywords may be in either letter case, and the options of a request in any order. [`parse`]
-//! leaves to [`numbered`] the requests that numbered accounts have in a stricter form.
+//! Keywords may be in either letter case, and the options of a request in any order. Some requests
+//! have a stricter form for numbered accounts, which [`numbered`] parses.
 
 pub(crate) mod numbered;
 mod read;
@@ -67,7 +67,7 @@ impl Verb {
         &REQUESTS[self as usize]
     }
 
-    /// The whole form of the request for named accounts.
+    /// The syntax of the request for named accounts, for error messages.
     fn form(self) -> String {
         // Named accounts have a statement in place of a history.
         let usage = if self == Verb::History { Verb::Statement } else { self }.usage();
@@ -91,26 +91,27 @@ impl Verb {
             Verb::Void | Verb::Balance | Verb::History => 1,
             _ => return false,
         };
-        // That parser shows the form of a request whose keyword comes too early.
+        // A keyword in place of an account also goes to that parser, whose error shows the syntax.
         let is_keyword =
             |word: &&[u8]| ["KEY", "ID", "FULL", "LOCAL"].iter().any(|keyword| is_word(word, keyword));
         words.iter().take(accounts).all(|word| looks_numbered(word)) || words.first().is_some_and(is_keyword)
     }
 }
 
-/// Whether a word is meant as the number of an account, if perhaps as a wrong one.
+/// Whether a word is meant as the number of an account, even if it is not a valid one.
 fn looks_numbered(word: &[u8]) -> bool {
     word.iter().all(|byte| byte.is_ascii_digit() || b"+-.,".contains(byte))
 }
 
-/// A request that has the right form.
+/// A parsed request.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Command {
-    /// The caller may add a missing key, and then calls [`Command::check`].
+    /// A transaction of named accounts. The caller may add a missing key, and then calls
+    /// [`Command::check`].
     Write(Arc<Request>),
     Balance(Account),
     Account(Account),
-    /// A request about the past of named accounts, or a `REVERSE`, which begins as one.
+    /// A query about the history of named accounts, or a `REVERSE`, which begins with one.
     Read(Box<Read>),
     /// `TRANSACT` for numbered accounts. If it `posts`, the first transfer spends a reservation.
     Transact {
@@ -146,7 +147,7 @@ struct Words<'a> {
     rest: &'a [&'a [u8]],
 }
 
-/// The words behind the fixed part of a request.
+/// The options after the fixed part of a request.
 #[derive(Default)]
 struct Options<'a> {
     key: Option<&'a [u8]>,
@@ -297,7 +298,7 @@ impl<'a> Words<'a> {
         Ok(options)
     }
 
-    /// Reads the value of a keyword into its place.
+    /// Reads the value of `keyword` into `target`, and refuses a second one.
     fn value(&mut self, keyword: &[u8], place: &mut Option<&'a [u8]>) -> Result<(), Invalid> {
         let name = || shown(keyword).to_uppercase();
         let value =

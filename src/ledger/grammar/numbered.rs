@@ -1,5 +1,5 @@
-//! The requests that numbered accounts have in a form of their own: the options stand in a fixed
-//! order, and there are ids and local reads.
+//! The requests that have a separate syntax for numbered accounts: the options come in a fixed
+//! order, and there are transaction ids and local reads.
 //!
 //! Redis clients send them as words. `bank client` fills in the same [`Numbered`] from its flags.
 
@@ -21,7 +21,7 @@ pub enum Numbered {
         transfer: Transfer,
         /// The transaction's id, if the client has a session.
         id: Option<TxnId>,
-        /// The client's own key, not empty.
+        /// The idempotency key, which is not empty.
         key: Option<KeyText>,
     },
     /// Reserve money for a transfer.
@@ -30,7 +30,7 @@ pub enum Numbered {
     Post { transfer: Transfer, key: KeyText },
     /// Give reserved money back.
     Void { account: AccountId, key: KeyText },
-    /// Return the balance and what is reserved beside it.
+    /// Return the available balance and the reserved amount.
     FullBalance(AccountId),
     Balance {
         account: AccountId,
@@ -41,7 +41,7 @@ pub enum Numbered {
     History { account: AccountId, count: u32 },
 }
 
-/// Why words are not a request for numbered accounts.
+/// The reason why a list of words is not a request for numbered accounts.
 pub(crate) enum SyntaxError {
     ArgumentCount,
     Keyword { expected: &'static str, found: String },
@@ -54,7 +54,7 @@ impl From<Invalid> for SyntaxError {
     }
 }
 
-/// Parses the words after the verb of a request that [`super::parse`] has left alone.
+/// Parses the words after the verb of a request for which [`super::parse`] returned `None`.
 pub(crate) fn parse(verb: Verb, words: &[&[u8]]) -> Result<Numbered, SyntaxError> {
     Ok(match (verb, words) {
         (Verb::Transfer, [from, to, amount]) => {

@@ -1,4 +1,4 @@
-//! Parses the requests that read the past of named accounts.
+//! Parses the requests that read the history of named accounts.
 
 use std::time::Duration;
 
@@ -20,7 +20,10 @@ impl<'a> Words<'a> {
             Verb::Books if self.rest.is_empty() => Query::Books,
             _ => return self.search(),
         };
-        self.rest.first().map_or_else(|| Ok(Read::new(query)), |word| Err(self.unexpected(word)))
+        match self.rest.first() {
+            None => Ok(Read::new(query)),
+            Some(word) => Err(self.unexpected(word)),
+        }
     }
 
     fn statement(&mut self) -> Result<Query, Invalid> {
@@ -77,7 +80,8 @@ impl<'a> Words<'a> {
             [_, b"+"] => {
                 return Err(syntax("XREAD takes no +; XREVRANGE journal + - COUNT 1 gives the last entry"));
             }
-            // A stamp is that of an entry that was read. Any other time is the start of a range.
+            // A stamp names the last entry that the client has read, so it is excluded. Any other
+            // time is included.
             [_, last] => match text(last).parse::<Stamp>() {
                 Ok(last) => Some(last.min(Stamp::MAX).next()),
                 Err(_) => Some(time(last)?.start()),
@@ -88,7 +92,7 @@ impl<'a> Words<'a> {
                 ));
             }
         };
-        // As in Redis, 0 is no limit for both.
+        // As in Redis, 0 means no limit, for `COUNT` and for `BLOCK`.
         let count = Some(limit(count)?).filter(|count| *count > 0).unwrap_or(usize::MAX);
         let block = block.map(|ms| whole(ms, "BLOCK is a whole number of milliseconds")).transpose()?;
         let block = block
@@ -136,7 +140,7 @@ impl<'a> Words<'a> {
         })
     }
 
-    /// Reads an account that has lines and keys.
+    /// Reads an account other than `world`, which has no statement and no keys.
     fn owner(&mut self) -> Result<Account, Invalid> {
         let account = self.account()?;
         if account.is_world() { Err(Invalid::World(account)) } else { Ok(account) }
@@ -150,7 +154,7 @@ impl<'a> Words<'a> {
         Ok(())
     }
 
-    /// Reads the next word if it is this one.
+    /// Consumes the next word if it is `keyword`. Returns whether it was.
     fn skip(&mut self, keyword: &str) -> bool {
         self.rest.first().is_some_and(|word| is_word(word, keyword)) && self.rest.split_off_first().is_some()
     }
@@ -160,12 +164,12 @@ pub(super) fn time(word: &[u8]) -> Result<Moment, Invalid> {
     text(word).parse()
 }
 
-/// The stamp for this value of `AT`, or `None` for the present.
+/// Parses the value of `AT`. `None` stands for the present.
 pub(super) fn moment(at: Option<&[u8]>) -> Result<Option<Stamp>, Invalid> {
     Ok(at.filter(|at| *at != b"+").map(time).transpose()?.map(Moment::end))
 }
 
-/// The most entries that this value of `COUNT` asks for.
+/// Parses the value of `COUNT`. Without one, there is no limit.
 pub(super) fn limit(count: Option<&[u8]>) -> Result<usize, Invalid> {
     let count = count.map(|count| whole(count, "COUNT is a whole number of entries")).transpose()?;
     Ok(count.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX))

@@ -43,7 +43,7 @@ impl<'a> Words<'a> {
         Ok(Subject::Reference { text, selection: Selection::ALL.from(from).count(limit(count)?) })
     }
 
-    /// Reads the values of these keywords, which are all that the rest of the request may have.
+    /// Reads the values of `keywords`, and refuses any other word in the rest of the request.
     fn last_values<const N: usize>(&mut self, keywords: [&str; N]) -> Result<[Option<&'a [u8]>; N], Invalid> {
         let mut values = [None; N];
         self.values(&mut keywords.into_iter().zip(&mut values).collect::<Vec<_>>())?;

@@ -1,5 +1,5 @@
-//! The table of the bank's requests. It gives the forms in syntax errors, the help of `bank client`
-//! and of the prompts, and the answers to `COMMAND`.
+//! The table of the bank's requests. It supplies the syntax in error messages, the help of `bank
+//! client` and of the prompts, and the answers to `COMMAND`.
 
 use std::fmt;
 
@@ -27,7 +27,7 @@ pub(crate) enum Arg {
     },
 }
 
-/// The access of a request to the state of the bank.
+/// The kind of access that a request needs to the state of the bank.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
     Write,
@@ -81,7 +81,7 @@ const PREFIX: Arg = After("PREFIX", &Text("text"));
 const CURRENCY: Arg = Optional(&After("CURRENCY", &Text("code")));
 const CURSOR: Arg = Optional(&After("CURSOR", &Text("next")));
 
-/// Every write of named accounts takes these, so its form leaves them out.
+/// Every write of named accounts takes these options, so the syntax in messages leaves them out.
 const REMARKS: [Arg; 3] = [MEMO, DATE, REF];
 
 /// The requests of the [grammar](super) come first, in the order of their verbs.
@@ -289,12 +289,13 @@ impl Usage {
         self.args.iter().filter_map(|arg| arg.for_named())
     }
 
-    /// The words behind the name for named accounts, such as `account [IN|OUT] [KEY key]`.
+    /// The syntax after the request's name for named accounts, such as `account [IN|OUT] [KEY
+    /// key]`.
     pub(crate) fn named_form(&self) -> String {
         join(self.args.iter().filter(|arg| !REMARKS.contains(arg)).filter_map(|arg| arg.for_named()), " ")
     }
 
-    /// The words behind the name for numbered accounts.
+    /// The syntax after the request's name for numbered accounts.
     pub(crate) fn numbered_form(&self) -> String {
         join(self.args.iter().filter_map(|arg| arg.for_numbered()), " ")
     }

@@ -1,6 +1,6 @@
 //! Single words of a request: numbers, keywords, and excerpts for errors.
 
-/// Maximum length of a client's text that an error repeats.
+/// Maximum length of a client's text that an error quotes.
 pub(crate) const SHOWN_BYTES: usize = 128;
 
 /// Parses decimal digits, with leading zeros allowed. Returns `None` for anything else and for
