@@ -1,24 +1,25 @@
-//! The bank: the deterministic state machine that every server of a shard applies its log to.
+//! The bank: the deterministic state machine to which every server of a shard applies its log.
 //!
-//! [`Bank::apply`] is the only function that changes the state. It runs when a slot is decided, so
-//! all servers check locks, balances and ids in the same order with the same result (P4). A
-//! prepared transaction locks its account until its outcome is applied. With exclusive locks, no
-//! other transaction may use the account meanwhile. With shared locks, others may, as long as its
-//! available balance allows it. A transaction that may not use an account aborts at once, because
-//! nothing may wait inside the log.
+//! [`Bank::apply`] is the only function that changes the state of a running shard. It runs when a
+//! slot is decided, so all servers check locks, balances and ids in the same order with the same
+//! result (P4). A prepared transaction locks its accounts until its outcome is applied. With
+//! exclusive locks, no other transaction may use these accounts meanwhile. With shared locks,
+//! others may, as long as the available balance allows it. A transaction that may not use an
+//! account aborts at once, because nothing may wait inside the log.
 //!
-//! Invariants kept here: **B1** no negative available balance, **B2** conserved money, **B3**
-//! exactly once, **T1** write-once vote registers, **T5** only outcomes from the log end locks, and
-//! the part of **T7** that concerns one shard: no mark passes an undecided YES, no session expires
-//! with one, and an expired session never comes back.
+//! This module upholds these safety rules: **B1** no negative available balance, **B2** conserved
+//! money, **B3** exactly once, **T1** write-once vote registers, **T5** only outcomes from the log
+//! release locks, and the part of **T7** that concerns one shard: no low-water mark passes an
+//! undecided YES vote, no session expires with such a vote, and an expired session is never
+//! reopened.
 //!
-//! The folders depend on each other in this order: `tables` has the collections and the digest,
+//! Each folder depends only on those before it: `tables` has the collections and the digest,
 //! `command` the blocks of the log, and `participant` the votes and the locks. `numbered` and
-//! `named` are the two kinds of accounts, which do not know each other. `apply` joins them all into
-//! a [`Bank`], and `image` turns that into a snapshot.
+//! `named` are the two kinds of accounts, which are independent of each other. `apply` joins all of
+//! them into a [`Bank`], and `image` serializes a bank for a snapshot.
 //!
-//! Deliberately absent: clocks, time-outs and messages. [`crate::shard`] and
-//! [`crate::two_phase`] know who asks and who is answered.
+//! This module deliberately has no clocks, timeouts or messages. [`crate::shard`] and
+//! [`crate::two_phase`] handle requests and responses.
 
 pub(crate) mod apply;
 pub mod command;

@@ -1,4 +1,4 @@
-//! The effects of a slot beside the new state.
+//! The results of applying a slot, other than the new state.
 
 use crate::bank::named::Events;
 use crate::bank::numbered::commit_list;
@@ -7,12 +7,12 @@ use crate::bank::participant::Tally;
 use crate::bank::{BlockResult, Committed};
 use crate::base::types::{Session, Slot, Value};
 
-/// A slot or an image needs rules that this server does not support.
+/// The error for a slot or a snapshot image that needs rules that this server does not support.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 #[error("this shard has rules of level {level}, which this server does not support: {}", self.remedy())]
 pub struct NewerRules {
     pub level: u32,
-    /// The release that proposed the rules. An image does not name it.
+    /// The release that proposed the rules. `None` for an image, which does not record it.
     pub release: Option<String>,
 }
 
@@ -25,27 +25,27 @@ impl NewerRules {
     }
 }
 
-/// The effects of one slot. Callers reuse the value for the next slot, so its vectors keep their
-/// memory.
+/// The effects of one slot. Callers reuse this struct for the next slot, so its vectors keep their
+/// capacity.
 #[derive(Clone, Default, Debug)]
 pub struct Effects {
-    /// One result for each block of the value, in order.
+    /// One result for each block of the slot, in order.
     pub results: Vec<BlockResult>,
-    /// The number of transactions that committed here.
+    /// The number of transactions that committed in this shard.
     pub commits: u64,
-    /// How many of them are single transfers across shards.
+    /// The number of those commits that are plain cross-shard transfers.
     pub singles_across: u64,
-    /// The committed transactions, encoded for the log: see [`crate::bank::numbered::commit_list`].
+    /// The committed transactions, encoded for the log. See [`crate::bank::numbered::commit_list`].
     pub history: Vec<u8>,
     pub tally: Tally,
-    /// Everything that has happened to named accounts. Their transactions count in `commits` and
-    /// `tally` if they move money, but are no part of `history`.
+    /// The journal events of named accounts. Transactions of named accounts are included in
+    /// `commits` and `tally` if they move money, but never in `history`.
     pub events: Events,
-    /// Sessions of this shard that were opened or used.
+    /// The sessions issued by this shard that were opened or used in the slot.
     pub used: Vec<Session>,
-    /// There was no room for a session that a client wanted to open.
+    /// Whether a request to open a session was refused because the session table is full.
     pub crowded: bool,
-    /// Why this slot could not be applied. The server has to stop.
+    /// Set if the slot could not be applied. The server then has to stop.
     pub newer_rules: Option<NewerRules>,
     /// Scratch space for the current block.
     pub(super) legs: Vec<Leg>,
@@ -53,13 +53,14 @@ pub struct Effects {
 }
 
 impl Effects {
-    /// The transactions that committed. `slot` and `value` are those that these effects belong to.
+    /// Returns the transfers that committed. `slot` and `value` must be the slot that produced
+    /// these effects, and its value.
     pub fn committed(&self, slot: Slot, value: &Value) -> Vec<Committed> {
         let committed = commit_list::decode(slot, std::slice::from_ref(value), &self.history);
         committed.expect("a history fits the value that it was written for")
     }
 
-    /// Like [`Effects::committed`], with the names in the outcomes.
+    /// Like [`SlotEffects::committed`], but also returns the fingerprint that each outcome carries.
     pub(crate) fn committed_with_names(&self, slot: Slot, value: &Value) -> Vec<commit_list::WithName> {
         let committed = commit_list::decode_with_names(slot, std::slice::from_ref(value), &self.history);
         committed.expect("a history fits the value that it was written for")

@@ -1,4 +1,5 @@
-//! Joins the two kinds of accounts: it hands each block and each lock to the kind that it concerns.
+//! Joins the two kinds of accounts, numbered and named: passes each block and each lock to the kind
+//! that it concerns.
 
 use std::sync::Arc;
 
@@ -35,7 +36,7 @@ impl Accounts {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum AccountRef {
     Numbered(AccountId),
-    /// The position of a named account in its shard.
+    /// The position of a named account's row in its shard.
     Named(u32),
 }
 
@@ -45,17 +46,18 @@ impl From<AccountId> for AccountRef {
     }
 }
 
-/// An undecided YES.
+/// The lock of a transaction on which this shard has voted YES, and whose outcome is not applied
+/// yet.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Lock {
     Numbered(NumberedLock),
     Named(Arc<LedgerLock>),
 }
 
-/// Every undecided YES of a shard.
+/// The locks of all undecided YES votes of a shard.
 pub type LockTable = participant::LockTable<Lock>;
 
-/// Evaluates an expression for the lock inside, whichever kind that has.
+/// Evaluates an expression for the inner lock, whichever kind it is.
 macro_rules! either {
     ($lock:expr, $inner:ident => $body:expr) => {
         match $lock {
@@ -117,8 +119,8 @@ impl Holds<Arc<LedgerLock>> for Lock {
 }
 
 impl Lock {
-    /// The record, if the transaction is one of named accounts. It then has no transfers of the
-    /// other kind.
+    /// Returns the inner lock if the transaction is one of named accounts. Such a transaction has
+    /// no transfers of numbered accounts.
     #[inline]
     pub fn ledger(&self) -> Option<&LedgerLock> {
         if let Lock::Named(lock) = self { Some(lock) } else { None }
@@ -129,12 +131,12 @@ impl Lock {
         if let Lock::Numbered(lock) = self { lock.transfers() } else { &[] }
     }
 
-    /// All accounts of these transfers, those of other shards included.
+    /// Returns all accounts of [`Lock::transfers`], including those of other shards.
     pub fn accounts(&self) -> impl Iterator<Item = AccountId> + '_ {
         self.transfers().iter().flat_map(|transfer| [transfer.from, transfer.to])
     }
 
-    /// Those accounts, and the named accounts that it locks in this shard.
+    /// Returns [`Lock::accounts`], and the named accounts that are locked in this shard.
     pub(crate) fn account_refs(&self) -> impl Iterator<Item = AccountRef> + '_ {
         let named = self.ledger().into_iter().flat_map(|lock| &lock.legs);
         self.accounts().map(AccountRef::Numbered).chain(named.map(|leg| AccountRef::Named(leg.position)))
@@ -144,18 +146,20 @@ impl Lock {
         participant::Lock::participants(self)
     }
 
-    /// The name of the transaction, if a client chose its id.
+    /// The fingerprint of the transaction, if a client chose its id.
     pub fn name(&self) -> Option<Fingerprint> {
         participant::Lock::fingerprint(self)
     }
 
-    /// The hash of the key of a numbered account, if this shard remembers that.
+    /// The hash of the transaction's idempotency key, if the key belongs to a numbered account of
+    /// this shard.
     pub fn key(&self) -> Option<u128> {
         if let Lock::Numbered(lock) = self { lock.key() } else { None }
     }
 }
 
-/// Both kinds of accounts during a block of outcomes. Only a lock tells to which one it belongs.
+/// Settles the locks of a block of outcomes. It borrows both kinds of accounts, because only the
+/// lock shows which kind a transaction concerns.
 struct Outcomes<'a> {
     numbered: transfers::Outcomes<'a>,
     named: named::blocks::Outcomes<'a>,
@@ -198,8 +202,8 @@ impl Settle<Lock> for Outcomes<'_> {
 }
 
 impl Bank {
-    /// Hands a block of transactions to the participant, together with the accounts that it
-    /// concerns. `key` is the hash of the block's key, if it has one.
+    /// Passes a block of transactions to the participant, together with the accounts that it
+    /// concerns. `key` is the hash of the block's idempotency key, if it has one.
     pub(super) fn execute_block(
         &mut self,
         command: &Command<'_>,
@@ -257,7 +261,8 @@ impl Bank {
         }
     }
 
-    /// Carries out a block by which a leader looks after the accounts.
+    /// Applies a block by which a leader maintains the accounts: it advances a clock, adds
+    /// accounts, forgets keys, or takes a step of a split.
     pub(super) fn maintain_accounts(&mut self, command: &Command<'_>, effects: &mut Effects) -> Status {
         let rules = self.rules();
         let Accounts { numbered, named } = &mut self.accounts;
@@ -284,32 +289,32 @@ impl Bank {
         Status::Done
     }
 
-    /// Lets all later votes have timestamps beyond these nanoseconds (O3).
+    /// Raises the shard's time, so that all later votes get stamps after `nanos` (O3).
     pub(super) fn raise_time(&mut self, nanos: u64) {
         self.accounts.named.raise_time(nanos);
     }
 
-    /// The second of the shard's latest timestamp, since 1970.
+    /// The time of the shard's latest stamp, in whole seconds since 1970.
     pub(super) fn second(&self) -> u64 {
         self.ledger().time() / 1_000_000_000
     }
 
-    /// Whether the shard owns accounts. An added one does only after its cut.
+    /// Whether the shard owns accounts. An added shard does so only after its cut.
     pub(super) fn is_owner(&self) -> bool {
         self.ledger().has_buckets()
     }
 
-    /// The number of clusters that this shard counts beside the founders (G2).
+    /// The number of added clusters that have joined the bank, according to this shard's log (G2).
     pub(crate) fn added_clusters(&self) -> u16 {
         self.ledger().added_clusters()
     }
 
-    /// The number of all clusters that this shard counts.
+    /// The number of founding clusters, plus the added clusters that have joined.
     pub(crate) fn counted_clusters(&self) -> u16 {
         self.ledger().counted_clusters()
     }
 
-    /// The position in the journal behind the last event. It stays 0 without named accounts.
+    /// The position in the journal after the last event. It stays 0 without named accounts.
     pub(crate) fn events_end(&self) -> u64 {
         self.ledger().head().position
     }
@@ -319,7 +324,8 @@ impl Bank {
         &self.accounts.named
     }
 
-    /// A restore, and nothing else, gives a shard a floor for its own sessions.
+    /// Returns the shard's state as the parent or the child of a split. The floor of the shard's
+    /// own sessions identifies the restoration, because only a restore sets that floor.
     pub fn split_status(&self) -> SplitStatus {
         self.ledger().split_status(self.sessions().floor(self.shard))
     }
@@ -332,7 +338,8 @@ impl Bank {
         }
     }
 
-    /// The numbered accounts that a lock has in this shard, each with its change at a commit.
+    /// Returns the numbered accounts of this shard that `lock` covers, each with the change of its
+    /// balance if the transaction commits.
     pub(crate) fn changes_of(&self, lock: &Lock) -> Vec<(AccountId, i64)> {
         let Lock::Numbered(numbered) = lock else { return Vec::new() };
         let account_at =
@@ -340,8 +347,8 @@ impl Bank {
         numbered.legs().iter().filter_map(|leg| Some((account_at(leg.index)?, leg.change))).collect()
     }
 
-    /// Whether this is an added shard that may have begun on empty disks after its cut (G12). A
-    /// sound copy shows that it has not, and so does a restore.
+    /// Whether this is an added shard that may have been started on empty disks after its cut
+    /// (G12). A fault-free copy of its parent proves that it was not, and so does a restore.
     pub(crate) fn may_replace_lost_shard(&self) -> bool {
         !self.ledger().has_buckets()
             && self.ledger().copy_status().is_none_or(|copy| copy.fault.is_some())

@@ -1,11 +1,12 @@
 //! Applies decided slots to the state of a shard.
 //!
-//! [`Bank::apply`] walks the blocks of a slot. A block of transactions goes to the
-//! [participant](crate::bank::participant), and `kinds.rs` supplies the accounts that it concerns.
-//! Any other block changes the sessions, the rules or the members of the shard.
+//! [`Bank::apply`] iterates over the blocks (batches of commands) of a slot. A block of
+//! transactions goes to the [participant](crate::bank::participant), and `kinds.rs` supplies the
+//! accounts that the block concerns. Any other block changes the sessions, the rules, the members
+//! or the users of the shard, or maintains its accounts.
 //!
-//! Of the other files, `parts` lists the state for digests and snapshots, and `restored` turns a
-//! copy into a new bank with the help of `stopped`.
+//! `parts.rs` lists the state for digests and snapshots. `restored.rs` turns a copy of a bank into
+//! a new bank, with the help of `stopped.rs`.
 
 mod effects;
 mod kinds;
@@ -49,22 +50,24 @@ pub struct Bank {
     participant: Participant<Lock>,
     accounts: Accounts,
     users: UserRecords,
-    /// The replaced disks of this cluster's servers (W3).
+    /// The servers of this cluster that were readmitted with a new disk (W3).
     members: BTreeMap<NodeId, Rejoined>,
-    /// A hash chain over all earlier states and committed transactions: see [`Bank::digest`].
+    /// A hash chain over all earlier states and committed transactions. See [`Bank::digest`].
     trail: u64,
     applied: Slot,
 }
 
 impl Bank {
     /// Applies the next decided slot. The same prefix of slots gives the same state and the same
-    /// results (P4). If the slot needs rules that this release does not know, the effects say so,
-    /// and the bank is of no further use.
+    /// results (P4).
+    ///
+    /// If the slot needs rules that this release does not support, [`SlotEffects::newer_rules`] is
+    /// set, and the bank must not be used any further.
     pub fn apply(&mut self, slot: Slot, value: &Value, effects: &mut Effects) {
         assert_eq!(slot, self.applied.next(), "P4: slots are applied in order, none twice");
         effects.clear();
         let mut key_hashes = KeyHashes::new(&value.0);
-        // Consecutive blocks of one session look it up once.
+        // Consecutive blocks of one session share one lookup of that session.
         let mut active: Option<ActiveSession> = None;
         let mut guards = None;
         for block in command::blocks(&value.0) {
@@ -86,8 +89,11 @@ impl Bank {
             effects.used.extend(command.used().filter(|session| session.shard() == self.shard));
             let result = match range {
                 Some(range) => {
-                    let key = command.attempt().map(|_| key_hashes.next(&self.accounts.numbered));
-                    guards.take_if(|guards| !guards.covers(range));
+                    let has_key = command.attempt().is_some();
+                    let key = if has_key { Some(key_hashes.next(&self.accounts.numbered)) } else { None };
+                    if guards.as_ref().is_some_and(|guards| !guards.covers(range)) {
+                        guards = None;
+                    }
                     self.apply_transactions(&command, range, key, &mut guards, &mut active, effects)
                 }
                 None => self.apply_other(&command, effects),
@@ -105,7 +111,8 @@ impl Bank {
         self.applied = slot;
     }
 
-    /// Carries out a block of transactions. `key` is the hash of the block's key, if it has one.
+    /// Applies a block of transactions. `key` is the hash of the block's idempotency key, if it has
+    /// one.
     fn apply_transactions(
         &mut self,
         command: &Command<'_>,
@@ -134,12 +141,13 @@ impl Bank {
         effects.tally.take_result(usual_status(command))
     }
 
-    /// Carries out a block without transactions.
+    /// Applies a block that has no transactions.
     fn apply_other(&mut self, command: &Command<'_>, effects: &mut Effects) -> BlockResult {
         let level = self.participant.rules.level;
         let is_added_issuer = Feature::AddedIssuers.is_in(level) && self.shard.0 > self.topology.clusters;
         let status = match *command {
-            // G11: until its cut, an added shard may be deleted, and founded again.
+            // G11: until its cut, an added shard may be deleted and founded again, so it could
+            // issue a session number twice.
             Command::Open { .. } if is_added_issuer && !self.is_owner() => Status::Busy,
             Command::Open { has_client_ids } => {
                 if is_added_issuer {
@@ -202,8 +210,8 @@ impl Bank {
     }
 }
 
-/// The status that most transactions of a block have, which [`BlockResult::pack`] stores in one
-/// bit.
+/// Returns the status that most transactions of a block are expected to have. [`BlockResult::pack`]
+/// stores that status in one bit.
 fn usual_status(command: &Command<'_>) -> Status {
     match command {
         Command::Transfers { .. } => Status::Committed,

@@ -1,4 +1,5 @@
-//! The money of a shard, in a form from which an operator can add up that of the whole bank.
+//! The money in the numbered accounts of a shard, in a form from which an operator can add up the
+//! total of the whole bank.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,28 +7,29 @@ use crate::bank::{Bank, Status};
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, ShardId, Slot, Transfer, TxnId};
 
-/// The most transactions that a question or an answer lists. So many ids fit into a client's frame.
+/// The maximum number of transactions that a request or a response lists. A list of this length
+/// fits into a client's frame.
 pub(crate) const MAX_LISTED: usize = 10_000;
 
-/// The money of a shard on one server.
+/// The money of a shard, as one server has it.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Money {
-    /// The slot after which the shard had this money.
+    /// The last applied slot when the money was counted.
     pub applied: Slot,
-    /// All balances and reservations. A transaction in doubt has not changed them yet.
+    /// The sum of all balances and reservations. Transactions in doubt have not changed it yet.
     pub total: u128,
     /// The part of `total` that is reserved.
     pub reserved: u128,
     /// The transactions in doubt, each with the change of `total` if it commits.
     pub in_doubt: Vec<(TxnId, i128)>,
-    /// The number of further transactions in doubt.
+    /// The number of transactions in doubt that did not fit into `in_doubt`.
     pub unlisted: u64,
-    /// Those of the transactions in the question whose commit this shard has applied.
+    /// The transactions listed in the request whose commit this shard has applied.
     pub committed: Vec<TxnId>,
 }
 
 impl Money {
-    /// Counts the money of a shard, and looks up the transactions `about`. This visits every
+    /// Counts the money of a shard, and looks up the transactions in `about`. This visits every
     /// account.
     pub fn count(bank: &Bank, topology: &Topology, shard: ShardId, mut about: Vec<TxnId>) -> Money {
         let is_here = |account: AccountId| i128::from(topology.placement().home_of(account) == Some(shard));

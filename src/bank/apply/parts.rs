@@ -1,8 +1,9 @@
-//! The state of a shard, as a sequence of [`Part`]s.
+//! The state of a shard, as a sequence of [`ImagePart`]s.
 //!
-//! The digest has one share for each part (P4), and an image has the parts one after the other.
-//! Both follow from the lists in this file. A new table needs a variant of `Part`, an entry in
-//! [`Bank::tables`] and a line in [`Bank::restore`].
+//! The digest is the sum of one contribution for each part (P4). An image, the serialized state in
+//! a snapshot, stores the parts one after the other. Both are derived from the lists in this file.
+//! A new table needs a variant of `ImagePart`, an entry in [`Bank::tables`] and a line in
+//! [`Bank::restore`].
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -36,50 +37,56 @@ use crate::base::config::{Rules, Topology};
 use crate::base::types::records::Records;
 use crate::base::types::{NodeId, Rejoined, Session, ShardId, Slot, SnapshotInfo, TxnId};
 
+/// One element of a shard's state, as an image stores it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Part {
+    /// The number of the next session that the shard issues.
     NextSession(u64),
+    /// The hash chain over all earlier states. See [`Bank::digest`].
     Trail(u64),
+    /// An issuer, and the number below which its unknown sessions have expired (T7).
     Floor(ShardId, u64),
     Session(Session, Arc<SessionState>),
-    /// Follows the session that it belongs to.
+    /// The lock of a plain transfer. It is stored after its session.
     Lock(TxnId, PlainRecord),
     Member(NodeId, Rejoined),
-    /// Precedes all locks. A bank with the first rules has no such part.
+    /// Stored before all locks. A bank with the rules of level 0 has no such part.
     Rules(Rules),
-    /// The first and the last session of a span of expired ones (T7).
+    /// The first and the last session of a span of expired sessions (T7).
     Expired(Session, Session),
-    /// The shard issues more sessions than at first.
+    /// The shard uses the extended capacity for its sessions.
     MoreSessions,
-    /// Follows the session that it belongs to.
+    /// The lock of any other transaction of numbered accounts. It is stored after its session.
     GeneralLock(TxnId, Arc<GeneralRecord>),
     Clock(Clock),
-    /// The keys of one bucket, or as many of them as fit into a part.
+    /// The idempotency keys in one bucket of their hash table, or as many as fit into a part.
     Keys(Vec<KeyEntry>),
-    /// The reservations of one bucket, or as many of them as fit into a part. They precede all
-    /// locks, because a lock may spend one.
+    /// The reservations in one bucket of their hash table, or as many as fit into a part. They are
+    /// stored before all locks, because a lock may spend a reservation.
     Reservations(Vec<Reservation>),
-    /// The number of accounts in the bank, if it has grown.
+    /// The number of numbered accounts in the bank, if it has grown.
     TotalAccounts(u64),
-    /// The number by which the digest knows an account, and the balances from that account on.
-    /// They precede everything that refers to accounts. Only later accounts are stored in this
-    /// form.
+    /// The digest key of an account, and the balances of consecutive accounts from that one on.
+    /// They are stored before everything that refers to accounts. An image uses this form only for
+    /// accounts that `bank grow` has added.
     Balances(u64, Vec<u64>),
-    /// The time of the shard once it has any, the end of its journal, and the position before which
-    /// it has forgotten keys.
+    /// The time of the shard, the end of its journal, and the journal position before which it has
+    /// forgotten keys. This part is absent while the time is 0.
     LedgerHead {
         time: u64,
         head: Anchor,
         forgotten: u64,
     },
-    /// The position of a named account, and the accounts from there on. They precede everything
-    /// that refers to them.
+    /// The position of a named account, and consecutive rows from that position on. They are stored
+    /// before everything that refers to them.
     NamedAccounts(u32, Arc<Vec<Row>>),
-    /// Consecutive uses of keys of named accounts, oldest first.
+    /// Consecutive uses of idempotency keys of named accounts, oldest first.
     LastingKeys(Vec<KeyUse>),
-    /// Their reservations in one bucket, or as many of them as fit into a part.
+    /// The reservations of named accounts in one bucket of their hash table, or as many as fit into
+    /// a part.
     NamedReservations(Vec<NamedReservation>),
-    /// Follows its session and its reservation.
+    /// The lock of a transaction of named accounts. It is stored after its session and its
+    /// reservation.
     LedgerLock(TxnId, Arc<LedgerLock>),
     Notes(Session, Arc<SessionNotes>),
     Users(Arc<Records>),
@@ -87,11 +94,11 @@ pub(crate) enum Part {
     Growth(Box<Growth>),
 }
 
-/// The number of [`Part::Rules`] in its encoding, which its level follows.
+/// The variant index of [`ImagePart::Rules`]. In the encoding, the level comes directly after it.
 const RULES_PART: u32 = 6;
 
 impl Part {
-    /// Appends the part to an image, behind its length.
+    /// Appends the length of the encoded part to an image, and then the part.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let start = out.len() + PART_LENGTH_BYTES;
         out.resize(start, 0);
@@ -100,18 +107,19 @@ impl Part {
         out[start - PART_LENGTH_BYTES..start].copy_from_slice(&length.to_le_bytes());
     }
 
-    /// The number of bytes that [`Part::encode`] appends.
+    /// The number of bytes that [`ImagePart::encode`] appends.
     pub(crate) fn bytes(&self) -> u64 {
         (PART_LENGTH_BYTES + codec::encoded_len(self)) as u64
     }
 
-    /// Decodes a part without its length.
+    /// Decodes a part. `bytes` does not include the length prefix.
     ///
     /// # Errors
     ///
-    /// No release writes such a part, or only later ones do.
+    /// Fails if the bytes are not a valid part, or if only a later release can read them.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Part, ImageError> {
-        // Later releases may give this part more fields, or put unknown parts behind it.
+        // The level is checked first, because later releases may add fields to this part, or store
+        // unknown parts after it.
         if let Some((kind, [a, b, c, d, ..])) = bytes.split_first_chunk()
             && *kind == RULES_PART.to_le_bytes()
             && let level = u32::from_le_bytes([*a, *b, *c, *d])
@@ -122,7 +130,7 @@ impl Part {
         codec::decode(bytes).map_err(|error| ImageError::Undecodable(error.to_string()))
     }
 
-    /// The part's share of the digest.
+    /// The part's contribution to the digest.
     pub(crate) fn share(&self) -> u64 {
         match self {
             Part::NextSession(number) => share(ISSUED, 0, *number),
@@ -218,11 +226,11 @@ impl From<Arc<Records>> for Part {
     }
 }
 
-/// Any [`StateTable`] of a bank, with the same methods.
+/// A type-erased [`StateTable`] of a bank, with the same methods.
 pub(crate) trait AnyTable: Debug + Send + Sync {
     fn share(&self) -> u64;
     fn image_bytes(&self, max_part_bytes: usize) -> u64;
-    /// A clone, which an image empties.
+    /// Returns a clone, which an image then drains.
     fn snapshot(&self) -> Box<dyn AnyTable>;
     fn pop_parts(&mut self, max_part_bytes: usize, write: &mut dyn FnMut(Part)) -> Option<()>;
     fn free_some(&mut self) -> Option<()>;
@@ -263,10 +271,10 @@ impl From<Impossible> for ImageError {
 }
 
 impl Bank {
-    /// A digest of the whole state and of all states before it. It is equal on all servers of a
-    /// shard that applied the same slots. Once two servers differed in any state or outcome, their
-    /// digests differ for ever, even if their balances become equal again. So servers that agree at
-    /// a slot agree at all slots before it.
+    /// Returns a digest of the whole state and of all earlier states. It is equal on all servers of
+    /// a shard that have applied the same slots. Once two servers have differed in any state or
+    /// outcome, their digests differ forever, even if their balances become equal again. So servers
+    /// that agree at a slot agree at all slots before it.
     pub fn digest(&self) -> u64 {
         let mut shares: Shares = self.tables().into_iter().map(AnyTable::share).collect();
         for part in self.first_parts().chain(self.last_parts()) {
@@ -279,7 +287,7 @@ impl Bank {
         &self.accounts.numbered.balances
     }
 
-    /// The tables in the order of an image.
+    /// Returns the tables in the order in which an image stores them.
     pub(in crate::bank) fn tables(&self) -> [&dyn AnyTable; 10] {
         let Participant { sessions, locks, notes, .. } = &self.participant;
         let (expired, known) = sessions.tables();
@@ -299,8 +307,8 @@ impl Bank {
         ]
     }
 
-    /// The few parts that precede the tables. A part that has its first value is left out, so that
-    /// the states of old logs keep their digests.
+    /// Returns the few parts that an image stores before the tables. A part that still has its
+    /// initial value is left out, so that the states of old logs keep their digests.
     pub(in crate::bank) fn first_parts(&self) -> impl Iterator<Item = Part> + '_ {
         let clock = self.keys().clock();
         let ledger = self.ledger();
@@ -323,13 +331,13 @@ impl Bank {
             .chain(self.balances().grown_total().map(Part::TotalAccounts))
     }
 
-    /// The few parts that follow the tables.
+    /// Returns the few parts that an image stores after the tables.
     pub(in crate::bank) fn last_parts(&self) -> impl Iterator<Item = Part> + '_ {
         self.members.iter().map(|(server, member)| Part::Member(*server, *member))
     }
 
-    /// A bank without any part. [`Bank::restore`] and [`Bank::complete`] build the bank of an image
-    /// from it.
+    /// Creates a bank without any part. [`Bank::restore`] and [`Bank::complete`] fill it from an
+    /// image.
     pub(in crate::bank) fn blank(topology: Topology, shard: ShardId) -> Bank {
         Bank {
             topology,
@@ -344,12 +352,12 @@ impl Bank {
         }
     }
 
-    /// Reads the next part of an image. A part that comes twice leaves a digest that
+    /// Adds the next part of an image to the state. A duplicate part leads to a digest that
     /// [`Bank::complete`] refuses.
     ///
     /// # Errors
     ///
-    /// No bank can have this part together with the earlier ones.
+    /// Fails if no valid state has this part together with the earlier ones.
     pub(in crate::bank) fn restore(&mut self, part: Part) -> Result<(), ImageError> {
         let Participant { rules, sessions, notes, .. } = &mut self.participant;
         let Accounts { numbered, named } = &mut self.accounts;
@@ -382,30 +390,42 @@ impl Bank {
             Part::LastingKeys(uses) => named.restore_keys(&uses)?,
             Part::NamedReservations(all) => named.restore_reservations(all)?,
             Part::Lock(id, record) => {
-                let lock = numbered.plain_lock(record).filter(|lock| numbered.restore_lock(lock));
-                self.restore_lock(id, lock.map(Lock::Numbered))?;
+                let lock = numbered.plain_lock(record).ok_or(ImageError::Lock(id))?;
+                if !numbered.restore_lock(&lock) {
+                    return Err(ImageError::Lock(id));
+                }
+                self.restore_lock(id, Lock::Numbered(lock))?;
             }
             Part::GeneralLock(id, record) => {
-                let lock = numbered.general_lock(record).filter(|lock| numbered.restore_lock(lock));
-                self.restore_lock(id, lock.map(Lock::Numbered))?;
+                let lock = numbered.general_lock(record).ok_or(ImageError::Lock(id))?;
+                if !numbered.restore_lock(&lock) {
+                    return Err(ImageError::Lock(id));
+                }
+                self.restore_lock(id, Lock::Numbered(lock))?;
             }
             Part::LedgerLock(id, record) => {
-                let lock = named.restore_lock(&record).then_some(Lock::Named(record));
-                self.restore_lock(id, lock)?;
+                if !named.restore_lock(&record) {
+                    return Err(ImageError::Lock(id));
+                }
+                self.restore_lock(id, Lock::Named(record))?;
             }
         }
         Ok(())
     }
 
-    /// Adds a lock to the table, if its accounts have accepted it and its register says YES.
-    fn restore_lock(&mut self, id: TxnId, lock: Option<Lock>) -> Result<(), ImageError> {
+    /// Adds a lock from an image to the table, after its accounts have accepted it. Fails if `id`
+    /// has a lock already, or if its register is not an undecided YES.
+    fn restore_lock(&mut self, id: TxnId, lock: Lock) -> Result<(), ImageError> {
         let is_first = self.locks().get(&id).is_none();
-        let lock = lock.filter(|lock| is_first && self.sessions().is_undecided(id, lock.name()));
-        self.participant.locks.insert(id, lock.ok_or(ImageError::Lock(id))?);
+        if !is_first || !self.sessions().is_undecided(id, lock.name()) {
+            return Err(ImageError::Lock(id));
+        }
+        self.participant.locks.insert(id, lock);
         Ok(())
     }
 
-    /// Ends the construction, and checks that it has led to the state of this snapshot (P4).
+    /// Finishes the restoration from an image, and checks that the state has the digest of the
+    /// snapshot (P4).
     pub(in crate::bank) fn complete(&mut self, cut: SnapshotInfo) -> Result<(), ImageError> {
         self.participant.locks.flush();
         self.applied = cut.slot;

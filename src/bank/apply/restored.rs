@@ -1,21 +1,23 @@
-//! Turns the shards of a copied bank into the beginning of a new bank.
+//! Turns the shards of a copied bank, such as a backup, into the initial state of a new bank.
 //!
-//! The copied bank may have continued after the copy was made, and its clients may connect to the
-//! new bank. Four changes keep their transactions apart from those of the new bank (B3, T7):
+//! The copied bank may have kept running after the copy was made, and its clients may connect to
+//! the new bank. Four changes keep their transactions apart from those of the new bank (B3, T7):
 //!
 //! * Transactions in doubt are finished the way a recoverer finishes them (T4), and every session
-//!   is closed. Outcomes stay known, but nothing new is executed in these sessions. Otherwise, a
-//!   client could add a vote of the copied bank to a vote of the new bank, and half of a transfer
-//!   would take effect.
+//!   is closed. Outcomes can still be looked up, but nothing new is executed in these sessions.
+//!   Otherwise, a client could add a vote of the copied bank to a vote of the new bank, and half of
+//!   a transfer would take effect.
 //! * Session numbers continue above all numbers that the copied bank can have issued. Otherwise,
 //!   two clients could share registers.
-//! * Sessions that the copied bank opened after the copy count as expired in every shard.
-//! * All shards get one time beyond the clock and beyond their own times, so that no stamp of the
-//!   copied bank is issued again (L3). Their journals say so, and how far the copy reached (J5).
+//! * Sessions that the copied bank opened after the copy are treated as expired in every shard.
+//! * All shards get the same time, which is later than the clock and than the time of each shard,
+//!   so that no stamp of the copied bank is issued again (L3). An event in each journal records
+//!   this time, and the time up to which the copy was settled (J5).
 //!
-//! A recovery also prolongs the open reservations, so that lost `POST`s can be repeated (R5).
+//! A recovery also prolongs the open reservations, so that clients can retry lost `POST`s (R5).
 //!
-//! A child without its cut loses its copy, which may have events that its parent lacks (G10).
+//! A child (an added shard) whose cut has not happened drops its copy of the parent's journal,
+//! because that copy may have events that the restored parent does not have (G10).
 
 use super::{Bank, Effects, StoppedShards};
 use crate::bank::named::Events;
@@ -26,14 +28,15 @@ use crate::base::config::rules::Feature;
 use crate::base::types::{Session, ShardId, Slot, Value};
 use crate::ledger::Stamp;
 
-/// More sessions than any shard opens between a copy and its restoration. It replaces the clock if
-/// the clock is behind. There are 2^48 numbers.
+/// More sessions than any shard opens between a copy and its restoration. If the clock is behind,
+/// session numbers skip ahead by this amount instead of following the clock. There are 2^48 numbers
+/// in all.
 const SINCE_THE_COPY: u64 = 1 << 32;
 
-/// The nanoseconds that a recovery allows for starting the new bank and repeating lost requests.
+/// The nanoseconds that a recovery allows for starting the new bank and retrying lost requests.
 const RESTART_NANOS: u64 = 3600 * 1_000_000_000;
 
-/// Why some shards cannot begin a bank.
+/// The reason why a set of shards cannot become a new bank.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum CannotBegin {
     #[error("{0}: too few session numbers are left for another bank")]
@@ -46,22 +49,25 @@ pub(crate) enum CannotBegin {
     LacksCut(ShardId),
 }
 
-/// Turns all shards of a copy into the beginning of another bank. `seconds` is the present time
-/// since 1970. Returns the events that this adds to the journal of each shard.
+/// Turns all shards of a copy into the initial state of a new bank. `seconds` is the current time
+/// since 1970. Returns the encoded events that this adds to the journal of each shard.
 ///
 /// # Errors
 ///
-/// A shard has too few session numbers left, is missing, or lacks its side of a cut.
+/// Fails if a shard has too few session numbers left, is missing, or does not have its side of a
+/// cut.
 pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<Vec<Vec<u8>>, CannotBegin> {
     begin(banks, seconds, false, |shards| shards.finish_doubts()).map(|(events, ())| events)
 }
 
-/// Like [`begin_anew`], for shards that may not fit together. `mend` makes them fit, and finishes
-/// all transactions in doubt. Shards of level 7 prolong their reservations.
+/// Like [`begin_restored`], for shards that may be inconsistent with each other. `repair` makes
+/// them consistent and finishes all transactions in doubt. Its result is returned with the events.
+/// Shards of level 7 prolong their reservations.
 ///
 /// # Errors
 ///
-/// A shard has too few session numbers left, is missing, or lacks its side of a cut.
+/// Fails if a shard has too few session numbers left, is missing, or does not have its side of a
+/// cut.
 pub(crate) fn begin_mended<T>(
     banks: &mut [Bank],
     seconds: u64,
@@ -88,7 +94,7 @@ fn begin<T>(
         }
         bank.participant.sessions.skip_to(next);
         if bank.applied == Slot::ZERO {
-            // A server keeps no snapshot of a state before the first slot.
+            // A server keeps no snapshot of the state before the first slot, so apply a no-op.
             bank.apply(Slot(1), &Value::noop(), &mut Effects::default());
         }
     }
@@ -117,7 +123,8 @@ fn begin<T>(
     Ok((events, mended))
 }
 
-/// Empties the ledgers of the shards without buckets, and lets all count the same clusters (G10).
+/// Empties the ledgers of the shards without buckets, and gives all shards the same number of
+/// joined clusters (G10).
 fn align_clusters(banks: &mut [Bank]) -> Result<(), CannotBegin> {
     let counted = banks.iter().map(|bank| bank.accounts.named.counted_clusters()).max().unwrap_or_default();
     if banks.iter().any(|bank| bank.accounts.named.added_clusters() > 0) && banks.len() < usize::from(counted)
@@ -134,7 +141,8 @@ fn align_clusters(banks: &mut [Bank]) -> Result<(), CannotBegin> {
             return Err(CannotBegin::LacksCut(side));
         }
     }
-    // Only the last counted cluster can get buckets, and only after all earlier ones.
+    // Only the cluster that joined last can get buckets, and only after all earlier clusters have
+    // theirs.
     let last_owner = banks.iter().filter_map(|bank| bank.accounts.named.map().owners().last()).max();
     let counted = last_owner.map_or(counted, |last| counted.min(last.0 + 1));
     for bank in banks {
@@ -144,9 +152,10 @@ fn align_clusters(banks: &mut [Bank]) -> Result<(), CannotBegin> {
     Ok(())
 }
 
-/// Sets the time of all shards, and says in their journals that those of the copy were `settled` up
-/// to that time. A copy without any stamp needs that, too: its bank may have issued some later.
-/// In a recovery, `outages` has the time from which each shard may have lost requests.
+/// Gives all shards the same new time, and records in their journals that the shards of the copy
+/// were settled up to the time `settled`. A copy without any stamp needs this too, because its bank
+/// may have issued stamps later. In a recovery, `outages` has the time from which each shard may
+/// have lost requests.
 fn raise_times(
     banks: &mut [Bank],
     seconds: u64,
@@ -155,7 +164,7 @@ fn raise_times(
     events: &mut [Vec<u8>],
 ) {
     let latest = banks.iter().map(|bank| bank.accounts.named.time()).max().unwrap_or_default();
-    // The present second has begun, so the next one is beyond the clock.
+    // `seconds` is rounded down, so only the next second is certain to be later than the clock.
     let clock = seconds.saturating_add(1).saturating_mul(1_000_000_000).min(Stamp::MAX_WALL_NANOS);
     for ((bank, outage), events) in banks.iter_mut().zip(outages).zip(events) {
         if !bank.participant.rules.has(Feature::NamedAccounts) {
@@ -168,13 +177,14 @@ fn raise_times(
     }
 }
 
-/// The nanoseconds that a shard adds to its reservations after an outage that began at this time.
+/// Returns the nanoseconds that a shard adds to its reservations after an outage that lasted from
+/// `outage` to `clock`. Returns `None` if no reservation is waiting for its deadline, or if the
+/// shard's rules do not prolong reservations.
 fn prolongation(bank: &Bank, outage: u64, clock: u64) -> Option<u64> {
-    let first_end = bank
-        .accounts
-        .named
-        .next_deadline()
-        .filter(|_| bank.participant.rules.has(Feature::ProlongedReservations))?;
+    if !bank.participant.rules.has(Feature::ProlongedReservations) {
+        return None;
+    }
+    let first_end = bank.accounts.named.next_deadline()?;
     // A wrong clock may have put the shard's time ahead of its deadlines (L4).
     Some(clock.saturating_sub(outage.min(first_end)) + RESTART_NANOS)
 }
@@ -190,7 +200,7 @@ mod tests {
     const TOPOLOGY: Topology =
         Topology { clusters: 2, servers_per_cluster: 1, accounts: 8, initial_balance: 10 };
     const BOTH: [ShardId; 2] = [ShardId(1), ShardId(2)];
-    /// In 2026.
+    /// A time in 2026, in seconds since 1970.
     const SECONDS: u64 = 1_800_000_000;
 
     fn new_bank() -> [Bank; 2] {
@@ -212,7 +222,8 @@ mod tests {
         }
     }
 
-    /// A vote on 3 units from account 1, of the first shard, to account 5.
+    /// Requests the vote on a transfer of 3 units from account 1, which is in the first shard, to
+    /// account 5.
     fn prepare(bank: &mut Bank, session: Session, seq: u64) -> Status {
         let transfer = Transfer { from: AccountId(1), to: AccountId(5), amount: 3 };
         let range = Range { session, first: seq, count: 1 };
@@ -229,8 +240,8 @@ mod tests {
         [bank[0].balance(AccountId(1)), bank[1].balance(AccountId(5))]
     }
 
-    /// Without this, D1 issues the number of a session that was opened after the copy a second
-    /// time. The old client then hears that its transfer committed at D1 long ago, while D2
+    /// Otherwise, D1 would issue the number of a session that was opened after the copy a second
+    /// time. The old client would then be told that its transfer committed at D1 long ago, while D2
     /// executes it.
     #[test]
     fn what_was_opened_after_the_copy_has_expired_everywhere() {
@@ -257,8 +268,8 @@ mod tests {
         assert_eq!(again.each_mut().map(|bank| prepare(bank, next, 1)), [Status::Yes; 2]);
     }
 
-    /// Without this, a client that has votes of the copied bank can tell the new bank to commit, or
-    /// can ask it for the missing vote. Half of the transfer then takes effect.
+    /// Otherwise, a client that has votes of the copied bank could tell the new bank to commit, or
+    /// could request the missing vote from it. Half of the transfer would then take effect.
     #[test]
     fn votes_of_the_copied_bank_move_no_money() {
         for votes in [[true, true], [true, false], [false, true], [false, false]] {
@@ -272,7 +283,7 @@ mod tests {
             let settled = if votes == [true; 2] { [Some(7), Some(13)] } else { [Some(10); 2] };
             for shard in 0..2 {
                 assert_eq!((balances(&bank), bank[shard].locks().len()), (settled, 0), "{votes:?}");
-                // The client asks for the missing vote, if there is one, and then sends the
+                // The client requests the missing vote, if there is one, and then sends the
                 // outcome.
                 let vote = prepare(&mut bank[shard], session, 1);
                 assert!(votes == [true; 2] || !matches!(vote, Status::Yes), "{votes:?}: {vote:?}");
@@ -284,8 +295,8 @@ mod tests {
         }
     }
 
-    /// A client gives one id to two transfers, and each shard votes for a different one. Without
-    /// this, the restoration finishes only one of them and panics over the other.
+    /// A client gives one id to two transfers, and each shard votes for a different one. A
+    /// restoration that finished only one of them would panic over the other.
     #[test]
     fn two_transfers_with_the_same_id_are_both_finished() {
         let mut bank = new_bank();
@@ -300,8 +311,8 @@ mod tests {
         assert_eq!((balances(&bank), bank.map(|bank| bank.participant.locks.len())), ([Some(10); 2], [0; 2]));
     }
 
-    /// The copied bank may have executed a transfer after the copy and told its client so.
-    /// "Aborted" would contradict that.
+    /// The copied bank may have executed a transfer after the copy, and reported that to its
+    /// client. "Aborted" would contradict that report.
     #[test]
     fn only_the_sessions_of_the_copied_bank_have_ids_that_were_never_seen() {
         let mut bank = new_bank();
@@ -374,7 +385,8 @@ mod tests {
         assert!(why == Some(CannotBegin::NoNumbers(BOTH[0])) && first[0].sessions().next_number() < 1 << 48);
     }
 
-    /// D2 was copied before it heard that a session of D1 had expired, and D1 after that.
+    /// D2 was copied before it applied the expiry of a session of D1, and D1 was copied after the
+    /// expiry.
     #[test]
     fn what_its_issuer_has_forgotten_is_dropped() {
         let mut bank = new_bank();

@@ -11,18 +11,18 @@ impl Bank {
         self.participant.rules
     }
 
-    /// Checks that this server supports the rules of a bank that it has loaded or received.
+    /// Checks that this server supports the rules of a state that it has loaded or received.
     ///
     /// # Errors
     ///
-    /// A later release is needed.
+    /// Fails if the rules need a later release.
     pub(crate) fn check_rules(&self) -> Result<(), NewerRules> {
         let level = self.participant.rules.level;
         if level > self.highest_level { Err(NewerRules { level, release: None }) } else { Ok(()) }
     }
 
-    /// Changes the rules for everything that follows. The level never sinks, because a leader of an
-    /// earlier ballot may have proposed this.
+    /// Changes the rules for all later blocks. A lower level is refused, because a leader of an
+    /// earlier ballot may have proposed the block.
     pub(super) fn set_rules(&mut self, rules: Rules, release: &str, effects: &mut Effects) -> Status {
         if rules.level > self.highest_level {
             effects.newer_rules = Some(NewerRules { level: rules.level, release: Some(release.into()) });

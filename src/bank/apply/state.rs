@@ -1,4 +1,4 @@
-//! Creates a bank, and answers questions about its state.
+//! Creates a bank, and provides read access to its state.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::base::config::{Limits, Topology};
 use crate::base::types::{AccountId, NodeId, Rejoined, ShardId, Slot};
 
 impl Bank {
-    /// A new shard, in which every account has the initial balance.
+    /// Creates the state of a new shard, in which every numbered account has the initial balance.
     pub fn new(topology: Topology, shard: ShardId) -> Bank {
         let mut bank = Bank::blank(topology, shard);
         bank.accounts.numbered.balances.grow(topology.accounts, topology.initial_balance);
@@ -25,7 +25,7 @@ impl Bank {
         Bank { highest_level: limits.highest_level, ..self }
     }
 
-    /// Returns a bank that accepts every level of this release.
+    /// Makes the bank accept every level of this release, whatever its limits say.
     pub(crate) fn with_all_rules(self) -> Bank {
         Bank { highest_level: HIGHEST_LEVEL, ..self }
     }
@@ -35,18 +35,18 @@ impl Bank {
         self.applied
     }
 
-    /// The number of accounts in the whole bank, as far as this shard has heard (B5).
+    /// The number of numbered accounts in the whole bank, according to this shard's log (B5).
     pub(crate) fn total_accounts(&self) -> u64 {
         self.accounts.numbered.balances.total_accounts()
     }
 
-    /// The number of accounts in this shard.
+    /// The number of numbered accounts in this shard.
     pub(crate) fn own_accounts(&self) -> u64 {
         self.accounts.numbered.balances.accounts().len() as u64
     }
 
-    /// The units on an account of this shard, `None` for any other account. They include the money
-    /// of undecided debits, but no reserved money.
+    /// Returns the balance of a numbered account, or `None` if the account is not in this shard.
+    /// The balance includes the money of undecided debits, but not reserved money.
     pub fn balance(&self, id: AccountId) -> Option<u64> {
         self.accounts.numbered.balance(id, self.locks())
     }
@@ -60,7 +60,7 @@ impl Bank {
         &self.participant.sessions
     }
 
-    /// Every undecided YES, by transaction.
+    /// The locks of all undecided YES votes, by transaction.
     pub fn locks(&self) -> &LockTable {
         &self.participant.locks
     }
@@ -70,7 +70,8 @@ impl Bank {
         &self.users
     }
 
-    /// The servers that were readmitted with another disk, and the disk that counts (W3).
+    /// The servers that were readmitted with a new disk, each with the only disk that is valid for
+    /// it (W3).
     pub fn members(&self) -> &BTreeMap<NodeId, Rejoined> {
         &self.members
     }
@@ -80,7 +81,7 @@ impl Bank {
         self.accounts.numbered.total(self.locks())
     }
 
-    /// The keys of numbered accounts that this shard remembers.
+    /// The idempotency keys of numbered accounts that this shard remembers.
     pub fn keys(&self) -> &Keys {
         &self.accounts.numbered.keys
     }

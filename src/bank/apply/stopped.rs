@@ -1,4 +1,7 @@
-//! Changes all shards of a bank that does not run, for `bank restore` and `bank recover`.
+//! Changes all shards of a stopped bank, for `bank restore` and `bank recover`.
+//!
+//! A *side* is one shard's part of a transaction. A *lost side* is one that its shard has lost,
+//! while another shard has kept the transaction (R2).
 
 use std::collections::BTreeSet;
 
@@ -11,7 +14,8 @@ use crate::base::types::records::Records;
 use crate::base::types::{AccountId, Session, ShardId, TxnId, Value};
 use crate::ledger::{Account, Stamp};
 
-/// The states of all shards in order, and the events that have been added to their journals.
+/// The states of all shards in order, and the encoded events that have been added to the journal of
+/// each.
 pub(crate) struct StoppedShards<'a> {
     pub(super) banks: &'a mut [Bank],
     pub(super) events: &'a mut [Vec<u8>],
@@ -22,7 +26,7 @@ impl StoppedShards<'_> {
         self.banks
     }
 
-    /// Applies a slot with one block.
+    /// Applies a slot to `shard` that consists of the one block that `put` encodes.
     fn apply(&mut self, shard: ShardId, put: impl FnOnce(&mut Vec<u8>)) -> BlockResult {
         let bank = &mut self.banks[shard.index()];
         let mut bytes = Vec::new();
@@ -33,17 +37,18 @@ impl StoppedShards<'_> {
         effects.results.remove(0)
     }
 
-    /// Finishes every transaction that is in doubt in any shard: a fence in each participant, then
-    /// the outcome.
+    /// Finishes every transaction that is in doubt in any shard. It applies a fence in each
+    /// participant, which returns the vote or writes NO, and then applies the outcome.
     pub(crate) fn finish_doubts(&mut self) {
-        // One id may stand for two transfers, each in doubt in another shard. A transfer that is in
-        // doubt in both of its shards is finished twice, which changes nothing.
+        // A client may have used one id for two transfers, each in doubt in a different shard. A
+        // transfer that is in doubt in both of its shards is finished twice, which changes nothing.
         type Doubt = (TxnId, Vec<ShardId>, Option<Fingerprint>);
         let doubt = |(id, lock): (TxnId, &Lock)| (id, lock.participants().to_vec(), lock.name());
         let in_doubt: Vec<Doubt> =
             self.banks.iter().flat_map(|bank| bank.participant.locks.iter().map(doubt)).collect();
         for (id, mut participants, name) in in_doubt {
-            // A cluster that nobody counts has no accounts, and so has not voted YES.
+            // A participant without a state here is a cluster that has not joined yet. It has no
+            // accounts, and so has not voted YES.
             let required = participants.len();
             participants.retain(|shard| shard.index() < self.banks.len());
             let fence = |out: &mut Vec<u8>| match name {
@@ -60,21 +65,22 @@ impl StoppedShards<'_> {
         }
     }
 
-    /// Ends a lock of one shard, whatever the other participants have voted.
+    /// Commits or aborts transaction `id` in one shard, whatever the other participants have voted.
     pub(crate) fn end_lock(&mut self, shard: ShardId, id: TxnId, commits: bool, stamp: Option<Stamp>) {
         let name = self.banks[shard.index()].participant.locks.get(&id).and_then(Lock::name);
         self.apply(shard, |out| put_outcome(out, id, name, commits, stamp));
     }
 
-    /// Lets the issuer forget a session without locks. The others follow when the bank begins.
+    /// Removes a session that has no locks from the shard that issued it. The other shards drop it
+    /// when the new bank begins.
     pub(crate) fn expire(&mut self, session: Session) {
         for bank in self.banks.iter_mut().filter(|bank| bank.shard == session.shard()) {
             bank.participant.sessions.forget(session);
         }
     }
 
-    /// Gives every shard the rules and the accounts that the most advanced one has, and every
-    /// change of the users that any shard has (U1). The rules have at least this level.
+    /// Gives every shard the highest rules and the highest number of accounts that any shard has,
+    /// and every change of the users that any shard has (U1). The rules get at least `level`.
     pub(crate) fn align(&mut self, level: u32) {
         let rules =
             self.banks.iter().map(Bank::rules).max_by_key(|rules| rules.level).expect("a bank has a shard");
@@ -97,8 +103,8 @@ impl StoppedShards<'_> {
         }
     }
 
-    /// Adds to the balance of a numbered account, but takes no more than is available. Returns the
-    /// change that was made.
+    /// Adds `change` to the balance of a numbered account, but takes no more than is available.
+    /// Returns the change that was made.
     pub(crate) fn change_balance(&mut self, account: AccountId, change: i128) -> i128 {
         let Some((bank, index)) = self
             .banks
@@ -114,14 +120,16 @@ impl StoppedShards<'_> {
         after - before
     }
 
-    /// Keeps all shards unsettled beyond their present times, or ends that.
+    /// Sets whether all shards expect lost sides. While they do, their settled times do not advance
+    /// beyond their current times.
     pub(crate) fn await_lost(&mut self, awaits: bool) {
         for bank in self.banks.iter_mut() {
             bank.accounts.named.await_lost(awaits);
         }
     }
 
-    /// Opens those accounts of a lost side that its shard lacks, at stamps that are not taken.
+    /// Opens the accounts of a lost side that are missing in `shard`, and returns them. The
+    /// openings get stamps after `earliest` for which `is_taken` is false.
     pub(crate) fn open_lost(
         &mut self,
         shard: ShardId,
@@ -132,18 +140,19 @@ impl StoppedShards<'_> {
         self.change_ledger(shard, |ledger, events| ledger.open_lost(side, earliest, is_taken, events))
     }
 
-    /// Blocks the key of a partial transaction in its shard, at a stamp above all others (R4).
+    /// Blocks the idempotency key of a partial transaction in the key's shard, so that every retry
+    /// is refused (R4). The event gets a stamp after all others.
     pub(crate) fn block_key(&mut self, shard: ShardId, partial: &LedgerEntry<'_>, memo: &str) {
         let latest = self.banks.iter().map(|bank| bank.accounts.named.time()).max().unwrap_or_default();
         self.change_ledger(shard, |ledger, events| ledger.block_key(partial, memo, latest + 1, events));
     }
 
-    /// Frees the key of a transaction of numbered accounts that is undone (R3).
+    /// Frees the idempotency key of a transaction of numbered accounts that is undone (R3).
     pub(crate) fn free_key(&mut self, shard: ShardId, key: u128) {
         self.banks[shard.index()].accounts.numbered.keys.table.remove(key);
     }
 
-    /// Applies a lost side. Returns whether it is a `POST` whose `HOLD` is lost.
+    /// Applies a lost side. Returns whether it is a `POST` whose `HOLD` is lost, too.
     pub(crate) fn adopt(
         &mut self,
         shard: ShardId,
@@ -162,12 +171,14 @@ impl StoppedShards<'_> {
 }
 
 impl Bank {
-    /// Lets the founding disks of all servers count again, for a new bank with other servers.
+    /// Forgets all readmissions, so that the original disk of every server is valid again. This is
+    /// for a new bank with other servers.
     pub(crate) fn forget_replaced_disks(&mut self) {
         self.members.clear();
     }
 
-    /// Empties the ledger of a shard that has no buckets.
+    /// Empties the ledger of a shard that has no buckets, which is only a copy of its parent's
+    /// ledger.
     pub(crate) fn drop_copy(&mut self) {
         if !self.accounts.named.has_buckets() {
             let counted = self.accounts.named.counted_clusters();
@@ -176,11 +187,12 @@ impl Bank {
         }
     }
 
-    /// Applies events that this shard has lost and a relative has kept (G10). Only the last one may
-    /// be a cut. `bucket` is the shard's first one, and the relative has left the keys before
-    /// `forgotten` to its index.
+    /// Applies events that this shard has lost, and that a shard related to it by splits has kept
+    /// (G10). Only the last event may be a cut. `bucket` is this shard's first bucket. The related
+    /// shard has left the keys before the journal position `forgotten` to its index.
     pub(crate) fn extend(&mut self, events: &[u8], bucket: u16, forgotten: u64) -> Result<(), CopyFault> {
-        // The events have the effects of these locks, and R2 commits those of other shards.
+        // The events already include the effects of these locks, so abort the locks here. The
+        // recovery commits the locks that other shards hold (R2).
         for id in self.locks_ended_by(events) {
             let mut abort = Vec::new();
             put_outcome(&mut abort, id, None, false, None);
@@ -191,8 +203,8 @@ impl Bank {
         Ok(())
     }
 
-    /// The locks of named accounts that had ended by the last of these events, or could no longer
-    /// commit.
+    /// Returns the transactions of named accounts that hold a lock here, but had ended by the last
+    /// of `events` or could no longer commit.
     fn locks_ended_by(&self, events: &[u8]) -> Vec<TxnId> {
         let mut locks =
             self.participant.locks.iter().filter_map(|(id, lock)| Some((id, lock.ledger()?))).peekable();

@@ -1,4 +1,4 @@
-//! The users of the bank, as a part of a shard's state (U1). The shard does not read them.
+//! The users of the bank, as a part of a shard's state (U1). The state machine only stores them.
 
 use std::sync::Arc;
 
@@ -6,7 +6,8 @@ use crate::bank::tables::digest::{Shares, USER, bytes_share, share};
 use crate::bank::tables::{StateTable, part_bytes};
 use crate::base::types::records::Records;
 
-/// Records together with their share of the digest, which every slot needs.
+/// The user records, with their contribution to the digest and their size in an image. Both are
+/// cached, because every slot needs the digest.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct UserRecords {
     records: Arc<Records>,
@@ -27,12 +28,13 @@ impl UserRecords {
         &self.records
     }
 
-    /// Equal records have equal digests.
+    /// Returns a digest of the records. Equal records have equal digests.
     pub(crate) fn digest(&self) -> u64 {
         self.share
     }
 
-    /// Takes the newer ones of these records. Returns whether there were any.
+    /// Merges those of `records` that are newer than the stored ones. Returns whether there were
+    /// any.
     pub(crate) fn merge(&mut self, records: &Records) -> bool {
         let has_changed = Arc::make_mut(&mut self.records).merge(records);
         if has_changed {
@@ -43,7 +45,7 @@ impl UserRecords {
     }
 }
 
-/// All records are one part, and a bank without any has none.
+/// All records form one part. A bank without records has no such part.
 impl StateTable for UserRecords {
     type Part = Arc<Records>;
 
@@ -56,7 +58,11 @@ impl StateTable for UserRecords {
     }
 
     fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Self::Part)) -> Option<()> {
-        (!self.records.is_empty()).then(|| write(std::mem::take(self).records))
+        if self.records.is_empty() {
+            return None;
+        }
+        write(std::mem::take(self).records);
+        Some(())
     }
 
     fn free_some(&mut self) -> Option<()> {

@@ -1,12 +1,12 @@
-//! Appends blocks to a value.
+//! Encodes blocks. Each `put_*` function appends one block to the value of a slot.
 
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::{U16, U32, U64, U128};
 
 use super::*;
 
-/// The kind of a block, whether clients chose the ids of its transactions, and the form of its
-/// records.
+/// The header fields that determine a block's format: its kind, whether clients chose the ids of
+/// its transactions, and the widths of its records.
 #[derive(Clone, Copy)]
 struct Kind {
     code: u8,
@@ -29,8 +29,8 @@ pub(super) fn put(out: &mut Vec<u8>, kind: u8, participants: [ShardId; 2], range
     out.extend_from_slice(body);
 }
 
-/// Appends a block with this body, followed by a transfer or a fingerprint for each sequence
-/// number.
+/// Appends a block with `body`, followed by one record (a transfer or a fingerprint) for each
+/// sequence number.
 fn put_block(
     out: &mut Vec<u8>,
     kind: Kind,
@@ -45,7 +45,7 @@ fn put_block(
     put_records(out, records);
 }
 
-/// Begins a block, and reserves memory for the `body_bytes` that the caller appends.
+/// Appends a header, and reserves memory for the `body_bytes` that the caller appends.
 fn put_header(out: &mut Vec<u8>, kind: Kind, participants: [ShardId; 2], range: Range, body_bytes: usize) {
     let bytes = HEADER + body_bytes;
     let header = Header {
@@ -68,10 +68,12 @@ fn put_records(out: &mut Vec<u8>, records: &[impl Copy + Into<TransferRecord>]) 
     }
 }
 
+/// The header's participants in a block that has none.
 pub(super) const NOBODY: [ShardId; 2] = [ShardId(0), ShardId(0)];
+/// The header's range in a block that has no transactions.
 pub(super) const NOTHING: Range = Range { session: Session(0), first: 0, count: 0 };
 
-/// The size in bytes of a block of `count` transfers.
+/// Returns the size in bytes of a block of `count` transfers.
 pub(crate) const fn transfers_bytes(count: usize) -> usize {
     HEADER + count * size_of::<TransferRecord>()
 }
@@ -92,14 +94,15 @@ pub fn put_transfers(out: &mut Vec<u8>, range: Range, transfers: &[Transfer]) {
     put_block(out, Kind::plain(TRANSFERS), NOBODY, range, &[], transfers);
 }
 
-/// An upper bound for the size in bytes of a block for `count` transfers of one transaction.
+/// Returns an upper bound for the size in bytes of a block for one transaction with `count`
+/// transfers.
 pub(crate) const fn transaction_bytes(participants: usize, count: usize) -> usize {
     transfers_bytes(count + 1) + participants * size_of::<U16>() + size_of::<KeyRecord>() + MAX_KEY_BYTES
 }
 
-/// `participants` are in ascending order, and `transfers` are those that concern the shard that
-/// gets the block. `name` stands for all of them if a client chose the id. `key` is for the shard
-/// that remembers it.
+/// Appends the block of one transaction. `participants` are in ascending order, and `transfers` are
+/// those that concern the shard that gets the block. `fingerprint` identifies the whole transaction
+/// if a client chose the id. `key` is given only for the shard that stores the idempotency key.
 pub fn put_transaction(
     out: &mut Vec<u8>,
     id: TxnId,
@@ -118,7 +121,7 @@ pub fn put_transaction(
     let kind = Kind { has_client_ids: name.is_some(), ..Kind::plain(TRANSACTION) };
     let range = Range { session: id.session, first: id.seq, count: transfers.len() as u32 };
     let key = key_record.as_ref().map_or(&[][..], KeyRecord::as_bytes);
-    let records = (name.iter().len() + transfers.len()) * size_of::<TransferRecord>();
+    let records = (usize::from(name.is_some()) + transfers.len()) * size_of::<TransferRecord>();
     let body_bytes = participants.len() * size_of::<U16>() + key.len() + text.len() + records;
     put_header(out, kind, [participants.len(), text.len()].map(|n| ShardId(n as u16)), range, body_bytes);
     for shard in participants {
@@ -130,22 +133,27 @@ pub fn put_transaction(
     put_records(out, transfers);
 }
 
-/// `participants` are in ascending order.
+/// Appends a prepare. `participants` are in ascending order.
 pub fn put_prepare(out: &mut Vec<u8>, range: Range, participants: [ShardId; 2], transfers: &[Transfer]) {
     put_block(out, Kind::plain(PREPARE), participants, range, &[], transfers);
 }
 
-/// Appends a narrow block: a prepare if there are two `participants`, and otherwise transfers. Its
-/// shard must have rules of level 5.
+/// Appends a narrow block, whose numbers take fewer than eight bytes where possible. It is a
+/// prepare if there are two `participants`, and a block of transfers otherwise. The receiving shard
+/// must have rules of level 5.
 pub fn put_narrow(out: &mut Vec<u8>, range: Range, participants: &[ShardId], transfers: &[Transfer]) {
     assert_eq!(transfers.len(), range.count as usize);
-    let (code, participants) = participants.try_into().map_or((TRANSFERS, NOBODY), |both| (PREPARE, both));
+    let (code, participants) = match *participants {
+        [first, second] => (PREPARE, [first, second]),
+        _ => (TRANSFERS, NOBODY),
+    };
     let widths = Widths::of(transfers);
     put_header(out, Kind { widths, ..Kind::plain(code) }, participants, range, widths.bytes(transfers.len()));
     widths.put(out, transfers);
 }
 
-/// `commits` has one bit for each sequence number of the range.
+/// Appends a block of outcomes. `commits` has one bit for each sequence number of the range, which
+/// is set for a commit.
 pub fn put_outcome(out: &mut Vec<u8>, range: Range, commits: &[u8]) {
     put(out, OUTCOME, NOBODY, range, commits);
 }
@@ -154,7 +162,7 @@ pub fn put_fence(out: &mut Vec<u8>, range: Range) {
     put(out, FENCE, NOBODY, range, &[]);
 }
 
-/// Blocks of transactions whose ids clients chose. They include the fingerprints.
+/// Encodes blocks of transactions with client-chosen ids. These blocks include the fingerprints.
 pub mod with_client_id {
     use super::*;
 
@@ -199,7 +207,7 @@ pub fn put_level(out: &mut Vec<u8>, rules: Rules, release: &str) {
     put(out, LEVEL, NOBODY, range, release.as_bytes());
 }
 
-/// The value that readmits these servers. [`rejoined`] reads it.
+/// Returns the value that readmits the servers in `disks`. [`rejoined`] decodes it.
 pub(crate) fn let_in(disks: &[(NodeId, Rejoined)]) -> Value {
     let mut out = Vec::new();
     for (server, disk) in disks {
@@ -208,13 +216,15 @@ pub(crate) fn let_in(disks: &[(NodeId, Rejoined)]) -> Value {
     Value(out.into())
 }
 
-/// `live` are older sessions of the same shard.
+/// Appends the expiry of `session`. `live` lists the older sessions of the same shard that have not
+/// expired.
 pub(crate) fn put_expire(out: &mut Vec<u8>, session: Session, live: &[Session]) {
     let numbers: Vec<U64> = live.iter().map(|s| U64::new(s.number())).collect();
     put(out, EXPIRE, NOBODY, Range { session, first: 0, count: live.len() as u32 }, numbers.as_bytes());
 }
 
-/// `expired` is a span around the session in which all others have expired before.
+/// Appends the expiry of `session`. `expired` is a span around it in which all other sessions have
+/// already expired.
 pub(crate) fn put_expire_span(out: &mut Vec<u8>, session: Session, expired: Span) {
     put(out, EXPIRE, NOBODY, Range { session, first: expired.first, count: 0 }, &expired.last.to_le_bytes());
 }
@@ -237,7 +247,8 @@ pub fn put_more_sessions(out: &mut Vec<u8>) {
     put(out, MORE_SESSIONS, NOBODY, NOTHING, &[]);
 }
 
-/// Completes a block or an entry, each of which begins with its length.
+/// Writes the length of `bytes` into its first four bytes. This completes a block or an entry, both
+/// of which begin with their length.
 pub(super) fn set_length(bytes: &mut [u8]) {
     let length = (bytes.len() as u32).to_le_bytes();
     bytes[..length.len()].copy_from_slice(&length);

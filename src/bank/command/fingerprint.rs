@@ -1,4 +1,4 @@
-//! The value that binds an id that a client chose to one transaction (T1).
+//! The fingerprint, which binds a client-chosen id to one transaction (T1).
 
 use std::fmt;
 
@@ -8,13 +8,13 @@ use crate::bank::command::hash_contents;
 use crate::bank::tables::digest::halves;
 use crate::base::types::{AccountId, Transfer};
 
-/// Tells apart the transactions that clients may submit under one id. Such a transaction is
-/// *named*, and its fingerprint is its *name*.
+/// Distinguishes the different transactions that clients may submit under the same client-chosen
+/// id.
 ///
-/// A fingerprint has the three numbers of a transfer, and a single transfer is its own fingerprint.
-/// That of several transfers begins with 0, which is no account, and a hash of them follows. The
-/// hash is a cryptographic one. If a client could make two lists with one fingerprint, D1 might
-/// vote YES for the first of them and D2 for the second.
+/// A fingerprint consists of three numbers. For a single transfer, they are its sender, receiver
+/// and amount. For several transfers, the first number is 0, which is not a valid account, and the
+/// other two are a hash of the transfers. The hash is cryptographic: if a client could make two
+/// lists with one fingerprint, D1 might vote YES for the first of them and D2 for the second.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Fingerprint(pub(crate) [u64; 3]);
 
@@ -27,7 +27,7 @@ impl Fingerprint {
         Fingerprint([0, low, high])
     }
 
-    /// The transfer of a transaction that has only one.
+    /// Returns the transfer if the transaction has only one.
     pub(crate) fn transfer(self) -> Option<Transfer> {
         let [from, to, amount] = self.0;
         (from != 0).then_some(Transfer { from: AccountId(from), to: AccountId(to), amount: amount as i64 })

@@ -1,11 +1,14 @@
-//! The block that makes transactions depend on earlier ones of their session (O2).
+//! The block of *guards*, which make transactions depend on earlier ones of their session (O2). A
+//! shard votes NO on a transaction unless each of its predecessors has a vote there that will not
+//! be retried.
 //!
 //! ```text
 //! block   header, earliest time u64, then for each guard: index u16, distance u16
 //! ```
 //!
-//! It precedes the blocks of its range in their request. The header's first participant is 1 if the
-//! predecessors have to succeed. A leader sets the second one to 1 if they have to be decided.
+//! In a request, this block comes before the blocks of its range. The header's two participant
+//! fields hold flags: the first is 1 if the predecessors have to succeed, and a leader sets the
+//! second to 1 if their outcomes have to be known.
 
 use zerocopy::little_endian::U16;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -13,13 +16,14 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::{GUARDS, HEADER, Header, Range, encode};
 use crate::base::types::{ShardId, TxnId};
 
-/// Names one predecessor of one transaction.
+/// Identifies one predecessor of one transaction.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub struct Guard {
-    /// The position of the transaction in the block's range.
+    /// The index of the transaction in the block's range.
     index: U16,
-    /// The difference of the two sequence numbers. A guard with the distance 0 always fails.
+    /// The transaction's sequence number minus that of its predecessor. A guard with the distance 0
+    /// always fails.
     distance: U16,
 }
 
@@ -41,16 +45,17 @@ pub struct GuardBlock<'a> {
     pub needs_success: bool,
     /// Whether an undecided YES fails a guard, because the leader may withhold it (T6).
     pub needs_outcome: bool,
-    /// The votes get stamps beyond these nanoseconds (O3).
+    /// The votes get stamps after this time, in nanoseconds since 1970 (O3).
     pub not_before: u64,
-    /// In the order of their transactions.
+    /// Sorted by the index of their transactions.
     pub guards: &'a [Guard],
 }
 
 impl<'a> GuardBlock<'a> {
     pub(super) fn decode(
         range: Range,
-        [needs_success, needs_outcome]: [bool; 2],
+        needs_success: bool,
+        needs_outcome: bool,
         body: &'a [u8],
     ) -> Option<GuardBlock<'a>> {
         let (time, rest) = body.split_first_chunk()?;
@@ -65,20 +70,20 @@ impl<'a> GuardBlock<'a> {
         })
     }
 
-    /// Whether the guards are in order, and belong to the range.
+    /// Whether the guards are sorted, and all belong to transactions of the range.
     pub(super) fn is_valid(&self) -> bool {
         self.guards.is_sorted_by_key(|guard| guard.index.get())
             && self.guards.last().is_none_or(|last| u32::from(last.index.get()) < self.range.count)
     }
 
-    /// Whether guards are left for transactions of this range.
+    /// Whether any guards are left, and `range` begins inside this block's range.
     pub(crate) fn covers(&self, range: Range) -> bool {
         !self.guards.is_empty()
             && self.range.session == range.session
             && self.range.seqs().contains(&range.first)
     }
 
-    /// Takes out the guards of the next transaction.
+    /// Removes and returns the guards of `id`, which must be the next transaction in order.
     #[inline]
     pub(crate) fn take(&mut self, id: TxnId) -> &'a [Guard] {
         let is_own = |guard: &&Guard| self.range.id(self.range.first + u64::from(guard.index.get())) == id;
@@ -87,7 +92,7 @@ impl<'a> GuardBlock<'a> {
         own
     }
 
-    /// Each transaction with each of its predecessors.
+    /// Returns a pair of transaction and predecessor for each guard.
     pub(crate) fn edges(self) -> impl Iterator<Item = (TxnId, TxnId)> {
         self.guards.iter().map(move |guard| {
             let seq = self.range.first + u64::from(guard.index.get());
@@ -95,12 +100,12 @@ impl<'a> GuardBlock<'a> {
         })
     }
 
-    /// The size of a block with so many guards.
+    /// Returns the size in bytes of a block with `guards` guards.
     pub(crate) fn bytes(guards: usize) -> usize {
         HEADER + size_of::<u64>() + guards * size_of::<Guard>()
     }
 
-    /// Appends the block.
+    /// Appends the encoded block to `out`.
     pub fn put(&self, out: &mut Vec<u8>) {
         let start = out.len();
         let flags = [ShardId(self.needs_success.into()), ShardId(self.needs_outcome.into())];
@@ -110,7 +115,8 @@ impl<'a> GuardBlock<'a> {
     }
 }
 
-/// Sets [`GuardBlock::needs_outcome`] in checked blocks.
+/// Sets [`GuardBlock::needs_outcome`] in every guard block of `blocks`, which must have passed
+/// validation.
 pub(crate) fn require_outcomes(mut blocks: &mut [u8]) {
     while let Ok((header, _)) = Header::mut_from_prefix(blocks) {
         if header.kind == GUARDS {

@@ -1,4 +1,5 @@
-//! The purpose of a transaction of numbered accounts that has a key, as its block states it.
+//! The operation that a transaction of numbered accounts performs under its idempotency key, as its
+//! block encodes it.
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -9,35 +10,36 @@ use crate::base::config::rules::Feature;
 use crate::base::hash::sha256;
 use crate::base::types::Transfer;
 
-/// The time of a shard in milliseconds. Its log advances it (see `Keys::tick`), so it stands
-/// still while the shard has no leader or remembers no keys.
+/// The time of a shard in milliseconds. Only the shard's log advances it (see
+/// `NumberedKeys::tick`), so it stops while the shard has no leader or remembers no keys.
 pub(crate) type ShardTime = u64;
 
-/// The time limit of an attempt that may not take its key, because the shard remembers as many as
-/// it may. It finds out whether an earlier attempt took effect.
+/// The time limit of an attempt that may not add its key, because the shard's key table is full.
+/// The attempt only finds out whether an earlier attempt took effect.
 pub(crate) const ONLY_KNOWN: ShardTime = 0;
 
-/// How long a reservation lasts, in milliseconds.
+/// The lifetime of a reservation, in milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Ttl(pub u64);
 
-/// The time of its shard at which a reservation ends, and its money comes back.
+/// The shard time at which a reservation ends, and its money is released.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Deadline(pub ShardTime);
 
-/// The purpose of an attempt with a key. Clients ask with a [`Ttl`], and the log has a
-/// [`Deadline`].
+/// The operation of an attempt with an idempotency key. `End` is the type of a reservation's end: a
+/// [`Ttl`] in a client's request, and a [`Deadline`] in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum Intent<End = Ttl> {
     /// Make the transfers.
     Pay,
     /// Reserve the money of the only transfer.
     Hold(End),
-    /// Make the transfers, the first one with money that was reserved, and release the rest.
+    /// Make the transfers, paying the first one from the reservation, and release the rest of the
+    /// reservation.
     Post,
-    /// Release what was reserved.
+    /// Release the reservation.
     Void,
-    /// Rule the key out.
+    /// Cancel the key, so that no later request with it takes effect.
     Cancel,
 }
 
@@ -65,7 +67,8 @@ impl Intent<Deadline> {
 }
 
 impl<End> Intent<End> {
-    /// Whether the attempt begins something under its key. The others need a reservation.
+    /// Whether the operation needs an unused key. The other operations need an existing reservation
+    /// under the key.
     pub(crate) fn takes_key(self) -> bool {
         matches!(self, Intent::Pay | Intent::Hold(_) | Intent::Cancel)
     }
@@ -75,7 +78,7 @@ impl<End> Intent<End> {
         matches!(self, Intent::Hold(_) | Intent::Void | Intent::Cancel)
     }
 
-    /// The feature that a shard needs for an attempt with this number of transfers.
+    /// Returns the feature that a shard's rules need for an attempt with `transfers` transfers.
     pub(crate) fn feature(self, transfers: usize) -> Feature {
         match self {
             Intent::Cancel => Feature::CancelledKeys,
@@ -85,6 +88,7 @@ impl<End> Intent<End> {
     }
 }
 
+/// Returns the cryptographic hash of a list of transfers.
 pub(crate) fn hash_contents(transfers: &[Transfer]) -> u128 {
     let records: SmallVec<[TransferRecord; 2]> =
         transfers.iter().map(|transfer| (*transfer).into()).collect();

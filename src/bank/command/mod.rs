@@ -1,12 +1,15 @@
-//! Commands as bytes: the fixed little-endian layout of the log's values, decoded in place.
+//! The commands of the log, in a fixed little-endian layout that is decoded in place.
 //!
-//! A slot's value is a sequence of *blocks*. A leader's batch concatenates the blocks of its
-//! clients, so each is copied once. A block names a session and a range of sequence numbers. One
-//! block can therefore carry thousands of transactions, and a bit set answers it. An empty value is
-//! the no-op.
+//! A slot's value is a sequence of *blocks*. A leader builds the value by concatenating the blocks
+//! of its clients, so each block is copied once. A block refers to a session and a range of
+//! sequence numbers. One block can therefore carry thousands of transactions, and its response can
+//! be a bit set. An empty value is the no-op.
 //!
-//! [`check`] validates bytes from outside before a leader proposes them, so `apply` can rely on
-//! their shape.
+//! Usually the coordinator assigns the id (session and sequence number) of a transaction. If a
+//! client chooses the id instead, the block also carries the transaction's [`Fingerprint`].
+//!
+//! [`check`] validates untrusted bytes before a leader proposes them, so `apply` can rely on their
+//! shape.
 
 mod encode;
 pub(crate) mod fingerprint;
@@ -50,37 +53,41 @@ pub use named::block::{Finding, put_forget, put_raise, put_stamped_outcome, put_
 pub use records::TransferRecords;
 use records::Widths;
 
-/// The header of every block. `bytes` includes the header, so a reader can step from block to
-/// block.
+/// The header of every block. `bytes` is the size of the block including the header, so a reader
+/// can step from block to block. Blocks without transactions use the other fields for their own
+/// arguments.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct Header {
     bytes: U32,
     kind: u8,
-    /// 1 if clients chose the ids of the transactions, so the block also has their transfers, or if
-    /// it opens a session for such transactions. Otherwise 0.
+    /// 1 if clients chose the ids of the transactions, in which case the block has their
+    /// fingerprints, or if the block opens a session for such transactions. Otherwise 0.
     has_client_ids: u8,
-    /// The participants of the transactions, or 0 for kinds without participants.
+    /// The two participants of a prepare. Some other kinds store two other numbers here, and the
+    /// rest store zeros.
     participants: [U16; 2],
-    /// The [`Widths`] of transfers and prepares, and 0 in all other blocks.
+    /// The encoded [`Widths`] in blocks of transfers and prepares, and 0 in all other blocks.
     widths: U16,
     count: U32,
     session: U64,
     first: U64,
 }
 
+/// The size of a block's header in bytes.
 pub(crate) const HEADER: usize = size_of::<Header>();
 
-/// The maximum number of transactions in a block of any kind: a slot full of transfers. A fence has
-/// no body that would limit it, and every transaction costs every server a register.
+/// The maximum number of transactions in a block of any kind: as many transfers as fill a slot. The
+/// limit is needed because a fence has no body that would bound it, and every transaction costs
+/// every server a register.
 pub(crate) const MAX_COUNT: usize = VALUE_BYTES / size_of::<TransferRecord>();
 
 /// The maximum number of transactions in one slot, unless a single block has more: one window of
 /// outcomes and one of prepares. This limits the time to apply a slot.
 pub(crate) const MAX_SEQUENCES: u64 = 2 * SESSION_WINDOW;
 
-/// The highest first sequence number of a block, and the highest mark. No session ever gets near
-/// it, and it is far from an overflow.
+/// The upper limit for the first sequence number of a block, and for a low-water mark. No session
+/// ever gets near it, and it is far from an overflow.
 const MAX_SEQUENCE: u64 = 1 << 60;
 
 /// The latest time that a block may state, in nanoseconds since 1970.
@@ -123,7 +130,7 @@ pub struct Range {
 }
 
 impl Range {
-    /// A single transaction.
+    /// Returns the range that contains only `id`.
     pub(crate) fn one(id: TxnId) -> Range {
         Range { session: id.session, first: id.seq, count: 1 }
     }
@@ -132,18 +139,19 @@ impl Range {
         self.first..self.first + u64::from(self.count)
     }
 
-    /// The transaction with this sequence number.
+    /// Returns the id with the sequence number `seq` in this range's session.
     pub fn id(self, seq: u64) -> TxnId {
         TxnId { session: self.session, seq }
     }
 
-    /// Extends the last range by a transaction that follows it, or adds a new range.
+    /// Adds `id` to `ranges`: extends the last range if `id` directly follows it, and otherwise
+    /// pushes a new range.
     #[inline]
     pub fn extend(ranges: &mut Vec<Range>, id: TxnId) {
         Range::one(id).add_to(ranges);
     }
 
-    /// Like [`Range::extend`], for all transactions of this range.
+    /// Like [`TxnRange::extend`], for all transactions of this range.
     #[inline]
     pub(crate) fn add_to(self, ranges: &mut Vec<Range>) {
         match ranges.last_mut() {
@@ -155,37 +163,38 @@ impl Range {
     }
 }
 
-/// The transfers of one transaction that concern one shard, and all shards that take part.
+/// One shard's part of a transaction of numbered accounts: the transfers that concern the shard,
+/// and the list of all participants.
 #[derive(Clone, Copy)]
 pub struct Transaction<'a> {
     /// In ascending order.
     participants: &'a [U16],
     records: &'a [TransferRecord],
-    /// Only for the shard that remembers the key.
+    /// The idempotency key. It is present only in the block for the shard that stores the key.
     pub key: Option<Keyed<'a>>,
 }
 
-/// The key of a transaction.
+/// The idempotency key of a transaction, with the details of one attempt to use it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Keyed<'a> {
     /// The account to which the key belongs.
     pub account: AccountId,
     pub text: &'a [u8],
-    /// The hash of all transfers.
+    /// The hash of all transfers of the transaction, including those of other shards.
     pub contents: u128,
-    /// The shard's time after which the answer is NO.
+    /// The time limit of the attempt, in the shard's time. From then on, the shard votes NO.
     pub until: ShardTime,
     pub intent: Intent<Deadline>,
 }
 
 impl Keyed<'_> {
-    /// Whether this attempt may add a key to those that its shard remembers.
+    /// Whether this attempt may add a new key to its shard's key table.
     pub(crate) fn may_take_key(&self) -> bool {
         self.intent.takes_key() && self.until != ONLY_KNOWN
     }
 }
 
-/// The fixed part of a key, which its text follows.
+/// The fixed-size part of an encoded key. The key's text comes after it.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct KeyRecord {
@@ -204,12 +213,12 @@ impl<'a> Transaction<'a> {
         self.participants.binary_search_by_key(&shard.0, |participant| participant.get()).is_ok()
     }
 
-    /// Whether only one shard takes part, so that it executes the transaction at once.
+    /// Whether only one shard takes part, in which case it executes the transaction at once.
     pub fn is_local(&self) -> bool {
         self.participants.len() == 1
     }
 
-    /// The feature that a shard needs for this transaction.
+    /// Returns the feature that a shard's rules need for this transaction.
     pub(crate) fn feature(&self) -> Feature {
         self.key.map_or(Feature::Transactions, |key| key.intent.feature(self.records.len()))
     }
@@ -222,74 +231,82 @@ impl<'a> Transaction<'a> {
 /// A block, decoded in place.
 #[derive(Clone, Copy)]
 pub enum Command<'a> {
-    /// Issues a new session of this shard. If it is `named`, clients choose the ids of all its
-    /// transactions, and no mark passes them.
+    /// Issues a new session of this shard. With `has_client_ids`, clients choose the ids of all its
+    /// transactions, and no low-water mark passes them.
     Open { has_client_ids: bool },
-    /// A client uses a session of this shard for named transactions. The answer tells whether the
-    /// session exists.
+    /// Records that a client uses a session of this shard for transactions with client-chosen ids.
+    /// The result says whether such a session exists.
     Touch { session: Session },
-    /// All transactions of the session below `mark` are finished, as far as this shard takes part
-    /// (T7).
+    /// Advances the low-water mark: all transactions of the session below `mark` are finished, as
+    /// far as this shard takes part (T7).
     Mark { session: Session, mark: u64 },
-    /// Executes transfers inside this shard. If transactions are `named`, here and below, a client
-    /// chose their ids, and the transfer is part of their identity.
+    /// Executes transfers inside this shard. With `has_client_ids`, here and in a prepare, a client
+    /// chose the ids, and each transfer is part of its transaction's identity.
     Transfers { range: Range, records: TransferRecords<'a>, has_client_ids: bool },
-    /// Asks for this shard's votes on transfers across two shards (T1).
+    /// Requests this shard's votes on transfers across two shards (T1).
     Prepare { range: Range, participants: [ShardId; 2], records: TransferRecords<'a>, has_client_ids: bool },
-    /// Executes several transfers as one transaction, or asks for this shard's vote on it if others
-    /// take part, too (T1). `name` stands for the whole transaction if a client chose its id.
+    /// Executes several transfers as one transaction, or requests this shard's vote on it if other
+    /// shards take part, too (T1). `fingerprint` identifies the whole transaction if a client chose
+    /// its id.
     Transaction { id: TxnId, transaction: Transaction<'a>, name: Option<Fingerprint> },
-    /// The decision on prepared transfers. Bit i of `commits` belongs to sequence number `first +
-    /// i`. `names` has the fingerprints if the transactions are named, and `stamps` the stamps if
-    /// they are of named accounts.
+    /// Commits or aborts prepared transactions. Bit i of `commits` belongs to sequence number
+    /// `first + i`. `fingerprints` is empty unless clients chose the ids, and `stamps` is empty
+    /// unless the transactions are of named accounts.
     Outcome { range: Range, commits: &'a [u8], names: &'a [TransferRecord], stamps: &'a [StampRecord] },
-    /// Sets every empty vote register of the range to NO (T1, T4).
+    /// Sets every empty vote register of the range to NO (T1, T4). `fingerprints` is empty unless
+    /// clients chose the ids.
     Fence { range: Range, names: &'a [TransferRecord] },
-    /// From now on every empty register of the session counts as a NO (T7). The answer tells
-    /// whether a transaction of the session is still in doubt. The sender closes the session in so
-    /// many `added` clusters, too (G2).
+    /// Closes a session: from then on, every empty register of the session is treated as a NO (T7).
+    /// The result says whether a transaction of the session is still in doubt. `added` is the
+    /// number of added clusters in which the sender closes the session, too (G2).
     Close { session: Session, added: u16 },
     /// Forgets a session that every shard has closed and that has no transaction in doubt anywhere
-    /// (T7). The rest tells other shards about other sessions of the same issuer. `expired` is a
-    /// span around the session in which all others have expired before. Without it, `live` has the
-    /// numbers of older sessions that have not expired, and all other older ones count as expired
-    /// for good.
+    /// (T7).
+    ///
+    /// `live` and `expired` inform other shards about other sessions of the same issuer. `expired`
+    /// is a span around `session` in which all other sessions have already expired. Without a span,
+    /// `live` has the numbers of the older sessions that have not expired, and all other older
+    /// sessions are permanently treated as expired.
     Expire { session: Session, live: &'a [U64], expired: Option<Span> },
-    /// From now on only this disk of a server of this shard counts (W3). Only leaders propose this.
+    /// Readmits a server of this shard with a new disk. From then on, only the disk `incarnation`
+    /// is valid for that server (W3). Only leaders propose this.
     Rejoin { server: NodeId, incarnation: Incarnation, ballot: Ballot },
-    /// From now on the shard applies its log by these rules. `release` is the program that proposed
-    /// them, for servers that do not know them. Only leaders propose this.
-    Level { rules: Rules, release: &'a str },
-    /// Advances the time of the shard, and forgets the keys of transactions before `forgotten`.
-    /// Only leaders propose this.
-    Clock { now: ShardTime, forgotten: ShardTime },
-    /// From now on the shard issues more sessions than before. All other shards have rules of level
-    /// 1 or higher. Only leaders propose this.
-    MoreSessions,
-    /// From now on the bank has at least `total` accounts (B5). Only leaders propose this.
-    Grow { total: u64 },
-    /// Executes transactions of named accounts, or asks for this shard's votes on them (T1).
-    Ledger(LedgerBlock<'a>),
-    /// Ends the reservations of named accounts whose time is over at these nanoseconds since 1970
-    /// (L4). Only leaders propose this.
-    WallTime(u64),
-    /// Raises the time of the shard to these nanoseconds, for a reader (J4). Only leaders propose
-    /// this.
-    Raise(u64),
-    /// Leaves the keys of the events before this position of the journal to the index (J3). Only
+    /// Changes the rules by which the shard applies its log. `release` is the version of the
+    /// program that proposed them, for the error message of servers that do not support them. Only
     /// leaders propose this.
+    Level { rules: Rules, release: &'a str },
+    /// Advances the clock for the keys and reservations of numbered accounts, and forgets the keys
+    /// of transactions before the time `forgotten`. Only leaders propose this.
+    Clock { now: ShardTime, forgotten: ShardTime },
+    /// Switches the shard to the extended capacity for its sessions. All other shards already have
+    /// rules of level 1 or higher. Only leaders propose this.
+    MoreSessions,
+    /// Raises the number of numbered accounts in the bank to at least `total` (B5). Only leaders
+    /// propose this.
+    Grow { total: u64 },
+    /// Executes transactions of named accounts, or requests this shard's votes on them (T1).
+    Ledger(LedgerBlock<'a>),
+    /// Ends the reservations of named accounts that are overdue at this wall time, in nanoseconds
+    /// since 1970 (L4). Only leaders propose this.
+    WallTime(u64),
+    /// Raises the time of the shard to the given nanoseconds since 1970, on behalf of a reader
+    /// (J4). Only leaders propose this.
+    Raise(u64),
+    /// Removes from the state the keys of the events before this journal position. From then on,
+    /// only the journal's index has them (J3). Only leaders propose this.
     Forget(u64),
     /// Stores changes of the bank's users (U1). Only leaders propose this.
     Users(UsersBlock<'a>),
     /// Makes the transactions of the next blocks depend on earlier ones (O2).
     Guards(GuardBlock<'a>),
-    /// A step of a split, at this wall time. Only leaders propose this.
+    /// Takes a step of a split at the wall time `wall`. Only leaders propose this.
     Split { wall: u64, step: SplitStep },
-    /// Bytes of the parent's journal from a position on (G1). Only leaders propose this.
+    /// Delivers bytes of the parent's journal, from `position` on, to the child of a split (G1).
+    /// Only leaders propose this.
     Copy { position: u64, bytes: &'a [u8] },
 }
 
-/// Encoded records, which are known to be well formed.
+/// Encoded user records that have been checked to be well formed.
 #[derive(Clone, Copy)]
 pub struct UsersBlock<'a>(&'a [u8]);
 
@@ -300,12 +317,12 @@ impl UsersBlock<'_> {
 }
 
 impl<'a> Command<'a> {
-    /// The key of the transaction, if this shard remembers it.
+    /// Returns the idempotency key of the transaction, if the block has one.
     pub(crate) fn attempt(&self) -> Option<Keyed<'a>> {
         if let Command::Transaction { transaction, .. } = self { transaction.key } else { None }
     }
 
-    /// The transactions that this block refers to.
+    /// Returns the transactions that this block refers to, if any.
     pub fn range(&self) -> Option<Range> {
         match self {
             Command::Transfers { range, .. }
@@ -318,7 +335,7 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// The fingerprint of transaction `i`, if the transaction is named.
+    /// Returns the fingerprint of the block's transaction at index `i`, if a client chose its id.
     pub fn name(&self, i: usize) -> Option<Fingerprint> {
         let names: &[TransferRecord] = match self {
             Command::Transfers { records, has_client_ids: true, .. }
@@ -332,7 +349,8 @@ impl<'a> Command<'a> {
         names.get(i).map(|name| name.get().into())
     }
 
-    /// The number of transfers and registers that this block concerns.
+    /// Returns the number of transfers or registers that this block concerns, as a measure of the
+    /// work to apply it.
     fn work(&self) -> u64 {
         match self {
             Command::Transaction { transaction, .. } => transaction.records.len() as u64,
@@ -340,7 +358,7 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// The session that this block refers to.
+    /// Returns the session that this block refers to, if any.
     pub fn session(&self) -> Option<Session> {
         match self {
             Command::Close { session, .. } | Command::Expire { session, .. } => Some(*session),
@@ -348,8 +366,8 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// The session that a client uses with this block. Leaders close and expire sessions, which
-    /// does not count as a use.
+    /// Returns the session that a client uses with this block. Closing or expiring a session is not
+    /// a use, because leaders do that.
     pub fn used(&self) -> Option<Session> {
         match self {
             Command::Mark { session, .. } | Command::Touch { session } => Some(*session),
@@ -383,7 +401,7 @@ const GUARDS: u8 = 22;
 const SPLIT: u8 = 23;
 const COPY: u8 = 24;
 
-/// The servers that a value readmits, in order.
+/// Returns the servers that a value readmits, in order.
 pub(crate) fn rejoined(value: &Value) -> Vec<(NodeId, Rejoined)> {
     let rejoin = |block| match block {
         Ok(Command::Rejoin { server, incarnation, ballot }) => {
@@ -391,24 +409,24 @@ pub(crate) fn rejoined(value: &Value) -> Vec<(NodeId, Rejoined)> {
         }
         _ => None,
     };
-    // Every server asks this of every slot, so the other blocks are not decoded.
+    // Every server calls this for every slot, so the other blocks are not decoded.
     let is_rejoin =
         |block: &&[u8]| Header::read_from_prefix(block).is_ok_and(|(header, _)| header.kind == REJOIN);
     encoded_blocks(&value.0).filter(is_rejoin).flat_map(blocks).filter_map(rejoin).collect()
 }
 
-/// A slot may have thousands of blocks with one transaction each, so their results must not
-/// allocate.
+/// A short byte string that is stored inline. A slot may have thousands of blocks with one
+/// transaction each, so their results must not allocate.
 pub(crate) type Bytes = SmallVec<[u8; 16]>;
 
-/// Consecutive numbers of sessions of one shard.
+/// Consecutive session numbers of one shard, from `first` to `last` inclusive.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Span {
     pub first: u64,
     pub last: u64,
 }
 
-/// Bit `i` of a little-endian bit set.
+/// Returns bit `i` of a little-endian bit set.
 pub(crate) fn bit(bits: &[u8], i: usize) -> bool {
     bits[i / 8] & (1 << (i % 8)) != 0
 }
@@ -433,7 +451,7 @@ pub(crate) fn bits(values: impl IntoIterator<Item = bool>) -> Bytes {
     out
 }
 
-/// Why some bytes are no block.
+/// The reason why some bytes are not a valid block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BlockError {
     #[error("{0} bytes are left, a header has {HEADER}")]
@@ -450,10 +468,10 @@ pub enum BlockError {
     Range { first: u64, count: u32, max: usize },
 }
 
-/// Why a leader may not propose a value.
+/// The reason why a leader may not propose a value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ValueError {
-    /// The number of the block, from 1, and its defect.
+    /// The number of the block, counted from 1, and its defect.
     #[error("block {0}: {1}")]
     Block(usize, BlockError),
     #[error("{0} sequences in all; a slot has at most {MAX_SEQUENCES}")]
@@ -465,43 +483,55 @@ pub fn blocks(value: &[u8]) -> Blocks<'_> {
     Blocks(value)
 }
 
-/// The blocks that are still to be decoded.
+/// An iterator that decodes the remaining blocks of a value.
 pub struct Blocks<'a>(&'a [u8]);
 
 impl<'a> Iterator for Blocks<'a> {
     type Item = Result<Command<'a>, BlockError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        (!self.0.is_empty()).then(|| take(&mut self.0).inspect_err(|_| self.0 = &[]))
+        if self.0.is_empty() {
+            return None;
+        }
+        let block = take(&mut self.0);
+        if block.is_err() {
+            self.0 = &[];
+        }
+        Some(block)
     }
 }
 
-/// The bytes of each block of a value, up to the first wrong length. This decodes only headers.
+/// Returns the bytes of each block of a value, up to the first invalid length. This decodes only
+/// headers.
 pub fn encoded_blocks(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = value;
     std::iter::from_fn(move || {
-        let bytes = Header::read_from_prefix(rest).ok()?.0.bytes.get() as usize;
-        rest.split_off(..bytes).filter(|_| bytes >= HEADER)
+        let (header, _) = Header::read_from_prefix(rest).ok()?;
+        let block = rest.split_off(..header.bytes.get() as usize)?;
+        (block.len() >= HEADER).then_some(block)
     })
 }
 
-/// The bytes that the narrow blocks of a checked value save.
+/// Returns how many bytes the narrow blocks of a checked value save, compared with records of full
+/// width.
 pub(crate) fn saved_bytes(value: &[u8]) -> usize {
     let headers = encoded_blocks(value).filter_map(|block| Some(Header::ref_from_prefix(block).ok()?.0));
     let narrow = headers.filter(|header| header.widths.get() != 0);
     narrow.map(|header| transfers_bytes(header.count.get() as usize) - header.bytes.get() as usize).sum()
 }
 
-/// The size of a value.
+/// Counts of the contents of a value, as [`check`] returns them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub struct Size {
     pub blocks: usize,
-    /// The number of transactions in all blocks. One of several transfers counts for each of them.
+    /// The number of transactions in all blocks. A transaction of numbered accounts is counted once
+    /// for each of its transfers.
     pub sequences: u64,
-    /// The number of blocks that open a session for named transactions.
+    /// The number of blocks that open a session for client-chosen ids.
     pub opens: usize,
-    /// The number of attempts that may take a key, and of those that spend a reservation.
+    /// The number of attempts that may add an idempotency key.
     pub new_keys: usize,
+    /// The number of attempts that spend a reservation.
     pub posts: usize,
     /// The number of transactions of named accounts.
     pub entries: usize,
@@ -509,7 +539,7 @@ pub struct Size {
     pub needs_wall_time: bool,
 }
 
-/// Checks bytes from outside, block by block, and returns their size.
+/// Validates untrusted bytes block by block, and counts their contents.
 pub fn check(value: &[u8]) -> Result<Size, ValueError> {
     let mut size = Size::default();
     for block in blocks(value) {
@@ -535,7 +565,7 @@ pub fn check(value: &[u8]) -> Result<Size, ValueError> {
     Ok(size)
 }
 
-/// Decodes the first block of `rest` and removes it from there.
+/// Decodes the first block of `rest`, and advances `rest` past it.
 fn take<'a>(rest: &mut &'a [u8]) -> Result<Command<'a>, BlockError> {
     let (header, _) = Header::read_from_prefix(rest).map_err(|_| BlockError::NoHeader(rest.len()))?;
     let bytes = header.bytes.get() as usize;
@@ -560,7 +590,7 @@ fn take<'a>(rest: &mut &'a [u8]) -> Result<Command<'a>, BlockError> {
     command.ok_or(BlockError::Fields(header.kind))
 }
 
-/// Decodes a key with a text of this length, and returns the rest.
+/// Decodes a key whose text is `bytes` long. Returns the key and the rest of `body`.
 fn take_key(body: &[u8], bytes: usize) -> Option<(Option<Keyed<'_>>, &[u8])> {
     let (record, rest) = KeyRecord::read_from_prefix(body).ok()?;
     let (text, rest) = rest.split_at_checked(bytes).filter(|(text, _)| text.len() <= MAX_KEY_BYTES)?;
@@ -575,8 +605,8 @@ fn records(bytes: &[u8], count: u32) -> Option<&[TransferRecord]> {
     <[TransferRecord]>::ref_from_bytes_with_elems(bytes, count as usize).ok()
 }
 
-/// The functions that return a command decode some kinds of blocks each, and return `None` for
-/// fields that do not fit the kind.
+/// Each method that returns a [`Command`] decodes a group of block kinds, and returns `None` if the
+/// fields are invalid for the kind.
 impl Header {
     fn session(&self) -> Result<Session, BlockError> {
         let session = Session(self.session.get());
@@ -617,7 +647,8 @@ impl Header {
                 incarnation: Incarnation(u128::from_le_bytes(incarnation.try_into().ok()?)),
                 ballot: Ballot { round, server: leader },
             },
-            // Nobody applies rules of a higher level here, so their kind of locks does not matter.
+            // This release never applies rules of a higher level, so their kind of locks does not
+            // matter.
             (LEVEL, 0, locks, level @ 1.., [0, 0], release) if locks <= 1 || level > HIGHEST_LEVEL => {
                 let locks = if locks == 0 { Locks::Exclusive } else { Locks::Shared };
                 Command::Level { rules: Rules { level, locks }, release: str::from_utf8(release).ok()? }
@@ -681,9 +712,13 @@ impl Header {
                 let are_possible = stamps.iter().all(|stamp| stamp.get().nanos() <= Stamp::MAX_NANOS);
                 are_possible.then_some(Command::Outcome { range, commits, names: &[], stamps })?
             }
-            LEDGER => Command::Ledger(LedgerBlock::decode(range, participants.map(|field| field.0), body)?),
+            LEDGER => {
+                let [participant_count, range_code] = participants.map(|field| field.0);
+                Command::Ledger(LedgerBlock::decode(range, participant_count, range_code, body)?)
+            }
             GUARDS if participants.iter().all(|flag| flag.0 <= 1) => {
-                Command::Guards(GuardBlock::decode(range, participants.map(|flag| flag.0 == 1), body)?)
+                let [needs_success, needs_outcome] = participants.map(|flag| flag.0 == 1);
+                Command::Guards(GuardBlock::decode(range, needs_success, needs_outcome, body)?)
             }
             FENCE => Command::Fence { range, names: names(body)? },
             _ => return None,

@@ -1,27 +1,29 @@
 //! The transfers of a batch, as rows of three numbers: sender, receiver and amount.
 //!
 //! A number takes eight bytes, unless the block is *narrow*. Then each column is as wide as its
-//! largest number, so a transfer among a million accounts takes seven bytes instead of 24. Zeros
-//! behind the last row let a reader load eight bytes at every number.
+//! largest number, so a transfer among a million accounts takes seven bytes instead of 24. Zero
+//! padding after the last row lets a reader load eight bytes at every number.
 
 use crate::base::types::{AccountId, Transfer};
 
+/// The width in bytes of a number in a block that is not narrow.
 const FULL: usize = size_of::<u64>();
 
-/// The bytes that each column takes.
+/// The width in bytes of each column.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Widths([u8; 3]);
 
 impl Widths {
     pub(super) const FULL: Widths = Widths([FULL as u8; 3]);
 
-    /// The least widths that these transfers need.
+    /// Returns the smallest widths that `transfers` fit into.
     pub(super) fn of(transfers: &[Transfer]) -> Widths {
         let union = transfers.iter().map(numbers).fold([1; 3], |[a, b, c], [x, y, z]| [a | x, b | y, c | z]);
         Widths(union.map(|n| (u64::BITS - n.leading_zeros()).div_ceil(8) as u8))
     }
 
-    /// The form in a header: for each column, the bytes that it saves, in four bits.
+    /// Encodes the widths for a header: four bits for each column, which hold the number of bytes
+    /// that it saves.
     pub(super) fn code(self) -> u16 {
         self.0.iter().rfold(0, |code, width| code << 4 | (FULL as u16 - u16::from(*width)))
     }
@@ -30,12 +32,13 @@ impl Widths {
         (code & !0x777 == 0).then(|| Widths([0, 4, 8].map(|shift| FULL as u8 - (code >> shift & 7) as u8)))
     }
 
+    /// The size of one row in bytes.
     #[inline]
     fn row(self) -> usize {
         self.0.into_iter().map(usize::from).sum()
     }
 
-    /// The size of so many rows, with the zeros behind them.
+    /// Returns the size in bytes of `count` rows, including the padding after them.
     pub(super) fn bytes(self, count: usize) -> usize {
         count * self.row() + FULL - usize::from(self.0[2])
     }
@@ -78,14 +81,15 @@ impl<'a> TransferRecords<'a> {
         self.count as usize
     }
 
-    /// Whether only servers with rules of level 5 can decode the block.
+    /// Whether any column is narrower than eight bytes. Only servers that support rules of level 5
+    /// can decode such a block.
     pub fn is_narrow(self) -> bool {
         self.widths != Widths::FULL
     }
 
     /// # Panics
     ///
-    /// If there is no such transfer.
+    /// If `index` is out of range.
     #[inline(always)]
     pub fn get(self, index: usize) -> Transfer {
         let row = &self.bytes[index * self.widths.row()..];
@@ -101,12 +105,13 @@ impl<'a> TransferRecords<'a> {
         }
     }
 
+    /// Returns all transfers in order.
     #[inline]
     pub fn iter(self) -> impl ExactSizeIterator<Item = Transfer> + Clone + 'a {
         (0..self.len()).map(move |index| self.get(index))
     }
 
-    /// The lowest byte of the first amount.
+    /// Returns a reference to the lowest byte of the first amount, which the simulator corrupts.
     pub(crate) fn first_amount(self) -> &'a u8 {
         &self.bytes[self.widths.row() - usize::from(self.widths.0[2])]
     }

@@ -88,7 +88,7 @@ fn blocks_survive_the_way_to_bytes_and_back() {
         panic!("a close and an expiry")
     };
     let [Command::Open { has_client_ids: true }, Command::Touch { session: SESSION }] = rest else {
-        panic!("an open for names and a touch")
+        panic!("an open for client ids and a touch")
     };
     assert_eq!(live.iter().map(|n| n.get()).collect::<Vec<_>>(), [2, 6]);
     assert_eq!((*c, *d), (range(4, 9), range(1 << 60, 5)));
@@ -179,7 +179,8 @@ fn each_wrong_field_is_refused() {
     }
 }
 
-/// At level 1, an expiry has a span around its session, and another block gives room for more.
+/// At level 1, an expiry has a span around its session, and another block extends the capacity for
+/// sessions.
 #[test]
 fn spans_contain_their_session() {
     let put = |first, last| block(|out| put_expire_span(out, SESSION, Span { first, last }));
@@ -215,7 +216,7 @@ fn sequences_and_marks_have_the_same_bound() {
     }
 }
 
-/// Every block of named transactions has their transfers.
+/// Every block of transactions with client-chosen ids has their fingerprints.
 #[test]
 fn named_blocks_carry_their_transfers() {
     let two = transfers(2);
@@ -239,7 +240,7 @@ fn named_blocks_carry_their_transfers() {
     }
     let [_, _, outcome, _] = &samples;
     assert!(matches!(blocks(outcome).next(), Some(Ok(Command::Outcome { commits: [0b10], .. }))));
-    // No other block has names, and transactions without names have none.
+    // No other block has fingerprints, and transactions without client-chosen ids have none.
     let [_, mark, unnamed, _, outcome, fence, close, expire, _, touch] = self::samples();
     for mut sample in [mark, outcome, fence, close, expire, touch] {
         sample[ZERO] = 1;

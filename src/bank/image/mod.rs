@@ -1,22 +1,22 @@
-//! The whole state of a shard at one slot as a string of bytes: the content of a snapshot, and what
-//! a lagging server receives.
+//! The *image*: the whole state of a shard at one slot, serialized as bytes. It is the content of a
+//! snapshot, and a lagging server receives it in *pieces* of a fixed size.
 //!
 //! ```text
 //! balances   the available balances, 8 bytes each, little-endian, in order of accounts
-//! the rest   for each session, each undecided transaction, each span of expired sessions, the
-//!            rules, the number of the next session and the trail: length u32, then serde with
-//!            bincode
+//! the rest   for each part of the state, such as a session, a lock or the rules: length u32,
+//!            then the part, encoded with bincode
 //! ```
 //!
-//! `balances` has the accounts with which the bank began. The rest has later ones, some at a time.
+//! `balances` has the numbered accounts with which the bank began. Accounts that were added later
+//! are stored in the rest, a few in each part.
 //!
-//! Equal states give equal bytes, so a piece of an image is the same from every server. The
-//! receiver computes the digest from scratch (P4), and refuses an image that was altered or whose
-//! state never existed.
+//! Equal states give equal bytes, so every server produces the same pieces. The receiver computes
+//! the digest from scratch (P4), and refuses an image that was altered or whose state never
+//! existed.
 //!
-//! An image may take gigabytes, so no step handles all of it at once. Taking an image shares the
-//! state with the bank, each piece is encoded when it is asked for, and a piece that arrives is
-//! decoded into accounts and sessions immediately.
+//! An image may take gigabytes, so no step handles all of it at once. A new image shares its memory
+//! with the bank, each piece is encoded on demand, and a piece that arrives is decoded into
+//! accounts and sessions immediately.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -28,29 +28,32 @@ use crate::bank::numbered::accounts::Account;
 use crate::base::config::{Topology, limits};
 use crate::base::types::{ShardId, Slot, SnapshotInfo, TxnId};
 
-/// The state of a shard at one slot, to be read once, piece by piece. It shares that state with the
-/// bank that it was taken from, and releases each part when the part is encoded.
+/// The state of a shard at one slot, to be read once, piece by piece. It shares memory with the
+/// bank that it was taken from, and releases each part once the part is encoded.
 #[derive(Clone, Debug)]
 pub struct Image {
     cut: SnapshotInfo,
-    /// The number of pieces that were read.
+    /// The number of pieces that have been read.
     given: u64,
     max_part_bytes: usize,
+    /// The accounts with which the bank began.
     balances: VecDeque<Arc<[Account]>>,
-    /// The encoded parts before the later accounts.
+    /// The encoded parts that come before the added accounts.
     first: Vec<u8>,
+    /// The accounts that `bank grow` has added.
     later: VecDeque<Arc<[Account]>>,
-    /// The number by which the digest knows the next one of the later accounts.
+    /// The digest key of the next added account.
     next_later: u64,
     tables: Vec<Box<dyn AnyTable>>,
-    /// The encoded parts after the tables.
+    /// The encoded parts that come after the tables.
     last: Vec<u8>,
     /// Bytes that are already encoded. The next piece begins at `ready_from`.
     ready: Vec<u8>,
     ready_from: usize,
 }
 
-/// The digest stands for the whole state, and equal states give equal pieces.
+/// Compares only the snapshot's description and the read position. The digest identifies the whole
+/// state, and equal states give equal pieces.
 impl PartialEq for Image {
     fn eq(&self, other: &Image) -> bool {
         (self.cut, self.given) == (other.cut, other.given)
@@ -65,12 +68,13 @@ impl Hash for Image {
     }
 }
 
-/// How much one call of [`Image::free_some`] frees. It takes some tens of microseconds, and more if
-/// the sessions are full.
+/// The number of chunks of accounts that one call of [`StateImage::free_some`] frees. A call takes
+/// some tens of microseconds, and more if the sessions are full.
 const FREED_CHUNKS: usize = 1024;
+/// The number of freeing steps that one such call takes in each table.
 const FREED_PARTS: usize = 32;
 
-/// The size of the largest part, without its length. Readers refuse larger ones, which protects
+/// The maximum size of a part, without its length prefix. Readers refuse larger parts, which bounds
 /// their memory.
 const MAX_PART_BYTES: usize = limits::PEER_FRAME_BYTES;
 
@@ -79,7 +83,7 @@ impl Image {
         self.cut
     }
 
-    /// The next piece, or an empty one after the last.
+    /// Returns the next piece, or an empty one after the last.
     pub fn next_piece(&mut self) -> Vec<u8> {
         let (_, size) = self.cut.piece(self.given);
         self.given += 1;
@@ -91,7 +95,7 @@ impl Image {
         self.ready[self.ready_from - size..self.ready_from].to_vec()
     }
 
-    /// Frees a small part of an image that nobody needs any more. Freeing all of it at once would
+    /// Frees a small portion of an image that is no longer needed. Freeing all of it at once would
     /// delay clients for too long. Returns `false` once nothing is left.
     pub fn free_some(&mut self) -> bool {
         for chunks in [&mut self.balances, &mut self.later] {
@@ -116,18 +120,20 @@ impl Image {
             Part::Balances(first, balances).encode(out);
         } else {
             let mut write = |part: Part| part.encode(out);
-            let mut tables = self.tables.iter_mut();
-            if tables.all(|table| table.pop_parts(self.max_part_bytes, &mut write).is_none()) {
-                assert!(!self.last.is_empty(), "P4: an image is as long as its cut says");
-                out.append(&mut self.last);
+            for table in &mut self.tables {
+                if table.pop_parts(self.max_part_bytes, &mut write).is_some() {
+                    return;
+                }
             }
+            assert!(!self.last.is_empty(), "P4: an image is as long as its cut says");
+            out.append(&mut self.last);
         }
     }
 }
 
 impl Bank {
-    /// Takes an image of the present state, in pieces of `piece_bytes`, a multiple of 8. This
-    /// increments a reference count for every 128 accounts and for every few sessions, and
+    /// Takes an image of the current state, in pieces of `piece_bytes`, which must be a multiple of
+    /// 8. This increments a reference count for every 128 accounts and for every few sessions, and
     /// copies nothing.
     pub fn image(&self, piece_bytes: u32) -> Image {
         self.image_with(piece_bytes, MAX_PART_BYTES)
@@ -141,7 +147,8 @@ impl Bank {
             bytes: self.image_bytes_with(max_part_bytes),
             piece_bytes,
         };
-        let [first, last] = self.ends();
+        let first = encode_all(self.first_parts());
+        let last = encode_all(self.last_parts());
         let ([balances, later], next_later) = self.balances().snapshot();
         Image {
             cut,
@@ -158,7 +165,7 @@ impl Bank {
         }
     }
 
-    /// The size in bytes of an image of the present state.
+    /// Returns the size in bytes of an image of the current state.
     pub(crate) fn image_bytes(&self) -> u64 {
         self.image_bytes_with(MAX_PART_BYTES)
     }
@@ -168,21 +175,18 @@ impl Bank {
         let tables: u64 = self.tables().iter().map(|table| table.image_bytes(max_part_bytes)).sum();
         self.balances().image_bytes() + ends + tables
     }
-
-    /// The few parts before and after the tables, encoded.
-    fn ends(&self) -> [Vec<u8>; 2] {
-        let mut ends = [Vec::new(), Vec::new()];
-        for part in self.first_parts() {
-            part.encode(&mut ends[0]);
-        }
-        for part in self.last_parts() {
-            part.encode(&mut ends[1]);
-        }
-        ends
-    }
 }
 
-/// Why an image yields no bank. Every error but the first means that the image is damaged.
+fn encode_all(parts: impl Iterator<Item = Part>) -> Vec<u8> {
+    let mut out = Vec::new();
+    for part in parts {
+        part.encode(&mut out);
+    }
+    out
+}
+
+/// The reason why an image cannot be turned into a bank. Every error except `NewerRules` means that
+/// the image is damaged.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 pub enum ImageError {
     /// A later release is needed to read the image.
@@ -194,14 +198,14 @@ pub enum ImageError {
     Incomplete(u64),
     #[error("a part of {0} bytes")]
     PartSize(usize),
-    /// The decoder refuses a part, with this message.
+    /// A part cannot be decoded. The text is the decoder's message.
     #[error("{0}")]
     Undecodable(String),
     #[error("the digest after slot {slot} is {found:016x}, not {expected:016x}")]
     Digest { slot: Slot, found: u64, expected: u64 },
     #[error("the lock of {0} does not fit its vote or its accounts")]
     Lock(TxnId),
-    /// No log leads to such a state.
+    /// The image describes a state that no log can produce.
     #[error("{0}")]
     Impossible(&'static str),
 }
@@ -211,11 +215,12 @@ pub enum ImageError {
 pub struct Verifier {
     cut: SnapshotInfo,
     next_account: u64,
-    /// How many bytes of balances, and of the whole image, are still to come.
+    /// The number of bytes still to come of the array of balances at the start of the image.
     dense: usize,
+    /// The number of bytes still to come of the whole image.
     left: u64,
     digest: u64,
-    /// The size of the largest part that it accepts.
+    /// The maximum size of a part that the verifier accepts.
     part_bytes: usize,
     /// The beginning of a part whose end is still to come.
     open: Vec<u8>,
@@ -233,18 +238,21 @@ impl Verifier {
     ///
     /// # Errors
     ///
-    /// The piece has a part that no state has, or it was the last one and the digest does not match
-    /// (P4).
+    /// Fails if the piece has an invalid part, or if it is the last piece and the digest does not
+    /// match (P4).
     pub fn push(&mut self, piece: &[u8]) -> Result<(), ImageError> {
         self.decode_piece(piece).map(drop)
     }
 
-    /// Processes the next piece. Returns the balances in it, and the parts that end in it.
+    /// Processes the next piece. Returns the balances in it as one part, followed by the parts that
+    /// end in it.
     fn decode_piece(&mut self, piece: &[u8]) -> Result<Vec<Part>, ImageError> {
         let (dense, rest) = piece.split_at(piece.len().min(self.dense));
         let balances = dense.as_chunks().0.iter().map(|bytes| u64::from_le_bytes(*bytes));
-        let mut parts =
-            Vec::from_iter((self.dense > 0).then(|| Part::Balances(self.next_account, balances.collect())));
+        let mut parts = Vec::new();
+        if self.dense > 0 {
+            parts.push(Part::Balances(self.next_account, balances.collect()));
+        }
         self.next_account += dense.len() as u64 / 8;
         self.dense -= dense.len();
         self.left -= piece.len() as u64;
@@ -278,14 +286,14 @@ pub struct Incoming {
     bank: Bank,
     /// The number of undecided YES votes so far. Each of them needs a lock.
     undecided: usize,
-    /// Why this image is invalid, if that is known already.
+    /// The first error that was found in the image, if any.
     wrong: Option<ImageError>,
 }
 
 impl Incoming {
     /// # Errors
     ///
-    /// The size of the image is impossible for a shard with so many accounts.
+    /// Fails if the size of the image or of its pieces is impossible for this shard.
     pub fn new(cut: SnapshotInfo, topology: &Topology, shard: ShardId) -> Result<Incoming, ImageError> {
         let verifier = Verifier::new(cut, topology, shard);
         let SnapshotInfo { bytes, piece_bytes, .. } = cut;
@@ -299,13 +307,14 @@ impl Incoming {
         self.verifier.cut
     }
 
-    /// The number of the next piece, or `None` once the image is complete.
+    /// Returns the index of the next piece, or `None` once the image is complete.
     pub(crate) fn wanted(&self) -> Option<u64> {
         let Verifier { cut, left, .. } = self.verifier;
         (left > 0).then(|| (cut.bytes - left) / u64::from(cut.piece_bytes))
     }
 
-    /// Processes the next piece. Returns `false` if its length is wrong.
+    /// Processes the next piece. Returns `false` if its length is wrong. [`IncomingImage::finish`]
+    /// reports any other error.
     pub fn push(&mut self, piece: &[u8]) -> bool {
         let fits = self.wanted().is_some_and(|n| self.info().piece(n).1 == piece.len());
         if fits && self.wrong.is_none() {
@@ -330,11 +339,14 @@ impl Incoming {
     ///
     /// # Errors
     ///
-    /// The bytes describe no bank of this shard, or a bank whose digest differs from the announced
-    /// one (P4).
+    /// Fails if the bytes do not describe a state of this shard, or if the state's digest differs
+    /// from the announced one (P4).
     pub fn finish(self) -> Result<Bank, ImageError> {
         let Incoming { verifier: Verifier { cut, left, .. }, mut bank, undecided, wrong } = self;
-        if let Some(error) = (left > 0).then_some(ImageError::Incomplete(left)).or(wrong) {
+        if left > 0 {
+            return Err(ImageError::Incomplete(left));
+        }
+        if let Some(error) = wrong {
             return Err(error);
         }
         if undecided != bank.locks().len() {

@@ -62,7 +62,7 @@ fn pieces(image: &Image) -> Vec<Vec<u8>> {
     (0..image.info().pieces()).map(|_| image.next_piece()).collect()
 }
 
-/// The result for a server that receives these pieces of this image.
+/// Returns the bank that a server builds from these pieces of an image, or its error.
 fn taken(cut: SnapshotInfo, pieces: &[Vec<u8>], topology: Topology) -> Result<Bank, ImageError> {
     let mut incoming = Incoming::new(cut, &topology, D1).expect("a likely size");
     for (n, piece) in pieces.iter().enumerate() {
@@ -106,8 +106,8 @@ proptest! {
         prop_assert_eq!(given.iter().map(Vec::len).sum::<usize>() as u64, image.info().bytes);
         let again = taken(image.info(), &given, topology);
         prop_assert_eq!(again.as_ref(), Ok(&before));
-        // The sums of locked accounts are no part of the comparison, and were kept step by step in
-        // one bank and rebuilt in the other.
+        // Comparing banks ignores the sums of locked accounts. They were updated step by step in
+        // one bank, and rebuilt in the other.
         let accounts = |bank: &Bank| (1..=8).map(AccountId).map(|a| (bank.balance(a), bank.locks_on(a))).collect::<Vec<_>>();
         prop_assert_eq!(again.as_ref().map(accounts), Ok(accounts(&before)));
         prop_assert_eq!(again.map(|bank| pieces(&bank.image(piece))), Ok(given));
@@ -192,8 +192,8 @@ fn the_highest_mark_fits_into_an_image() {
     assert_eq!(taken(image.info(), &pieces(&image), topology(20)), Ok(bank));
 }
 
-/// Every register of every session is set. Those in the window are in doubt, and all others are
-/// named.
+/// Every register of every session is set. Those in the window are in doubt, and all others have a
+/// fingerprint.
 #[test]
 fn full_sessions_are_read_back() {
     let limits = Limits { session_window: 64, sessions: 3, more_sessions: 3, ..Limits::default() };
@@ -229,7 +229,8 @@ fn full_sessions_are_read_back() {
     );
 }
 
-/// Both copies of a duplicate part would count in the digest, but only one of them would be kept.
+/// Both copies of a duplicate part would contribute to the digest, but only one of them would be
+/// kept.
 #[test]
 fn no_part_comes_twice() {
     let mut bank = Bank::new(topology(20), D1);
@@ -296,7 +297,7 @@ fn crowded_bank(keys: usize, reservations: usize) -> Bank {
 
 #[test]
 fn a_bucket_is_split_only_if_it_exceeds_the_largest_part() {
-    // Such a part has room for exactly 49 keys, or 41 reservations.
+    // Such a part holds exactly 49 keys, or 41 reservations.
     let part_bytes = 12 + 41 * 49;
     for (keys, reservations, more_parts) in [(49, 41, 0), (50, 41, 1), (49, 42, 1), (2000, 2000, 40 + 48)] {
         let bank = crowded_bank(keys, reservations);

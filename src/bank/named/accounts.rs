@@ -1,7 +1,8 @@
 //! The named accounts of a shard, in the order of their opening, and an index by name.
 //!
-//! The rows lie in chunks that a snapshot shares with the living state until they change. The index
-//! follows from them, so no snapshot shares it, and opening an account copies at most one chunk.
+//! The rows are stored in chunks that a snapshot shares with the live state until they change. The
+//! index is derived from the rows, so no snapshot shares it, and opening an account copies at most
+//! one chunk.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,24 +25,24 @@ const CHUNK: usize = 128;
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Row {
     pub name: Account,
-    /// It includes what is reserved, and no undecided transaction.
+    /// The balance includes reserved money. Undecided transactions have not changed it.
     pub balance: i128,
     pub limit: Limit,
     pub(super) opening: Opening,
-    /// The nanoseconds of the stamp of its opening.
+    /// The time of the account's opening stamp, in nanoseconds since 1970.
     pub opened: u64,
     pub state: State,
 }
 
-/// The limit with which an account was opened, by which a repetition is recognised.
+/// The encoded limit with which an account was opened. A retry of the `OPEN` is recognised by it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(super) struct Opening(u64);
 
 impl Opening {
-    /// A recovery has opened the account again, so the next `OPEN` sets its limit (R2). No limit
-    /// has this code or the next one.
+    /// The original `OPEN` was lost and a recovery has opened the account again, so the next `OPEN`
+    /// sets its limit (R2). No real limit has this code or that of [`OpeningLimit::OVERRULED`].
     pub(super) const LOST: Opening = Opening(u64::MAX - 1);
-    /// The opening was lost, and `LIMIT` has set the limit since.
+    /// The original `OPEN` was lost, and a `LIMIT` has set the limit since.
     pub(super) const OVERRULED: Opening = Opening(u64::MAX - 2);
 
     pub(super) fn with(limit: Limit) -> Opening {
@@ -76,10 +77,13 @@ fn balance_share(position: u32, balance: i128) -> u64 {
     halves(balance as u128).into_iter().fold(stem(NAMED_BALANCE, position.into()), share_of)
 }
 
-/// The share of consecutive rows, beginning at the position `first`.
+/// Returns the contribution to the digest of consecutive rows that begin at the position `first`.
 pub(crate) fn rows_share(first: u32, rows: &[Row]) -> u64 {
-    let shares = rows.iter().enumerate().map(|(n, row)| row.share(first.wrapping_add(n as u32)));
-    shares.collect::<Shares>().sum()
+    let mut sum = Shares::default();
+    for (n, row) in rows.iter().enumerate() {
+        sum.add(row.share(first.wrapping_add(n as u32)));
+    }
+    sum.sum()
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
@@ -95,6 +99,7 @@ impl Accounts {
         self.rows.len
     }
 
+    /// The number of rows that are not parts of `world`.
     pub(super) fn opened(&self) -> u64 {
         u64::from(self.len() - self.worlds)
     }
@@ -111,8 +116,8 @@ impl Accounts {
         self.index.candidates(hash).find(|position| self.is_at(name, *position))
     }
 
-    /// Compares the whole name. With the hash alone, two names that share one would share their
-    /// money, across currencies (L2).
+    /// Whether the row at `position` has `name`. This compares the whole name: otherwise, two names
+    /// with the same hash would share their money, even across currencies (L2).
     #[inline]
     pub(super) fn is_at(&self, name: &[u8], position: u32) -> bool {
         self.get(position).name.as_bytes() == name
@@ -122,10 +127,12 @@ impl Accounts {
         &self.index
     }
 
-    /// The likely position of the name with this hash. Requests its row for the cache.
+    /// Returns the likely position of the name with this hash, and prefetches its row.
     #[inline]
     pub(super) fn guess(&self, hash: u64) -> Option<u32> {
-        self.index.candidates(hash).next().inspect(|position| prefetch_all(self.get(*position)))
+        let position = self.index.candidates(hash).next()?;
+        prefetch_all(self.get(position));
+        Some(position)
     }
 
     #[inline]
@@ -169,7 +176,7 @@ impl Accounts {
         self.rows.shares.add(self.get(position).share(position));
     }
 
-    /// Adds the rows of an image, which begin at the position `first`.
+    /// Adds rows from an image, which begin at the position `first`.
     pub(super) fn restore(&mut self, first: u32, rows: &[Row]) -> Result<(), Impossible> {
         if first != self.len() {
             return Err(Impossible("its named accounts are out of order"));
@@ -184,14 +191,14 @@ impl Accounts {
     }
 }
 
-/// All rows. Only the last chunk may be shorter than [`CHUNK`].
+/// All rows of a shard. Only the last chunk may be shorter than [`CHUNK`].
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub struct Rows {
     chunks: VecDeque<Arc<Vec<Row>>>,
     len: u32,
     name_bytes: u64,
     shares: Shares,
-    /// The number of rows that an image has taken out.
+    /// The number of rows that an image has removed from the front of its clone.
     taken: u32,
 }
 
@@ -201,7 +208,7 @@ impl Rows {
         &self.chunks[position as usize / CHUNK][position as usize % CHUNK]
     }
 
-    /// The rows from a position on.
+    /// Returns the rows from `position` on.
     pub fn iter_from(&self, position: u32) -> impl Iterator<Item = &Row> {
         let chunks = self.chunks.iter().skip(position as usize / CHUNK);
         chunks.flat_map(|chunk| chunk.iter()).skip(position as usize % CHUNK)

@@ -1,5 +1,5 @@
-//! Takes transactions of named accounts through the
-//! [participant's interface](crate::bank::participant::Block). Their notes are stamps and declines.
+//! Implements the [participant's interface](crate::bank::participant::Block) for transactions of
+//! named accounts. The note that accompanies a vote is a stamp, or the cause of a refusal.
 
 use std::sync::Arc;
 
@@ -14,24 +14,26 @@ use crate::bank::tables::part_bytes;
 use crate::base::types::{Reason, Session, ShardId, TxnId};
 use crate::ledger::{Cause, Decline, Mention, Stamp};
 
-/// A block of transactions of named accounts.
+/// A block of transactions of named accounts, together with the ledger that it is applied to.
 pub(in crate::bank) struct Entries<'a, I> {
     ledger: &'a mut Ledger,
     events: &'a mut Events,
     /// The number of commits that have moved money.
     commits: &'a mut u64,
     block: &'a LedgerBlock<'a>,
-    /// Whether an undecided transaction keeps all others away from its accounts.
+    /// Whether locks are exclusive, so that a locked account refuses all other transactions.
     excludes: bool,
     /// The entries that are not decoded yet.
     rest: I,
-    /// The present few entries, and what is known of each, by their index modulo the length.
+    /// The current batch of decoded entries, by their index in the block modulo
+    /// [`Ledger::LOOK_AHEAD`].
     next: SmallVec<[LedgerEntry<'a>; Ledger::LOOK_AHEAD]>,
+    /// The results of the look-ahead for each entry of the batch.
     known: [Known<'a>; Ledger::LOOK_AHEAD],
 }
 
 impl Ledger {
-    /// Begins a block, and ends the reservations whose time is over by then (L4).
+    /// Begins a block, and ends the reservations that are overdue at its wall time (L4).
     #[inline(always)]
     pub(in crate::bank) fn begin_block<'a>(
         &'a mut self,
@@ -86,7 +88,7 @@ impl<'a, I: Iterator<Item = LedgerEntry<'a>>> Block for Entries<'a, I> {
             return Err(KeyAnswer::Moved.into());
         }
         self.ledger.end_if_overdue(block.wall, known, self.events);
-        match self.ledger.plan(block, entry, (known, &block.findings[index]), self.excludes) {
+        match self.ledger.plan(block, entry, known, &block.findings[index], self.excludes) {
             Ok(_) if entry.is_dry_run() => Err(noted(Register::No(Reason::LockContention), Note::CONSENT)),
             Ok(plan) => Ok(plan),
             Err(Refusal::Repeated(stamp)) => Err(noted(Register::Keyed(KeyAnswer::Done), stamp.into())),
@@ -123,12 +125,13 @@ impl<'a, I: Iterator<Item = LedgerEntry<'a>>> Block for Entries<'a, I> {
     }
 }
 
-/// A NO with a note, which does not count as an abort.
+/// Returns a NO vote with a note. The server does not count it as an abort.
 fn noted(register: Register, note: Note) -> No {
     No { vote: Vote { register, note: Some(note) }, counts_as: None }
 }
 
-/// The reason under which a server counts a refusal, if numbered accounts know it, too.
+/// Returns the reason under which a server counts a refusal as an abort. Only causes that also
+/// exist for numbered accounts have one.
 fn reason_of(cause: Cause) -> Option<Reason> {
     match cause {
         Cause::UnknownAccount => Some(Reason::UnknownAccount),
@@ -137,7 +140,7 @@ fn reason_of(cause: Cause) -> Option<Reason> {
     }
 }
 
-/// The accounts while a block of outcomes ends their locks.
+/// Settles the locks of named accounts during a block of outcomes.
 pub(in crate::bank) struct Outcomes<'a> {
     pub ledger: &'a mut Ledger,
     pub events: &'a mut Events,
@@ -145,7 +148,7 @@ pub(in crate::bank) struct Outcomes<'a> {
 }
 
 impl Settle<Arc<LedgerLock>> for Outcomes<'_> {
-    /// A commit needs a stamp that is not below that of this shard's vote (L3).
+    /// A commit needs a stamp that is not earlier than this shard's vote (L3).
     fn accepts(&self, lock: &Arc<LedgerLock>, note: Note) -> bool {
         note.stamp().is_some_and(|stamp| stamp >= lock.vote)
     }
@@ -184,11 +187,11 @@ impl Lock for Arc<LedgerLock> {
 }
 
 impl Note {
-    /// Beside the NO of a dry run, it says that the shard has no objection (L7).
+    /// The note on the NO vote of a dry run that means that the shard has no objection (L7).
     pub(crate) const CONSENT: Note = Note::EARLIEST;
 
-    /// Appends the outcomes of transactions with notes: that of each commit, and `None` for each
-    /// abort.
+    /// Appends a block of outcomes for transactions with notes. `commits` has the note of each
+    /// commit, and `None` for each abort.
     pub(crate) fn put_outcome(out: &mut Vec<u8>, range: Range, commits: &[Option<Note>]) {
         let stamps: Vec<Option<Stamp>> = commits.iter().map(|note| note.and_then(Note::stamp)).collect();
         put_stamped_outcome(out, range, &stamps);
@@ -198,7 +201,7 @@ impl Note {
         if let Note::Time { nanos, shard } = self { Some(Stamp::new(nanos, shard)) } else { None }
     }
 
-    /// The cause of a refusal, if this release knows it.
+    /// Returns the refusal that this note records, if this release knows its cause.
     pub fn decline(self) -> Option<Decline> {
         let Note::Cause { code, detail } = self else { return None };
         let cause = Cause::ALL.into_iter().find(|cause| *cause as u8 == code)?;

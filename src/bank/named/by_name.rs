@@ -1,24 +1,28 @@
 //! The index of named accounts by the hashes of their names.
 //!
-//! It takes eight bytes for an account, in a fixed number of sorted buckets, so it never has to
-//! grow as a whole. Users who choose names for one bucket slow a search down by a few comparisons.
+//! It takes eight bytes for each account, in a fixed number of sorted buckets, so it is never
+//! rehashed as a whole. Users who choose names that fall into one bucket slow a lookup down by only
+//! a few comparisons.
 
 use std::hash::{DefaultHasher, Hasher};
 
 use crate::bank::tables::prefetch::prefetch;
 
 const BUCKETS: usize = 1 << 13;
-/// A search first looks at so many places on either side of the place that an even spread predicts.
+/// A lookup first searches this many entries on either side of the offset that an even distribution
+/// of hashes predicts.
 const NEAR: usize = 32;
 
-/// No digest and no image depends on this hash, so it may differ between releases.
+/// Hashes an account name. No digest and no image depends on this hash, so it may differ between
+/// releases.
 pub(super) fn hash_name(name: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
     hasher.write(name);
     hasher.finish()
 }
 
-/// Each bucket has the upper halves of its hashes, with the positions of their accounts.
+/// The buckets of the index. Each is a sorted list of pairs: the upper half of a name's hash, and
+/// the position of its account.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(super) struct ByName(Vec<Vec<(u32, u32)>>);
 
@@ -30,7 +34,7 @@ fn likely_rank(bucket: &[(u32, u32)], half: u32) -> usize {
     ((bucket.len() as u64 * u64::from(half)) >> u32::BITS) as usize
 }
 
-/// The number of entries in a bucket that are below this half.
+/// Returns the number of entries in `bucket` whose upper half is less than `half`.
 fn rank(bucket: &[(u32, u32)], half: u32) -> usize {
     if bucket.len() <= NEAR / 4 {
         return bucket.iter().filter(|(other, _)| *other < half).count();
@@ -49,7 +53,7 @@ impl ByName {
         self.0.get(hash as usize % BUCKETS).map_or(&[], Vec::as_slice)
     }
 
-    /// The positions of the accounts whose names may have this hash.
+    /// Returns the positions of the accounts whose names may have this hash.
     pub(super) fn candidates(&self, hash: u64) -> impl Iterator<Item = u32> + '_ {
         let bucket = self.bucket(hash);
         let half = upper_half(hash);
@@ -59,13 +63,13 @@ impl ByName {
             .map(|(_, position)| *position)
     }
 
-    /// Requests the memory that [`ByName::prefetch`] will need.
+    /// Prefetches the memory that [`ByName::prefetch`] will read.
     #[inline]
     pub(super) fn prefetch_bucket(&self, hash: u64) {
         prefetch(self.0.as_ptr().wrapping_add(hash as usize % BUCKETS));
     }
 
-    /// Requests the memory in which [`ByName::candidates`] will most likely find its answer.
+    /// Prefetches the memory in which [`ByName::candidates`] will most likely find its result.
     pub(super) fn prefetch(&self, hash: u64) {
         let bucket = self.bucket(hash);
         prefetch(bucket.as_ptr().wrapping_add(likely_rank(bucket, upper_half(hash))));

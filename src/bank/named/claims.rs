@@ -1,7 +1,8 @@
-//! Sums up what locks and reservations may still do to each account.
+//! The *claims* on each account: the sums of the changes that its locks and reservations may still
+//! make.
 //!
-//! All of this follows from the locks and the reservations, so it is neither part of a digest nor
-//! of an image.
+//! Claims are derived from the locks and the reservations, so they are part of neither the digest
+//! nor an image. A *vote* here is the time of a lock's vote, in nanoseconds.
 
 use std::collections::HashSet;
 use std::collections::hash_map::Entry;
@@ -12,20 +13,20 @@ use super::votes::{AccountVotes, AllVotes};
 use crate::bank::tables::prefetch::prefetch_all;
 use crate::base::hash::DenseMap;
 
-/// The locks and reservations of one account.
+/// The sums over the locks and reservations of one account.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Claim {
     pub reserved: i128,
     pub locks: u32,
     /// The money that the locks take if they commit, beyond what is reserved for them.
     pub debits: i128,
-    /// The money that they add to the balance if they commit.
+    /// The money that the locks add to the balance if they commit.
     pub credits: i128,
-    /// The reserved money that they release if they commit.
+    /// The reserved money that the locks release if they commit.
     pub releases: i128,
 }
 
-/// The claim on an account, and the votes of its locks.
+/// The claim on an account, and the vote times of its locks.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 struct Claimed {
     claim: Claim,
@@ -34,17 +35,18 @@ struct Claimed {
 
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct Claims {
-    /// By position, for the accounts that have any.
+    /// By row position. Only accounts with locks or reservations have an entry.
     accounts: DenseMap<u32, Claimed>,
 
     votes: AllVotes,
-    /// The hashes of the keys that locks have taken. An abort frees a key.
+    /// The hashes of the idempotency keys that undecided transactions hold. An abort frees a key.
     pub keys: HashSet<u128>,
-    /// While a recovery adds lost transactions: the earliest vote that any of them can have had.
+    /// Set while a recovery adds lost transactions: the earliest vote time that any of them can
+    /// have had.
     pub lost_vote: Option<u64>,
 }
 
-/// Banks with the same locks and reservations have the same claims.
+/// Hashes only `lost_vote`, because the other fields are derived from the locks and reservations.
 impl Hash for Claims {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.lost_vote.hash(state);
@@ -68,7 +70,7 @@ impl Claims {
         first.into_iter().chain(self.lost_vote).min()
     }
 
-    /// Brings the claim on an account into the cache.
+    /// Prefetches the claim on an account.
     #[inline]
     pub(super) fn prefetch(&self, position: u32) {
         if let Some(account) = self.accounts.get(&position) {
@@ -76,7 +78,7 @@ impl Claims {
         }
     }
 
-    /// Adds to the reserved money of an account, or takes from it.
+    /// Adds `amount` to the reserved money of an account. A negative amount releases money.
     pub(super) fn reserve(&mut self, position: u32, amount: i128) {
         self.edit(position, |claimed| claimed.claim.reserved += amount);
     }
@@ -115,6 +117,7 @@ impl Claims {
 }
 
 impl Claim {
+    /// Adds the leg of a lock to the sums if `sign` is 1, and removes it if `sign` is -1.
     #[inline]
     fn count(&mut self, leg: &Leg, sign: i32) {
         self.locks = self.locks.checked_add_signed(sign).expect("T5: a lock ends once");

@@ -1,4 +1,5 @@
-//! Carries plans out: at once, or by a lock that an outcome settles. Ends reservations.
+//! Executes plans, either at once or through a lock that an outcome settles later. Also ends
+//! reservations.
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -14,15 +15,16 @@ use crate::base::hash::crc32c;
 use crate::base::types::{ShardId, TxnId, Value};
 use crate::ledger::{Account, Kind, Limit, Stamp, State};
 
-/// The most reservations that end in one block, apart from those whose keys it names.
+/// The maximum number of overdue reservations that one block ends, not counting those whose keys
+/// the block's entries use.
 const MAX_ENDED: usize = 4096;
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
-/// An undecided YES to a transaction of named accounts. It stores its changes, so its outcome finds
-/// no account by name.
+/// The lock of an undecided YES vote on a transaction of named accounts. It stores its legs (the
+/// net change of each account), so applying the outcome needs no lookup by name.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct LedgerLock {
-    /// The transaction's stamp is the highest one of its votes (L3).
+    /// The stamp of this shard's vote. The transaction's stamp is the highest among its votes (L3).
     pub vote: Stamp,
     #[serde(deserialize_with = "crate::base::types::decode_small")]
     pub participants: SmallVec<[ShardId; 4]>,
@@ -52,7 +54,7 @@ impl LedgerLock {
 }
 
 impl Ledger {
-    /// Carries out a transaction of this shard alone, and returns its stamp.
+    /// Executes a transaction in which only this shard takes part, and returns its stamp.
     pub(in crate::bank) fn commit(
         &mut self,
         wall: u64,
@@ -69,14 +71,23 @@ impl Ledger {
         let mut until = None;
         match (entry.kind, key, legs.first().map(|leg| leg.position)) {
             (Kind::Open(limit), _, Some(own)) => {
-                return self.repeat_lost_opening(stamp, entry, (own, limit), events);
+                return self.repeat_lost_opening(stamp, entry, own, limit, events);
             }
             (Kind::Open(limit), ..) => legs.push(Leg::on(self.open(entry.account, limit, stamp))),
             (Kind::Hold { seconds }, Some(OwnKey { hash, owner, .. }), Some(payer)) => {
-                // Another shard with a wrong clock may have raised the time of this one (L4).
-                let until = *until.insert(wall + seconds * NANOS_PER_SECOND);
+                // The deadline follows the wall time, because another shard with a wrong clock may
+                // have raised this shard's time (L4).
+                let deadline = wall + seconds * NANOS_PER_SECOND;
+                until = Some(deadline);
                 let entry = Value::from_slice(entry.bytes);
-                self.reserve(NamedReservation { key: hash, owner, payer, until, is_posting: false, entry });
+                self.reserve(NamedReservation {
+                    key: hash,
+                    owner,
+                    payer,
+                    until: deadline,
+                    is_posting: false,
+                    entry,
+                });
                 legs.remove(0);
             }
             (Kind::Limit(limit), _, Some(own)) => self.accounts.edit(own, |row| row.set_limit(limit)),
@@ -88,13 +99,20 @@ impl Ledger {
             _ => {}
         }
         let sets_terms = !entry.kind.needs_key();
-        let own = legs.first().filter(|_| sets_terms).map(|leg| self.accounts.get(leg.position));
-        let details = Details { until, terms: own.map(|row| (row.limit, row.state)), ..Details::default() };
-        self.take_effect((stamp, details), entry, key, &legs, events);
+        let terms = match legs.first() {
+            Some(leg) if sets_terms => {
+                let row = self.accounts.get(leg.position);
+                Some((row.limit, row.state))
+            }
+            _ => None,
+        };
+        let details = Details { until, terms, ..Details::default() };
+        self.take_effect(stamp, details, entry, key, &legs, events);
         stamp
     }
 
-    /// Opens an account, and this shard's part of `world` if it is the first one of its currency.
+    /// Opens an account, and returns its position. Also opens this shard's part of `world` if the
+    /// account is the first of its currency.
     pub(super) fn open(&mut self, name: &[u8], limit: Limit, stamp: Stamp) -> u32 {
         let account = Account::from_bytes(name).expect("P4: the leader has checked the entry");
         let world = account.world();
@@ -104,10 +122,12 @@ impl Ledger {
         self.accounts.push(Row::new(account, limit, stamp.nanos()))
     }
 
-    /// Changes the balances, uses the key up, and adds the event to the journal.
+    /// Changes the balances, records the use of the idempotency key, and appends the event to the
+    /// journal.
     pub(super) fn take_effect(
         &mut self,
-        (stamp, mut details): (Stamp, Details),
+        stamp: Stamp,
+        mut details: Details,
         entry: &LedgerEntry<'_>,
         key: Option<OwnKey>,
         legs: &[Leg],
@@ -128,7 +148,7 @@ impl Ledger {
                     let reservation = self.release(hash);
                     let hold = reservation.entry();
                     details.held_reference =
-                        reference_hash(hold.reference).filter(|_| entry.reference.is_empty());
+                        if entry.reference.is_empty() { reference_hash(hold.reference) } else { None };
                     details.has_held_memo =
                         !hold.reference.is_empty() && entry.memo.is_empty() && !hold.memo.is_empty();
                 }
@@ -141,7 +161,7 @@ impl Ledger {
         self.emit(stamp, details, entry.bytes, legs, events);
     }
 
-    /// The lock that a plan would get now.
+    /// Builds the lock that `plan` would get now, without changing the state.
     pub(in crate::bank) fn lock_for(
         &self,
         block: &LedgerBlock<'_>,
@@ -170,7 +190,7 @@ impl Ledger {
         }
     }
 
-    /// Adds the claims of a lock from an image. Returns `false` if no log leads to this lock.
+    /// Adds the claims of a lock from an image. Returns `false` if no log can produce this lock.
     pub(in crate::bank) fn restore_lock(&mut self, lock: &LedgerLock) -> bool {
         let Some(entry) = LedgerEntry::decode(&lock.entry.0).filter(LedgerEntry::is_valid) else {
             return false;
@@ -191,7 +211,7 @@ impl Ledger {
         is_possible
     }
 
-    /// Ends a lock: with a commit if there is a stamp, and otherwise with an abort.
+    /// Releases a lock. The transaction commits if there is a `stamp`, and aborts otherwise.
     pub(in crate::bank) fn settle(&mut self, lock: &LedgerLock, stamp: Option<Stamp>, events: &mut Events) {
         self.claims.unlock(lock.vote.nanos(), &lock.legs);
         let entry = lock.entry();
@@ -200,9 +220,10 @@ impl Ledger {
         }
         match (stamp, lock.key) {
             (Some(stamp), key) => {
-                // Otherwise this money could be spent, by the stamps, before it came (L3).
+                // Otherwise, a transaction that spends this money could get an earlier stamp than
+                // its arrival (L3).
                 self.raise_time(stamp.nanos());
-                self.take_effect((stamp, Details::default()), &entry, key, &lock.legs, events);
+                self.take_effect(stamp, Details::default(), &entry, key, &lock.legs, events);
             }
             (None, Some(key)) if entry.kind == Kind::Post && self.is_reserved(key.hash) => {
                 self.reservations.set_posting(key.hash, false)
@@ -226,9 +247,9 @@ impl Ledger {
         reservation
     }
 
-    /// Ends reservations whose time is over at this wall time (L4).
+    /// Ends reservations that are overdue at the wall time `wall` (L4).
     pub(in crate::bank) fn end_overdue(&mut self, wall: u64, events: &mut Events) {
-        // G1: only the parent ends the reservations of a copy.
+        // G1: a child ends no reservations before its cut. It copies their ends from its parent.
         if !self.has_buckets() {
             return;
         }
@@ -240,7 +261,7 @@ impl Ledger {
         }
     }
 
-    /// Ends the reservation under a request's key if its time is over. [`Ledger::end_overdue`] may
+    /// Ends the reservation under a request's key if it is overdue. [`Ledger::end_overdue`] may
     /// have left it for a later block.
     pub(in crate::bank) fn end_if_overdue(&mut self, wall: u64, known: &Known<'_>, events: &mut Events) {
         if self.reservations.first_end().is_some_and(|(until, _)| until <= wall)
@@ -252,7 +273,7 @@ impl Ledger {
     }
 
     pub(super) fn expire(&mut self, wall: u64, key: u128, events: &mut Events) {
-        // Each end has a stamp of its own, and none is dated back to its deadline (L3).
+        // Each expiry gets its own stamp, and none is backdated to its deadline (L3).
         let reservation = self.release(key);
         let stamp = self.next_stamp(wall);
         let NamedReservation { owner, entry, .. } = reservation;
@@ -261,8 +282,9 @@ impl Ledger {
         self.emit(stamp, details, &entry.0, &[Leg::on(owner)], events);
     }
 
-    /// Begins a restored bank at a time that all its shards share. The shards of the copy were
-    /// settled up to `backup` (J5). A recovery prolongs the reservations by some nanoseconds (R5).
+    /// Begins a restored bank at `time`, which all its shards share. The shards of the copy were
+    /// settled up to the time `backup` (J5). A recovery prolongs the reservations by `prolonged`
+    /// nanoseconds (R5).
     pub(in crate::bank) fn begin_anew(
         &mut self,
         time: u64,
@@ -281,6 +303,7 @@ impl Ledger {
         self.emit(Stamp::new(time, ShardId(0)), details, &[], &[], events);
     }
 
+    /// Appends an event with one line for each leg, and advances the end of the journal.
     pub(super) fn emit(
         &mut self,
         stamp: Stamp,

@@ -1,10 +1,11 @@
-//! Compares the ledger of a child with that of its parent in full (G1). The simulator does so,
-//! whereas servers compare a checksum that leaves the keys out.
+//! Compares the ledger of a split's child with that of its parent in full (G1). Only the simulator
+//! does this. Servers compare a checksum that leaves the keys out.
 
 use super::{Ledger, NamedReservation};
 
 impl Ledger {
-    /// Whether both have the same accounts and reservations, apart from the effects of locks.
+    /// Whether both ledgers have the same accounts and reservations, apart from the effects of
+    /// locks.
     pub(crate) fn has_accounts_of(&self, other: &Ledger) -> bool {
         let is_kept = |theirs: &NamedReservation| {
             self.reservations.get(theirs.key)
@@ -15,7 +16,8 @@ impl Ledger {
             && other.reservations.table().iter().all(is_kept)
     }
 
-    /// Whether both have the same keys before a position, as far as neither has forgotten them.
+    /// Whether both ledgers have the same uses of keys before the journal position `end`. Uses that
+    /// either ledger has forgotten are ignored.
     pub(crate) fn has_keys_of(&self, other: &Ledger, end: u64) -> bool {
         let shared = &(self.forgotten.max(other.forgotten)..end);
         let [own, theirs] = [self, other]

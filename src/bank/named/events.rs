@@ -1,9 +1,11 @@
-//! The events of a shard: one for everything that happens to named accounts or takes a key.
+//! The events of a shard: one for everything that happens to named accounts or uses an idempotency
+//! key.
 //!
-//! A transaction is one event in each participant. Events come in the order of application, which
-//! differs from that of their stamps while a transaction is in doubt. Their bytes, one after the
-//! other, are the shard's *journal*. The level of the rules fixes these bytes, and the state has
-//! their number and a running hash (J1), so every server has the same journal.
+//! A transaction is one event in each participant. Events are in the order of application, which
+//! differs from the order of their stamps while a transaction is in doubt. The concatenated bytes
+//! of the events are the shard's *journal*. The level of the rules determines these bytes, and the
+//! state holds their length and a running hash (J1), so every server has the same journal. A
+//! *settled* time is one up to which no transaction can get a stamp any more.
 //!
 //! ```text
 //! event   length u32, flags u8, stamp, the shard's time, its settled time, details, entry, lines,
@@ -11,8 +13,8 @@
 //! line    mention, position of the account, change, balance, the account's settled time
 //! ```
 //!
-//! The numbers between the stamp and the entry, and those of a line, take seven bits to a byte.
-//! Times are stored as distances. The second length lets readers walk backwards.
+//! The numbers between the stamp and the entry, and those of a line, are varints. Times are stored
+//! as differences. The second length lets readers walk backwards.
 
 use zerocopy::little_endian::{U16, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes};
@@ -28,28 +30,31 @@ use crate::ledger::{
     Account, Amount, Direction, Entry, EntryKind, Kind, Limit, Mention, NamedTransfer, Stamp, State,
 };
 
-/// A place between two events of a journal, with the hash of everything before it.
+/// A position between two events of a journal, with the hash of everything before it.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Anchor {
-    /// The number of bytes before the place.
+    /// The offset in the journal, in bytes.
     pub position: u64,
-    /// The SHA-256 of the previous hash and the previous event. A journal begins with zeros.
+    /// The SHA-256 of the previous hash and the previous event. At the start of a journal, it is
+    /// all zeros.
     pub hash: [u8; 32],
 }
 
 impl Anchor {
-    /// The place behind the event that follows this one.
+    /// Returns the anchor after `event`, which must begin at this anchor.
     #[must_use]
     pub fn after(&self, event: &[u8]) -> Anchor {
         let hash = sha256::of(&[&self.hash, event]);
         Anchor { position: self.position + event.len() as u64, hash }
     }
 
-    /// Follows the intact events with which these bytes begin, up to the first place at or behind
-    /// `limit`.
+    /// Advances over the intact events at the start of `bytes`, and stops at the first anchor whose
+    /// position is at least `limit`.
     #[must_use]
     pub fn follow(mut self, mut bytes: &[u8], limit: u64) -> Anchor {
-        while let Some(event) = Event::frame(bytes).filter(|_| self.position < limit) {
+        while self.position < limit
+            && let Some(event) = Event::frame(bytes)
+        {
             self = self.after(event);
             bytes = &bytes[event.len()..];
         }
@@ -57,82 +62,85 @@ impl Anchor {
     }
 }
 
-/// Something that has taken effect in one shard.
+/// One event of a journal, decoded in place: something that has taken effect in one shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Event<'a> {
     pub stamp: Stamp,
-    /// The time of the shard afterwards, and the time up to which all its accounts were settled.
+    /// The time of the shard after the event.
     pub shard_time: u64,
+    /// The time up to which all accounts of the shard were settled after the event.
     pub shard_settled: u64,
     pub details: Details,
-    /// The request, with at least the transfers that concern this shard. For an expiry it is the
-    /// `HOLD`, and a restore and a cut have none.
+    /// The request, with at least the transfers that concern this shard. For an expiry, it is the
+    /// `HOLD`. A restore and a cut have no entry.
     pub entry: Option<LedgerEntry<'a>>,
     lines: &'a [u8],
     /// The whole encoded event.
     pub bytes: &'a [u8],
 }
 
-/// The facts that only some events have.
+/// The fields that only some events have.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Details {
-    /// Whether a reservation has ended because its time was over.
+    /// Whether a reservation has ended because its deadline passed.
     pub is_expiry: bool,
-    /// Whether the event stands in for something that a recovery found lost (R2): a `POST` also for
-    /// its `HOLD`, an `OPEN` for the first one, and a `LIMIT` for a repetition of that. A replayed
-    /// `POST` may stand in for its `HOLD`, too (L9).
+    /// Whether the event stands in for a request that a recovery found to be lost (R2). A `POST`
+    /// then also stands in for its `HOLD`, an `OPEN` for the original `OPEN`, and a `LIMIT` for a
+    /// retry of that `OPEN`. A replayed `POST` may stand in for its `HOLD`, too (L9).
     pub is_mended: bool,
-    /// The upper half of the key's hash, if this shard remembers the key.
+    /// The upper half of the hash of the idempotency key, if the key belongs to this shard.
     pub key: Option<u64>,
-    /// The wall time at which the reservation ends, if the event makes one.
+    /// The wall time at which the reservation ends, if the event creates a reservation.
     pub until: Option<u64>,
-    /// The limit and the state of the account afterwards, if the event sets one of them.
+    /// The limit and the state of the account after the event, if the event sets either of them.
     pub terms: Option<(Limit, State)>,
     /// For a restore: the time up to which all shards of the copy were settled.
     pub backup: Option<u64>,
-    /// For a recovery: the nanoseconds that it has added to all open reservations (R5). They are
-    /// stored in the place of `until`.
+    /// For a recovery: the nanoseconds that it has added to all open reservations (R5). The
+    /// encoding stores them in the field for `until`.
     pub prolonged: Option<u64>,
-    /// For a `POST` or `VOID` without a reference: the [hash](reference_hash) of that of its
-    /// `HOLD`.
+    /// For a `POST` or `VOID` without a reference: the [hash](reference_hash) of the reference of
+    /// its `HOLD`.
     pub held_reference: Option<u64>,
-    /// Whether a `POST` or `VOID` without a memo shows that of its `HOLD`. Only one with a
-    /// reference passes it on, so the requests of earlier releases keep their entries.
+    /// Whether a `POST` or `VOID` without a memo shows the memo of its `HOLD`. Only a `HOLD` with a
+    /// reference passes its memo on, so the requests of earlier releases keep their entries.
     pub has_held_memo: bool,
 }
 
 /// The effect of an event on one account of its shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Line {
-    /// The first place at which the request names the account.
+    /// The first mention of the account in the request.
     pub mention: Mention,
-    /// The position of the account in its shard.
+    /// The position of the account's row in its shard.
     pub position: u32,
     /// The net change, which is positive for a credit.
     pub change: i128,
-    /// The balance afterwards, in the order of application.
+    /// The balance after the event, in the order of application.
     pub balance: i128,
-    /// The time up to which the account was settled afterwards.
+    /// The time up to which the account was settled after the event.
     pub settled: u64,
 }
 
-/// The contents of a cut, which take the place of an entry (G4).
+/// The contents of a cut, the event that gives buckets to the child of a split. They are stored
+/// instead of an entry (G4).
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
 pub(super) struct CutRecord {
     pub child: U16,
-    /// The buckets that the child gets.
+    /// The child gets the buckets from `first` up to, but not including, `end`.
     pub first: U16,
     pub end: U16,
     pub token: U64,
-    /// Of the parent's journal, accounts and reservations before the cut.
+    /// The checksum of the parent's journal, accounts and reservations before the cut.
     pub checksum: U64,
 }
 
 const LENGTH: usize = size_of::<u32>();
-/// The most bytes before the entry: the length, the flags, five times and hashes, and five numbers.
+/// The maximum size of an event before its entry: the length, the flags, five times and hashes of
+/// eight bytes, and five varints.
 const MAX_FACTS_BYTES: usize = LENGTH + 1 + 5 * size_of::<u64>() + 5 * varint::MAX_BYTES;
-/// The mention and the position take eight bytes at most.
+/// The maximum size of a line. The mention and the position together take at most eight bytes.
 const MAX_LINE_BYTES: usize = 8 + 2 * varint::MAX_WIDE_BYTES + varint::MAX_BYTES;
 const EXPIRY: u8 = 1;
 const KEY: u8 = 2;
@@ -142,10 +150,11 @@ const BACKUP: u8 = 16;
 const MENDED: u8 = 32;
 const HELD_REFERENCE: u8 = 64;
 const HELD_MEMO: u8 = 128;
-/// The flags of a cut. An expiry always has a key, too.
+/// The flags of a cut. They are unambiguous, because a real expiry always has the `KEY` flag, too.
 const CUT: u8 = EXPIRY;
 
-/// The hash under which the index lists a reference, unless that is empty.
+/// Returns the hash under which the journal's index lists a reference, or `None` if the reference
+/// is empty.
 #[inline]
 pub(crate) fn reference_hash(reference: &[u8]) -> Option<u64> {
     (!reference.is_empty()).then(|| sha256::truncate(sha256::of(&[reference])) as u64)
@@ -158,20 +167,22 @@ impl<'a> Event<'a> {
     /// bytes.
     pub const MAX_BYTES: usize = 512 * 1024;
 
-    /// The size of an event, from its first four bytes or from those of its trailer.
+    /// Reads the size of an event from its first four bytes, or from the first four of its trailer.
+    /// Returns `None` if the size is impossible.
     pub fn length(bytes: &[u8]) -> Option<usize> {
         let length = u32::from_le_bytes(*bytes.first_chunk()?) as usize;
         (LENGTH + Event::TRAILER_BYTES..=Event::MAX_BYTES).contains(&length).then_some(length)
     }
 
-    /// The bytes of the event with which these begin, if it is whole and has its checksum.
+    /// Returns the bytes of the event at the start of `bytes`, if it is complete and its checksum
+    /// matches.
     pub fn frame(bytes: &[u8]) -> Option<&[u8]> {
         let event = bytes.get(..Event::length(bytes)?)?;
         let (covered, checksum) = event.split_last_chunk()?;
         (crc32c::crc32c(covered) == u32::from_le_bytes(*checksum)).then_some(event)
     }
 
-    /// Decodes the event with which these bytes begin, if it is intact.
+    /// Decodes the event at the start of `bytes`, if it is intact.
     #[inline(always)]
     pub fn decode(bytes: &'a [u8]) -> Option<Event<'a>> {
         let bytes = Event::frame(bytes)?;
@@ -220,12 +231,16 @@ impl<'a> Event<'a> {
         Some(Event { stamp, shard_time, shard_settled, details, entry, lines, bytes })
     }
 
-    /// The events with which these bytes begin, up to the first one that is not intact.
+    /// Decodes the events at the start of `bytes`, up to the first one that is not intact.
     pub fn all(mut bytes: &'a [u8]) -> impl Iterator<Item = Event<'a>> + use<'a> {
-        std::iter::from_fn(move || Event::decode(bytes).inspect(|event| bytes = &bytes[event.bytes.len()..]))
+        std::iter::from_fn(move || {
+            let event = Event::decode(bytes)?;
+            bytes = &bytes[event.bytes.len()..];
+            Some(event)
+        })
     }
 
-    /// The cut that this event is. Readers never see such an event (G9).
+    /// Returns the cut, if this event is one. Readers of the journal never see such an event (G9).
     pub fn cut(&self) -> Option<Cut> {
         let CutRecord { child, first, end, .. } = self.cut_record()?;
         let buckets = Buckets { first: first.get(), end: end.get() };
@@ -238,12 +253,15 @@ impl<'a> Event<'a> {
     }
 
     pub(super) fn cut_record(&self) -> Option<CutRecord> {
-        let body =
-            (self.bytes[LENGTH] == CUT).then(|| &self.bytes[..self.bytes.len() - Event::TRAILER_BYTES])?;
+        if self.bytes[LENGTH] != CUT {
+            return None;
+        }
+        let body = &self.bytes[..self.bytes.len() - Event::TRAILER_BYTES];
         CutRecord::read_from_suffix(body).ok().map(|(_, record)| record)
     }
 
-    /// One line for each account of this shard that the event concerns, in the order of mentions.
+    /// Returns one line for each account of this shard that the event concerns, in the order in
+    /// which the request mentions them.
     pub fn lines(&self) -> impl Iterator<Item = Line> + use<'a> {
         let mut rest = self.lines;
         let time = self.shard_time;
@@ -257,17 +275,19 @@ impl<'a> Event<'a> {
         })
     }
 
-    /// The position of each line's account, which is all that an index needs.
+    /// Returns the row position of each line's account, which is all that an index needs.
     #[inline]
     pub(crate) fn positions(&self) -> impl Iterator<Item = u32> + use<'a> {
         let mut rest = self.lines;
         std::iter::from_fn(move || {
             varint::skip(&mut rest, 1)?;
-            take(&mut rest).filter(|_| varint::skip(&mut rest, 3).is_some())
+            let position = take(&mut rest)?;
+            varint::skip(&mut rest, 3)?;
+            Some(position)
         })
     }
 
-    /// Like [`Event::lines`], with the name of each account.
+    /// Like [`JournalEvent::lines`], with the name of each account.
     pub fn named_lines(&self) -> impl Iterator<Item = (&'a [u8], Line)> + use<'a> {
         let owner = self.entry.map(|entry| (Mention::OWNER, entry.account));
         let sides = |one: EntryTransfer<'a>| {
@@ -275,11 +295,13 @@ impl<'a> Event<'a> {
         };
         let others = self.entry.into_iter().flat_map(|entry| entry.transfers()).flat_map(sides);
         let mut names = owner.into_iter().chain(others);
-        self.lines()
-            .map_while(move |line| Some((names.find(|(mention, _)| *mention == line.mention)?.1, line)))
+        self.lines().map_while(move |line| {
+            let (_, name) = names.find(|(mention, _)| *mention == line.mention)?;
+            Some((name, line))
+        })
     }
 
-    /// The kind of any event but a [cut](Event::cut).
+    /// Returns the kind of the event, which must not be a [cut](JournalEvent::cut).
     pub fn kind(&self) -> EntryKind {
         match self.entry.map(|entry| entry.kind) {
             None => EntryKind::Restore,
@@ -297,8 +319,8 @@ impl<'a> Event<'a> {
         }
     }
 
-    /// The event as readers see it, with the transfers of one account or of all. `None` if no bank
-    /// writes such an event.
+    /// Converts the event into the entry that readers see. If `only` is the name of an account, the
+    /// entry has only the transfers of that account. Returns `None` if the event is invalid.
     pub fn to_entry(&self, only: Option<&[u8]>) -> Option<Entry> {
         let kind = self.kind();
         let Details { until, terms, backup, .. } = self.details;
@@ -316,7 +338,7 @@ impl<'a> Event<'a> {
             entry.memo = text(request.memo)?;
         }
         entry.annex.labels = request.labels()?;
-        // Nobody has asked for an expiry.
+        // An expiry has no request of its own, so it does not inherit these fields from its `HOLD`.
         if kind != EntryKind::Expire {
             entry.user = text(request.user)?;
             entry.date = request.date;
@@ -340,7 +362,7 @@ impl<'a> Event<'a> {
     }
 }
 
-/// The parts of an event that precede its entry.
+/// The fields of an event that come before its entry.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Facts {
     pub stamp: Stamp,
@@ -349,7 +371,7 @@ pub(super) struct Facts {
     pub details: Details,
 }
 
-/// The encoded events of one slot. The next slot uses their memory again.
+/// The encoded events of one slot. The next slot reuses the buffer.
 #[derive(Clone, Default, Debug)]
 pub struct Events(Vec<u8>);
 
@@ -429,7 +451,7 @@ impl Events {
         self.push(facts, record.as_bytes(), std::iter::empty())
     }
 
-    /// Appends an event of another journal as it is.
+    /// Appends an event of another journal unchanged.
     pub(super) fn push_copy(&mut self, event: &Event<'_>) {
         self.0.extend_from_slice(event.bytes);
     }

@@ -1,11 +1,11 @@
-//! The keys of named accounts, which are remembered for ever (L5).
+//! The idempotency keys of named accounts, which are remembered forever (L5).
 //!
-//! A key belongs to one account, and only that account's shard remembers it. The request that uses
-//! it first leaves one entry. If that made a reservation, the end of the reservation leaves a
-//! second one, so that both requests can be repeated.
+//! A key belongs to one account, its *owner*, and only that account's shard remembers it. The first
+//! request with the key leaves one [`KeyUseRecord`]. If that request made a reservation, the end of
+//! the reservation leaves a second record, so that both requests can be retried.
 //!
-//! The state has only the recent entries. For older ones, a leader searches the index of its
-//! journal, and writes its [`Finding`] into the block (J3).
+//! The state has only the recent records. For older ones, a leader searches the index of its
+//! journal, and writes its [`KeyFinding`] into the block (J3).
 
 use serde::{Deserialize, Serialize};
 
@@ -16,18 +16,19 @@ use crate::base::hash::sha256;
 use crate::base::types::ShardId;
 use crate::ledger::{Kind, Stamp};
 
-/// The message whose hash stands for a key. No name of an account has a zero.
+/// Returns the input of a key's hash. The separator is unambiguous, because no account name
+/// contains a zero byte.
 #[inline]
 fn key_message<'a>(account: &'a [u8], key: &'a [u8]) -> [&'a [u8]; 3] {
     [account, &[0], key]
 }
 
-/// The hash of a key, with the name of its account.
+/// Hashes a key together with the name of its account.
 pub(super) fn hash_key(account: &[u8], key: &[u8]) -> u128 {
     sha256::truncate(sha256::of(&key_message(account, key)))
 }
 
-/// Passes the [hash](hash_key) of each entry's key to `take`, with the entry's number.
+/// Calls `take` with the index of each entry and the [hash](hash_key) of its key.
 #[inline]
 pub(super) fn hash_keys<'a>(
     entries: impl Iterator<Item = &'a LedgerEntry<'a>>,
@@ -37,17 +38,19 @@ pub(super) fn hash_keys<'a>(
     sha256::of_each(messages, |n, hash| take(n, sha256::truncate(hash)));
 }
 
-/// The part of a key's hash that an event records, and by which an index finds the event.
+/// Returns the part of a key's hash that an event records, and by which the journal's index finds
+/// the event.
 pub(super) fn short_hash(key: u128) -> u64 {
     (key >> u64::BITS) as u64
 }
 
-/// The [`Details::key`](super::Details::key) of the events under a key of this account.
+/// Returns the [`EventDetails::key`](super::EventDetails::key) of the events that use `key` of
+/// `account`.
 pub fn index_hash(account: &[u8], key: &[u8]) -> u64 {
     short_hash(hash_key(account, key))
 }
 
-/// Like [`index_hash`], for the key of each entry, and faster.
+/// Like [`index_hash`], but faster for many keys: calls `take` with the hash for each entry.
 pub(crate) fn index_hashes<'a>(
     entries: impl Iterator<Item = &'a LedgerEntry<'a>>,
     mut take: impl FnMut(u64),
@@ -55,18 +58,20 @@ pub(crate) fn index_hashes<'a>(
     hash_keys(entries, |_, key| take(short_hash(key)));
 }
 
-/// The number by which a shard recognises the repetition of a request under its key (L5). `other`
-/// is the position of the account that does not own the request, if that is in this shard.
+/// Returns the *contents* of a request: the number by which a shard recognises a retry under the
+/// same key (L5). `other` is the position of the transfer's account that does not own the key, if
+/// that account is in this shard.
 ///
-/// The key implies its owner, so a single transfer inside the shard fits into the number as it is.
-/// Other requests need a hash, which the caller may have. That includes a reservation, whose
-/// receiver may be opened later.
+/// The key implies its owner, so a single transfer inside the shard fits into the number without
+/// hashing. Other requests need their hash, which the caller passes as `hash` if it has computed
+/// it. These include a reservation, whose receiver may be opened later.
 #[inline]
 pub(super) fn contents_of(entry: &LedgerEntry<'_>, other: Option<u32>, hash: Option<u128>) -> u128 {
     if entry.blocks_key() {
         return 0;
     }
-    let other = other.filter(|_| entry.kind == Kind::Transfer && !entry.is_list());
+    let is_single_transfer = entry.kind == Kind::Transfer && !entry.is_list();
+    let other = if is_single_transfer { other } else { None };
     let Some((other, only)) = other.zip(entry.transfers().next()) else {
         return hash.unwrap_or_else(|| entry.contents()) | 1;
     };
@@ -74,16 +79,16 @@ pub(super) fn contents_of(entry: &LedgerEntry<'_>, other: Option<u32>, hash: Opt
     u128::from(only.amount) << 64 | u128::from(other) << 32 | u128::from(flags)
 }
 
-/// The contents of a `HOLD` of which a recovery or an import has found only the `POST` (R2, L9).
-/// No request has them, and every `HOLD` repeats them.
+/// The contents that are recorded for a `HOLD` if a recovery or an import has found only its `POST`
+/// (R2, L9). No real request has this value, and every `HOLD` is treated as a retry of it.
 pub(super) const LOST_HOLD: u128 = 2;
 
-/// Whether such a request ends the reservation under its key.
+/// Whether a request of this kind ends the reservation under its key.
 pub(super) fn ends_reservation(kind: Kind) -> bool {
     matches!(kind, Kind::Post | Kind::Void)
 }
 
-/// The hash under which the end of a key's reservation is remembered.
+/// Returns the hash under which the end of the reservation under `key` is remembered.
 pub(super) fn end_of(key: u128) -> u128 {
     key ^ 1
 }
@@ -91,9 +96,10 @@ pub(super) fn end_of(key: u128) -> u128 {
 /// The purpose for which a key was used.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(super) enum Purpose {
-    /// A [`Finding`] keeps 0 for an unused key.
+    /// A `HOLD` made a reservation. The values begin at 1, because 0 means an unused key in a
+    /// [`KeyFinding`].
     Reserved = 1,
-    /// A reservation was voided, or its time was over.
+    /// A reservation was voided or has expired.
     Released,
     Cancelled,
     Other,
@@ -112,28 +118,29 @@ impl Purpose {
     }
 }
 
-/// An earlier use of a key, as it concerns one request.
+/// An earlier use of a key, compared with the current request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Earlier {
     pub purpose: Purpose,
-    /// Whether the request repeats it.
+    /// Whether the current request is a retry of that use.
     pub is_same: bool,
     pub stamp: Stamp,
 }
 
 impl Finding {
     const IS_SAME: u8 = 0x10;
-    /// The use is the end of a reservation, so the first one has made that.
+    /// The use that was found is the end of a reservation, which implies that the key's first use
+    /// made the reservation.
     const IS_END: u8 = 0x20;
     const IS_UNCERTAIN: u8 = 0x40;
 
-    /// The finding of a leader that could not read its index or its journal.
+    /// Returns the finding of a leader that could not read its index or its journal.
     pub fn uncertain() -> Finding {
         Finding { code: Finding::IS_UNCERTAIN, stamp: Stamp::ZERO.into() }
     }
 
-    /// The finding that an event gives for a request. `None` if it has another key, or is of no
-    /// concern. Of several findings, the one of the latest event counts.
+    /// Returns the finding that `event` gives for `request`, or `None` if the event has another key
+    /// or is irrelevant to the request. If several events give a finding, the latest one applies.
     pub fn of(request: &LedgerEntry<'_>, event: &Event<'_>) -> Option<Finding> {
         let used = event.entry.filter(|used| (used.account, used.key) == (request.account, request.key))?;
         if used.blocks_key() {
@@ -158,7 +165,7 @@ impl Finding {
         self.code & Finding::IS_UNCERTAIN != 0
     }
 
-    /// The first use of the key, and the end of its reservation.
+    /// Returns the first use of the key and the end of its reservation, as far as they were found.
     pub(super) fn uses(&self) -> (Option<Earlier>, Option<Earlier>) {
         let purpose = Purpose::ALL.into_iter().find(|purpose| *purpose as u8 == self.code % Finding::IS_SAME);
         let is_same = self.code & Finding::IS_SAME != 0;
@@ -174,12 +181,13 @@ impl Finding {
 /// A shard's record of one use of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) struct KeyUse {
+    /// See [`hash_key`] and [`reservation_end_hash`].
     pub(super) key: u128,
     /// See [`contents_of`].
     contents: u128,
-    /// The position of its event in the journal.
+    /// The journal position of the event that used the key.
     pub(super) event: u64,
-    /// The stamp, in two fields that need no padding.
+    /// The stamp is stored as `nanos` and `shard`, which avoids padding.
     nanos: u64,
     shard: ShardId,
     purpose: Purpose,
@@ -190,12 +198,12 @@ impl KeyUse {
         KeyUse { key, contents, event, nanos: stamp.nanos(), shard: stamp.shard(), purpose }
     }
 
-    /// Whether a reservation has ended without a payment.
+    /// Whether this use ended a reservation without a payment.
     pub(super) fn is_release(&self) -> bool {
         self.purpose == Purpose::Released
     }
 
-    /// This use, for a request with these contents.
+    /// Compares this use with a request that has the given `kind` and `contents`.
     pub(super) fn earlier(&self, kind: Kind, contents: u128) -> Earlier {
         let stamp = Stamp::new(self.nanos, self.shard);
         let is_same =

@@ -1,5 +1,5 @@
-//! Finds the accounts and hashes the keys of several entries before their turn, so that their cache
-//! misses and their hashes overlap.
+//! Looks up the accounts and hashes the idempotency keys of a batch of entries before they are
+//! planned, so that their cache misses and their hash computations overlap.
 
 use smallvec::SmallVec;
 
@@ -10,22 +10,24 @@ use crate::bank::command::{LedgerBlock, LedgerEntry};
 use crate::bank::tables::prefetch::prefetch_all;
 use crate::ledger::{bucket_of, is_world};
 
-/// The facts that nearly every entry needs. No earlier entry can change them.
+/// The results of the look-ahead for one entry. Nearly every entry needs them, and no earlier entry
+/// of the batch can change them.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Known<'a> {
-    /// The entry's owner and the other account of its first transfer. An account without a position
-    /// may be in this shard all the same.
+    /// The name and the row position of the entry's owner, and of the other account of its first
+    /// transfer. An account without a position may still be in this shard.
     pub(super) accounts: [(&'a [u8], Option<u32>); 2],
-    /// The hash of its key, unless this shard lacked the owner.
+    /// The hash of the entry's key, unless the owner was not found in this shard.
     pub(super) key: Option<u128>,
     /// Whether each of the two accounts is known to be in another participant.
     pub(super) is_foreign: [bool; 2],
-    /// The hash of the request, if this shard owns a plain transfer to another participant.
+    /// The hash of the request, if it is a single unforced transfer whose owner is in this shard
+    /// and whose other account is in another participant.
     pub(super) contents: Option<u128>,
 }
 
 impl Ledger {
-    /// Requests the memory that settling these locks will need.
+    /// Prefetches the memory that settling these locks will need.
     pub(in crate::bank) fn prefetch_locks<'a>(&self, locks: impl Iterator<Item = &'a LedgerLock> + Clone) {
         for lock in locks.clone() {
             prefetch_all(lock);
@@ -42,17 +44,17 @@ impl Ledger {
         }
     }
 
-    /// The most entries that [`Ledger::look_ahead`] takes at once.
+    /// The maximum number of entries that [`Ledger::look_ahead`] takes at once.
     pub(in crate::bank) const LOOK_AHEAD: usize = 32;
 
-    /// Whether an account other than `world` is at home in another participant of the block.
+    /// Whether an account other than `world` belongs to another participant of the block.
     #[inline]
     fn is_foreign(&self, block: &LedgerBlock<'_>, name: &[u8]) -> bool {
         let home = self.map().home(|| bucket_of(name));
         home != self.shard && self.may_include(block, home) && !is_world(name)
     }
 
-    /// Fills `known` for these entries, and requests their accounts and keys for the cache.
+    /// Fills `resolved` for `entries`, and prefetches their accounts and keys.
     pub(in crate::bank) fn look_ahead<'a>(
         &self,
         block: &LedgerBlock<'_>,
@@ -93,8 +95,8 @@ impl Ledger {
         });
         for (name, position) in known.iter_mut().flat_map(|known| &mut known.accounts) {
             *position = position.filter(|position| self.accounts.is_at(name, *position));
-            for position in position.iter() {
-                self.claims.prefetch(*position);
+            if let Some(position) = *position {
+                self.claims.prefetch(position);
             }
         }
     }

@@ -1,6 +1,8 @@
-//! Gives a shard its sides of transactions that it has lost, and that other shards have kept (R2).
+//! Repairs a shard during a recovery (R2). A *side* is one shard's part of a transaction. This file
+//! gives a shard the sides that it has lost of transactions that other shards have kept.
 //!
-//! These transactions have happened, so no limit or freeze stops them. They keep their stamps.
+//! These transactions have already happened, so no limit or freeze stops them. They keep their
+//! stamps.
 
 use std::collections::BTreeMap;
 
@@ -14,15 +16,16 @@ use crate::bank::command::{self, LedgerEntry, Parent};
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::ledger::{Account, Kind, Limit, Mention, Request, Stamp, State, is_world};
 
-/// Why a shard cannot take a lost side.
+/// The reason why a lost side cannot be applied to a shard.
 pub(crate) enum Unadoptable {
-    /// The state has something that cannot precede the transaction.
+    /// The shard's state contradicts the transaction: it is settled beyond the stamp, the key is
+    /// used, or an account is closed.
     Contradicted,
-    /// This account would have a balance beyond 64 bits.
+    /// The balance of this account would not fit into 64 bits.
     Overflow(Account),
 }
 
-/// The encoded entry of a request without transfers.
+/// Encodes the entry of a request without transfers.
 fn encode(request: &Request, user: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     command::put_entry(&mut bytes, request, &String::from_utf8_lossy(user), |_| false);
@@ -30,21 +33,25 @@ fn encode(request: &Request, user: &[u8]) -> Vec<u8> {
 }
 
 impl Ledger {
-    /// Keeps the shard unsettled beyond its present time, or ends that. The lost sides lie there.
+    /// Sets whether the shard expects lost sides. Their stamps are after the shard's current time,
+    /// so the settled time stays there while `expects_lost` is set.
     pub(in crate::bank) fn await_lost(&mut self, awaits: bool) {
         self.claims.lost_vote = awaits.then_some(self.complete_until() + 1);
     }
 
-    /// The time up to which the shard has the event or the lock of each of its transactions.
+    /// Returns the time up to which the shard has the event or the lock of each of its
+    /// transactions.
     pub(crate) fn complete_until(&self) -> u64 {
         self.claims.lost_vote.map_or(self.time, |vote| vote - 1)
     }
 
-    /// Replays events of the owner of a bucket, of which only the last one may be a cut (G10).
+    /// Applies `events` from the journal of the shard that owns `bucket`. Only the last event may
+    /// be a cut (G10).
     pub(in crate::bank) fn extend(&mut self, events: &[u8], bucket: u16) -> Result<(), CopyFault> {
         let Some(last) = Event::all(events).last() else { return Ok(()) };
         if !self.has_buckets() {
-            // This shard takes the place of whichever cluster the cut names.
+            // Use the token of the cut, so that this shard replaces whichever cluster the cut was
+            // made for.
             let token = last.cut_record().map_or(0, |record| record.token.get());
             let parent = Parent {
                 restoration: 0,
@@ -65,8 +72,9 @@ impl Ledger {
         !is_world(name) && self.owns(name)
     }
 
-    /// Opens the accounts of an entry whose opening was lost, with the limit 0, and returns them.
-    /// `is_taken` says whether a lost transaction has a stamp.
+    /// Opens the accounts of `entry` whose opening was lost, with the limit 0, and returns them.
+    /// The openings get stamps after `earliest`. `is_taken` says whether a lost transaction already
+    /// has a given stamp.
     pub(in crate::bank) fn open_lost(
         &mut self,
         entry: &LedgerEntry<'_>,
@@ -96,14 +104,15 @@ impl Ledger {
         opened
     }
 
-    /// Gives such an account the limit of a repeated `OPEN`, as a `LIMIT` would. Returns the stamp
-    /// of the opening, which further repetitions get, too.
+    /// Handles a retried `OPEN` of an account that [`Ledger::open_lost`] has opened: sets the
+    /// limit, as a `LIMIT` would. Returns the stamp of the opening, which further retries get, too.
     #[cold]
     pub(super) fn repeat_lost_opening(
         &mut self,
         stamp: Stamp,
         entry: &LedgerEntry<'_>,
-        (position, limit): (u32, Limit),
+        position: u32,
+        limit: Limit,
         events: &mut Events,
     ) -> Stamp {
         self.accounts.edit(position, |row| {
@@ -117,8 +126,9 @@ impl Ledger {
         info.opened
     }
 
-    /// Lets every later request under the key of a partial transaction find a different one (R4).
-    /// The event gets a stamp from the time `after` on.
+    /// Blocks the key of a partial transaction: every later request with it is refused as if the
+    /// key belonged to a different request (R4). The event gets a stamp at or after the time
+    /// `not_before`.
     pub(in crate::bank) fn block_key(
         &mut self,
         partial: &LedgerEntry<'_>,
@@ -138,7 +148,8 @@ impl Ledger {
         self.emit(stamp, details, &encode(&request.memo(memo).force(), b""), &[Leg::on(owner)], events);
     }
 
-    /// The net changes of this shard's accounts. `world` has its part beside the other account.
+    /// Returns the net changes that `entry` makes to this shard's accounts. A transfer with `world`
+    /// uses the part of `world` in the shard of its other account.
     fn lost_legs(&self, entry: &LedgerEntry<'_>) -> Vec<Leg> {
         let mut legs: BTreeMap<u32, Leg> = BTreeMap::new();
         for one in entry.transfers().filter(|one| self.is_home(one.from) || self.is_home(one.to)) {
@@ -157,8 +168,8 @@ impl Ledger {
         legs
     }
 
-    /// Applies a lost side whose accounts are open, or changes nothing. Returns whether it is a
-    /// `POST` whose `HOLD` is lost.
+    /// Applies a lost side whose accounts are open. Returns whether it is a `POST` whose `HOLD` is
+    /// lost, too. An error leaves the state unchanged.
     pub(in crate::bank) fn adopt(
         &mut self,
         stamp: Stamp,
@@ -188,7 +199,7 @@ impl Ledger {
             }
         }
         self.raise_time(stamp.nanos());
-        self.take_effect((stamp, Details::default()), entry, key, &legs, events);
+        self.take_effect(stamp, Details::default(), entry, key, &legs, events);
         Ok(lacks_hold)
     }
 }

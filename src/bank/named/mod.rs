@@ -1,21 +1,25 @@
-//! The named accounts of one shard, with their keys, their reservations and the shard's time.
+//! The named accounts of one shard, with their idempotency keys, their reservations and the shard's
+//! time.
 //!
-//! Transactions of named accounts use the sessions, registers, locks and recovery of all others.
-//! The participant decides whether one is new, and `blocks.rs` then takes these steps with the
-//! [`Ledger`]:
+//! Transactions of named accounts use the same sessions, registers, locks and recovery as all other
+//! transactions. The participant decides whether a transaction is new, and `blocks.rs` then takes
+//! these steps with the [`Ledger`]:
 //!
-//! 1. [`Ledger::plan`] (`plan.rs`) looks at the key, and turns the transfers into *legs*, the net
-//!    change of each account. It checks them against freezing, limits and the size of a balance.
-//! 2. [`Ledger::commit`] (`commit.rs`) carries the plan out if no other shard takes part. Otherwise
+//! 1. [`Ledger::plan`] (`plan.rs`) checks the key, and turns the transfers into *legs*, the net
+//!    change of each account. It checks the legs against freezes, limits and the range of a
+//!    balance.
+//! 2. [`Ledger::commit`] (`commit.rs`) executes the plan if no other shard takes part. Otherwise
 //!    [`Ledger::lock`] claims the money, and [`Ledger::settle`] applies the outcome.
-//! 3. Whatever takes effect gets a stamp, and becomes an event of the journal (`events.rs`).
+//! 3. Everything that takes effect gets a *stamp* (a unique time and the shard's number), and
+//!    becomes an event of the journal (`events.rs`).
 //!
-//! Invariants kept here: **L1** limits, **L2** conserved currencies, **L3** stamps, **L5** keys,
-//! and the part of **L6** that concerns one shard.
+//! This module upholds these safety rules: **L1** limits, **L2** conserved currencies, **L3**
+//! stamps, **L5** keys, and the part of **L6** that concerns one shard.
 //!
-//! `world` of a currency has a part in each shard that has an account of that currency. The part is
-//! an account like the others, and a transfer uses the one beside its other account. A single
-//! account would make one shard take part in every deposit of the bank.
+//! Money enters and leaves the bank through the account `world` of each currency. `world` has a
+//! part in each shard that has an account of that currency. The part is an account like the others,
+//! and a transfer uses the part in the shard of its other account. A single account would make one
+//! shard take part in every deposit of the bank.
 
 mod accounts;
 pub(super) mod blocks;
@@ -71,27 +75,37 @@ use reservations::Reservations;
 pub struct Ledger {
     shard: ShardId,
     growth: Growth,
-    /// The nanoseconds of the latest stamp that this shard has issued or committed (L3).
+    /// The time of the latest stamp that this shard has issued or committed, in nanoseconds since
+    /// 1970 (L3).
     time: u64,
     /// The end of the journal (J1).
     head: Anchor,
-    /// The position in the journal before which the uses of keys are only in the index (J3).
+    /// The journal position before which the uses of keys are only in the journal's index (J3).
     forgotten: u64,
     accounts: Accounts,
     keys: RecentKeys,
     reservations: Reservations,
-    /// Follows from the locks and the reservations.
+    /// Derived from the locks and the reservations.
     claims: Claims,
 }
 
 impl Ledger {
     pub(super) fn new(placement: Placement, shard: ShardId) -> Ledger {
-        let (head, accounts, keys, reservations, claims) = Default::default();
         let growth = Growth::new(placement.founding_map(), shard);
-        Ledger { shard, growth, time: 0, head, forgotten: 0, accounts, keys, reservations, claims }
+        Ledger {
+            shard,
+            growth,
+            time: 0,
+            head: Anchor::default(),
+            forgotten: 0,
+            accounts: Accounts::default(),
+            keys: RecentKeys::default(),
+            reservations: Reservations::default(),
+            claims: Claims::default(),
+        }
     }
 
-    /// The time of the shard, in nanoseconds since 1970. Every later stamp is above it.
+    /// The time of the shard, in nanoseconds since 1970. Every later stamp is after it.
     pub fn time(&self) -> u64 {
         self.time
     }
@@ -106,24 +120,25 @@ impl Ledger {
         self.forgotten
     }
 
-    /// Leaves the keys of the events before this position to the index (J3).
+    /// Removes the keys of the events before the journal position `position` from the state. From
+    /// then on, only the journal's index has them (J3).
     pub(super) fn forget_keys(&mut self, position: u64) {
         self.forgotten = self.forgotten.max(position.min(self.head.position));
         self.keys.forget(self.forgotten);
     }
 
-    /// All accounts and parts of `world` by position, the dead rows included (G8). A clone shares
-    /// their memory.
+    /// All accounts and parts of `world` by position, including the dead rows of accounts that a
+    /// split has given to another shard (G8). A clone shares their memory.
     pub fn rows(&self) -> &Rows {
         self.accounts.rows()
     }
 
-    /// The number of accounts of this shard, the closed ones included.
+    /// The number of named accounts of this shard, including closed ones.
     pub fn opened_accounts(&self) -> u64 {
         if self.has_buckets() { self.accounts.opened() - self.growth.dead_rows } else { 0 }
     }
 
-    /// The number of recent keys in the state. One with a reservation that has ended counts twice.
+    /// The number of recent keys in the state. A key whose reservation has ended is counted twice.
     pub fn remembered_keys(&self) -> usize {
         self.keys.len() + self.claims.keys.len()
     }
@@ -136,35 +151,41 @@ impl Ledger {
         self.reservations.share()
     }
 
-    /// The earliest wall time at which a reservation ends.
+    /// The earliest wall time at which a reservation ends. `None` in a child before its cut, which
+    /// does not end reservations.
     pub(crate) fn next_deadline(&self) -> Option<u64> {
-        self.reservations.first_end().map(|(until, _)| until).filter(|_| self.has_buckets())
+        if !self.has_buckets() {
+            return None;
+        }
+        self.reservations.first_end().map(|(until, _)| until)
     }
 
-    /// The position of an account in this shard, which never changes.
+    /// Returns the position of an account's row, if the account belongs to this shard. The position
+    /// never changes.
     pub(crate) fn position(&self, account: &Account) -> Option<u32> {
         self.row_of(account).filter(|_| self.is_live(account.as_bytes()))
     }
 
-    /// The position of an account's row, which may be dead (G8).
+    /// Returns the position of an account's row, even if the row is dead (G8).
     pub(crate) fn row_of(&self, account: &Account) -> Option<u32> {
         self.accounts.find(account.as_bytes())
     }
 
-    /// An account of this shard, or this shard's part of `world`. Undecided transactions have not
-    /// changed it yet.
+    /// Returns an account of this shard, or this shard's part of `world`. Undecided transactions
+    /// have not changed it yet.
     pub fn account(&self, account: &Account) -> Option<AccountInfo> {
         self.position(account).map(|position| self.info(position))
     }
 
-    /// All accounts and parts of `world`, in the order of their opening.
+    /// Returns all accounts and parts of `world`, in the order of their opening.
     pub fn accounts(&self) -> impl Iterator<Item = (&Account, AccountInfo)> {
         let live = self.rows().iter_from(0).zip(0..).filter(|(row, _)| self.is_live(row.name.as_bytes()));
         live.map(|(row, position)| (&row.name, self.info(position)))
     }
 
-    /// The sum of the balances of each currency, `world` included. Over all shards it is zero,
-    /// apart from outcomes that only some of them have applied (L2). This visits every account.
+    /// Returns the sum of the balances of each currency, including `world`. Over all shards, each
+    /// sum is zero, apart from outcomes that only some shards have applied (L2). This visits every
+    /// account.
     pub fn sums(&self) -> BTreeMap<&str, i128> {
         let mut sums = BTreeMap::new();
         for (name, info) in self.accounts() {
@@ -185,44 +206,46 @@ impl Ledger {
         self.claims.of(position).locks
     }
 
-    /// The time up to which an account is *settled*: the shard's time has reached it, and no lock
-    /// on the account has a vote at or before it. No transaction of the account can get such a
-    /// stamp any more.
+    /// Returns the time up to which an account is *settled*: the shard's time has reached it, and
+    /// no lock on the account has a vote at or before it. No transaction of the account can get a
+    /// stamp up to that time any more.
     pub(crate) fn settled(&self, position: u32) -> u64 {
         self.claims.first_vote_on(position).map_or(self.time, |vote| vote - 1)
     }
 
-    /// The time up to which all accounts of the shard are settled.
+    /// Returns the time up to which all accounts of the shard are settled.
     pub fn all_settled(&self) -> u64 {
         self.claims.first_vote().map_or(self.time, |vote| vote - 1)
     }
 
-    /// The stamp that the next vote or event gets at this wall time (L3).
+    /// Returns the stamp that the next vote or event would get at the wall time `wall` (L3).
     fn stamp_at(&self, wall: u64) -> Stamp {
         Stamp::new(wall.max(self.time + 1), self.shard)
     }
 
-    /// Issues that stamp.
+    /// Issues the stamp that [`Ledger::stamp_at`] returns, and advances the shard's time to it.
     fn next_stamp(&mut self, wall: u64) -> Stamp {
         let stamp = self.stamp_at(wall);
         self.time = stamp.nanos();
         stamp
     }
 
-    /// Lets no later stamp be at or before this time. A child has the time of its copy (G1).
+    /// Raises the shard's time, so that every later stamp is after `time`. This does nothing in a
+    /// child before its cut, which takes its time from the copied journal (G1).
     pub(super) fn raise_time(&mut self, time: u64) {
         if self.has_buckets() {
             self.time = self.time.max(time);
         }
     }
 
-    /// The tables in the order of an image. All of them precede the locks.
+    /// Returns the tables in the order in which an image stores them. All of them come before the
+    /// locks.
     pub(super) fn tables(&self) -> (&Rows, &Uses, &Table<NamedReservation>) {
         (self.accounts.rows(), self.keys.table(), self.reservations.table())
     }
 
     /// Sets the time, the end of the journal and the position of the forgotten keys from an image.
-    /// The four methods below read its other parts.
+    /// The other `restore_*` methods read the image's other parts.
     pub(super) fn restore_head(&mut self, time: u64, head: Anchor, forgotten: u64) {
         self.time = time;
         self.head = head;

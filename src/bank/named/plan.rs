@@ -1,9 +1,9 @@
-//! Decides what a transaction would do to the named accounts of this shard, and whether it may.
-//! Nothing here changes the state.
+//! Computes the effect of a transaction on the named accounts of this shard, and checks whether it
+//! is allowed. Nothing here changes the state.
 //!
-//! The key comes first, so a repetition gets its first stamp even if an account was frozen or
-//! closed since. Of several causes against a transaction, the first in the order of [`Cause`]
-//! counts.
+//! The idempotency key is checked first, so a retry gets the original stamp even if an account was
+//! frozen or closed since. If several causes speak against a transaction, the first in the order of
+//! [`Cause`] is reported.
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -15,13 +15,14 @@ use super::look_ahead::Known;
 use crate::bank::command::{EntryTransfer, Finding, LedgerBlock, LedgerEntry};
 use crate::ledger::{Cause, Decline, Direction, Kind, Limit, Mention, Stamp, State, bucket_of, is_world};
 
-/// Why a transaction changes nothing.
+/// The reason why the shard votes NO on a transaction, which then changes nothing.
 pub(crate) enum Refusal {
-    /// The same request took effect before, with this stamp.
+    /// The same request has already taken effect, with this stamp.
     Repeated(Stamp),
-    /// An undecided transaction has the same key, or nobody can tell yet whether the key is used.
+    /// An undecided transaction has the same key, or the shard cannot determine yet whether the key
+    /// is used.
     Pending,
-    /// Undecided transactions are in the way.
+    /// The locks of undecided transactions prevent it.
     Contended,
     Declined(Decline),
 }
@@ -39,8 +40,9 @@ pub struct Leg {
     pub(super) change: i128,
     /// The size of the reservation that the transaction spends on this account.
     pub(super) reserved: u64,
+    /// The position of the account's row in this shard.
     pub position: u32,
-    /// The first place at which the request names the account.
+    /// The first mention of the account in the request.
     pub(super) mention: Mention,
 }
 
@@ -49,7 +51,7 @@ impl Leg {
         self.change
     }
 
-    /// A leg that moves no money.
+    /// Returns a leg that moves no money, on the account at `position`.
     pub(super) fn on(position: u32) -> Leg {
         Leg { change: 0, reserved: 0, position, mention: Mention::OWNER }
     }
@@ -60,53 +62,54 @@ impl Leg {
     }
 }
 
-/// A key that this shard remembers.
+/// An idempotency key whose account is in this shard.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) struct OwnKey {
     pub hash: u128,
     /// The [contents](contents_of) of the request, or [`LOST_HOLD`] for a `POST` that stands in for
     /// its `HOLD`, too.
     pub contents: u128,
-    /// The position of its account.
+    /// The row position of the account that owns the key.
     pub owner: u32,
 }
 
-/// The effect of a transaction that may take place.
+/// The effect of a transaction that is allowed.
 pub(crate) struct Plan {
     pub(super) key: Option<OwnKey>,
-    /// A new account has none. A reservation has that of its payer, then that of
-    /// its owner.
+    /// The opening of a new account has no legs. A `HOLD` has the leg of its payer, then that of
+    /// the key's owner.
     pub(super) legs: SmallVec<[Leg; 2]>,
 }
 
-/// The way in which a request may use its key.
+/// The effect that a request is allowed to have on its key.
 enum KeyUsage {
-    /// It ends no open reservation.
+    /// The request uses the key, and ends no open reservation.
     Takes,
-    /// It ends the reservation with this leg.
+    /// The request ends the open reservation under the key. The leg is that of the payer.
     Ends(Leg),
-    /// It is a replayed `POST`, and the shard has never seen its `HOLD`.
+    /// The request is a replayed `POST`, and the shard has never seen its `HOLD`.
     LacksHold,
 }
 
-/// An entry that is being planned.
+/// The inputs for planning one entry.
 struct Planning<'a> {
     ledger: &'a Ledger,
     block: &'a LedgerBlock<'a>,
     entry: &'a LedgerEntry<'a>,
     known: &'a Known<'a>,
     finding: &'a Finding,
-    /// Whether an undecided transaction keeps all others away from its accounts.
+    /// Whether locks are exclusive, so that a locked account refuses all other transactions.
     excludes: bool,
 }
 
 impl Ledger {
-    /// Returns the effect of an entry, if it may take place.
+    /// Returns the effect of an entry, or the reason for refusing it.
     pub(in crate::bank) fn plan(
         &self,
         block: &LedgerBlock<'_>,
         entry: &LedgerEntry<'_>,
-        (known, finding): (&Known<'_>, &Finding),
+        known: &Known<'_>,
+        finding: &Finding,
         excludes: bool,
     ) -> Result<Plan, Refusal> {
         let planning = Planning { ledger: self, block, entry, known, finding, excludes };
@@ -114,7 +117,7 @@ impl Ledger {
             return planning.open(limit).map(|leg| Plan { key: None, legs: leg.into_iter().collect() });
         }
         let owner = planning.position(entry.account, entry.account, Mention::OWNER)?;
-        let mut key = owner.filter(|_| !entry.key.is_empty()).map(|owner| planning.key(owner));
+        let mut key = if entry.key.is_empty() { None } else { owner.map(|owner| planning.key(owner)) };
         let mut spent = None;
         if let Some(key) = &mut key {
             match planning.check_key(*key)? {
@@ -127,7 +130,8 @@ impl Ledger {
             (Kind::Transfer | Kind::Post, _) => planning.pay(spent)?,
             (_, None) => return Err(Cause::UnknownAccount.into()),
             (Kind::Hold { .. }, Some(owner)) => {
-                planning.hold().map(|payer| [Leg::on(payer), Leg::on(owner)].into())?
+                let payer = planning.hold()?;
+                [Leg::on(payer), Leg::on(owner)].into()
             }
             (Kind::Void, Some(owner)) => [Leg::on(owner)].into_iter().collect(),
             (_, Some(owner)) => [planning.change(owner)?].into_iter().collect(),
@@ -137,20 +141,27 @@ impl Ledger {
 }
 
 impl Planning<'_> {
-    /// The position of an account, or `None` if it is in another participant. `world` has its part
-    /// beside the `other` account of the transfer.
+    /// Returns the row position of the account `name`, or `None` if the account is in another
+    /// participant. `world` resolves to its part in the shard of `other`, the other account of the
+    /// transfer. The error for an unknown account refers to `mention`.
     #[inline]
     fn position(&self, name: &[u8], other: &[u8], mention: Mention) -> Result<Option<u32>, Decline> {
-        // Only `world` is also in shards that are not its home.
-        let known = self.known.accounts.iter().position(|(known, _)| std::ptr::eq(*known, name));
-        match known.and_then(|n| self.known.accounts[n].1).filter(|_| !is_world(name)) {
-            None if known.is_some_and(|n| self.known.is_foreign[n]) => Ok(None),
-            None => self.search(name, other, mention),
-            position => Ok(position),
+        // A position from the look-ahead is conclusive except for `world`, which has a row in every
+        // shard that uses its currency.
+        let index = self.known.accounts.iter().position(|(known, _)| std::ptr::eq(*known, name));
+        if let Some(index) = index {
+            let (_, position) = self.known.accounts[index];
+            if position.is_some() && !is_world(name) {
+                return Ok(position);
+            }
+            if self.known.is_foreign[index] {
+                return Ok(None);
+            }
         }
+        self.search(name, other, mention)
     }
 
-    /// Like [`Planning::position`], for an account that was not found ahead.
+    /// Like [`Planning::position`], for an account that the look-ahead has not found.
     fn search(&self, name: &[u8], other: &[u8], mention: Mention) -> Result<Option<u32>, Decline> {
         let unknown = Decline { cause: Cause::UnknownAccount, mention };
         let home = self.ledger.map().home(|| bucket_of(if is_world(name) { other } else { name }));
@@ -160,19 +171,22 @@ impl Planning<'_> {
         self.ledger.accounts.find(name).map(Some).ok_or(unknown)
     }
 
-    /// The key of the entry, whose owner is at this position.
+    /// Returns the key of the entry. `owner` is the row position of the key's account.
     #[inline]
     fn key(&self, owner: u32) -> OwnKey {
         let (other, _) = self.known.accounts[1];
-        let other = self.position(other, self.entry.account, Mention::OWNER).ok().flatten();
-        // G8: the first attempt may have found the other account here, before a cut.
-        let other =
-            other.or_else(|| self.ledger.has_dead_rows().then(|| self.ledger.other_row(self.entry))?);
+        let mut other = self.position(other, self.entry.account, Mention::OWNER).unwrap_or(None);
+        // G8: the first attempt may have found the other account in this shard, before a cut moved
+        // it.
+        if other.is_none() && self.ledger.has_dead_rows() {
+            other = self.ledger.other_row(self.entry);
+        }
         let hash = self.known.key.unwrap_or_else(|| hash_key(self.entry.account, self.entry.key));
         OwnKey { hash, contents: contents_of(self.entry, other, self.known.contents), owner }
     }
 
-    /// Returns the leg of the account if a recovery has opened it again.
+    /// Checks an `OPEN`. Returns `None` for a new account, and the account's leg if a recovery has
+    /// opened it again.
     fn open(&self, limit: Limit) -> Result<Option<Leg>, Refusal> {
         let accounts = &self.ledger.accounts;
         match self.position(self.entry.account, self.entry.account, Mention::OWNER) {
@@ -195,8 +209,8 @@ impl Planning<'_> {
         if ledger.claims.keys.contains(&key) {
             return Err(Refusal::Pending);
         }
-        // The state has the latest uses. It may lack one that has moved to the index after the
-        // leader's search (J3).
+        // The state has the latest uses. A use that has moved to the index after the leader's
+        // search is in neither the state nor the finding (J3).
         let is_certain = block.searched >= ledger.forgotten && !finding.is_uncertain();
         let earlier = |key, found: Option<Earlier>| match ledger.keys.get(key) {
             Some(recent) => Ok(Some(recent.earlier(entry.kind, contents))),
@@ -206,7 +220,8 @@ impl Planning<'_> {
         let (first, end) = finding.uses();
         let ends_reservation = ends_reservation(entry.kind);
         let Some(first) = earlier(key, first)? else {
-            // The state proves this finding wrong. A second reservation would replace the first.
+            // An open reservation proves that the key is used, so the finding is wrong. A second
+            // reservation would replace the first.
             if matches!(entry.kind, Kind::Hold { .. }) && ledger.reservations.get(key).is_some() {
                 return Err(Refusal::Pending);
             }
@@ -215,7 +230,7 @@ impl Planning<'_> {
             }
             return if ends_reservation { Err(Cause::NotReserved.into()) } else { Ok(KeyUsage::Takes) };
         };
-        // L9: a block follows whatever the recovery has kept under the key.
+        // L9: a forced `CANCEL` blocks the key, whatever earlier use of it the recovery has kept.
         if entry.blocks_key() && !first.is_same {
             let is_posting = ledger.reservations.get(key).is_some_and(|held| held.is_posting);
             return if is_posting { Err(Refusal::Pending) } else { Ok(KeyUsage::Takes) };
@@ -225,7 +240,7 @@ impl Planning<'_> {
         }
         let Some(reservation) = ledger.reservations.get(key) else {
             let end = earlier(end_of(key), end)?.ok_or(Refusal::Pending)?;
-            // L9: the other bank has paid before its reservation ended.
+            // L9: in the original bank, the `POST` paid before the reservation ended.
             let is_late = entry.is_replayed_post() && end.purpose == Purpose::Released;
             return if is_late { Ok(KeyUsage::Takes) } else { Err(self.compare(end)) };
         };
@@ -249,7 +264,7 @@ impl Planning<'_> {
         }))
     }
 
-    /// The answer to a request that finds an earlier use of its key.
+    /// Returns the response to a request whose key has been used before.
     fn compare(&self, earlier: Earlier) -> Refusal {
         match (earlier.purpose, self.entry.kind) {
             (Purpose::Released, Kind::Void) => Refusal::Repeated(earlier.stamp),
@@ -260,7 +275,8 @@ impl Planning<'_> {
         }
     }
 
-    /// The legs of all transfers. `spent` is the leg of the reservation that the first one spends.
+    /// Computes and checks the legs of all transfers. `spent` is the leg of the reservation that
+    /// the first transfer spends.
     fn pay(&self, spent: Option<Leg>) -> Result<SmallVec<[Leg; 2]>, Refusal> {
         let mut legs = SmallVec::<[Leg; 2]>::new();
         let mut first = None::<Decline>;
@@ -268,38 +284,41 @@ impl Planning<'_> {
             legs.push(leg);
         }
         for transfer in self.entry.transfers() {
-            // Each transfer counts for itself, or a frozen account could serve as a corridor (L6).
+            // Each transfer is checked separately. Otherwise, money could pass through a frozen
+            // account (L6).
             for direction in [Direction::Out, Direction::In] {
                 match self.leg(&transfer, direction) {
-                    Ok(leg) => {
-                        if let Some(leg) = leg {
-                            legs.push(leg);
-                        }
-                    }
+                    Ok(Some(leg)) => legs.push(leg),
+                    Ok(None) => {}
                     Err(decline) => first = Some(first.map_or(decline, |first| first.min(decline))),
                 }
             }
         }
-        first.map_or(Ok(()), Err)?;
+        if let Some(decline) = first {
+            return Err(decline.into());
+        }
         if spent.is_some() || self.entry.is_list() {
             net(&mut legs);
         }
-        self.check(&legs).map(|()| legs)
+        self.check(&legs)?;
+        Ok(legs)
     }
 
-    /// One side of a transfer, if that is in this shard.
+    /// Returns the leg for the sender (`Direction::Out`) or the receiver of a transfer, or `None`
+    /// if that account is in another participant.
     #[inline(always)]
     fn leg(&self, transfer: &EntryTransfer<'_>, direction: Direction) -> Result<Option<Leg>, Decline> {
         let EntryTransfer { place, from, to, amount } = *transfer;
-        let sender = (from, Mention::sender(place));
-        let receiver = (to, Mention::receiver(place));
-        let (((name, mention), other), change) = match direction {
-            Direction::Out => ((sender, receiver), -i128::from(amount)),
-            _ => ((receiver, sender), i128::from(amount)),
+        let sender = Mention::sender(place);
+        let receiver = Mention::receiver(place);
+        let (name, mention, other, other_mention, change) = match direction {
+            Direction::Out => (from, sender, to, receiver, -i128::from(amount)),
+            _ => (to, receiver, from, sender, i128::from(amount)),
         };
-        // A part of `world` is missing only if the other account is.
-        let blamed = if is_world(name) { other.1 } else { mention };
-        let Some(position) = self.position(name, other.0, blamed)? else { return Ok(None) };
+        // A part of `world` is missing only if the other account is missing, so report that
+        // account.
+        let blamed = if is_world(name) { other_mention } else { mention };
+        let Some(position) = self.position(name, other, blamed)? else { return Ok(None) };
         match self.ledger.accounts.get(position).state {
             State::Closed => Err(Decline { cause: Cause::Closed, mention }),
             state if state.stops(direction) && !self.entry.passes_restrictions() => {
@@ -309,15 +328,17 @@ impl Planning<'_> {
         }
     }
 
-    /// The position of the account that pays. A reservation is checked like a debit, and does not
-    /// look at the receiver.
+    /// Checks a `HOLD`, and returns the row position of the account that pays. A reservation is
+    /// checked like a debit, and its receiver is not checked.
     fn hold(&self) -> Result<u32, Refusal> {
         let transfer = self.entry.transfers().next().expect("P4: the leader has checked the entry");
         let debit = self.leg(&transfer, Direction::Out)?.ok_or(Cause::UnknownAccount)?;
-        self.check(&[debit]).map(|()| debit.position)
+        self.check(&[debit])?;
+        Ok(debit.position)
     }
 
-    /// Checks a request that changes the account itself, or only takes its key.
+    /// Checks a request that changes the limit or the state of an account, or that only cancels a
+    /// key.
     fn change(&self, position: u32) -> Result<Leg, Refusal> {
         let row = self.ledger.accounts.get(position);
         let claim = self.ledger.claims.of(position);
@@ -331,7 +352,7 @@ impl Planning<'_> {
     }
 
     /// Checks that the accounts allow these legs, whatever becomes of their locks and reservations
-    /// (L1). An outcome cannot be refused.
+    /// (L1). The check must hold for every case, because an outcome cannot be refused later.
     fn check(&self, legs: &[Leg]) -> Result<(), Refusal> {
         let mut first = None::<Decline>;
         let mut is_contended = false;
@@ -352,12 +373,14 @@ impl Planning<'_> {
                 first = Some(first.map_or(decline, |first| first.min(decline)));
             }
         }
-        first.map_or(Ok(()), Err)?;
+        if let Some(decline) = first {
+            return Err(decline.into());
+        }
         if is_contended { Err(Refusal::Contended) } else { Ok(()) }
     }
 }
 
-/// Leaves one leg for each account, in the order of their first mentions.
+/// Merges the legs into one for each account, in the order of the accounts' first mentions.
 fn net(legs: &mut SmallVec<[Leg; 2]>) {
     legs.sort_unstable_by_key(|leg| (leg.position, leg.mention));
     legs.dedup_by(|next, sum| {
@@ -371,8 +394,8 @@ fn net(legs: &mut SmallVec<[Leg; 2]>) {
     legs.sort_unstable_by_key(|leg| leg.mention);
 }
 
-/// Why an account with this much available cannot give a debit, or one with this balance cannot
-/// take a credit. Reserved money is spent whatever the limit is.
+/// Returns the cause that prevents `leg`, if any. A debit is checked against `available`, and a
+/// credit against `balance`. Reserved money can be spent whatever the limit is.
 fn obstacle(leg: &Leg, limit: Limit, available: i128, balance: i128) -> Option<Cause> {
     let debit = leg.unreserved_debit();
     let left = available - debit;

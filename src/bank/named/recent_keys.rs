@@ -1,8 +1,8 @@
-//! Keeps the recent uses of keys (J3), oldest first, with an index by their hashes.
+//! Keeps the recent uses of idempotency keys (J3), oldest first, with an index by their hashes.
 //!
-//! Uses come and go in the order of their events, so adding one writes behind the last, and
-//! forgetting drops chunks from the front. A snapshot shares the full chunks. The index follows
-//! from the uses, and is part of no digest and no image.
+//! Uses are added and forgotten in the order of their events, so adding appends to the last chunk,
+//! and forgetting drops chunks from the front. A snapshot shares the full chunks. The index is
+//! derived from the uses, and is part of neither the digest nor an image.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -15,27 +15,29 @@ use crate::bank::tables::{Impossible, StateTable, part_bytes};
 
 /// The number of uses in a chunk, and in a part of an image.
 const CHUNK: usize = 512;
-/// The number of uses that a bucket lists.
+/// The number of uses that one bucket of the index can list.
 const PLACES: usize = 7;
-/// The index is built again when its buckets have more uses on average, or fewer than a quarter.
+/// The index is rebuilt when the average number of uses per bucket exceeds this, or falls below
+/// 1/4.
 const MAX_LOAD: usize = 3;
-/// Building it requests the buckets of so many keys ahead.
+/// While the index is rebuilt, buckets are prefetched this many keys ahead.
 const PREFETCHED: usize = 16;
 
-/// The uses in order. Each has a *number*, which no other one has had.
+/// The uses, oldest first. Each has a serial *number*, which is never reused. Its *offset* is the
+/// number of older uses that are still remembered.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Uses {
     full: VecDeque<Arc<Vec<KeyUse>>>,
-    /// The uses behind the full chunks.
+    /// The newest uses, which do not fill a chunk yet.
     open: Vec<KeyUse>,
-    /// The number of the oldest one. Its chunk may begin with forgotten ones.
+    /// The number of the oldest use. Its chunk may begin with forgotten uses.
     first: u64,
     len: usize,
     shares: Shares,
 }
 
 impl Uses {
-    /// The use that has so many older ones.
+    /// Returns the use at `offset`. The oldest use has the offset 0.
     #[inline]
     fn get(&self, age: usize) -> &KeyUse {
         let place = self.first as usize % CHUNK + age;
@@ -56,14 +58,14 @@ impl Uses {
         }
     }
 
-    /// Drops the oldest uses, but not their shares.
+    /// Drops the `count` oldest uses, without updating the sum for the digest.
     fn skip(&mut self, count: usize) {
         self.full.drain(..(self.first as usize % CHUNK + count) / CHUNK);
         self.first += count as u64;
         self.len -= count;
     }
 
-    /// How many older uses there are than the one whose number ends with these bits, if that is
+    /// Returns the offset of the use whose number has the low 32 bits `number`, if that use is
     /// still remembered.
     #[inline]
     fn age(&self, number: u32) -> Option<usize> {
@@ -71,29 +73,31 @@ impl Uses {
     }
 }
 
-/// One cache line of the index. A place is free once its use is forgotten, so forgetting costs
-/// nothing here.
+/// One cache line of the index. A cell is free once its use is forgotten, so forgetting does not
+/// have to touch the index.
 #[derive(Clone, Copy, Debug)]
 #[repr(align(64))]
 struct Bucket {
-    /// The lowest bits of each key's hash, and of the number of its use.
+    /// For each cell, the low 32 bits of the key's hash.
     tags: [u32; PLACES],
+    /// For each cell, the low 32 bits of the use's number.
     numbers: [u32; PLACES],
-    /// The number of the latest use that found no place.
+    /// The low 32 bits of the number of the latest use that found no free cell.
     spilled: u32,
 }
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct RecentKeys {
     uses: Uses,
-    /// Their number is 0 or a power of two.
+    /// The number of buckets is 0 or a power of two.
     buckets: Vec<Bucket>,
-    /// The numbers of the uses that found no place. The hash is no secret, so a client can choose
-    /// keys that all belong to one bucket.
+    /// The numbers of the uses that found no free cell, by the hash of their key. The hash is not
+    /// secret, so a client can choose keys that all fall into one bucket.
     spilled: BTreeMap<u128, u64>,
 }
 
-/// Numbers and the ends of chunks depend on where a server began, and do not count.
+/// Ignores the numbers and the chunk boundaries, which depend on the snapshot from which a server
+/// started.
 impl PartialEq for RecentKeys {
     fn eq(&self, other: &RecentKeys) -> bool {
         self.uses.iter().eq(other.uses.iter())
@@ -125,18 +129,18 @@ impl RecentKeys {
         (key >> u64::BITS) as usize & self.buckets.len().wrapping_sub(1)
     }
 
-    /// Requests the memory that finding or adding this key will need.
+    /// Prefetches the memory that finding or adding `key` will need.
     #[inline]
     pub(super) fn prefetch(&self, key: u128) {
         prefetch(self.buckets.as_ptr().wrapping_add(self.place_of(key)));
     }
 
-    /// The latest use of a key.
+    /// Returns the latest use of a key.
     #[inline]
     pub(super) fn get(&self, key: u128) -> Option<&KeyUse> {
         let bucket = self.buckets.get(self.place_of(key))?;
         let uses = &self.uses;
-        // This rules out nearly every new key, without a branch to mispredict.
+        // This check rejects nearly every new key, without a branch to mispredict.
         let has_tag = bucket.tags.iter().fold(false, |has_tag, tag| has_tag | (*tag == key as u32));
         let has_spilled = uses.age(bucket.spilled).is_some();
         if !(has_tag | has_spilled) {
@@ -148,7 +152,7 @@ impl RecentKeys {
         ages.filter(|age| uses.get(*age).key == key).max().map(|age| uses.get(age))
     }
 
-    /// Adds a use whose event follows those of all others.
+    /// Adds a use whose event comes after those of all other uses.
     #[inline]
     pub(super) fn push(&mut self, used: KeyUse) {
         self.uses.push(used);
@@ -190,7 +194,7 @@ impl RecentKeys {
         }
     }
 
-    /// Forgets the uses whose events lie before this position of the journal.
+    /// Forgets the uses whose events are before the journal position `position`.
     pub(super) fn forget(&mut self, position: u64) {
         let old = self.uses.iter().take_while(|used| used.event < position);
         let mut count = 0;
@@ -207,7 +211,7 @@ impl RecentKeys {
         }
     }
 
-    /// Adds the uses in a part of an image.
+    /// Adds the uses from one part of an image.
     pub(super) fn restore(&mut self, uses: &[KeyUse]) -> Result<(), Impossible> {
         for used in uses {
             if self.len().checked_sub(1).is_some_and(|last| self.uses.get(last).event > used.event) {
@@ -228,14 +232,19 @@ impl StateTable for Uses {
 
     fn image_bytes(&self, _: usize) -> u64 {
         let Some(first) = self.iter().next() else { return 0 };
-        let [empty, one] = [Vec::new(), vec![*first]].map(|uses| part_bytes(&uses));
+        let empty = part_bytes(&Vec::<KeyUse>::new());
+        let one = part_bytes(&vec![*first]);
         self.len.div_ceil(CHUNK) as u64 * empty + self.len as u64 * (one - empty)
     }
 
     fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Self::Part)) -> Option<()> {
         let part: Vec<KeyUse> = self.iter().take(CHUNK).copied().collect();
         self.skip(part.len());
-        (!part.is_empty()).then(|| write(part))
+        if part.is_empty() {
+            return None;
+        }
+        write(part);
+        Some(())
     }
 
     fn free_some(&mut self) -> Option<()> {
@@ -261,7 +270,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(24))]
 
-        /// Keys come twice, crowd a few buckets or share their tags, and the numbers outgrow 32
+        /// Keys occur twice, crowd a few buckets or share their tags, and the numbers outgrow 32
         /// bits.
         #[test]
         fn the_latest_use_of_every_remembered_key_is_found(

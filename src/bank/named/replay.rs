@@ -1,7 +1,8 @@
-//! Builds a ledger from the events of a journal, which is how a child copies its parent (G1).
+//! Builds a ledger from the events of a journal. This is how the child of a split copies its parent
+//! (G1). It is unrelated to the *replayed* requests of an import (L9).
 //!
-//! An event has happened, so nothing is planned. Its lines give the changes, and the balances that
-//! they must lead to. Its bytes enter this shard's journal as they are.
+//! An event has already happened, so nothing is planned. Its lines give the changes, and the
+//! balances that must result. Its bytes are appended to this shard's journal unchanged.
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -17,7 +18,7 @@ use crate::base::config::rules::Feature;
 use crate::base::types::Value;
 use crate::ledger::{Account, Kind};
 
-/// Why a shard cannot continue with an event.
+/// The reason why a child cannot continue its copy.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize, thiserror::Error)]
 pub enum CopyFault {
     #[error("the copied journal does not lead to the parent's accounts")]
@@ -26,11 +27,11 @@ pub enum CopyFault {
     FoundedAgain,
 }
 
-/// A child's copy in progress.
+/// The state of a child while it copies its parent.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(super) struct Copying {
     parent: Parent,
-    /// The beginning of the next event, which may be larger than a slot.
+    /// The bytes received so far of the next event, which may be larger than a slot.
     unfinished: Value,
     fault: Option<CopyFault>,
 }
@@ -51,7 +52,7 @@ impl Copying {
 }
 
 impl Ledger {
-    /// Takes bytes of the parent's journal, if they continue the copy.
+    /// Applies bytes of the parent's journal that begin at `position`, if they continue the copy.
     pub(in crate::bank) fn copy(
         &mut self,
         position: u64,
@@ -67,7 +68,7 @@ impl Ledger {
         let fault = self.replay(&bytes, level, events).err();
         let Some(copying) = &mut self.growth.copying else { return Status::Done };
         let rest = &bytes[(self.head.position - start) as usize..];
-        // A damaged event is dropped, so the leader fetches it again.
+        // A damaged event is dropped, so that the leader fetches it again.
         let is_unfinished =
             Event::length(rest).map_or(rest.len() < size_of::<u32>(), |length| rest.len() < length);
         copying.unfinished = Value::from_slice(if is_unfinished { rest } else { &[] });
@@ -75,15 +76,16 @@ impl Ledger {
         if is_unfinished && fault.is_none() { Status::Done } else { Status::Invalid }
     }
 
-    /// Applies the intact events with which these bytes begin, up to a cut of which this shard is
-    /// the parent or the child. The ledger has no locks.
+    /// Applies the intact events at the start of `bytes`, up to a cut of which this shard is the
+    /// parent or the child. The ledger must have no locks.
     ///
-    /// Below level 7, other servers of the shard may run release 0.4.0. That takes a replayed
-    /// request for damage and overlooks a prolongation, so this server does the same (P4).
+    /// Below level 7, other servers of the shard may run release 0.4.0. That release treats a
+    /// replayed request as a damaged event and ignores a prolongation, so this server does the same
+    /// (P4).
     ///
     /// # Errors
     ///
-    /// The events do not continue this ledger, which is then of no further use.
+    /// Fails if the events do not continue this ledger, which must then not be used any further.
     pub(in crate::bank) fn replay(
         &mut self,
         bytes: &[u8],
@@ -101,12 +103,12 @@ impl Ledger {
             for event in &next {
                 let start = self.head.position;
                 if let Some(entry) = &event.entry {
-                    let key = event.details.key.and_then(|_| keys.next());
+                    let key = if event.details.key.is_some() { keys.next() } else { None };
                     self.replay_entry(event, entry, key).ok_or(CopyFault::Differs)?;
                 } else if let Some(cut) = event.cut() {
                     self.replay_cut(event, cut)?;
-                } else if let Some(nanos) =
-                    event.details.prolonged.filter(|_| Feature::ProlongedReservations.is_in(level))
+                } else if let Some(nanos) = event.details.prolonged
+                    && Feature::ProlongedReservations.is_in(level)
                 {
                     self.reservations.prolong(nanos);
                 }
@@ -128,8 +130,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Requests the memory that these events need, and returns the hashes of the keys that they
-    /// use.
+    /// Prefetches the memory that `events` need. Returns the hashes of the keys that they use, in
+    /// order, skipping events without a key.
     fn look_ahead_at_events(&self, events: &[Event<'_>]) -> [u128; Ledger::LOOK_AHEAD] {
         let positions =
             events.iter().flat_map(Event::positions).filter(|position| *position < self.accounts.len());
@@ -154,23 +156,32 @@ impl Ledger {
             Some(parent) if cut.child == self.shard || cut.buckets.contains(parent.first_bucket) => cut.child,
             _ => cut.parent,
         };
-        self.growth.copying.take_if(|_| side == self.shard);
+        if side == self.shard {
+            self.growth.copying = None;
+        }
         self.divide(cut, side);
         Ok(())
     }
 
-    /// Returns `None` if the event does not fit this ledger.
+    /// Applies an event that has an entry. `key` is the hash of its key, if it uses one. Returns
+    /// `None` if the event is inconsistent with this ledger.
     fn replay_entry(&mut self, event: &Event<'_>, entry: &LedgerEntry<'_>, key: Option<u128>) -> Option<()> {
         if let Kind::Open(limit) = entry.kind {
-            Account::from_bytes(entry.account)
-                .ok()
-                .filter(|account| !account.is_world() && self.accounts.find(entry.account).is_none())?;
+            let account = Account::from_bytes(entry.account).ok()?;
+            if account.is_world() || self.accounts.find(entry.account).is_some() {
+                return None;
+            }
             self.open(entry.account, limit, event.stamp);
         }
         let mut other = None;
         for line in event.lines() {
-            let row = (line.position < self.accounts.len()).then(|| self.accounts.get(line.position))?;
-            row.balance.checked_add(line.change).filter(|balance| *balance == line.balance)?;
+            if line.position >= self.accounts.len() {
+                return None;
+            }
+            let row = self.accounts.get(line.position);
+            if row.balance.checked_add(line.change) != Some(line.balance) {
+                return None;
+            }
             if row.name.as_bytes() != entry.account {
                 other = Some(line.position);
             }
@@ -191,8 +202,9 @@ impl Ledger {
         key.map_or(Some(()), |key| self.replay_key(event, entry, key, other))
     }
 
-    /// Uses a key up, and makes or ends its reservation. `other` is a row of the event that does
-    /// not own the key.
+    /// Records the use of a key, and makes or ends its reservation. `other` is the row position of
+    /// an account of the event that does not own the key. Returns `None` if the event is
+    /// inconsistent with this ledger.
     fn replay_key(
         &mut self,
         event: &Event<'_>,
@@ -211,7 +223,10 @@ impl Ledger {
                 return None;
             }
         } else if let Some(until) = event.details.until {
-            let owner = self.accounts.find(entry.account).filter(|_| self.reservations.get(key).is_none())?;
+            if self.is_reserved(key) {
+                return None;
+            }
+            let owner = self.accounts.find(entry.account)?;
             let payer = self.accounts.find(entry.transfers().next()?.from)?;
             let entry = Value::from_slice(entry.bytes);
             self.reserve(NamedReservation { key, owner, payer, until, is_posting: false, entry });

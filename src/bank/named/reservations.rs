@@ -11,19 +11,21 @@ use crate::bank::tables::hash_table::{Entry, Stored, Table, bucket_of};
 use crate::base::types::Value;
 use crate::ledger::Kind;
 
-/// The money of one `HOLD` request.
+/// The money that one `HOLD` request has reserved.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) struct NamedReservation {
+    /// The hash of the idempotency key.
     pub(super) key: u128,
-    /// The positions of the key's account, and of the one that pays. They differ if that is
-    /// `world`.
+    /// The row position of the account that owns the key.
     pub(super) owner: u32,
+    /// The row position of the account that pays. It differs from `owner` if the payer is `world`.
     pub(super) payer: u32,
-    /// The wall time at which it ends.
+    /// The wall time at which the reservation ends, in nanoseconds since 1970.
     pub(super) until: u64,
-    /// A transaction in doubt spends it, so only the outcome can end it (B4).
+    /// Whether a transaction in doubt spends the reservation, so that only its outcome can end it
+    /// (B4).
     pub(super) is_posting: bool,
-    /// The entry of the request.
+    /// The encoded entry of the `HOLD`.
     pub(super) entry: Value,
 }
 
@@ -36,7 +38,7 @@ impl NamedReservation {
         self.entry().transfers().next().expect("P4: a reservation is for one transfer")
     }
 
-    /// Whether a shard with so many accounts can have this reservation.
+    /// Whether this reservation is valid in a shard that has `accounts` rows.
     pub(super) fn is_possible(&self, accounts: u32) -> bool {
         let is_hold = |entry: LedgerEntry<'_>| matches!(entry.kind, Kind::Hold { .. }) && entry.is_valid();
         self.owner.max(self.payer) < accounts && LedgerEntry::decode(&self.entry.0).is_some_and(is_hold)
@@ -70,7 +72,7 @@ impl Stored for NamedReservation {
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Reservations {
     table: Table<NamedReservation>,
-    /// Those that no transaction spends, by their ends.
+    /// The deadline and the key hash of each reservation that no transaction in doubt spends.
     ends: BTreeSet<(u64, u128)>,
 }
 
@@ -87,7 +89,7 @@ impl Reservations {
         self.table.get(key)
     }
 
-    /// The end and the key of the reservation that ends first.
+    /// Returns the deadline and the key hash of the reservation that ends first.
     pub(super) fn first_end(&self) -> Option<(u64, u128)> {
         self.ends.first().copied()
     }
@@ -105,7 +107,7 @@ impl Reservations {
         reservation
     }
 
-    /// Lets every reservation end so many nanoseconds later.
+    /// Postpones the deadline of every reservation by `nanos`.
     pub(super) fn prolong(&mut self, nanos: u64) {
         let keys: Vec<u128> = self.table.iter().map(|reservation| reservation.key).collect();
         for key in keys {
@@ -122,28 +124,30 @@ impl Reservations {
     }
 }
 
-/// The reservations of one state, for a reader. They share their memory with the living state.
+/// A snapshot of the reservations, for a reader. It shares its memory with the live state.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct OpenHolds(Table<NamedReservation>);
 
 impl OpenHolds {
-    /// The hash of a reservation's key.
+    /// Returns the hash of a reservation's key.
     pub(crate) fn hash(owner: &[u8], key: &[u8]) -> u128 {
         hash_key(owner, key)
     }
 
-    /// The place of a hash in the order of [`OpenHolds::iter_from`], which all shards share.
+    /// Returns a sort key for `hash` that gives the order of [`OpenHolds::iter_from`]. All shards
+    /// use the same order.
     pub(crate) fn rank(hash: u128) -> impl Ord {
         (bucket_of::<NamedReservation>(hash), hash)
     }
 
-    /// The wall time at which the reservation under this hash ends.
+    /// Returns the wall time at which the reservation with the key hash `key` ends.
     pub(crate) fn end_of(&self, key: u128) -> Option<u64> {
         self.0.get(key).map(|reservation| reservation.until)
     }
 
-    /// The hash of the key and the `HOLD` of each reservation, from a hash on, in an order that
-    /// depends only on the hashes (J8). `selects` gets the positions of the owner and the payer.
+    /// Returns the key hash and the `HOLD` of each reservation, from the hash `key` on, in an order
+    /// that depends only on the hashes (J8). The filter `selects` gets the row positions of the
+    /// owner and the payer.
     pub(crate) fn iter_from(
         &self,
         key: u128,

@@ -1,7 +1,9 @@
-//! The buckets that a shard owns, and the cut by which it gives half of them to a child.
+//! The buckets (groups of hashed account names) that a shard owns, and the *cut*, the event by
+//! which it gives half of them to a child.
 //!
 //! The child copies the parent's journal (`replay.rs`), so both have the same ledger at the cut.
-//! Both keep all rows, and thereby all positions. The rows of the other side are *dead* (G8).
+//! Both keep all rows, so all row positions stay valid. The rows of accounts that belong to the
+//! other shard are *dead* (G8).
 
 use serde::{Deserialize, Serialize};
 
@@ -20,17 +22,18 @@ use crate::ledger::{bucket_of, is_world};
 /// The nanoseconds for which a parent takes no new locks, so that it can cut (G3).
 const PAUSE: u64 = 700_000_000;
 
-/// The nanoseconds between two pauses. A lock that waits for a dead shard outlasts all of them.
+/// The minimum nanoseconds between two pauses. They are spaced out because a lock that waits for an
+/// unavailable shard outlasts every pause.
 const BETWEEN_PAUSES: u64 = 3_000_000_000;
 
-/// A shard's state about added clusters.
+/// A shard's state concerning splits and added clusters.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) struct Growth {
-    /// The number of clusters that count (G2).
+    /// The number of clusters that have joined the bank, including the founding ones (G2).
     clusters: u16,
-    /// The cuts in this shard's journal.
+    /// The owners of the buckets, according to the cuts in this shard's journal.
     map: BucketMap,
-    /// The buckets of this shard by that map.
+    /// The buckets of this shard according to `map`.
     buckets: Buckets,
     pub(super) dead_rows: u64,
     /// The wall time at which the last pause ends.
@@ -54,11 +57,12 @@ impl Growth {
 /// A shard's state as the parent or the child of a split.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct SplitStatus {
-    /// The number of clusters that the shard counts.
+    /// The number of clusters that have joined the bank, according to this shard.
     pub clusters: u16,
     pub map: BucketMap,
-    /// The length of its journal, and the checksum of its ledger there.
+    /// The length of the shard's journal in bytes.
     pub position: u64,
+    /// The checksum of the shard's ledger at `position`.
     pub checksum: u64,
     /// See [`Parent::restoration`].
     pub restoration: u64,
@@ -69,45 +73,49 @@ pub struct SplitStatus {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct CopyStatus {
     pub parent: Parent,
-    /// The end of the last whole event that it has.
+    /// The journal position after the last complete event that the child has.
     pub copied: u64,
-    /// The position of the next byte that it needs.
+    /// The journal position of the next byte that the child needs.
     pub next: u64,
-    /// Why it has stopped for good.
+    /// The reason why the copy has stopped permanently, if it has.
     pub fault: Option<CopyFault>,
 }
 
 impl Ledger {
-    /// The owners of the buckets, by the cuts in this journal. Other shards may have split since.
+    /// The owners of the buckets, according to the cuts in this journal. Other shards may have
+    /// split since.
     #[inline]
     pub fn map(&self) -> &BucketMap {
         &self.growth.map
     }
 
-    /// Whether the shard serves named accounts, which an added one does from its cut on.
+    /// Whether the shard serves named accounts. An added shard does so from its cut on.
     #[inline]
     pub fn has_buckets(&self) -> bool {
         !self.growth.buckets.is_empty()
     }
 
-    /// Whether a sender has assumed the [range](BucketMap::range_code) that this shard has.
+    /// Whether `range_code`, which a sender has assumed, is the [range of
+    /// buckets](BucketMap::range_code) that this shard owns.
     #[inline]
     pub fn has_range(&self, range_code: u16) -> bool {
         self.has_buckets()
             && range_code == if self.map().cuts().is_empty() { 0 } else { self.growth.buckets.end }
     }
 
-    /// The number of clusters that this shard counts (G2).
+    /// The number of clusters that have joined the bank according to this shard, including the
+    /// founding ones (G2).
     pub fn counted_clusters(&self) -> u16 {
         self.growth.clusters
     }
 
-    /// How many of them were added after the founding.
+    /// The number of joined clusters that were added after the creation of the bank.
     pub fn added_clusters(&self) -> u16 {
         self.growth.clusters - self.map().founders()
     }
 
-    /// Sets that number for a new bank, in which it may be lower (G10).
+    /// Sets the number of joined clusters for a restored bank, in which it may be lower than before
+    /// (G10).
     pub(in crate::bank) fn set_counted_clusters(&mut self, clusters: u16) {
         self.growth.clusters = clusters;
     }
@@ -138,45 +146,51 @@ impl Ledger {
         self.growth.dead_rows > 0
     }
 
-    /// Whether the row with this name, if there is one, stands for an account of this shard (G8).
+    /// Whether the row with this name, if there is one, is an account of this shard and not a dead
+    /// row (G8).
     #[inline]
     pub(super) fn is_live(&self, name: &[u8]) -> bool {
         self.has_buckets() && (!self.has_dead_rows() || is_world(name) || self.owns(name))
     }
 
-    /// The row, live or dead, of that account of an entry's first transfer which does not own it.
+    /// Returns the row position, live or dead, of the account in the entry's first transfer that is
+    /// not the entry's owner.
     pub(super) fn other_row(&self, entry: &LedgerEntry<'_>) -> Option<u32> {
         let first = entry.transfers().next()?;
         self.accounts.find(if first.from == entry.account { first.to } else { first.from })
     }
 
-    /// Whether a block may include the shard that has taken over from `home`, which is the owner as
-    /// far as this shard knows. Each participant checks its own range (G6).
+    /// Whether the block's participants may include the owner of an account. `home` is the owner as
+    /// far as this shard knows, but an added shard may have taken the account over since. Each
+    /// participant checks its own range (G6).
     #[inline]
     pub(super) fn may_include(&self, block: &LedgerBlock<'_>, home: ShardId) -> bool {
         block.includes(home)
             || block.participants().any(|other| other != self.shard && other.0 > self.map().founders())
     }
 
-    /// Whether the new transactions of a block may be planned (G3, G6).
+    /// Whether the new transactions of a block may be planned: its sender has assumed the right
+    /// buckets (G6), and it needs no locks during a pause (G3).
     #[inline]
     pub(in crate::bank) fn accepts(&self, block: &LedgerBlock<'_>) -> bool {
-        // A wall time that has leapt back does not prolong the pause.
+        // A wall time that has jumped back does not prolong the pause.
         let is_paused = (1..=PAUSE).contains(&self.growth.paused_until.saturating_sub(block.wall));
         self.has_range(block.range_code) && (block.is_local() || !is_paused)
     }
 
-    /// A digest of what follows from the journal, even while transactions are undecided.
+    /// Returns a checksum of the state that is derived from the journal. It is valid even while
+    /// transactions are undecided.
     pub(super) fn checksum(&self) -> u64 {
         bytes_share(share_of(self.rows().share(), self.open_reservations() as u64), &self.head.hash)
     }
 
-    /// The same for a ledger without locks, whose reservations follow from the journal in full.
+    /// Like [`Ledger::checksum`], but also covers the contents of the reservations. They are fully
+    /// derived from the journal only in a ledger without locks.
     pub(super) fn checksum_at_cut(&self) -> u64 {
         share_of(self.checksum(), self.reservations.table().share())
     }
 
-    /// The part of an image, unless the bank has never begun to split.
+    /// Returns the state for an image, or `None` if the bank has never begun to split.
     pub(in crate::bank) fn growth_part(&self) -> Option<Growth> {
         (self.added_clusters() > 0 || self.growth.copying.is_some()).then(|| self.growth.clone())
     }
@@ -199,7 +213,8 @@ impl Ledger {
         Status::Done
     }
 
-    /// Cuts, or lets the locks drain for a later attempt (G3).
+    /// Performs the cut. If there are locks, returns `Busy` and pauses new locks, so that a later
+    /// attempt can succeed (G3).
     fn cut(&mut self, wall: u64, child: ShardId, token: u64, events: &mut Events) -> Status {
         let buckets = self.growth.buckets.upper_half();
         let is_newest = child.0 == self.growth.clusters && self.added_clusters() > 0;
@@ -225,7 +240,8 @@ impl Ledger {
         Status::Done
     }
 
-    /// Keeps what belongs to one side of a cut (G5). A copy takes the side of its ancestor.
+    /// Applies a cut, and keeps what belongs to `side`, which is the cut's parent or child (G5). A
+    /// child that copies an earlier cut takes the side from which its own parent descends.
     pub(super) fn divide(&mut self, cut: Cut, side: ShardId) {
         self.growth.map.learn(&[cut]);
         self.growth.buckets = self.map().buckets(self.shard);

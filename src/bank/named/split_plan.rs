@@ -1,33 +1,34 @@
-//! Chooses the next step of a split from the states of the shards.
+//! Chooses the next step of a split from the states of the shards. In a split, an added shard (the
+//! *child*) copies its *parent*, until the *cut* gives it half of the parent's named accounts.
 //!
-//! `bank split` and the simulator ask this again and again, and keep no state of their own. A split
-//! can therefore be stopped and continued at any point. An outdated state causes no harmful step,
-//! but may cause a false error, so the command asks leaders.
+//! `bank split` and the simulator call [`next`] in a loop, and keep no state of their own. A split
+//! can therefore be stopped and continued at any point. A stale status causes no harmful step, but
+//! may cause a false error, so the command gets the statuses from leaders.
 
 use crate::bank::command::{Parent, SplitStep};
 use crate::bank::named::{CopyFault, SplitStatus};
 use crate::base::types::ShardId;
 
-/// The most bytes by which a child may lag when its parent cuts. Nobody serves the child's accounts
-/// until it has copied them.
+/// The maximum number of bytes by which a child may lag when its parent cuts. No shard serves the
+/// child's accounts until the child has copied these bytes.
 const MAX_LAG_BYTES: u64 = 1 << 20;
 
-/// What a split needs next.
+/// The next step of a split.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Next {
     /// The leader of this shard has to propose a step.
     Propose(ShardId, SplitStep),
-    /// The child has copied so many bytes of the parent's journal.
+    /// The child has copied `copied` of the `total` bytes of the parent's journal.
     Copying {
         copied: u64,
         total: u64,
     },
-    /// The parent has cut, and the servers finish alone.
+    /// The parent has cut, and the servers finish the split without further steps.
     Finishing,
     Done,
 }
 
-/// Why a shard cannot split into a cluster.
+/// The reason why a shard cannot split into a cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SplitError {
     #[error("C{} has named accounts of its own; `bank add` makes a cluster that can take some", .0.0)]
@@ -44,12 +45,12 @@ pub enum SplitError {
     Failed { child: ShardId, fault: CopyFault },
 }
 
-/// Returns what a split needs next. `shards` has the state of each shard from D1 to the child,
+/// Returns the next step of a split. `shards` has the status of each shard from D1 to the child,
 /// which is the last one. `token` is a random number.
 ///
 /// # Errors
 ///
-/// The split can never end.
+/// Fails if the split can never finish.
 pub fn next(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<Next, SplitError> {
     let child = ShardId(shards.len() as u16);
     let buckets =
@@ -87,13 +88,16 @@ pub fn next(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<Next,
     if copy.parent.restoration != shards[parent.index()].restoration {
         return Err(SplitError::Outdated(child));
     }
-    copy.fault.map_or(Ok(()), |fault| Err(SplitError::Failed { child, fault }))?;
+    if let Some(fault) = copy.fault {
+        return Err(SplitError::Failed { child, fault });
+    }
     let total = shards[parent.index()].position;
-    // G2: the parent cuts only after every shard has counted the child.
+    // G2: the parent cuts only after every shard has recorded that the child has joined.
     let uncounted = (1..=child.0).map(ShardId).find(|shard| shards[shard.index()].clusters < child.0);
     Ok(match uncounted {
         _ if is_cut => Next::Finishing,
-        // Sessions cannot expire while the counts differ.
+        // Once D1 has recorded that, the others follow at once, because sessions cannot expire
+        // while the shards disagree on the number of clusters.
         Some(shard) if shards[0].clusters >= child.0 => Next::Propose(shard, SplitStep::Count(child.0)),
         _ if young.position < copy.parent.position.max(total.saturating_sub(MAX_LAG_BYTES)) => {
             Next::Copying { copied: young.position, total }

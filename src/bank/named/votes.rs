@@ -1,11 +1,13 @@
-//! Sets of undecided votes, by their nanoseconds. The earliest one limits the settled time (L3).
+//! Sets of the times of undecided YES votes, in nanoseconds. The earliest vote limits the *settled*
+//! time, up to which no transaction can get a stamp any more (L3).
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
 const BITS: u64 = u64::BITS as u64;
 
-/// The votes of a shard. Those of a block are consecutive numbers, so each takes one bit.
+/// The vote times of a whole shard, as a sparse bit set: a map from `vote / 64` to a word of bits.
+/// The votes of one block have consecutive times, so each takes one bit.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct AllVotes(BTreeMap<u64, u64>);
 
@@ -33,7 +35,8 @@ impl AllVotes {
     }
 }
 
-/// The votes on an account. Most accounts have only one, which needs no allocation.
+/// The vote times of the locks on one account. Most accounts have only one, which needs no
+/// allocation.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct AccountVotes {
     first: Option<u64>,
@@ -52,7 +55,7 @@ impl AccountVotes {
         match self.first {
             None => self.first = Some(vote),
             Some(first) if *self.later.back().unwrap_or(&first) < vote => self.later.push_back(vote),
-            // Only an image has votes in another order.
+            // Votes arrive out of order only while an image is restored.
             Some(first) => {
                 self.first = Some(first.min(vote));
                 self.later.insert(self.rank(vote), first.max(vote));

@@ -1,5 +1,5 @@
-//! The accounts of one shard, in chunks that a snapshot shares with the living state until they
-//! change.
+//! The numbered accounts of one shard, in chunks that a snapshot shares with the live state until
+//! they change.
 //!
 //! A snapshot of ten million accounts increments some eighty thousand reference counts between two
 //! slots. Its memory cost is one copy of each chunk that changes before the snapshot is written.
@@ -13,16 +13,16 @@ use crate::bank::tables::prefetch::prefetch;
 
 /// The number of accounts in a chunk of 1 KiB, which is copied at most once for each snapshot.
 /// Larger chunks would slow down the slots after a snapshot, which touch many chunks. Smaller
-/// chunks would slow down the snapshot itself, which counts all of them.
+/// chunks would slow down the snapshot itself, which increments the reference count of every chunk.
 const CHUNK: usize = 128;
 
-/// The available balance of one account, and whether an undecided transaction locks it (T5), in one
-/// word. Among millions of accounts nearly every access is a cache miss, and code that looks at one
-/// of them needs the other next.
+/// The available balance of one account, and whether an undecided transaction locks it (T5), packed
+/// into one word. Among millions of accounts nearly every access is a cache miss, and code that
+/// reads one of the two values needs the other next.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Account(u64);
 
-/// The sum of all balances stays below this bit
+/// The bit that marks an account as locked. The sum of all balances is less than its value
 /// ([`Topology::validate`](crate::base::config::Topology::validate)).
 const LOCKED: u64 = 1 << 63;
 
@@ -45,10 +45,10 @@ impl Account {
 pub(crate) struct Accounts {
     chunks: Vec<Arc<[Account]>>,
     len: usize,
-    /// Whether this value was cloned since `shared` was last updated.
+    /// Whether this array was cloned since `shared` was last updated.
     cloned: AtomicBool,
-    /// One bit for each chunk that may be shared. The reference count of a chunk lies beside its
-    /// accounts, so reading it would nearly always be a cache miss.
+    /// One bit for each chunk, set if the chunk may be shared. The reference count of a chunk is
+    /// stored next to its accounts, so reading it would nearly always be a cache miss.
     shared: Vec<u64>,
 }
 
@@ -83,7 +83,7 @@ impl Accounts {
         self.len
     }
 
-    /// Adds accounts without locks.
+    /// Appends unlocked accounts with the given balances.
     pub(crate) fn extend(&mut self, balances: impl Iterator<Item = u64>) {
         let mut chunks = std::mem::take(&mut self.chunks);
         // Clones may share the last chunk, so a longer one replaces it.
@@ -96,25 +96,27 @@ impl Accounts {
                 chunks.push(open.drain(..).collect());
             }
         }
-        chunks.extend((!open.is_empty()).then(|| open.into()));
+        if !open.is_empty() {
+            chunks.push(open.into());
+        }
         *self = Accounts::of(chunks, self.len);
     }
 
     /// # Panics
     ///
-    /// If there is no such account.
+    /// If `index` is out of range.
     #[inline]
     pub(crate) fn get(&self, index: usize) -> Account {
         self.chunks[index / CHUNK][index % CHUNK]
     }
 
-    /// Requests an account for the cache without waiting for it.
+    /// Prefetches an account into the CPU cache.
     #[inline]
     pub(crate) fn prefetch(&self, index: usize) {
         prefetch(&self.chunks[index / CHUNK][index % CHUNK]);
     }
 
-    /// Sets the available balance, and returns the one before.
+    /// Sets the available balance, and returns the previous one.
     #[inline(always)]
     pub(crate) fn set_balance(&mut self, index: usize, balance: u64) -> u64 {
         assert!(balance < LOCKED, "B2: all money together fits");
@@ -155,8 +157,8 @@ impl Accounts {
         if Arc::strong_count(own) > 1 {
             *own = Arc::from(&own[..]);
         }
-        // All reads of other threads through references that they have dropped happen before the
-        // writes that follow.
+        // The fence orders the following writes after all reads that other threads have made
+        // through references that they have since dropped.
         fence(Ordering::Acquire);
         self.shared[chunk / 64] &= !(1 << (chunk % 64));
     }
@@ -165,12 +167,15 @@ impl Accounts {
         self.chunks.iter().flat_map(|chunk| chunk.iter().copied())
     }
 
-    /// All accounts, in the chunks that clones share: those before `at`, and the others.
+    /// Returns the chunks of the accounts before the index `at`, and the chunks of the other
+    /// accounts. The chunks stay shared with clones, except for one that `at` divides.
     pub(crate) fn into_chunks(mut self, at: usize) -> [VecDeque<Arc<[Account]>>; 2] {
         let mut behind = VecDeque::from(self.chunks.split_off((at / CHUNK).min(self.chunks.len())));
         if let Some(first) = behind.pop_front() {
             let (before, after) = first.split_at((at % CHUNK).min(first.len()));
-            self.chunks.extend((!before.is_empty()).then(|| Arc::from(before)));
+            if !before.is_empty() {
+                self.chunks.push(Arc::from(before));
+            }
             if !after.is_empty() {
                 behind.push_front(Arc::from(after));
             }
@@ -178,7 +183,8 @@ impl Accounts {
         [self.chunks.into(), behind]
     }
 
-    /// The number of chunks that [`Accounts::into_chunks`] returns for the accounts from `at` on.
+    /// Returns the number of chunks that [`AccountArray::into_chunks`] gives for the accounts from
+    /// `at` on.
     pub(crate) fn chunks_from(&self, at: usize) -> usize {
         if self.len > at { self.len.div_ceil(CHUNK) - at / CHUNK } else { 0 }
     }
@@ -264,7 +270,7 @@ mod tests {
         assert_eq!(accounts, Accounts::new(130, 5));
     }
 
-    /// Such a balance would set the bit beside it.
+    /// A larger balance would set the lock bit.
     #[test]
     #[should_panic(expected = "B2")]
     fn no_account_has_more_than_all_money_together() {

@@ -1,8 +1,9 @@
-//! The balances of a shard by account number, and their share of the digest.
+//! The balances of a shard by account number, and their contribution to the digest.
 //!
-//! The accounts with which the bank began stay where they are. Later ones (B5) go to the shards in
-//! turn, so their numbers alone tell where they are ([`crate::base::config::Placement`]). Each
-//! shard keeps the number of all accounts of the bank, and knows of its own ones for certain.
+//! The *first* accounts, with which the bank began, never move. *Later* accounts, which `bank grow`
+//! adds (B5), go to the shards in turn, so an account's number alone determines its shard
+//! ([`crate::base::config::Placement`]). Each shard stores the number of accounts in the whole
+//! bank, but is authoritative only for its own.
 
 use std::collections::VecDeque;
 use std::iter::repeat_n;
@@ -14,8 +15,8 @@ use crate::bank::tables::{Impossible, part_bytes};
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, ShardId};
 
-/// The accounts of one shard. The *index* of an account is its position here: the first accounts
-/// come first, and later ones follow.
+/// The numbered accounts of one shard. The *index* of an account is its position in the array,
+/// which has the first accounts followed by the later ones.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Balances {
     topology: Topology,
@@ -23,19 +24,20 @@ pub(crate) struct Balances {
     first_account: u64,
     /// The number of accounts with which this shard began.
     first_count: usize,
-    /// The number of accounts in the whole bank, as far as this shard has heard.
+    /// The number of accounts in the whole bank, according to this shard's log.
     total: u64,
     accounts: Accounts,
     shares: Shares,
-    /// The changes that are not in `shares` yet: the number by which the digest knows the account,
-    /// its balance before, and its balance afterwards. There are none between two slots.
+    /// The changes that are not in `digest_sum` yet. Each consists of the account's digest key, its
+    /// old balance and its new balance. The list is empty between two slots.
     changes: Vec<[u64; 3]>,
 }
 
-/// The shares of so many changes are computed together, which is several times as fast.
+/// The number of changes whose contributions to the digest are computed in one batch, which is
+/// several times as fast as one by one.
 const CHANGES: usize = 128;
 
-/// The amount by which these changes move the sum of the shares.
+/// Returns the wrapping amount by which `changes` move the digest.
 fn share_of_changes(changes: &[[u64; 3]]) -> u64 {
     vectorised(|| {
         changes.iter().fold(0, |sum: u64, &[key, before, after]| {
@@ -46,25 +48,34 @@ fn share_of_changes(changes: &[[u64; 3]]) -> u64 {
 }
 
 impl Balances {
-    /// A shard that has none of its accounts yet.
+    /// Creates the balances of a shard that has none of its accounts yet.
     pub(in crate::bank) fn empty(topology: Topology, shard: ShardId) -> Balances {
         let (first_account, last) = topology.placement().first_accounts(shard).into_inner();
         let first_count = (last + 1 - first_account) as usize;
         let total = topology.accounts;
-        let (accounts, shares, changes) = Default::default();
-        Balances { topology, shard, first_account, first_count, total, accounts, shares, changes }
+
+        Balances {
+            topology,
+            shard,
+            first_account,
+            first_count,
+            total,
+            accounts: Accounts::default(),
+            shares: Shares::default(),
+            changes: Vec::new(),
+        }
     }
 
     pub(crate) fn accounts(&self) -> &Accounts {
         &self.accounts
     }
 
-    /// The number of accounts in the whole bank, as far as this shard has heard.
+    /// The number of accounts in the whole bank, according to this shard's log.
     pub(in crate::bank) fn total_accounts(&self) -> u64 {
         self.total
     }
 
-    /// The index of an account, if it is in this shard.
+    /// Returns the index of an account, if it is in this shard.
     #[inline]
     pub(in crate::bank) fn index(&self, account: AccountId) -> Option<usize> {
         let index = account.0.checked_sub(self.first_account)? as usize;
@@ -77,12 +88,13 @@ impl Balances {
         }
     }
 
-    /// Requests an account for the cache, if it is in this shard.
+    /// Prefetches an account, if it is in this shard.
     #[inline(always)]
     pub(in crate::bank) fn prefetch(&self, account: AccountId) {
         let index = account.0.wrapping_sub(self.first_account) as usize;
         if account.0 <= self.topology.accounts && self.first_count > 0 {
-            // Which side of a transfer across shards is here cannot be predicted.
+            // Clamp the index instead of branching, because the CPU cannot predict which account of
+            // a cross-shard transfer is in this shard.
             self.accounts.prefetch(index.min(self.first_count - 1));
         } else if let Some(index) = self.later_index(account) {
             self.accounts.prefetch(index);
@@ -111,7 +123,8 @@ impl Balances {
         }
     }
 
-    /// Sets the available balances of two different accounts, faster than one after the other.
+    /// Sets the available balances of two different accounts, each given as its index and its new
+    /// balance. This is faster than two calls of `set`.
     #[inline(always)]
     pub(in crate::bank) fn set_both(&mut self, [(from, debited), (to, credited)]: [(usize, u64); 2]) {
         let debit = [self.digest_key(from), self.accounts.set_balance(from, debited), debited];
@@ -122,14 +135,14 @@ impl Balances {
         }
     }
 
-    /// Ends a series of changes. Until then, equal balances may compare as different.
+    /// Adds the pending changes to the digest. Until then, equal balances may compare as different.
     #[inline(never)]
     pub(in crate::bank) fn flush(&mut self) {
         self.shares.add(share_of_changes(&self.changes));
         self.changes.clear();
     }
 
-    /// Adds to the available balance of an account.
+    /// Adds `change` to the available balance of an account.
     #[inline(always)]
     pub(in crate::bank) fn change(&mut self, index: usize, change: i64) {
         let balance = self.get(index).available().checked_add_signed(change);
@@ -141,14 +154,15 @@ impl Balances {
         self.accounts.set_locked(index, locked);
     }
 
-    /// Gives this shard its accounts of a bank with `total`. New ones get this balance. The number
-    /// never sinks, because a leader of an earlier ballot may have proposed it.
+    /// Adds the accounts that this shard has in a bank of `total` accounts. New accounts get
+    /// `balance`. The total never decreases, because a leader of an earlier ballot may have
+    /// proposed a lower one.
     pub(in crate::bank) fn grow(&mut self, total: u64, balance: u64) {
         self.total = self.total.max(total);
         self.append(repeat_n(balance, self.expected() - self.accounts.len()));
     }
 
-    /// Whether this shard has exactly its accounts of the bank.
+    /// Whether this shard has exactly as many accounts as the bank's total assigns to it.
     pub(in crate::bank) fn is_complete(&self) -> bool {
         self.accounts.len() == self.expected()
     }
@@ -162,13 +176,13 @@ impl Balances {
         self.accounts.extend(balances);
     }
 
-    /// The number by which the digest knows an account.
+    /// Returns the key under which the account at `index` contributes to the digest.
     #[inline]
     fn digest_key(&self, index: usize) -> u64 {
         self.first_account + index as u64
     }
 
-    /// The sum of the shares of all balances.
+    /// Returns the contribution of all balances to the digest.
     pub(in crate::bank) fn share(&self) -> u64 {
         self.shares.sum().wrapping_add(share_of_changes(&self.changes))
     }
@@ -178,15 +192,15 @@ impl Balances {
         (self.total > self.topology.accounts).then_some(self.total)
     }
 
-    /// The size of all balances in an image.
+    /// Returns the size in bytes of all balances in an image.
     pub(in crate::bank) fn image_bytes(&self) -> u64 {
         let later_parts = self.accounts.chunks_from(self.first_count) as u64;
         (self.accounts.len() * size_of::<u64>()) as u64
             + later_parts * part_bytes(&(0_u64, Vec::<u64>::new()))
     }
 
-    /// Shares the first and the later accounts with an image, and returns the number by which the
-    /// digest knows the first of the later ones.
+    /// Returns the chunks of the first accounts and of the later accounts, which an image shares
+    /// with the live state, and the digest key of the first later account.
     pub(in crate::bank) fn snapshot(&self) -> ([VecDeque<Arc<[Account]>>; 2], u64) {
         (self.accounts.clone().into_chunks(self.first_count), self.digest_key(self.first_count))
     }

@@ -1,22 +1,22 @@
-//! The history of committed transactions, encoded for the log. It follows the values of the slots
-//! that it belongs to.
+//! The *history* of committed transactions of numbered accounts, encoded for the log. The log
+//! stores it after the values of the slots that it belongs to.
 //!
 //! ```text
-//! for each block of transfers     one bit for each: whether it took effect here and now
+//! for each block of transfers     one bit for each: whether it took effect in this slot
 //! for each block of outcomes      the same bits; one byte each for the width of a paying account,
 //!                                 a receiving account and an amount; and these three numbers,
 //!                                 little-endian, for each bit that is set
 //! ```
 //!
-//! A block of outcomes that ends transactions of several transfers has more numbers. The highest
-//! bit of its first width says so, and a list follows the widths: its length as u32, and for each
-//! such transaction its position in the block as u32 and the number of its transfers as u16.
+//! A block of outcomes that commits transactions of several transfers has more numbers. The highest
+//! bit of its first width is then set, and a list follows the widths: its length as u32, and for
+//! each such transaction its index in the block as u32 and the number of its transfers as u16.
 //!
 //! The bits of a block are padded to a byte. Numbers take as many bytes as the largest of their
 //! column in the block: a transfer among a million accounts takes eight bytes instead of 24. The
 //! history and the values together give the list of committed transactions. A transfer inside the
-//! shard stands in the value. A transfer across shards was prepared earlier, perhaps in a part of
-//! the log that no longer exists, so the history repeats it.
+//! shard is stored in the value. A transfer across shards was prepared earlier, perhaps in a part
+//! of the log that has been deleted, so the history stores it again.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use crate::bank::command::{self, BlockError, Command, Fingerprint, bit};
 use crate::base::types::{AccountId, Slot, Transfer, TxnId, Value};
 
-/// A transaction that took effect at this shard, in log order.
+/// One transfer of a transaction that took effect in this shard.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Committed {
     pub slot: Slot,
@@ -34,20 +34,21 @@ pub struct Committed {
     pub transfer: Transfer,
 }
 
-/// The size of a number before it is shortened.
+/// The size in bytes of a number at full width.
 const FULL: usize = size_of::<u64>();
 
-/// Marks the first width of a block that ends transactions of several transfers.
+/// The flag in the first width of a block that commits transactions of several transfers.
 const WITH_SIZES: u8 = 0x80;
 
 /// The committed transactions of the block that is being applied.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct BlockCommits {
-    /// One bit for each transaction.
+    /// One bit for each transaction of the block, set if it committed.
     bits: Vec<u8>,
     /// The committed transfers across shards, in order.
     across: Vec<Transfer>,
-    /// The positions of transactions of several transfers, and how many each of them has.
+    /// For each committed transaction of several transfers: its index in the block, and the number
+    /// of its transfers.
     sizes: Vec<(u32, u16)>,
 }
 
@@ -60,13 +61,14 @@ impl BlockCommits {
         self.sizes.clear();
     }
 
-    /// Transfer `i`, inside the shard, took effect.
+    /// Records that transaction `i`, which is inside the shard, took effect.
     #[inline]
     pub(crate) fn add_local(&mut self, i: usize) {
         self.bits[i / 8] |= 1 << (i % 8);
     }
 
-    /// Notes that these consecutive transfers, all inside the shard, took effect.
+    /// Records that the transactions with the indices in `all`, which are inside the shard, took
+    /// effect.
     #[inline]
     pub(crate) fn add_locals(&mut self, all: Range<usize>) {
         let whole = all.start.next_multiple_of(8).min(all.end)..(all.end / 8 * 8).max(all.start);
@@ -82,15 +84,15 @@ impl BlockCommits {
         }
     }
 
-    /// Transaction `i`, which belongs to this transfer across shards, took effect here. Calls come
-    /// in ascending order of `i`.
+    /// Records that transaction `i`, which is the cross-shard `transfer`, took effect in this
+    /// shard. Calls must come in ascending order of `i`.
     #[inline]
     pub(crate) fn add_cross_shard(&mut self, i: usize, transfer: Transfer) {
         self.add_local(i);
         self.across.push(transfer);
     }
 
-    /// The same for a transaction of several transfers.
+    /// Like [`BlockCommits::add_cross_shard`], for a transaction of several transfers.
     pub(crate) fn add_transaction(&mut self, i: usize, transfers: &[Transfer]) {
         self.add_local(i);
         self.across.extend_from_slice(transfers);
@@ -102,7 +104,7 @@ impl BlockCommits {
         self.bits.iter().map(|byte| u64::from(byte.count_ones())).sum()
     }
 
-    /// The number of committed single transfers across shards.
+    /// The number of committed plain cross-shard transfers.
     pub(crate) fn singles_across(&self) -> u64 {
         (self.across.len() - self.sizes.iter().map(|(_, count)| usize::from(*count)).sum::<usize>()) as u64
     }
@@ -152,7 +154,7 @@ fn put_transfers(
     out.truncate(end);
 }
 
-/// Why a history does not belong to some values.
+/// The reason why a history does not match the values that it is decoded with.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
 pub enum HistoryError {
     #[error(transparent)]
@@ -165,21 +167,23 @@ pub enum HistoryError {
     WideNumber,
 }
 
-/// The committed transactions of the slots from `first` on, which have these values. A transaction
-/// of several transfers has an entry for each of those that concern this shard.
+/// Decodes the history `bytes` of consecutive slots, which begin at `first` and have `values`.
+/// Returns the committed transfers in log order. A transaction of several transfers has one entry
+/// for each transfer that concerns this shard.
 ///
 /// # Errors
 ///
-/// The history does not belong to these values.
+/// Fails if the history does not belong to `values`.
 pub fn decode(first: Slot, values: &[Value], bytes: &[u8]) -> Result<Vec<Committed>, HistoryError> {
     decode_as(first, values, bytes, |committed, _| committed)
 }
 
-/// A committed transfer, and the name in the outcome that committed it. Only a transaction across
-/// shards with a client's id has one. Its register forgets the name when the session moves on.
+/// A committed transfer, and the fingerprint in the outcome that committed it. Only a cross-shard
+/// transaction with a client-chosen id has a fingerprint here. The state forgets that fingerprint
+/// together with the transaction's register.
 pub(crate) type WithName = (Committed, Option<Fingerprint>);
 
-/// Like [`decode`], for a reader that must tell transactions with the same id apart.
+/// Like [`decode`], for a reader that must distinguish transactions with the same id.
 pub(crate) fn decode_with_names(
     first: Slot,
     values: &[Value],
@@ -202,15 +206,18 @@ fn decode_as<T>(
             match block? {
                 Command::Transfers { range, records, .. } => {
                     let bits = rest.take((range.count as usize).div_ceil(8))?;
-                    let set = range.seqs().zip(records.iter()).enumerate().filter(|(i, _)| bit(bits, *i));
-                    for (_, (seq, transfer)) in set {
-                        add(range.id(seq), transfer, None);
+                    for (i, (seq, transfer)) in range.seqs().zip(records.iter()).enumerate() {
+                        if bit(bits, i) {
+                            add(range.id(seq), transfer, None);
+                        }
                     }
                 }
                 Command::Transaction { id, transaction, .. } if transaction.is_local() => {
-                    let committed = bit(rest.take(1)?, 0);
-                    for transfer in transaction.transfers().filter(|_| committed) {
-                        add(id, transfer, None);
+                    let has_committed = bit(rest.take(1)?, 0);
+                    if has_committed {
+                        for transfer in transaction.transfers() {
+                            add(id, transfer, None);
+                        }
                     }
                 }
                 outcome @ Command::Outcome { range, .. } => {
@@ -229,7 +236,7 @@ fn decode_as<T>(
     if rest.0.is_empty() { Ok(committed) } else { Err(HistoryError::TooLong) }
 }
 
-/// The part of a history that is still to be read.
+/// Reads a history. It holds the bytes that have not been read yet.
 struct Rest<'a>(&'a [u8]);
 
 impl<'a> Rest<'a> {
@@ -239,7 +246,7 @@ impl<'a> Rest<'a> {
         Ok(taken)
     }
 
-    /// The little-endian number in the next bytes.
+    /// Reads a little-endian number of `width` bytes.
     fn number(&mut self, width: usize) -> Result<u64, HistoryError> {
         let mut full = [0; FULL];
         let bytes = self.take(width)?;
@@ -247,8 +254,8 @@ impl<'a> Rest<'a> {
         Ok(u64::from_le_bytes(full))
     }
 
-    /// The widths of the columns that follow, and the number of transfers of each transaction that
-    /// has several, by its position.
+    /// Reads the widths of the columns that follow, and a map from the index of each transaction of
+    /// several transfers to the number of its transfers.
     fn columns(&mut self) -> Result<([u8; 3], BTreeMap<u32, u16>), HistoryError> {
         let mut widths = [0; 3];
         widths.copy_from_slice(self.take(3)?);

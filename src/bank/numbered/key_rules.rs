@@ -1,12 +1,13 @@
-//! The rules for [keys](crate::bank::numbered::keys) and
+//! The rules for [idempotency keys](crate::bank::numbered::keys) and
 //! [reservations](crate::bank::numbered::reservations) (B4).
 //!
-//! Every attempt with a key is a transaction of its own, with its own id. The first one that gets a
-//! YES takes the key. Others get a NO until it ends, and after a commit for as long as the key is
-//! remembered. An abort frees the key.
+//! Every attempt with a key is a transaction of its own, with its own id. The first attempt that
+//! gets a YES takes the key. Other attempts get a NO until it ends, and after a commit for as long
+//! as the key is remembered. An abort frees the key. The *contents* of a key are the hash of the
+//! transfers for which it was used.
 //!
-//! A reservation takes the place of the key's entry. Once it is spent or given up, an ordinary
-//! entry follows, so that a late copy of any request finds it.
+//! While a reservation is open, it replaces the key's entry. Once it is spent or released, an
+//! ordinary entry is stored, so that a late duplicate of any request finds it.
 
 use super::NumberedAccounts;
 use crate::bank::command::{Deadline, Intent, Keyed, ShardTime, hash_contents};
@@ -17,21 +18,22 @@ use crate::bank::participant::{KeyAnswer, No, Status};
 use crate::base::config::rules::Feature;
 use crate::base::types::Transfer;
 
-/// The contents of a key whose reservation was given up.
+/// The contents of a key whose reservation was released.
 const RELEASED: u128 = 0;
-/// The contents of a key that was ruled out.
+/// The contents of a cancelled key.
 const CANCELLED: u128 = 1;
-/// The most reservations that end in one step. The leader goes on at once.
+/// The maximum number of reservations that one tick of the clock ends. The leader proposes the next
+/// tick at once if more are overdue.
 const MAX_ENDED: usize = 4096;
 
 /// The effect of a transaction on its key.
 #[derive(Clone, Copy)]
 pub(in crate::bank) enum KeyChange {
-    /// Takes the key, with this undecided entry.
+    /// Takes the key, and stores this undecided entry.
     Pay(KeyEntry),
     Reserve(Reservation),
-    /// Spends the reservation with this transfer. If the transaction has further transfers, here or
-    /// in other shards, the hash of all of them follows.
+    /// Spends the reservation on the given transfer. The last field is the hash of all transfers if
+    /// the transaction has further ones, in this or other shards.
     Post(Reservation, Transfer, Option<u128>),
     Void(Reservation),
     Cancel(u128),
@@ -49,7 +51,7 @@ impl KeyChange {
     }
 }
 
-/// An attempt with a key, and everything that the shard knows of that key.
+/// An attempt with a key, together with the shard's state for that key.
 pub(in crate::bank) struct Attempt<'a> {
     keyed: Keyed<'a>,
     key: u128,
@@ -64,15 +66,15 @@ impl Attempt<'_> {
         self.keyed.intent
     }
 
-    /// Makes the attempt wait for an undecided transaction with its key, whatever it asks for. Its
-    /// client may know the outcome of that transaction already (T3).
+    /// Returns `Pending` while an undecided transaction has the attempt's key, whatever the attempt
+    /// requests. The client may know the outcome of that transaction already (T3).
     pub(crate) fn check_decided(&self) -> Result<(), KeyAnswer> {
         let is_undecided = self.entry.is_some_and(|known| !known.is_done)
             || self.reservation.is_some_and(|reservation| reservation.is_posting);
         if is_undecided && Feature::DecidedKeys.is_in(self.level) { Err(KeyAnswer::Pending) } else { Ok(()) }
     }
 
-    /// Returns the entry with which the attempt takes its key.
+    /// Checks that the key is unused, and returns the entry with which the attempt takes it.
     pub(crate) fn pay(&self) -> Result<KeyEntry, KeyAnswer> {
         if self.reservation.is_some() {
             return Err(KeyAnswer::Taken);
@@ -89,13 +91,13 @@ impl Attempt<'_> {
         }
     }
 
-    /// Returns the reservation that the attempt makes.
+    /// Checks a `HOLD`, and returns the reservation that it makes.
     pub(crate) fn reserve(&self, transfer: Transfer, until: ShardTime) -> Result<Reservation, KeyAnswer> {
         if let Some(known) = self.reservation {
             return Err(if known.transfer == transfer { KeyAnswer::Done } else { KeyAnswer::Taken });
         }
         match self.pay() {
-            // The money under a spent key cannot be reserved again, not even the same amount.
+            // A key that has been spent cannot make a reservation, not even of the same amount.
             Err(KeyAnswer::Done) => Err(KeyAnswer::Taken),
             Err(answer) => Err(answer),
             Ok(_) if until <= self.now => Err(KeyAnswer::Late),
@@ -103,13 +105,14 @@ impl Attempt<'_> {
         }
     }
 
-    /// The hash of all transfers, if there are more than this one.
+    /// Returns the hash of all transfers, if the transaction has others besides `transfer`.
     pub(crate) fn contents_beyond(&self, transfer: Transfer) -> Option<u128> {
-        Some(self.keyed.contents)
-            .filter(|all| Feature::PostLists.is_in(self.level) && *all != hash_contents(&[transfer]))
+        let all = self.keyed.contents;
+        let has_others = Feature::PostLists.is_in(self.level) && all != hash_contents(&[transfer]);
+        has_others.then_some(all)
     }
 
-    /// Returns the reservation that this transfer spends.
+    /// Checks a `POST`, and returns the reservation that `transfer` spends.
     pub(crate) fn post(&self, transfer: &Transfer) -> Result<Reservation, No> {
         let reservation = self.find_reservation(self.keyed.contents)?;
         check_form(transfer)?;
@@ -119,13 +122,13 @@ impl Attempt<'_> {
         Ok(self.may_end(reservation)?)
     }
 
-    /// Returns the reservation that the attempt gives up.
+    /// Checks a `VOID`, and returns the reservation that it releases.
     pub(crate) fn void(&self) -> Result<Reservation, KeyAnswer> {
         self.may_end(self.find_reservation(RELEASED)?)
     }
 
-    /// Returns the reservation, or the answer to an attempt that needs one and would leave these
-    /// contents behind.
+    /// Returns the open reservation under the key, or the response if there is none. `contents` is
+    /// the value that the attempt would store in the key's entry, by which a retry is recognised.
     fn find_reservation(&self, contents: u128) -> Result<Reservation, KeyAnswer> {
         self.reservation.ok_or(match self.entry {
             Some(known) if !known.is_done => KeyAnswer::Pending,
@@ -151,21 +154,21 @@ impl Attempt<'_> {
             && self.entry.is_some_and(|known| known.contents == CANCELLED)
     }
 
-    /// Whether the client gave up long ago.
+    /// Whether the attempt's time limit has passed.
     fn is_late(&self) -> bool {
         self.keyed.until <= self.now
     }
 }
 
 impl NumberedAccounts {
-    /// Looks the key of an attempt up by its hash.
+    /// Looks up the state for an attempt's key. `key` is the hash of that key.
     pub(in crate::bank) fn attempt<'a>(&self, keyed: Keyed<'a>, key: u128) -> Attempt<'a> {
         let entry = self.keys.get(key).copied();
         let reservation = self.reservations.get(key).copied();
         Attempt { keyed, key, entry, reservation, now: self.keys.clock().now, level: self.rules.level }
     }
 
-    /// Changes a key for good.
+    /// Applies the change of a key permanently.
     pub(in crate::bank) fn commit_key(&mut self, change: KeyChange) {
         match change {
             KeyChange::Pay(entry) => self.finish_key(entry.key, entry.contents),
@@ -179,13 +182,14 @@ impl NumberedAccounts {
         }
     }
 
-    /// Keeps other attempts away from a key until [`NumberedAccounts::settle_key`].
+    /// Locks a key against other attempts until [`NumberedAccounts::settle_key`].
     pub(in crate::bank) fn lock_key(&mut self, change: KeyChange) {
         match change {
             KeyChange::Pay(entry) => _ = self.keys.table.insert(entry),
             KeyChange::Post(reservation, _, contents) => {
                 self.reservations.insert(Reservation { is_posting: true, ..reservation });
-                // The lock has only this shard's transfers, so an undecided entry keeps their hash.
+                // The lock has only this shard's transfers, so an undecided entry keeps the hash of
+                // all of them.
                 let key = reservation.key;
                 let since = self.keys.clock().now;
                 if let Some(contents) = contents {
@@ -198,7 +202,8 @@ impl NumberedAccounts {
         }
     }
 
-    /// Applies the outcome of the transaction that has locked a key. `transfer` is its first one.
+    /// Applies the outcome of the transaction that has locked `key`. `transfer` is the
+    /// transaction's first transfer.
     pub(in crate::bank) fn settle_key(&mut self, key: u128, transfer: Transfer, commit: bool) {
         let undecided = self.keys.get(key).copied().filter(|entry| !entry.is_done);
         if !commit && undecided.is_some() {
@@ -223,12 +228,12 @@ impl NumberedAccounts {
         }
     }
 
-    /// Remembers from now on that a key was used for these contents.
+    /// Records that `key` was used for `contents`. The key's lifetime begins now.
     fn finish_key(&mut self, key: u128, contents: u128) {
         self.keys.table.insert(KeyEntry { key, contents, is_done: true, since: self.keys.clock().now });
     }
 
-    /// Gives the money of a reservation back.
+    /// Ends a reservation, and returns its money to the payer's available balance.
     fn release(&mut self, key: u128) {
         let Reservation { transfer, .. } =
             self.reservations.remove(key).expect("B2: reserved money leaves once");
@@ -237,7 +242,7 @@ impl NumberedAccounts {
         self.finish_key(key, RELEASED);
     }
 
-    /// Advances the time, and gives reserved money back whose time is over.
+    /// Advances the shard's clock, and releases overdue reservations.
     pub(in crate::bank) fn advance_clock(&mut self, now: ShardTime, forgotten: ShardTime) -> Status {
         self.keys.tick(now, forgotten);
         for _ in 0..MAX_ENDED {

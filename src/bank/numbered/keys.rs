@@ -1,9 +1,9 @@
-//! The keys under which clients made transactions. Under one key money moves at most once, whoever
-//! sends the transaction, and however often.
+//! The idempotency keys of transactions of numbered accounts. Under one key, money moves at most
+//! once, whoever sends the transaction, and however often.
 //!
 //! A key belongs to the account that pays, so only the shard of that account remembers it. If every
-//! participant did, one of them could forget it before another one, and half of a transaction would
-//! be repeated.
+//! participant did, one of them could forget it before another, and half of a transaction would be
+//! executed again.
 //!
 //! The table keeps hashes instead of the keys.
 
@@ -15,7 +15,7 @@ use crate::bank::tables::hash_table::{Entry, Stored, Table};
 use crate::base::hash::sha256;
 use crate::base::types::AccountId;
 
-/// How many ticks of the clock it takes to remove old keys from all buckets.
+/// The number of clock ticks that it takes to remove old keys from all buckets.
 const SWEEP: usize = 64;
 
 /// A shard's record of one key.
@@ -23,10 +23,11 @@ const SWEEP: usize = 64;
 pub struct KeyEntry {
     /// A hash of the account and the key.
     pub key: u128,
-    /// A hash of the transfers for which the key stands.
+    /// A hash of the transfers for which the key was used.
     pub contents: u128,
-    /// Whether the money has moved. Otherwise the transaction is undecided.
+    /// Whether the key's use is final. Otherwise its transaction is undecided.
     pub is_done: bool,
+    /// The shard's time when this entry was written.
     pub since: ShardTime,
 }
 
@@ -55,8 +56,9 @@ impl KeyEntry {
     }
 }
 
-/// The hashes of keys and contents are cryptographic ones, because a client that finds two keys or
-/// two transactions with one hash could make the bank take one of them for the other.
+/// Hashes a key together with its account. The hashes of keys and contents are cryptographic,
+/// because a client that finds two keys or two transactions with one hash could make the bank
+/// mistake one for the other.
 pub(crate) fn hash_key(account: AccountId, key: &[u8]) -> u128 {
     sha256::truncate(sha256::of(&[&account.0.to_le_bytes(), key]))
 }
@@ -64,12 +66,13 @@ pub(crate) fn hash_key(account: AccountId, key: &[u8]) -> u128 {
 /// All keys of one shard.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub struct Keys {
-    /// Some of the entries may be forgotten already.
+    /// The table may still hold forgotten entries, which [`NumberedKeys::get`] skips.
     pub table: Table<KeyEntry>,
     clock: Clock,
 }
 
-/// The time of a shard, and what it forgets.
+/// The clock by which the keys and reservations of numbered accounts expire. Only the log advances
+/// it.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Clock {
     pub now: ShardTime,
@@ -80,7 +83,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// The clock's share of the digest.
+    /// The clock's contribution to the digest.
     pub(in crate::bank) fn share(self) -> u64 {
         [self.now, self.forgotten, self.ticks].into_iter().fold(stem(CLOCK, 0), share_of)
     }
@@ -102,7 +105,8 @@ impl Keys {
     /// Advances the clock, and removes some of the forgotten keys.
     pub fn tick(&mut self, now: ShardTime, forgotten: ShardTime) {
         let Clock { now: before, forgotten: limit, ticks } = self.clock;
-        // A leader of an earlier ballot may have proposed this.
+        // Neither time ever decreases, because a leader of an earlier ballot may have proposed
+        // these values.
         let limit = limit.max(forgotten);
         self.clock = Clock { now: before.max(now), forgotten: limit, ticks: ticks + 1 };
         self.table.sweep(ticks as usize % SWEEP, SWEEP, |entry| entry.is_older(limit));

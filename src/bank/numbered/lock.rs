@@ -15,7 +15,7 @@ use crate::base::types::{Session, ShardId, Transfer, TxnId};
 /// The net effect of a transaction on one numbered account of this shard.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Leg {
-    /// The position of the account in the shard.
+    /// The index of the account in the shard's array.
     pub index: usize,
     /// Positive for a credit, negative for a debit. It is never `i64::MIN`.
     pub change: i64,
@@ -33,8 +33,9 @@ impl Leg {
     }
 }
 
-/// The legs that the outcome applies, and what recovery needs to know. Images and digests have a
-/// short record for plain transfers, and a general one for all other transactions.
+/// The lock of an undecided YES vote: the legs that the outcome applies, and a record with the data
+/// that recovery needs. Images and digests use a short record for plain transfers (a single
+/// transfer without an idempotency key), and a general record for all other transactions.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum NumberedLock {
     Plain(PlainRecord, Leg),
@@ -53,12 +54,12 @@ pub struct PlainRecord {
 /// The stored form of a lock for any other transaction.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct GeneralRecord {
-    /// Those transfers that concern an account of this shard.
+    /// The transfers that concern an account of this shard.
     pub transfers: Vec<Transfer>,
     pub participants: Vec<ShardId>,
-    /// The name of the whole transaction, if a client chose the id.
+    /// The fingerprint of the whole transaction, if a client chose the id.
     pub name: Option<Fingerprint>,
-    /// The hash of its key, if this shard remembers that.
+    /// The hash of the transaction's idempotency key, if the key belongs to this shard.
     pub key: Option<u128>,
 }
 
@@ -72,7 +73,7 @@ impl PlainRecord {
         let Transfer { from, to, amount } = self.transfer;
         let [a, b] = self.participants.map(|shard| u64::from(shard.0));
         let how = u64::from(self.has_client_id) << 32 | a << 16 | b;
-        // A plain sum of these fields would be the same for different locks.
+        // A simple sum of these fields could be the same for different locks.
         fold(fold(from.0, to.0), fold(amount.unsigned_abs(), how))
     }
 }
@@ -107,7 +108,7 @@ impl NumberedLock {
         }
     }
 
-    /// The hash of the transaction's key, if this shard remembers that.
+    /// The hash of the transaction's idempotency key, if the key belongs to this shard.
     #[inline]
     pub(in crate::bank) fn key(&self) -> Option<u128> {
         if let NumberedLock::General(record, _) = self { record.key } else { None }

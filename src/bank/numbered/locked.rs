@@ -1,14 +1,15 @@
-//! Counts and sums up the undecided transactions on each account.
+//! Counts the locks on each account, and adds up their debits and credits.
 //!
-//! [`LockTable`](crate::bank::LockTable) finds a lock by its transaction. Nearly all locked
-//! accounts have one lock only, and the account itself says that it is locked. Among millions of
-//! accounts, each access to a table would be another cache miss, so there is a count only for
-//! accounts with several locks.
+//! [`LockTable`](crate::bank::LockTable) finds a lock by its transaction, not by its account.
+//! Nearly all locked accounts have only one lock, and the account itself has a bit that says that
+//! it is locked. Among millions of accounts, each access to a table would be another cache miss, so
+//! only accounts with several locks have a count.
 //!
-//! Sums matter when a locked account is read, or when a debit does not fit. They are computed then,
-//! and kept up to date for a while, so that other work does not pay for them.
+//! The sums are needed only when a locked account is read, or when a debit exceeds the available
+//! balance. They are computed then, and kept up to date only for a while, so that other work does
+//! not pay for them.
 //!
-//! All of this follows from the locks, so it is neither part of a digest nor of an image.
+//! All of this is derived from the locks, so it is part of neither the digest nor an image.
 
 use std::collections::hash_map::Entry;
 use std::hash::{Hash, Hasher};
@@ -19,14 +20,14 @@ use crate::base::hash::DenseMap;
 
 type Table<T> = DenseMap<usize, T>;
 
-/// The effect of all undecided transactions on one account.
+/// The sums over all undecided transactions on one account.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Sums {
     locks: u32,
-    /// The money that they take.
+    /// The money that they take from the account if they commit.
     pub debits: u64,
-    /// The money that they bring. Nobody has checked yet whether the payers have so much, so it may
-    /// exceed all money.
+    /// The money that they add if they commit. The payers' balances may not have been checked yet,
+    /// so this sum may exceed all money in the bank.
     pub credits: u128,
 }
 
@@ -34,6 +35,7 @@ pub(crate) struct Sums {
 #[derive(Clone, Debug)]
 struct SumTable {
     accounts: Table<Sums>,
+    /// The number of further changes after which this table is dropped.
     changes_left: usize,
 }
 
@@ -64,21 +66,21 @@ impl SumTable {
     }
 }
 
-/// The sums are kept for this many changes for each leg that they were computed from, and for
-/// [`MIN_KEPT`] more. Computing them again then costs a small part of what these changes did.
+/// The sums are kept up to date for this many changes per leg that they were computed from, plus
+/// [`MIN_KEPT`] changes. Recomputing them then costs only a fraction of what these changes cost.
 const KEPT_PER_LEG: usize = 8;
 const MIN_KEPT: usize = 4096;
 
 /// The locked accounts of a shard, by index.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct LockedAccounts {
-    /// The number of locks beyond the first one.
+    /// For each account with several locks, the number of locks beyond the first one.
     more: Table<u32>,
-    /// Empty unless somebody has asked for sums recently.
+    /// Empty unless sums were requested recently.
     sums: OnceLock<SumTable>,
 }
 
-/// Banks with the same locks have the same table.
+/// Always equal, because this table is derived from the locks, which are compared themselves.
 impl PartialEq for LockedAccounts {
     fn eq(&self, _: &LockedAccounts) -> bool {
         true
@@ -92,7 +94,7 @@ impl Hash for LockedAccounts {
 }
 
 impl LockedAccounts {
-    /// Adds a leg of a lock. `was_locked` tells whether its account has another one.
+    /// Adds a leg of a lock. `was_locked` says whether the leg's account has another lock already.
     #[inline]
     pub(crate) fn add(&mut self, leg: Leg, was_locked: bool) {
         if was_locked {
@@ -130,12 +132,13 @@ impl LockedAccounts {
         Some(sums)
     }
 
-    /// The number of locks on an account that is locked.
+    /// Returns the number of locks on the account at `index`, which must be locked.
     pub(crate) fn count(&self, index: usize) -> u32 {
         1 + self.more.get(&index).copied().unwrap_or_default()
     }
 
-    /// The sums of all locks on an account. `all` lists the legs of all locks, and is rarely read.
+    /// Returns the sums of all locks on the account at `index`. `all` yields the legs of all locks,
+    /// and is consumed only if the sums have to be recomputed.
     pub(crate) fn sums(&self, index: usize, all: impl Iterator<Item = Leg>) -> Sums {
         let compute = || {
             let mut sums = SumTable { accounts: Table::default(), changes_left: MIN_KEPT };

@@ -1,9 +1,10 @@
-//! Numbered accounts: their balances, keys and reservations, and the rules by which transactions
-//! change them.
+//! Numbered accounts: their balances, idempotency keys and reservations, and the rules by which
+//! transactions change them.
 //!
-//! A transaction becomes *legs*, the net change of each of its accounts in this shard.
-//! `transfers.rs` takes plain transfers through the [participant's
-//! interface](crate::bank::participant::Block), and `plan.rs` all other transactions.
+//! A transaction is turned into *legs*, the net change of each of its accounts in this shard. A
+//! *plain transfer* is a transaction of one transfer without a key. `transfers.rs` implements the
+//! [participant's interface](crate::bank::participant::Block) for plain transfers, and `plan.rs`
+//! for all other transactions.
 
 pub(super) mod accounts;
 pub(super) mod balances;
@@ -39,14 +40,14 @@ pub(in crate::bank) struct NumberedAccounts {
     /// The available balances. An account is locked exactly while a lock has a leg on it.
     pub balances: Balances,
     locked: LockedAccounts,
-    /// The keys of transactions that accounts of this shard pay.
+    /// The idempotency keys of the transactions that accounts of this shard pay.
     pub keys: Keys,
-    /// Money that has left an available balance without a transaction.
+    /// The money that `HOLD` requests have taken out of the available balances.
     pub reservations: Reservations,
 }
 
 impl NumberedAccounts {
-    /// A shard without any account.
+    /// Creates the state of a shard that has no accounts yet.
     pub(in crate::bank) fn new(topology: Topology, shard: ShardId) -> NumberedAccounts {
         NumberedAccounts {
             topology,
@@ -59,8 +60,8 @@ impl NumberedAccounts {
         }
     }
 
-    /// Changes the rules. The money of prepared debits leaves the available balances, if the new
-    /// rules are the first that expect that.
+    /// Changes the rules. If the new rules introduce [`Feature::DebitsAtVote`], the debits that are
+    /// already prepared are subtracted from the available balances.
     pub(in crate::bank) fn set_rules(&mut self, rules: Rules, locks: &impl Locks<NumberedLock>) {
         if rules.has(Feature::DebitsAtVote) && !self.rules.has(Feature::DebitsAtVote) {
             for leg in legs(locks).filter(|leg| leg.is_debit()) {
@@ -84,7 +85,7 @@ impl NumberedAccounts {
         locked.map_or(0, |index| self.locked.count(index))
     }
 
-    /// The sum of all balances and reservations.
+    /// Returns the sum of all balances and reservations.
     pub(in crate::bank) fn total(&self, locks: &impl Locks<NumberedLock>) -> u128 {
         let accounts = self.balances.accounts().iter();
         let available: u128 = accounts.map(|account| u128::from(account.available())).sum();
@@ -92,7 +93,7 @@ impl NumberedAccounts {
         available + debits.map(|leg| u128::from(leg.amount())).sum::<u128>() + self.reservations.total()
     }
 
-    /// The effect of all undecided transactions on an account.
+    /// Returns the sums of all undecided transactions on the account at `index`.
     fn undecided(&self, index: usize, locks: &impl Locks<NumberedLock>) -> Sums {
         if !self.balances.get(index).is_locked() {
             return Sums::default();

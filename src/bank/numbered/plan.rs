@@ -1,8 +1,9 @@
-//! Transactions of several transfers, or with a key, and the legs of all transactions.
+//! Plans *general* transactions, which have several transfers or an idempotency key. Also computes
+//! the legs (the net change of each account) for all transactions of numbered accounts.
 //!
 //! The checks of a transfer are those of
-//! [`validate`](crate::bank::numbered::transaction::validate), in the same order. Of several
-//! reasons against a transaction, the first one in order of precedence counts.
+//! [`validate`](crate::bank::numbered::transaction::validate), in the same order. If several
+//! reasons speak against a transaction, the first in order of precedence is reported.
 
 use std::ops::{self, RangeInclusive};
 use std::sync::Arc;
@@ -19,27 +20,29 @@ use crate::bank::participant::{Block, KeyAnswer, Locks, No, Note, Vote};
 use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, Reason, ShardId, Transfer, TxnId};
 
-/// The other shard of a block of plain transfers across shards.
+/// The other participant of a block of plain cross-shard transfers.
 pub(in crate::bank) struct Partner {
     pub participants: [ShardId; 2],
-    /// The accounts with which it began. The range is empty if this shard does not take part.
+    /// The accounts with which the other participant began. The range is empty if this shard is not
+    /// one of the `participants`.
     first_accounts: RangeInclusive<u64>,
 }
 
-/// A block with one transaction that is no plain transfer.
+/// A block with one general transaction, together with the accounts that it is applied to.
 pub(in crate::bank) struct General<'a> {
     pub accounts: &'a mut NumberedAccounts,
     pub commits: &'a mut BlockCommits,
-    /// Memory for the legs of the plan.
+    /// A reusable buffer for the legs of the plan.
     pub legs: &'a mut Vec<Leg>,
     pub id: TxnId,
     pub transaction: &'a Transaction<'a>,
     pub fingerprint: Option<Fingerprint>,
-    /// The hash of its key, if this shard remembers that.
+    /// The hash of the transaction's idempotency key, if the key belongs to this shard.
     pub key: Option<u128>,
 }
 
-/// Whether a transaction pays somebody. Any other is no transaction of the history.
+/// Whether a transaction with this change of its key pays a receiver. Only such transactions appear
+/// in the history of commits.
 fn pays(change: &Option<KeyChange>) -> bool {
     !matches!(change, Some(KeyChange::Reserve(_) | KeyChange::Void(_) | KeyChange::Cancel(_)))
 }
@@ -76,7 +79,7 @@ impl Block for General<'_> {
         let record = GeneralRecord {
             transfers: self.transaction.transfers().collect(),
             participants: self.transaction.participants().collect(),
-            name: self.fingerprint.filter(|_| !is_post(change)),
+            name: if is_post(change) { None } else { self.fingerprint },
             key: change.map(KeyChange::key),
         };
         Some(NumberedLock::General(Arc::new(record), self.legs[..].into()))
@@ -104,7 +107,8 @@ impl Block for General<'_> {
         None
     }
 
-    /// The limit on reservations also limits the locks that only spend them.
+    /// A lock that only spends a reservation is exempt, because the limit on reservations already
+    /// bounds the number of such locks.
     fn needs_room(&self, change: &Option<KeyChange>) -> bool {
         !is_post(change) || self.transaction.transfers().len() > 1
     }
@@ -120,7 +124,7 @@ impl Block for General<'_> {
 }
 
 impl NumberedAccounts {
-    /// Whether the rules of the shard have what a transaction needs.
+    /// Whether the shard's rules have the feature that `transaction` needs.
     pub(in crate::bank) fn supports(&self, transaction: &Transaction<'_>) -> bool {
         self.rules.has(match transaction.feature() {
             Feature::Transactions => Feature::AppliesTransactions,
@@ -128,12 +132,13 @@ impl NumberedAccounts {
         })
     }
 
-    /// The lock that the record in an image stands for. An image has no legs, so they are planned
-    /// again.
+    /// Rebuilds the lock of a plain transfer from its record in an image. An image stores no legs,
+    /// so they are computed again. Returns `None` if the record is invalid.
     pub(in crate::bank) fn plain_lock(&self, record: PlainRecord) -> Option<NumberedLock> {
         Some(NumberedLock::Plain(record, self.cross_shard_leg(&record.transfer).ok()?))
     }
 
+    /// Like [`NumberedAccounts::plain_lock`], for a general transaction.
     pub(in crate::bank) fn general_lock(&self, record: Arc<GeneralRecord>) -> Option<NumberedLock> {
         let mut legs = Vec::new();
         match (record.key.and_then(|key| self.reservations.get(key)), &record.transfers[..]) {
@@ -146,8 +151,8 @@ impl NumberedAccounts {
         Some(NumberedLock::General(record, legs.into()))
     }
 
-    /// Marks the accounts of a lock from an image, whose balances lack its debits already. Returns
-    /// `false` if the rules allow no such lock.
+    /// Marks the accounts of a lock from an image as locked. The balances in the image already
+    /// reflect the lock. Returns `false` if the rules allow no such lock.
     pub(in crate::bank) fn restore_lock(&mut self, lock: &NumberedLock) -> bool {
         for leg in lock.legs() {
             if !self.rules.has(Feature::DebitsAtVote) && self.balances.get(leg.index).is_locked() {
@@ -158,7 +163,8 @@ impl NumberedAccounts {
         true
     }
 
-    /// Pushes the legs of a transaction, and returns what it does to its key.
+    /// Pushes the legs of a transaction onto `legs`, and returns the change of its key, if it has
+    /// one.
     fn plan(
         &self,
         transaction: &Transaction<'_>,
@@ -189,7 +195,8 @@ impl NumberedAccounts {
                 self.post_legs(&reservation, transaction.transfers(), takes_part, legs)?;
                 KeyChange::Post(reservation, transfer, attempt.contents_beyond(transfer))
             }
-            // The money comes back as it does at the end of its time, which no lock prevents.
+            // There is no leg: the money is released as it is at the deadline, which no lock
+            // prevents.
             Intent::Void => KeyChange::Void(attempt.void()?),
             Intent::Cancel => {
                 let entry = attempt.pay()?;
@@ -200,8 +207,8 @@ impl NumberedAccounts {
         Ok(Some(change))
     }
 
-    /// Returns the leg of a plain transfer across shards. Its other account has to belong to the
-    /// partner.
+    /// Returns the leg of a plain cross-shard transfer. The transfer's other account has to belong
+    /// to `partner`.
     #[inline]
     pub(in crate::bank) fn plan_prepare(
         &self,
@@ -215,14 +222,14 @@ impl NumberedAccounts {
         if is_known { Ok(leg) } else { Err(Reason::UnknownAccount) }
     }
 
-    /// Fills `legs` with the net change of each account of this shard, in order of accounts.
+    /// Fills `legs` with the net change of each account of this shard, sorted by account index.
     pub(in crate::bank) fn net_legs(
         &self,
         transfers: impl Iterator<Item = Transfer>,
         takes_part: impl Fn(AccountId) -> bool,
         legs: &mut Vec<Leg>,
     ) -> Result<(), Reason> {
-        let add = |transfer: Transfer| {
+        let mut add = |transfer: Transfer| {
             check_form(&transfer)?;
             let Transfer { from, to, amount } = transfer;
             let before = legs.len();
@@ -231,14 +238,20 @@ impl NumberedAccounts {
             let is_known = legs.len() > before && takes_part(from) && takes_part(to);
             if is_known { Ok(()) } else { Err(Reason::UnknownAccount) }
         };
-        if let Some(reason) = transfers.map(add).filter_map(Result::err).min() {
+        let mut refusal: Option<Reason> = None;
+        for transfer in transfers {
+            if let Err(reason) = add(transfer) {
+                refusal = Some(refusal.map_or(reason, |first| first.min(reason)));
+            }
+        }
+        if let Some(reason) = refusal {
             return Err(reason);
         }
         add_up(legs)
     }
 
-    /// Like [`NumberedAccounts::net_legs`], for transfers that spend a reservation. Its money has
-    /// left the payer's account before, so it comes back first.
+    /// Like [`NumberedAccounts::net_legs`], for transfers that spend a reservation. The reserved
+    /// money has already left the payer's available balance, so it is credited back first.
     pub(in crate::bank) fn post_legs(
         &self,
         reservation: &Reservation,
@@ -250,7 +263,7 @@ impl NumberedAccounts {
         self.net_legs(transfers, takes_part, legs)
     }
 
-    /// The leg of a transfer with one account in this shard.
+    /// Returns the leg of a transfer that has one account in this shard.
     #[inline]
     pub(in crate::bank) fn cross_shard_leg(&self, transfer: &Transfer) -> Result<Leg, Reason> {
         check_form(transfer)?;
@@ -258,28 +271,32 @@ impl NumberedAccounts {
         self.leg(from, -amount).or_else(|| self.leg(to, amount)).ok_or(Reason::UnknownAccount)
     }
 
-    /// The leg for an account, if the account is in this shard.
+    /// Returns the leg for an account, if the account is in this shard.
     #[inline]
     fn leg(&self, account: AccountId, change: i64) -> Option<Leg> {
         Some(Leg { index: self.balances.index(account)?, change })
     }
 
-    /// Whether the other one of two participants has an account with which the bank did not
-    /// begin, if it exists.
+    /// Whether this shard is one of the two `participants`, and `account` is a later account (B5)
+    /// of the other one. Only that shard knows whether the account exists.
     #[cold]
     fn is_later_account_of(&self, account: AccountId, participants: [ShardId; 2]) -> bool {
-        let home =
-            self.topology.placement().later_place(account).filter(|_| self.rules.has(Feature::AppliesGrowth));
+        if !self.rules.has(Feature::AppliesGrowth) {
+            return false;
+        }
+        let home = self.topology.placement().later_place(account);
         let other = participants.into_iter().find(|shard| *shard != self.shard);
         participants.contains(&self.shard) && home.is_some_and(|(home, _)| Some(home) == other)
     }
 
-    /// Whether an account is in one of these participants, as far as this shard can tell: it knows
-    /// which of its own accounts exist, and the others know theirs.
+    /// Whether `account` is in a shard for which `includes` is true, as far as this shard can
+    /// determine. Each shard checks the existence of its own accounts only.
     fn takes_part(&self, account: AccountId, includes: impl Fn(ShardId) -> bool) -> bool {
-        let home = match !self.rules.has(Feature::AppliesGrowth) {
-            true => self.topology.placement().first_home_of(account),
-            false => self.topology.placement().home_of(account),
+        let placement = self.topology.placement();
+        let home = if self.rules.has(Feature::AppliesGrowth) {
+            placement.home_of(account)
+        } else {
+            placement.first_home_of(account)
         };
         home.is_some_and(|home| {
             includes(home) && (home != self.shard || self.balances.index(account).is_some())
@@ -305,7 +322,8 @@ fn add_up(legs: &mut Vec<Leg>) -> Result<(), Reason> {
     let mut written = 0;
     while let Some(same) = legs[read..].chunk_by(|one, next| one.index == next.index).next() {
         let sum: i128 = same.iter().map(|leg| i128::from(leg.change)).sum();
-        // Another shard will refuse a credit of more than all money. Here it would not fit.
+        // The sum does not fit into a leg. It exceeds all money in the bank, so the payers' shards
+        // will refuse it in any case.
         if sum.abs() > i64::MAX.into() {
             return Err(Reason::InsufficientBalance);
         }

@@ -1,7 +1,7 @@
-//! Brings accounts and keys into the processor's cache before the rules need them.
+//! Prefetches accounts and idempotency keys into the CPU cache before they are needed.
 //!
 //! Among millions of accounts nearly every access is a cache miss. Memory serves several misses at
-//! once, but a processor limits how many are outstanding, so accounts are requested in batches of
+//! once, but a CPU limits how many are outstanding, so accounts are prefetched in batches of
 //! [`BATCH`] transactions, [`DISTANCE`] transactions ahead.
 
 use super::NumberedAccounts;
@@ -13,8 +13,8 @@ use crate::base::types::Transfer;
 const DISTANCE: usize = 32;
 const BATCH: usize = 16;
 
-/// The transactions whose accounts are prefetched before transaction `index` of `count` is carried
-/// out.
+/// Returns the indices of the transactions whose accounts are prefetched before transaction `index`
+/// is executed, in a block of `count` transactions.
 #[inline]
 pub(in crate::bank) fn batch(index: usize, count: usize) -> std::ops::Range<usize> {
     if !index.is_multiple_of(BATCH) {
@@ -24,10 +24,10 @@ pub(in crate::bank) fn batch(index: usize, count: usize) -> std::ops::Range<usiz
     first.min(count)..(index + DISTANCE + BATCH).min(count)
 }
 
-/// Decodes the transfers of a block ahead of their turn, and prefetches their accounts.
+/// Decodes the transfers of a block before they are executed, and prefetches their accounts.
 pub(in crate::bank) struct TransfersAhead<'a> {
     records: TransferRecords<'a>,
-    /// By their index modulo the length.
+    /// A ring buffer of decoded transfers, by their index in the block modulo its length.
     next: [Transfer; 2 * DISTANCE],
 }
 
@@ -37,7 +37,8 @@ impl<'a> TransfersAhead<'a> {
         TransfersAhead { records, next: [records.get(0); 2 * DISTANCE] }
     }
 
-    /// Makes a transfer available. The indices count up from 0.
+    /// Makes the transfer at `index` available to `get`. Calls must come with the indices 0, 1, 2
+    /// and so on.
     #[inline(always)]
     pub(super) fn advance(&mut self, accounts: &NumberedAccounts, index: usize) {
         let later = batch(index, self.records.len());
@@ -46,13 +47,14 @@ impl<'a> TransfersAhead<'a> {
         }
     }
 
-    /// The transfer that was made available last.
+    /// Returns the transfer at `index`, which must be the index of the latest call of `advance`.
     #[inline(always)]
     pub(super) fn get(&self, index: usize) -> Transfer {
         self.next[index % self.next.len()]
     }
 
-    /// Finding an account is a cache miss of its own. Those overlap only in a short loop.
+    /// Decodes the transfers with the indices in `later`, and prefetches their accounts. Finding an
+    /// account's chunk is a cache miss of its own, and these misses overlap only in a short loop.
     #[inline(never)]
     fn load(&mut self, accounts: &NumberedAccounts, later: std::ops::Range<usize>) {
         for index in later.clone() {
@@ -75,8 +77,8 @@ impl NumberedAccounts {
     }
 }
 
-/// Hashes the keys of a slot, [`DISTANCE`] at a time, and prefetches their places in the tables. A
-/// slot without keys costs nothing.
+/// Hashes the idempotency keys of a slot, [`DISTANCE`] at a time, and prefetches their entries in
+/// the tables. A slot without keys costs nothing.
 pub(in crate::bank) struct KeyHashes<'a> {
     /// The blocks whose keys are not hashed yet.
     rest: command::Blocks<'a>,
@@ -89,7 +91,7 @@ impl<'a> KeyHashes<'a> {
         KeyHashes { rest: command::blocks(value), hashes: [0; DISTANCE], unread: 0..0 }
     }
 
-    /// The hash of the next key of the slot.
+    /// Returns the hash of the slot's next key.
     pub(crate) fn next(&mut self, accounts: &NumberedAccounts) -> u128 {
         if self.unread.is_empty() {
             self.unread = 0..0;

@@ -1,9 +1,9 @@
-//! Money that clients have reserved under keys.
+//! The money of numbered accounts that clients have reserved under idempotency keys.
 //!
-//! A reservation is state of the payer's shard, like a balance, and no open transaction: it
-//! outlives sessions and restarts, and nobody waits for it. The money leaves the available balance.
-//! It goes to the receiver, or comes back when the client gives the reservation up or its time is
-//! over.
+//! A reservation is state of the payer's shard, like a balance, and not a transaction in doubt: it
+//! outlives sessions and restarts, and nothing waits for it. The money leaves the available
+//! balance. It goes to the receiver, or returns to the payer when the client voids the reservation
+//! or its deadline passes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,15 +16,15 @@ use crate::bank::tables::digest::{RESERVATION, halves, share_of, stem};
 use crate::bank::tables::hash_table::{Entry, Stored, Table};
 use crate::base::types::{AccountId, Transfer};
 
-/// The money of one `HOLD` request.
+/// The money that one `HOLD` request has reserved.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Reservation {
     /// A hash of the account and the key.
     pub key: u128,
     pub transfer: Transfer,
-    /// The time of the shard at which the money comes back.
+    /// The shard time at which the reservation expires.
     pub until: ShardTime,
-    /// A transaction in doubt spends it.
+    /// Whether a transaction in doubt spends the reservation.
     pub is_posting: bool,
 }
 
@@ -53,7 +53,8 @@ impl Reservation {
         self.transfer.amount.unsigned_abs()
     }
 
-    /// Whether a transfer has the same accounts, and moves some or all of the reserved money.
+    /// Whether `transfer` has the same accounts as the reservation, and moves some or all of the
+    /// reserved money.
     pub(crate) fn covers(&self, transfer: &Transfer) -> bool {
         let Transfer { from, to, amount } = self.transfer;
         (from, to) == (transfer.from, transfer.to) && (1..=amount).contains(&transfer.amount)
@@ -64,9 +65,9 @@ impl Reservation {
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Reservations {
     table: Table<Reservation>,
-    /// Those that no transaction spends, by the end of their time.
+    /// The deadline and the key hash of each reservation that no transaction in doubt spends.
     ends: BTreeSet<(ShardTime, u128)>,
-    /// The money of each account that has any here.
+    /// The reserved money of each account that has a reservation.
     sums: BTreeMap<AccountId, u64>,
 }
 
@@ -79,7 +80,7 @@ impl Reservations {
         self.table.get(key)
     }
 
-    /// Adds a reservation, or replaces the one with its key.
+    /// Adds a reservation, or replaces the one with the same key.
     pub(crate) fn insert(&mut self, reservation: Reservation) {
         self.remove(reservation.key);
         if !reservation.is_posting {
@@ -110,14 +111,15 @@ impl Reservations {
         let from = reservation.transfer.from;
         let left = self.sums[&from] - reservation.amount();
         if left == 0 {
-            self.sums.remove(&from)
+            self.sums.remove(&from);
         } else {
-            self.sums.insert(from, left)
-        };
+            self.sums.insert(from, left);
+        }
         Some(reservation)
     }
 
-    /// The first one whose time is over.
+    /// Returns the key hash of the reservation with the earliest deadline, if it is overdue at
+    /// `now`.
     pub(crate) fn ended(&self, now: ShardTime) -> Option<u128> {
         self.ends.first().filter(|(until, _)| *until <= now).map(|(_, key)| *key)
     }

@@ -1,4 +1,4 @@
-//! The statement of an account, as clients get it.
+//! The statement of a numbered account, as clients receive it.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,10 +11,10 @@ pub struct Movement {
     /// The amount that the account received. It is negative if the account paid.
     pub amount: i64,
     pub other: AccountId,
-    /// The money of the account after the transaction, with what was reserved.
+    /// The balance of the account after the transaction, including reserved money.
     pub balance: u64,
     pub id: TxnId,
-    /// The key, if the client gave one.
+    /// The idempotency key, if the client gave one.
     pub key: Option<Vec<u8>>,
 }
 
@@ -26,23 +26,24 @@ pub struct Statement {
 }
 
 impl Statement {
-    /// Whether older transfers may exist that were asked for, but not listed.
+    /// Whether the statement has fewer transfers than were requested, although older ones may
+    /// exist.
     pub fn ends_early(&self) -> bool {
         self.end != End::Complete
     }
 }
 
-/// Why a statement has no older transfers.
+/// The reason why a statement lists no older transfers.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum End {
-    /// It has as many as were asked for, or all that there are.
+    /// The statement has as many transfers as were requested, or all that exist.
     #[default]
     Complete,
     /// The log does not reach back further.
     LogEnds,
-    /// Reading took too long, or too many requests waited. The next one may get further.
+    /// Reading took too long, or too many requests were waiting. Another request may get further.
     TimeUp,
-    /// The server cannot read its log, and its messages say why.
+    /// The server cannot read its log. The server's own messages give the cause.
     Unreadable,
 }

@@ -1,8 +1,9 @@
-//! Several transfers that take effect together or not at all, as one transaction.
+//! The stateless checks of a transaction: several transfers that take effect together or not at
+//! all.
 //!
 //! A shard gets those transfers of a transaction that concern one of its accounts, and the list of
 //! all participants. It adds up the changes of each account first, as if all transfers happened at
-//! one moment: money that comes in with one of them can pay another one.
+//! the same time: money that one transfer brings in can pay for another.
 
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, Reason, ShardId, Transfer};
@@ -12,7 +13,8 @@ use crate::base::types::{AccountId, Reason, ShardId, Transfer};
 ///
 /// # Errors
 ///
-/// The first reason, in order of precedence, that [`validate`] gives for any of the transfers.
+/// Returns the first reason, in order of precedence, that [`validate`] gives for any of the
+/// transfers.
 pub(crate) fn participants(topology: &Topology, transfers: &[Transfer]) -> Result<Vec<ShardId>, Reason> {
     let mut shards = Vec::with_capacity(2 * transfers.len());
     let mut refusal = None;
@@ -27,23 +29,23 @@ pub(crate) fn participants(topology: &Topology, transfers: &[Transfer]) -> Resul
     refusal.map_or(Ok(shards), Err)
 }
 
-/// The account to which the key of these transfers belongs: of all that pay, the one with the
-/// lowest number.
+/// Returns the account to which the idempotency key of these transfers belongs: the paying account
+/// with the lowest number.
 pub(crate) fn payer(transfers: &[Transfer]) -> AccountId {
     transfers.iter().map(|transfer| transfer.from).min().expect("at least one transfer")
 }
 
 /// Checks a transfer without looking at the state, in order of precedence, and returns the shards
 /// of both accounts. Coordinators and shards apply the same checks, so all of them reach the same
-/// answer. Whether an account exists that the bank may have got later, only its shard can tell
-/// (B5).
+/// result. For an account that `bank grow` may have added, only its own shard can check that it
+/// exists (B5).
 #[inline]
 pub(crate) fn validate(topology: &Topology, transfer: &Transfer) -> Result<(ShardId, ShardId), Reason> {
     check_form(transfer)?;
     topology.placement().homes_of(transfer.from, transfer.to).ok_or(Reason::UnknownAccount)
 }
 
-/// The checks that need no topology.
+/// Checks the amount of a transfer, and that its accounts differ. These checks need no topology.
 #[inline]
 pub(crate) fn check_form(transfer: &Transfer) -> Result<(), Reason> {
     if transfer.amount <= 0 {

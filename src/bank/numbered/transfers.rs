@@ -1,8 +1,9 @@
-//! Plain transfers between numbered accounts: how they are planned, locked and settled.
+//! Plans, locks and settles *plain transfers*: single transfers between numbered accounts without
+//! an idempotency key.
 //!
 //! A transfer inside the shard changes both balances at once. Of a transfer across shards, this
-//! shard has one *leg*: the debit or the credit. A YES takes a debit out of the available balance,
-//! so that nothing else can spend the money, while a credit waits for the commit.
+//! shard has one *leg*: the debit or the credit. A YES vote takes a debit out of the available
+//! balance, so that nothing else can spend the money, whereas a credit waits for the commit.
 
 use std::ops;
 
@@ -43,7 +44,7 @@ impl<'a> LocalTransfers<'a> {
 }
 
 impl Block for LocalTransfers<'_> {
-    /// The positions of both accounts, with their new balances.
+    /// The index and the new balance of the payer, and of the payee.
     type Plan = [(usize, u64); 2];
     type Lock = NumberedLock;
 
@@ -60,8 +61,8 @@ impl Block for LocalTransfers<'_> {
         self.transfers.advance(self.accounts, index);
     }
 
-    /// Leaders refuse transfers that were sent to the wrong shard, so an account that is not here
-    /// does not exist.
+    /// Leaders refuse transfers that were sent to the wrong shard, so an account that is not in
+    /// this shard does not exist.
     #[inline(always)]
     fn plan(&mut self, index: usize, locks: &impl Locks<NumberedLock>) -> Result<Self::Plan, No> {
         let accounts = &*self.accounts;
@@ -97,7 +98,8 @@ impl Block for LocalTransfers<'_> {
         unreachable!("a transfer inside a shard takes no lock")
     }
 
-    /// Its coordinator expects no YES, and so knows that this one belongs to another transaction.
+    /// Always true. The coordinator of a transfer inside a shard never expects a YES, so it
+    /// recognises by itself that a YES belongs to another transaction.
     fn owns(&self, _: usize, _: Option<&NumberedLock>) -> bool {
         true
     }
@@ -112,7 +114,7 @@ impl Block for LocalTransfers<'_> {
     }
 }
 
-/// A block of transfers between an account of this shard and one of its partner.
+/// A block of transfers between an account of this shard and an account of one other shard.
 pub(in crate::bank) struct Prepares<'a> {
     accounts: &'a mut NumberedAccounts,
     partner: Partner,
@@ -180,7 +182,7 @@ impl Block for Prepares<'_> {
         None
     }
 
-    /// The window of a session limits the number of these locks.
+    /// These locks are exempt, because the window of a session already limits their number.
     fn needs_room(&self, _: &Leg) -> bool {
         false
     }
@@ -194,14 +196,15 @@ impl Block for Prepares<'_> {
     }
 }
 
-/// The accounts while a block of outcomes ends their locks.
+/// Settles the locks of numbered accounts during a block of outcomes.
 pub(in crate::bank) struct Outcomes<'a> {
     pub accounts: &'a mut NumberedAccounts,
     pub commits: &'a mut BlockCommits,
 }
 
 impl Settle<NumberedLock> for Outcomes<'_> {
-    /// A commit makes the legs that the vote has not made, and an abort undoes the others.
+    /// A commit applies the legs that were not applied at the vote. An abort undoes the legs that
+    /// were.
     #[inline(always)]
     fn settle(&mut self, index: usize, lock: &NumberedLock, decision: Decision) -> Option<Note> {
         let accounts = &mut *self.accounts;
@@ -230,28 +233,29 @@ impl Settle<NumberedLock> for Outcomes<'_> {
 }
 
 impl NumberedAccounts {
-    /// Checks that the accounts allow these legs now (B1, T5).
+    /// Checks that the accounts currently allow these legs (B1, T5).
     #[inline(always)]
     pub(super) fn check(&self, legs: &[Leg], locks: &impl Locks<NumberedLock>) -> Result<(), Reason> {
         if legs.iter().any(|leg| self.excludes_others(self.balances.get(leg.index))) {
             return Err(Reason::LockContention);
         }
         let lacks = |leg: &&Leg| leg.is_debit() && self.balances.get(leg.index).available() < leg.amount();
-        legs.iter()
-            .filter(lacks)
-            .map(|leg| self.shortage(leg.index, leg.amount(), locks))
-            .min()
-            .map_or(Ok(()), Err)
+        let reasons = legs.iter().filter(lacks).map(|leg| self.shortage(leg.index, leg.amount(), locks));
+        match reasons.min() {
+            Some(reason) => Err(reason),
+            None => Ok(()),
+        }
     }
 
-    /// Whether an undecided transaction keeps all others away from an account (T5).
+    /// Whether `account` has an exclusive lock, which keeps all other transactions away (T5).
     #[inline]
     fn excludes_others(&self, account: Account) -> bool {
         account.is_locked() && self.rules.excludes()
     }
 
-    /// The reason why an account cannot pay an amount that exceeds its available balance. It tells
-    /// a lack of money that undecided transactions may end from one that they cannot.
+    /// Returns the reason for refusing a debit of `amount` that exceeds the available balance:
+    /// `LockContention` if the outcomes of undecided transactions may still provide enough money,
+    /// and `InsufficientBalance` otherwise.
     #[cold]
     fn shortage(&self, index: usize, amount: u64, locks: &impl Locks<NumberedLock>) -> Reason {
         let Sums { debits, credits, .. } = self.undecided(index, locks);
@@ -276,8 +280,8 @@ impl NumberedAccounts {
         self.balances.set_locked(leg.index, true);
     }
 
-    /// Whether a leg changes the available balance with the vote, not with the commit. A debit
-    /// does, unless the shard has the first rules, which rely on the lock alone.
+    /// Whether a leg changes the available balance at the vote, and not at the commit. A debit
+    /// does, unless the shard has the rules of level 0, which rely on the lock alone.
     #[inline]
     pub(super) fn is_made_at_vote(&self, leg: Leg) -> bool {
         leg.is_debit() && self.rules.has(Feature::DebitsAtVote)

@@ -1,8 +1,9 @@
-//! All that the participant knows about accounts: how to *plan* a transaction, how to *lock* what
-//! it needs, and how to *settle* that lock.
+//! The participant's interface to accounts. It can *plan* a transaction, *lock* the money that the
+//! plan needs, and *settle* that lock with the outcome.
 //!
-//! The unit is the block, a run of transactions that arrived together. An implementation borrows
-//! its accounts for the length of one block, and a method names a transaction by its `index` there.
+//! The unit of work is the block, a batch of transactions that arrived together. An implementation
+//! borrows its accounts for the duration of one block, and its methods identify a transaction by
+//! its `index` in the block.
 
 use std::fmt::Debug;
 use std::ops;
@@ -12,110 +13,119 @@ use super::{KeyAnswer, LockTable, Note};
 use crate::bank::command::{Fingerprint, Range};
 use crate::base::types::{Reason, ShardId, TxnId};
 
-/// A block that asks for votes, together with the accounts that it concerns.
+/// A block that requests votes, together with the accounts that it concerns.
 pub(crate) trait Block {
     /// The changes that a transaction would make.
     type Plan;
     type Lock: 'static;
 
-    /// Whether the answers come with [notes](Note).
+    /// Whether the votes come with [notes](VoteNote).
     const HAS_NOTES: bool = false;
 
     /// The ids of the transactions.
     fn range(&self) -> Range;
 
-    /// The transfers for which the id stands, if a client chose it.
+    /// The fingerprint of the transaction, if a client chose its id.
     fn fingerprint(&self, _index: usize) -> Option<Fingerprint> {
         None
     }
 
-    /// Announces each transaction in turn, so that later ones can be decoded and fetched ahead.
+    /// Is called for each transaction in order before it is processed, so that later transactions
+    /// can be decoded and prefetched.
     fn advance(&mut self, _index: usize) {}
 
-    /// Checks a new transaction against the accounts and their locks. It changes no balance.
+    /// Checks a new transaction against the accounts and their locks, and returns its plan or a NO
+    /// vote. This changes no balance.
     fn plan(&mut self, index: usize, locks: &impl Locks<Self::Lock>) -> Result<Self::Plan, No>;
 
-    /// The lock that the plan needs, or `None` if no other shard has a say.
+    /// Builds the lock that the plan needs, or returns `None` if no other shard has to vote.
     fn lock_for(&self, index: usize, plan: &Self::Plan) -> Option<Self::Lock>;
 
-    /// Carries out a plan that needs no lock.
+    /// Executes a plan that needs no lock.
     fn execute(&mut self, index: usize, plan: Self::Plan) -> Vote;
 
     /// Claims the money of a plan, so that it can commit whatever happens meanwhile. Returns the
-    /// note of the YES.
+    /// note of the YES vote.
     fn lock(&mut self, plan: Self::Plan, lock: &Self::Lock) -> Option<Note>;
 
-    /// Whether the lock may be refused when the table is full.
+    /// Whether the lock is subject to the capacity of the lock table, and is refused if the table
+    /// is full.
     fn needs_room(&self, _plan: &Self::Plan) -> bool {
         true
     }
 
-    /// Whether a lock under the id of this transaction is its own. Two clients may have a session
-    /// with the same number (T2). `None` stands for a lock of other accounts.
+    /// Whether `lock`, which is stored under this transaction's id, belongs to this transaction. It
+    /// may not, because two clients may have a session with the same number (T2). `lock` is `None`
+    /// if it is a lock of another kind of accounts.
     fn owns(&self, index: usize, lock: Option<&Self::Lock>) -> bool;
 
-    /// Hears which transactions have committed without a lock.
+    /// Is called with the indices of the transactions that have committed without a lock.
     fn committed(&mut self, _indices: ops::Range<usize>) {}
 
-    /// The register of every success, if the block can take the shortcut in `batch.rs`: it has no
-    /// client ids and no notes, and its locks need no room.
+    /// Returns the register value of every successful transaction, if the block can take the fast
+    /// path in `batch.rs`. That requires that it has no client-chosen ids and no notes, and that
+    /// its locks are exempt from the table's capacity.
     fn batch_register(&self) -> Option<Register> {
         None
     }
 }
 
-/// Accounts while a block of outcomes ends their locks of the type `L`.
+/// The accounts during a block of outcomes, which releases their locks of the type `L`.
 pub(crate) trait Settle<L> {
-    /// Announces each outcome in turn, so that later locks can be fetched ahead.
+    /// Is called for each outcome in order before it is applied, so that later locks can be
+    /// prefetched.
     fn advance(&mut self, _index: usize, _locks: &mut LockTable<L>) {}
 
-    /// Whether this shard's vote allows a commit with this note.
+    /// Whether this shard's vote allows a commit with `note`.
     fn accepts(&self, _lock: &L, _note: Note) -> bool {
         true
     }
 
-    /// Ends a lock, and moves its money if the transaction commits. Returns the note to remember.
+    /// Releases a lock, and moves its money if the transaction commits. Returns the note to store
+    /// with the register.
     fn settle(&mut self, index: usize, lock: &L, decision: Decision) -> Option<Note>;
 }
 
 /// The outcome of a transaction across shards.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Decision {
-    /// All votes were YES. This is the highest of their notes, or [`Note::EARLIEST`].
+    /// All votes were YES. The note is the highest of their notes, or [`VoteNote::EARLIEST`].
     Commit(Note),
     Abort,
 }
 
-/// The record of an undecided YES.
+/// The lock of an undecided YES vote, as the lock table sees it.
 pub trait Lock: Clone + Debug + Send + Sync + 'static {
-    /// The shards whose votes decide the transaction. A recovery asks them (T4).
+    /// The shards whose votes decide the transaction. A recovery queries them (T4).
     fn participants(&self) -> &[ShardId];
 
-    /// The transfers for which the id stands, if a client chose it.
+    /// The fingerprint of the transaction, if a client chose its id.
     fn fingerprint(&self) -> Option<Fingerprint>;
 
-    /// The hash of the contents of a *plain* lock, or `None` for any other. Plain locks all have
-    /// one size, and the table keeps them in a faster form.
+    /// Returns the hash of the lock's contents if it is a *plain* lock, which belongs to a single
+    /// transfer without a key. Returns `None` for any other lock. Plain locks all have the same
+    /// size, and the table keeps them in a faster form.
     fn plain_hash(&self) -> Option<u64>;
 
-    /// Its share of the digest (P4).
+    /// The lock's contribution to the digest (P4).
     fn share(&self, id: TxnId) -> u64;
 
-    /// Its size in a snapshot.
+    /// The lock's size in a snapshot image, in bytes.
     fn image_bytes(&self) -> u64;
 }
 
-/// A lock of any accounts, which may be one of the kind `K`.
+/// A lock for any kind of accounts, which may wrap a lock of the kind `K`.
 pub(crate) trait Holds<K>: From<K> {
     fn as_kind(&self) -> Option<&K>;
 }
 
-/// The present locks of the kind `K`.
+/// Read access to all current locks of the kind `K`.
 pub(crate) trait Locks<K: 'static> {
     fn all(&self) -> impl Iterator<Item = &K>;
 }
 
-/// The value of a register, and the note beside it.
+/// A shard's vote on one transaction: the value of its register, and the note that is stored with
+/// it.
 pub(crate) struct Vote {
     pub register: Register,
     pub note: Option<Note>,
@@ -125,10 +135,11 @@ impl Vote {
     pub(crate) const COMMITTED: Vote = Vote { register: Register::Committed, note: None };
 }
 
-/// The vote on a transaction that changes nothing.
+/// A NO vote. The transaction changes nothing.
 pub(crate) struct No {
     pub vote: Vote,
-    /// The reason under which the server counts it as an abort, if it does.
+    /// The reason under which the server counts the transaction as an abort, or `None` if it is not
+    /// counted.
     pub counts_as: Option<Reason>,
 }
 

@@ -1,8 +1,8 @@
-//! A shortcut for blocks of plain transfers whose sequence numbers are all unused, as nearly all
+//! A fast path for blocks of plain transfers whose sequence numbers are all unused, as nearly all
 //! are.
 //!
-//! No register can answer such a transfer, so the loop only moves money. Each run of transfers that
-//! succeed then gets its registers and answers at once.
+//! None of these transfers can have a stored vote in its register, so the loop only moves money.
+//! Each sequence of successful transfers then gets its registers and statuses in one step.
 
 use super::accounts::{Block, Holds, Lock};
 use super::guards::{PUT_OFF, guards_hold};
@@ -14,9 +14,9 @@ use crate::bank::command::{GuardBlock, Range};
 use crate::base::types::Reason;
 
 impl<L: Lock> Participant<L> {
-    /// Like [`Participant::vote`]. A transfer that succeeds gets the register `success`, which is
-    /// either a commit or a YES.
-    // Inside a larger function, the loop keeps its variables on the stack, and is slower.
+    /// Like [`Participant::vote`]. A transfer that succeeds gets the register value `success`,
+    /// which is either a commit or a YES.
+    // If inlined into a larger function, the loop keeps its variables on the stack, and is slower.
     #[inline(never)]
     pub(super) fn vote_on_batch<B: Block>(
         &mut self,
@@ -32,7 +32,8 @@ impl<L: Lock> Participant<L> {
         for (index, seq) in range.seqs().enumerate() {
             block.advance(index);
             let id = range.id(seq);
-            if !guards_hold(&mut guards, session, id, (index - tally.statuses.len(), success)) {
+            let unrecorded = index - tally.statuses.len();
+            if !guards_hold(&mut guards, session, id, unrecorded, success) {
                 record_successes(block, index, success, session, tally);
                 session.record(id, None, PUT_OFF);
                 tally.statuses.push(self.for_client(Status::Aborted(Reason::LockContention)));
@@ -57,7 +58,8 @@ impl<L: Lock> Participant<L> {
     }
 }
 
-/// Gives their registers and answers to the transfers before `end` that have none yet.
+/// Writes the registers and statuses of the transfers before the index `end` that have none yet.
+/// All of them have succeeded.
 #[inline(always)]
 fn record_successes(
     block: &mut impl Block,

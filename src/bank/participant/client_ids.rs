@@ -1,8 +1,9 @@
-//! The names of transactions whose ids clients chose, by sequence number, for one session.
+//! The fingerprints of one session's transactions with client-chosen ids, by sequence number.
 //!
-//! A session may have thousands of them, and the slots after a snapshot must not wait for copies.
-//! All clones therefore share one table. Each name is written there once and never changed, and
-//! each clone has one bit per sequence number for the names that belong to it.
+//! A session may have thousands of fingerprints, and the slots after a snapshot must not wait for
+//! them to be copied. All clones of a map therefore share one table. Each cell of the table is
+//! written once and never changed, and each clone has one bit per cell that says whether the cell's
+//! fingerprint belongs to that clone.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -12,36 +13,37 @@ use std::sync::{Arc, OnceLock};
 
 use crate::bank::command::Fingerprint;
 
-/// The number of places in a table: one for each sequence number that a client may choose, unless a
-/// mark has moved.
+/// The number of cells in a table: one for each sequence number that a client may choose, unless
+/// the session's low-water mark has moved.
 const PLACES: u64 = 4096;
-/// The number of places in the first row of a table. The second row has as many, and each further
+/// The number of cells in the first row of a table. The second row has as many, and each further
 /// row twice as many as the one before.
 const FIRST_ROW: usize = 32;
 
-/// A map from sequence numbers to names. A clone costs little and is independent of the
+/// A map from sequence numbers to fingerprints. A clone is cheap, and is independent of the
 /// original.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Names {
     len: usize,
-    /// `None` until the first name.
+    /// `None` until the first fingerprint is inserted.
     listed: Option<Box<Listed>>,
 }
 
 #[derive(Clone, Default, Debug)]
 struct Listed {
-    /// One bit for each place of the table whose name belongs to this clone.
+    /// One bit for each cell of the table, set if the cell's fingerprint belongs to this clone.
     own: Vec<u64>,
     table: Arc<Table>,
-    /// Names whose sequence numbers have no place in a table.
+    /// The fingerprints whose sequence numbers have no cell in the table.
     beyond: BTreeMap<u64, Fingerprint>,
 }
 
+/// Rows of cells. Each row is allocated when it is first written.
 #[derive(Default, Debug)]
 struct Table([OnceLock<Box<[Place]>>; 8]);
 
-/// The clone that takes a place writes its name. Only that clone and its later clones read the
-/// place, so relaxed accesses are enough.
+/// The storage for one fingerprint. The clone that takes a cell writes its fingerprint. Only that
+/// clone and its later clones read the cell, so relaxed accesses are enough.
 #[derive(Default, Debug)]
 struct Place {
     taken: AtomicBool,
@@ -49,6 +51,7 @@ struct Place {
 }
 
 impl Table {
+    /// Returns the row and the column of the cell with the index `at`.
     fn row(at: u64) -> (usize, usize) {
         let at = at as usize;
         match at / FIRST_ROW {
@@ -57,7 +60,8 @@ impl Table {
         }
     }
 
-    /// Returns `false` if another clone has taken the place.
+    /// Writes a fingerprint into the cell with the index `at`. Returns `false` if the cell is taken
+    /// already.
     fn write(&self, at: u64, name: Fingerprint) -> bool {
         let (row, column) = Table::row(at);
         let size = FIRST_ROW << row.saturating_sub(1);
@@ -79,7 +83,7 @@ impl Table {
     }
 }
 
-/// The place of a sequence number in a table, if it has one.
+/// Returns the index of the cell for a sequence number, if the table has one.
 fn place(seq: u64) -> Option<u64> {
     seq.checked_sub(1).filter(|at| *at < PLACES)
 }
@@ -96,7 +100,7 @@ impl Listed {
 
     fn write(&mut self, at: u64, name: Fingerprint) {
         if !self.table.write(at, name) {
-            // A clone has written another name here, or this sequence number had another one
+            // Another clone has written this cell, or this sequence number had another fingerprint
             // before. This clone needs a table of its own.
             let table = Table::default();
             for own in self.places().filter(|own| *own != at) {
@@ -130,7 +134,7 @@ impl Names {
         }
     }
 
-    /// Replaces the name that the sequence had before.
+    /// Sets the fingerprint of `seq`, and replaces any earlier one.
     pub(crate) fn insert(&mut self, seq: u64, name: Fingerprint) {
         let listed = self.listed.get_or_insert_default();
         let known = match place(seq) {
@@ -155,7 +159,7 @@ impl Names {
         Some(name)
     }
 
-    /// All names, in order of sequence numbers.
+    /// Returns all fingerprints, in order of sequence numbers.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, Fingerprint)> + '_ {
         self.listed.iter().flat_map(|listed| {
             let in_table = listed.places().map(|at| (at + 1, listed.table.read(at)));
@@ -211,8 +215,8 @@ mod tests {
     }
 
     proptest! {
-        /// The names behave like a map after any operations, and clones stay independent of each
-        /// other.
+        /// The fingerprints behave like a map after any operations, and clones stay independent of
+        /// each other.
         #[cfg_attr(feature = "full", test)]
         fn names_are_a_map(
             steps in prop::collection::vec((0usize..3, seq(), prop::option::weighted(0.7, 1u64..9)), 0..300),

@@ -1,8 +1,8 @@
 //! The sessions of other shards that have expired (T7), as spans of consecutive numbers.
 //!
-//! Sessions expire in about the order in which they were opened, so most spans soon join. Two
-//! spans remain apart only while a session between them is alive, or was forgotten without a word
-//! to other shards. The next expiry above such a gap closes it.
+//! Sessions expire in about the order in which they were opened, so most spans soon merge. Two
+//! spans remain apart only while a session between them is alive, or was forgotten by its issuer
+//! without notifying other shards. The next expiry above such a gap closes it.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use crate::bank::tables::digest::{EXPIRED, Shares, share};
 use crate::bank::tables::{StateTable, part_bytes};
 use crate::base::types::{Session, ShardId};
 
-/// By their first sessions, the last sessions of all spans. No two spans touch, so equal contents
-/// have equal representations.
+/// A set of sessions, stored as a map from the first to the last session of each span. No two spans
+/// touch, so equal contents have equal representations.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Expired {
     spans: BTreeMap<Session, Session>,
@@ -33,13 +33,13 @@ impl Expired {
         self.spans.iter().map(|(first, last)| (*first, *last))
     }
 
-    /// The last span that one with these ends would join.
+    /// Returns the last stored span that overlaps or adjoins the span from `first` to `last`.
     pub(crate) fn touched(&self, first: Session, last: Session) -> Option<(Session, Session)> {
         let before = self.spans.range(..=Session(last.0 + 1)).next_back();
         before.map(|(start, end)| (*start, *end)).filter(|(_, end)| end.0 + 1 >= first.0)
     }
 
-    /// Adds the sessions from `first` to `last`, and joins them with the spans that they touch.
+    /// Adds the sessions from `first` to `last`, and merges them with the spans that they touch.
     pub(crate) fn insert(&mut self, mut first: Session, mut last: Session) {
         // No session has the number 0, so spans of different shards never touch.
         while let Some((start, end)) = self.touched(first, last) {
@@ -52,7 +52,7 @@ impl Expired {
         self.shares.add(span_share(first, last));
     }
 
-    /// Removes all spans of one shard.
+    /// Removes all spans of the sessions that `issuer` has issued.
     pub(crate) fn remove_all(&mut self, issuer: ShardId) {
         for (first, last) in self.spans.extract_if(.., |first, _| first.shard() == issuer) {
             self.shares.remove(span_share(first, last));
@@ -80,7 +80,7 @@ impl StateTable for Expired {
     }
 }
 
-/// The share of the digest for the expired sessions from `first` to `last`.
+/// Returns the contribution to the digest of the span of expired sessions from `first` to `last`.
 pub(crate) fn span_share(first: Session, last: Session) -> u64 {
     share(EXPIRED, first.0, last.0)
 }

@@ -1,4 +1,6 @@
-//! Puts a transaction off unless its predecessors have firm votes in this shard (O2).
+//! Checks the guards of pipelined transactions (O2). A transaction is *put off* with a NO vote
+//! unless each of its predecessors has a *firm* vote in this shard, which is one that its
+//! coordinator will not retry.
 
 use super::vote::{TxnRef, existing_answer};
 use crate::bank::command::GuardBlock;
@@ -7,28 +9,30 @@ use crate::bank::participant::session::Register;
 use crate::bank::participant::session_table::ActiveSession;
 use crate::base::types::{Reason, TxnId};
 
-/// The vote on a transaction that is put off. It does not count as an abort.
+/// The vote on a transaction that is put off. It is not counted as an abort.
 pub(super) const PUT_OFF: Register = Register::No(Reason::LockContention);
 
-/// Votes NO if a guard of the transaction fails. The next step finds that register, and answers as
-/// it does to a repetition.
+/// Writes NO into the register if a guard of the transaction fails. The caller then finds that
+/// register, and responds as it does to a retry.
 #[inline]
 pub(super) fn check(block: &mut Option<GuardBlock<'_>>, session: &mut ActiveSession, txn: TxnRef) {
-    if !guards_hold(block, session, txn.id, (0, Register::Empty))
+    if !guards_hold(block, session, txn.id, 0, Register::Empty)
         && existing_answer(session, txn, true).is_none()
     {
         session.record(txn.id, txn.fingerprint, PUT_OFF);
     }
 }
 
-/// Checks the guards of the next transaction. The last `unrecorded` transactions before it have
-/// the vote `success`, which their registers do not show yet.
+/// Returns whether all guards of `id`, which must be the block's next transaction, hold. The
+/// `unrecorded` transactions directly before `id` have the vote `success`, which their registers do
+/// not show yet.
 #[inline(always)]
 pub(super) fn guards_hold(
     block: &mut Option<GuardBlock<'_>>,
     session: &ActiveSession,
     id: TxnId,
-    (unrecorded, success): (usize, Register),
+    unrecorded: usize,
+    success: Register,
 ) -> bool {
     let Some(block) = block else { return true };
     let GuardBlock { needs_success, needs_outcome, .. } = *block;

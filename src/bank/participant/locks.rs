@@ -1,5 +1,7 @@
 //! The lock table: the locks of undecided YES votes (T5), by transaction.
 //!
+//! A *plain* lock belongs to a single transfer without a key. All other locks are *general*.
+//!
 //! Equal contents have equal representations in memory, so derived comparisons and hashes work.
 
 use std::collections::BTreeMap;
@@ -14,25 +16,27 @@ use crate::bank::tables::seq_map::SeqMap;
 use crate::base::config::limits::LOCK_BYTES;
 use crate::base::types::{Session, TxnId};
 
-/// Every undecided YES of a shard.
+/// The locks of all undecided YES votes of a shard.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct LockTable<L> {
-    /// The locks of plain transfers, for sessions with at least one. Snapshots share those of each
-    /// session with the living state until they change.
+    /// The plain locks of each session that has at least one. Snapshots share each session's locks
+    /// with the live state until they change.
     sessions: BTreeMap<Session, Arc<SeqMap<L>>>,
-    /// The session that changed last. It stays out of `sessions` until [`LockTable::flush`].
+    /// The plain locks of the session that was accessed last. They stay out of `sessions` until
+    /// [`LockTable::flush`].
     active: Option<Active<L>>,
     plain_len: usize,
-    /// All other locks, their number, and the bytes that they take in an image.
+    /// The general locks of each session that has at least one.
     general: BTreeMap<Session, SeqMap<General<L>>>,
     general_len: usize,
+    /// The size of all general locks in an image.
     general_bytes: u64,
-    /// These bytes by [`quota`].
+    /// The same bytes as `general_bytes`, divided up by [`quota_key`].
     quota_bytes: BTreeMap<u64, u64>,
     shares: Shares,
 }
 
-/// Such a lock, with its share of the digest and its size in an image.
+/// A general lock, with its contribution to the digest and its size in an image.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct General<L> {
     lock: L,
@@ -44,10 +48,11 @@ struct General<L> {
 struct Active<L> {
     session: Session,
     locks: SeqMap<L>,
+    /// The digest stem of this session's plain locks.
     stem: u64,
-    /// The chunk of the last lock that was added or removed, and of the last one that was peeked
-    /// at.
+    /// The [`SeqMap`] cursor of the last lock that was added or removed.
     cursor: usize,
+    /// The cursor of the last lock that was peeked at.
     peek_cursor: usize,
 }
 
@@ -66,12 +71,13 @@ impl<L> Default for LockTable<L> {
     }
 }
 
-/// Names the quota against which a lock counts: each set of participants has one.
+/// Returns the key of the quota that a lock is charged to. Each set of participants has one quota.
 fn quota(lock: &impl Lock) -> u64 {
     lock.participants().iter().fold(0, |all, shard| share_of(all, shard.0.into()))
 }
 
-/// The share of the digest for a plain lock with this hash, under the stem of its session.
+/// Returns the contribution to the digest of a plain lock with the given `hash`. `stem` is the
+/// digest stem of its session.
 #[inline]
 pub(crate) fn plain_share(stem: u64, seq: u64, hash: u64) -> u64 {
     share_of(share_of(stem, seq), hash)
@@ -92,8 +98,8 @@ impl<L: Lock> LockTable<L> {
             .or_else(|| Some(&self.general.get(&id.session)?.get(id.seq, &mut 0)?.lock))
     }
 
-    /// All locks: first those of plain transfers, then general ones. Between two slots, each
-    /// kind is in order of ids.
+    /// Returns all locks: first the plain ones, then the general ones. Between two slots, each kind
+    /// is in order of ids.
     pub fn iter(&self) -> impl Iterator<Item = (TxnId, &L)> {
         let sessions = self.sessions.iter().map(|(session, locks)| (*session, &**locks));
         let sessions = sessions.chain(self.active.iter().map(|active| (active.session, &active.locks)));
@@ -102,18 +108,19 @@ impl<L: Lock> LockTable<L> {
         plain.chain(general.map(|(id, general)| (id, &general.lock)))
     }
 
-    /// Whether a session has anything in doubt here.
+    /// Whether any transaction of `session` holds a lock.
     pub(crate) fn has(&self, session: Session) -> bool {
         self.plain_of(session).is_some_and(|locks| !locks.is_empty()) || self.general.contains_key(&session)
     }
 
-    /// Whether this general lock stays within [`LOCK_BYTES`].
+    /// Whether the general locks stay within [`LOCK_BYTES`] if `lock` is added.
     pub(crate) fn has_room(&self, lock: &L) -> bool {
         self.general_bytes + lock.image_bytes() <= LOCK_BYTES
     }
 
-    /// Whether the locks with these participants take no more room than stays free (Q3). Those that
-    /// wait for one shard thus leave half of the table to the others.
+    /// Whether, after adding `lock`, the locks with the same participants take no more space than
+    /// stays free in a table of `table_bytes` (Q3). The locks that wait for one shard thus leave
+    /// half of the table to the others.
     pub(crate) fn is_within_quota(&self, lock: &L, table_bytes: u64) -> bool {
         let own = self.quota_bytes.get(&quota(lock)).copied().unwrap_or_default();
         self.general_bytes + own + 2 * lock.image_bytes() <= table_bytes
@@ -176,21 +183,22 @@ impl<L: Lock> LockTable<L> {
         Some((id, self.remove_general(id)?))
     }
 
-    /// The locks among these transactions of one session that are not plain.
+    /// Returns the general locks of the transactions in `ids`, which belong to one session.
     pub(crate) fn general_among(&self, ids: Range<TxnId>) -> impl Iterator<Item = &L> + Clone {
         let locks = self.general.get(&ids.start.session);
         let mut cursor = 0;
         (ids.start.seq..ids.end.seq).filter_map(move |seq| Some(&locks?.get(seq, &mut cursor)?.lock))
     }
 
-    /// The lock of a plain transfer. This is fast for consecutive ids.
+    /// Returns the plain lock of `id`, if it has one. This is fast for consecutive ids.
     #[inline]
     pub(crate) fn peek(&mut self, id: TxnId) -> Option<&L> {
         let Active { locks, peek_cursor, .. } = self.activate(id.session);
         locks.get(id.seq, peek_cursor)
     }
 
-    /// Ends a series of changes. Until then, equal tables may compare as different.
+    /// Returns the active session's locks to the table after a series of changes. Until then, equal
+    /// tables may compare as different.
     pub(crate) fn flush(&mut self) {
         if let Some(Active { session, locks, .. }) = self.active.take()
             && !locks.is_empty()
@@ -230,8 +238,12 @@ impl<L: Lock> StateTable for LockTable<L> {
     }
 
     fn image_bytes(&self, _: usize) -> u64 {
-        let plain = self.iter().next().filter(|_| self.plain_len > 0);
-        self.plain_len as u64 * plain.map_or(0, |(_, lock)| lock.image_bytes()) + self.general_bytes
+        // Plain locks come first, and all have the same size.
+        let plain_bytes = match self.iter().next() {
+            Some((_, first)) if self.plain_len > 0 => self.plain_len as u64 * first.image_bytes(),
+            _ => 0,
+        };
+        plain_bytes + self.general_bytes
     }
 
     fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Self::Part)) -> Option<()> {

@@ -4,15 +4,16 @@
 //! the same votes, and a vote is as durable as the log. The participant has two tables:
 //!
 //! * Each transaction has a *register* in its session, which holds the vote and can be written only
-//!   once (T1). A repeated request finds it there, and changes nothing (B3).
-//! * Each undecided YES has a *lock*, which only an outcome from the log can end (T5).
+//!   once (T1). A retry finds the vote there, and changes nothing (B3).
+//! * Each undecided YES has a *lock*, which only an outcome from the log can release (T5).
 //!
-//! `vote.rs` has the three things that a log can ask for: a vote, a fence and an outcome. The
-//! participant does not know what an account is. It sees transactions through the traits in
-//! `accounts.rs`, which each kind of account implements in a folder of its own.
+//! `vote.rs` handles the three requests that a log can hold: a request for a vote, a fence (which
+//! returns the vote, and writes NO if there is none) and an outcome. The participant is independent
+//! of accounts. It sees transactions through the traits in `accounts.rs`, which each kind of
+//! account implements in its own folder.
 //!
-//! A register is forgotten when the mark of its session passes it, or when the session expires. No
-//! mark passes an undecided YES, and no session expires with one (T7).
+//! A register is forgotten when the low-water mark of its session passes it, or when the session
+//! expires. No mark passes an undecided YES, and no session expires with one (T7).
 
 mod accounts;
 mod batch;
@@ -45,7 +46,7 @@ pub use status::{BlockResult, KeyAnswer, Status};
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(in crate::bank) struct Participant<L> {
     pub rules: Rules,
-    /// The size of the lock table.
+    /// The capacity of the lock table in bytes, under rules with a lock quota (Q3).
     pub lock_bytes: u64,
     pub sessions: Sessions,
     pub locks: LockTable<L>,
@@ -64,21 +65,22 @@ impl<L> Participant<L> {
     }
 }
 
-/// The participant's account of one slot.
+/// A record of what the participant did in one slot.
 #[derive(Clone, Default, Debug)]
 pub struct Tally {
-    /// Transactions that became in doubt; consecutive ones form one range.
+    /// The transactions that became in doubt. Consecutive transactions form one range.
     pub prepared: Vec<Range>,
-    /// Transactions that are no longer in doubt, in the same form.
+    /// The transactions in doubt whose outcome was applied, also as ranges.
     pub settled: Vec<Range>,
-    /// One entry for each transaction that aborted here: the reason of this shard, or `None` if
+    /// One entry for each transaction that aborted in this shard: this shard's reason, or `None` if
     /// another shard voted NO.
     pub aborted: Vec<Option<Reason>>,
-    /// The committed transactions across shards, other than plain transfers, each with all
+    /// The committed cross-shard transactions other than plain transfers, each with all its
     /// participants.
     pub transactions: Vec<(TxnId, SmallVec<[ShardId; 4]>)>,
-    /// The answers to the current block. There is a note for each transaction, or for none.
+    /// The results for the current block so far.
     statuses: Vec<Status>,
+    /// Either empty, or one element for each of `statuses`.
     notes: Vec<Option<Note>>,
 }
 
@@ -90,12 +92,13 @@ impl Tally {
         self.transactions.clear();
     }
 
-    /// Gives the same answer to all transactions of a block, none of which had an effect.
+    /// Gives `status` to all transactions of a block, none of which had an effect.
     pub(in crate::bank) fn answer_all(&mut self, range: Range, status: Status) {
         self.statuses.resize(range.count as usize, status);
     }
 
-    /// Takes out the answers to the current block. `usual` is the status that most of them have.
+    /// Removes and returns the results for the current block. `usual` is the status that most of
+    /// its transactions have.
     pub(in crate::bank) fn take_result(&mut self, usual: Status) -> BlockResult {
         let result = match self.notes.is_empty() {
             true => BlockResult::pack(usual, &self.statuses),

@@ -1,7 +1,7 @@
-//! The notes beside the registers.
+//! The notes that are stored with the vote registers.
 //!
-//! A register has one byte, and some transactions need more to answer a repetition or a fence: a
-//! timestamp, or the cause of a refusal. A recoverer in particular must find the timestamp with
+//! A register has one byte, and some transactions need more to answer a retry or a fence: a
+//! timestamp, or the cause of a refusal. In particular, a recoverer must find the timestamp with
 //! which another shard has committed (L3). A note is forgotten together with its register (T7).
 
 use std::collections::{BTreeMap, VecDeque};
@@ -13,18 +13,19 @@ use crate::bank::tables::digest::{NOTE, Shares, fold, share_of, stem};
 use crate::bank::tables::{Impossible, StateTable, part_bytes};
 use crate::base::types::{Session, ShardId, TxnId};
 
-/// The detail of a [`Status`](super::Status). The accounts give it its meaning.
+/// Additional data for a [`TxnStatus`](super::TxnStatus). The participant only stores it, and the
+/// accounts give it its meaning.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[serde(into = "Fields", from = "Fields")]
 pub enum Note {
-    /// The timestamp of the vote while the transaction is undecided, and afterwards that of the
-    /// transaction. A repetition under a key has that of the first request.
+    /// The timestamp of the vote while the transaction is undecided, and afterwards the timestamp
+    /// of the transaction. A retry under an idempotency key has the timestamp of the first request.
     Time { nanos: u64, shard: ShardId },
     /// The cause of a refusal. Its code is never 0.
     Cause { code: u8, detail: u16 },
 }
 
-/// The encoding, which has one size for all notes.
+/// The serialized form of a note, which has the same size for all variants.
 type Fields = (u64, u16, u8);
 
 impl From<Note> for Fields {
@@ -49,7 +50,7 @@ impl Note {
     /// The timestamp before all others.
     pub(crate) const EARLIEST: Note = Note::Time { nanos: 0, shard: ShardId(0) };
 
-    /// The nanoseconds of a timestamp.
+    /// Returns the nanoseconds, if this note is a timestamp.
     pub(crate) fn nanos(self) -> Option<u64> {
         if let Note::Time { nanos, .. } = self { Some(nanos) } else { None }
     }
@@ -59,19 +60,19 @@ impl Note {
 pub(crate) type SessionNotes = VecDeque<(u64, Note)>;
 
 #[inline]
-fn note_share(session: Session, (seq, note): (u64, Note)) -> u64 {
+fn note_share(session: Session, seq: u64, note: Note) -> u64 {
     let (nanos, number, code) = note.into();
     share_of(stem(NOTE, session.0), fold(fold(seq, nanos), u64::from(number) << 8 | u64::from(code)))
 }
 
 pub(crate) fn notes_share(session: Session, notes: &SessionNotes) -> u64 {
-    notes.iter().map(|note| note_share(session, *note)).collect::<Shares>().sum()
+    notes.iter().map(|&(seq, note)| note_share(session, seq, note)).collect::<Shares>().sum()
 }
 
-/// All notes of a shard. Snapshots share those of each session until they change.
+/// All notes of a shard. Snapshots share each session's notes until they change.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Notes {
-    /// For the sessions that have any.
+    /// Only sessions with notes have an entry.
     sessions: BTreeMap<Session, Arc<SessionNotes>>,
     len: usize,
     shares: Shares,
@@ -87,7 +88,8 @@ impl Notes {
         notes.binary_search_by_key(&id.seq, |(seq, _)| *seq).ok().map(|at| notes[at].1)
     }
 
-    /// Sets the notes of transactions of a session, in place of any earlier ones.
+    /// Sets notes of `session` by sequence number, and replaces any earlier notes of these
+    /// transactions.
     #[inline]
     pub(crate) fn set_all(&mut self, session: Session, new: impl Iterator<Item = (u64, Note)>) {
         let mut new = new.peekable();
@@ -97,7 +99,7 @@ impl Notes {
         let notes = Arc::make_mut(self.sessions.entry(session).or_default());
         let mut next = 0;
         for (seq, note) in new {
-            self.shares.add(note_share(session, (seq, note)));
+            self.shares.add(note_share(session, seq, note));
             // Most sequence numbers are used in ascending order.
             if notes.back().is_none_or(|(last, _)| *last < seq) {
                 notes.push_back((seq, note));
@@ -105,10 +107,12 @@ impl Notes {
                 continue;
             }
             let is_next = notes.get(next).is_some_and(|(other, _)| *other == seq);
-            match if is_next { Ok(next) } else { notes.binary_search_by_key(&seq, |(seq, _)| *seq) } {
+            let found = if is_next { Ok(next) } else { notes.binary_search_by_key(&seq, |(seq, _)| *seq) };
+            match found {
                 Ok(at) => {
                     next = at + 1;
-                    self.shares.remove(note_share(session, std::mem::replace(&mut notes[at], (seq, note))))
+                    let (_, old) = std::mem::replace(&mut notes[at], (seq, note));
+                    self.shares.remove(note_share(session, seq, old));
                 }
                 Err(at) => {
                     notes.insert(at, (seq, note));
@@ -118,11 +122,12 @@ impl Notes {
         }
     }
 
-    /// Forgets the notes of a session below its mark, or all of them if it has expired.
+    /// Forgets the notes of a session below its low-water `mark`. `None` means that the session has
+    /// expired, and forgets all of its notes.
     pub(crate) fn forget(&mut self, session: Session, mark: Option<u64>) {
         let Some(notes) = self.sessions.get_mut(&session).map(Arc::make_mut) else { return };
-        while let Some(note) = notes.pop_front_if(|(seq, _)| mark.is_none_or(|mark| *seq < mark)) {
-            self.shares.remove(note_share(session, note));
+        while let Some((seq, note)) = notes.pop_front_if(|(seq, _)| mark.is_none_or(|mark| *seq < mark)) {
+            self.shares.remove(note_share(session, seq, note));
             self.len -= 1;
         }
         if notes.is_empty() {

@@ -1,9 +1,10 @@
-//! What one shard remembers of the transactions of one session, so that each takes effect at most
-//! once (B3).
+//! The state that one shard keeps for the transactions of one session, so that each takes effect at
+//! most once (B3).
 //!
-//! A session has one byte per sequence number, in a ring that starts at the session's mark. For a
-//! transaction across shards, this byte *is* the write-once vote register of T1. For a transfer
-//! inside the shard, it is the recorded outcome.
+//! A session has one byte per sequence number, in a ring buffer that starts at the session's
+//! low-water *mark*, below which all transactions are finished. For a transaction across shards,
+//! this byte *is* the write-once vote register of T1. For a transfer inside the shard, it is the
+//! recorded outcome.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -17,9 +18,9 @@ use crate::bank::tables::digest::{NAME, REGISTER, share, stem};
 use crate::base::config::limits::SESSION_WINDOW;
 use crate::base::types::{Reason, Session, TxnId, Value};
 
-/// How many sequence numbers of a session clients may choose themselves, for a session window of
-/// `window`. These transactions stay remembered as long as the session, because only the client
-/// knows which of them it will repeat.
+/// Returns how many sequence numbers of a session clients may choose themselves, for a session
+/// window of `window`. These transactions are remembered as long as the session, because only the
+/// client knows which of them it will retry.
 pub fn client_id_window(window: u64) -> u64 {
     (window / 16).max(4).min(window)
 }
@@ -35,7 +36,7 @@ pub(crate) enum Register {
     Yes,
     YesCommitted,
     YesAborted,
-    /// The vote is NO because of the transaction's key.
+    /// The vote is NO because of the transaction's idempotency key.
     Keyed(KeyAnswer),
     /// The vote is NO for the cause in the transaction's note.
     Declined,
@@ -68,7 +69,7 @@ impl Register {
         Register::try_from_code(code).expect("B3: the ring holds what `code` wrote")
     }
 
-    /// The answer to a repeated request.
+    /// Returns the response to a retry, or `None` if the register is empty.
     #[inline]
     pub(crate) fn status(self) -> Option<Status> {
         Some(match self {
@@ -84,35 +85,37 @@ impl Register {
     }
 }
 
-/// One session, as one shard knows it.
+/// The state of one session in one shard.
 #[derive(PartialEq, Eq, Hash, Debug, Deserialize)]
 #[serde(try_from = "SessionImage")]
 pub(crate) struct SessionState {
     mark: u64,
-    /// How many sequence numbers, counted from the mark, transfers and prepares may use.
+    /// The number of sequence numbers, counted from the mark, that transfers and prepares may use.
     window: u64,
     /// Registers of the sequence numbers from `mark` on. Registers beyond the end of the ring are
     /// empty.
     ring: VecDeque<u8>,
-    /// The transactions whose ids a client chose. Such a register belongs to the id together with
-    /// this fingerprint.
+    /// The fingerprints of the transactions with client-chosen ids. The register of such a
+    /// transaction belongs to its id together with its fingerprint.
     names: Names,
-    /// Registers beyond the window, at most as many as in it. Only fences and outcomes may set
+    /// The registers beyond the window, at most `window` of them. Only fences and outcomes may set
     /// them.
     overflow: BTreeMap<u64, u8>,
-    /// Every empty register counts as a NO and stays one (T7).
+    /// Whether the session is closed, so that every empty register is permanently treated as a NO
+    /// (T7).
     closed: bool,
-    /// Clients choose the ids of all transactions in this session. Only the shard that issued it
-    /// knows this.
+    /// Whether clients choose the ids of all transactions in this session. It is set only in the
+    /// shard that issued the session.
     naming: bool,
 }
 
-/// A snapshot shares a session until a slot changes it, and that slot has to wait for the copy. A
-/// derived `clone` would copy the registers of a `VecDeque` one by one.
+/// A snapshot shares a session until a slot changes it, and that slot has to wait for the copy.
+/// This `clone` copies the ring in bulk, whereas a derived one would copy the registers of a
+/// `VecDeque` one by one.
 impl Clone for SessionState {
     fn clone(&self) -> SessionState {
         let (front, back) = self.ring.as_slices();
-        // The spare room keeps the next register from copying everything again.
+        // The spare capacity keeps the next register from causing another copy.
         let mut ring = VecDeque::with_capacity(self.ring.len() + 32);
         ring.extend(front);
         ring.extend(back);
@@ -145,7 +148,7 @@ impl SessionState {
         self.closed = true;
     }
 
-    /// All registers that are not empty.
+    /// Returns all registers that are not empty, with their sequence numbers.
     pub(crate) fn registers(&self) -> impl Iterator<Item = (u64, Register)> + '_ {
         let ring = (self.mark..).zip(&self.ring).filter(|(_, code)| **code != 0);
         let overflow = self.overflow.iter().map(|(seq, code)| (*seq, code));
@@ -163,13 +166,13 @@ impl SessionState {
         seq < self.mark + self.window
     }
 
-    /// Whether a client may choose this sequence number. Named transactions take more memory, so
-    /// their window is smaller.
+    /// Whether a client may choose this sequence number. Transactions with client-chosen ids take
+    /// more memory, so their window is smaller.
     pub(crate) fn in_client_id_window(&self, seq: u64) -> bool {
         seq < self.mark + client_id_window(self.window)
     }
 
-    /// The transaction to which a register belongs, if a client chose its id.
+    /// The fingerprint of the transaction to which a register belongs, if a client chose its id.
     pub(crate) fn name(&self, seq: u64) -> Option<Fingerprint> {
         self.names.get(seq)
     }
@@ -178,20 +181,20 @@ impl SessionState {
         self.names.iter()
     }
 
-    /// Binds the register of a sequence number to a transaction.
+    /// Binds the register of `seq` to the transaction with the given fingerprint.
     pub(crate) fn set_name(&mut self, seq: u64, name: Fingerprint) {
         self.names.insert(seq, name);
     }
 
     /// Whether a fence or an outcome may set the register of this sequence number. No request waits
-    /// for ever for a free register beyond the window: the client's oldest transaction is always
+    /// forever for a free register beyond the window: the client's oldest transaction is always
     /// inside the window, and a closed session needs no registers.
     #[inline]
     pub(crate) fn has_room(&self, seq: u64) -> bool {
         self.in_window(seq) || (self.overflow.len() as u64) < self.window
     }
 
-    /// The register of a sequence number that is not below the mark.
+    /// Returns the register of `seq`, which must not be below the mark.
     #[inline]
     pub(crate) fn get(&self, seq: u64) -> Register {
         let code = match self.ring.get((seq - self.mark) as usize) {
@@ -201,7 +204,7 @@ impl SessionState {
         Register::from_code(code)
     }
 
-    /// Sets the register of a sequence number that is not below the mark, and returns the previous
+    /// Sets the register of `seq`, which must not be below the mark, and returns the previous
     /// value.
     #[inline]
     pub(crate) fn set(&mut self, seq: u64, register: Register) -> Register {
@@ -224,14 +227,14 @@ impl SessionState {
         before
     }
 
-    /// Whether transfers or prepares may set the registers of all these sequence numbers, and no
-    /// later one of the window is set.
+    /// Whether transfers or prepares may set the registers of all `seqs`, and no later register
+    /// inside the window is set.
     #[inline]
     pub(crate) fn is_unused(&self, seqs: &Range<u64>) -> bool {
         !self.closed && seqs.start >= self.mark + self.ring.len() as u64 && self.in_window(seqs.end - 1)
     }
 
-    /// Sets [unused](SessionState::is_unused) registers.
+    /// Sets the registers of `seqs`, which must be [unused](SessionState::is_unused).
     #[inline]
     pub(crate) fn append(&mut self, seqs: &Range<u64>, register: Register) {
         assert!(self.is_unused(seqs), "T1: a register is written once");
@@ -249,7 +252,7 @@ impl SessionState {
         self.registers().filter(|(_, register)| *register == Register::Yes).count()
     }
 
-    /// The number of bytes that an image needs for this session, beyond those of a session without
+    /// Returns the size in bytes of this session in an image, minus the size of a session without
     /// registers.
     pub(crate) fn image_bytes(&self) -> usize {
         let name = size_of::<(u64, Fingerprint)>();
@@ -257,16 +260,17 @@ impl SessionState {
         self.ring.len() + name * self.names.len() + overflow * self.overflow.len()
     }
 
-    /// Moves the mark up to `mark`, but never past an undecided YES (T7). Passes the registers
-    /// that are forgotten to `forget`, in runs of equal ones. A register with a name is a run of
-    /// its own.
+    /// Moves the mark up to `mark`, but never past an undecided YES (T7). Calls `forget` for the
+    /// registers that are dropped, in ranges of equal registers. A register with a fingerprint is
+    /// passed as a range of its own.
     pub(crate) fn advance(
         &mut self,
         mark: u64,
         mut forget: impl FnMut(Range<u64>, Register, Option<Fingerprint>),
     ) {
         while self.mark < mark && !self.ring.is_empty() {
-            // A slice is much faster to walk than the ring. The next round gets what wraps around.
+            // Iterating over a slice is much faster than over the ring. The next iteration of the
+            // outer loop handles the part that wraps around.
             let (codes, _) = self.ring.as_slices();
             let codes = &codes[..(mark - self.mark).min(codes.len() as u64) as usize];
             let mut passed = 0;
@@ -305,13 +309,13 @@ impl SessionState {
             }
         }
         self.refill();
-        // A session does not keep the memory of a single burst.
+        // Release the memory that a single burst has allocated.
         if self.ring.capacity() > 256 && self.ring.len() < self.ring.capacity() / 4 {
             self.ring.shrink_to(self.ring.len() * 2);
         }
     }
 
-    /// Moves registers that are inside the window now into the ring.
+    /// Moves the registers that have come inside the window from `overflow` into the ring.
     fn refill(&mut self) {
         while let Some((seq, _)) = self.overflow.first_key_value() {
             let seq = *seq;
@@ -328,13 +332,14 @@ impl SessionState {
     }
 }
 
-/// The number of codes at the front that equal the first one. Whole words are compared at once.
+/// Returns the number of codes at the front that equal the first one. It compares eight bytes at a
+/// time.
 fn equal_codes(codes: &[u8]) -> usize {
     let whole = 8 * codes.as_chunks().0.iter().take_while(|word| **word == [codes[0]; 8]).count();
     whole + codes[whole..].iter().take_while(|code| **code == codes[0]).count()
 }
 
-/// The serialized form of a session. It lacks the window, which each server configures.
+/// The serialized form of a session. It omits the window, which each server configures.
 #[derive(Serialize, Deserialize)]
 struct SessionImage {
     mark: u64,
@@ -355,11 +360,11 @@ impl Serialize for SessionState {
     }
 }
 
-/// Sets the default window.
+/// Builds a session with the default window.
 ///
 /// # Errors
 ///
-/// No session looks like this.
+/// Fails if the image is not that of a valid session.
 impl TryFrom<SessionImage> for SessionState {
     type Error = &'static str;
 

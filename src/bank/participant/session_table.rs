@@ -1,8 +1,9 @@
-//! The sessions that a shard knows, in chunks that a snapshot shares with the living state until
-//! they change.
+//! The table of the sessions that a shard knows, in chunks that a snapshot shares with the live
+//! state until they change.
 //!
 //! A shard may know some hundred thousand sessions. A snapshot increments one reference count for
-//! each chunk. One for each session would be a cache miss each, and clients would notice the pause.
+//! each chunk. With one reference count for each session, each would be a cache miss, and clients
+//! would notice the delay.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,13 +16,13 @@ use crate::bank::tables::digest::{CLOSED, MARK, NAMING, Shares, run_share, share
 use crate::bank::tables::{StateTable, part_bytes};
 use crate::base::types::{Session, ShardId, TxnId};
 
-/// Sessions whose numbers differ in their last bits only are in one chunk.
+/// Sessions whose numbers differ only in the lowest `CHUNK_BITS` bits share a chunk.
 const CHUNK_BITS: u32 = 4;
 
 /// At least one session, in order.
 type Chunk = Vec<(Session, Arc<SessionState>)>;
 
-/// The size of all known sessions that one shard issued.
+/// The number and the size of all known sessions that one shard issued.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Totals {
     pub sessions: usize,
@@ -33,7 +34,7 @@ pub(crate) struct Totals {
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct SessionTable {
     chunks: BTreeMap<u64, Arc<Chunk>>,
-    /// By issuer, for those of which a session is known.
+    /// The totals of each issuer that has a known session.
     totals: BTreeMap<ShardId, Totals>,
     shares: Shares,
 }
@@ -70,7 +71,7 @@ impl SessionTable {
         self.chunks.values().flat_map(|chunk| chunk.iter()).map(|(session, state)| (*session, state))
     }
 
-    /// The known sessions with these numbers of one shard, in order.
+    /// Returns the known sessions from `first` to `last` inclusive, in order.
     pub(crate) fn range(
         &self,
         first: Session,
@@ -80,7 +81,7 @@ impl SessionTable {
         chunks.map(|(session, state)| (*session, state)).filter(move |(s, _)| (first..=last).contains(s))
     }
 
-    /// Adds a session. One that is known stays as it is.
+    /// Adds a session. A session that is known already stays unchanged.
     pub(crate) fn insert(&mut self, session: Session, state: Arc<SessionState>) {
         let chunk = Arc::make_mut(self.chunks.entry(chunk_of(session)).or_default());
         let Err(at) = position(chunk, session) else { return };
@@ -92,10 +93,12 @@ impl SessionTable {
     }
 
     pub(crate) fn remove(&mut self, session: Session) -> Option<Arc<SessionState>> {
-        self.detach(session).inspect(|state| self.shares.remove(session_share(session, state)))
+        let state = self.detach(session)?;
+        self.shares.remove(session_share(session, &state));
+        Some(state)
     }
 
-    /// Removes a session, but not its share.
+    /// Removes a session, without updating the sum for the digest.
     fn detach(&mut self, session: Session) -> Option<Arc<SessionState>> {
         let chunk = self.chunks.get_mut(&chunk_of(session))?;
         let at = position(chunk, session).ok()?;
@@ -119,7 +122,7 @@ impl SessionTable {
         self.detach(first).map(|state| (first, state))
     }
 
-    /// Changes a known session and its share.
+    /// Changes a known session, and updates the sum for the digest.
     fn edit(&mut self, session: Session, change: impl FnOnce(&mut ActiveSession)) {
         let mut active = self.take(session);
         change(&mut active);
@@ -139,14 +142,15 @@ impl SessionTable {
         self.shares.add(share(CLOSED, session.0, 0));
     }
 
-    /// Moves the mark of a known session: see [`SessionState::advance`].
+    /// Moves the low-water mark of a known session. See [`SessionState::advance`].
     pub(crate) fn advance(&mut self, session: Session, mark: u64) {
         self.edit(session, |ActiveSession { state, stems, change, .. }| {
             let before = state.mark();
             state.advance(mark, |seqs, register, name| {
                 if register != Register::Empty {
-                    change
-                        .remove(name.map_or(0, |name| name_share(TxnId { session, seq: seqs.start }, name)));
+                    if let Some(name) = name {
+                        change.remove(name_share(TxnId { session, seq: seqs.start }, name));
+                    }
                     change.remove(run_share(stems.of(session, register), seqs));
                 }
             });
@@ -155,8 +159,8 @@ impl SessionTable {
         });
     }
 
-    /// Takes out the state of a known session, so that it can change without any search.
-    /// [`SessionTable::put_back`] ends this.
+    /// Takes the state of a known session out of the table, so that it can be changed without
+    /// further lookups. [`SessionTable::put_back`] returns it.
     pub(crate) fn take(&mut self, id: Session) -> ActiveSession {
         let state = self.state(id).expect("B3: the session was admitted");
         let state = std::mem::replace(state, SessionState::new(0));
@@ -202,30 +206,35 @@ impl StateTable for SessionTable {
     }
 }
 
-/// The share of everything that a shard remembers of a session, except its locks.
+/// Returns the contribution to the digest of a session's whole state, except its locks.
 pub(crate) fn session_share(session: Session, state: &SessionState) -> u64 {
     let stems = Stems::new(session);
     let id = |seq| TxnId { session, seq };
-    let flags = [(CLOSED, state.is_closed()), (NAMING, state.is_naming())];
-    let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(tag, _)| share(tag, session.0, 0));
-    let registers = state.registers().map(|(seq, register)| stems.register_share(id(seq), register));
-    let names = state.names().map(|(seq, name)| name_share(id(seq), name));
-    flags
-        .chain([share(MARK, session.0, state.mark())])
-        .chain(registers)
-        .chain(names)
-        .collect::<Shares>()
-        .sum()
+    let mut sum = Shares::default();
+    if state.is_closed() {
+        sum.add(share(CLOSED, session.0, 0));
+    }
+    if state.is_naming() {
+        sum.add(share(NAMING, session.0, 0));
+    }
+    sum.add(share(MARK, session.0, state.mark()));
+    for (seq, register) in state.registers() {
+        sum.add(stems.register_share(id(seq), register));
+    }
+    for (seq, name) in state.names() {
+        sum.add(name_share(id(seq), name));
+    }
+    sum.sum()
 }
 
 /// A session that is taken out of the table while its blocks are applied.
 pub(crate) struct ActiveSession {
     id: Session,
     state: SessionState,
-    /// The bytes that an image needed for its registers when it was taken out.
+    /// The size of the session's registers in an image when the session was taken out.
     image_bytes: usize,
     stems: Stems,
-    /// The change of its share since then.
+    /// The change of the session's contribution to the digest since it was taken out.
     change: Shares,
 }
 
@@ -259,7 +268,8 @@ impl ActiveSession {
         self.change.add(self.stems.register_share(id, register));
     }
 
-    /// Sets [unused](SessionState::is_unused) registers, if there are any.
+    /// Sets the registers of `seqs`, which must be [unused](SessionState::is_unused). The range may
+    /// be empty.
     #[inline]
     pub(crate) fn record_all(&mut self, seqs: Range<u64>, register: Register) {
         if !seqs.is_empty() {
@@ -269,10 +279,11 @@ impl ActiveSession {
     }
 }
 
-/// The registers that nearly all transactions have.
+/// The register values that nearly all transactions have.
 const FREQUENT: [Register; 3] = [Register::Committed, Register::Yes, Register::YesCommitted];
 
-/// The stems of the frequent registers of one session, computed once for many transactions.
+/// The digest stems of the frequent register values in one session, computed once for many
+/// transactions.
 struct Stems([u64; FREQUENT.len()]);
 
 impl Stems {

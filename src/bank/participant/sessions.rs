@@ -1,32 +1,33 @@
-//! The sessions that a shard knows: how they are opened, used, closed and expired (B3, T7), and
-//! their registers (T1).
+//! The sessions that a shard knows, and their vote registers (T1). A session is a range of
+//! transaction ids. This file opens, admits, closes and expires sessions (B3, T7). The *issuer* of
+//! a session is the shard that opened it.
 //!
 //! A shard knows its own sessions from `open` until they expire, and it never issues a number
 //! twice. A session of another shard becomes known when a block first refers to it, unless it has
-//! expired. Shards remember that in one of two ways:
+//! expired. A shard records expiries in one of two ways:
 //!
 //! * With rules of level 0, an unknown session below the *floor* of its issuer has expired. Every
 //!   expiry raises the floor. It also lists the older sessions that are still alive, so that these
 //!   become known first.
 //! * With rules of level 1, an expiry may add a *span* of numbers to those that have expired: the
 //!   session itself, and its neighbours up to the next ones that are alive. An issuer uses this
-//!   form once all shards have such rules. It may then have so many sessions that a list of them
-//!   would not fit into a slot.
+//!   form once all shards have such rules. It may then have more sessions than a list in one slot
+//!   could hold.
 //!
-//! Three conditions protect the spans:
+//! Spans depend on three conditions:
 //!
-//! * A span reaches no living session. Otherwise, a shard that has not heard of such a session yet
-//!   answers *expired* to all of its transfers, and their clients hear that the outcomes are lost.
-//!   A list of all living sessions, as at level 0, would not fit into an entry, and parts of it
-//!   would count only once all of them had arrived, from one leader.
-//! * All shards have rules of level 1. Otherwise, D2 has no room for the 1025th session of D1. It
-//!   can neither vote on its transactions nor close it, so the session never expires.
-//! * A session takes another place for each 2 KiB that its own shard remembers of it. Otherwise,
-//!   clients that use up all their ids fill the memory of every server with sixty times as many
-//!   transfers as at level 0.
+//! * A span includes no live session. Otherwise, a shard that has not seen such a session yet
+//!   answers *expired* to all of its transfers, and their clients are told that the outcomes are
+//!   lost. A list of all live sessions, as at level 0, would not fit into a log entry, and a list
+//!   in several entries would be valid only once all of them had arrived from the same leader.
+//! * All shards have rules of level 1. Otherwise, D2 has no capacity for the 1025th session of D1.
+//!   It can neither vote on that session's transactions nor close it, so the session never expires.
+//! * A session uses one more unit of its issuer's capacity for each 2 KiB that the issuer stores
+//!   for it. Otherwise, clients that use up all their ids fill the memory of every server with
+//!   sixty times as many transfers as at level 0.
 //!
-//! The issuer lets a session expire after all other shards have. So each shard knows only sessions
-//! of an issuer that the issuer knows itself, which are at most
+//! The issuer expires a session only after all other shards have. So a shard knows only those
+//! sessions of an issuer that the issuer knows itself, which are at most
 //! [`Limits::sessions`](crate::base::config::Limits::sessions) or
 //! [`Limits::more_sessions`](crate::base::config::Limits::more_sessions).
 
@@ -48,51 +49,52 @@ use crate::base::types::{Session, ShardId, TxnId};
 /// More sessions than any shard opens in a second.
 const IN_A_SECOND: u64 = 1 << 14;
 
-/// The highest number that a clock can cause. The upper half of all numbers remains for copies of
-/// copies.
+/// The highest session number that is derived from a clock. The upper half of all numbers is left
+/// for banks that are restored from restored banks.
 const BY_THE_CLOCK: u64 = 1 << 47;
 
-/// A number above those of all sessions that were opened before this second since 1970.
+/// Returns a session number above those of all sessions that were opened before `seconds` since
+/// 1970.
 pub(crate) fn first_number_of(seconds: u64) -> u64 {
     seconds.saturating_mul(IN_A_SECOND).min(BY_THE_CLOCK)
 }
 
-/// Everything that one shard remembers of sessions, except their locks. Methods with a `level` get
-/// that of the shard's rules.
+/// All state that one shard keeps for sessions, except their locks. The `level` parameter of a
+/// method is the level of the shard's rules.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Sessions {
     shard: ShardId,
     /// The number of founding shards.
     founders: u16,
     known: SessionTable,
-    /// By issuing shard: an unknown session with a number below this one has expired (T7). This
-    /// shard has a floor for itself only in a restored bank, whose own session numbers begin there.
+    /// For each issuer, the number below which an unknown session has expired (T7). This shard has
+    /// a floor for itself only in a restored bank, whose own session numbers begin there.
     floors: BTreeMap<ShardId, u64>,
-    /// Other sessions that have expired. Shards with rules of level 0 have floors only.
+    /// Further expired sessions, as spans. Shards with rules of level 0 have only floors.
     expired: Expired,
     /// The number of the next session that this shard issues.
     next_number: u64,
-    /// Whether this shard has `more_places` for its sessions, not `first_places`.
+    /// Whether this shard uses `extended_capacity` for its sessions, instead of `initial_capacity`.
     issues_more: bool,
     first_places: usize,
     more_places: usize,
     window: u64,
 }
 
-/// Questions.
+/// Queries.
 impl Sessions {
     /// The number of known sessions of all shards.
     pub fn count(&self) -> usize {
         self.known.len()
     }
 
-    /// The known sessions of all shards.
+    /// Returns the known sessions of all shards.
     pub(crate) fn known(&self) -> impl Iterator<Item = Session> + '_ {
         self.known.iter().map(|(session, _)| session)
     }
 
-    /// The sessions that this shard issued and that have not expired, in order, and whether each is
-    /// closed.
+    /// Returns the sessions that this shard issued and that have not expired, in order, each with
+    /// whether it is closed.
     pub(crate) fn issued(&self) -> impl Iterator<Item = (Session, bool)> + '_ {
         self.known_of(self.shard).map(|(session, state)| (session, state.is_closed()))
     }
@@ -101,38 +103,40 @@ impl Sessions {
         self.known.range(Session::new(issuer, 0), Session::new(issuer, Session::MAX_NUMBER))
     }
 
-    /// The sessions that this shard issued in the copied bank from which this one was restored.
+    /// Returns the sessions that this shard issued in the copied bank from which this bank was
+    /// restored.
     pub(crate) fn restored(&self) -> impl Iterator<Item = Session> + '_ {
         self.issued().map(|(session, _)| session).take_while(|session| self.is_restored(*session))
     }
 
-    /// Whether this shard issued a session in the copied bank from which this one was restored.
+    /// Whether this shard issued `session` in the copied bank from which this bank was restored.
     pub(crate) fn is_restored(&self, session: Session) -> bool {
         session.shard() == self.shard && session.number() < self.floor(self.shard)
     }
 
-    /// The number below which this shard admits no new session of `issuer`. It never falls. For the
-    /// shard itself it is 0 unless the bank was restored, and stays as the restoration set it.
+    /// The number below which this shard admits no new session of `issuer`. It never decreases. For
+    /// the shard itself, it is 0 unless the bank was restored, and keeps the value that the
+    /// restoration set.
     pub(crate) fn floor(&self, issuer: ShardId) -> u64 {
         self.floors.get(&issuer).copied().unwrap_or(0)
     }
 
-    /// The sequence number below which a known session has no registers.
+    /// The low-water mark of a known session: the sequence number below which it has no registers.
     pub(crate) fn mark(&self, session: Session) -> Option<u64> {
         self.known.get(session).map(SessionState::mark)
     }
 
-    /// Whether this shard knows that a session was closed.
+    /// Whether `session` is known and closed in this shard.
     pub(crate) fn is_closed(&self, session: Session) -> bool {
         self.known.get(session).is_some_and(SessionState::is_closed)
     }
 
-    /// Whether this shard does not know a session and never will.
+    /// Whether `session` is unknown in this shard, and can never become known.
     pub(crate) fn is_expired(&self, session: Session) -> bool {
         let issuer = session.shard();
         let floor = match self.floors.get(&issuer) {
             Some(floor) => *floor,
-            // G11: the copied bank may have added this issuer after the copy.
+            // G11: the copied bank may have added this issuer after the copy was made.
             None if issuer.0 > self.founders => self.floor(self.shard),
             None => 0,
         };
@@ -140,19 +144,19 @@ impl Sessions {
         !self.known.contains(session) && is_past()
     }
 
-    /// Whether this shard has ever opened a session. Only its issuer can tell.
+    /// Whether this shard has ever opened `session`. Only the issuer can determine that.
     pub(crate) fn has_opened(&self, session: Session) -> bool {
         session.shard() == self.shard && session.number() < self.next_number
     }
 
-    /// Whether this shard opened a session for named transactions and still knows it. In a session
-    /// of the other kind, marks pass its transactions, so one shard could forget a named
-    /// transaction that another shard still remembers.
+    /// Whether this shard opened `session` for client-chosen ids, and still knows it. Any other
+    /// session has a low-water mark that passes its transactions, so one shard could forget a
+    /// transaction with a client-chosen id that another shard still remembers.
     pub(crate) fn is_naming(&self, session: Session) -> bool {
         session.shard() == self.shard && self.known.get(session).is_some_and(|state| state.is_naming())
     }
 
-    /// The status of a transaction, if this shard remembers one. Unlike a block, this question
+    /// Returns the status of a transaction, if this shard remembers one. Unlike a block, this query
     /// never makes a session known.
     pub fn status(&self, id: TxnId) -> Option<Status> {
         let Some(state) = self.known.get(id.session) else {
@@ -161,13 +165,14 @@ impl Sessions {
         if id.seq < state.mark() { Some(Status::Finished) } else { state.get(id.seq).status() }
     }
 
-    /// Answers a client that asks how a transaction ended. In contrast to [`Sessions::status`], a
-    /// transaction without a register in a closed session is *closed*, because it never takes
-    /// effect, and a session that was not opened yet has not expired.
+    /// Returns the status for a client that looks up how a transaction ended. It differs from
+    /// [`ShardSessions::status`] in two cases. A transaction without a register in a closed session
+    /// is *closed*, because it can never take effect. A session that has not been opened yet is not
+    /// reported as expired.
     ///
     /// In a restored bank, the issuer of a session of the copied bank does not answer *closed*. The
     /// copied bank may have executed the transfer after the copy, and *aborted* would contradict
-    /// what its client was told.
+    /// the response that its client got.
     pub(crate) fn lookup(&self, id: TxnId) -> Option<Status> {
         if id.session.shard() == self.shard && !self.has_opened(id.session) {
             return None;
@@ -181,36 +186,37 @@ impl Sessions {
         self.known.get(id.session).and_then(|state| state.name(id.seq))
     }
 
-    /// Whether this shard has voted YES on the transaction with this id and name, and knows no
-    /// outcome.
+    /// Whether this shard has voted YES on the transaction with this id and fingerprint, and has
+    /// not applied its outcome.
     pub(crate) fn is_undecided(&self, id: TxnId, name: Option<Fingerprint>) -> bool {
         self.status(id) == Some(Status::Yes) && self.name(id) == name
     }
 
-    /// Whether this shard may issue more sessions than at first. It then uses spans for expiries.
+    /// Whether this shard has switched to the extended capacity for its sessions. It then uses
+    /// spans for expiries.
     pub(crate) fn issues_more(&self) -> bool {
         self.issues_more
     }
 
-    /// The number of sessions for which this shard has places.
+    /// The capacity for the sessions that this shard issues. A small session uses one unit of it.
     pub(crate) fn places(&self) -> usize {
         if self.issues_more { self.more_places } else { self.first_places }
     }
 
-    /// How many of these places are taken.
+    /// The units of [`ShardSessions::capacity`] that are in use.
     pub(crate) fn taken_places(&self) -> usize {
         let Totals { sessions, bytes } = self.known.totals(self.shard);
         sessions + if self.issues_more { bytes / SESSION_PLACE_BYTES } else { 0 }
     }
 
-    /// How many places become free when a session expires.
+    /// Returns the units of capacity that become free when `session` expires.
     pub(crate) fn places_of(&self, session: Session) -> usize {
         let bytes = self.known.get(session).map_or(0, SessionState::image_bytes);
         1 + if self.issues_more { bytes / SESSION_PLACE_BYTES } else { 0 }
     }
 
-    /// The span around a session of this shard in which all others have expired. They never come
-    /// back, so this stays true.
+    /// Returns the span around a session of this shard in which all other sessions have expired.
+    /// Expired sessions are never reopened, so the result stays valid.
     pub(crate) fn expired_around(&self, session: Session) -> Span {
         let [first, last] = [0, Session::MAX_NUMBER].map(|number| Session::new(self.shard, number));
         let before = self.known.range(first, Session(session.0 - 1)).next_back();
@@ -222,7 +228,7 @@ impl Sessions {
     }
 }
 
-/// The commands of the log.
+/// The operations that commands of the log perform.
 impl Sessions {
     pub(crate) fn new(shard: ShardId, founders: u16) -> Sessions {
         Sessions {
@@ -242,20 +248,23 @@ impl Sessions {
     pub(crate) fn set_limits(&mut self, limits: &Limits) {
         self.first_places = limits.sessions;
         self.more_places = limits.more_sessions;
-        if std::mem::replace(&mut self.window, limits.session_window) != self.window {
+        if self.window != limits.session_window {
+            self.window = limits.session_window;
             self.known.set_window(self.window);
         }
     }
 
-    /// Lets this shard issue more sessions. All other shards have rules of level 1 for good.
+    /// Switches this shard to the extended capacity for its sessions. The leader proposes this only
+    /// once all other shards permanently have rules of level 1 or higher.
     pub(crate) fn issue_more(&mut self) -> Status {
         self.issues_more = true;
         Status::Done
     }
 
-    /// Issues a new session, or returns `None` if this shard has no room for one more.
+    /// Issues a new session, or returns `None` if this shard has no capacity for another one.
     pub(crate) fn open(&mut self, naming: bool) -> Option<Session> {
-        // The registers of clients' sessions must not take the places of coordinators.
+        // The size of the registers limits only sessions for client-chosen ids, so that these
+        // cannot use up the capacity that coordinators need.
         let taken = if naming { self.taken_places() } else { self.known.totals(self.shard).sessions };
         if taken >= self.places() {
             return None;
@@ -270,14 +279,14 @@ impl Sessions {
         Some(session)
     }
 
-    /// Skips the numbers that belong to earlier seconds than this one, if there are any left.
+    /// Skips any unused session numbers that belong to the time before `seconds` since 1970.
     pub(crate) fn skip_to_second(&mut self, seconds: u64) {
         self.next_number = self.next_number.max(first_number_of(seconds));
     }
 
-    /// Makes a session known if it may be. A session of another shard becomes known by its first
-    /// use. One of this shard becomes known only through `open`, because its number would otherwise
-    /// be issued twice.
+    /// Makes a session known, or returns the status with which its block is refused. A session of
+    /// another shard becomes known by its first use. A session of this shard becomes known only
+    /// through `open`, because its number would otherwise be issued twice.
     fn admit(&mut self, session: Session, level: u32) -> Result<(), Status> {
         if self.known.contains(session) {
             return Ok(());
@@ -294,8 +303,8 @@ impl Sessions {
         Ok(())
     }
 
-    /// Takes the state of a session out while its blocks are applied. [`Sessions::put_back`] ends
-    /// this.
+    /// Takes the state of a session out of the table while its blocks are applied.
+    /// [`ShardSessions::put_back`] returns it.
     pub(crate) fn take(&mut self, session: Session, level: u32) -> Result<ActiveSession, Status> {
         self.admit(session, level).map(|()| self.known.take(session))
     }
@@ -312,8 +321,8 @@ impl Sessions {
         Status::Done
     }
 
-    /// Closes a session. `Done` means that nothing of it is in doubt here, now or later; `Yes` that
-    /// something still is.
+    /// Closes a session. Returns `Done` if none of its transactions is in doubt in this shard or
+    /// ever can be, and `Yes` if one still is.
     pub(crate) fn close(&mut self, session: Session, locks: &LockTable<impl Lock>, level: u32) -> Status {
         if let Err(status) = self.admit(session, level) {
             return status;
@@ -324,9 +333,11 @@ impl Sessions {
         if locks.has(session) { Status::Yes } else { Status::Done }
     }
 
-    /// Forgets a closed session without undecided transactions, and answers `Done` if it is gone,
-    /// now or earlier. Any other session stays as it is. All other sessions of `span` have expired
-    /// earlier. Without a span, all older sessions have, except those with the `live` numbers.
+    /// Forgets a closed session without undecided transactions, and returns `Done` if the session
+    /// is gone, by this call or an earlier one. Any other session stays unchanged.
+    ///
+    /// All other sessions in `span` have already expired. Without a span, all older sessions have,
+    /// except those whose numbers are in `live`.
     pub(crate) fn expire(
         &mut self,
         session: Session,
@@ -347,7 +358,8 @@ impl Sessions {
         match span {
             _ if issuer == self.shard => {}
             None => {
-                // A session that expired here in the meantime stays expired.
+                // Ignore the error: a session that has expired in this shard in the meantime stays
+                // expired.
                 for number in live {
                     let _ = self.admit(Session::new(issuer, number), level);
                 }
@@ -355,7 +367,7 @@ impl Sessions {
             }
             Some(span) => {
                 let [first, last] = [span.first, span.last].map(|number| Session::new(issuer, number));
-                // A span that joins others is always accepted, because it makes room.
+                // A span that merges with others is always accepted, because it adds no entry.
                 if self.expired.len() >= self.max_spans(issuers)
                     && self.expired.touched(first, last).is_none()
                 {
@@ -368,15 +380,15 @@ impl Sessions {
         Status::Done
     }
 
-    /// Only clients that invent expiries reach this limit. There are fewer spans than sessions,
-    /// because two of them remain apart only while a session between them is alive, or soon after
-    /// it was forgotten.
+    /// Returns the limit on the number of spans. Only clients that invent expiries reach it. There
+    /// are fewer spans than sessions, because two spans remain apart only while a session between
+    /// them is alive, or soon after it was forgotten.
     fn max_spans(&self, issuers: u16) -> usize {
         usize::from(issuers) * (2 * self.more_places + 64)
     }
 }
 
-/// Images, and banks that are restored from a copy.
+/// Support for snapshot images, and for banks that are restored from a copy.
 impl Sessions {
     pub(crate) fn tables(&self) -> (&Expired, &SessionTable) {
         (&self.expired, &self.known)
@@ -386,8 +398,8 @@ impl Sessions {
         self.floors.iter().map(|(issuer, floor)| (*issuer, *floor))
     }
 
-    /// Sets the number of the next session from an image. The four methods below read its other
-    /// parts.
+    /// Sets the number of the next session from an image. The other `restore_*` methods read the
+    /// image's other parts.
     pub(crate) fn restore_next_number(&mut self, number: u64) -> Result<(), Impossible> {
         self.next_number = number;
         if number == 0 { Err(Impossible("no session has the number 0")) } else { Ok(()) }
@@ -424,19 +436,21 @@ impl Sessions {
         self.next_number = next_number;
     }
 
-    /// Keeps the sessions that their issuer keeps, and takes all others of the copied bank for
-    /// expired. In the issuer itself, the floor only marks which sessions are those of the copied
-    /// bank. Otherwise, a leader would take them for closed sessions whose expiry has begun, and
-    /// their outcomes would be forgotten after 75 s.
+    /// Aligns this shard of a restored bank with `issuer`: keeps the sessions that the issuer
+    /// keeps, and treats all its other sessions of the copied bank as expired.
+    ///
+    /// In the issuer itself, the floor only marks which sessions are those of the copied bank.
+    /// Otherwise, a leader would mistake them for closed sessions whose expiry has begun, and their
+    /// outcomes would be forgotten after 75 s.
     pub(crate) fn follow(&mut self, issuer: &Sessions, level: u32) {
-        // This shard was copied before it heard that these sessions expired, and nobody would tell
-        // it again.
+        // This shard was copied before it applied the expiry of these sessions, and the issuer
+        // would not send it again.
         let known = self.known_of(issuer.shard).map(|(session, _)| session);
         let forgotten: Vec<Session> = known.filter(|session| !issuer.known.contains(*session)).collect();
         for session in forgotten {
             self.known.remove(session);
         }
-        // A session that has expired here stays expired.
+        // Ignore the error: a session that has expired in this shard stays expired.
         for (session, _) in issuer.issued() {
             let _ = self.admit(session, level);
         }

@@ -1,5 +1,5 @@
-//! The answer of a shard to one transaction, and the compact form in which the answers to a block
-//! travel.
+//! The response of a shard to one transaction, and the compact form in which the responses to a
+//! block are sent.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,35 +21,36 @@ pub enum Status {
     /// The transfer aborted inside the shard, or the vote on a transfer across shards is NO. Both
     /// are final.
     Aborted(Reason),
-    /// The same, because other transactions in progress lock money that this one needs. It may
-    /// succeed under another id once they end.
+    /// Like `Aborted`, because undecided transactions lock money that this transaction needs. It
+    /// may succeed under another id once they end.
     Contended,
-    /// An outcome or a mark took effect, now or earlier.
+    /// An outcome or a low-water mark took effect, now or earlier.
     Done,
-    /// The shard has forgotten the transaction, which lies below the session's mark. This does not
-    /// tell how the transaction ended (T7).
+    /// The shard has forgotten the transaction, which is below the session's low-water mark. This
+    /// does not say how the transaction ended (T7).
     Finished,
     /// The session is closed, and this shard never decided anything for the transaction. This is a
-    /// NO for good (T7).
+    /// permanent NO (T7).
     Closed,
-    /// The shard does not know the session and never will. This does not tell what was decided
+    /// The shard does not know the session and never will. This does not say what was decided
     /// earlier (T7).
     Expired,
-    /// The sequence number lies beyond the session's window, or there is no room for the session.
+    /// The sequence number is beyond the session's window, or there is no capacity for the session.
     /// Nothing happened.
     Busy,
     /// The block contradicts a register, such as a commit where this shard never voted YES. Nothing
     /// happened.
     Invalid,
-    /// The transaction has a key, and this is a NO because of it.
+    /// The vote is NO because of the transaction's idempotency key.
     Keyed(KeyAnswer),
-    /// A NO for the cause in the [`Note`] of the vote.
+    /// The vote is NO for the cause in its [`VoteNote`].
     Declined,
 }
 
 impl Status {
-    /// Whether a successor may rely on this vote: it gives its coordinator no cause for a retry
-    /// (O2). With `needs_success`, it must not be a refusal either (O4).
+    /// Whether this vote is *firm*: it gives its coordinator no cause for a retry, so a successor
+    /// in a pipeline may rely on it (O2). With `needs_success`, it must not be a refusal either
+    /// (O4).
     #[inline]
     pub(crate) fn is_firm(self, needs_success: bool) -> bool {
         match self {
@@ -61,7 +62,8 @@ impl Status {
         }
     }
 
-    /// Whether this is a NO that says nothing about another attempt.
+    /// Whether this is a NO for a temporary cause, so that another attempt may get a different
+    /// response.
     pub(crate) fn is_transient(self) -> bool {
         matches!(
             self,
@@ -116,20 +118,20 @@ impl Status {
 /// The results of one block. Most of them take one bit.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum BlockResult {
-    /// An open created this session.
+    /// An `Open` command created this session.
     Opened(Session),
     /// One status for each transaction.
     Statuses {
         count: u32,
-        /// The status of every transaction whose bit is set.
+        /// The code of the status of every transaction whose bit is set.
         common: u8,
         #[serde(deserialize_with = "crate::base::types::decode_small")]
         bits: Bytes,
-        /// The statuses of the other transactions, in order.
+        /// The status codes of the other transactions, in order.
         #[serde(deserialize_with = "crate::base::types::decode_small")]
         rest: Bytes,
     },
-    /// The code of a status and a note for each transaction, if their accounts give notes.
+    /// The status code and the note of each transaction, for accounts that use notes.
     Noted(Vec<(u8, Option<Note>)>),
 }
 
@@ -163,7 +165,7 @@ impl BlockResult {
         }
     }
 
-    /// Whether any transaction has this status.
+    /// Whether any transaction has `status`.
     pub(crate) fn has(&self, status: Status) -> bool {
         let code = status.code();
         match self {
@@ -175,13 +177,13 @@ impl BlockResult {
         }
     }
 
-    /// The notes in order. Some blocks have none.
+    /// Returns the note of each transaction in order, or nothing if the result has no notes.
     pub fn notes(&self) -> impl Iterator<Item = Option<Note>> + '_ {
         let all = if let BlockResult::Noted(all) = self { &all[..] } else { &[] };
         all.iter().map(|(_, note)| *note)
     }
 
-    /// The statuses in order, or `None` if the parts of this value contradict each other.
+    /// Returns the statuses in order, or `None` if this result has no statuses or is malformed.
     pub fn unpack(&self) -> Option<Vec<Status>> {
         if let BlockResult::Noted(all) = self {
             return all.iter().map(|(code, _)| Status::from_code(*code)).collect();
@@ -203,24 +205,24 @@ impl BlockResult {
     }
 }
 
-/// Why a shard refuses a transaction because of its key.
+/// The reason why a shard votes NO on a transaction because of its idempotency key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
 pub enum KeyAnswer {
     /// This transaction has already taken effect under this key.
     Done = 0x50,
-    /// The key stands for other transfers.
+    /// The key was used for other transfers.
     Taken = 0x51,
     /// An earlier attempt with this key is undecided.
     Pending = 0x52,
-    /// The client asked so long ago that its key may be forgotten.
+    /// The client sent the request so long ago that its key may have been forgotten.
     Late = 0x53,
-    /// No money is reserved under the key: it never was, or it was given back. A request that
-    /// needs no reservation hears this if the key was cancelled, because release 0.2.0 knows no
-    /// other answer that would stop it.
+    /// No money is reserved under the key: it never was, or it was released. A request that needs
+    /// no reservation gets this response if the key was cancelled, because release 0.2.0 knows no
+    /// other response that would stop it.
     Gone = 0x54,
-    /// The sender has assumed other buckets for this shard, or the shard is about to split. Any
-    /// participant may answer this, and it has not looked at the key (G3, G6).
+    /// The sender has assumed the wrong buckets for this shard, or the shard is about to split. Any
+    /// participant may respond with this, without having looked at the key (G3, G6).
     Moved = 0x55,
 }
 

@@ -1,5 +1,6 @@
-//! The three requests that a participant's log can hold: for a vote, for a fence, and with an
-//! outcome. Each of them looks at the transaction's register first, so it may come twice or late.
+//! Applies the three requests that a participant's log can hold: a request for a vote, a fence, and
+//! an outcome. Each of them first reads the transaction's register, which stores the vote and is
+//! written once. So a request may arrive twice or late.
 
 use super::accounts::{Block, Decision, Holds, Lock, No, Settle, Vote};
 use super::session::Register;
@@ -11,20 +12,21 @@ use crate::base::types::{Reason, TxnId};
 
 /// A transaction that a decided block refers to.
 ///
-/// Several coordinators may carry out a transfer whose id a client chose, one after the other or at
+/// Several coordinators may execute a transfer with a client-chosen id, one after the other or at
 /// once, and a client may give one id to two transfers. Each pair of id and transfer is a
-/// transaction of its own, so neither takes effect by half. Only one of them gets the register of a
-/// shard. The others get a NO there for as long as the register is kept (T1).
+/// transaction of its own, so that neither takes effect in only one of its shards. Only one of them
+/// gets the register of a shard. The others get a NO there for as long as the register is kept
+/// (T1).
 #[derive(Clone, Copy)]
 pub(super) struct TxnRef {
-    /// Position in the block.
+    /// The index of the transaction in its block.
     pub index: usize,
     pub id: TxnId,
     /// The fingerprint, if a client chose the id.
     pub fingerprint: Option<Fingerprint>,
 }
 
-/// The transactions of a fence or of a block of outcomes.
+/// Returns the transactions of a fence or of a block of outcomes.
 fn transactions<'a>(range: Range, command: &'a Command<'_>) -> impl Iterator<Item = TxnRef> + 'a {
     range.seqs().enumerate().map(move |(index, seq)| TxnRef {
         index,
@@ -34,8 +36,9 @@ fn transactions<'a>(range: Range, command: &'a Command<'_>) -> impl Iterator<Ite
 }
 
 impl<L: Lock> Participant<L> {
-    /// Votes on each transaction of a block (T1). One without other participants takes effect at
-    /// once. `guards` are the conditions that the coordinator has put on the block, if any.
+    /// Votes on each transaction of a block (T1). A transaction without other participants takes
+    /// effect at once. `guards` are the conditions that the coordinator has put on the block, if
+    /// any.
     #[inline(always)]
     pub(in crate::bank) fn vote<B: Block>(
         &mut self,
@@ -47,7 +50,9 @@ impl<L: Lock> Participant<L> {
         L: Holds<B::Lock>,
     {
         let range = block.range();
-        if let Some(success) = block.batch_register().filter(|_| session.state().is_unused(&range.seqs())) {
+        if let Some(success) = block.batch_register()
+            && session.state().is_unused(&range.seqs())
+        {
             return self.vote_on_batch(block, success, guards.take(), session, tally);
         }
         for (index, seq) in range.seqs().enumerate() {
@@ -91,8 +96,8 @@ impl<L: Lock> Participant<L> {
             return record(session, txn, vote);
         };
         if block.needs_room(&plan) && !self.has_room(&lock) {
-            // *Busy* makes a coordinator send the transaction again and again, which holds others
-            // up. Later rules therefore vote NO (Q3).
+            // *Busy* makes a coordinator resend the transaction again and again, which delays
+            // others. Rules with a lock quota therefore vote NO (Q3).
             return match self.rules.has(Feature::LockQuota) {
                 true => vote_no(session, txn, Reason::LockContention.into(), tally),
                 false => (Status::Busy, None),
@@ -105,8 +110,8 @@ impl<L: Lock> Participant<L> {
         record(session, txn, Vote { register: Register::Yes, note })
     }
 
-    /// Answers a repeated request for a vote. An undecided YES counts only for the transaction that
-    /// got it (T2).
+    /// Answers a duplicate request for a vote. An undecided YES is valid only for the transaction
+    /// that got it (T2).
     fn repeat_vote<B: Block>(&self, block: &B, txn: TxnRef, status: Status) -> (Status, Option<Note>)
     where
         L: Holds<B::Lock>,
@@ -117,9 +122,9 @@ impl<L: Lock> Participant<L> {
         (status, self.notes.get(txn.id))
     }
 
-    /// Returns the vote on each transaction of a fence, and votes NO where there is none yet (T4).
-    /// A request for a vote that arrives later finds that NO. Its reason is *no quorum*, which
-    /// stands for any request that has not reached its shard in time.
+    /// Reports the vote on each transaction of a fence, and votes NO where there is none yet (T4).
+    /// A request for a vote that arrives later finds that NO. The reason for the NO is *no quorum*,
+    /// which is used for any request that has not reached its shard in time.
     pub(in crate::bank) fn fence(
         &self,
         range: Range,
@@ -138,7 +143,7 @@ impl<L: Lock> Participant<L> {
         }
     }
 
-    /// Applies a block of outcomes. `decision` tells the one at an index.
+    /// Applies a block of outcomes. `decision` returns the outcome of the transaction at an index.
     pub(in crate::bank) fn apply_outcomes(
         &mut self,
         range: Range,
@@ -154,7 +159,9 @@ impl<L: Lock> Participant<L> {
             let status = match (existing_answer(session, txn, false), decision(txn.index)) {
                 (Some(Status::Yes), decision) => {
                     let (status, note) = self.settle(txn, decision, accounts, session, tally);
-                    notes.extend(note.map(|note| (txn.id.seq, note)));
+                    if let Some(note) = note {
+                        notes.push((txn.id.seq, note));
+                    }
                     status
                 }
                 // The abort has overtaken the request for a vote, which will find this NO.
@@ -163,7 +170,7 @@ impl<L: Lock> Participant<L> {
                     tally.aborted.push(None);
                     Status::Done
                 }
-                // L3: a second commit has the note of the first.
+                // L3: a duplicate commit must have the same note as the first.
                 (Some(Status::YesCommitted), Decision::Commit(note))
                     if self.notes.get(txn.id).is_none_or(|first| first == note) =>
                 {
@@ -182,7 +189,7 @@ impl<L: Lock> Participant<L> {
         self.notes.set_all(range.session, notes.into_iter());
     }
 
-    /// Ends the lock of an undecided YES.
+    /// Applies the outcome of an undecided YES, and releases its lock.
     #[inline(always)]
     fn settle(
         &mut self,
@@ -218,7 +225,8 @@ impl<L: Lock> Participant<L> {
         }
     }
 
-    /// Tells a client whether its transfer may succeed under another id.
+    /// Returns the status to report to the client. With shared locks, lock contention becomes
+    /// `Contended`, which says that the transfer may succeed under another id.
     #[inline]
     pub(super) fn for_client(&self, status: Status) -> Status {
         let may_succeed = status == Status::Aborted(Reason::LockContention) && !self.rules.excludes();
@@ -226,8 +234,8 @@ impl<L: Lock> Participant<L> {
     }
 }
 
-/// Returns the answer to a transaction that a register, the mark or the state of its session
-/// already determines. `None` means that this request may set the register.
+/// Returns the response to a transaction if its register, the low-water mark or the state of its
+/// session already determines it. `None` means that this request may set the register.
 ///
 /// `within_window` is set for requests for a vote. Outcomes and fences may also set registers
 /// beyond the window.
@@ -252,7 +260,7 @@ pub(super) fn existing_answer(session: &ActiveSession, txn: TxnRef, within_windo
     register.or_else(|| (!state.has_room(id.seq)).then_some(Status::Busy))
 }
 
-/// Writes a vote into its empty register, and returns the answer.
+/// Writes a vote into its empty register, and returns the response.
 #[inline(always)]
 fn record(session: &mut ActiveSession, txn: TxnRef, vote: Vote) -> (Status, Option<Note>) {
     session.record(txn.id, txn.fingerprint, vote.register);
@@ -265,6 +273,8 @@ pub(super) fn vote_no(
     no: No,
     tally: &mut Tally,
 ) -> (Status, Option<Note>) {
-    tally.aborted.extend(no.counts_as.map(Some));
+    if let Some(reason) = no.counts_as {
+        tally.aborted.push(Some(reason));
+    }
     record(session, txn, no.vote)
 }

@@ -1,36 +1,39 @@
 //! The digest of a bank (P4).
 //!
-//! The digest is the wrapping sum of one *share* for each element of the state: a balance, a
+//! The digest is the wrapping sum of one *contribution* for each element of the state: a balance, a
 //! register, a lock and so on. Replacing an element therefore costs one subtraction and one
-//! addition, and a snapshot can be digested from scratch (an additive multiset hash). A share is a
-//! hash of a tag, a key and a value. The part that depends only on tag and key is its *stem*;
-//! elements that differ only in their value share one.
+//! addition, and a snapshot can be digested from scratch (an additive multiset hash). A
+//! contribution is a hash of a tag, a key and a value. The intermediate hash of tag and key is its
+//! *stem*, so elements that differ only in their value have the same stem. The constants below are
+//! the tags.
 //!
-//! The balances and each table keep the sum of their own shares. The shares of the few other
-//! elements are computed whenever the digest is needed.
+//! The balances and each table keep the sum of their own contributions. The contributions of the
+//! few other elements are computed whenever the digest is needed.
 
 use std::ops::Range;
 
 use crate::base::types::{Incarnation, NodeId, Rejoined};
 
 pub(crate) const BALANCE: u64 = 1;
-/// An undecided YES to a plain transfer.
+/// The lock of a plain transfer.
 pub(crate) const LOCK: u64 = 2;
 pub(crate) const REGISTER: u64 = 3;
 pub(crate) const MARK: u64 = 4;
+/// The number of the next session that the shard issues.
 pub(crate) const ISSUED: u64 = 5;
 pub(crate) const FLOOR: u64 = 6;
 pub(crate) const CLOSED: u64 = 7;
 pub(crate) const MEMBER: u64 = 8;
 pub(crate) const TRAIL: u64 = 9;
+/// The fingerprint of a transaction with a client-chosen id.
 pub(crate) const NAME: u64 = 10;
-/// A session for named transactions only.
+/// The flag of a session in which clients choose the ids.
 pub(crate) const NAMING: u64 = 11;
 pub(crate) const RULES: u64 = 12;
 /// A span of expired sessions of another shard.
 pub(crate) const EXPIRED: u64 = 13;
 pub(crate) const MORE_SESSIONS: u64 = 14;
-/// An undecided YES to any other transaction.
+/// The lock of any other transaction of numbered accounts.
 pub(crate) const GENERAL_LOCK: u64 = 15;
 pub(crate) const KEY: u64 = 16;
 pub(crate) const CLOCK: u64 = 17;
@@ -42,6 +45,7 @@ pub(crate) const NAMED_HEAD: u64 = 20;
 pub(crate) const NAMED_ACCOUNT: u64 = 21;
 pub(crate) const NAMED_BALANCE: u64 = 22;
 pub(crate) const NAMED_RESERVATION: u64 = 23;
+/// The use of an idempotency key of a named account.
 pub(crate) const LASTING_KEY: u64 = 24;
 pub(crate) const NAMED_LOCK: u64 = 25;
 pub(crate) const NOTE: u64 = 26;
@@ -63,7 +67,7 @@ pub(crate) fn share_of(stem: u64, value: u64) -> u64 {
     mix(stem.wrapping_add(value))
 }
 
-/// Like [`share_of`], for a value of any length.
+/// Like [`contribution_of`], for a value of any length.
 pub(crate) fn bytes_share(stem: u64, bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks();
     let last = rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
@@ -81,15 +85,15 @@ fn mix(mut x: u64) -> u64 {
 
 /// Combines two numbers by XORing both halves of their product (the step of wyhash). The constants
 /// move small numbers away from 0 and 1, whose products carry no information. This is cheaper than
-/// [`mix`], and [`mix`] follows.
+/// [`mix`], which is applied to the result later.
 #[inline]
 pub(crate) fn fold(a: u64, b: u64) -> u64 {
     let product = u128::from(a ^ 0xa076_1d64_78bd_642f) * u128::from(b ^ 0xe703_7ed1_a0b4_28db);
     product as u64 ^ (product >> 64) as u64
 }
 
-/// Runs a loop over many shares with vector instructions that multiply 64 bits, if the processor
-/// has them.
+/// Runs `sum`, a loop over many contributions, with vector instructions for 64-bit multiplication
+/// if the CPU has them.
 #[inline(always)]
 pub(crate) fn vectorised(sum: impl FnOnce() -> u64) -> u64 {
     #[cfg(target_arch = "x86_64")]
@@ -98,25 +102,25 @@ pub(crate) fn vectorised(sum: impl FnOnce() -> u64) -> u64 {
         fn with_avx512(sum: impl FnOnce() -> u64) -> u64 {
             sum()
         }
-        // SAFETY: the processor has these instructions.
+        // SAFETY: the CPU has these instructions.
         return unsafe { with_avx512(sum) };
     }
     sum()
 }
 
-/// The sum of the shares of consecutive values under one stem.
+/// Returns the sum of the contributions of consecutive values under one stem.
 #[inline]
 pub(crate) fn run_share(stem: u64, values: Range<u64>) -> u64 {
     vectorised(|| values.fold(0, |sum, value| sum.wrapping_add(share_of(stem, value))))
 }
 
-/// The shares of consecutive accounts, beginning with `first`.
+/// Returns the sum of the contributions of consecutive accounts, whose keys begin with `first`.
 pub(crate) fn digest_balances(first: u64, balances: impl Iterator<Item = u64>) -> u64 {
     let shares = (first..).zip(balances).map(|(account, balance)| share(BALANCE, account, balance));
     shares.fold(0, u64::wrapping_add)
 }
 
-/// The two halves of a hash, for the fields of a share.
+/// Splits a 128-bit number into its low and its high half, for the fields of a contribution.
 pub(crate) fn halves(number: u128) -> [u64; 2] {
     [number as u64, (number >> 64) as u64]
 }
@@ -127,7 +131,7 @@ pub(crate) fn member_share(server: NodeId, member: &Rejoined) -> u64 {
     share(whose, *i as u64, share(MEMBER, ballot.round, u64::from(ballot.server)))
 }
 
-/// The wrapping sum of some shares.
+/// A wrapping sum of contributions to the digest.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Shares(u64);
 

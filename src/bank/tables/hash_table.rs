@@ -1,10 +1,10 @@
-//! A table of small entries, which finds them by a hash.
+//! A hash table of small entries, whose keys are already hashes.
 //!
-//! A snapshot shares its buckets with the living state until they change. Their number is fixed, so
-//! a snapshot takes the same time for any number of entries.
+//! A snapshot shares the table's buckets with the live state until they change. The number of
+//! buckets is fixed, so a snapshot takes the same time for any number of entries.
 //!
-//! The hash is no secret, so a client can choose keys that all fall into one bucket. A large bucket
-//! therefore consists of chunks, and a change moves or copies the entries of one chunk only.
+//! The hash is not secret, so a client can choose keys that all fall into one bucket. A large
+//! bucket therefore consists of chunks, and a change moves or copies the entries of only one chunk.
 
 use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
@@ -18,7 +18,7 @@ use crate::bank::tables::prefetch::{CACHE_LINE, prefetch};
 use crate::bank::tables::{StateTable, part_bytes};
 
 const MAX_CHUNK_ENTRIES: usize = 1024;
-/// A full chunk makes room for at least so many entries.
+/// The minimum number of entries by which the capacity of a full chunk grows.
 const MIN_GROWTH: usize = 16;
 
 pub trait Entry: Clone + Debug + Send + Sync + 'static {
@@ -28,10 +28,10 @@ pub trait Entry: Clone + Debug + Send + Sync + 'static {
     /// A hash that no other entry of the table has.
     fn key(&self) -> u128;
 
-    /// The entry's share of the digest.
+    /// The entry's contribution to the digest.
     fn share(&self) -> u64;
 
-    /// The bytes by which its encoding exceeds that of [`Stored::sample`].
+    /// The number of bytes by which the entry's encoding exceeds that of [`StoredEntry::sample`].
     fn tail_bytes(&self) -> u64 {
         0
     }
@@ -41,16 +41,17 @@ pub trait Entry: Clone + Debug + Send + Sync + 'static {
 pub trait Stored: Entry + Serialize {
     const MAX_TAIL_BYTES: u64 = 0;
 
-    /// An entry with the shortest encoding.
+    /// Returns an entry with the shortest encoding.
     fn sample() -> Self;
 }
 
-/// Some entries of one bucket. They stay where they were appended, and a small index keeps their
-/// order. A search therefore reads few cache lines, and an insertion moves no entry.
+/// Some entries of one bucket. They stay where they were appended, and a small index keeps them
+/// sorted by key. A search therefore reads few cache lines, and an insertion moves no entry. The
+/// *rank* of an entry is its position in that index.
 #[derive(Clone, Debug)]
 struct Chunk<E> {
     entries: Vec<E>,
-    /// One place for each entry, in order of keys.
+    /// One item for each entry, sorted by key.
     index: Vec<Place>,
 }
 
@@ -58,6 +59,7 @@ struct Chunk<E> {
 struct Place {
     /// The highest bits of the key. They decide nearly all comparisons.
     prefix: u16,
+    /// The position of the entry in the chunk's `entries`.
     entry: u16,
 }
 
@@ -66,7 +68,7 @@ fn prefix_of(key: u128) -> u16 {
 }
 
 impl<E: Entry> Chunk<E> {
-    /// The entries come in order of their keys.
+    /// Creates a chunk from `entries`, which must be sorted by key.
     fn new(entries: Vec<E>) -> Chunk<E> {
         let index = (0..).zip(&entries).map(|(entry, e)| Place { prefix: prefix_of(e.key()), entry });
         Chunk { index: index.collect(), entries }
@@ -76,7 +78,7 @@ impl<E: Entry> Chunk<E> {
         self.index.len()
     }
 
-    /// The entry with this rank in the order of keys.
+    /// Returns the entry with the given rank.
     fn get(&self, rank: usize) -> &E {
         &self.entries[usize::from(self.index[rank].entry)]
     }
@@ -85,9 +87,9 @@ impl<E: Entry> Chunk<E> {
         (0..self.len()).map(|rank| self.get(rank))
     }
 
-    /// The rank that a key has or would get.
+    /// Returns `Ok` with the rank of `key`, or `Err` with the rank at which it would be inserted.
     fn find(&self, key: u128) -> Result<usize, usize> {
-        // This search has no branch to mispredict, and it rules out nearly every new key.
+        // This search has no branch to mispredict, and it rejects nearly every new key.
         let first = self.index.partition_point(|place| place.prefix < prefix_of(key));
         let rest = &self.index[first..];
         let alike = &rest[..rest.iter().take_while(|place| place.prefix == prefix_of(key)).count()];
@@ -101,7 +103,8 @@ impl<E: Entry> Chunk<E> {
 
     fn insert(&mut self, rank: usize, entry: E) {
         if self.len() == self.entries.capacity() {
-            // Doubling the memory would leave half of it unused, and small steps copy it too often.
+            // Doubling the capacity would leave half of it unused, and small steps would copy the
+            // entries too often.
             let more = MIN_GROWTH.max(self.len() / 4);
             self.entries.reserve_exact(more);
             self.index.reserve(more);
@@ -110,16 +113,23 @@ impl<E: Entry> Chunk<E> {
         self.entries.push(entry);
     }
 
-    /// Keeps the entries for which `keeps` holds. Their memory stays for new ones, unless most of
-    /// it would be unused for long.
+    /// Keeps the entries for which `keeps` returns true. The capacity is kept for new entries,
+    /// unless most of it would stay unused for long.
     fn retain(&mut self, mut keeps: impl FnMut(&E) -> bool) {
-        let mut numbers = Vec::with_capacity(self.len());
-        let mut kept = 0..;
-        self.entries
-            .retain(|entry| numbers.push_mut(if keeps(entry) { kept.next() } else { None }).is_some());
-        self.index
-            .retain_mut(|place| numbers[usize::from(place.entry)].map(|entry| place.entry = entry).is_some());
-        if self.entries.capacity() > 2 * (numbers.len() + MIN_GROWTH) {
+        // The new position of each entry, or `None` if it is removed.
+        let mut new_positions = Vec::with_capacity(self.len());
+        let mut unused_positions = 0..;
+        self.entries.retain(|entry| {
+            let position = if keeps(entry) { unused_positions.next() } else { None };
+            new_positions.push(position);
+            position.is_some()
+        });
+        self.index.retain_mut(|place| {
+            let Some(position) = new_positions[usize::from(place.entry)] else { return false };
+            place.entry = position;
+            true
+        });
+        if self.entries.capacity() > 2 * (new_positions.len() + MIN_GROWTH) {
             self.entries.shrink_to_fit();
             self.index.shrink_to_fit();
         }
@@ -144,7 +154,7 @@ enum Bucket<E> {
 }
 
 impl<E: Entry> Bucket<E> {
-    /// The chunks come in order. Empty ones are dropped.
+    /// Creates a bucket from `chunks`, which must be in order. Empty chunks are dropped.
     fn new(mut chunks: Vec<Arc<Chunk<E>>>) -> Bucket<E> {
         chunks.retain(|chunk| chunk.len() > 0);
         match chunks.len() {
@@ -164,15 +174,15 @@ impl<E: Entry> Bucket<E> {
         self.chunks().iter().map(|chunk| chunk.len()).sum()
     }
 
-    /// The number of the chunk to which a key belongs, and the rank in it that the key has or would
-    /// get.
+    /// Returns the index of the chunk to which `key` belongs, and the result of
+    /// [`BucketChunk::find`] in that chunk.
     fn find(&self, key: u128) -> (usize, Result<usize, usize>) {
         let chunks = self.chunks();
         let n = chunks[1..].partition_point(|chunk| chunk.get(0).key() <= key);
         (n, chunks[n].find(key))
     }
 
-    /// Returns a chunk that no snapshot shares from now on.
+    /// Returns chunk `n` for writing. It is copied first if a snapshot shares it.
     fn chunk_mut(&mut self, n: usize) -> &mut Chunk<E> {
         Arc::make_mut(match self {
             Bucket::Small(chunk) => chunk,
@@ -180,7 +190,7 @@ impl<E: Entry> Bucket<E> {
         })
     }
 
-    /// Replaces a chunk by one for each of these lists of entries that is not empty.
+    /// Replaces chunk `n` with one chunk for each of `lists` that is not empty.
     fn replace<const N: usize>(&mut self, n: usize, lists: [Vec<E>; N]) {
         let mut chunks = self.chunks().to_vec();
         chunks.splice(n..=n, lists.map(|entries| Arc::new(Chunk::new(entries))));
@@ -221,7 +231,7 @@ impl<E> Default for Table<E> {
     }
 }
 
-/// Where chunks end depends on the order of changes, and does not count.
+/// Ignores the chunk boundaries, which depend on the order of changes.
 impl<E: Entry + PartialEq> PartialEq for Table<E> {
     fn eq(&self, other: &Table<E>) -> bool {
         self.iter().eq(other.iter())
@@ -258,8 +268,9 @@ impl<E: Entry> Table<E> {
         Some(bucket.chunks()[n].get(rank.ok()?))
     }
 
-    /// Requests the memory that looking these keys up will need, so that the cache misses of all
-    /// keys overlap. A bucket leads to a chunk and that to its index, so there are three rounds.
+    /// Prefetches the memory that looking up `keys` will need, so that the cache misses of all keys
+    /// overlap. A bucket points to a chunk, and the chunk points to its index, so there are three
+    /// passes.
     pub(crate) fn prefetch(&self, keys: &[u128]) {
         let buckets = || keys.iter().filter_map(|key| self.buckets.get(bucket_of::<E>(*key)));
         let chunks = || buckets().filter_map(|bucket| bucket.chunks().first());
@@ -267,7 +278,7 @@ impl<E: Entry> Table<E> {
             prefetch(bucket);
         }
         for chunk in chunks().map(Arc::as_ptr) {
-            // The reference counts lie in front of the chunk.
+            // An `Arc` stores its reference counts in front of the chunk.
             prefetch(chunk.wrapping_byte_sub(2 * size_of::<usize>()));
             prefetch(chunk.wrapping_add(1).wrapping_byte_sub(1));
         }
@@ -294,16 +305,18 @@ impl<E: Entry> Table<E> {
         self.totals.add(&entry);
         match rank {
             Ok(rank) => {
-                return Some(chunk.replace(rank, entry)).inspect(|old| self.totals.remove(old));
+                let old = chunk.replace(rank, entry);
+                self.totals.remove(&old);
+                return Some(old);
             }
             Err(rank) => chunk.insert(rank, entry),
         }
         self.len += 1;
         if chunk.len() > MAX_CHUNK_ENTRIES {
             let half = chunk.len() / 2;
-            let halves =
-                [0..half, half..chunk.len()].map(|ranks| ranks.map(|rank| chunk.get(rank).clone()).collect());
-            bucket.replace(n, halves);
+            let lower = (0..half).map(|rank| chunk.get(rank).clone()).collect();
+            let upper = (half..chunk.len()).map(|rank| chunk.get(rank).clone()).collect();
+            bucket.replace(n, [lower, upper]);
         }
         None
     }
@@ -327,12 +340,13 @@ impl<E: Entry> Table<E> {
         }
     }
 
-    /// Removes the entries for which `is_old` holds from every `step`-th bucket, beginning with
-    /// `first`.
+    /// Removes the entries for which `is_old` returns true from every `step`-th bucket, beginning
+    /// with bucket `first`.
     pub(crate) fn sweep(&mut self, first: usize, step: usize, is_old: impl Fn(&E) -> bool) {
         let mut count = 0;
         for bucket in self.buckets.iter_mut().skip(first).step_by(step) {
-            // A chunk that becomes empty is dropped, which changes the numbers of later ones.
+            // Iterate backwards, because dropping an empty chunk changes the indices of later
+            // chunks.
             for n in (0..bucket.chunks().len()).rev() {
                 if !bucket.chunks()[n].entries.iter().any(&is_old) {
                     continue;
@@ -354,25 +368,25 @@ impl<E: Entry> Table<E> {
         self.removed(count);
     }
 
-    /// All entries, in order of buckets and then of keys.
+    /// Returns all entries, sorted by bucket and then by key.
     pub fn iter(&self) -> impl Iterator<Item = &E> {
         self.buckets.iter().flat_map(Bucket::chunks).flat_map(|chunk| chunk.iter())
     }
 
-    /// Like [`Table::iter`], from the place that this key has or would get.
+    /// Like [`HashTable::iter`], but begins at the position that `key` has or would get.
     pub(crate) fn iter_from(&self, key: u128) -> impl Iterator<Item = &E> {
         let first = bucket_of::<E>(key);
         let entries = self.buckets.iter().skip(first).flat_map(Bucket::chunks).flat_map(|chunk| chunk.iter());
         entries.skip_while(move |entry| bucket_of::<E>(entry.key()) == first && entry.key() < key)
     }
 
-    /// How often `pop_part` returns entries.
+    /// Returns the number of parts that `pop_part` yields, with at most `max` entries in each.
     fn parts(&self, max: usize) -> usize {
         self.buckets.iter().map(|bucket| bucket.len().div_ceil(max)).sum()
     }
 
-    /// Takes out the entries of the last bucket that has any, but only the first `max` of them.
-    /// Afterwards the table serves only to take out more.
+    /// Removes and returns up to `max` entries from the front of the last bucket that has any.
+    /// Afterwards, the table may be used only to remove more parts.
     fn pop_part(&mut self, max: usize) -> Option<Vec<E>> {
         while self.buckets.last()?.len() == 0 {
             self.buckets.pop();
@@ -398,14 +412,14 @@ impl<E: Entry> Table<E> {
 }
 
 impl<E: Stored> Table<E> {
-    /// The encoded size of one entry without its tail.
+    /// Returns the encoded size of one entry without its [tail](TableEntry::tail_bytes).
     pub(crate) fn entry_bytes() -> u64 {
         part_bytes(&vec![E::sample()]) - part_bytes(&Vec::<E>::new())
     }
 
-    /// The number of entries that fit into one part. Clients can choose keys that all fall into one
-    /// bucket, which then takes several parts. A bucket that fits is never split, so every release
-    /// makes the same image of it.
+    /// Returns the number of entries that fit into one part. Clients can choose keys that all fall
+    /// into one bucket, which then takes several parts. A bucket that fits is never split, so every
+    /// release makes the same image of it.
     fn part_capacity(max_part_bytes: usize) -> usize {
         let room = (PART_LENGTH_BYTES + max_part_bytes) as u64 - part_bytes(&Vec::<E>::new());
         (room / (Self::entry_bytes() + E::MAX_TAIL_BYTES)) as usize
@@ -484,7 +498,7 @@ mod tests {
         let mut table = table_of(chosen_keys());
         let mut model = chosen_keys().collect::<BTreeSet<_>>();
         assert_eq!(table, table_of(chosen_keys().rev()));
-        // Both ways of removing keys empty whole chunks.
+        // Both `remove` and `sweep` empty entire chunks here.
         for key in model.extract_if(..2 << 120, |_| true) {
             assert_eq!((table.insert(key), table.remove(key)), (Some(key), Some(key)));
         }

@@ -1,4 +1,7 @@
 //! The building blocks of the state: its collections and its digest.
+//!
+//! An *image* is the serialized state in a snapshot. It consists of *parts*, each of which makes
+//! one contribution to the digest.
 
 pub(crate) mod digest;
 pub(crate) mod hash_table;
@@ -12,35 +15,38 @@ use serde::Serialize;
 
 use crate::base::codec;
 
-/// The size of the length that precedes a part in an image.
+/// The size of the length prefix of a part in an image.
 pub(crate) const PART_LENGTH_BYTES: usize = size_of::<u32>();
 
 /// A collection that is too large to digest, encode or free in one step. An image clones it, which
-/// is cheap because the clone shares its memory, and empties the clone bit by bit.
+/// is cheap because the clone shares its memory, and drains the clone step by step.
 pub(crate) trait StateTable: Clone + Debug + Send + Sync + 'static {
     /// The fields of one part of an image.
     type Part;
 
-    /// The sum of the shares of all its parts, which it updates with every change.
+    /// The table's contribution to the digest, which is the sum over all its parts. The table
+    /// updates it with every change.
     fn share(&self) -> u64;
 
-    /// The encoded size of all its parts, if none may exceed `max_part_bytes`.
+    /// Returns the encoded size of all parts of the table, if no part may exceed `max_part_bytes`.
     fn image_bytes(&self, max_part_bytes: usize) -> u64;
 
-    /// Takes out the next few parts in the order of an image. Returns `None` once the table is
-    /// empty. Afterwards the table serves only to take out more.
+    /// Removes the next few parts in the order of an image, and passes them to `write`. Returns
+    /// `None` once the table is empty. After the first call, the table may be used only to remove
+    /// more parts.
     fn pop_parts(&mut self, max_part_bytes: usize, write: &mut dyn FnMut(Self::Part)) -> Option<()>;
 
-    /// Frees a few parts, in the same way.
+    /// Like [`StateTable::pop_parts`], but drops the parts.
     fn free_some(&mut self) -> Option<()>;
 }
 
-/// The size of a part with these fields in an image, where its length and its kind precede them.
+/// Returns the size in an image of a part with `fields`, including the length and the variant index
+/// that come before them.
 #[inline]
 pub(crate) fn part_bytes(fields: &impl Serialize) -> u64 {
     (PART_LENGTH_BYTES + size_of::<u32>() + codec::encoded_len(fields)) as u64
 }
 
-/// Why no state can have a part of an image.
+/// The error for a part of an image that no valid state can have, with the reason.
 #[derive(Debug)]
 pub(crate) struct Impossible(pub &'static str);

@@ -1,12 +1,12 @@
-//! Hints for the processor's cache.
+//! Prefetch hints for the CPU cache.
 
 pub(crate) const CACHE_LINE: usize = 64;
 
-/// Requests the memory at an address for the cache, without waiting for it.
+/// Starts to load the memory at `address` into the cache, without waiting for it.
 #[inline]
 pub(crate) fn prefetch<T>(address: *const T) {
-    // SAFETY: a prefetch of any address has no effect that a program can observe, and every
-    // processor of these architectures supports it.
+    // SAFETY: a prefetch of any address has no effect that a program can observe, and every CPU of
+    // these architectures supports it.
     unsafe {
         #[cfg(target_arch = "x86_64")]
         std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(address.cast());
@@ -15,7 +15,7 @@ pub(crate) fn prefetch<T>(address: *const T) {
     }
 }
 
-/// Requests the beginning of a value, or all of it if it is small.
+/// Prefetches a value, or its first four cache lines if it is larger.
 #[inline]
 pub(crate) fn prefetch_all<T: ?Sized>(value: &T) {
     let start = std::ptr::from_ref(value).cast::<u8>();

@@ -1,7 +1,8 @@
 //! A map from the sequence numbers of one session to their locks.
 //!
 //! Blocks prepare and decide thousands of consecutive transactions at once. The map therefore keeps
-//! chunks of consecutive numbers, in which no search, no move and no allocation is needed.
+//! chunks of consecutive numbers, within which an access needs no search, no move and no
+//! allocation.
 
 use std::collections::VecDeque;
 
@@ -13,7 +14,8 @@ const CHUNK: u64 = 16;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct SeqMap<T> {
-    /// By sequence number divided by [`CHUNK`], in ascending order. No chunk is empty.
+    /// The chunks in ascending order, each with its first sequence number divided by [`CHUNK`]. No
+    /// chunk is empty.
     chunks: VecDeque<(u64, Box<Chunk<T>>)>,
 }
 
@@ -29,14 +31,14 @@ impl<T> Default for SeqMap<T> {
     }
 }
 
-/// `cursor` remembers where the last value was found, and begins at 0. The next one is usually
-/// there or in the following chunk.
+/// The `cursor` parameter is a hint: the index of the chunk in which the last value was found, and
+/// initially 0. The next value is usually in the same chunk or in the following one.
 impl<T> SeqMap<T> {
     pub(crate) fn is_empty(&self) -> bool {
         self.chunks.is_empty()
     }
 
-    /// The cursor of the highest number.
+    /// Returns the cursor of the last chunk.
     pub(crate) fn last_cursor(&self) -> usize {
         self.chunks.len().saturating_sub(1)
     }
@@ -54,7 +56,8 @@ impl<T> SeqMap<T> {
         })
     }
 
-    /// Builds the value of an unused number in its place.
+    /// Inserts a value for `seq`, which must be unused. The closure lets the value be built in
+    /// place.
     #[inline(always)]
     pub(crate) fn insert(&mut self, seq: u64, cursor: &mut usize, value: impl FnOnce() -> T) {
         let at = self.find(seq, cursor).unwrap_or_else(|at| {
@@ -80,7 +83,8 @@ impl<T> SeqMap<T> {
         Some(value)
     }
 
-    /// The index of the chunk of a sequence number, or the position where it belongs.
+    /// Returns `Ok` with the index of the chunk for `seq`, or `Err` with the index at which that
+    /// chunk would be inserted.
     #[inline(always)]
     fn find(&self, seq: u64, cursor: &mut usize) -> Result<usize, usize> {
         let wanted = seq / CHUNK;

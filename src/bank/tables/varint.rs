@@ -1,17 +1,18 @@
-//! Numbers that take seven bits to a byte, lowest bits first.
+//! Variable-length integers (varints), with seven bits in each byte, lowest bits first.
 
-/// The size of the largest number of 64 bits, and of 128.
+/// The maximum encoded size of a 64-bit number.
 pub(crate) const MAX_BYTES: usize = 10;
+/// The maximum encoded size of a 128-bit number.
 pub(crate) const MAX_WIDE_BYTES: usize = 19;
 
-/// Writes to the end of a vector, within room that was made once.
+/// Writes to the end of a vector, into space that was allocated in advance.
 pub(crate) struct Writer<'a> {
     room: &'a mut [u8],
     used: usize,
 }
 
 impl Writer<'_> {
-    /// Lets `write` append at most so many bytes.
+    /// Lets `write` append at most `max_bytes` to `out`.
     #[inline]
     pub(crate) fn append(out: &mut Vec<u8>, most: usize, write: impl FnOnce(&mut Writer<'_>)) {
         let start = out.len();
@@ -38,20 +39,22 @@ impl Writer<'_> {
         self.bytes(&[number as u8]);
     }
 
-    /// Gives small numbers of either sign a short encoding.
+    /// Writes a signed number in zigzag encoding, which is short for small numbers of either sign.
     #[inline]
     pub(crate) fn signed(&mut self, number: i128) {
         self.number(((number << 1) ^ (number >> 127)) as u128);
     }
 }
 
-/// Removes a number from the front of `rest`. `None` if there is none of this type.
+/// Reads a number from the front of `rest`, and advances `rest`. Returns `None` if the number is
+/// incomplete or does not fit into `T`.
 #[inline(always)]
 pub(crate) fn take<T: TryFrom<u128>>(rest: &mut &[u8]) -> Option<T> {
-    // Nearly every number has few bytes.
-    if let Some(word) =
-        rest.first_chunk().map(|word| u32::from_le_bytes(*word)).filter(|word| !word & 0x8080_8080 != 0)
+    // The fast path for numbers of at most four bytes, which nearly all are.
+    if let Some(word) = rest.first_chunk().map(|word| u32::from_le_bytes(*word))
+        && !word & 0x8080_8080 != 0
     {
+        // The number ends with the first byte whose highest bit is clear.
         let bytes = (!word & 0x8080_8080).trailing_zeros() / 8 + 1;
         let number = (0..4).fold(0, |number, n| number | (word >> n & 0x7f << (7 * n)));
         *rest = &rest[bytes as usize..];
@@ -68,10 +71,14 @@ pub(crate) fn take<T: TryFrom<u128>>(rest: &mut &[u8]) -> Option<T> {
     None
 }
 
-/// Removes so many numbers from the front of `rest`, if it has them.
+/// Advances `rest` past `count` numbers. Returns `None` if it has fewer.
 #[inline]
 pub(crate) fn skip(rest: &mut &[u8], count: usize) -> Option<()> {
-    (0..count).try_for_each(|_| rest.split_off(..=rest.iter().position(|byte| *byte < 0x80)?).map(drop))
+    for _ in 0..count {
+        let last = rest.iter().position(|byte| *byte < 0x80)?;
+        rest.split_off(..=last)?;
+    }
+    Some(())
 }
 
 #[inline]

@@ -1,11 +1,11 @@
-//! The shortcut for blocks of unused sequence numbers gives the results of the general path.
+//! The fast path for blocks of unused sequence numbers gives the same results as the general path.
 
 use super::*;
 use crate::bank::participant::Tally;
 use crate::base::config::Rules;
 use crate::base::config::rules::LEVEL_OF_0_3;
 
-/// Applies transfers or prepares from sequence number 3 on. Returns all that can be seen of them.
+/// Applies transfers or prepares from sequence number 3 on. Returns all their observable effects.
 fn outcome_of(
     log: &mut Log,
     session: Session,
@@ -37,7 +37,7 @@ proptest! {
         for log in [&mut fast, &mut slow] {
             log.put(|out| command::put_level(out, Rules { level: LEVEL_OF_0_3, locks: Locks::Shared }, ""));
         }
-        // A later register rules the shortcut out.
+        // A register with a later sequence number disables the fast path.
         slow.fence(session, 200);
         prop_assert_eq!(outcome_of(&mut fast, session, shards, &transfers), outcome_of(&mut slow, session, shards, &transfers));
     }

@@ -1,4 +1,4 @@
-//! Transactions whose ids clients chose: a register belongs to one id and one transfer (T1).
+//! Transactions with client-chosen ids: a register belongs to one id and one transfer (T1).
 
 use super::*;
 use crate::bank::command::with_client_id;
@@ -42,8 +42,8 @@ fn the_same_transfer_again_is_answered_from_the_record() {
     assert_eq!((log.balance(1), log.balance(2)), (7, 13));
 }
 
-/// Two servers carry out two transfers with the same id. If the register of one counted as the vote
-/// on the other, money would leave one account and never reach another.
+/// Two servers execute two transfers with the same id. If the register of one transfer were
+/// accepted as the vote on the other, money would leave one account and never reach another.
 #[test]
 fn another_transfer_under_the_same_id_is_a_no_and_changes_nothing() {
     let across = t(1, 5, 3);
@@ -70,7 +70,7 @@ fn another_transfer_under_the_same_id_is_a_no_and_changes_nothing() {
             "an abort of what never was"
         );
         assert_eq!(log.outcome_with_client_id(s, 1, other, true), Status::Invalid);
-        // The transactions of a coordinator's own session have no name.
+        // The transactions of a coordinator's own session have no fingerprint.
         assert_eq!(log.prepare(s, 1, across), REUSED);
         assert_eq!(log.fence(s, 1), REUSED);
         assert_eq!(log.bank.sessions().status(TxnId { session: s, seq: 1 }), before);
@@ -88,12 +88,13 @@ fn the_outcome_of_the_right_transfer_settles_it_and_its_name_stays() {
     assert_eq!(log.fence_with_client_id(s, 1, t(1, 5, 3)), Status::YesCommitted);
     // A recoverer of the other transfer must not read a commit here.
     assert_eq!(log.fence_with_client_id(s, 1, t(2, 5, 3)), REUSED);
-    // Nor does the record of a transaction without a name answer for a named one.
+    // Nor does the register of a transaction without a client-chosen id answer for one that has
+    // such an id.
     assert_eq!(log.prepare(s, 2, t(1, 5, 3)), Status::Yes);
     assert_eq!(log.prepare_with_client_id(s, 2, t(1, 5, 3)), REUSED);
 }
 
-/// Names take memory, so their window is smaller.
+/// Fingerprints take memory, so the window for client-chosen ids is smaller.
 #[test]
 fn a_client_may_name_as_many_as_its_window_takes() {
     let (mut log, s) = Log::new();
@@ -103,8 +104,9 @@ fn a_client_may_name_as_many_as_its_window_takes() {
     assert_eq!(log.transfer(s, last + 1, t(1, 2, 1)), Status::Committed);
 }
 
-/// Marks pass the finished transactions of a coordinator. If such a transaction were named, another
-/// coordinator would read *forgotten* in one shard and a vote in the other.
+/// Low-water marks pass the finished transactions of a coordinator's session. If such a transaction
+/// had a client-chosen id, another coordinator would read *forgotten* in one shard and a vote in
+/// the other.
 #[test]
 fn only_what_was_opened_for_names_takes_them() {
     let (mut log, own) = Log::new();
@@ -125,8 +127,8 @@ fn only_what_was_opened_for_names_takes_them() {
     assert_eq!(log.bank.digest(), log.bank.compute_digest());
 }
 
-/// Names are part of the state (P4): of its digest and of its image. They disappear with their
-/// session.
+/// Fingerprints are part of the state (P4): of its digest and of its image. They disappear with
+/// their session.
 #[test]
 fn names_are_part_of_the_state() {
     let (mut log, s) = Log::new();
@@ -146,7 +148,7 @@ fn names_are_part_of_the_state() {
 
     log.outcome_with_client_id(s, 2, t(2, 5, 3), false);
     log.mark(s, 2);
-    assert_eq!(log.bank.digest(), log.bank.compute_digest(), "a name was forgotten with its register");
+    assert_eq!(log.bank.digest(), log.bank.compute_digest(), "a fingerprint was forgotten with its register");
     log.close(s);
     assert_eq!(log.expire(s, &[]), Status::Done);
     assert_eq!(log.bank.digest(), log.bank.compute_digest());

@@ -1,11 +1,12 @@
-//! More accounts (B5).
+//! Adding numbered accounts to a bank (B5).
 
 use super::*;
 use crate::bank::Incoming;
 use crate::base::config::Rules;
 
 const UNKNOWN: Status = Status::Aborted(Reason::UnknownAccount);
-/// The second shard gets its first later account after 1024 of the first shard.
+/// The first account that growth adds to the second shard. The first shard gets 1024 accounts
+/// before it.
 const FAR: u64 = 8 + 1024 + 1;
 
 impl Log {
@@ -35,14 +36,14 @@ fn later_accounts_begin_without_money_and_stay() {
     assert_eq!(log.bank.digest(), log.bank.compute_digest());
 }
 
-/// A debit of an account that exists must not pay one that does not: the money would be gone.
+/// An existing account must not pay one that does not exist, because the money would be lost.
 #[test]
 fn each_shard_knows_its_own_accounts() {
     let (mut log, s) = Log::that_may_grow();
     let one = [D1];
     assert_eq!(log.transaction(s, 1, &one, &[t(1, 9, 4), t(1, 2, 1)]), UNKNOWN);
     assert_eq!(log.prepare(s, 2, t(1, 9, 4)), UNKNOWN, "no transfer across shards");
-    // The other shard has to know whether this one exists.
+    // Only the other shard knows whether this account exists.
     assert_eq!((log.prepare(s, 3, t(1, FAR, 4)), log.prepare(s, 4, t(9, FAR, 4))), (Status::Yes, UNKNOWN));
     assert_eq!((log.outcome(s, 3, false), log.grow(9)), (Status::Done, Status::Done));
     assert_eq!(log.transaction(s, 5, &one, &[t(1, 9, 4), t(1, 2, 1)]), Status::Committed);

@@ -124,7 +124,7 @@ fn reasons_follow_their_precedence() {
         assert_eq!(log.transfer(s, seq, transfer), Status::Aborted(reason));
     }
     assert_eq!(log.prepare(s, 5, t(1, 5, 3)), Status::Yes);
-    // The account is locked and lacks the money. Lock contention has precedence.
+    // The account is locked and has too little money. Lock contention has precedence.
     assert_eq!(log.transfer(s, 6, t(1, 2, 11)), Status::Aborted(Reason::LockContention));
     assert_eq!(log.prepare(s, 7, t(6, 1, 3)), Status::Aborted(Reason::LockContention));
 }
@@ -140,8 +140,8 @@ fn a_duplicate_is_answered_from_its_record() {
     assert_eq!(log.balance(1), 6);
 }
 
-/// T2: two clients have a session with the same number. If one of them took the other's YES for its
-/// own, it could end that transaction in this shard alone.
+/// T2: two clients have a session with the same number. If one of them mistook the other's YES for
+/// its own, it could end that transaction in this shard alone.
 #[test]
 fn an_undecided_yes_answers_only_for_its_own_transfer() {
     let (mut log, session) = Log::new();
@@ -211,7 +211,7 @@ fn beyond_the_window_only_fences_and_outcomes_leave_a_record() {
 }
 
 /// The memory that one client can take on every server is limited. Existing registers still answer,
-/// and there is room again once the mark has passed some of them.
+/// and there is space again once the mark has passed some of them.
 #[test]
 fn registers_beside_the_window_are_no_more_than_it_has() {
     let (mut log, session) = Log::new();
@@ -235,7 +235,7 @@ fn registers_beside_the_window_are_no_more_than_it_has() {
 }
 
 /// A fence of four billion transactions fits in 32 bytes. Without a limit, applying it would stop
-/// every server of the shard for good.
+/// every server of the shard permanently.
 #[test]
 fn a_block_names_no_more_sequences_than_a_slot_has_room_for() {
     let session = Session::new(ShardId(2), 7);
@@ -331,7 +331,7 @@ fn an_open_beyond_the_bound_is_busy_until_another_session_expires() {
     assert_eq!((open(&mut log), open(&mut log)), (None, None));
     assert_eq!((log.close(first), log.expire(first, &[])), (Status::Done, Status::Done));
     assert!(open(&mut log).is_some_and(|session| session.number() == 3));
-    // There is no room for numbers that the other shard never issued.
+    // There is no capacity for session numbers that the other shard never issued.
     assert_eq!(log.fence(foreign(7), 1), Status::Aborted(Reason::NoQuorum));
     assert_eq!(log.fence(foreign(8), 1), Status::Aborted(Reason::NoQuorum));
     assert_eq!((log.fence(foreign(9), 1), log.outcome(foreign(9), 1, true)), (Status::Busy, Status::Busy));
@@ -380,7 +380,7 @@ fn digest_anew(bank: &Bank) -> u64 {
 
 /// Servers of different versions compare their digests, so the definition of the digest is as fixed
 /// as a file format. The first number is the first output of SplitMix64 for the seed 0, mixed twice
-/// more. The second is the sum of the shares of a small bank, computed by other means.
+/// more. The second is the sum of the contributions of a small bank, computed by other means.
 #[test]
 fn the_digest_is_the_same_in_every_build() {
     assert_eq!(share(1, 0, 0), 0x33fe_8bd4_f9c5_7863);
@@ -426,7 +426,7 @@ fn exactly_what_is_there_can_be_spent() {
     assert_eq!(log.prepare(s, 4, t(3, 5, 10)), Status::Yes);
     assert_eq!(log.outcome(s, 4, true), Status::Done);
     assert_eq!((log.balance(1), log.balance(2), log.balance(3)), (0, 20, 0));
-    // Only the other shard can judge the balance of its account.
+    // Only the other shard can check the balance of its account.
     assert_eq!(log.prepare(s, 5, t(5, 3, 10_000)), Status::Yes);
     assert_eq!(log.outcome(s, 5, true), Status::Done);
     assert_eq!(log.balance(3), 10_000);
@@ -444,8 +444,8 @@ fn accounts_of_other_shards_are_unknown_here() {
     assert_eq!(log.bank.total(), 40);
 }
 
-/// The outcome of a transfer goes to the participants that its prepare names. If these were wrong,
-/// a lock would stay for ever.
+/// The outcome of a transfer goes to the participants that its prepare lists. If these were wrong,
+/// a lock would stay forever.
 #[test]
 fn a_prepare_names_both_shards_of_its_transfer() {
     let topology = Topology { clusters: 3, servers_per_cluster: 1, accounts: 6, initial_balance: 10 };
@@ -459,8 +459,8 @@ fn a_prepare_names_both_shards_of_its_transfer() {
     };
     let refused = Status::Aborted(Reason::UnknownAccount);
     assert_eq!(prepare([1, 2], t(3, 4, 1)), refused, "both accounts lie here");
-    assert_eq!(prepare([1, 2], t(3, 5, 1)), refused, "the receiver's shard is not named");
-    assert_eq!(prepare([1, 2], t(5, 3, 1)), refused, "the sender's shard is not named");
+    assert_eq!(prepare([1, 2], t(3, 5, 1)), refused, "the receiver's shard is not listed");
+    assert_eq!(prepare([1, 2], t(5, 3, 1)), refused, "the sender's shard is not listed");
     assert_eq!(prepare([1, 3], t(1, 5, 1)), refused, "no account lies here");
     assert_eq!(prepare([1, 2], t(3, 1, 1)), Status::Yes);
     assert_eq!(prepare([2, 3], t(5, 4, 1)), Status::Yes);
@@ -552,8 +552,9 @@ proptest! {
         }
     }
 
-    /// T7: nothing of an expired session is executed any more, and its number never comes back.
-    /// Nothing begins in a closed session. The expiry of one session does not affect live ones.
+    /// T7: nothing of an expired session is executed any more, and its number is never issued
+    /// again. No transaction begins in a closed session. The expiry of one session does not affect
+    /// live ones.
     #[cfg_attr(feature = "full", test)]
     fn sessions_end_for_good(
         steps in prop::collection::vec((0u8..8, 1u64..6, 1u64..5, any::<bool>()), 1..150)

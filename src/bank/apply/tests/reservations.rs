@@ -1,4 +1,4 @@
-//! Reservations.
+//! Reservations of numbered accounts.
 
 use super::*;
 use crate::bank::command::{Deadline, Intent, Keyed, hash_contents};
@@ -26,7 +26,7 @@ impl Reserver {
         Reserver { log, session, seq: 0, until: u64::MAX }
     }
 
-    /// One more attempt under the only key.
+    /// Applies one more attempt under the only key.
     fn attempt(&mut self, intent: Intent<Deadline>, transfer: Transfer) -> Status {
         self.attempt_all(intent, &[transfer])
     }
@@ -55,7 +55,8 @@ impl Reserver {
         self.log.put(|out| command::put_clock(out, now, 0));
     }
 
-    /// The balances of the accounts 1 and 2, the money reserved on account 1, and all money.
+    /// Returns the balances of the accounts 1 and 2, the money reserved on account 1, and the
+    /// shard's total.
     fn money(&self) -> (u64, u64, u64, u128) {
         let bank = &self.log.bank;
         (self.log.balance(1), self.log.balance(2), bank.reservations().of(AccountId(1)), bank.total())
@@ -69,7 +70,7 @@ fn reserved_money_goes_to_the_receiver_or_comes_back() {
     assert_eq!((bank.attempt(HOLD, t(1, 2, 7)), bank.attempt(HOLD, t(1, 2, 6))), (DONE, TAKEN));
     assert_eq!(bank.money(), (3, 10, 7, 40));
     assert_eq!(bank.attempt(Intent::Pay, t(1, 2, 7)), TAKEN);
-    // Neither more money than was reserved, nor another receiver.
+    // A `POST` may neither move more money than was reserved, nor pay another receiver.
     assert_eq!(
         (bank.attempt(Intent::Post, t(1, 2, 8)), bank.attempt(Intent::Post, t(1, 3, 7))),
         (TAKEN, TAKEN)
@@ -127,7 +128,8 @@ fn money_comes_back_when_its_time_is_over() {
     assert_eq!((bank.money(), bank.attempt(Intent::Post, t(1, 2, 7))), ((10, 10, 0, 40), GONE));
 }
 
-/// The time may end while a transaction spends the money. Only its outcome tells where that goes.
+/// The deadline may pass while a transaction spends the reservation. Only the transaction's outcome
+/// decides where the money goes.
 #[test]
 fn an_undecided_transaction_keeps_what_it_spends() {
     for (commit, after) in [(true, (4, 10, 0, 34)), (false, (10, 10, 0, 40))] {
@@ -146,14 +148,15 @@ fn an_undecided_transaction_keeps_what_it_spends() {
         bank.outcome(commit);
         assert_eq!((bank.money(), bank.log.bank.is_locked(AccountId(1))), (after, false));
     }
-    // An abort within the time leaves the money reserved.
+    // An abort before the deadline leaves the money reserved.
     let mut bank = Reserver::new();
     assert_eq!((bank.attempt(HOLD, t(1, 5, 7)), bank.attempt(Intent::Post, t(1, 5, 6))), (DONE, Status::Yes));
     bank.outcome(false);
     assert_eq!((bank.money(), bank.attempt(Intent::Post, t(1, 5, 7))), ((3, 10, 7, 40), Status::Yes));
 }
 
-/// The client may know already that the money is spent. It must not hear that it is reserved.
+/// The client may know already that the money is spent. It must not be told that the money is
+/// reserved.
 #[test]
 fn every_request_waits_while_a_transaction_spends_the_reservation() {
     let mut bank = Reserver::new();
@@ -200,7 +203,7 @@ fn a_post_and_further_transfers_are_one_transaction() {
         bank.outcome(commit);
         assert_eq!(bank.money(), money);
     }
-    // The repetition is compared with the transfer of the other shard, too.
+    // The retry is compared with the transfer of the other shard, too.
     assert_eq!(
         [&all[..], &all[..2], &all[..1]].map(|all| bank.attempt_all(Intent::Post, all)),
         [DONE, TAKEN, TAKEN]

@@ -16,7 +16,7 @@ fn shared() -> (Log, Session) {
     (log, session)
 }
 
-/// A hundred payments to one merchant at the same moment.
+/// A hundred payments to one merchant at the same time.
 #[test]
 fn credits_never_wait_for_each_other() {
     let (mut log, s) = shared();
@@ -31,7 +31,8 @@ fn credits_never_wait_for_each_other() {
     assert_eq!((log.balance(1), log.bank.is_locked(AccountId(1))), (110, false));
 }
 
-/// Without the reservation, both debits get a YES, and one commit makes the balance negative.
+/// If a prepared debit stayed in the available balance, both debits would get a YES, and one commit
+/// would make the balance negative.
 #[test]
 fn a_debit_reserves_its_money() {
     let (mut log, s) = shared();
@@ -45,7 +46,7 @@ fn a_debit_reserves_its_money() {
     assert_eq!((log.balance(1), log.bank.total()), (0, 30));
 }
 
-/// The reason tells whether waiting can help.
+/// The reason for a refusal says whether waiting can help.
 #[test]
 fn money_in_progress_tells_contention_from_a_lack_of_money() {
     let (mut log, s) = shared();
@@ -111,7 +112,7 @@ fn the_level_never_sinks_and_unknown_rules_stop_the_server() {
     let mut bytes = Vec::new();
     let mut effects = Effects::default();
     command::put_level(&mut bytes, later, "9.0.0");
-    // What follows may be unreadable for this release.
+    // The blocks after the new rules may be unreadable for this release.
     bytes.extend([0; 7]);
     old.apply(old.applied().next(), &Value(bytes.into()), &mut effects);
     let why = effects.newer_rules.expect("this server does not know level 9").to_string();

@@ -1,5 +1,5 @@
-//! What a shard remembers of the expired sessions of others (T7): a floor at level 0, and spans at
-//! level 1, where it has room for more sessions.
+//! A shard's record of the expired sessions of other shards (T7): a floor at level 0, and spans at
+//! level 1, where it has capacity for more sessions.
 
 use super::*;
 use crate::bank::command::Span;
@@ -37,7 +37,7 @@ impl Log {
     }
 }
 
-/// Without this check, a late prepare of an expired session would lock its account for ever.
+/// Without this check, a late prepare of an expired session would lock its account forever.
 #[test]
 fn below_the_floor_nothing_unknown_comes_to_life() {
     let mut log = Log { bank: bank(), effects: Effects::default(), committed: Vec::new() };
@@ -62,8 +62,8 @@ fn below_the_floor_nothing_unknown_comes_to_life() {
     assert_eq!(log.bank.digest(), digest_anew(&log.bank));
 }
 
-/// Without the span, the late prepare of an expired session locks its account for ever. If the span
-/// reached over a living neighbour, one shard would turn away what another one accepts.
+/// Without the span, a late prepare of an expired session would lock its account forever. If the
+/// span included a live neighbour, one shard would refuse a transaction that another shard accepts.
 #[test]
 fn what_lies_in_a_span_never_comes_to_life() {
     let mut log = at_level_1(D1, &Limits::default());
@@ -79,7 +79,7 @@ fn what_lies_in_a_span_never_comes_to_life() {
     for (number, account) in [(3, 1), (4, 2), (9, 3)] {
         assert_eq!(log.prepare(foreign(number), 2, t(account, 5, 1)), Status::Yes, "{number}");
     }
-    // Repetitions change nothing, whatever they say.
+    // Duplicate expiries change nothing, whatever their spans are.
     assert_eq!(log.expire_span(foreign(6), 1, 20), Status::Done);
     assert_eq!((log.bank.participant.sessions.expired().len(), log.bank.sessions().count()), (1, 3));
     assert!(!log.bank.sessions().is_expired(foreign(20)));
@@ -95,7 +95,8 @@ fn level_0_knows_neither_spans_nor_more_sessions() {
     assert!(log.open_for_client_ids().is_some() && log.open_for_client_ids().is_none());
     assert_eq!(log.close(foreign(7)), Status::Busy, "the issuer has one session at most");
     assert_eq!(log.bank.digest(), log.bank.compute_digest());
-    // The rules alone give room for those of others. They do not tell what these shards know.
+    // The rules alone give this shard capacity for more sessions of other shards. It issues no more
+    // itself, because its rules say nothing about those of the other shards.
     log.put(|out| command::put_level(out, SHARED, ""));
     assert_eq!((log.open_for_client_ids(), log.close(foreign(7))), (None, Status::Done));
     assert_eq!(log.expire_span(foreign(6), 6, 6), Status::Done);
@@ -104,13 +105,13 @@ fn level_0_knows_neither_spans_nor_more_sessions() {
     assert_eq!(log.bank.digest(), log.bank.compute_digest());
 }
 
-/// Without the second condition, clients that use up all their ids fill the memory of every server
-/// sixty times as far as before.
+/// Without the limit on their size, clients that use up all their ids would fill sixty times as
+/// much memory on every server as at level 0.
 #[test]
 fn sessions_take_places_by_their_number_and_by_what_they_remember() {
     let limits = Limits { sessions: 2, more_sessions: 6, ..Limits::default() };
     let mut log = at_level_1(D1, &limits);
-    let first = log.open_for_client_ids().expect("a place");
+    let first = log.open_for_client_ids().expect("free capacity");
     assert!(log.open_for_client_ids().is_some() && log.open_for_client_ids().is_none());
     assert_eq!(log.issue_more(), Status::Done);
     assert_eq!((log.bank.sessions().taken_places(), log.bank.sessions().places()), (2, 6));
@@ -131,7 +132,7 @@ fn sessions_take_places_by_their_number_and_by_what_they_remember() {
 #[test]
 fn what_clients_sessions_remember_takes_no_place_of_a_coordinator() {
     let mut log = at_level_1(D1, &Limits { sessions: 2, more_sessions: 6, ..Limits::default() });
-    let session = log.open_for_client_ids().expect("a place");
+    let session = log.open_for_client_ids().expect("free capacity");
     assert_eq!(log.issue_more(), Status::Done);
     let transfers = vec![t(1, 2, 0); SESSION_PLACE_BYTES / 4];
     let range = Range { session, first: 1, count: transfers.len() as u32 };
@@ -143,9 +144,9 @@ fn what_clients_sessions_remember_takes_no_place_of_a_coordinator() {
 
 proptest! {
     /// T7: an issuer opens, forgets and retires sessions in any order, and its messages to another
-    /// shard arrive late and more than once. That shard never takes a living session for an
-    /// expired one, remembers each that it was told to let expire, and keeps fewer spans than there
-    /// were sessions at a time.
+    /// shard arrive late and more than once. That shard never treats a live session as expired,
+    /// remembers each session that it was told to expire, and keeps fewer spans than there were
+    /// sessions at a time.
     #[cfg_attr(feature = "full", test)]
     fn spans_tell_the_truth_in_any_order(
         steps in prop::collection::vec((0u8..6, any::<prop::sample::Index>()), 1..150)
@@ -159,7 +160,7 @@ proptest! {
             match kind {
                 0 | 1 => _ = issuer.open_for_client_ids(),
                 _ if live.is_empty() => {}
-                // The other shard has never heard of it.
+                // The other shard has never seen this session.
                 2 if !other.bank.participant.sessions.table().contains(*index.get(&live)) => {
                     let session = *index.get(&live);
                     issuer.close(session);

@@ -45,8 +45,8 @@ fn money_that_comes_in_may_go_out_at_the_same_moment() {
     assert_eq!(log.balance(3), 35, "a repetition");
 }
 
-/// A YES takes only what leaves the account on balance, and the outcome gives it back or brings the
-/// rest.
+/// A YES takes only the net debit from an account. An abort gives it back, and a commit applies the
+/// credits.
 #[test]
 fn several_shards_agree_on_several_transfers() {
     let (mut log, s) = Log::with_three_shards();
@@ -55,7 +55,8 @@ fn several_shards_agree_on_several_transfers() {
     for (seq, commit, after) in [(1, false, [10, 10]), (3, true, [5, 11])] {
         assert_eq!(log.transaction(s, seq, &ALL, &pays), Status::Yes);
         assert_eq!(log.transaction(s, seq + 1, &ALL, &gets), Status::Yes);
-        // The money that is promised cannot be spent, and what may come in counts as such.
+        // Locked money cannot be spent. A debit that the undecided transactions may still cover is
+        // contended, and a larger one is refused.
         assert_eq!(log.transfer(s, 10 + seq, t(1, 3, 6)), Status::Contended);
         assert_eq!(log.transfer(s, 11 + seq, t(1, 3, 99)), NO);
         assert_eq!(log.bank.total(), 40);
@@ -96,7 +97,7 @@ fn nobody_has_more_than_all_money() {
     assert_eq!(log.transaction(s, 2, &two, &[t(1, 5, i64::MAX), t(1, 6, i64::MAX), t(1, 7, i64::MAX)]), NO);
 }
 
-/// With exclusive locks, an account in one transaction is closed to all others.
+/// With exclusive locks, an account in one transaction is unavailable to all others.
 #[test]
 fn an_exclusive_lock_keeps_transactions_away_as_well() {
     let (mut log, s) = Log::with_three_shards();

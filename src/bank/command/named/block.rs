@@ -1,12 +1,12 @@
-//! The block with transactions of named accounts.
+//! The block that carries transactions of named accounts.
 //!
 //! ```text
 //! block   header, wall time u64, searched position u64, participants u16 each, then one finding
-//!         and, behind all findings, one entry for each sequence number
+//!         for each sequence number, then one entry for each sequence number
 //! ```
 //!
-//! The coordinator leaves zeros for the wall time (L4) and for the search for old keys (J3), and
-//! the leader fills them in.
+//! The coordinator leaves zeros for the wall time (L4) and for the findings, which are the results
+//! of the search for old idempotency keys (J3). The leader fills them in.
 
 use zerocopy::little_endian::{U16, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -19,7 +19,7 @@ use crate::bank::command::{
 use crate::base::types::ShardId;
 use crate::ledger::{Request, Stamp};
 
-/// The stamp of a commit in a block of outcomes.
+/// An encoded stamp: the time and the shard number of a transaction.
 #[derive(
     Clone, Copy, PartialEq, Eq, Hash, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -41,13 +41,14 @@ impl From<Stamp> for StampRecord {
     }
 }
 
-/// The result of a leader's search for the key of one request. Zeros say that it found nothing.
+/// The result of a leader's search of the journal's index for the idempotency key of one request.
+/// All zeros mean that it found nothing.
 #[derive(
     Clone, Copy, PartialEq, Eq, Hash, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct Finding {
-    /// The purpose of the use in the lowest bits, and some flags.
+    /// The purpose of the earlier use of the key in the lowest bits, and flags in the higher ones.
     pub(in crate::bank) code: u8,
     pub(in crate::bank) stamp: StampRecord,
 }
@@ -56,12 +57,12 @@ pub struct Finding {
 #[derive(Clone, Copy)]
 pub struct LedgerBlock<'a> {
     pub range: Range,
-    /// Nanoseconds since 1970.
+    /// The wall time that the leader has filled in, in nanoseconds since 1970.
     pub wall: u64,
     /// The position in the journal up to which the leader has searched for the keys.
     pub searched: u64,
-    /// The [range](crate::base::config::BucketMap::range_code) that the sender assumes for the
-    /// shard (G6).
+    /// The [range of buckets](crate::base::config::BucketMap::range_code) that the sender assumes
+    /// the shard owns (G6).
     pub range_code: u16,
     /// In ascending order.
     participants: &'a [U16],
@@ -73,12 +74,14 @@ impl<'a> LedgerBlock<'a> {
     /// Decodes the body of a block, but not its entries.
     pub(crate) fn decode(
         range: Range,
-        [shards, range_code]: [u16; 2],
+        participant_count: u16,
+        range_code: u16,
         body: &'a [u8],
     ) -> Option<LedgerBlock<'a>> {
         let (wall, rest) = take_wall_time(body)?;
         let (searched, rest) = U64::read_from_prefix(rest).ok()?;
-        let (participants, rest) = <[U16]>::ref_from_prefix_with_elems(rest, shards.into()).ok()?;
+        let (participants, rest) =
+            <[U16]>::ref_from_prefix_with_elems(rest, participant_count.into()).ok()?;
         let (findings, entries) = <[Finding]>::ref_from_prefix_with_elems(rest, range.count as usize).ok()?;
         let ascends = participants.first()?.get() > 0 && participants.is_sorted_by(|one, next| one < next);
         ascends.then_some(LedgerBlock {
@@ -92,7 +95,7 @@ impl<'a> LedgerBlock<'a> {
         })
     }
 
-    /// Whether somebody has written the results of a search into the block.
+    /// Whether the results of a key search have been written into the block.
     pub(crate) fn has_findings(&self) -> bool {
         self.searched > 0 || self.findings.as_bytes().iter().fold(0, |all, byte| all | byte) != 0
     }
@@ -119,12 +122,12 @@ impl<'a> LedgerBlock<'a> {
         self.participants.binary_search_by_key(&shard.0, |participant| participant.get()).is_ok()
     }
 
-    /// Whether only one shard takes part, so that it executes the transactions at once.
+    /// Whether only one shard takes part, in which case it executes the transactions at once.
     pub fn is_local(&self) -> bool {
         self.participants.len() == 1
     }
 
-    /// The entries in the order of their sequence numbers.
+    /// Returns the entries in the order of their sequence numbers.
     pub fn entries(&self) -> impl Iterator<Item = LedgerEntry<'a>> + Clone + use<'a> {
         let mut rest = self.entries;
         std::iter::from_fn(move || {
@@ -137,10 +140,12 @@ impl<'a> LedgerBlock<'a> {
 
 pub(crate) fn take_wall_time(body: &[u8]) -> Option<(u64, &[u8])> {
     let (wall, rest) = body.split_first_chunk()?;
-    Some((u64::from_le_bytes(*wall), rest)).filter(|(wall, _)| *wall <= Stamp::MAX_WALL_NANOS)
+    let wall = u64::from_le_bytes(*wall);
+    (wall <= Stamp::MAX_WALL_NANOS).then_some((wall, rest))
 }
 
-/// Writes the wall time into all checked blocks that have one.
+/// Writes the wall time into every block of `blocks` that has a field for it. The blocks must have
+/// passed validation.
 pub fn set_wall_time(mut blocks: &mut [u8], wall: u64) {
     while let Ok((header, _)) = Header::read_from_prefix(blocks) {
         if matches!(header.kind, LEDGER | WALL_TIME | SPLIT) {
@@ -150,8 +155,9 @@ pub fn set_wall_time(mut blocks: &mut [u8], wall: u64) {
     }
 }
 
-/// Writes the results of a search into checked blocks. Each finding has the number of its entry
-/// among those of all blocks, and they ascend.
+/// Writes the results of a key search into `blocks`, which must have passed validation. Each
+/// finding is paired with the index of its entry, counted across all blocks. These indices are in
+/// ascending order.
 pub fn set_findings(mut blocks: &mut [u8], searched: u64, mut findings: &[(usize, Finding)]) {
     let mut first = 0;
     while let Ok((header, _)) = Header::read_from_prefix(blocks) {
@@ -171,7 +177,7 @@ pub fn set_findings(mut blocks: &mut [u8], searched: u64, mut findings: &[(usize
     }
 }
 
-/// An upper bound for the size of a block that has only this request.
+/// Returns an upper bound for the size in bytes of a block that has only `request`.
 pub(crate) fn ledger_bytes(participants: usize, request: &Request, user: &str) -> usize {
     let block = HEADER + 2 * size_of::<u64>() + participants * size_of::<U16>() + size_of::<Finding>();
     block + entry_bytes(request, user)
@@ -200,14 +206,14 @@ pub fn put_ledger(
     set_length(&mut out[start..]);
 }
 
-/// States the range of buckets that the sender of a block assumes for its shard (G6).
+/// Writes into `block` the range of buckets that its sender assumes the shard owns (G6).
 pub fn set_range_code(block: &mut [u8], range_code: u16) {
     let (header, _) = Header::mut_from_prefix(block).expect("the block was just encoded");
     header.participants[1].set(range_code);
 }
 
-/// Appends the outcomes of transactions of named accounts: the stamp of each commit, and `None` for
-/// each abort.
+/// Appends the outcomes of transactions of named accounts. `commits` has the stamp of each commit,
+/// and `None` for each abort.
 pub fn put_stamped_outcome(out: &mut Vec<u8>, range: Range, commits: &[Option<Stamp>]) {
     let stamps: Vec<StampRecord> = commits.iter().map(|stamp| stamp.unwrap_or(Stamp::ZERO).into()).collect();
     let bits = bits(commits.iter().map(Option::is_some));

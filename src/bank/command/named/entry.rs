@@ -1,16 +1,18 @@
-//! One shard's part of a transaction of named accounts, as the log and the journal store it.
+//! The *entry*: one shard's part of a transaction of named accounts, as the log and the journal
+//! store it. Its *owner* is the account to which the request and its idempotency key belong.
 //!
 //! ```text
 //! entry      head, [extras], [hash], then the owner's name, the key, the user and the memo, then
 //!            [length u8 and reference], [reversed stamp or key of a post], and the transfers
-//! transfer   [place u16], the lengths of both names u8, the amount in seven bits to a byte, then
+//! transfer   [index u16], the lengths of both names u8, the amount as a varint, then
 //!            the names of sender and receiver
 //! ```
 //!
-//! Every byte is sent, checked and stored several times, so an entry leaves out what follows from
-//! the rest. Most have no extras, and no name of their owner. Only a *list* of several transfers
-//! has places and the hash of the whole request, because below level 6 a shard gets only the
-//! transfers that concern it.
+//! Every byte is sent, checked and stored several times, so an entry leaves out whatever can be
+//! derived from the rest. Most entries have no extras, and omit the name of their owner. Only a
+//! *list*, a request of several transfers, stores the index of each transfer and the hash of the
+//! whole request. It needs them because below level 6 a shard gets only the transfers that concern
+//! it.
 
 use std::mem::offset_of;
 
@@ -28,14 +30,16 @@ use crate::ledger::{
     currency_of, is_world,
 };
 
+/// The fixed-size beginning of an entry. The `*_bytes` fields are the lengths of the texts.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct Head {
-    /// The size of the whole entry.
+    /// The size of the whole entry in bytes.
     bytes: U32,
-    /// The kind in the lowest bits, and the flags below.
+    /// The kind of request in the lowest bits, and [`FLAGS`] in the others.
     code: u8,
-    /// 0 if the owner is the first account of the only transfer, other than `world`.
+    /// The length of the owner's name, or 0 if the name is omitted. The owner is then the first
+    /// account of the only transfer that is not `world`.
     account_bytes: u8,
     key_bytes: u8,
     user_bytes: u8,
@@ -47,11 +51,12 @@ const IS_LIST: u8 = 0x40;
 const IS_DRY_RUN: u8 = 0x80;
 const FLAGS: u8 = IS_FORCED | HAS_EXTRAS | IS_LIST | IS_DRY_RUN;
 
-/// The fields that are usually 0.
+/// The fields that are usually 0, and are then left out.
 #[derive(Clone, Copy, PartialEq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct Extras {
-    /// The size of the memo in the lowest bits, and from level 6 on the flags below.
+    /// The length of the memo in the lowest bits. From level 6 on, the highest bits hold
+    /// [`MEMO_FLAGS`].
     memo_bytes: U16,
     date: U32,
     /// The limit, the TTL or the direction, for the kinds that have one.
@@ -61,20 +66,22 @@ struct Extras {
 const HAS_REFERENCE: u16 = 0x8000;
 const HAS_LINK: u16 = 0x4000;
 const LABEL_FLAGS: u16 = HAS_REFERENCE | HAS_LINK;
-/// From level 7 on.
+/// Used from level 7 on.
 const IS_REPLAYED: u16 = 0x2000;
 const MEMO_FLAGS: u16 = LABEL_FLAGS | IS_REPLAYED;
 const MAX_LABEL_BYTES: usize = 1 + Request::MAX_REFERENCE_BYTES + size_of::<StampRecord>();
 
-/// The most bytes of an entry before its texts, and of a transfer before its names.
+/// The maximum size of an entry before its texts.
 const MAX_HEAD_BYTES: usize = size_of::<Head>() + size_of::<Extras>() + size_of::<U128>();
+/// The maximum size of a transfer before its account names.
 const MAX_TRANSFER_HEAD_BYTES: usize = size_of::<U16>() + 2 + varint::MAX_BYTES;
 
-/// The longest name of a user that an entry records.
+/// The maximum length of a user's name in an entry.
 const MAX_USER_BYTES: usize = 64;
 
-/// An upper bound for the size of an entry with a single transfer. Snapshots are divided by it, so
-/// it never changes. Labels fit, because such an entry needs neither a hash nor its owner's name.
+/// An upper bound for the size of an entry with a single transfer. It determines how a snapshot is
+/// divided into parts, so it must never change. It leaves enough space for labels, because such an
+/// entry needs neither a hash nor its owner's name.
 pub(crate) const MAX_SINGLE_ENTRY_BYTES: usize = MAX_HEAD_BYTES
     + MAX_TRANSFER_HEAD_BYTES
     + 3 * Account::MAX_BYTES
@@ -119,28 +126,30 @@ fn decode_kind(code: u8, argument: u64) -> Option<Kind> {
 pub struct LedgerEntry<'a> {
     pub kind: Kind,
     pub is_forced: bool,
-    /// Whether the request has taken effect in another bank (L9).
+    /// Whether an import is replaying the request, which has taken effect in another bank (L9).
     pub(crate) is_replayed: bool,
-    /// The account to which the request and its key belong. It may be in another shard.
+    /// The owner: the account to which the request and its idempotency key belong. It may be in
+    /// another shard.
     pub account: &'a [u8],
-    /// This and the next three texts are empty if the request has none.
+    /// The idempotency key. Like `user`, `memo` and `reference`, it is empty if the request has
+    /// none.
     pub key: &'a [u8],
     pub user: &'a [u8],
     pub memo: &'a [u8],
     pub reference: &'a [u8],
     link: Option<&'a StampRecord>,
     pub date: Option<Date>,
-    /// The hash of the whole request, if that is a list.
+    /// The hash of the whole request, if the request is a list of several transfers.
     list: Option<&'a U128>,
     transfers: &'a [u8],
     /// The whole encoded entry.
     pub bytes: &'a [u8],
 }
 
-/// A transfer of an entry.
+/// One transfer of an entry, with the names of its accounts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EntryTransfer<'a> {
-    /// Its place among all transfers of the transaction, from 0.
+    /// The index of this transfer among all transfers of the transaction, from 0.
     pub place: u16,
     pub from: &'a [u8],
     pub to: &'a [u8],
@@ -148,7 +157,7 @@ pub struct EntryTransfer<'a> {
 }
 
 impl<'a> LedgerEntry<'a> {
-    /// Decodes the entry with which these bytes begin.
+    /// Decodes the entry at the start of `bytes`.
     #[inline(always)]
     pub(crate) fn decode(bytes: &'a [u8]) -> Option<LedgerEntry<'a>> {
         let (head, _) = Head::ref_from_prefix(bytes).ok()?;
@@ -199,7 +208,8 @@ impl<'a> LedgerEntry<'a> {
         std::iter::from_fn(move || take_transfer(&mut rest, is_list))
     }
 
-    /// The entry that the request claims to undo (L8), or the key of a post (A5).
+    /// Returns the link to the entry that the request claims to reverse (L8), or the key of a
+    /// `POST` (A5).
     #[inline]
     fn link(&self) -> Option<Link> {
         self.link.map(|stored| Link::from_stored(stored.get()))
@@ -212,7 +222,7 @@ impl<'a> LedgerEntry<'a> {
         !self.reference.is_empty() || self.link.is_some()
     }
 
-    /// The labels, unless the reference is no text.
+    /// Returns the reference and the link, or `None` if the reference is not valid UTF-8.
     #[inline]
     pub(crate) fn labels(&self) -> Option<Labels> {
         if !self.has_labels() {
@@ -221,24 +231,25 @@ impl<'a> LedgerEntry<'a> {
         Some(Labels::new(str::from_utf8(self.reference).ok()?, self.link()))
     }
 
-    /// Whether the request has several transfers, if perhaps not in this shard.
+    /// Whether the request has several transfers, even if this entry has only one of them.
     pub(crate) fn is_list(&self) -> bool {
         self.list.is_some()
     }
 
-    /// The hash of the whole request, by which a repetition is recognised.
+    /// Returns the hash of the whole request, by which a retry is recognised.
     pub(crate) fn contents(&self) -> u128 {
         self.list.map_or_else(|| hash_request(self.kind, self.is_forced, self.transfers), |hash| hash.get())
     }
 
-    /// Whether the request is one transfer that is not forced.
+    /// Whether the request is a single transfer that is not forced.
     #[inline]
     pub(crate) fn is_plain(&self) -> bool {
         self.kind == Kind::Transfer && !self.is_forced && !self.is_list()
     }
 
-    /// Passes the [contents](LedgerEntry::contents) of [plain](LedgerEntry::is_plain) entries to
-    /// `take`, with their numbers. This is faster than hashing one after the other.
+    /// Computes the [hash](LedgerEntry::request_hash) of each of `entries`, which must be [simple
+    /// transfers](LedgerEntry::is_simple_transfer). Calls `take` with the index of each entry and
+    /// its hash. This is faster than hashing them one by one.
     #[inline]
     pub(crate) fn hash_plain(entries: impl Iterator<Item = &'a Self>, mut take: impl FnMut(usize, u128)) {
         let head = hashed_head(Kind::Transfer, false);
@@ -251,7 +262,8 @@ impl<'a> LedgerEntry<'a> {
         self.list.is_none_or(|hash| hash.get() == hash_list(self.kind, self.is_forced, self.transfers()))
     }
 
-    /// Identifies a request across its attempts and participants. Locks and events share no id.
+    /// Returns a hash that identifies the request across its attempts and participants. It is
+    /// needed because locks and events have no id in common.
     pub(crate) fn identity(&self) -> u128 {
         sha256::truncate(sha256::of(&[&self.contents().to_le_bytes(), self.account, &[0], self.key]))
     }
@@ -262,20 +274,21 @@ impl<'a> LedgerEntry<'a> {
         self.bytes[offset_of!(Head, code)] & IS_DRY_RUN != 0
     }
 
-    /// Whether no limit and no freeze stops the request.
+    /// Whether the request is exempt from limits and freezes.
     #[inline]
     pub(crate) fn passes_restrictions(&self) -> bool {
         self.is_forced || self.is_replayed
     }
 
-    /// Whether it is a `POST` that needs no open reservation (L9).
+    /// Whether this is a replayed `POST`, which needs no open reservation (L9).
     #[inline]
     pub(crate) fn is_replayed_post(&self) -> bool {
         self.is_replayed && self.kind == Kind::Post
     }
 
-    /// Whether this entry blocks the key of a partial transaction (R4). Only a recovery and its
-    /// replay can force a `CANCEL`.
+    /// Whether this entry blocks the key of a partial transaction, so that every retry is refused
+    /// (R4). Such an entry is a forced `CANCEL`, which only a recovery or the replay of a recovery
+    /// can write.
     pub(crate) fn blocks_key(&self) -> bool {
         self.kind == Kind::Cancel && self.is_forced
     }
@@ -310,12 +323,14 @@ impl<'a> LedgerEntry<'a> {
             && !is_world(self.account)
     }
 
-    /// The request as far as this shard knows it, for people and for checks.
+    /// Converts the entry into a request, for display and for checks. The request has only the
+    /// transfers that this shard got.
     pub fn to_request(&self) -> Request {
         self.read_request().expect("P4: the leader has checked the entry")
     }
 
-    /// The request, unless a name or a text is impossible. It has yet to pass [`Request::check`].
+    /// Converts the entry into a request, or returns `None` if an account name or a text is
+    /// invalid. The request has yet to pass [`Request::check`].
     #[inline(always)]
     pub(crate) fn read_request(&self) -> Option<Request> {
         let account = |name| Account::from_bytes(name).ok();
@@ -372,7 +387,7 @@ fn take_transfer<'a>(rest: &mut &'a [u8], has_place: bool) -> Option<EntryTransf
 }
 
 impl<'a> EntryTransfer<'a> {
-    fn of((place, transfer): (u16, &'a NamedTransfer)) -> EntryTransfer<'a> {
+    fn of(place: u16, transfer: &'a NamedTransfer) -> EntryTransfer<'a> {
         EntryTransfer {
             place,
             from: transfer.from.as_bytes(),
@@ -381,7 +396,7 @@ impl<'a> EntryTransfer<'a> {
         }
     }
 
-    /// The account that owns a request of this transfer alone.
+    /// Returns the owner of a request that consists of this transfer alone.
     #[inline]
     fn owner(&self) -> &'a [u8] {
         if is_world(self.from) { self.to } else { self.from }
@@ -411,9 +426,9 @@ impl<'a> EntryTransfer<'a> {
     }
 }
 
-/// The hash of everything in which a repetition must agree with the first request. It leaves out
-/// the memo, the date, the labels, the TTL and the mark of a replay, because a refusal would advise
-/// a new key (L5, L9). `transfers` are encoded without places.
+/// Hashes everything in which a retry must agree with the first request. The memo, the date, the
+/// labels, the TTL and the replay flag are left out, because refusing a retry would advise the
+/// client to use a new key (L5, L9). `transfers` are encoded without their indices.
 fn hash_request(kind: Kind, is_forced: bool, transfers: &[u8]) -> u128 {
     sha256::truncate(sha256::of(&[&hashed_head(kind, is_forced), transfers]))
 }
@@ -436,18 +451,20 @@ fn hash_list<'a>(kind: Kind, is_forced: bool, transfers: impl Iterator<Item = En
     hash_request(kind, is_forced, &all)
 }
 
-/// The [hash](LedgerEntry::contents) that a list has if the entry of its payment is whole.
+/// Returns the [hash](LedgerEntry::request_hash) of a list that consists of exactly the transfers
+/// of `entry`. It equals the stored hash if `entry` is complete.
 pub(crate) fn hash_of_payment(entry: &Entry) -> u128 {
     let kind = if entry.kind == EntryKind::Post { Kind::Post } else { Kind::Transfer };
-    hash_list(kind, entry.is_forced, (0..).zip(&entry.transfers).map(EntryTransfer::of))
+    let transfers = (0..).zip(&entry.transfers).map(|(place, transfer)| EntryTransfer::of(place, transfer));
+    hash_list(kind, entry.is_forced, transfers)
 }
 
-/// Turns the entry with which these bytes begin into a [dry run](LedgerEntry::is_dry_run).
+/// Marks the encoded entry at the start of `entry` as a [dry run](LedgerEntry::is_dry_run).
 pub(crate) fn set_dry_run(entry: &mut [u8]) {
     entry[offset_of!(Head, code)] |= IS_DRY_RUN;
 }
 
-/// An upper bound for the size of a request's entry.
+/// Returns an upper bound for the size in bytes of a request's entry.
 pub(crate) fn entry_bytes(request: &Request, user: &str) -> usize {
     let texts = request.account.as_bytes().len() + request.key.as_ref().map_or(0, |key| key.len());
     let transfers = request.transfers.len() * MAX_TRANSFER_HEAD_BYTES + request.names_bytes();
@@ -455,7 +472,14 @@ pub(crate) fn entry_bytes(request: &Request, user: &str) -> usize {
     MAX_HEAD_BYTES + texts + user.len() + request.memo.len() + labels + transfers
 }
 
-/// Appends the entry of a valid request. Of a list, it has the transfers that `is_own` selects.
+/// Returns `flag` if `is_set`, and 0 otherwise.
+#[inline]
+fn flag_if<T: Default>(is_set: bool, flag: T) -> T {
+    if is_set { flag } else { T::default() }
+}
+
+/// Appends the entry of a valid request. If the request is a list, the entry has only the transfers
+/// that `is_included` selects.
 pub fn put_entry(out: &mut Vec<u8>, request: &Request, user: &str, is_own: impl Fn(&NamedTransfer) -> bool) {
     let start = out.len();
     let (kind, argument) = encode_kind(request.kind);
@@ -468,19 +492,19 @@ pub fn put_entry(out: &mut Vec<u8>, request: &Request, user: &str, is_own: impl 
     let [account_bytes, key_bytes, user_bytes, memo_bytes] = texts.map(str::len);
     let reference = request.labels.reference();
     let link = request.labels.link().map(Link::to_stored);
-    let label_flags =
-        (u16::from(!reference.is_empty()) * HAS_REFERENCE) | (u16::from(link.is_some()) * HAS_LINK);
-    let replay_flag = u16::from(request.is_replayed) * IS_REPLAYED;
+    let label_flags = flag_if(!reference.is_empty(), HAS_REFERENCE) | flag_if(link.is_some(), HAS_LINK);
+    let replay_flag = flag_if(request.is_replayed, IS_REPLAYED);
     let extras = Extras {
         memo_bytes: U16::new(memo_bytes as u16 | label_flags | replay_flag),
         date: U32::new(request.date.map_or(0, Date::code)),
         argument: U64::new(argument),
     };
     let has_extras = extras != Extras::new_zeroed();
-    let flags = [(request.is_forced, IS_FORCED), (has_extras, HAS_EXTRAS), (is_list, IS_LIST)];
+    let flags =
+        flag_if(request.is_forced, IS_FORCED) | flag_if(has_extras, HAS_EXTRAS) | flag_if(is_list, IS_LIST);
     let head = Head {
         bytes: U32::ZERO,
-        code: flags.into_iter().fold(kind, |code, (is_set, flag)| code | (u8::from(is_set) * flag)),
+        code: kind | flags,
         account_bytes: account_bytes as u8,
         key_bytes: key_bytes as u8,
         user_bytes: user_bytes as u8,
@@ -490,7 +514,8 @@ pub fn put_entry(out: &mut Vec<u8>, request: &Request, user: &str, is_own: impl 
         out.extend_from_slice(extras.as_bytes());
     }
     if is_list {
-        let hash = hash_list(request.kind, request.is_forced, transfers.clone().map(EntryTransfer::of));
+        let all = transfers.clone().map(|(place, transfer)| EntryTransfer::of(place, transfer));
+        let hash = hash_list(request.kind, request.is_forced, all);
         out.extend_from_slice(&hash.to_le_bytes());
     }
     for text in texts.iter().filter(|text| !text.is_empty()) {
@@ -503,14 +528,16 @@ pub fn put_entry(out: &mut Vec<u8>, request: &Request, user: &str, is_own: impl 
     if let Some(stamp) = link {
         out.extend_from_slice(StampRecord::from(stamp).as_bytes());
     }
-    for transfer in transfers.filter(|(_, transfer)| !is_list || is_own(transfer)) {
-        EntryTransfer::of(transfer).put(out, is_list);
+    for (place, transfer) in transfers {
+        if !is_list || is_own(transfer) {
+            EntryTransfer::of(place, transfer).put(out, is_list);
+        }
     }
     set_length(&mut out[start..]);
 }
 
-/// Appends the entry of a further participant, made from the `sides` that others have of the same
-/// transaction. It has all of their transfers.
+/// Appends the entry for one more participant of a transaction. It is built from `sides`, the
+/// entries that other participants have for that transaction, and has all of their transfers.
 pub(crate) fn put_joined_entry(out: &mut Vec<u8>, sides: &[LedgerEntry<'_>]) {
     let start = out.len();
     let first = sides[0];
@@ -528,7 +555,7 @@ pub(crate) fn put_joined_entry(out: &mut Vec<u8>, sides: &[LedgerEntry<'_>]) {
 mod tests {
     use super::*;
 
-    /// A shard recognises the repetition of a single transfer by the account that is not its owner.
+    /// A shard recognises the retry of a single transfer by the account that is not its owner.
     #[test]
     fn a_single_transfer_belongs_to_its_payer() {
         let [a, b, c] = ["a/EUR", "b/EUR", "c/EUR"].map(|name| name.parse::<Account>().expect("a name"));

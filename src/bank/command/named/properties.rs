@@ -1,5 +1,5 @@
-//! The questions that a leader asks about a block before it proposes it, as far as they concern
-//! named accounts.
+//! The properties of a block that a leader checks before proposing it, as far as they concern named
+//! accounts.
 
 use crate::bank::command::Command;
 use crate::base::config::rules::Feature;
@@ -7,13 +7,13 @@ use crate::base::types::ShardId;
 use crate::ledger::Kind;
 
 impl<'a> Command<'a> {
-    /// Whether somebody has written the results of a search into the block.
+    /// Whether the results of a key search have been written into the block.
     pub(crate) fn has_findings(&self) -> bool {
         matches!(self, Command::Ledger(block) if block.has_findings())
     }
 
-    /// Names what the block needs and rules of this level lack. A server of an older release could
-    /// not apply it.
+    /// Returns the name of a feature that the block needs and that rules of `level` do not have. A
+    /// server of an older release could not apply such a block.
     pub(crate) fn lacks_at(&self, level: u32) -> Option<&'static str> {
         let lacks = |feature: Feature| !feature.is_in(level);
         Some(match self {
@@ -40,7 +40,7 @@ impl<'a> Command<'a> {
         })
     }
 
-    /// The participants, if this is a block of transactions of named accounts.
+    /// Returns the participants, if this is a block of transactions of named accounts.
     pub(crate) fn participants_of_entries(&self) -> Option<impl Iterator<Item = ShardId> + 'a> {
         if let Command::Ledger(block) = self { Some(block.participants()) } else { None }
     }

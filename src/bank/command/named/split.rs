@@ -1,8 +1,9 @@
-//! The blocks by which a shard splits. Only leaders propose them.
+//! The blocks by which a shard, the *parent*, gives half of its named accounts to an added shard,
+//! the *child*. Only leaders propose them.
 //!
 //! ```text
 //! step   header, wall time u64, the encoded step
-//! copy   header with the position in place of the first sequence number, bytes of the journal
+//! copy   header with the position instead of the first sequence number, bytes of the journal
 //! ```
 
 use std::fmt;
@@ -15,15 +16,15 @@ use crate::base::codec;
 use crate::base::config::limits::VALUE_BYTES;
 use crate::base::types::ShardId;
 
-/// The most bytes of a journal that one block copies.
+/// The maximum number of journal bytes in one copy block.
 pub const MAX_COPY_BYTES: usize = VALUE_BYTES - HEADER;
 
-/// A step of a split. Each may be repeated, or arrive late.
+/// A step of a split. Each step may arrive twice or late.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum SplitStep {
     /// An added shard begins to copy the journal of its parent (G1).
     Follow(Parent),
-    /// The bank has at least so many clusters, for good (G2).
+    /// Records permanently that at least the given number of clusters have joined the bank (G2).
     Count(u16),
     /// The parent gives the upper half of its buckets to the child, if it has no locks (G3).
     Cut { child: ShardId, token: u64 },
@@ -39,30 +40,34 @@ impl fmt::Display for SplitStep {
     }
 }
 
-/// The shard that a child copies.
+/// The shard that a child copies, as it was when the copy began.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Parent {
     pub shard: ShardId,
-    /// Its first bucket, which tells its side of each earlier cut in its journal.
+    /// The parent's first bucket, which determines its side of each earlier cut in its journal.
     pub first_bucket: u16,
-    /// A random number that the cut repeats. A child that was founded again has another (G4).
+    /// A random number that the cut records, too. A child that was founded again has a different
+    /// token (G4).
     pub token: u64,
-    /// A position in its journal, and its checksum there. The child compares that before the cut
-    /// makes a wrong copy final.
+    /// A position in the parent's journal.
     pub position: u64,
+    /// The checksum of the parent's ledger at `position`. The child verifies it before the cut
+    /// would make a wrong copy final.
     pub checksum: u64,
-    /// A number that changes when it is restored or recovered, which may replace what was copied.
+    /// A number that changes when the parent is restored or recovered, which may replace the events
+    /// that were copied.
     pub restoration: u64,
 }
 
-/// Appends a step, for [`set_wall_time`](super::set_wall_time) to complete.
+/// Appends a step. [`set_wall_time`](super::set_wall_time) fills in its wall time later.
 pub fn put_split(out: &mut Vec<u8>, step: SplitStep) {
     let mut body = 0_u64.to_le_bytes().to_vec();
     codec::encode(&step, &mut body);
     put(out, SPLIT, NOBODY, NOTHING, &body);
 }
 
-/// Appends bytes of the parent's journal. They may begin and end inside an event.
+/// Appends bytes of the parent's journal that begin at `position`. They may begin and end inside an
+/// event.
 pub fn put_copy(out: &mut Vec<u8>, position: u64, bytes: &[u8]) {
     put(out, COPY, NOBODY, Range { first: position, ..NOTHING }, bytes);
 }

@@ -1,4 +1,4 @@
-//! Keys, repetitions and reservations (L5).
+//! Idempotency keys, retries and reservations (L5).
 
 use super::*;
 
@@ -91,8 +91,9 @@ fn an_undecided_key_makes_others_wait_and_an_abort_frees_it() {
     d1.yes(pay);
 }
 
-/// The coordinator repeats its prepare after a recoverer has committed it here. If it heard that
-/// the key is used, it would abort the transaction in the other shard.
+/// The coordinator retries its prepare after a recoverer has committed the transaction here. If the
+/// response said that the key is used, the coordinator would abort the transaction in the other
+/// shard.
 #[test]
 fn the_register_comes_before_the_key() {
     let mut d1 = Shard::after(&["OPEN a/EUR LIMIT 9"]);

@@ -12,7 +12,7 @@ fn a_debit_needs_the_available_balance_and_the_limit() {
     assert_eq!(d1.send("TRANSFER a/EUR b/EUR 61 KEY k"), No(Cause::Insufficient));
     assert_eq!(d1.send("HOLD a/EUR b/EUR 61 KEY k TTL 9"), No(Cause::Insufficient));
     d1.done("TRANSFER a/EUR b/EUR 60 KEY k");
-    // A lower limit stops further debits, but neither a credit nor what is reserved.
+    // A lower limit stops further debits, but neither a credit nor the spending of reserved money.
     d1.done("LIMIT a/EUR 0");
     assert_eq!(d1.send("WITHDRAW a/EUR 1 KEY l"), No(Cause::Insufficient));
     d1.done("TRANSFER b/EUR a/EUR 1 KEY l");
@@ -41,7 +41,7 @@ fn undecided_money_is_neither_spent_twice_nor_before_it_came() {
     assert_eq!(d1.send("WITHDRAW a/EUR 15 KEY w"), CONTENDED);
     assert_eq!(d1.send("WITHDRAW a/EUR 16 KEY w"), No(Cause::Insufficient));
     d1.done("WITHDRAW a/EUR 3 KEY w");
-    // A YES stands whatever changes afterwards.
+    // A YES stays valid whatever changes afterwards.
     d1.done("FREEZE a/EUR");
     d1.commit(debit);
     d1.abort(credit);

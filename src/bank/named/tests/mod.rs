@@ -1,5 +1,5 @@
-//! The rules of named accounts, block by block. After each slot, the state has to survive its
-//! image, and has to follow from its journal (G1).
+//! The rules of named accounts, block by block. After each slot, the state has to survive a round
+//! trip through its image, and has to be reproducible from its journal (G1).
 
 mod keys;
 mod limits;
@@ -20,7 +20,8 @@ const D1: ShardId = ShardId(1);
 const D2: ShardId = ShardId(2);
 const SECOND: u64 = 1_000_000_000;
 
-/// D1 of two shards. Holders with a small first letter live there, and those with a capital in D2.
+/// D1 of two shards. Accounts whose names begin with a lowercase letter are in D1, and those with a
+/// capital are in D2.
 struct Shard {
     bank: Bank,
     effects: Effects,
@@ -45,8 +46,8 @@ use Answer::{Done, No, Other, Repeated, Yes};
 const CONTENDED: Answer = Other(Status::Contended);
 const PENDING: Answer = Other(Status::Keyed(KeyAnswer::Pending));
 
-/// Puts a part in braces before a name, which sends it to the shard that its first letter stands
-/// for.
+/// Prefixes an account name with a part in braces, which routes the account to the shard that its
+/// first letter selects.
 fn placed(word: &str) -> String {
     if !word.contains('/') || word.starts_with("world/") {
         return word.into();
@@ -209,7 +210,7 @@ fn a_refusal_names_the_account_that_is_in_the_way() {
     ] {
         let request = request(line);
         d1.range.first += 1;
-        // A second copy gets the answer from its register.
+        // A duplicate gets the answer from its register.
         for _ in 0..2 {
             let note = d1.send_as(d1.range, &request).notes().next().flatten();
             let Some(decline) = note.and_then(Note::decline) else { panic!("{line}: {note:?}") };

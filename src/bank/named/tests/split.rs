@@ -73,7 +73,7 @@ impl Shard {
         child
     }
 
-    /// Copies in pieces that end inside events, each of which comes twice.
+    /// Copies the parent's journal in pieces that end inside events. Each piece arrives twice.
     fn catch_up(&mut self, parent: &Shard) {
         let first = self.bank.ledger().copy_status().expect("a copy").next;
         for (chunk, position) in parent.journal[first as usize..].chunks(61).zip((first..).step_by(61)) {

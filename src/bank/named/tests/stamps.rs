@@ -74,7 +74,7 @@ fn a_reservation_ends_by_the_wall_time_and_not_by_the_time_of_the_shard() {
     d1.wall += 1;
     d1.apply(command::put_wall_time);
     assert_eq!(d1.money("a/EUR"), (5, 0));
-    // Each end has a stamp of its own, behind all that a reader may have seen.
+    // Each expiry gets its own stamp, after all stamps that a reader may have seen.
     let ends: Vec<_> =
         d1.effects.events.iter().map(|event| (event.details.is_expiry, event.stamp.nanos())).collect();
     assert_eq!(ends, [2, 3].map(|later| (true, in_2090().nanos() + later)));
@@ -96,7 +96,7 @@ fn the_outcome_decides_about_a_reservation_that_is_being_spent() {
     assert_eq!(d1.money("a/EUR"), (-3, 0));
 }
 
-/// One block ends only so many reservations.
+/// One block ends only a limited number of reservations.
 #[test]
 fn a_post_looks_at_the_deadline_itself() {
     let mut d1 = Shard::after(&["OPEN a/EUR LIMIT NONE", "HOLD a/EUR world/EUR 1 KEY last TTL 6"]);
