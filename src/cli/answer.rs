@@ -1,4 +1,4 @@
-//! The words and the exit code with which `bank client` and the prompts report a result.
+//! The text and the exit code with which `bank client` and the prompts report a result.
 
 use std::fmt::Display;
 
@@ -21,12 +21,13 @@ pub(super) fn aborted(why: impl Display) -> CommandError {
     CommandError::failure(format!("aborted: {why}"))
 }
 
-/// The message of an error, in the colour of its outcome.
+/// Returns the message of an error, coloured by whether its outcome is unknown or a definite
+/// failure.
 pub(super) fn painted(error: &CommandError) -> String {
     if error.exit == Exit::Unknown { Tone::Unsure } else { Tone::Bad }.paint(&error.message)
 }
 
-/// The text for the result of an operation, or the error for its failure.
+/// Formats the result of a successful operation, or converts its failure into an error.
 pub(super) fn describe(op: &Op, result: Result<Success, Failure>) -> Result<String, CommandError> {
     Ok(match result.map_err(|failure| error(op, failure))? {
         Success::Write(Written::Committed) => match op.intent() {
@@ -48,7 +49,7 @@ pub(super) fn describe(op: &Op, result: Result<Success, Failure>) -> Result<Stri
     })
 }
 
-/// The answer to a question about the past, or the error for its failure.
+/// Extracts the answer to a query about the past, or converts its failure into an error.
 pub(super) fn reading(op: &Op, result: Result<Success, Failure>) -> Result<Reading, CommandError> {
     match result.map_err(|failure| error(op, failure))? {
         Success::Read(Fetched::Past(reading)) => Ok(*reading),
@@ -56,11 +57,13 @@ pub(super) fn reading(op: &Op, result: Result<Success, Failure>) -> Result<Readi
     }
 }
 
+/// Returns the error for a result whose kind does not match the request.
 pub(super) fn misplaced() -> CommandError {
     CommandError::failure(format!("error: {}", results::misplaced()))
 }
 
-/// Encodes a failure. Scripts read the name of a reason, so that stands on a line of its own.
+/// Converts a failure into an error. Scripts read the name of an abort reason, so any explanation
+/// follows on a separate line.
 fn error(op: &Op, failure: Failure) -> CommandError {
     match failure {
         Failure::Unknown { obstacle, .. } => {
@@ -82,7 +85,8 @@ fn error(op: &Op, failure: Failure) -> CommandError {
     }
 }
 
-/// The advice for a transaction whose outcome is unknown. It names the key, which may be made up.
+/// Returns the advice for a transaction whose outcome is unknown. The advice includes the
+/// idempotency key, because this program may have generated it.
 pub(super) fn next_step(op: &Op) -> String {
     let with_key = |key: &[u8]| format!("send it again with the key {}", key_text(key));
     match (results::advice(op), op) {

@@ -1,6 +1,7 @@
-//! Whether this executable was built for speed. Commands that print figures say if it was not.
+//! Whether this executable is a fully optimized build. Commands that print performance figures warn
+//! if it is not.
 
-/// `.cargo/build.rs` sets the variable.
+/// The build script `.cargo/build.rs` sets `OPT_LEVEL`.
 pub(crate) const IS_FAST_BUILD: bool =
     matches!(env!("OPT_LEVEL").as_bytes(), b"3") && !cfg!(debug_assertions);
 

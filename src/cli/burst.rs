@@ -1,7 +1,7 @@
-//! The second of load with which the tour ends.
+//! The one-second burst of load that ends the tour.
 //!
-//! It runs on a bank of its own. The figures of each server are then those of the load alone, and
-//! the tour's logs and trace page stay short enough to read.
+//! The burst runs on a separate bank, so each server's figures measure only the burst, and the
+//! tour's logs and trace page stay short enough to read.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::runner::cluster::{Cluster, DataDir};
 use crate::runner::set_file::{Command, Row, Set, SetFile};
 use crate::runner::{Factory, Options, Runner};
 
-/// The number of transfers under way.
+/// The number of concurrent transfers.
 pub(super) const IN_FLIGHT: usize = 64;
 const DURATION: Duration = Duration::from_secs(1);
 
@@ -41,7 +41,8 @@ pub(super) fn measure(topology: Topology, interrupt: Receiver<()>) -> Result<Str
         .text_of_load())
 }
 
-/// A set in which every other account pays one unit to the next, so that no row waits for another.
+/// Builds a set that pairs up the accounts: the first of each pair pays one unit to the second. No
+/// two rows share an account, so none waits for another.
 fn pairs(topology: &Topology, accounts: &[AccountId]) -> Set {
     let transfers = accounts.as_chunks().0.iter().map(|&[from, to]| Transfer { from, to, amount: 1 });
     let rows = transfers.map(|transfer| Row { line: 0, command: Command::Transfer(transfer) }).collect();

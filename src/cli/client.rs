@@ -23,13 +23,13 @@ use crate::operate::configuration::{self, advise_start};
 use crate::operate::health::poll::is_down;
 use crate::two_phase::{Detail, Op};
 
-/// Longer than the bank's own time-outs together.
+/// Longer than the sum of the bank's own timeouts.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request of `bank client`.
 pub enum ClientRequest {
     Op(Op),
-    /// A request of the grammar that Redis clients use, too.
+    /// A request in the grammar that Redis clients also use.
     Typed(Typed),
     /// Show the balance that each server of the account's cluster has applied, which may be stale.
     /// This needs `allow_admin`.
@@ -79,8 +79,8 @@ fn execute(path: &Path, request: &ClientRequest) -> Result<Exit, CommandError> {
     Ok(Exit::Success)
 }
 
-/// Executes an operation and lets `show` interpret its result. If no server runs, the error says
-/// so.
+/// Executes an operation and passes its result to `show`. If `show` returns an error, this appends
+/// a hint, such as how to start a bank whose servers are all down.
 fn ask<T>(
     config: &ClusterConfig,
     path: &Path,
@@ -105,7 +105,8 @@ fn ask<T>(
     })
 }
 
-/// Why a transfer aborted, in numbers.
+/// Returns the numbers that explain an aborted transfer: the sender's balance, or the range of
+/// accounts.
 fn explain(config: &ClusterConfig, op: &Op, failure: &Failure) -> Option<String> {
     let transfer = match op {
         Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => transfer,
@@ -130,13 +131,14 @@ fn explain(config: &ClusterConfig, op: &Op, failure: &Failure) -> Option<String>
     }
 }
 
-/// The result of an operation, and the reason if a server has rejected this program.
+/// The result of an operation, and the reason if a server has rejected this program's connection.
 struct Answer {
     result: Result<Success, Failure>,
     rejection: Option<String>,
 }
 
-/// Executes an operation at one server, and again at another if the retry rule says so.
+/// Executes an operation at one server, and retries it at another when the retry rule
+/// (`client::retry`) calls for that.
 fn submit(config: &ClusterConfig, op: &Op) -> Result<Answer, CommandError> {
     let mut servers = shuffled_servers(&config.context);
     let mut attempts = Attempts::default();
@@ -157,7 +159,7 @@ fn submit(config: &ClusterConfig, op: &Op) -> Result<Answer, CommandError> {
     }
 }
 
-/// Executes an operation at the first of these servers that answers.
+/// Executes an operation at the first of `servers` that answers.
 fn submit_at(config: &ClusterConfig, servers: Vec<NodeId>, op: &Op) -> Result<Reply, CommandError> {
     let relay = Relay::start_at(&config.context, servers).or_failure("error: the client cannot start")?;
     relay.ask(op.clone(), REQUEST_TIMEOUT).map_err(|e| {

@@ -1,4 +1,4 @@
-//! The parts of `bank demo` that run beside its sets: the addresses for a browser and for Redis
+//! The parts of `bank demo` that run alongside its sets: the addresses for a browser and for Redis
 //! clients, and the transfers of `--load`.
 
 use std::thread::JoinHandle;
@@ -17,14 +17,14 @@ use crate::runner::Runner;
 use crate::runner::set_file::SetFile;
 use crate::two_phase::Op;
 
-/// The load uses so many accounts at the end of each shard.
+/// The load uses the last `ACCOUNTS_PER_SHARD` accounts of each shard.
 const ACCOUNTS_PER_SHARD: usize = 100;
-/// The pause between two transfers of the load.
+/// The interval between two transfers of the load.
 const PAUSE: Duration = Duration::from_millis(5);
-/// The load skips its turns while so many of its transfers have no answer, as in an outage.
+/// The load sends nothing while this many of its transfers are unanswered, as during an outage.
 const MAX_UNANSWERED: usize = 256;
 
-/// Prints the addresses of the demo's bank, and starts the load if it is wanted.
+/// Prints the addresses of the demo's bank, and starts the load if `has_load` is set.
 ///
 /// # Errors
 ///
@@ -36,7 +36,7 @@ pub(super) fn open(
 ) -> Result<Option<Load>, CommandError> {
     print::note(format_args!("console:        {}", runner.servers.console()?));
     let context = runner.servers.context();
-    // Any server may be told to fail, so there is one of each cluster.
+    // The user may fail any server, so this prints one server of each cluster.
     let last_servers =
         context.roster().shards().filter_map(|shard| context.roster().servers_of(shard).last());
     for (index, server) in last_servers.enumerate() {
@@ -55,7 +55,8 @@ pub(super) fn open(
 }
 
 /// Returns transfers in which each account pays one unit and receives one, so that they can be
-/// repeated for ever. They leave out the accounts of the set file, whose outcomes so stay the same.
+/// repeated forever. They avoid the accounts of the set file, so the outcomes of its sets do not
+/// change.
 fn ring(topology: &Topology, file: &SetFile) -> Vec<Transfer> {
     let named = file.all_accounts();
     let shards = topology.roster().shards();
@@ -97,7 +98,7 @@ impl Load {
 
 impl Drop for Load {
     fn drop(&mut self) {
-        // Both fail only if the thread has panicked, which it has reported.
+        // Both calls fail only if the thread has panicked, and the panic has already been printed.
         let _ = self.stop.send(());
         let _ = self.thread.take().map(JoinHandle::join);
     }

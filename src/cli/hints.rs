@@ -1,7 +1,7 @@
 //! The commands that the program suggests.
 //!
-//! A hint fits the bank as it is: a suggested transfer commits, and a suggested failure leaves
-//! every cluster its majority, in whichever order the hints of one list are typed.
+//! A hint matches the current state of the bank: a suggested transfer commits, and a suggested
+//! failure leaves every cluster a majority, in whichever order the hints of one list are typed.
 
 use crate::base::print;
 use crate::base::print::layout::{Tone, cluster, count, stack};
@@ -11,7 +11,7 @@ use crate::runner::Runner;
 use crate::runner::report::{RowOutcome, RowReport, ServerState, SetReport};
 use crate::runner::set_file::accounts_of;
 
-/// The most accounts of a shard among which a hint looks for one that can pay.
+/// The maximum number of accounts per shard that a hint searches for one that can pay.
 const SEARCHED_ACCOUNTS: usize = 10;
 
 /// A command to type, and what it does.
@@ -26,14 +26,14 @@ impl Hint {
     }
 }
 
-/// A line for each hint.
+/// Formats the hints, one per line.
 pub(super) fn list(hints: &[Hint]) -> String {
     let width = hints.iter().map(|hint| hint.command.chars().count() + 2).fold(20, usize::max);
     let typed = |command| Tone::Leader.paint(format!("{command:width$}"));
     stack(hints.iter().map(|hint| format!("  {}{}", typed(&hint.command), hint.effect)))
 }
 
-/// The first commands for a prompt with this many sets.
+/// Returns the commands to suggest when a prompt starts. `sets` is the number of sets to run.
 pub(super) fn at_start(runner: &mut Runner, sets: usize) -> String {
     let mut hints = Vec::new();
     if sets > 0 {
@@ -54,7 +54,7 @@ pub(super) fn at_start(runner: &mut Runner, sets: usize) -> String {
     list(&hints)
 }
 
-/// The commands to try at the prompt after the last set.
+/// Returns the commands to suggest at the prompt after the last set.
 pub(super) fn after_sets(runner: &mut Runner, last: &SetReport) -> String {
     let accounts = last_accounts(last);
     let shown: Vec<String> = accounts.iter().map(|account| runner.letters.account(*account)).collect();
@@ -80,7 +80,7 @@ pub(super) fn after_sets(runner: &mut Runner, last: &SetReport) -> String {
     what_next(&hints)
 }
 
-/// The commands to try after a run without a prompt.
+/// Returns the shell commands to suggest after a run without a prompt.
 pub(super) fn in_shell() -> String {
     // After `make run`, the program is not installed.
     let program =
@@ -97,7 +97,8 @@ pub(super) fn in_shell() -> String {
     stack(parts)
 }
 
-/// The commands that bring money into the ledger and pay with it, in this order.
+/// Returns the sequence of commands that opens two named accounts, deposits money and makes a
+/// payment.
 pub(super) fn payment() -> String {
     let hints = [
         Hint::new("open alice/EUR", "open an account"),
@@ -124,15 +125,15 @@ fn plain_transfer(Transfer { from, to, amount }: Transfer) -> Hint {
     Hint::new(format!("transfer {from} {to} {amount}"), format!("move a unit from account {from} to {to}"))
 }
 
-/// The first two accounts of the set's last committed transaction.
+/// Returns the first two accounts of the set's last committed transaction.
 fn last_accounts(set: &SetReport) -> Vec<AccountId> {
     let committed = set.results.iter().rev().filter(|row| row.outcome == RowOutcome::Committed);
     let transfers = committed.filter_map(RowReport::transfers).next().unwrap_or_default();
     accounts_of(&transfers).take(2).collect()
 }
 
-/// A transfer of one unit that would commit now, across shards if possible. It prefers the given
-/// accounts.
+/// Finds a transfer of one unit that would commit now, across shards if possible. It tries the
+/// accounts in `preferred` first.
 fn transfer(runner: &mut Runner, preferred: &[AccountId]) -> Option<Transfer> {
     runner.catch_up().ok()?;
     let topology = *runner.topology();
@@ -156,7 +157,7 @@ fn transfer(runner: &mut Runner, preferred: &[AccountId]) -> Option<Transfer> {
     Some(Transfer { from, to: *elsewhere.or(accounts.first())?, amount: 1 })
 }
 
-/// Offers to bring servers back if some are down, and otherwise to take a leader away.
+/// Suggests recovering the failed servers if there are any, and otherwise failing a leader.
 fn failure(runner: &mut Runner) -> Option<Hint> {
     let servers = &mut runner.servers;
     let roster = servers.roster();
@@ -165,7 +166,10 @@ fn failure(runner: &mut Runner) -> Option<Hint> {
     }
     let is_whole =
         |shard: &ShardId| roster.servers_of(*shard).all(|server| servers.state(server) == ServerState::Live);
-    let shard = roster.shards().find(is_whole).filter(|_| roster.cluster_size() > 1)?;
+    let shard = roster.shards().find(is_whole)?;
+    if roster.cluster_size() <= 1 {
+        return None;
+    }
     let leader = servers.leader(shard).ok()??.server;
     let verb = if servers.are_threads() { "crash" } else { "fail" };
     let effect = format!("take the leader from {}, which elects another and goes on", cluster(shard));

@@ -41,8 +41,8 @@ pub enum Look {
     },
 }
 
-/// Reads a server's directory, or the directories of all servers in `dir`, and prints to standard
-/// output.
+/// Runs the command on `dir`, which is one server's data directory or contains those of several
+/// servers, and prints to standard output.
 pub fn command(dir: &Path, look: &Look) -> Exit {
     let dirs = match servers(dir) {
         Ok(dirs) => dirs,
@@ -89,14 +89,15 @@ enum Problem {
     Storage(#[from] StorageError),
 }
 
-/// Prints all faults. Returns whether there are none.
+/// Verifies the write-ahead log and the snapshots, and prints all faults. Returns `true` if there
+/// are none.
 fn verify(disk: &FileDisk, place: &str, out: &mut impl Write) -> Result<bool, Problem> {
     let mut survey = survey(disk, |_| {})?;
     if let Some(identity) = survey.identity {
         for cut in &survey.snapshots {
             survey.faults.extend(committed_log::check_snapshot(disk, &identity, *cut).err().map(Into::into));
         }
-        // The history is only meaningful if the log and the snapshots are sound.
+        // The history is only meaningful if the log and the snapshots are intact.
         if survey.faults.is_empty() && survey.torn.is_none() {
             survey.faults.extend(check_history(disk).err().map(Into::into));
         }
@@ -156,6 +157,8 @@ fn check_history(disk: &FileDisk) -> Result<(), StorageError> {
     Ok(())
 }
 
+/// Prints the records whose slots are in the inclusive range `slots`, or all records. Returns
+/// `true` if the log has no faults.
 fn dump(
     disk: &FileDisk,
     place: &str,
@@ -214,16 +217,17 @@ fn print(seen: &Seen<'_>, json: bool, out: &mut impl Write) -> io::Result<()> {
     writeln!(out)
 }
 
-/// How to list transactions.
+/// The options for listing transactions.
 #[derive(Clone, Copy)]
 struct Form {
     json: bool,
-    /// Whether to name the server, because others follow.
+    /// Whether to print the server's name, because the output covers several servers.
     names: bool,
-    /// Leave out what does not concern this account.
+    /// If set, only the transfers from or to this account are listed.
     account: Option<AccountId>,
 }
 
+/// The JSON line for one committed transfer.
 #[derive(Serialize)]
 struct Line {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -234,14 +238,15 @@ struct Line {
     to: u64,
     amount: i64,
     scope: String,
-    /// The key itself if it is UTF-8, and otherwise its form for people.
+    /// The idempotency key: verbatim if it is UTF-8, and otherwise in its printable form.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
-    /// The bytes of a key that is not UTF-8.
+    /// The key in hexadecimal, if it is not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     key_hex: Option<String>,
 }
 
+/// The JSON line for an inclusive range of slots that the log does not contain.
 #[derive(Serialize)]
 struct Missing {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -250,8 +255,8 @@ struct Missing {
     missing_to: u64,
 }
 
-/// Prints the committed transactions that the server would list if it were started. Returns whether
-/// damage has cost the list nothing.
+/// Prints the committed transactions that the server would list if it were started. Returns `false`
+/// if damage has made the list incomplete.
 fn log(disk: &FileDisk, place: &str, form: Form, out: &mut impl Write) -> Result<bool, Problem> {
     let (mut audit, identity) = DecidedReader::open(disk)?;
     let Identity { cluster_id, topology, server, .. } = identity;
@@ -287,8 +292,7 @@ fn log(disk: &FileDisk, place: &str, form: Form, out: &mut impl Write) -> Result
             let lost = Listing { gaps: lost.into_iter().collect(), ..Listing::default() };
             list(lost, &mut keys, &identity, form, out)?;
             out.flush()?;
-            let damage = replay.damage().filter(|_| !is_damaged);
-            if let Some(damage) = &damage {
+            if !is_damaged && let Some(damage) = replay.damage() {
                 print::note(format_args!("{place}/{damage}"));
             }
             if shard.bank().ledger().opened_accounts() > 0 {
@@ -312,8 +316,8 @@ fn log(disk: &FileDisk, place: &str, form: Form, out: &mut impl Write) -> Result
     }
 }
 
-/// Says on standard error why a list that ends with the slot `last` is not whole. Returns whether
-/// damage has no part in that.
+/// Explains on standard error why a list that ends with the slot `last` is incomplete. Returns
+/// `false` if damage is one of the causes.
 fn explain(place: &str, gaps: &[(Slot, Slot)], met_damage: bool, loss: Option<&Loss>, last: Slot) -> bool {
     let say = |what: String| print::note(format_args!("{place}: {what}"));
     let others = "the other servers of the cluster may list";
@@ -339,7 +343,8 @@ fn explain(place: &str, gaps: &[(Slot, Slot)], met_damage: bool, loss: Option<&L
     loss.is_none() && (gaps.is_empty() || !met_damage)
 }
 
-/// Prints a part of the list. `keys` has those of transactions that began in earlier parts.
+/// Prints one part of the list. `keys` carries over the idempotency keys of transactions that began
+/// in earlier parts.
 fn list(
     mut part: Listing,
     keys: &mut BTreeMap<TxnId, Vec<u8>>,

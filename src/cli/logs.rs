@@ -1,4 +1,4 @@
-//! The two formats of a log: lines of text, and one JSON object per line.
+//! The two formats of diagnostic logging: lines of text, and one JSON object per line.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::ffi::OsString;
@@ -22,7 +22,7 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// The format that the environment asks for.
+    /// Returns the format that the environment selects.
     pub(crate) fn requested() -> Result<Format, CommandError> {
         let value = std::env::var_os(FORMAT_VARIABLE).unwrap_or_default();
         match value.to_ascii_lowercase().to_str() {
@@ -33,12 +33,12 @@ impl Format {
     }
 }
 
-/// Changes to JSON if this command line starts a server and the environment asks for that format.
-/// The words are not parsed yet, so that complaints about them are JSON, too.
+/// Switches to JSON logging if the command line `words` starts a server and the environment selects
+/// that format. This runs before the command line is parsed, so that usage errors are JSON too.
 ///
 /// # Errors
 ///
-/// The environment names no format.
+/// The environment variable is set to an unknown format.
 pub fn choose_format(words: &[OsString]) -> Result<(), CommandError> {
     if words.get(1).is_some_and(|command| command == "node") && Format::requested()? == Format::Json {
         print::log_in_json(server_in(words));
@@ -54,7 +54,8 @@ pub fn choose_format(words: &[OsString]) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// The value of `--server` in its usual spelling, if it can be the name of a server.
+/// Returns the value of `--server` in its canonical spelling (`S3`), if it has the form of a server
+/// name.
 fn server_in(words: &[OsString]) -> Option<String> {
     let mut words = words.iter().filter_map(|word| word.to_str());
     let name = match words.find_map(|word| word.strip_prefix("--server"))? {
@@ -65,8 +66,8 @@ fn server_in(words: &[OsString]) -> Option<String> {
     Some(format!("S{number}"))
 }
 
-/// Starts logging to standard error, at the level in `RUST_LOG` if that is set. A server never
-/// waits for its log.
+/// Starts logging to standard error, at the level in `RUST_LOG` if that is set. A server logs
+/// through a queue, so it never blocks on standard error.
 pub fn begin(is_server: bool) {
     let default = if is_server { "info" } else { "error" };
     if is_server {
@@ -79,7 +80,7 @@ pub fn begin(is_server: bool) {
         _ => WriteStyle::Never,
     };
     let wanted = std::env::var("RUST_LOG").unwrap_or_else(|_| default.into());
-    // The logger would complain about such a filter in plain text.
+    // The logger would report an invalid filter in plain text, which would break a JSON log.
     let is_refused = print::logs_in_json() && !is_filter(&wanted);
     env_logger::Builder::new()
         .write_style(style)
@@ -114,7 +115,7 @@ fn is_filter(filter: &str) -> bool {
     !text.contains('/') && levels.all(|level| level.is_empty() || level.parse::<LevelFilter>().is_ok())
 }
 
-/// The part of a server's log line that is meant for people, in either format.
+/// Extracts the human-readable message from a server's log line in either format.
 pub(crate) fn message_of(line: &str) -> String {
     let record = serde_json::from_str::<Value>(line).unwrap_or_default();
     record["message"].as_str().unwrap_or(line).to_string()

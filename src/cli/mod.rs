@@ -1,5 +1,5 @@
-//! The command line: the commands that [`crate::operate`] does not have, the prompt, and their
-//! output.
+//! The command line: the subcommands that are not in [`crate::operate`], the interactive prompt,
+//! and their output.
 //!
 //! | command | module |
 //! |---|---|
@@ -11,7 +11,7 @@
 //! | `bank wal`, `bank log` | [`inspect`] |
 //!
 //! `bank client` and the [`prompt`] parse requests with [`request`], and describe outcomes with
-//! `answer`. `queries` asks the servers for what the prompt and the tour show.
+//! `answer`. `queries` fetches from the servers the data that the prompt and the tour show.
 
 mod answer;
 pub(crate) mod build;

@@ -47,7 +47,7 @@ pub struct NodeArgs {
     pub config: PathBuf,
     pub server: String,
     pub data_dir: PathBuf,
-    /// The directory for old journal files, and the age at which they move there.
+    /// The directory for old journal files. They move there at the age of `cold_after_hours`.
     pub cold_dir: Option<PathBuf>,
     pub cold_after_hours: u32,
     pub format: bool,
@@ -56,15 +56,15 @@ pub struct NodeArgs {
     pub listen: Option<String>,
     /// The file that receives the process id once the server listens.
     pub pid_file: Option<PathBuf>,
-    /// A level of rules below the highest one that this release supports.
+    /// Caps the level (the version of the rules) below the highest one that this release supports.
     pub highest_level: Option<u32>,
 }
 
-/// Runs one server until it is told to stop.
+/// Runs one server until it receives a termination signal.
 ///
 /// # Errors
 ///
-/// The server cannot start, or it has stopped for good.
+/// The server cannot start, or it has stopped permanently because of an error.
 pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     let (server, config, file) = configure(&args.config, &args.server)?;
     let topology = config.context.topology;
@@ -88,12 +88,12 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     let (poll, waker) = poll_and_waker().or_usage(format_args!("{server}: no event loop"))?;
     let stop = control.clone();
     let wake = waker.clone();
-    let mut told = false;
+    let mut is_stopping = false;
     signals::on_termination(move || {
         // A second signal stops the server at once. If the loop has ended, the process is about to
         // end too.
-        let again = std::mem::replace(&mut told, true);
-        let _ = stop.send(if again { Control::Stop } else { Control::Leave });
+        let _ = stop.send(if is_stopping { Control::Stop } else { Control::Leave });
+        is_stopping = true;
         let _ = wake.wake();
     })?;
     let own_address = watch_address(server, bound, control.clone(), waker.clone())?;
@@ -128,7 +128,7 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     let thread = thread.or_usage(format_args!("{server}: no thread"))?;
     let ended =
         thread.join().unwrap_or_else(|_| Err(io::Error::other("its thread panicked; see the message above")));
-    // A closed channel would have stopped the loop.
+    // The sender had to live until here, because a closed channel stops the event loop.
     drop(control);
     ended.or_failure("the server has stopped for good")?;
     match own_address.move_found() {
@@ -137,7 +137,8 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     }
 }
 
-/// Lets the server stop in good order if its host name moves to another address of this machine.
+/// Starts a watcher that shuts the server down gracefully if its host name starts to resolve to
+/// another address of this machine.
 fn watch_address(
     server: NodeId,
     bound: Vec<Bound>,
@@ -152,14 +153,16 @@ fn watch_address(
     own_address::Watcher::start(server, bound, stop).or_usage(format_args!("{server}: no thread"))
 }
 
-/// This does not look at the cold directory, because a server has to start while that hangs.
+/// Returns the server's directories. It does not access the cold directory, because a server must
+/// be able to start while that directory hangs.
 fn directories(args: &NodeArgs) -> Result<Directories, CommandError> {
     let dir = args.cold_dir.as_ref().map(std::path::absolute).transpose().or_usage("--cold-dir")?;
     let after = Duration::from_secs(3600) * args.cold_after_hours;
     Ok(Directories { data: Some(args.data_dir.clone()), cold: dir.map(|dir| ColdOptions { dir, after }) })
 }
 
-/// Returns the function that passes news of the configuration to the pages and to the event loop.
+/// Returns the callback that passes each configuration update to the HTTP pages and to the event
+/// loop.
 fn teller(latest: LatestNews, control: Sender<Control>, waker: Arc<Waker>) -> impl Fn(Arc<ConfigNews>) {
     move |news| {
         *latest.lock() = Some(news.clone());
@@ -169,7 +172,8 @@ fn teller(latest: LatestNews, control: Sender<Control>, waker: Arc<Waker>) -> im
     }
 }
 
-/// Reads the configuration from the view of the server with this name.
+/// Loads the configuration with the identity of the server called `name`. Returns that server's id,
+/// the configuration, and the handle for reloading the file, if any.
 pub(super) fn configure(
     path: &Path,
     name: &str,
@@ -201,7 +205,7 @@ fn protect(dir: &Path, context: &Context) {
 /// The listeners of a server's event loop.
 struct Listening {
     listeners: Vec<(TcpListener, Audience)>,
-    /// A description of their addresses.
+    /// The addresses of the listeners, formatted for the startup message.
     place: String,
     bound: Vec<Bound>,
 }
@@ -242,7 +246,7 @@ fn open_listeners(
     Ok(Listening { listeners: vec![(listener, Audience::Peers), (clients, Audience::Clients)], place, bound })
 }
 
-/// The address itself, or the same port on another host.
+/// Returns `address`, with its host replaced by `host` if that is given.
 fn on_host(address: &Address, host: Option<&str>) -> Result<Address, CommandError> {
     host.map_or(Ok(address.clone()), |host| address.with_host(host)).map_err(CommandError::usage)
 }
@@ -254,7 +258,7 @@ fn is_hidden<'a>(address: &Address, found: SocketAddr, mut all: impl Iterator<It
     found.ip().is_loopback() && !names_this_machine && all.any(|other| other.peer.host() != address.host())
 }
 
-/// Binds an address, or the same port on another host.
+/// Binds `address` by calling `attempt`. If `host` is given, it replaces the host of the address.
 fn bind<T>(
     address: &Address,
     host: Option<&str>,
@@ -263,22 +267,25 @@ fn bind<T>(
     let address = on_host(address, host)?;
     when_free(|| address.first(&attempt)).map_err(|e| {
         let lasting = matches!(e.kind(), ErrorKind::AddrInUse | ErrorKind::PermissionDenied);
-        // Other errors may pass: while a machine starts, names and addresses can be missing.
+        // Other errors may be temporary: while a machine boots, names and addresses can be missing.
         CommandError::new(if lasting { Exit::Usage } else { Exit::NotYet }, e.to_string())
     })
 }
 
-/// Retries for a while if another process holds the resource.
+/// Calls `attempt`, and retries for up to [`IN_USE_TIMEOUT`] while another process holds the
+/// resource.
 fn when_free<T>(attempt: impl Fn() -> io::Result<T>) -> io::Result<T> {
     let begun = Instant::now();
-    let mut told = false;
+    let mut has_logged = false;
     loop {
         match attempt() {
             Err(e) if is_taken(&e) && begun.elapsed() < IN_USE_TIMEOUT => {
-                if !std::mem::replace(&mut told, true) {
+                if !has_logged {
+                    has_logged = true;
                     log::info!("waiting up to {IN_USE_TIMEOUT:?}: {e}");
                 }
-                // The system does not notify anybody when an address or a lock becomes free.
+                // Polls, because the system sends no notification when an address or a lock becomes
+                // free.
                 std::thread::park_timeout(RETRY);
             }
             done => return done,
@@ -303,14 +310,15 @@ fn write_pid(path: &Path) -> Result<(), CommandError> {
     }
 }
 
-/// Tells the supervisor, such as systemd or `bank up`, that the server listens; see sd_notify(3).
+/// Notifies the supervisor, such as systemd or `bank up`, that the server listens; see
+/// sd_notify(3).
 fn tell_supervisor() {
     let Some(name) = std::env::var_os(NOTIFY_SOCKET) else { return };
-    let told = socket_of(&name).and_then(|address| {
+    let sent = socket_of(&name).and_then(|address| {
         let message = format!("READY=1\nMAINPID={}", std::process::id());
         UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address)
     });
-    if let Err(e) = told {
+    if let Err(e) = sent {
         log::warn!("{NOTIFY_SOCKET} {}: {e}", name.display());
     }
 }

@@ -1,8 +1,9 @@
-//! Notices when a host name on which a server listens comes to stand for another address.
+//! Detects when the host name on which a server listens starts to resolve to another address.
 //!
-//! Other servers and clients look the name up for each connection, so they no longer find the
-//! server. If the new address is one of this machine, the server ends, and its supervisor starts it
-//! there. Otherwise the name may be wrong, and a mistake in the DNS must not stop all servers.
+//! Other servers and clients resolve the name for each connection, so after the change they cannot
+//! find the server. If the new address belongs to this machine, the server exits, and its
+//! supervisor restarts it on that address. Otherwise the server keeps running: the name may be
+//! wrong, and a DNS mistake must not stop all servers.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -13,10 +14,10 @@ use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use crate::base::types::NodeId;
 use crate::net::Address;
 
-/// The time between two look-ups.
+/// The interval between two lookups.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// An address from the configuration, and the socket address that it stood for at the start.
+/// An address from the configuration, and the socket address to which it resolved at startup.
 pub(super) struct Bound {
     pub address: Address,
     pub socket: SocketAddr,
@@ -24,9 +25,10 @@ pub(super) struct Bound {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Change {
-    /// The name stands for this other address of this machine.
+    /// The name resolves to this other address, which belongs to this machine.
     Here(IpAddr),
-    /// It stands for no address on which the server could listen.
+    /// The name resolves only to addresses on which the server cannot listen. This is the first of
+    /// them.
     Elsewhere(IpAddr),
 }
 
@@ -51,7 +53,8 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    /// Watches those addresses that are names. It calls `stop` when one of them has moved.
+    /// Watches the addresses in `all` that are host names, and calls `stop` when one of them has
+    /// moved to another address of this machine.
     pub(super) fn start(
         server: NodeId,
         mut all: Vec<Bound>,
@@ -72,13 +75,14 @@ impl Watcher {
         Ok(Watcher { _alive, moves })
     }
 
-    /// The change for which the server was stopped, if it was.
+    /// Returns a description of the address change that stopped the server, if one did.
     pub(super) fn move_found(&self) -> Option<String> {
         self.moves.try_recv().ok()
     }
 }
 
-/// Returns the description of a move, or `None` once the server has ended.
+/// Blocks until a name has moved to another address of this machine, and returns a description of
+/// the move. Returns `None` once the server has stopped.
 fn await_move(server: NodeId, all: &[Bound], dropped: &Receiver<()>) -> Option<String> {
     let mut logged = vec![None; all.len()];
     while dropped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {

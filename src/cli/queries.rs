@@ -21,18 +21,20 @@ use crate::runner::report::{Performance, Role, ServerRow, ServerState};
 use crate::runner::set_file::SetFile;
 use crate::runner::{Runner, Servers};
 
-/// How long `total` looks for a moment in which no shard changes.
+/// How long `total` keeps trying to get two consecutive counts between which no shard changes.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(2);
-/// A count takes each server through all of its accounts, and delays its clients. So `total` pauses
-/// this many times as long as it has counted, which leaves a large bank with two tries.
+/// Counting the money scans all accounts of each server and delays its clients. So between attempts
+/// `total` sleeps for this multiple of the time that the last attempt took, which leaves a large
+/// bank two attempts.
 const QUIET_PAUSE: u32 = 10;
-/// How long `performance` watches the work of other clients.
+/// How long `performance` samples the load from other clients.
 const WATCHED: Duration = Duration::from_millis(500);
-/// How long `log` waits for servers that are behind, and how often it looks.
+/// How long `log` waits for lagging servers to catch up.
 const LAG_TIMEOUT: Duration = Duration::from_secs(1);
+/// The interval at which `log` polls lagging servers.
 const LAG_POLL: Duration = Duration::from_millis(10);
 
-/// The balances of accounts on each of their servers.
+/// Formats the balances of `accounts` on each of their servers.
 pub(crate) fn balances(runner: &mut Runner, accounts: &[AccountId]) -> Result<String, CommandError> {
     runner.catch_up()?;
     let servers = &mut runner.servers;
@@ -47,14 +49,14 @@ pub(crate) fn balances(runner: &mut Runner, accounts: &[AccountId]) -> Result<St
     Ok(stack([table, fold(&note.unwrap_or_default())]))
 }
 
-/// The last transfers of accounts. Several of them have a heading each.
+/// Formats the most recent transfers of each account, under a heading if there are several
+/// accounts.
 pub(crate) fn histories(runner: &mut Runner, accounts: &[AccountId]) -> Result<String, CommandError> {
     let mut parts = Vec::new();
     for account in accounts {
-        parts.extend(
-            (accounts.len() > 1)
-                .then(|| Tone::Title.paint(format_args!("Account {}", runner.letters.account(*account)))),
-        );
+        if accounts.len() > 1 {
+            parts.push(Tone::Title.paint(format_args!("Account {}", runner.letters.account(*account))));
+        }
         parts.push(match runner.history(*account)? {
             Ok(statement) => tables::statement(&statement, runner.letters),
             Err(why) => why,
@@ -63,7 +65,8 @@ pub(crate) fn histories(runner: &mut Runner, accounts: &[AccountId]) -> Result<S
     Ok(stack(parts))
 }
 
-/// The logs of all servers, without the transfers of accounts that a set file does not use.
+/// Formats the logs of all servers, with only the transfers that involve an account of the set
+/// file.
 pub(crate) fn logs(runner: &mut Runner, file: &SetFile) -> Result<String, CommandError> {
     runner.catch_up()?;
     let used: BTreeSet<AccountId> =
@@ -80,7 +83,7 @@ pub(crate) fn logs(runner: &mut Runner, file: &SetFile) -> Result<String, Comman
     Ok(stack([table, note.unwrap_or_default()]))
 }
 
-/// Says that an answer leaves named accounts out, if the bank has any.
+/// Appends a note that `answer` covers only numbered accounts, if the bank also has named ones.
 fn with_scope(runner: &mut Runner, answer: String) -> String {
     let mut ledgers = runner.servers.statuses().into_iter().filter_map(|(_, status)| status?.ledger);
     match ledgers.any(|ledger| ledger.accounts > 0) {
@@ -89,8 +92,8 @@ fn with_scope(runner: &mut Runner, answer: String) -> String {
     }
 }
 
-/// The whole log of one server, or those of several side by side. All rows include the phases of
-/// two-phase commits.
+/// Formats the whole log of one server, or the logs of several side by side. With [`Rows::All`],
+/// the output includes the phases of two-phase commits.
 pub(crate) fn logs_of(runner: &mut Runner, wanted: &[NodeId], rows: Rows) -> Result<String, CommandError> {
     runner.catch_up()?;
     if let [server] = *wanted {
@@ -108,7 +111,8 @@ fn side_by_side(
 ) -> String {
     let Runner { servers, letters, .. } = runner;
     let roster = servers.roster();
-    // The logs are read one after the other, and other clients extend them meanwhile.
+    // The logs are read one after the other while other clients extend them, so all are cut off at
+    // the same point.
     let journal_ends = journal_lengths(servers);
     let ends = present_slots(servers);
     let mut replica = |server: NodeId| {
@@ -128,7 +132,7 @@ fn side_by_side(
     logs::many(&roster.shards().filter_map(cluster).collect::<Vec<_>>(), rows)
 }
 
-/// One slot of the log on each server.
+/// Formats one slot of the log on each server.
 pub(crate) fn slot(runner: &mut Runner, slot: Slot) -> Result<String, CommandError> {
     runner.catch_up()?;
     let servers = &mut runner.servers;
@@ -141,7 +145,7 @@ pub(crate) fn slot(runner: &mut Runner, slot: Slot) -> Result<String, CommandErr
     Ok(slot::table(slot, &copies, runner.letters))
 }
 
-/// The locks on all servers.
+/// Formats the locks on all servers.
 pub(crate) fn locks(runner: &mut Runner) -> Result<String, CommandError> {
     runner.catch_up()?;
     let servers = &mut runner.servers;
@@ -154,7 +158,7 @@ pub(crate) fn locks(runner: &mut Runner) -> Result<String, CommandError> {
     Ok(locks::table(&all, runner.letters))
 }
 
-/// The newest records in the write-ahead logs of some servers.
+/// Formats the newest records in the write-ahead logs of `servers`.
 pub(crate) fn wal(runner: &mut Runner, servers: &[NodeId]) -> Result<String, CommandError> {
     runner.catch_up()?;
     let mut parts = Vec::new();
@@ -168,11 +172,13 @@ pub(crate) fn wal(runner: &mut Runner, servers: &[NodeId]) -> Result<String, Com
             Err(why) => parts.push(fold(&format!("error: {why}"))),
         }
     }
-    parts.extend(has_table.then(|| fold(wal::LEGEND)));
+    if has_table {
+        parts.push(fold(wal::LEGEND));
+    }
     Ok(stack(parts))
 }
 
-/// The length that each cluster's journal has by now.
+/// Returns the current length of each cluster's journal.
 fn journal_lengths(servers: &mut Servers) -> BTreeMap<ShardId, u64> {
     let mut lengths = BTreeMap::new();
     for (server, status) in servers.statuses() {
@@ -183,7 +189,8 @@ fn journal_lengths(servers: &mut Servers) -> BTreeMap<ShardId, u64> {
     lengths
 }
 
-/// The last slot that each cluster has applied by now. Live servers get a moment to reach it.
+/// Returns the last slot that each cluster has applied, after waiting up to [`LAG_TIMEOUT`] for its
+/// live servers to reach that slot.
 fn present_slots(servers: &mut Servers) -> BTreeMap<ShardId, Slot> {
     let begun = Instant::now();
     let mut rows = servers.server_rows();
@@ -196,7 +203,7 @@ fn present_slots(servers: &mut Servers) -> BTreeMap<ShardId, Slot> {
     ends
 }
 
-/// The highest value of a figure in each cluster.
+/// Returns the highest value of `figure` in each cluster.
 fn highest<T: Ord + Copy>(rows: &[ServerRow], figure: impl Fn(&ServerRow) -> T) -> BTreeMap<ShardId, T> {
     let mut highest = BTreeMap::new();
     for row in rows {
@@ -206,12 +213,12 @@ fn highest<T: Ord + Copy>(rows: &[ServerRow], figure: impl Fn(&ServerRow) -> T) 
     highest
 }
 
-/// The overview of the whole run's throughput and latency.
+/// Formats the overview of the whole run's throughput and latency.
 pub(crate) fn performance(runner: &mut Runner) -> Result<String, CommandError> {
     overview(runner, None)
 }
 
-/// The overview of the whole run, which also names the throughput of the last set.
+/// Formats the overview of the whole run, with the throughput of `last_set` if that is given.
 pub(crate) fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> Result<String, CommandError> {
     runner.catch_up()?;
     let commits = |rows: &[ServerRow]| rows.iter().map(|row| row.metrics.counts.committed).sum::<u64>();
@@ -224,12 +231,13 @@ pub(crate) fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> R
         let before = runner.servers.count_before_set();
         let halves_before = runner.servers.half_commits();
         sleep(WATCHED);
-        // Each server is asked equally late in both rounds, so the span ends before the second.
+        // Both rounds reach each server with the same delay, so the span runs from the start of the
+        // first round to the start of the second.
         let mut watched = Performance { span: begun.elapsed(), ..Performance::default() };
         runner.servers.measure(&before, &mut watched);
         halves = runner.servers.half_commits();
         servers = std::mem::take(&mut watched.servers);
-        // Only leaders count, because a follower may be catching up.
+        // Only leaders are included, because a follower may be catching up.
         let leaders = servers.iter().filter(|row| row.up == ServerState::Live && row.role == Role::Leader);
         let grown = leaders.map(|row| halves[&row.server].saturating_sub(halves_before[&row.server]));
         watched.committed = grown.sum::<u64>().div_ceil(2);
@@ -240,12 +248,13 @@ pub(crate) fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> R
     Ok(Overview { whole_run, last_set, servers: &servers, all_commits, others: others.as_ref() }.text())
 }
 
-/// All money of numbered accounts, on every server.
+/// Formats the sum of all numbered accounts on every server.
 pub(crate) fn total(runner: &mut Runner) -> Result<String, CommandError> {
     numbered_total(runner).map(|total| with_scope(runner, total))
 }
 
-/// The sum holds only if no shard has changed between two counts, so this may try several times.
+/// Counts the money twice. The sum is valid only if no shard has changed between the two counts, so
+/// this may take several attempts.
 fn numbered_total(runner: &mut Runner) -> Result<String, CommandError> {
     runner.catch_up()?;
     let end = Instant::now() + QUIET_TIMEOUT;
@@ -273,7 +282,7 @@ fn sleep(time: Duration) {
     let _ = crossbeam::channel::after(time).recv();
 }
 
-/// Asks each server for its money, and which of the transactions `about` it has committed.
+/// Asks each server for its total, and which of the transactions in `about` it has committed.
 fn count_money(servers: &mut Servers, statuses: &[(NodeId, Option<Status>)], about: &[TxnId]) -> Total {
     let topology = *servers.topology();
     let nothing = |shard| ShardMoney { shard, has_leader: false, servers: Vec::new() };

@@ -1,4 +1,4 @@
-//! `bank run`, and the start of the prompt of `bank client`.
+//! `bank run`, which executes a set file, and the entry point of the prompt of `bank client`.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -26,18 +26,18 @@ use crate::runner::set_file::{self, Commas, Mistake, Note, ParseError, SetFile, 
 use crate::runner::{Factory, Options, Runner, tracing};
 use crate::wal::{FileDisk, Identity, read_identity};
 
-/// How many transactions are in progress at the same time by default.
+/// The default number of concurrent transactions.
 pub const IN_FLIGHT: u32 = 8192;
 
 /// Arguments of `bank run`.
 #[derive(Default)]
 pub struct RunArgs {
-    /// Run the demo if there is none.
+    /// The set file. `None` runs the demo.
     pub file: Option<PathBuf>,
     pub commas: Commas,
     pub topology: Topology,
-    /// Whether no flag chose the clusters, servers or accounts, so that the data directory or the
-    /// file may.
+    /// Whether no flag sets the number of clusters, servers or accounts, so that the data directory
+    /// or the set file may determine them.
     pub is_shape_open: bool,
     pub options: Options,
     pub keep: Keep,
@@ -48,14 +48,14 @@ pub struct RunArgs {
     pub config: Option<PathBuf>,
     pub interactive: bool,
     pub json: bool,
-    /// The directory for a page that shows how the transactions travelled.
+    /// The directory for the trace page, which draws the messages of each transaction.
     pub trace: Option<PathBuf>,
-    /// Keep transfers flowing beside the tour.
+    /// Keep transfers running in the background during the tour.
     pub load: bool,
 }
 
 impl RunArgs {
-    /// Arguments of `bank demo`.
+    /// Returns the arguments of `bank demo`.
     pub fn demo(interactive: bool, json: bool) -> RunArgs {
         let options = Options { in_flight: IN_FLIGHT as usize, progress: !json, ..Options::default() };
         RunArgs { options, interactive, json, ..RunArgs::default() }
@@ -72,23 +72,26 @@ pub fn run(args: RunArgs) -> Result<Exit, CommandError> {
         return conclude(&runner, result);
     }
     let result = run_all(&mut runner, &file, figures, args.json);
-    // After a failure, the page shows the sets before it.
-    let written = runner.write_trace().map_err(Ended::Failed).and_then(|page| match page {
-        Some(page) if result.is_ok() && !args.json => Ok(print::line(tour::ending(page))?),
-        page => {
-            if let Some(page) = page {
-                print::note(format_args!("trace: {}", page.display()));
-            }
+    // If a set has failed, the page shows the sets before that one.
+    let written = match runner.write_trace() {
+        Err(e) => Err(Ended::Failed(e)),
+        Ok(Some(page)) if result.is_ok() && !args.json => {
+            print::line(tour::ending(page)).map_err(Ended::from)
+        }
+        Ok(Some(page)) => {
+            print::note(format_args!("trace: {}", page.display()));
             Ok(())
         }
-    });
+        Ok(None) => Ok(()),
+    };
     if let Some(note) = runner.servers.farewell() {
         print::note(note);
     }
     conclude(&runner, result.and(written))
 }
 
-/// Runs a prompt for servers that run elsewhere, and leaves them as they are.
+/// Runs a prompt for servers that run elsewhere, and does not change their state on attaching or on
+/// exit.
 pub fn prompt(path: &Path) -> Result<Exit, CommandError> {
     let config = configuration::load(path)?;
     let path = path.to_path_buf();
@@ -122,8 +125,8 @@ struct Prepared {
     _page_dir: Option<PageDir>,
 }
 
-/// Checks all arguments and the set file before anything is started or changed. The tour is
-/// recorded even without `--trace`, and then has a directory of its own.
+/// Checks all arguments and the set file before anything is started or changed, and then starts the
+/// servers. The tour is traced even without `--trace`, into a new temporary directory.
 fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<Prepared, CommandError> {
     let name = args.file.as_ref().map_or("demo".into(), |path| path.display().to_string());
     let config = args.config.as_deref().map(configuration::load).transpose()?;
@@ -180,7 +183,8 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<Prepared, Comm
     let mut runner = begin(factory(args, config, topology), args.options, interrupt)?;
     runner.letters = file.letters;
     warn_of_unknown(&name, &file, &mut runner);
-    // The tour shows a lock conflict of its own, and a configuration has chosen its locks.
+    // The tour demonstrates a lock conflict itself, and with `--config` the configuration sets the
+    // lock mode.
     if !is_tour && args.config.is_none() {
         note_lock_flags(&name, &file, &topology, args.options, args.locks);
     }
@@ -188,7 +192,7 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<Prepared, Comm
     if let Some(dir) = args.trace.as_deref().or(page_dir.as_ref().map(PageDir::path)) {
         runner.trace(dir, &name, &file)?;
     }
-    // The load runs on the usual bank, so its figures say nothing about any other.
+    // The burst of load runs on the default bank, so its figures say nothing about any other.
     let is_usual = args.config.is_none()
         && args.data_dir.is_none()
         && args.locks == Locks::default()
@@ -197,7 +201,8 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<Prepared, Comm
     Ok(Prepared { runner, file, figures, _page_dir: page_dir })
 }
 
-/// Connects to the servers of a configuration, or else starts some in this process.
+/// Returns a factory that connects to the servers of `config`, or else starts servers in this
+/// process.
 fn factory(args: &RunArgs, config: Option<ClusterConfig>, topology: Topology) -> Factory {
     if let Some((config, path)) = config.zip(args.config.clone()) {
         return Box::new(move || reached(Processes::connect(&config.context)?, &path));
@@ -214,14 +219,16 @@ fn factory(args: &RunArgs, config: Option<ClusterConfig>, topology: Topology) ->
     })
 }
 
-/// Why a run has another bank than the usual one, although no flag chose it.
+/// The reason why a run uses a topology other than the default one, although no flag chose it.
 enum Reason {
+    /// The data directory holds a bank with this topology.
     Stored,
     Guessed(shape::Guess),
 }
 
-/// Returns the bank of the configuration or of the flags. If they leave it open, it is that of the
-/// data directory or the one that the file suggests, which comes with the reason.
+/// Returns the topology that the configuration or the flags specify. If they leave it open, returns
+/// the topology stored in the data directory or else the one guessed from the set file, with the
+/// reason for that choice.
 fn choose_bank(
     args: &RunArgs,
     bytes: &[u8],
@@ -229,14 +236,20 @@ fn choose_bank(
 ) -> Result<(Topology, Option<Reason>), CommandError> {
     let given = configured.unwrap_or(args.topology);
     given.validate().map_err(CommandError::usage)?;
-    let found = || match args.data_dir.as_deref().filter(|_| !args.fresh).and_then(kept_topology) {
-        Some(kept) => Some((kept, Reason::Stored)),
-        None => {
-            shape::guess(bytes, &given, args.commas).map(|guess| (guess.topology, Reason::Guessed(guess)))
-        }
+    if !args.is_shape_open || configured.is_some() {
+        return Ok((given, None));
+    }
+    let stored = match &args.data_dir {
+        Some(dir) if !args.fresh => kept_topology(dir),
+        _ => None,
     };
-    let is_open = args.is_shape_open && configured.is_none();
-    let Some((found, why)) = is_open.then(found).flatten() else { return Ok((given, None)) };
+    let (found, why) = if let Some(stored) = stored {
+        (stored, Reason::Stored)
+    } else if let Some(guess) = shape::guess(bytes, &given, args.commas) {
+        (guess.topology, Reason::Guessed(guess))
+    } else {
+        return Ok((given, None));
+    };
     let found = Topology { initial_balance: given.initial_balance, ..found };
     found.validate().map_err(CommandError::usage)?;
     Ok((found, (found != given).then_some(why)))
@@ -264,7 +277,8 @@ fn kept_topology(data: &Path) -> Option<Topology> {
     kept_identities(data).next().map(|identity| identity.topology)
 }
 
-/// A run starts only the founding clusters, which may depend on added ones (G2).
+/// Refuses a data directory that contains added clusters. A run starts only the founding clusters,
+/// and those may depend on the added ones (G2).
 fn check_founders_only(data: &Path) -> Result<(), CommandError> {
     if kept_identities(data).all(|identity| identity.topology.roster().has_server(identity.server)) {
         return Ok(());
@@ -275,7 +289,7 @@ fn check_founders_only(data: &Path) -> Result<(), CommandError> {
     )))
 }
 
-/// Refuses a bank if none of its servers answers.
+/// Returns `fleet`, or an error if none of its servers answers.
 fn reached(fleet: Processes, config: &Path) -> Result<Box<dyn Fleet>, CommandError> {
     let mut servers = fleet.context().roster().servers();
     match servers.all(|server| fleet.state(server) == ServerState::Crashed) {
@@ -324,7 +338,7 @@ fn run_all(runner: &mut Runner, file: &SetFile, figures: Figures, as_json: bool)
     Ok(())
 }
 
-/// The output after each set of a run without a prompt.
+/// Formats the output that follows each set in a run without a prompt.
 fn after_set(report: &SetReport, with_balances: bool) -> String {
     let mut parts = vec![tables::outcomes(report)];
     let may_change = |row: &&RowReport| matches!(row.outcome, RowOutcome::Committed | RowOutcome::Unknown);

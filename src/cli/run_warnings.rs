@@ -1,4 +1,4 @@
-//! What `bank run` says on standard error if a set file probably needs other flags.
+//! The warnings that `bank run` prints on standard error if a set file probably needs other flags.
 
 use crate::base::config::{Locks, Topology};
 use crate::base::print;
@@ -6,7 +6,8 @@ use crate::base::print::layout;
 use crate::runner::set_file::{Conflict, SetFile};
 use crate::runner::{Options, Runner};
 
-/// Names clusters that rows need in vain. The file was probably written for another bank.
+/// Warns about clusters that some rows need, but that no set lists as live. Such a file was
+/// probably written for another topology.
 pub(super) fn warn_of_absent_clusters(name: &str, file: &SetFile, topology: &Topology) {
     let clusters: Vec<String> = file.clusters_never_live(topology).into_iter().map(layout::cluster).collect();
     let subject = match &clusters[..] {
@@ -22,7 +23,8 @@ pub(super) fn warn_of_absent_clusters(name: &str, file: &SetFile, topology: &Top
     ));
 }
 
-/// Names accounts that the bank does not have. It may have more than it began with.
+/// Warns about accounts in the file that the bank does not have. It asks the servers, because the
+/// bank may have grown since its creation.
 pub(super) fn warn_of_unknown(name: &str, file: &SetFile, runner: &mut Runner) {
     let mut unknown = file.unknown_accounts(runner.topology());
     if unknown.is_empty() {
@@ -40,8 +42,9 @@ pub(super) fn warn_of_unknown(name: &str, file: &SetFile, runner: &mut Runner) {
     ));
 }
 
-/// Names the flags under which rows meet at a lock. Files with contact servers are often written to
-/// test that, but the runner keeps such rows in order, whatever the locks.
+/// Points out the flags under which rows would conflict on a lock. Files with contact servers are
+/// often written to test that, but by default the runner runs such rows in order, whatever the lock
+/// mode.
 pub(super) fn note_lock_flags(
     name: &str,
     file: &SetFile,

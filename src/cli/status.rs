@@ -19,19 +19,19 @@ use crate::operate::configuration::{self, advise_start};
 use crate::operate::health::Health;
 use crate::operate::health::poll::{StatusResult, look, settled};
 
-/// The time between two overviews of `--watch`.
+/// The interval between two overviews of `--watch`.
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
 
-/// What `bank status` prints.
+/// The output format of `bank status`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Form {
     Text,
     Json,
-    /// Text again and again, until Ctrl-C.
+    /// Text that is refreshed until Ctrl-C.
     Watch,
 }
 
-/// Asks all servers and prints their answers. Exit code 1 unless the bank is well.
+/// Queries all servers and prints their status. The exit code is 1 unless the bank is healthy.
 pub fn status(path: &Path, form: Form) -> Result<Exit, CommandError> {
     let context = &configuration::load(path)?.context;
     if form == Form::Watch {
@@ -62,7 +62,7 @@ fn watch(context: &Context, path: &Path, interrupt: &Receiver<()>) -> Exit {
     }
 }
 
-/// The verdict, how each cluster is, and how each server is.
+/// Formats the health verdict, the state of each cluster, and the state of each server.
 fn to_text(
     statuses: &BTreeMap<NodeId, StatusResult>,
     health: &Health,

@@ -1,5 +1,5 @@
-//! The guidance of a run: the built-in tour, the reports that a set file asks for, and the last
-//! words of a recorded run.
+//! The explanatory output of a run: the built-in tour of `bank demo`, the reports that a set file
+//! requests, and the closing text of a traced run.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -21,16 +21,18 @@ pub(super) const FILE: &str = include_str!("../../data/demo.csv");
 
 const FIGURES: &str = "Throughput and latency";
 
-/// The transfers whose throughput and latency a run reports.
+/// The source of the throughput and latency figures that a run reports.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Figures {
+    /// The transfers of the run itself.
     OfRun,
-    /// Those of a [`burst`], because the tour's own leave the servers idle.
+    /// The transfers of a [`burst`], because the tour's few transfers leave the servers idle.
     UnderLoad,
 }
 
-/// Parses the tour. Flags may choose a bank that has its accounts in one shard, where `CF` is an
-/// error. Users cannot change the tour, so it then runs without that word.
+/// Parses the tour. Flags may choose a bank in which the tour's accounts share one shard, where
+/// `CF` (a coordinator failure) is an error. Users cannot edit the tour, so it then runs without
+/// `CF`.
 pub(super) fn parse(topology: &Topology) -> Result<SetFile, Fault> {
     let parse = |text: &str| set_file::parse_sets(text.as_bytes(), topology, Commas::default());
     let file = parse(FILE).or_else(|_| parse(&FILE.replace("\"CF ", "\"")))?;
@@ -46,7 +48,8 @@ pub(super) fn parse(topology: &Topology) -> Result<SetFile, Fault> {
 pub(super) struct PageDir(PathBuf);
 
 impl PageDir {
-    /// Other users of a shared temporary directory can neither guess its name nor enter it.
+    /// Creates the directory. Other users of a shared temporary directory can neither guess its
+    /// name nor enter it.
     pub(crate) fn create() -> Result<PageDir, CommandError> {
         let private = Permissions::from_mode(0o700);
         let dir = tempfile::Builder::new().prefix("bank-trace-").permissions(private).tempdir();
@@ -64,13 +67,13 @@ impl PageDir {
 
 impl Drop for PageDir {
     fn drop(&mut self) {
-        // This fails if a page was written.
+        // This removes only an empty directory, so a written page stays.
         let _ = std::fs::remove_dir(&self.0);
     }
 }
 
-/// A report that the file asks for after a set. It begins with an empty line, and a title that
-/// names the prompt's command for it.
+/// Formats the report that `note` requests after a set. It begins with an empty line and a title
+/// that names the equivalent prompt command.
 pub(super) fn answer(
     runner: &mut Runner,
     file: &SetFile,
@@ -88,7 +91,7 @@ pub(super) fn answer(
     Ok(titled(title, note, text))
 }
 
-/// The throughput and latency at the end of a run, and the total of all money.
+/// Formats the throughput and latency at the end of a run, and the total of all money.
 pub(super) fn last_figures(runner: &mut Runner, figures: Figures) -> Result<String, CommandError> {
     Ok(match figures {
         Figures::OfRun => titled(FIGURES, Note::Performance, stack([performance(runner)?, total(runner)?])),
@@ -111,13 +114,13 @@ fn titled(title: &str, note: Note, text: String) -> String {
     format!("\n{}\n{text}", Tone::Title.paint(format_args!("{title} (`{}` at the prompt):", note.word())))
 }
 
-/// Says where the trace page is.
+/// Returns the message that gives the path of the trace page.
 pub(super) fn page_note(page: &Path) -> String {
     let open = Tone::Title.paint("Open this page in a browser. It draws the messages of each transfer:");
     format!("\n{open}\ntrace: {}", std::path::absolute(page).as_deref().unwrap_or(page).display())
 }
 
-/// The last words of a recorded run without a prompt.
+/// Returns the closing text of a traced run without a prompt.
 pub(super) fn ending(page: &Path) -> String {
     stack([page_note(page), hints::in_shell()])
 }

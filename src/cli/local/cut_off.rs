@@ -7,11 +7,12 @@ use crate::cli::local::readiness::{self, Readiness};
 use crate::net::connections::Context;
 use crate::node::http::readyz::Cause;
 
-/// How long servers may take to find the leader that their cluster has.
+/// How long a server may take to find its cluster's leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Waits until every server takes part in its cluster. Returns one line for each that does not.
+/// Waits until every server takes part in its cluster, for at most [`LEADER_TIMEOUT`]. Returns one
+/// line for each server that does not.
 pub(super) fn wait_for_all(context: &Context) -> Vec<String> {
     let begun = Instant::now();
     let mut servers: Vec<NodeId> = context.roster().servers().collect();
@@ -30,7 +31,7 @@ pub(super) fn wait_for_all(context: &Context) -> Vec<String> {
     }
 }
 
-/// Why a server is not ready. `None` if it is, or if it does not tell.
+/// Returns why a server is not ready, or `None` if it is ready or does not report its readiness.
 fn why_unready(context: &Context, server: NodeId) -> Option<(Cause, String)> {
     let said = match readiness::ask(context, server) {
         Readiness::Refuses(_) => readiness::ask_page(context, server),

@@ -6,7 +6,7 @@ use crate::base::print::layout::{NONE, cluster, plain};
 use crate::net::connections::Context;
 use crate::operate::configuration::{argument, quoted};
 
-/// A larger bank is shown up to this server, so that the directions fit a screen.
+/// The maximum number of servers listed, so that the directions fit on a screen.
 const MAX_SHOWN: usize = 9;
 
 /// Returns the directions for the bank of this configuration. `data_dir` is the value of
@@ -27,8 +27,11 @@ pub(super) fn text(context: &Context, config: &Path, data_dir: Option<&Path>) ->
     let bank = argument(config);
     let mut commands = vec![format!("bank client --config {bank} balance 1")];
     // In a secured bank, a Redis client needs a user and the authority's certificate first.
-    let open = context.addresses.values().next().filter(|_| context.security().is_none());
-    commands.extend(open.map(|first| format!("{} BALANCE 1", first.redis_cli())));
+    if context.security().is_none()
+        && let Some(first) = context.addresses.values().next()
+    {
+        commands.push(format!("{} BALANCE 1", first.redis_cli()));
+    }
     commands.push(format!("bank status {bank}"));
     let data_dir = data_dir.map_or(String::new(), |dir| format!(" --data-dir {}", quoted(dir)));
     commands.push(format!("bank down {bank}{data_dir}"));

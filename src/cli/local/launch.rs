@@ -1,4 +1,4 @@
-//! Starts one server as a process, and learns whether it listens or has ended.
+//! Starts one server as a process, and detects whether it listens or has exited.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -26,14 +26,14 @@ pub(super) fn log_file(data: &Path, server: NodeId) -> PathBuf {
     data.join(format!("{server}.log"))
 }
 
-/// The cold directory of a server, if the operator has made one, or a link to one. The link counts
-/// even while its volume is gone or hangs.
+/// The cold directory of a server, if the operator has created it or a symbolic link in its place.
+/// A link is accepted even while its volume is missing or hangs.
 fn cold_dir(data: &Path, server: NodeId) -> Option<PathBuf> {
     Some(data.join(format!("{server}.cold"))).filter(|dir| dir.symlink_metadata().is_ok())
 }
 
-/// The socket on which servers report that they listen. Its name is abstract, so a full disk does
-/// not matter.
+/// The socket on which servers report that they listen. It is an abstract Unix socket with no file,
+/// so a full disk does not matter.
 pub(super) struct Ready {
     socket: UnixDatagram,
     name: String,
@@ -47,16 +47,18 @@ impl Ready {
         Ok(Ready { socket: socket.or_failure("no socket for messages of servers")?, name })
     }
 
-    /// The processes that have reported since the last call.
+    /// Returns the ids of the processes that have reported since the last call.
     pub(super) fn hear(&self) -> BTreeSet<u32> {
         let mut message = [0; 256];
-        std::iter::from_fn(|| self.socket.recv(&mut message).ok().map(|length| pid_in(&message[..length])))
-            .flatten()
-            .collect()
+        let mut pids = BTreeSet::new();
+        while let Ok(length) = self.socket.recv(&mut message) {
+            pids.extend(pid_in(&message[..length]));
+        }
+        pids
     }
 }
 
-/// The process id in a message.
+/// Extracts the process id from an sd_notify(3) message.
 fn pid_in(message: &[u8]) -> Option<u32> {
     let text = std::str::from_utf8(message).ok()?;
     text.lines().find_map(|line| line.strip_prefix("MAINPID="))?.parse().ok()
@@ -72,7 +74,7 @@ pub(super) struct Launcher {
 
 impl Launcher {
     pub(super) fn new(config: &Path, context: &Context, data: &Path) -> Result<Launcher, CommandError> {
-        // The servers inherit the variable, and each of them would refuse a wrong value.
+        // The servers inherit `BANK_LOG_FORMAT`, and each of them would refuse an invalid value.
         logs::Format::requested()?;
         let is_secured = context.security().is_some();
         Ok(Launcher { config: config.into(), data: data.into(), is_secured, ready: Ready::open()? })
@@ -104,28 +106,29 @@ impl Launcher {
     }
 }
 
-/// A server process that this command started, and the size of its log file before that.
+/// A server process that this command started.
 pub(super) struct Started {
     pub(super) server: NodeId,
     pub(super) child: Child,
+    /// The size of the server's log file in bytes before the process started.
     logged: u64,
     pub(super) listens: bool,
 }
 
 impl Started {
-    /// How the process ended, if it did.
+    /// Describes how the process exited, or returns `None` if it still runs.
     pub(super) fn end(&mut self, data: &Path) -> Option<String> {
         let status = self.child.try_wait().ok()??;
         Some(format!("{} has ended ({status}): {}", self.server, self.last_words(data)))
     }
 
     pub(super) fn last_words(&self, data: &Path) -> String {
-        last_words(&log_file(data, self.server), self.logged)
+        last_line_after(&log_file(data, self.server), self.logged)
     }
 }
 
-/// The last line that a server wrote to its log file after position `since`.
-fn last_words(path: &Path, since: u64) -> String {
+/// Returns the last line that a server wrote to its log file after the byte offset `since`.
+fn last_line_after(path: &Path, since: u64) -> String {
     let mut text = String::new();
     let read = File::open(path).and_then(|mut file| {
         file.seek(SeekFrom::Start(since))?;

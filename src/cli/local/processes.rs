@@ -27,9 +27,9 @@ use crate::two_phase::{Op, Outcome, Reach};
 
 /// How long to wait until every cluster has a leader, or until all servers have stopped.
 const START_STOP_TIMEOUT: Duration = Duration::from_secs(30);
-/// After this time, the user is told what the command waits for.
+/// After waiting this long, the command prints what it is waiting for.
 const SILENCE: Duration = Duration::from_secs(2);
-/// How often to check whether the started processes still run.
+/// The interval between checks of whether the started processes still run.
 const LOOK_AFTER: Duration = Duration::from_millis(50);
 
 /// The parent of the servers' directories: `given`, or else the directory of the configuration. The
@@ -50,14 +50,14 @@ struct Starting {
     launcher: Launcher,
     roster: Roster,
     data: PathBuf,
-    /// Processes that were already running.
+    /// The descriptors of the server processes that were already running.
     older: BTreeMap<NodeId, OwnedFd>,
     started: Vec<Started>,
     /// Servers that listen.
     running: BTreeSet<NodeId>,
-    /// Why other servers do not run.
+    /// One message for each server that has failed.
     failed: Vec<String>,
-    /// Clusters without a leader at the last check. All of them at first.
+    /// The clusters that had no leader at the last check. Initially all clusters.
     leaderless: Vec<ShardId>,
 }
 
@@ -69,9 +69,9 @@ impl Starting {
         }
     }
 
-    /// Checks which servers listen, and which have ended.
+    /// Updates which servers listen and which have exited.
     fn look(&mut self) {
-        // A process that was killed a moment ago may have been counted as running.
+        // A process that was killed just before this command may have been taken for running.
         let ended = |process: &OwnedFd| ends_within(process, Duration::ZERO);
         let gone: Vec<NodeId> =
             self.older.iter().filter(|(_, process)| ended(process)).map(|(server, _)| *server).collect();
@@ -97,17 +97,18 @@ impl Starting {
         self.running.extend(self.started.iter().filter(|s| s.listens).map(|s| s.server));
     }
 
-    /// Kills the processes that this command started. They bear it like a power failure. Otherwise,
-    /// they would wait for addresses that another bank uses, and take them when it stops.
+    /// Kills the processes that this command started, which they survive like a power failure. If
+    /// left running, they would wait for addresses that another bank uses, and take them when that
+    /// bank stops.
     fn stop(&mut self) {
         for Started { server, child, .. } in &mut self.started {
-            // It may have ended by itself.
+            // The process may have exited by itself.
             let _ = child.kill().and_then(|()| child.wait());
             let _ = fs::remove_file(pid_file(&self.data, *server));
         }
     }
 
-    /// The next event to wait for, or `None` if there is nothing left to wait for.
+    /// Describes the next event to wait for, or returns `None` if there is none left.
     fn awaited(&self) -> Option<String> {
         if let Some(starting) = self.started.iter().find(|s| !s.listens) {
             return Some(format!("{} to listen: {}", starting.server, starting.last_words(&self.data)));
@@ -207,14 +208,15 @@ fn wait_for_leaders(config: &ClusterConfig, all: &mut Starting, begun: Instant) 
         .map_err(|e| CommandError::failure(format!("no coordinator: {e}")))?;
     let ask = || client.send(coordinator_thread::Command::Op(Op::Confirm { anew: true }));
     ask();
-    let mut told = false;
+    let mut has_printed = false;
     loop {
         all.look();
         let Some(awaited) = all.awaited() else { return Ok(()) };
         if begun.elapsed() > START_STOP_TIMEOUT {
             return Ok(());
         }
-        if begun.elapsed() > SILENCE && !std::mem::replace(&mut told, true) {
+        if begun.elapsed() > SILENCE && !has_printed {
+            has_printed = true;
             print::note(format_args!("waiting for {awaited}"));
         }
         match client.news.recv_timeout(LOOK_AFTER) {
@@ -242,35 +244,39 @@ fn wait_for_leaders(config: &ClusterConfig, all: &mut Starting, begun: Instant) 
 
 // ---- running processes ----
 
-/// The processes that run servers of this data directory and that [`up`] started.
+/// Finds the processes that [`up`] started for servers in `data`. Returns the id and a descriptor
+/// of each.
 pub(super) fn running(data: &Path, roster: Roster) -> BTreeMap<NodeId, (u32, OwnedFd)> {
     running_among(data, roster.servers())
 }
 
 fn running_among(data: &Path, servers: impl Iterator<Item = NodeId>) -> BTreeMap<NodeId, (u32, OwnedFd)> {
-    let place = |server| Some((file_of(&server_dir(data, server))?, server));
-    let places: BTreeMap<(u64, u64), NodeId> = servers.filter_map(place).collect();
+    let with_dir_id = |server| Some((file_of(&server_dir(data, server))?, server));
+    let places: BTreeMap<(u64, u64), NodeId> = servers.filter_map(with_dir_id).collect();
     let entries = fs::read_dir(os::proc_path("")).into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     let server = |pid: u32| {
-        // Opened before it is examined. From then on, the descriptor always means this process.
+        // The process is opened before it is examined. The descriptor keeps referring to this
+        // process even if the id is reused.
         let process = os::open_process(pid)?;
-        Some((*places.get(&file_of(&started_on(pid)?)?)?, (pid, process)))
+        let dir = file_of(&started_on(pid)?)?;
+        Some((*places.get(&dir)?, (pid, process)))
     };
     pids.filter_map(server).collect()
 }
 
-/// The process ids of these servers.
+/// Returns the id of each process that [`running`] finds.
 pub(crate) fn pids(data: &Path, roster: Roster) -> BTreeMap<NodeId, u32> {
     running(data, roster).into_iter().map(|(server, (pid, _))| (server, pid)).collect()
 }
 
-/// The device and inode, which identify a file under any name.
+/// Returns the device and inode numbers, which identify a file under any name.
 fn file_of(path: &Path) -> Option<(u64, u64)> {
     fs::metadata(path).ok().map(|file| (file.dev(), file.ino()))
 }
 
-/// The data directory of a process, in that process's view, if it is a server that [`up`] started.
+/// Returns the data directory of process `pid`, resolved in that process's view of the file system,
+/// if the process is a server that [`up`] started.
 fn started_on(pid: u32) -> Option<PathBuf> {
     let arguments = fs::read(os::proc_path(&format!("{pid}/cmdline"))).ok()?;
     let words: Vec<&[u8]> = arguments.split(|byte| *byte == 0).collect();
@@ -290,13 +296,13 @@ fn servers_in(data: &Path) -> impl Iterator<Item = NodeId> {
     entries.filter_map(|entry| entry.file_name().to_str()?.strip_prefix('S')?.parse().ok().map(NodeId))
 }
 
-/// Tells all servers that [`up`] started to stop, and waits until they have. It finds them by their
-/// directories, so it also works if the configuration is broken.
+/// Signals all servers that [`up`] started to stop, and waits until they have. It finds them by
+/// their directories, so it also works if the configuration is broken.
 ///
 /// # Errors
 ///
-/// No server runs and the configuration cannot be used, or a server does not end in time. The error
-/// names it.
+/// No server runs and the configuration cannot be used, or a server does not exit in time. In the
+/// second case, the error names the server.
 pub fn down(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
     let broken = config_file::load(path).err();
     let data = data_dir(path, data).map_err(|e| broken.clone().map_or(e, CommandError::usage))?;

@@ -1,4 +1,5 @@
-//! Asks a server whether it is ready: by an admin command, or else by its page `/readyz`.
+//! Asks a server whether it is ready: with an admin command, or else through its HTTP page
+//! `/readyz`.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -13,18 +14,18 @@ use crate::net::connections::Context;
 use crate::node::http::readiness;
 use crate::node::http::readyz::{self, Cause};
 
-/// Limits for the page `/readyz`.
+/// The timeout and the size limit for reading `/readyz`.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 const PAGE_BYTES: u64 = 4096;
 
 /// A server's own report of its readiness.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Readiness {
-    /// It does not answer, or names a reason.
+    /// The server does not answer, or reports a reason why it is not ready.
     Unready(Cause, String),
-    /// It turns away everybody who has this configuration.
+    /// The server rejects every connection that uses this configuration.
     Refuses(String),
-    /// It takes no admin commands, and has no pages.
+    /// The server cannot be asked: it accepts no admin commands and has no HTTP pages.
     Hidden,
     Follows,
     Leads,
@@ -43,7 +44,8 @@ pub(super) fn ask(context: &Context, server: NodeId) -> Readiness {
     }
 }
 
-/// Like [`ask`], by the page alone, which a server shows whatever the reader's configuration is.
+/// Like [`ask`], but uses only `/readyz`, which a server serves regardless of the caller's
+/// configuration.
 pub(super) fn ask_page(context: &Context, server: NodeId) -> Readiness {
     match context.addresses[&server].admin.as_ref().map(read_readyz) {
         None => Readiness::Hidden,
@@ -58,7 +60,7 @@ fn ready(role: Role) -> Readiness {
     if role == Role::Leader { Readiness::Leads } else { Readiness::Follows }
 }
 
-/// The response to a request for `/readyz`, which needs neither encryption nor a login.
+/// Fetches `/readyz`, which needs neither encryption nor a login, and returns the HTTP response.
 fn read_readyz(address: &Address) -> io::Result<String> {
     let mut stream = address.first(|found| TcpStream::connect_timeout(&found, PAGE_TIMEOUT))?;
     stream.set_read_timeout(Some(PAGE_TIMEOUT))?;

@@ -1,9 +1,10 @@
-//! `bank restart`: replaces the processes of `bank up` one by one, while the bank works.
+//! `bank restart`: a rolling restart, which replaces the processes of `bank up` one by one while
+//! the bank stays available.
 //!
 //! The command stops a server only while the other servers of its cluster are ready and form a
 //! majority. A server that it has stopped is always started again, even after Ctrl-C.
 //!
-//! Deliberately absent: a way back. The earlier executable and configuration are gone, and a server
+//! Deliberately absent: rollback. The earlier executable and configuration are gone, and a server
 //! that has run a later release must not be downgraded.
 
 use std::collections::BTreeMap;
@@ -33,23 +34,23 @@ use crate::operate::health::poll;
 use crate::runner::cluster::server_dir;
 use crate::wal::{Expected, FileDisk, expect_identity};
 
-/// How long a cluster may take to get the ready servers that a restart needs. An election is over
-/// by then, and anything else needs an operator.
+/// How long to wait until a cluster has enough ready servers to spare one. An election is over by
+/// then, and any other cause needs an operator.
 const SETTLING: Duration = Duration::from_secs(10);
-/// After this time, the user is told what the command waits for.
+/// After waiting this long, the command prints what it is waiting for.
 const SILENCE: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(50);
 
 const WITH_OUTAGE: &str = "`bank down` and `bank up` restart the bank with an outage";
 
-/// Restarts all servers that `bank up` started, and returns a message for the user. Each server has
-/// `patience` to stop, and again to become ready.
+/// Restarts all servers that `bank up` started, and returns a message for the user. Each server
+/// gets up to `timeout` to stop, and as long again to become ready.
 ///
 /// # Errors
 ///
 /// A server could not start with this configuration, a cluster cannot spare a server, a server does
 /// not come back, or the user interrupts. The error says which servers have been restarted.
-pub fn restart(path: &Path, data: Option<PathBuf>, patience: Duration) -> Result<String, CommandError> {
+pub fn restart(path: &Path, data: Option<PathBuf>, timeout: Duration) -> Result<String, CommandError> {
     let begun = Instant::now();
     let config = configuration::load(path)?;
     let data = data_dir(path, data)?;
@@ -67,7 +68,7 @@ pub fn restart(path: &Path, data: Option<PathBuf>, patience: Duration) -> Result
         waiter: Waiter(signals::interrupt()?),
         context: config.context.clone(),
         data,
-        patience,
+        timeout,
         left,
         done: Vec::new(),
     };
@@ -82,7 +83,8 @@ pub fn restart(path: &Path, data: Option<PathBuf>, patience: Duration) -> Result
     Ok([summary].into_iter().chain(all.absent()).collect::<Vec<_>>().join("\n"))
 }
 
-/// Keeps a second `bank restart` out, which could stop another server of the same cluster.
+/// Locks the directory against a second `bank restart`, which could stop another server of the same
+/// cluster.
 fn lock(data: &Path) -> Result<File, CommandError> {
     let dir = File::open(data).or_usage(data.display())?;
     match dir.try_lock() {
@@ -93,7 +95,8 @@ fn lock(data: &Path) -> Result<File, CommandError> {
     }
 }
 
-/// Checks as much of a server's start as can be checked while it still runs.
+/// Checks that a server will be able to start, as far as that is possible while its old process
+/// still runs.
 fn check(path: &Path, config: &ClusterConfig, data: &Path, server: NodeId) -> Result<(), CommandError> {
     node::configure(path, &server.to_string())?;
     let context = &config.context;
@@ -123,14 +126,14 @@ fn is_free(address: &Address) -> io::Result<bool> {
     })
 }
 
-/// Why an attempt has not succeeded.
+/// The reason why an attempt has failed.
 enum Obstacle {
-    /// It may go away by itself.
+    /// The cause may go away by itself, so the attempt is retried.
     Passing(String),
     Lasting(CommandError),
 }
 
-/// The last reason for a wait that the user was told, and how long the wait had lasted by then.
+/// The last reason for waiting that was printed, and how long the wait had lasted by then.
 #[derive(Default)]
 struct Told {
     reason: String,
@@ -138,8 +141,8 @@ struct Told {
 }
 
 impl Told {
-    /// Returns whether to tell this reason now. It may contain a number that changes all the time,
-    /// so the pauses grow with the wait.
+    /// Returns whether to print `reason` now, and records it if so. A reason may contain a number
+    /// that changes constantly, so the interval between messages grows with the wait.
     fn update(&mut self, waited: Duration, reason: &str) -> bool {
         let is_due = reason != self.reason && waited > self.waited + SILENCE.max(self.waited / 4);
         if is_due {
@@ -149,22 +152,22 @@ impl Told {
     }
 }
 
-/// Waits for conditions, and hears Ctrl-C meanwhile.
+/// Waits for conditions, and watches for Ctrl-C meanwhile.
 struct Waiter(Receiver<()>);
 
 impl Waiter {
-    /// Fails if the user has interrupted the command, or does so within `pause`.
-    fn pause(&self, pause: Duration) -> Result<(), CommandError> {
-        match self.0.recv_timeout(pause) {
+    /// Sleeps for `duration`. Fails if the user has pressed Ctrl-C before or during the sleep.
+    fn pause(&self, duration: Duration) -> Result<(), CommandError> {
+        match self.0.recv_timeout(duration) {
             Ok(()) => Err(CommandError::new(Exit::Interrupted, "interrupted")),
             Err(_) => Ok(()),
         }
     }
 
-    /// Repeats an attempt until it succeeds, for at most `patience`.
+    /// Retries `attempt` until it succeeds or fails permanently, for at most `timeout`.
     fn until<T>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         mut attempt: impl FnMut() -> Result<T, Obstacle>,
     ) -> Result<T, CommandError> {
         let begun = Instant::now();
@@ -175,8 +178,8 @@ impl Waiter {
                 Err(Obstacle::Lasting(e)) => return Err(e),
                 Err(Obstacle::Passing(why)) => why,
             };
-            if begun.elapsed() > patience {
-                return Err(CommandError::failure(format!("after {} s, {why}", patience.as_secs())));
+            if begun.elapsed() > timeout {
+                return Err(CommandError::failure(format!("after {} s, {why}", timeout.as_secs())));
             }
             let reason = why.lines().next().unwrap_or_default();
             if told.update(begun.elapsed(), reason) {
@@ -193,8 +196,8 @@ struct Restart {
     data: PathBuf,
     launcher: Launcher,
     waiter: Waiter,
-    patience: Duration,
-    /// Servers that have not been told to stop.
+    timeout: Duration,
+    /// The servers that have not been signalled to stop yet.
     left: Vec<NodeId>,
     /// Servers that have been started again.
     done: Vec<NodeId>,
@@ -202,8 +205,9 @@ struct Restart {
 
 impl Restart {
     fn run(&mut self) -> Result<(), CommandError> {
-        // No server is stopped if it is clear that the restart would end half-way. A new cluster
-        // may become ready only when the others know it.
+        // Checks the clusters first, so that no server is stopped if the restart clearly cannot
+        // finish. A cluster that has not joined yet is skipped here, because it may become ready
+        // only once the others know it.
         for cluster in poll::counted(&self.context).roster().shards() {
             self.next_of(cluster)?;
         }
@@ -220,21 +224,22 @@ impl Restart {
         Ok(())
     }
 
-    /// The server of a cluster to stop now; `None` if none is left.
+    /// Waits until `cluster` can spare a server, and returns the one to stop next. Returns `None`
+    /// if none is left.
     fn next_of(&self, cluster: ShardId) -> Result<Option<NodeId>, CommandError> {
         let roster = self.context.roster();
         let left: Vec<NodeId> = roster.servers_of(cluster).filter(|s| self.left.contains(s)).collect();
         if left.is_empty() {
             return Ok(None);
         }
-        self.waiter.until(self.patience.min(SETTLING), || {
+        self.waiter.until(self.timeout.min(SETTLING), || {
             let said = roster.servers_of(cluster).map(|server| (server, self.readiness(server))).collect();
             order(&said, &left, roster.majority()).map(|order| order.first().copied())
         })
     }
 
-    /// A server whose peer address has changed may still be ready, but its peers are about to look
-    /// for it elsewhere.
+    /// Returns the readiness of a server. One whose peer address has changed in the configuration
+    /// is treated as not ready, because its peers are about to look for it at the new address.
     fn readiness(&self, server: NodeId) -> Readiness {
         let peer = &self.context.addresses[&server].peer;
         match self.left.contains(&server) && is_free(peer).unwrap_or(false) {
@@ -252,14 +257,15 @@ impl Restart {
         if let Some((_, process)) = running(&self.data, self.context.roster()).remove(&server) {
             // This fails if the process has just ended, and the wait reports any other cause.
             let _ = os::terminate(&process);
-            // A signal cuts a wait short, and Ctrl-C must not leave the server stopped.
+            // A signal interrupts a single wait, so this loops: Ctrl-C must not leave the server
+            // stopped.
             let begun = Instant::now();
             while !ends_within(&process, PAUSE) {
-                if begun.elapsed() > self.patience {
+                if begun.elapsed() > self.timeout {
                     return Err(CommandError::failure(format!(
                         "{server} was told to stop, and has not ended after {} s; see {}. Once it has ended, \
                          `bank up` starts it",
-                        self.patience.as_secs(),
+                        self.timeout.as_secs(),
                         log_file(&self.data, server).display()
                     )));
                 }
@@ -274,12 +280,13 @@ impl Restart {
     fn await_ready(&mut self, mut started: Started) -> Result<(), CommandError> {
         let server = started.server;
         let log = log_file(&self.data, server);
-        self.waiter.until(self.patience, || {
+        self.waiter.until(self.timeout, || {
             if let Some(end) = started.end(&self.data) {
                 self.done.retain(|other| *other != server);
                 return Err(Obstacle::Lasting(CommandError::failure(end)));
             }
-            // Until then, whoever answers at its address is somebody else.
+            // Until the new process reports that it listens, any answer from its address comes from
+            // another process.
             started.listens |= self.launcher.ready.hear().contains(&started.child.id());
             let why = match started.listens.then(|| readiness::ask(&self.context, server)) {
                 Some(Readiness::Follows | Readiness::Leads) => return Ok(()),
@@ -291,7 +298,7 @@ impl Restart {
         })
     }
 
-    /// A line about the servers that have no process of `bank up`, if there are any.
+    /// Returns a line that lists the servers without a process of `bank up`, if there are any.
     fn absent(&self) -> Option<String> {
         let pids = pids(&self.data, self.context.roster());
         let is_absent = |server: &NodeId| !pids.contains_key(server) && !self.done.contains(server);
@@ -300,7 +307,7 @@ impl Restart {
             .then(|| format!("not running here: {}; `bank up` starts what is missing", joined(&absent)))
     }
 
-    /// How far the restart has got.
+    /// Describes the progress of the restart.
     fn state(&self) -> String {
         let line = |label, servers: &[NodeId]| {
             (!servers.is_empty()).then(|| format!("{label}: {}", joined(servers)))
@@ -312,9 +319,9 @@ impl Restart {
 
 const HIDDEN: &str = "it runs without allow_admin and without an admin address, so it cannot be asked";
 
-/// The order in which the servers in `left` can be restarted, given what all servers of their
-/// cluster have said. Those that are not ready come first, because the cluster misses them least.
-/// The leader comes last, so that it hands over only once.
+/// Returns the order in which the servers in `left` can be restarted, given the readiness of all
+/// servers of their cluster in `reports`. Servers that are not ready come first, because the
+/// cluster needs them least. The leader comes last, so that leadership changes only once.
 fn order(
     said: &BTreeMap<NodeId, Readiness>,
     left: &[NodeId],
@@ -358,8 +365,8 @@ fn order(
 mod tests {
     use super::*;
 
-    /// The order for a cluster with one letter for each server: it leads, follows, is not ready,
-    /// hides that, refuses, or is down.
+    /// Returns the order for a cluster given as one letter per server, which says that the server
+    /// leads, follows, is not ready, hides its readiness, refuses, or is down.
     fn order_of(cluster: &str) -> Option<Vec<u16>> {
         let readiness = |letter| match letter {
             'L' => Readiness::Leads,

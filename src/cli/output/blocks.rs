@@ -9,7 +9,7 @@ use crate::runner::set_file::Letters;
 /// A slot may hold thousands of transfers, so its summary ends after this many characters.
 const MAX_SUMMARY_CHARS: usize = 200;
 
-/// The blocks of a value in one line, for a table.
+/// Summarizes the blocks of a slot's value in one line, for a table.
 pub(super) fn summary(value: &[u8], letters: Letters) -> String {
     let text = escape_hidden(&blocks(value, letters).join("; "));
     match text.char_indices().nth(MAX_SUMMARY_CHARS) {
@@ -19,7 +19,7 @@ pub(super) fn summary(value: &[u8], letters: Letters) -> String {
     }
 }
 
-/// One text for each block of a value, with its transfers or outcomes.
+/// Describes each block of a slot's value, with its transfers or outcomes.
 pub(crate) fn blocks(value: &[u8], letters: Letters) -> Vec<String> {
     let range = |r: command::Range| match r.count {
         1 => format!("{}:{}", r.session, r.first),
@@ -95,14 +95,16 @@ pub(crate) fn blocks(value: &[u8], letters: Letters) -> Vec<String> {
     command::blocks(value).map(text).collect()
 }
 
-/// A request of named accounts, with the transfers that concern this shard.
+/// Describes a request of named accounts, with the transfers that involve this shard.
 fn request(entry: LedgerEntry<'_>) -> String {
     if !entry.is_valid() {
         return "a malformed request".into();
     }
     let mut text = entry.to_request().to_string();
     for (label, value) in [("memo", entry.memo), ("user", entry.user)] {
-        text.extend((!value.is_empty()).then(|| format!(" {label} {:?}", String::from_utf8_lossy(value))));
+        if !value.is_empty() {
+            text += &format!(" {label} {:?}", String::from_utf8_lossy(value));
+        }
     }
     text.extend(entry.date.map(|date| format!(" date {date}")));
     text

@@ -36,7 +36,8 @@ struct Row {
     transfers: String,
 }
 
-/// A row for each locked account of each transaction, with the servers that have the lock.
+/// Formats a table with a row for each locked account of each transaction, and the servers that
+/// hold the lock.
 pub(crate) fn table(servers: &[ServerLocks], letters: Letters) -> String {
     let mut holders: BTreeMap<Row, Vec<String>> = BTreeMap::new();
     let mut notes = Vec::new();
@@ -66,7 +67,9 @@ pub(crate) fn table(servers: &[ServerLocks], letters: Letters) -> String {
     }
     if holders.is_empty() {
         let has_answer = servers.iter().any(|server| server.locks.is_ok());
-        notes.extend(has_answer.then(|| NO_LOCKS.into()));
+        if has_answer {
+            notes.push(NO_LOCKS.into());
+        }
         return fold(&stack(notes));
     }
     let rows: Vec<(Row, Vec<String>)> = holders.into_iter().collect();

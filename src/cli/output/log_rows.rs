@@ -1,4 +1,5 @@
-//! Turns a server's log into rows: its commits, the phases around them, and its named payments.
+//! Turns a server's log into rows: its commits, their phases of two-phase commit, and its payments
+//! between named accounts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,8 @@ use crate::runner::report::{Log, Scope};
 use crate::runner::set_file::Letters;
 use crate::shard::history::committed_log::{Phase, PhaseEntry};
 
-/// Where a server keeps a transaction. The journal does not record slots.
+/// The location of a transaction on a server: a slot of the log, or a position in the journal,
+/// which does not record slots.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Place {
     Slot(Slot),
@@ -20,19 +22,20 @@ pub(super) enum Place {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct LogRow {
     pub place: Place,
-    /// `None` in the journal.
+    /// `None` for a transaction from the journal.
     pub id: Option<TxnId>,
     pub scope: Scope,
     pub transfer: String,
-    /// The ballot in which the server has stored the slot, if it has told.
+    /// The ballot in which the server stored the slot, if the server reported it.
     pub ballot: Option<Ballot>,
-    /// The phase of two-phase commit, or an empty text.
+    /// The phase of two-phase commit, or an empty string.
     pub phase: &'static str,
-    /// Whether the row stands for a committed transaction. The others only show phases.
+    /// Whether the row lists a committed transaction. Other rows only show a phase.
     pub counts: bool,
 }
 
 impl LogRow {
+    /// Whether this row is a further transfer of the same transaction and phase as `before`.
     pub(super) fn continues(&self, before: &LogRow) -> bool {
         (self.place, self.id, self.phase) == (before.place, before.id, before.phase)
     }
@@ -42,7 +45,7 @@ const PREPARE: &str = "prepare";
 const COMMIT: &str = "commit";
 pub(super) const ABORT: &str = "abort";
 
-/// The rows in the order of their places. Inside a slot, prepares come last.
+/// Returns the rows of a log, ordered by location. Within a slot, prepares come last.
 pub(super) fn rows_of(log: &Log, letters: Letters) -> Vec<LogRow> {
     let mut rows = phases(log, letters);
     let prepared: BTreeSet<TxnId> = rows.iter().filter_map(|row| row.id).collect();
@@ -72,8 +75,8 @@ pub(super) fn rows_of(log: &Log, letters: Letters) -> Vec<LogRow> {
     rows
 }
 
-/// The first prepare of each transaction, and its first outcome unless the log lists it as a
-/// commit.
+/// Returns rows for the first prepare of each transaction, and for its first outcome unless the log
+/// already lists the transaction as committed.
 fn phases(log: &Log, letters: Letters) -> Vec<LogRow> {
     let mut ended: BTreeSet<TxnId> = log.lines.iter().map(|line| line.id).collect();
     let mut prepared: BTreeMap<TxnId, Vec<String>> = BTreeMap::new();

@@ -1,7 +1,8 @@
-//! The committed transactions in the servers' logs: those of one server, or of many side by side.
+//! Formats the committed transactions in the servers' logs, for one server or for many side by
+//! side.
 //!
-//! The servers of a cluster have the same log, apart from their delays. So a cluster's log is shown
-//! once, after it has been compared with that of each server.
+//! The servers of a cluster have the same log, except that some may lag. So a cluster's log is
+//! shown once, after it has been compared with each server's log.
 
 use std::collections::BTreeMap;
 
@@ -31,9 +32,9 @@ pub struct ClusterLog {
     shard: ShardId,
     /// The lines that any of the servers has, in log order.
     lines: Vec<LogRow>,
-    /// A line for each server, which says how much of this it has.
-    shares: Vec<String>,
-    /// Why servers lack lines.
+    /// One line per server that says how much of `lines` the server has.
+    coverage: Vec<String>,
+    /// Footnotes that explain why servers are missing lines.
     notes: Vec<String>,
 }
 
@@ -43,34 +44,40 @@ impl ClusterLog {
         let each: Vec<Vec<LogRow>> = replicas.iter().map(rows).collect();
         let mut places: BTreeMap<Place, &[LogRow]> = BTreeMap::new();
         for rows in each.iter().flat_map(|rows| by_place(rows)) {
-            // A server that lacks the start of the log knows fewer phases.
+            // A server that is missing the start of the log knows fewer phases, so the longer
+            // version wins.
             let known = places.entry(rows[0].place).or_insert(rows);
             if rows.len() > known.len() && commits(rows).eq(commits(known)) {
                 *known = rows;
             }
         }
         let lines: Vec<LogRow> = places.values().copied().flatten().cloned().collect();
-        let share = |(Replica { server, state, log }, own): (&Replica, &Vec<LogRow>)| match (log, state) {
+        let describe = |(Replica { server, state, log }, own): (&Replica, &Vec<LogRow>)| match (log, state) {
             (Ok(log), _) if let Some(place) = difference(log, own, &places) => Tone::Bad.paint(match place {
                 Place::Slot(slot) => format!("{server} differs at slot {slot}"),
                 Place::Journal(_) => format!("{server} differs in its journal"),
             }),
-            (Ok(_), ServerState::Live) => format!("{server} has {}", part(own, &lines)),
-            (Ok(_), _) => Tone::Down.paint(format_args!("{server}* has {}", part(own, &lines))),
+            (Ok(_), ServerState::Live) => format!("{server} has {}", describe_coverage(own, &lines)),
+            (Ok(_), _) => Tone::Down.paint(format_args!("{server}* has {}", describe_coverage(own, &lines))),
             (Err(_), ServerState::Crashed) => Tone::Down.paint(format_args!("{server} has crashed")),
             (Err(_), _) => Tone::Unsure.paint(format_args!("{server} cannot tell")),
         };
-        let shares = replicas.iter().zip(&each).map(share).collect();
-        ClusterLog { shard, lines, shares, notes: notes(replicas) }
+        let coverage = replicas.iter().zip(&each).map(describe).collect();
+        ClusterLog { shard, lines, coverage, notes: notes(replicas) }
     }
 
-    /// The heading, and a line for each transfer.
+    /// Returns the heading, and a line for each transfer.
     fn listing(&self, rows: Rows) -> Vec<String> {
         let [slots, journal] = sections(&self.lines);
         let width = slots.last().map_or(0, |line| slot_of(line).len()).max("slot".len());
-        // Only the whole log has a column for ballots.
-        let ballots = slots.iter().filter(|_| rows == Rows::All).filter_map(|line| line.ballot);
-        let ballot_width = ballots.map(|ballot| ballot.to_string().len().max("ballot".len())).max();
+        // Only the unabridged log has a column for ballots.
+        let ballot_width = match rows {
+            Rows::All => {
+                let ballots = slots.iter().filter_map(|line| line.ballot);
+                ballots.map(|ballot| ballot.to_string().len().max("ballot".len())).max()
+            }
+            Rows::Abridged => None,
+        };
         let column = |text: &str| ballot_width.map_or(String::new(), |width| format!("{text:width$} "));
         let heading = format!("{:>width$} {}transfer", "slot", column("ballot"));
         let mut listing = vec![cluster_title(self.shard), heading];
@@ -88,13 +95,15 @@ impl ClusterLog {
             Shown::LeftOut(more) => format!("{:>width$} {more} more", "…"),
         };
         listing.extend(abridge(slots, rows).map(&mut text));
-        listing.extend((!journal.is_empty()).then(|| "journal of named accounts".into()));
+        if !journal.is_empty() {
+            listing.push("journal of named accounts".into());
+        }
         listing.extend(abridge(journal, rows).map(text));
         listing
     }
 }
 
-/// The rows from the log, and those from the journal.
+/// Splits `rows` into those from the log and those from the journal.
 fn sections(rows: &[LogRow]) -> [&[LogRow]; 2] {
     rows.split_at(rows.partition_point(|row| row.place < Place::Journal(0))).into()
 }
@@ -110,7 +119,8 @@ fn ballot_of(row: &LogRow) -> String {
     row.ballot.map_or(String::new(), |ballot| ballot.to_string())
 }
 
-/// Explains the marks in the logs of these servers, and why some of them lack lines.
+/// Returns the footnotes that explain the marks in the logs of `replicas`, and why some of them are
+/// missing lines.
 fn notes(replicas: &[Replica]) -> Vec<String> {
     let mut gaps: BTreeMap<(Slot, Slot), Vec<NodeId>> = BTreeMap::new();
     let mut notes = Vec::new();
@@ -150,12 +160,14 @@ fn by_place(rows: &[LogRow]) -> impl Iterator<Item = &[LogRow]> {
     rows.chunk_by(|one, other| one.place == other.place)
 }
 
-/// The committed transfers among some rows, in a form that all servers share.
+/// Returns the committed transfers among `rows`, reduced to the fields that are equal on all
+/// servers.
 fn commits(rows: &[LogRow]) -> impl DoubleEndedIterator<Item = (Place, Option<TxnId>, &str)> {
     rows.iter().filter(|row| row.counts).map(|row| (row.place, row.id, row.transfer.as_str()))
 }
 
-/// The first place that a log covers, and in which its rows have other commits than `all` (P1).
+/// Returns the first location that `log` covers and at which its `rows` have different commits than
+/// the merged rows in `all` (P1).
 fn difference(log: &Log, rows: &[LogRow], all: &BTreeMap<Place, &[LogRow]>) -> Option<Place> {
     let own: BTreeMap<Place, &[LogRow]> = by_place(rows).map(|rows| (rows[0].place, rows)).collect();
     let is_covered = |place: &Place| match place {
@@ -172,9 +184,10 @@ fn difference(log: &Log, rows: &[LogRow], all: &BTreeMap<Place, &[LogRow]>) -> O
     all.keys().copied().filter(is_covered).find(differs)
 }
 
-/// Describes which of `all` entries a log has, such as `the first 5`.
-fn part(own: &[LogRow], all: &[LogRow]) -> String {
-    // A server that lacks the prepare of a commit does not know it as a phase.
+/// Describes which of the entries in `all` are among `server_rows`, such as `the first 5`.
+fn describe_coverage(own: &[LogRow], all: &[LogRow]) -> String {
+    // Phases are not compared: a server that is missing the prepare of a commit does not show that
+    // commit as a phase.
     let is_same = |(one, other): (&LogRow, &LogRow)| {
         one.place == other.place
             && one.id == other.id
@@ -192,7 +205,8 @@ fn part(own: &[LogRow], all: &[LogRow]) -> String {
     }
 }
 
-/// The commits and phases among some rows. Those of several transfers have several rows.
+/// Groups `rows` into entries, one per commit or phase. A transaction with several transfers has
+/// several rows in one entry.
 fn entries(rows: &[LogRow]) -> impl Iterator<Item = &[LogRow]> {
     rows.chunk_by(|one, next| next.continues(one))
 }
@@ -201,13 +215,13 @@ fn transactions(rows: &[LogRow]) -> u64 {
     entries(rows).filter(|rows| rows[0].counts).count() as u64
 }
 
-/// The logs of clusters side by side, each above a line for each of its servers.
+/// Formats the logs of clusters side by side, each followed by one line per server.
 pub fn many(clusters: &[ClusterLog], rows: Rows) -> String {
     let listings: Vec<Vec<String>> = clusters.iter().map(|cluster| cluster.listing(rows)).collect();
     let height = listings.iter().map(Vec::len).max().unwrap_or(0);
     let column = |(mut lines, cluster): (Vec<String>, &ClusterLog)| {
         lines.resize(height + 1, String::new());
-        [lines, cluster.shares.clone()].concat().join("\n")
+        [lines, cluster.coverage.clone()].concat().join("\n")
     };
     let columns: Vec<String> = listings.into_iter().zip(clusters).map(column).collect();
     let mut notes = vec![format!(
@@ -232,14 +246,15 @@ pub fn many(clusters: &[ClusterLog], rows: Rows) -> String {
     if shown.any(|part| matches!(part, Shown::LeftOut(_))) {
         notes.push("`log --all` lists every transfer.".into());
     }
-    // A cluster that stands alone below the others needs no padding.
+    // A cluster that wraps onto a row of its own needs no padding, so consecutive empty lines are
+    // merged.
     let table = side_by_side(&columns, RULE);
     let mut lines: Vec<&str> = table.lines().collect();
     lines.dedup_by(|line, above| line.is_empty() && above.is_empty());
     stack([lines.join("\n"), fold(&notes.join("\n"))])
 }
 
-/// A server's committed transactions in log order.
+/// Formats one server's committed transactions in log order.
 pub fn one(server: NodeId, log: &Log, letters: Letters) -> String {
     let rows = rows_of(log, letters);
     let mut parts =

@@ -1,7 +1,7 @@
 //! Throughput and latency: an overview that fits one screen, and the details.
 //!
-//! Rates divide by the time in which transactions ran, so neither the time at the prompt nor that
-//! of failovers or of pauses between attempts lowers them.
+//! Rates are based on the time in which transactions ran, so time at the prompt, failovers and
+//! backoff between attempts do not lower them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,12 +13,14 @@ use crate::base::print::layout::{
 };
 use crate::runner::report::{Failover, Performance, RowOutcome, ScopeTally, ServerRow, ServerState};
 
-/// The marks of transfers inside a shard and across shards in the histogram.
+/// The bar characters in the histogram: for transfers inside a shard, and for transfers across
+/// shards.
 const BARS: [&str; 2] = ["█", "░"];
-/// The most rows of the histogram, and the length of its longest bar.
+/// The maximum number of rows in the histogram.
 const RANGES: usize = 4;
+/// The length of the histogram's longest bar, in characters.
 const LONGEST_BAR: u64 = 48;
-/// The most failovers that the overview lists.
+/// The maximum number of failovers that the overview lists.
 const LISTED_FAILOVERS: usize = 3;
 
 const LEGEND: &str = "\
@@ -28,19 +30,21 @@ decision. sync: a write forced to disk.";
 /// The figures of an overview.
 #[derive(Clone, Copy)]
 pub struct Overview<'a> {
-    /// All transactions of this program.
+    /// The figures of all transactions that this program has sent.
     pub whole_run: &'a Performance,
     pub last_set: Option<&'a Performance>,
     /// The servers as they are now.
     pub servers: &'a [ServerRow],
     /// The commits of all clients since the servers started.
     pub all_commits: u64,
-    /// The commits of the bank and its servers in the last moment, if other clients keep it busy.
+    /// The commits of the bank and of each server during a short sample just taken, if other
+    /// clients keep the bank busy.
     pub others: Option<&'a Performance>,
 }
 
 impl Overview<'_> {
-    /// At most 22 lines for nine servers, so that they fit 24 rows together with two prompts.
+    /// Formats the overview. It takes at most 22 lines for nine servers, so it fits a terminal of
+    /// 24 rows together with two prompts.
     pub fn text(&self) -> String {
         let whole = self.whole_run;
         let own = match self.has_run() {
@@ -59,7 +63,7 @@ impl Overview<'_> {
         ])
     }
 
-    /// The overview of a load that has ended together with its bank.
+    /// Formats the overview of a burst of load whose bank has already stopped.
     pub(crate) fn text_of_load(&self) -> String {
         let whole = self.whole_run;
         stack([
@@ -78,13 +82,13 @@ impl Overview<'_> {
         whole.committed + whole.aborted_total() + whole.unknown > 0
     }
 
-    /// The most commits that the transfers of this program explain.
+    /// The largest number of commits that this program's transfers can account for.
     fn own_commits(&self) -> u64 {
         self.whole_run.committed + self.whole_run.unknown
     }
 
-    /// Whether other clients are at work, or were during the sets. The time that the sets took is
-    /// then no measure of the bank's rate.
+    /// Whether other clients are active, or were during the sets. If so, the duration of the sets
+    /// is no measure of the bank's rate.
     fn is_shared(&self) -> bool {
         self.others.is_some() || self.whole_run.work.values().any(|work| work.commits > self.own_commits())
     }
@@ -122,7 +126,7 @@ impl Overview<'_> {
         }
     }
 
-    /// The line above the servers.
+    /// Returns the line above the table of servers.
     fn caption(&self) -> String {
         if self.servers.iter().any(|row| !row.metrics.damage.is_empty()) {
             Tone::Bad.paint("Servers found damage on their disks; `performance --all` names it.")
@@ -169,9 +173,10 @@ fn title(text: &str) -> Entry {
     Entry::new(text, Tone::Title)
 }
 
-/// Outcomes and latencies inside a shard and across shards, and their rates if wanted.
+/// Formats the outcomes and latencies of transfers inside a shard and across shards, with their
+/// rates if `has_rates` is set. `whose` is the title of the first column.
 fn scopes(whose: &str, run: &Performance, has_rates: bool) -> String {
-    // A line has no room for both the rates and the unknown outcomes.
+    // A line is too narrow for both the rates and the unknown outcomes.
     let has_unknown = run.unknown > 0;
     let shown = |cells: [String; 8]| {
         let is_shown = [true, has_rates && !has_unknown, true, true, true, true, true, has_unknown];
@@ -193,7 +198,7 @@ fn scopes(whose: &str, run: &Performance, has_rates: bool) -> String {
     table.to_string()
 }
 
-/// The number of transfers in a few ranges of latency, as bars.
+/// Draws the number of transfers in a few ranges of latency as bars.
 fn histogram(run: &Performance) -> String {
     let mut all = run.intra.latency.clone();
     all.merge(&run.cross.latency);
@@ -204,8 +209,8 @@ fn histogram(run: &Performance) -> String {
         below = up_to;
         (bound, counts)
     };
-    // The line about retries takes the place of one range.
-    let most_ranges = RANGES - usize::from(run.retries > 0);
+    // The line about retries replaces one range.
+    let most_ranges = if run.retries > 0 { RANGES - 1 } else { RANGES };
     let ranges: Vec<(u64, [u64; 2])> = bounds(&all, most_ranges).into_iter().map(in_range).collect();
     let most = ranges.iter().map(|(_, [inside, across])| inside + across).max().unwrap_or(0);
     stack(ranges.into_iter().map(|(bound, counts)| {
@@ -221,8 +226,9 @@ fn histogram(run: &Performance) -> String {
     }))
 }
 
-/// The upper bounds of the histogram's ranges in microseconds, from the series 1, 2, 5, 10, ….
-/// They divide the bulk of the latencies evenly, and the last one takes in all others.
+/// Returns the upper bounds of at most `ranges` histogram ranges in microseconds, from the series
+/// 1, 2, 5, 10, …. The ranges divide the bulk of the latencies evenly, and the last one covers all
+/// higher latencies.
 fn bounds(latencies: &Latencies, ranges: usize) -> Vec<u64> {
     let summary = latencies.summary();
     if summary.count == 0 {
@@ -236,7 +242,8 @@ fn bounds(latencies: &Latencies, ranges: usize) -> Vec<u64> {
     steps.chain([last]).map(bound).collect()
 }
 
-/// One line about the transfers that met locks.
+/// Returns one line about the transfers that were retried after a lock conflict, or an empty
+/// string.
 fn retries(run: &Performance) -> String {
     let pauses = run.pauses.summary();
     if pauses.count == 0 {
@@ -250,7 +257,7 @@ fn retries(run: &Performance) -> String {
     )
 }
 
-/// One line with the times of the last failovers.
+/// Returns one line with the durations of the last failovers, or an empty string.
 fn failovers(all: &[Failover]) -> String {
     let (earlier, last) = all.split_at(all.len().saturating_sub(LISTED_FAILOVERS));
     let times = joined(last.iter().map(|one| format!("{} in {}", one.to, duration(one.took))));
@@ -261,8 +268,8 @@ fn failovers(all: &[Failover]) -> String {
     }
 }
 
-/// Outcomes and latencies of a set, next to those of the whole run if given, and the figures of
-/// each server.
+/// Formats the outcomes and latencies of a set, next to those of the whole run if given, and the
+/// figures of each server.
 pub fn details(set: &Performance, whole_run: Option<&Performance>) -> String {
     let columns: Vec<(&str, &Performance)> =
         [("this set", set)].into_iter().chain(whole_run.map(|run| ("whole run", run))).collect();
@@ -271,7 +278,7 @@ pub fn details(set: &Performance, whole_run: Option<&Performance>) -> String {
     stack([totals(&columns), latencies(&columns), stack(failovers), servers])
 }
 
-/// All figures of each server since it started.
+/// Formats all figures of each server since it started.
 fn servers(servers: &[ServerRow]) -> String {
     let damage = servers.iter().flat_map(|row| row.metrics.damage.iter().map(|what| (row.server, what)));
     let damage: String = damage.map(|(server, what)| format!("\n{server}: {what}")).collect();
@@ -321,9 +328,10 @@ fn latencies(columns: &[(&str, &Performance)]) -> String {
         ("pauses", |p| &p.pauses),
     ];
     let has_pauses = columns.iter().any(|(_, performance)| performance.retries > 0);
+    let shown_kinds = if has_pauses { kinds.len() } else { kinds.len() - 1 };
     for (period, performance) in columns {
         table.add([*period, "", "", "", "", "", ""]);
-        for (kind, of) in kinds.into_iter().take(4 + usize::from(has_pauses)) {
+        for (kind, of) in kinds.into_iter().take(shown_kinds) {
             let latencies = of(performance);
             let summary = latencies.summary();
             let times = [latencies.mean(), summary.p50, summary.p95, summary.p99, summary.max]
@@ -341,7 +349,8 @@ fn latencies(columns: &[(&str, &Performance)]) -> String {
     )
 }
 
-/// A table with a row for each server. The columns from `numbers` on are aligned to the right.
+/// Formats a table with a row for each server. The columns from index `numbers` on are aligned to
+/// the right.
 fn by_server<const N: usize>(
     servers: &[ServerRow],
     header: [&str; N],
@@ -393,14 +402,15 @@ fn traffic(servers: &[ServerRow]) -> String {
     })
 }
 
-/// The average, the median and the 99th percentile, if there are any values.
+/// Formats the average, the median and the 99th percentile, or placeholders if there are no values.
 fn times(latencies: &Latencies) -> [String; 3] {
     let summary = latencies.summary();
     [latencies.mean(), summary.p50, summary.p99]
         .map(|us| if summary.count > 0 { micros(us) } else { NONE.to_string() })
 }
 
-/// A number a second. A small one has a decimal, so that it does not read as none.
+/// Formats `count` per second of `span`. A rate below 10 gets one decimal, so that it is not
+/// rounded to zero.
 fn rate(count: u64, span: Duration) -> String {
     match per_second(count, span) {
         _ if span.is_zero() => NONE.to_string(),

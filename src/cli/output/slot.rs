@@ -1,4 +1,4 @@
-//! One slot of the log on each server: how far Paxos has got with it, and what it holds.
+//! One slot of the log on each server: its stage in Paxos, and its contents.
 
 use super::blocks::summary;
 use crate::base::exit::CommandError;
@@ -20,7 +20,7 @@ pub(crate) struct SlotCopy {
     pub slot: Result<SlotState, CommandError>,
 }
 
-/// A row for each server.
+/// Formats a table with a row for each server.
 pub(crate) fn table(slot: Slot, copies: &[SlotCopy], letters: Letters) -> String {
     let mut table = Grid::new(["server", &format!("slot {slot}"), "ballot", "content"]).wrapping();
     let mut above = None;

@@ -1,4 +1,4 @@
-//! Tables for people. All functions return text without a final newline.
+//! Human-readable tables. All functions return text without a final newline.
 //!
 //! The text is the same on a terminal, in a pipe and in a file, apart from its colours.
 
@@ -16,7 +16,7 @@ use crate::runner::report::{
 };
 use crate::runner::set_file::{Command, Letters};
 
-/// How many rows of a long set to show.
+/// Selects whether a long list is shown abridged or in full.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rows {
     /// If there are more than 60 rows, only the first and last 20, and the number of rows between
@@ -28,7 +28,7 @@ pub enum Rows {
 const LONGEST: usize = 60;
 const AT_EACH_END: usize = 20;
 
-/// The complete report of a set, which `save` writes, without colours.
+/// Formats the complete report of a set without colours, as `save` writes it.
 pub fn everything(report: &SetReport) -> String {
     let parts = [
         summary(report),
@@ -41,12 +41,14 @@ pub fn everything(report: &SetReport) -> String {
     anstream::adapter::strip_str(&parts.join("\n\n")).to_string()
 }
 
-/// The summary of a set, the outcomes of its rows, and those of earlier rows that are known now.
+/// Formats the summary of a set, the outcomes of its rows, and the outcomes of earlier rows that
+/// have since become known.
 pub(crate) fn outcomes(report: &SetReport) -> String {
     stack([fold(&summary(report)), results(report, Rows::Abridged), resolved(report)])
 }
 
-/// One line, such as `set 3: 4 committed, 1 aborted (insufficient-balance 1), 2 unknown, 12.0 ms`.
+/// Summarizes a set in one line, such as `set 3: 4 committed, 1 aborted (insufficient-balance 1), 2
+/// unknown, 12.0 ms`.
 pub fn summary(report: &SetReport) -> String {
     let performance = &report.performance;
     let tone = if performance.committed > 0 { Tone::Good } else { Tone::Plain };
@@ -82,7 +84,8 @@ pub fn summary(report: &SetReport) -> String {
     format!("set {}: {}", report.set, parts.join(", "))
 }
 
-/// One line for each row of the set, and one for each new leader and each dead coordinator.
+/// Formats one line for each row of the set, and one for each new leader and each coordinator
+/// failure.
 pub fn results(report: &SetReport, rows: Rows) -> String {
     let Performance { failovers, coordinator_failures, .. } = &report.performance;
     let mut table = Grid::new(["n", "transaction", "scope", "outcome", "latency"]).right([0, 4]).wrapping();
@@ -123,7 +126,7 @@ fn takeover(Takeover { shard, from, to, obstacle }: &Takeover) -> String {
     }
 }
 
-/// The times that a row has taken besides its latency, each with its reason.
+/// Returns the delays of a row that are not part of its latency, each with its reason.
 fn waits(row: &RowReport, failures: &[CoordinatorFailure]) -> impl Iterator<Item = (String, Duration)> {
     let failure = failures.iter().find(|failure| failure.waiting.binary_search(&row.n).is_ok());
     let locks = failure.map(|failure| ("waiting for locks".to_string(), failure.waited));
@@ -133,7 +136,7 @@ fn waits(row: &RowReport, failures: &[CoordinatorFailure]) -> impl Iterator<Item
         .chain((attempts > 1).then(|| (format!("{attempts} attempts; pauses"), row.retries.paused())))
 }
 
-/// Says who became the leader, and how long that took.
+/// Describes a failover: which server became the leader, and how long that took.
 pub(crate) fn failover(failover: &Failover) -> String {
     let name = cluster(failover.shard);
     let to = failover.to;
@@ -162,7 +165,8 @@ fn outcome(outcome: RowOutcome) -> Entry {
     Entry::new(outcome, tone)
 }
 
-/// The late outcomes of transfers in earlier sets, or an empty string if there are none.
+/// Formats the late outcomes of transfers that were first reported as unknown, or returns an empty
+/// string if there are none.
 pub(crate) fn resolved(report: &SetReport) -> String {
     if report.resolved.is_empty() {
         return String::new();
@@ -175,7 +179,7 @@ pub(crate) fn resolved(report: &SetReport) -> String {
     format!("Unknown before, known now:\n{table}")
 }
 
-/// The balances of the accounts in the set's transfers.
+/// Formats the balances of the accounts in the set's transfers.
 pub fn modified(report: &SetReport, rows: Rows) -> String {
     if report.modified.is_empty() {
         let has_transfers = report.results.iter().any(|row| row.transfers().is_some());
@@ -185,8 +189,8 @@ pub fn modified(report: &SetReport, rows: Rows) -> String {
     balances(&report.modified, &report.performance.servers, rows, report.letters)
 }
 
-/// Balances on each server, with the clusters side by side. `servers` has a row for each of these
-/// servers.
+/// Formats the balances on each server, with the clusters side by side. `servers` must have a row
+/// for each server in `balances`.
 pub fn balances(balances: &Balances, servers: &[ServerRow], rows: Rows, letters: Letters) -> String {
     let mut tables = Vec::new();
     let mut states = Vec::new();
@@ -214,7 +218,7 @@ pub fn balances(balances: &Balances, servers: &[ServerRow], rows: Rows, letters:
     stack([side_by_side(&tables, RULE), legend(&states)])
 }
 
-/// A table of the last transfers of an account.
+/// Formats a table of the most recent transfers of an account.
 pub(crate) fn statement(statement: &Statement, letters: Letters) -> String {
     let mut table = Grid::new(["amount", "account", "balance", "key or id"]).right(0..3);
     for movement in &statement.movements {
@@ -234,7 +238,7 @@ pub(crate) fn statement(statement: &Statement, letters: Letters) -> String {
     if statement.movements.is_empty() { older.into() } else { format!("{table}\n{older}") }
 }
 
-/// The elections so far.
+/// Formats a table of the elections so far.
 pub fn views(elections: &[Election]) -> String {
     if elections.is_empty() {
         return "No elections so far.".to_string();
@@ -255,7 +259,7 @@ pub fn views(elections: &[Election]) -> String {
 }
 
 impl ServerRow {
-    /// Bold for a leader, and dim for a server that is down.
+    /// The style of this server's row: bold for a leader, and dim for a server that is down.
     pub(crate) fn tone(&self) -> Tone {
         match (self.up, self.role) {
             (ServerState::Live, Role::Leader) => Tone::Leader,
@@ -268,11 +272,11 @@ impl ServerRow {
 /// A line of a list that may be abridged.
 pub(super) enum Shown<'a, T> {
     Item(&'a T),
-    /// Stands for this many items.
+    /// A placeholder, with the number of omitted items.
     LeftOut(usize),
 }
 
-/// All items, or those at both ends if there are too many.
+/// Returns all items, or only those at both ends if `rows` allows abridging and there are too many.
 pub(super) fn abridge<T>(items: &[T], rows: Rows) -> impl Iterator<Item = Shown<'_, T>> {
     let is_whole = rows == Rows::All || items.len() <= LONGEST;
     let (first, rest) = items.split_at(if is_whole { items.len() } else { AT_EACH_END });
@@ -303,7 +307,7 @@ fn balance_cell(state: ServerState, balance: Option<u64>) -> Entry {
     }
 }
 
-/// Explains the marks of [`balance_cell`] that occur with these states.
+/// Explains the marks that [`balance_cell`] uses for the server states in `states`.
 fn legend(states: &[ServerState]) -> String {
     let marks = [
         (ServerState::Failed, "* failed: what the server last had".to_string()),

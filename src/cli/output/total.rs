@@ -1,8 +1,10 @@
-//! All money of a bank: what each server has, and whether the sum is what the bank began with.
+//! The total of all money in a bank: the amount on each server, and whether the sum equals the
+//! bank's initial total.
 //!
-//! The shards apply the outcome of a transfer across shards at different moments. In between, one
-//! shard has committed it and another has it in doubt, so the plain sum of the shards is wrong by
-//! its amount. The sum here counts such a transfer as done in both.
+//! The shards apply the outcome of a transfer across shards at different times. In between, one
+//! shard has committed it and another has it in doubt (has voted YES and awaits the outcome), so
+//! the plain sum of the shards is off by its amount. The sum here treats such a transfer as applied
+//! on both.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,18 +30,20 @@ pub struct Holding {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ShardMoney {
     pub shard: ShardId,
-    /// Without a leader, even the newest server may lack something that is decided.
+    /// Whether the cluster has a leader. Without one, even the most advanced server may be missing
+    /// decided slots.
     pub has_leader: bool,
     pub servers: Vec<Holding>,
 }
 
-/// The money of all shards.
+/// One count of the money on all shards.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Total {
     /// The money with which the bank began. Nothing may change it (B2).
     pub expected: u128,
     pub shards: Vec<ShardMoney>,
-    /// Whether this count [confirms](Total::confirms) the one before it.
+    /// Whether this count [confirms](Total::confirms) the previous one, so that its figures all
+    /// held at the same time.
     pub is_simultaneous: bool,
 }
 
@@ -75,20 +79,21 @@ impl ShardMoney {
 }
 
 impl Total {
-    /// The answer of the newest server of each shard that has one.
+    /// Returns, for each shard that has answered, the answer of its most advanced server.
     fn newest(&self) -> impl Iterator<Item = &Money> {
         self.shards.iter().filter_map(ShardMoney::newest)
     }
 
-    /// The transactions that the next count has to ask about.
+    /// Returns the transactions in doubt, which the next count has to ask about.
     pub fn in_doubt(&self) -> Vec<TxnId> {
         let ids: BTreeSet<TxnId> =
             self.newest().flat_map(|money| &money.in_doubt).map(|(id, _)| *id).collect();
         ids.into_iter().take(MAX_LISTED).collect()
     }
 
-    /// Whether no shard has moved on since the count before this one, and this one has asked about
-    /// all transactions in doubt. Between the two counts, all shards were then as this one says.
+    /// Whether no shard has applied a slot since the previous count `before`, and this count has
+    /// asked about all transactions in doubt. If so, all shards were in the reported state at once,
+    /// between the two counts.
     pub fn confirms(&self, before: &Total) -> bool {
         let slots =
             |total: &Total| total.shards.iter().map(|s| Some(s.newest()?.applied)).collect::<Vec<_>>();
@@ -102,7 +107,8 @@ impl Total {
             && self.sum() != self.expected
     }
 
-    /// The changes that shards still have to apply for transactions that another has committed.
+    /// Returns the changes that shards still have to apply for transactions that another shard has
+    /// committed.
     fn on_the_way(&self) -> Vec<(TxnId, i128)> {
         let committed: BTreeSet<&TxnId> = self.newest().flat_map(|money| &money.committed).collect();
         let in_doubt = self.newest().flat_map(|money| &money.in_doubt);
@@ -115,13 +121,14 @@ impl Total {
         applied.saturating_add_signed(self.on_the_way().iter().map(|(_, change)| change).sum())
     }
 
-    /// The names of the clusters that meet a condition, or `None` if none does.
+    /// Lists the names of the clusters that meet `condition`, or returns `None` if none does.
     fn clusters(&self, condition: impl Fn(&ShardMoney) -> bool) -> Option<String> {
         let names = joined(self.shards.iter().filter(|s| condition(s)).map(|s| cluster(s.shard)));
         (!names.is_empty()).then_some(names)
     }
 
-    /// The sum, and whether it is right. Money counts as lost only if nothing else explains it.
+    /// Describes the sum, and whether it is right. Money is reported as lost only if nothing else
+    /// explains the difference.
     pub fn verdict(&self) -> String {
         let sum = self.sum();
         let expected = self.expected;
@@ -135,7 +142,9 @@ impl Total {
             unsure("the clusters cannot be added up while transfers flow without a pause".into())
         } else if self.is_alarming() {
             (Tone::Bad, format!("Total: {sum} units, but the bank began with {expected}."))
-        } else if let Some(stale) = self.clusters(|shard| !shard.has_leader).filter(|_| sum != expected) {
+        } else if sum != expected
+            && let Some(stale) = self.clusters(|shard| !shard.has_leader)
+        {
             unsure(format!("without a leader, the servers of {stale} may lack the last transfers"))
         } else {
             (Tone::Good, format!("Total: {sum} units, as when the bank began. No money was made or lost."))
@@ -143,7 +152,7 @@ impl Total {
         fold(&tone.paint(text))
     }
 
-    /// The verdict, a row for each cluster, and notes.
+    /// Formats the verdict, a row for each cluster, and notes.
     pub fn text(&self) -> String {
         let header = ["cluster", "money on each server", "reserved", "in doubt"];
         let mut table = Grid::new(header).right([2, 3]).wrapping();
@@ -176,7 +185,9 @@ impl Total {
         let holdings = self.shards.iter().flat_map(|shard| &shard.servers);
         let (crashed, up): (Vec<_>, Vec<_>) =
             holdings.partition(|holding| holding.state == ServerState::Crashed);
-        notes.extend((!crashed.is_empty()).then(|| format!("{NONE} crashed")));
+        if !crashed.is_empty() {
+            notes.push(format!("{NONE} crashed"));
+        }
         let mut reasons: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
         for Holding { server, money, .. } in up {
             let Err(CommandError { message: why, .. }) = money else { continue };

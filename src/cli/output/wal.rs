@@ -12,7 +12,7 @@ pub(crate) const LEGEND: &str = "Each sync makes one group of records durable. A
     phases of two-phase commit, and a `fence` reads a vote during a recovery. The other contents set the shard's rules, \
     and keep the sessions of coordinators and the order of their rows.";
 
-/// A heading, and a row for each record.
+/// Formats a heading, and a row for each record.
 pub(crate) fn table(server: NodeId, records: &[StoredRecord], letters: Letters) -> String {
     if records.is_empty() {
         return format!("{server}: its log has no records");

@@ -9,14 +9,18 @@ use crate::node::health::list;
 use crate::runner::Runner;
 use crate::runner::report::{Change, ServerState};
 
-/// Changes servers together, and says what came of it. An error of one server does not keep the
-/// others from their change.
+/// Applies `change` to all `servers` together, and describes the result. An error on one server
+/// does not stop the change on the others.
 pub(crate) fn apply(runner: &mut Runner, change: Change, servers: &[NodeId]) -> Result<String, CommandError> {
     let failovers = runner.whole_run().failovers.len();
     let mut wanted = Vec::new();
     let mut unchanged = Vec::new();
     for &server in servers {
-        if is_needless(runner, change, server)? { unchanged.push(server) } else { wanted.push(server) }
+        if is_needless(runner, change, server)? {
+            unchanged.push(server);
+        } else {
+            wanted.push(server);
+        }
     }
     let results = runner.change_all(&wanted, change)?;
     let mut changed = Vec::new();
@@ -47,7 +51,7 @@ pub(crate) fn apply(runner: &mut Runner, change: Change, servers: &[NodeId]) -> 
     Ok(with_consequences(runner, stack([said].into_iter().chain(notes)), failovers))
 }
 
-/// Disconnects the leader of a cluster, and says what came of it.
+/// Disconnects the leader of a cluster, and describes the result.
 pub(crate) fn fail_leader(runner: &mut Runner, cluster: ShardId) -> Result<String, CommandError> {
     let failovers = runner.whole_run().failovers.len();
     let before = runner.servers.with_state(ServerState::Live);
@@ -59,13 +63,14 @@ pub(crate) fn fail_leader(runner: &mut Runner, cluster: ShardId) -> Result<Strin
     Ok(with_consequences(runner, said, failovers))
 }
 
-/// Adds the failovers behind the first `known` ones, and the clusters that do not work now.
+/// Appends to `text` the failovers after the first `known` ones, and the clusters that are
+/// unavailable now.
 fn with_consequences(runner: &mut Runner, said: String, known: usize) -> String {
     let failovers = stack(runner.whole_run().failovers[known..].iter().map(tables::failover));
     fold(&stack([said, failovers, stack(runner.servers.health().outages())]))
 }
 
-/// Whether a server is already as the change would leave it.
+/// Whether a server is already in the state that `change` would produce.
 fn is_needless(runner: &mut Runner, change: Change, server: NodeId) -> Result<bool, CommandError> {
     let state = runner.servers.state(server);
     // Another operator may have changed a server that runs as a process.
@@ -82,7 +87,8 @@ fn is_needless(runner: &mut Runner, change: Change, server: NodeId) -> Result<bo
     }
 }
 
-/// The words for one and for several servers: after the change, and if it was needless.
+/// Returns the messages for a change that was made, and for one that was not needed. Each is a pair
+/// of singular and plural.
 fn wording(change: Change) -> ([&'static str; 2], [&'static str; 2]) {
     let running = ["is running; crash it first", "are running; crash them first"];
     match change {

@@ -1,4 +1,5 @@
-//! The time between `CF` and the recovery of its transfer, in which the user looks at the locks.
+//! The period between `CF` (a simulated coordinator failure) and the recovery of its transfer, in
+//! which the user can inspect the locks.
 
 use super::language::PromptCommand;
 use crate::base::exit::CommandError;
@@ -7,8 +8,8 @@ use crate::cli::hints::{self, Hint};
 use crate::cli::queries;
 use crate::runner::Runner;
 
-/// Whether a command waits until the locks have ended. As in a set file, only single transfers
-/// meet them. Commands that merely look at the servers do not wait either.
+/// Whether a command must wait until the locks are released. As in a set file, only single
+/// transfers run against those locks. Commands that merely inspect the servers do not wait either.
 pub(super) fn waits_for_recovery(command: &PromptCommand) -> bool {
     matches!(
         command,
@@ -25,14 +26,15 @@ pub(super) fn waits_for_recovery(command: &PromptCommand) -> bool {
     )
 }
 
-/// Says that the coordinator has died, and what to type next.
+/// Returns the message that the coordinator has died, with the commands to type next.
 pub(super) fn announce(runner: &mut Runner) -> Result<String, CommandError> {
     let Some(&[account, ..]) = runner.orphaned_accounts() else {
         return Ok("The coordinator has refused the transfer before any vote, and is alive.".into());
     };
     let died = "The coordinator died between the phases, so no shard has heard the outcome.";
     if !runner.servers.are_threads() {
-        // Nobody types fast enough to see the locks of processes.
+        // Servers that run as processes recover on their own, faster than a user can type, so this
+        // shows the locks at once.
         let locks = queries::locks(runner)?;
         let recovered = await_recovery(runner)?.unwrap_or_default();
         return Ok(stack([fold(died), locks, recovered]));
@@ -48,8 +50,8 @@ pub(super) fn announce(runner: &mut Runner) -> Result<String, CommandError> {
     Ok(stack([fold(&said), hints::list(&offered)]))
 }
 
-/// Waits for the shards to finish the transfer of a dead coordinator, and shows its accounts.
-/// Returns `None` if there is no such transfer.
+/// Waits for the shards to finish the transfer of a dead coordinator, and returns a message with
+/// the balances of its accounts. Returns `None` if there is no such transfer.
 pub(super) fn await_recovery(runner: &mut Runner) -> Result<Option<String>, CommandError> {
     let Some(accounts) = runner.orphaned_accounts().map(<[_]>::to_vec) else { return Ok(None) };
     runner.await_recovery()?;

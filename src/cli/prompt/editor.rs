@@ -1,8 +1,8 @@
-//! The line editor of the prompt: reads one command a line, with hints, completion, and a history
-//! that stays from one prompt to the next.
+//! The line editor of the prompt: reads one command per line, with hints, completion, and a history
+//! that persists across runs.
 //!
-//! The editor has a thread of its own, so that a signal can end the prompt while it waits for a
-//! line.
+//! The editor runs on its own thread, so that a signal can end the prompt while the editor waits
+//! for a line.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -31,40 +31,54 @@ use crate::base::print;
 use crate::base::print::layout::Tone;
 use crate::runner::set_file::Letters;
 
-/// Commands that the history keeps.
+/// The maximum number of commands in the history.
 const HISTORY: usize = 1000;
 
 /// Reads commands. If standard input is not a terminal, it reads plain lines and shows no prompt.
 pub(crate) struct Prompt {
     language: Language,
-    /// The texts that stand before the lines, one for each line that the editor should read.
-    asks: Sender<String>,
+    /// Asks the editor's thread to read one line. Each message is the prompt text to show.
+    read_requests: Sender<String>,
     lines: Receiver<Result<String, ReadlineError>>,
-    /// Pasted lines that wait for the current command.
+    /// Pasted lines that wait until the current command has finished.
     pasted: VecDeque<String>,
-    /// The settings of the terminal, which the editor changes while it reads a line.
+    /// The original settings of the terminal, for restoring them after a signal: the editor changes
+    /// them while it reads a line.
     terminal: Option<Termios>,
-    /// The accounts that commands have written as letters.
+    /// The accounts that the user's commands have written as letters.
     pub letters: Letters,
 }
 
 impl Prompt {
-    /// With `remembers`, the history is read from a file, and grows there.
-    pub(crate) fn new(language: Language, remembers: bool) -> io::Result<Prompt> {
-        let (asks, asked) = unbounded::<String>();
+    /// Starts the editor's thread. If `persists_history` is set, the history is loaded from a file,
+    /// and new lines are appended to that file.
+    pub(crate) fn new(language: Language, persists_history: bool) -> io::Result<Prompt> {
+        let (read_requests, prompts) = unbounded::<String>();
         let (send, lines) = unbounded();
         let terminal = tcgetattr(io::stdin()).ok();
         let edit = move || {
-            let mut lines = match Lines::new(language, remembers) {
+            let mut lines = match Lines::new(language, persists_history) {
                 Ok(lines) => lines,
-                Err(error) => return drop(send.send(Err(ReadlineError::Io(error)))),
+                Err(error) => {
+                    let _ = send.send(Err(ReadlineError::Io(error)));
+                    return;
+                }
             };
-            while let Ok(prompt) = asked.recv()
-                && send.send(lines.read(&prompt)).is_ok()
-            {}
+            while let Ok(prompt) = prompts.recv() {
+                if send.send(lines.read(&prompt)).is_err() {
+                    break;
+                }
+            }
         };
         std::thread::Builder::new().name("prompt".into()).spawn(edit)?;
-        Ok(Prompt { language, asks, lines, pasted: VecDeque::new(), terminal, letters: Letters::default() })
+        Ok(Prompt {
+            language,
+            read_requests,
+            lines,
+            pasted: VecDeque::new(),
+            terminal,
+            letters: Letters::default(),
+        })
     }
 
     /// Reads lines until one is a valid command, and reports errors on standard error. Returns
@@ -90,8 +104,8 @@ impl Prompt {
                     Err(why) => print::note(why),
                 }
             }
-            // If the editor has ended, its last message says why.
-            let _ = self.asks.send(prompt.to_string());
+            // If the editor's thread has exited, its last message on `lines` says why.
+            let _ = self.read_requests.send(prompt.to_string());
             let line = select! {
                 recv(self.lines) -> line => line.unwrap_or(Err(ReadlineError::Eof)),
                 recv(interrupt) -> _ => {
@@ -115,15 +129,15 @@ impl Prompt {
     }
 }
 
-/// The editor, and its history.
+/// The `rustyline` editor, and the file of its history.
 struct Lines {
     editor: Editor<Words, FileHistory>,
-    /// The file of the history, if there is one.
+    /// The history file, if the history is persisted.
     history: Option<PathBuf>,
 }
 
 impl Lines {
-    fn new(language: Language, remembers: bool) -> io::Result<Lines> {
+    fn new(language: Language, persists_history: bool) -> io::Result<Lines> {
         // Without bracketed paste, each pasted line runs when its end arrives, like a typed one.
         let config = Config::builder()
             .completion_type(CompletionType::List)
@@ -136,8 +150,8 @@ impl Lines {
         let has_colours = print::has_colours();
         editor.set_helper(Some(Words { language, files: FilenameCompleter::new(), has_colours }));
         editor.bind_sequence(KeyEvent::ctrl('C'), EventHandler::Conditional(Box::new(ClearFirst)));
-        let history = history_file().filter(|_| remembers);
-        // A history that cannot be read or written is no error.
+        let history = history_file().filter(|_| persists_history);
+        // A history file that cannot be read or written is not an error.
         let history = history.filter(|path| editor.load_history(path).is_ok());
         Ok(Lines { editor, history })
     }
@@ -151,7 +165,8 @@ impl Lines {
     }
 }
 
-/// Creates the file of the history unless it exists. Only its owner can read it.
+/// Returns the path of the history file, and creates the file if it does not exist. Only its owner
+/// can read it.
 fn history_file() -> Option<PathBuf> {
     let absolute = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let state = absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")))?;
@@ -169,7 +184,7 @@ fn into_io(error: ReadlineError) -> io::Error {
     }
 }
 
-/// Ctrl-C clears a line that is not empty, and otherwise ends the prompt.
+/// The handler for Ctrl-C: it clears a line that is not empty, and otherwise ends the prompt.
 struct ClearFirst;
 
 impl ConditionalEventHandler for ClearFirst {
@@ -178,6 +193,7 @@ impl ConditionalEventHandler for ClearFirst {
     }
 }
 
+/// Provides the editor with hints, completion and highlighting.
 struct Words {
     language: Language,
     files: FilenameCompleter,
@@ -187,10 +203,11 @@ struct Words {
 impl Helper for Words {}
 impl Validator for Words {}
 
-/// The rest of a command. The key → takes over the part that is no placeholder.
+/// The suggested rest of a command. The right arrow key accepts its first `accepted_len` bytes,
+/// which exclude the placeholders.
 struct Rest {
     shown: String,
-    taken: usize,
+    accepted_len: usize,
 }
 
 impl Hint for Rest {
@@ -199,7 +216,7 @@ impl Hint for Rest {
     }
 
     fn completion(&self) -> Option<&str> {
-        (self.taken > 0).then(|| &self.shown[..self.taken])
+        (self.accepted_len > 0).then(|| &self.shown[..self.accepted_len])
     }
 }
 
@@ -208,8 +225,11 @@ impl Hinter for Words {
 
     fn hint(&self, line: &str, at: usize, _: &Context<'_>) -> Option<Rest> {
         // Without colours, a hint would look like typed text.
-        let (shown, taken) = self.language.hint(line).filter(|_| self.has_colours && at == line.len())?;
-        Some(Rest { shown, taken })
+        if !self.has_colours || at != line.len() {
+            return None;
+        }
+        let (shown, accepted_len) = self.language.hint(line)?;
+        Some(Rest { shown, accepted_len })
     }
 }
 

@@ -1,4 +1,4 @@
-//! The prompt of `bank run` and `bank client`: carries out one command after the other.
+//! The interactive prompt of `bank run` and `bank client`, which executes one command at a time.
 
 mod changes;
 mod dead_coordinator;
@@ -29,9 +29,9 @@ use crate::runner::Runner;
 use crate::runner::report::{RowOutcome, ServerState, SetReport};
 use crate::runner::set_file::{Command, Keyed, Row, Set, SetFile};
 
-/// The directory of `trace` alone.
+/// The directory that `trace` uses if it has no argument.
 const DEFAULT_TRACE: &str = "bank-trace";
-/// The line of a typed row, which stands in no file.
+/// The line number of a row that was typed at the prompt, and so is in no file.
 const TYPED_LINE: usize = 0;
 const NO_SET_LEFT: &str = "no set is left; `quit` ends, `transfer A B X` runs one more transaction";
 
@@ -49,13 +49,13 @@ pub fn at_terminal() -> bool {
     io::stdin().is_terminal() && print::out_is_terminal()
 }
 
-/// The comment above a set, folded.
+/// Returns the comment above a set, wrapped and without hidden characters.
 pub(super) fn comment(file: &SetFile, set: &Set) -> String {
     let is_visible = |c: &char| *c == '\n' || !is_hidden(*c);
     fold(&file.comment(set).chars().filter(is_visible).collect::<String>())
 }
 
-/// Offers the prompt until the user leaves it.
+/// Runs the prompt until the user leaves it.
 pub(super) fn interact(runner: &mut Runner, file: &SetFile, figures: Figures) -> Result<(), Ended> {
     let language = Language {
         topology: *runner.topology(),
@@ -106,19 +106,23 @@ pub(super) fn interact(runner: &mut Runner, file: &SetFile, figures: Figures) ->
     if !unseen.is_empty() {
         print::line(unseen)?;
     }
-    session.runner.servers.farewell().map_or(Ok(()), print::line).map_err(Ended::from)
+    if let Some(note) = session.runner.servers.farewell() {
+        print::line(note)?;
+    }
+    Ok(())
 }
 
 struct Session<'a> {
     runner: &'a mut Runner,
     file: &'a SetFile,
     figures: Figures,
-    /// Whether somebody types at a terminal.
+    /// Whether the prompt runs at a terminal, not from a script.
     has_user: bool,
     /// The index of the next set.
     next: usize,
     last: Option<SetReport>,
-    /// The rest of the last set's answer, which `next` shows before it runs another set.
+    /// The output of the last set that has not been shown yet. `next` shows it before it runs
+    /// another set.
     pager: Pager,
 }
 
@@ -127,12 +131,13 @@ impl Session<'_> {
         self.file.sets.get(self.next)
     }
 
-    /// Whether the shards keep the locks of a dead coordinator until the user goes on.
+    /// Whether the shards hold the locks of a dead coordinator, which they do until the user
+    /// continues.
     fn is_in_doubt(&self) -> bool {
         self.runner.orphaned_accounts().is_some()
     }
 
-    /// Examples of first commands. A script gets one line.
+    /// Returns the opening text, with examples of first commands. A script gets only one line.
     fn greeting(&mut self) -> String {
         let sets = self.file.sets.len();
         let all = count(sets as u64, "set");
@@ -158,7 +163,8 @@ impl Session<'_> {
         }
     }
 
-    /// Carries out a command, after the recovery of a dead coordinator's transfer if it needs that.
+    /// Executes a command, and returns its output. If the command has to wait for the recovery of a
+    /// dead coordinator's transfer, that happens first.
     fn answer(&mut self, command: PromptCommand) -> Result<String, Ended> {
         if dead_coordinator::waits_for_recovery(&command)
             && let Some(recovered) = dead_coordinator::await_recovery(self.runner)?
@@ -198,7 +204,7 @@ impl Session<'_> {
                 format!("{}\n{}", fold(&health.verdict()), health.table())
             }
             PromptCommand::Db if let Some(report) = &mut self.last => {
-                // Show the present balances, not those at the end of the set.
+                // Show the current balances, not those at the end of the set.
                 report.modified = runner.servers.balances(report.modified.keys().copied())?;
                 report.performance.servers = runner.servers.server_rows();
                 tables::modified(report, tables::Rows::All)
@@ -259,14 +265,14 @@ impl Session<'_> {
         Ok(self.pager.screen())
     }
 
-    /// The comment above the next set, if it has one.
+    /// Returns the comment above the next set, or an empty string if there is none.
     fn introduction(&self) -> String {
         let set = self.next_set().filter(|set| !self.file.comment(set).is_empty());
         set.map_or(String::new(), |set| format!("\nNext, set {}:\n{}", set.number, comment(self.file, set)))
     }
 
-    /// The words after the last set: where the trace page is, and what to try next. A script that
-    /// records nothing gets none.
+    /// Returns the text after the last set: the path of the trace page, and commands to try next.
+    /// It is empty for a script that records no trace.
     fn ending(&mut self) -> String {
         let page = match self.runner.write_trace() {
             Ok(None) if !self.has_user => return String::new(),
@@ -277,7 +283,8 @@ impl Session<'_> {
         stack([page, hints::after_sets(self.runner, last)])
     }
 
-    /// Begins a recording. Without a directory of the user's choice, one that is under way goes on.
+    /// Starts recording a trace into `dir`. If `dir` is the default and a recording is in progress,
+    /// that recording continues.
     fn trace(&mut self, dir: &Path) -> Result<String, CommandError> {
         if dir == Path::new(DEFAULT_TRACE)
             && let Some(page) = self.runner.write_trace()?
@@ -291,17 +298,19 @@ impl Session<'_> {
 
     fn skip(&mut self) -> String {
         let Some(set) = self.next_set() else { return NO_SET_LEFT.into() };
-        let said = format!("set {} is left out", set.number);
+        let skipped = format!("set {} is left out", set.number);
         self.next += 1;
         self.pager = Pager::default();
         let has_ended = self.next_set().is_none() && self.last.is_some();
-        stack([said, if has_ended { self.ending() } else { self.introduction() }])
+        stack([skipped, if has_ended { self.ending() } else { self.introduction() }])
     }
 
     /// Runs a transaction as a set of its own.
     fn transact(&mut self, transfers: Vec<Transfer>, keyed: Option<Keyed>) -> Result<String, CommandError> {
         let mut file = SetFile::default();
-        file.keyed.extend(keyed.map(|keyed| (TYPED_LINE, keyed)));
+        if let Some(keyed) = keyed {
+            file.keyed.insert(TYPED_LINE, keyed);
+        }
         Ok(stack([self.run_typed(transfers, file)?, traced(self.runner)]))
     }
 
@@ -312,13 +321,15 @@ impl Session<'_> {
         Ok(stack([outcome, dead_coordinator::announce(self.runner)?]))
     }
 
-    /// Runs transfers as one row, about which `file` may say more. If a plain transfer aborts, the
-    /// first line says why.
+    /// Runs `transfers` as one row. `file` carries the row's extras, such as a key or a coordinator
+    /// failure. If a plain transfer aborts, the first line of the output says why.
     fn run_typed(&mut self, transfers: Vec<Transfer>, mut file: SetFile) -> Result<String, CommandError> {
         let first = transfers[0];
         let is_plain = transfers.len() == 1 && file.keyed.is_empty();
         let set = single(self.runner, first);
-        file.transactions.extend((transfers.len() > 1).then(|| (TYPED_LINE, transfers.into())));
+        if transfers.len() > 1 {
+            file.transactions.insert(TYPED_LINE, transfers.into());
+        }
         let report = self.runner.run_typed(&file, &set)?;
         let why = match report.results[0].outcome {
             RowOutcome::Aborted(reason) if is_plain => self.explain(&first, reason, &report),
@@ -342,8 +353,9 @@ impl Session<'_> {
     }
 }
 
-/// Writes the page of a traced run, and says where it is. The page gets the transfer of a dead
-/// coordinator, and those that have met its locks, only after its recovery.
+/// Writes the page of a traced run, and returns a line with its path. While the transfer of a dead
+/// coordinator awaits recovery, this does nothing: that transfer, and those that conflicted with
+/// its locks, are added to the page only afterwards.
 fn traced(runner: &Runner) -> String {
     if runner.orphaned_accounts().is_some() {
         return String::new();
@@ -355,38 +367,44 @@ fn traced(runner: &Runner) -> String {
     }
 }
 
-/// Says which servers a set reconnects and disconnects before it begins.
+/// Describes which servers a set reconnects (`true`) and disconnects (`false`) before it begins.
 fn describe(changes: &[(NodeId, bool)]) -> String {
     let list = |what: &str, wanted: bool| {
         let names = joined(changes.iter().filter(|(_, up)| *up == wanted).map(|(server, _)| server));
         (!names.is_empty()).then(|| format!("{what} {names}"))
     };
-    let said: Vec<String> =
+    let phrases: Vec<String> =
         [list("reconnects", true), list("disconnects", false)].into_iter().flatten().collect();
-    if said.is_empty() { String::new() } else { fold(&format!("The set first {}.", said.join(" and "))) }
+    if phrases.is_empty() {
+        String::new()
+    } else {
+        fold(&format!("The set first {}.", phrases.join(" and ")))
+    }
 }
 
-/// Why an account cannot pay, such as `account 1 has 5, 5000 are needed`.
+/// Explains why an account with the balance `held` cannot pay, such as `account 1 has 5, 5000 are
+/// needed`.
 pub(super) fn lacks(transfer: &Transfer, held: u64) -> String {
     let verb = if transfer.amount == 1 { "is" } else { "are" };
     format!("account {} has {held}, {} {verb} needed", transfer.from, transfer.amount)
 }
 
-/// The balance of an account at the end of a set.
+/// Returns the balance of an account on a live server at the end of a set.
 fn held(report: &SetReport, account: AccountId) -> Option<u64> {
     let balances = report.modified.get(&account)?;
     let is_live = |server: &NodeId| report.state_of(*server) == ServerState::Live;
     balances.iter().find(|(server, held)| is_live(server) && held.is_some()).and_then(|(_, held)| *held)
 }
 
-/// The cluster of the last transaction, as for `LF` in a set file.
+/// Returns the cluster of the last transaction, which is the one that `LF` means in a set file. The
+/// default is the first cluster.
 fn last_cluster(runner: &Runner, last: Option<&SetReport>) -> ShardId {
     let rows = last.map_or(&[][..], |report| &report.results).iter().rev();
     let mut accounts = rows.filter_map(|row| row.command.accounts().next());
     accounts.find_map(|account| runner.servers.shard_of(account)).unwrap_or(ShardId(1))
 }
 
-/// A set of one transfer, for the servers that are live.
+/// Builds a set of one transfer, which keeps the currently live servers.
 fn single(runner: &Runner, transfer: Transfer) -> Set {
     let live = runner.servers.with_state(ServerState::Live);
     let rows = vec![Row { line: TYPED_LINE, command: Command::Transfer(transfer) }];

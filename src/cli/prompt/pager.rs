@@ -1,8 +1,9 @@
-//! Shows the parts of a long answer one screen at a time, so that none scrolls another away.
+//! Shows the parts of a long output one screen at a time, so that no part scrolls another out of
+//! view.
 
 use std::collections::VecDeque;
 
-/// The rows of a small terminal, without that of the prompt.
+/// The number of rows of a small terminal, minus one for the prompt.
 const ROWS: usize = 23;
 
 /// The parts that the user has not seen yet.
@@ -18,7 +19,7 @@ impl Pager {
         self.0.is_empty()
     }
 
-    /// Takes as many parts as fit a screen, but at least one.
+    /// Removes and returns as many parts as fit on a screen, but at least one.
     pub(crate) fn screen(&mut self) -> String {
         let mut screen = self.0.pop_front().unwrap_or_default().trim_start_matches('\n').to_string();
         while let Some(part) =

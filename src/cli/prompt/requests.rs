@@ -1,4 +1,5 @@
-//! The commands of the prompt that are requests of the grammar.
+//! Executes the prompt's commands that are requests of the [grammar](crate::ledger::grammar), which
+//! Redis clients also use.
 
 use crate::base::exit::{CommandError, Exit};
 use crate::base::print;
@@ -10,7 +11,7 @@ use crate::gateway::results;
 use crate::runner::Runner;
 use crate::two_phase::{Op, Outcome};
 
-/// Executes a request, and says what came of it.
+/// Executes a request, and describes the result.
 pub(super) fn execute(runner: &mut Runner, typed: &Typed) -> Result<String, CommandError> {
     let (mut op, made_up) =
         match typed.begin(|op| answer::reading(op, results::of_any(op, runner.request(op)?, None))) {
@@ -19,7 +20,7 @@ pub(super) fn execute(runner: &mut Runner, typed: &Typed) -> Result<String, Comm
             Err(error) if error.exit == Exit::Interrupted => return Err(error),
             Err(error) => return Ok(failed(error)),
         };
-    // The prompt is its own coordinator, so no gateway names its user.
+    // The prompt is its own coordinator, so there is no gateway that would fill in the user.
     if let (Op::Ledger { user, .. }, Some(security)) = (&mut op, runner.servers.context().security()) {
         *user = security.user().unwrap_or_default().into();
     }
@@ -35,7 +36,7 @@ pub(super) fn execute(runner: &mut Runner, typed: &Typed) -> Result<String, Comm
     Ok(stack([said, fold(&stack(outages))]))
 }
 
-/// Says how requests have ended whose outcome was unknown at first.
+/// Describes the final outcomes of requests whose outcome was unknown at first.
 pub(super) fn late_outcomes(runner: &mut Runner) -> String {
     stack(runner.take_late_outcomes().into_iter().map(|(op, outcome)| {
         let what = match &op {
@@ -48,7 +49,8 @@ pub(super) fn late_outcomes(runner: &mut Runner) -> String {
     }))
 }
 
-/// The words of `bank client`. There, a stamp stands alone, because scripts read it.
+/// Formats a result in the words of `bank client`, except that a stamp gets a sentence. `bank
+/// client` prints it bare, because scripts read it.
 fn shown(op: &Op, outcome: &Outcome, described: Result<String, CommandError>) -> String {
     match described {
         Ok(stamp) if matches!(outcome, Outcome::Stamped(_)) => {

@@ -1,4 +1,4 @@
-//! The help on each request, made from the table of requests.
+//! The help for each request, generated from the table of requests.
 
 use std::sync::LazyLock;
 
@@ -14,23 +14,23 @@ pub const READING_NOTES: &str = "A time is a stamp, Unix milliseconds, a day in 
     time such as 2026-11-30T14:05:00+01:00; - and + are the first and the last one. A range includes both ends, \
     unless ( stands before one. With --json, the answer is JSON.";
 
-/// A page for each request that named accounts have.
+/// A page for each request of named accounts.
 pub static MANUAL: LazyLock<Vec<Page>> = LazyLock::new(|| REQUESTS.iter().filter_map(Page::new).collect());
 
-/// One line on the request with this name, without a full stop.
+/// Returns the one-line summary of the request called `name`, without a full stop.
 pub fn summary(name: &str) -> &'static str {
     Usage::of(name).map_or("", |usage| usage.summary)
 }
 
-/// The help on one request.
+/// The help for one request.
 pub struct Page {
     pub name: &'static str,
-    /// The words behind the name, such as `account [IN|OUT] [KEY key]`.
+    /// The syntax after the name, such as `account [IN|OUT] [KEY key]`.
     pub form: String,
-    /// One line without a full stop.
+    /// A one-line summary without a full stop.
     pub about: &'static str,
     pub example: &'static str,
-    /// The words of the form before its first keyword.
+    /// The positional arguments: the words of `form` before its first keyword.
     pub operands: Vec<String>,
     pub keywords: Vec<Keyword>,
     /// Whether the request reads the past.
@@ -43,7 +43,7 @@ pub struct Page {
 pub struct Keyword {
     pub word: &'static str,
     pub values: Vec<String>,
-    /// The name of the flag that means the same. A keyword with several values has none.
+    /// The name of the equivalent flag, without dashes. A keyword with several values has none.
     pub flag: Option<String>,
 }
 
@@ -87,17 +87,17 @@ impl Page {
         self.keywords.push(Keyword { word, values: values.iter().map(Arg::to_string).collect(), flag });
     }
 
-    /// The page of the request with this name, in any letter case.
+    /// Returns the page of the request called `name`, ignoring case.
     pub fn of(name: &str) -> Option<&'static Page> {
         MANUAL.iter().find(|page| page.name.eq_ignore_ascii_case(name))
     }
 
-    /// The name and the form.
+    /// Returns the name followed by the syntax.
     pub fn usage(&self) -> String {
         format!("{} {}", self.name, self.form).trim_end().into()
     }
 
-    /// The text that the request shares with those of its kind.
+    /// Returns the notes that apply to all requests of this kind.
     pub fn notes(&self) -> &'static str {
         if self.reads_past { READING_NOTES } else { NOTES }
     }

@@ -2,10 +2,11 @@
 //! at a prompt.
 //!
 //! People may do three things that Redis clients may not. They may write an option as a flag, such
-//! as `--key rent`, in any place. They may leave out the key of a new request for named accounts,
-//! which is then made up and shown. And they may ask for JSON instead of a table.
+//! as `--key rent`, in any position. They may leave out the idempotency key of a new request for
+//! named accounts, which is then generated and shown. And they may ask for JSON instead of a table.
 //!
-//! Deliberately absent: code for a single request. The grammar has their forms and their help.
+//! Deliberately absent: code specific to one request. The grammar defines the syntax and the help
+//! of each.
 
 mod manual;
 mod reading;
@@ -27,23 +28,26 @@ use crate::ledger::read::Read;
 use crate::ledger::{Invalid, Reading, Request};
 use crate::two_phase::Op;
 
-/// A request that is valid, at least with a made-up key.
+/// A request that a user has typed. It is valid, except that its key may still have to be
+/// generated.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Typed {
     command: Command,
     is_json: bool,
 }
 
-/// A request that has nothing more to read.
+/// The state of a request after [`TypedRequest::begin`] has done its reads.
 pub(super) enum Begun {
+    /// The request only reads, and this is its formatted answer.
     Answer(String),
-    /// The operation, and a line that names its key if that was made up. Callers show the line
-    /// before they send anything, so that the user has the key however the program ends.
+    /// The operation that remains to be executed, and a line that shows its key if the key was
+    /// generated. Callers print the line before they send anything, so that the user has the key
+    /// even if the program dies.
     Operation(Op, Option<String>),
 }
 
 impl Typed {
-    /// Parses and checks a request. Returns `None` if it is not one of the grammar.
+    /// Parses and checks a request. Returns `None` if the grammar has no such request.
     pub fn parse(words: &[String]) -> Option<Result<Typed, Invalid>> {
         let (words, is_json) = words::without_flags(words);
         let parsed = grammar::parse(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>())?;
@@ -54,7 +58,7 @@ impl Typed {
 
     fn check(&self) -> Result<(), Invalid> {
         match self.with_key().0.check() {
-            // All other requests have got a key by now.
+            // Every request that may have a generated key has one by now.
             Err(Invalid::NoKey) => Err(Invalid::Syntax(
                 "the KEY is missing; add that of the earlier request to which this one refers".into(),
             )),
@@ -62,7 +66,7 @@ impl Typed {
         }
     }
 
-    /// The command, and its key if that had to be made up.
+    /// Returns the command with a generated key if it needs one, and that key.
     fn with_key(&self) -> (Command, Option<String>) {
         match &self.command {
             Command::Write(request) if request.lacks_key() => {
@@ -74,7 +78,7 @@ impl Typed {
         }
     }
 
-    /// Does the reading that the request needs. `ask` executes one question.
+    /// Performs the reads that the request needs. `execute` runs one query.
     pub(super) fn begin(
         &self,
         mut ask: impl FnMut(&Op) -> Result<Reading, CommandError>,
@@ -107,8 +111,8 @@ impl Typed {
     }
 }
 
-/// A better error for a request that is written like a row of a set file. Names may contain
-/// parentheses and commas, so the grammar takes them for parts of a name.
+/// Returns a better error for a request that is punctuated like a row of a set file. Names may
+/// contain parentheses and commas, so the grammar reads them as parts of a name.
 fn punctuated(words: &[&str], mistake: &Invalid) -> Option<Invalid> {
     let is_in_list = |name: &str| name.rsplit('/').next().is_some_and(|end| end.contains([',', ';', ')']));
     let is_punctuated = match mistake {
@@ -117,7 +121,10 @@ fn punctuated(words: &[&str], mistake: &Invalid) -> Option<Invalid> {
         Invalid::Syntax(_) => words.get(1).is_some_and(|word| word.contains('/') && is_in_list(word)),
         _ => false,
     };
-    let example = Page::of(words[0]).filter(|_| is_punctuated)?.example;
+    if !is_punctuated {
+        return None;
+    }
+    let example = Page::of(words[0])?.example;
     Some(Invalid::Syntax(format!(
         "only spaces separate the words of this request; leave out parentheses and commas, as in `{example}`"
     )))

@@ -11,7 +11,7 @@ use crate::ledger::read::Read;
 use crate::ledger::{Account, Balances, Books, Entry, Listed, ListedAccount, Reading, Stamp, json};
 use crate::two_phase::Op;
 
-/// Asks questions until the answer is whole, and returns its text. `ask` executes one of them.
+/// Sends queries until the answer is complete, and formats it. `execute` runs one query.
 pub(super) fn run(
     mut read: Read,
     is_json: bool,
@@ -45,7 +45,7 @@ pub(super) fn run(
     }
 }
 
-/// A user's text as it is safe to show in a table.
+/// Escapes a user's text so that it is safe to show in a table.
 fn safe(text: &str) -> String {
     key_text(text.as_bytes())
 }
@@ -113,7 +113,8 @@ fn account_table(accounts: &[ListedAccount]) -> String {
     table.to_string()
 }
 
-/// Each entry takes two rows or more. Only the lines of an account have a change and a balance.
+/// Formats entries as a table, in which each takes two rows or more. The columns for the change and
+/// the balance appear only for the lines of an account's statement.
 fn entry_table(entries: &[Entry]) -> String {
     let Some(first) = entries.first() else { return "no entries".into() };
     let numbers: &[&str] = if first.balance.is_some() { &["change", "balance"] } else { &[] };
@@ -133,7 +134,8 @@ fn entry_table(entries: &[Entry]) -> String {
     table.to_string()
 }
 
-/// The kind of an entry with its account, and then a line for each transfer and each other field.
+/// Returns the lines that describe an entry: its kind with its account, and then one line for each
+/// transfer and each other field.
 fn details(entry: &Entry) -> Vec<String> {
     let mut lines = vec![entry.kind.to_string()];
     for (name, text) in entry.fields() {

@@ -1,20 +1,24 @@
-//! Turns what people type into the words of the grammar: quotes and flags.
+//! Converts typed input into the words of the grammar, by resolving quotes and flags.
 
 use super::{MANUAL, Page};
 use crate::ledger::Invalid;
 use crate::runner::set_file::keyed::QUOTES;
 
-/// The flags with a value that only numbered accounts have. Their values are no accounts.
+/// The flags with a value that only requests for numbered accounts have. Their values must not be
+/// taken for accounts.
 const OTHER_FLAGS: [&str; 2] = ["--id", "--consistency"];
 
-/// Splits a line at its spaces. A word, or the value in `--memo="a b"`, may stand in quotes. Only a
-/// quote before a space or the end of the line closes it, so apostrophes need no escape.
+/// Splits a line at its spaces. A word, or the value in `--memo="a b"`, may be quoted. A quote
+/// closes the word only if a space or the end of the line follows, so apostrophes need no escape.
 pub(crate) fn split(line: &str) -> Result<Vec<String>, Invalid> {
     let mut words = Vec::new();
     let mut rest = line.trim();
     while !rest.is_empty() {
         let mut end = rest.find(char::is_whitespace).unwrap_or(rest.len());
-        let flag = rest[..end].find('=').filter(|_| rest.starts_with("--")).map_or("", |at| &rest[..=at]);
+        let flag = match rest[..end].find('=') {
+            Some(at) if rest.starts_with("--") => &rest[..=at],
+            _ => "",
+        };
         match QUOTES.iter().find(|(open, _)| rest[flag.len()..].starts_with(*open)) {
             None => words.push(rest[..end].into()),
             Some((open, close)) => {
@@ -32,15 +36,16 @@ pub(crate) fn split(line: &str) -> Result<Vec<String>, Invalid> {
     Ok(words)
 }
 
-/// The number of values behind this keyword, if some request has it and it can be a flag.
+/// Returns the number of values that follow the keyword `word`, if some request has that keyword
+/// and it can be written as a flag.
 fn count_values(word: &str) -> Option<usize> {
     let mut keywords = MANUAL.iter().flat_map(|page| &page.keywords).filter(|keyword| keyword.flag.is_some());
     keywords.find(|keyword| keyword.word.eq_ignore_ascii_case(word)).map(|keyword| keyword.values.len())
 }
 
-/// Replaces flags by their keywords, and moves them to the end of the request's operands. Values
-/// stay as they are, whatever they look like. So does everything behind `--`. Also returns
-/// whether `--json` was among the flags of a request that has it.
+/// Replaces flags by their keywords, and moves them after the request's operands. Values stay
+/// unchanged whatever they look like, and so does everything after `--`. The `bool` says whether
+/// `--json` was given to a request that supports it.
 pub(super) fn without_flags(words: &[String]) -> (Vec<&str>, bool) {
     let page = words.first().and_then(|name| Page::of(name));
     let mut is_json = false;
@@ -60,7 +65,7 @@ pub(super) fn without_flags(words: &[String]) -> (Vec<&str>, bool) {
                 Some(values) => (&flag[2..], values == 1),
                 None => (flag, OTHER_FLAGS.contains(&flag)),
             };
-            // In `--key $UNSET --force`, the second flag is no key.
+            // In `--key $UNSET --force`, `--force` must not be taken for the key.
             match value.or_else(|| rest.next_if(|next| takes_value && !next.starts_with("--"))) {
                 None if takes_value => without_value = Some(keyword),
                 value => flags.extend([keyword].into_iter().chain(value)),
@@ -71,14 +76,15 @@ pub(super) fn without_flags(words: &[String]) -> (Vec<&str>, bool) {
             let is_operand = page.is_some_and(|page| {
                 page.operands.get(plain.len() - 2).is_some_and(|name| name == "reference")
             });
-            plain.extend(rest.next_if(|_| !is_operand && count_values(word) == Some(1)));
+            if !is_operand && count_values(word) == Some(1) {
+                plain.extend(rest.next());
+            }
         }
     }
-    // The grammar names a missing operand or value only if no other word stands in its place.
-    let words = match (
-        plain.split_at_checked(page.map_or(plain.len(), |page| 1 + page.operands.len())),
-        without_value,
-    ) {
+    // The grammar reports a missing operand or value only if no other word takes its position, so
+    // the flags are dropped in those cases.
+    let operands_end = page.map_or(plain.len(), |page| 1 + page.operands.len());
+    let words = match (plain.split_at_checked(operands_end), without_value) {
         (None, _) => plain,
         (Some((operands, _)), Some(keyword)) => [operands, &[keyword]].concat(),
         (Some((operands, options)), None) => [operands, &flags, options].concat(),

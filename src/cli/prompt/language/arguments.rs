@@ -13,10 +13,10 @@ use crate::base::config::{Roster, Topology};
 use crate::base::types::{AccountId, NodeId, Transfer};
 use crate::runner::set_file::{Command, cell};
 
-/// The most accounts in one command.
+/// The maximum number of accounts in one command.
 pub(super) const MAX_ACCOUNTS: u64 = 10_000;
 
-/// The words in `100 501 8` or `(100, 501, 8)`.
+/// Splits `100 501 8` or `(100, 501, 8)` into its words.
 pub(crate) fn words(argument: &str) -> Vec<&str> {
     let inner = argument.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')).unwrap_or(argument);
     inner.split(|c: char| c == ',' || c.is_whitespace()).filter(|word| !word.is_empty()).collect()
@@ -26,8 +26,8 @@ pub(crate) fn is_separator(c: char) -> bool {
     c.is_whitespace() || ",;()[]{}'\"".contains(c)
 }
 
-/// The items of a list, with each range as one item such as `1-5`. Each of `prefixes`
-/// belongs to the number behind it, as in `S 3`.
+/// Splits a list into its items, with each range as one item such as `1-5`. A word in `prefixes` is
+/// joined to the number after it, as in `S 3`.
 fn items(argument: &str, prefixes: &[&str]) -> Vec<String> {
     let text = argument.replace("...", "-").replace("..", "-").replace(['…', '–'], "-");
     let is_prefix = |item: &str| prefixes.iter().any(|prefix| prefix.eq_ignore_ascii_case(item));
@@ -43,20 +43,21 @@ fn items(argument: &str, prefixes: &[&str]) -> Vec<String> {
     items
 }
 
-/// The first and the last number of an item, which `one` reads whole or on both sides of a dash.
-fn range(item: &str, one: impl Fn(&str) -> Option<(u64, u64)>) -> Option<(u64, u64)> {
-    let across = |(at, _)| Some((one(&item[..at])?.0, one(&item[at + 1..])?.1));
-    one(item).or_else(|| item.match_indices('-').find_map(across)).filter(|(first, last)| first <= last)
+/// Returns the first and the last number of an item. `parse_one` parses either the whole item, or
+/// each side of a dash in it.
+fn range(item: &str, parse_one: impl Fn(&str) -> Option<(u64, u64)>) -> Option<(u64, u64)> {
+    let across = |(at, _)| Some((parse_one(&item[..at])?.0, parse_one(&item[at + 1..])?.1));
+    parse_one(item).or_else(|| item.match_indices('-').find_map(across)).filter(|(first, last)| first <= last)
 }
 
-/// The numbers in some ranges, in order, and each once.
+/// Yields the numbers of the inclusive `ranges` in the given order, without duplicates.
 fn expand(ranges: Vec<(u64, u64)>) -> impl Iterator<Item = u64> {
     let mut seen = BTreeSet::new();
     ranges.into_iter().flat_map(|(first, last)| first..=last).filter(move |number| seen.insert(*number))
 }
 
-/// The account in `100` or `(100)`, or in the negative number that a spreadsheet makes of the
-/// latter.
+/// Parses the account in `100` or `(100)`, or in `-100`, which is how a spreadsheet rewrites
+/// `(100)`.
 pub(crate) fn read_account(argument: &str) -> Option<AccountId> {
     match cell::command(&words(argument)) {
         Ok(Some(Command::Balance(account))) => Some(account),
@@ -64,7 +65,7 @@ pub(crate) fn read_account(argument: &str) -> Option<AccountId> {
     }
 }
 
-/// Accounts that the bank has, or may get while the prompt is open.
+/// Parses a list of accounts that the bank has, or may get while the prompt is open.
 pub(crate) fn accounts(
     spec: &Spec,
     argument: &str,
@@ -74,7 +75,7 @@ pub(crate) fn accounts(
     if let Some(account) = read_account(argument).filter(is_possible) {
         return Ok(vec![account]);
     }
-    // A leading zero is a sign of a thousands separator: `1,001` is not account 1 twice.
+    // A leading zero indicates a thousands separator: `1,001` must not be read as account 1 twice.
     let one = |text: &str| cell::account(text).ok().filter(|a| is_possible(a) && !text.starts_with('0'));
     let wrong =
         |text: &str| unexpected("A is an account, a whole number from 1, or a range such as 1-10", text);
@@ -89,15 +90,15 @@ pub(crate) fn accounts(
     }
 }
 
-/// Whether a command for both kinds of accounts is meant for named ones: a word before the key has
-/// a currency, or a word in the place of an account is a name without one.
+/// Whether a command that accepts both kinds of accounts is meant for named ones: a word before
+/// `KEY` has a currency, or a word in the position of an account is a name without a currency.
 pub(crate) fn names_account(spec: &Spec, argument: &str) -> bool {
     if !matches!(spec.takes, Takes::Accounts(_) | Takes::Transfer | Takes::Pending(_)) {
         return false;
     }
     let words = words(argument);
     let before_key = || words.iter().take_while(|word| !word.eq_ignore_ascii_case("key"));
-    // Single letters are numbered accounts, and lists have the words `to` and `and`.
+    // Single letters are numbered accounts, and lists may contain the words `to` and `and`.
     let is_name = |word: &&str| {
         let is_link = ["to", "and"].iter().any(|link| link.eq_ignore_ascii_case(word));
         word.starts_with(char::is_alphabetic)
@@ -108,7 +109,7 @@ pub(crate) fn names_account(spec: &Spec, argument: &str) -> bool {
     before_key().any(|word| word.contains('/')) || before_key().take(2).any(is_name)
 }
 
-/// Servers, each named by itself, by its cluster or shard, or by `all`.
+/// Parses a list of servers. Each item is a server, a cluster, a shard, or `all`.
 pub(crate) fn servers(spec: &Spec, argument: &str, roster: Roster) -> Result<Vec<NodeId>, PromptError> {
     let number = |server: NodeId| u64::from(server.0);
     let one = |text: &str| {
@@ -140,7 +141,8 @@ pub(crate) fn servers(spec: &Spec, argument: &str, roster: Roster) -> Result<Vec
     Ok(expand(ranges).map(|number| NodeId(number as u16)).collect())
 }
 
-/// Takes an option out of an argument, and returns the rest and whether it was there.
+/// Removes `option` from `argument`. Returns the remaining text, and whether the option was
+/// present.
 pub(crate) fn option(argument: &str, option: &str) -> (String, bool) {
     match argument.to_ascii_lowercase().find(option) {
         Some(at) => (format!("{} {}", &argument[..at], &argument[at + option.len()..]).trim().into(), true),
@@ -155,7 +157,7 @@ pub(crate) fn transfer(argument: &str) -> Result<Transfer, PromptError> {
     }
 }
 
-/// The rest of the line as a path, which may contain spaces. Quotes around it are removed.
+/// Parses the rest of the line as a path, which may contain spaces. Quotes around it are removed.
 pub(crate) fn file(argument: &str) -> Result<PathBuf, PromptError> {
     let inside = |quote: char| argument.strip_prefix(quote)?.strip_suffix(quote);
     match inside('"').or(inside('\'')).unwrap_or(argument) {
@@ -168,7 +170,7 @@ pub(super) fn unexpected(expected: impl Into<String>, got: &str) -> PromptError 
     PromptError::Unexpected { expected: expected.into(), got: got.into() }
 }
 
-/// The input in quotes, shortened, and on one line whatever it contains.
+/// Quotes the user's input for a message: shortened, and escaped so that it stays on one line.
 pub(crate) fn quoted(text: &str) -> String {
     const LONGEST: usize = 40;
     let start: String = text.chars().take(LONGEST).collect();

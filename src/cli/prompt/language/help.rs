@@ -14,7 +14,7 @@ PrintBalance, PrintDatastore and PrintDB work, too. See also `help ledger`.";
 const RIGHT: usize = 38;
 
 impl Language {
-    /// All commands, in two columns.
+    /// Formats the list of all commands in two columns.
     pub fn help(&self) -> String {
         let column = |groups: &[Group; 2]| {
             let width =
@@ -33,7 +33,8 @@ impl Language {
     }
 }
 
-/// Only the names of the further requests, because the screen has no row for each.
+/// Lists only the names of the requests for named accounts, because the screen has too few rows to
+/// give each its own.
 fn request_names() -> String {
     const TITLE: &str = "Named accounts:";
     let mut lines = vec![TITLE.to_string()];
@@ -46,7 +47,7 @@ fn request_names() -> String {
     stack(lines).replacen(TITLE, &Tone::Title.paint(TITLE), 1)
 }
 
-/// The way into the ledger.
+/// Returns the text of `help ledger`, an introduction to named accounts.
 pub(crate) fn ledger() -> String {
     let what = "Applications use the bank as a ledger. They open named accounts such as alice/EUR, which have \
         currencies and keep their history. Amounts are whole cents. Type these commands for a first payment:";
@@ -56,13 +57,15 @@ pub(crate) fn ledger() -> String {
     stack([fold(what), hints::payment(), fold(&more)])
 }
 
-/// The forms of the requests that change named accounts, or read their present state.
+/// Returns the text of `help named`: the syntax of the requests that change named accounts or read
+/// their current state.
 pub(crate) fn named() -> String {
     let title = format!("Requests for named accounts; `help WORD` explains one, `help {PAST}` lists more");
     forms(&title, false, request::NOTES)
 }
 
-/// The forms of the requests that read the past of named accounts.
+/// Returns the text of `help past`: the syntax of the requests that read the past of named
+/// accounts.
 pub(crate) fn past() -> String {
     forms("Requests about the past of named accounts; `help WORD` explains one", true, request::READING_NOTES)
 }
@@ -72,7 +75,7 @@ fn forms(title: &str, reads_past: bool, notes: &str) -> String {
     format!("{}\n\n{}", stack([Tone::Title.paint(title)].into_iter().chain(forms)), fold(notes))
 }
 
-/// The usage without options and long arguments.
+/// Returns the usage of a command without its options and long arguments.
 fn short_usage(spec: &Spec) -> String {
     match spec.takes {
         Takes::Pending(_) => format!("{} A …", spec.name),
@@ -81,7 +84,7 @@ fn short_usage(spec: &Spec) -> String {
     }
 }
 
-/// The usage of a command, what it does, examples, and its other names.
+/// Returns the text of `help COMMAND`: the usage, a description, examples, and aliases.
 pub(crate) fn explain(spec: &Spec) -> String {
     let list = |title: &str, items: &[&str], between: &str| match items {
         [] => String::new(),

@@ -1,9 +1,9 @@
 //! The language of the prompt.
 //!
-//! Older names such as `PrintBalance(100)` are aliases. Upper and lower case are equal, and
-//! parentheses are optional. Transactions can be typed as in set files, whose parser also reads the
-//! names of accounts and servers. A line with a named account is a request of the grammar instead;
-//! see [`Typed`].
+//! Older names such as `PrintBalance(100)` are aliases. Names are case-insensitive, and parentheses
+//! are optional. Transactions can be typed as in set files, and the set file parser also reads the
+//! names of accounts and servers. A line with a named account is instead a request of the grammar
+//! that Redis clients use; see [`TypedRequest`].
 //!
 //! Deliberately absent: the execution of commands, and the [line editor](super::editor).
 
@@ -25,7 +25,7 @@ use crate::ledger::Invalid;
 use crate::runner::report::Change;
 use crate::runner::set_file::{Keyed, Letters, Mistake, coordinator, keyed, transaction};
 
-/// A command. Each list has at least one item, and none twice.
+/// A parsed command. Each list has at least one item, and no duplicates.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PromptCommand {
     /// Run the next set.
@@ -38,14 +38,14 @@ pub enum PromptCommand {
     Log(Vec<NodeId>, Rows),
     /// Show one slot of the log on each server.
     Slot(Slot),
-    /// Show who holds which lock.
+    /// Show which transaction holds which lock.
     Locks,
     /// Show the newest records in the write-ahead logs of servers.
     Wal(Vec<NodeId>),
-    /// Show all money.
+    /// Show the total of all money.
     Total,
     Db,
-    /// Show how each cluster is, and what is wrong.
+    /// Show the health of each cluster.
     Status,
     /// Show the overview of throughput and latency.
     Performance,
@@ -56,31 +56,32 @@ pub enum PromptCommand {
     /// Show which accounts to move to other shards.
     Reshard,
     Change(Change, Vec<NodeId>),
-    /// Fail the leader of the cluster of the last transaction.
+    /// Fail the leader of the cluster in which the last transaction began.
     FailLeader,
-    /// Make transfers across shards together, and kill their coordinator between the phases.
+    /// Run these transfers as one transaction across shards, and kill its coordinator between the
+    /// phases.
     FailCoordinator(Vec<Transfer>),
     /// Wait until the shards have finished the transfers of a dead coordinator.
     Wait,
-    /// The transfer is not validated; see [`Transfer`].
+    /// A single transfer, which has not been validated; see [`Transfer`].
     Transfer(Transfer),
     /// Transfers that take effect together or not at all.
     Transaction(Vec<Transfer>),
-    /// Transfers with a key, or a pending one.
+    /// Transfers with an idempotency key, or a reservation (`hold`, `post` or `void`).
     Keyed(Vec<Transfer>, Keyed),
     /// A request of named accounts, or `transact` or `cancel` for numbered ones.
     Request(Typed),
     Save(PathBuf),
-    /// Record all further sets for a page in this directory.
+    /// Record all further sets for a trace page in this directory.
     Trace(PathBuf),
-    /// Show this explanation.
+    /// Show this help text.
     Help(String),
     Clear,
     Quit,
 }
 
 impl PromptCommand {
-    /// The accounts that the line of this command writes as letters.
+    /// Returns the accounts that `line`, the text of this command, writes as letters.
     pub(crate) fn letters(&self, line: &str) -> Letters {
         use PromptCommand::{Balance, FailCoordinator, History, Keyed, Transaction, Transfer};
         match self {
@@ -92,7 +93,8 @@ impl PromptCommand {
     }
 }
 
-/// Why a line is no command. The message is one line that names the fault and the valid input.
+/// The reason why a line is not a valid command. The message is one line that names the mistake and
+/// the valid input.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PromptError {
     #[error("unknown command {}; {advice}", quoted(name))]
@@ -101,7 +103,7 @@ pub enum PromptError {
     NeedsThreads { name: &'static str, advice: &'static str },
     #[error("{0}: there are no sets here; `bank run FILE` has some")]
     NeedsSets(&'static str),
-    /// One of the errors below, behind the usage of its command.
+    /// One of the errors below, prefixed with the usage of its command.
     #[error("{usage}: {why}")]
     Argument { usage: String, why: Box<PromptError> },
     #[error("{expected}, got {}", quoted(got))]
@@ -116,7 +118,8 @@ pub enum PromptError {
     Request { name: &'static str, why: Invalid },
 }
 
-/// The bank and the sets to which the commands of a prompt refer.
+/// The parser of the prompt, with the facts about the bank and the sets that determine which
+/// commands are valid.
 #[derive(Clone, Copy, Debug)]
 pub struct Language {
     pub topology: Topology,
@@ -154,17 +157,20 @@ impl Language {
         if argument == "--help" {
             return Ok(Some(PromptCommand::Help(help::explain(spec))));
         }
-        // A line that has a meaning for numbered accounts keeps it.
+        // The meaning for numbered accounts takes precedence. Only a line that has none is parsed
+        // as a request of the grammar.
         let built = self.build(spec, line, argument).or_else(|why| {
             let is_request =
                 matches!(spec.takes, Takes::Request(_)) || arguments::names_account(spec, argument);
-            let request = is_request.then(|| request(spec.name, argument)).flatten();
-            request.unwrap_or_else(|| Err(PromptError::Argument { usage: spec.usage(), why: Box::new(why) }))
+            if is_request && let Some(parsed) = request(spec.name, argument) {
+                return parsed;
+            }
+            Err(PromptError::Argument { usage: spec.usage(), why: Box::new(why) })
         });
         built.map(Some)
     }
 
-    /// The command of this name, or the reason why this prompt has none.
+    /// Returns the command called `name`, or the reason why this prompt does not offer it.
     fn offered(&self, name: &str) -> Result<&'static Spec, PromptError> {
         let spec = find(name).ok_or_else(|| self.unknown(name))?;
         match spec.works {
@@ -241,7 +247,8 @@ impl Language {
         }
     }
 
-    /// Suggests the commands that begin with this name, or else one with a similar spelling.
+    /// Returns the error for an unknown command. It suggests the commands that begin with `name`,
+    /// or else one with a similar spelling.
     fn unknown(&self, name: &str) -> PromptError {
         let lower = name.to_lowercase();
         let begun = self.commands().map(|spec| spec.name).filter(|known| starts_with(known, name));
@@ -259,8 +266,9 @@ impl Language {
         PromptError::Unknown { name: name.into(), advice }
     }
 
-    /// The rest of the command that `typed` begins, and how much of it can be taken over. There is
-    /// none for an empty line.
+    /// Returns the rest of the command that `typed` begins, and the length in bytes of its part
+    /// before the placeholders, which the user can accept. Returns `None` if there is nothing to
+    /// suggest, as for an empty line.
     pub fn hint(&self, typed: &str) -> Option<(String, usize)> {
         let (name, argument) = split_name(typed);
         if name.is_empty() {
@@ -277,25 +285,27 @@ impl Language {
         let spec = find(name).filter(|spec| self.offers(spec))?;
         let given = words(argument);
         let arguments = spec.arguments();
-        let left = arguments.get(given.len()..).filter(|left| !left.is_empty());
+        let left = arguments.get(given.len()..).filter(|left| !left.is_empty())?;
         // An option is the last argument.
-        let left = left.filter(|_| !given.iter().any(|word| word.starts_with("--")))?;
+        if given.iter().any(|word| word.starts_with("--")) {
+            return None;
+        }
         let space = if typed.ends_with([' ', '(', ',']) { "" } else { " " };
         Some((format!("{space}{}", left.join(" ")), 0))
     }
 
-    /// The completions of `typed`, and the start of the word that they replace. Completes no file
-    /// names.
+    /// Returns the byte offset of the last word of `typed`, and the completions that can replace
+    /// that word. File names are not completed here.
     pub fn completions(&self, typed: &str) -> (usize, Vec<String>) {
         let start =
             typed.char_indices().rfind(|(_, c)| is_separator(*c)).map_or(0, |(at, c)| at + c.len_utf8());
         let (before, word) = typed.split_at(start);
         let (name, _) = split_name(before.trim_start());
         let takes = find(name).filter(|spec| self.offers(spec)).map(|spec| &spec.takes);
-        // Aliases and clusters are offered only after their first letter.
-        let more = if word.is_empty() { 0 } else { usize::MAX };
+        // Aliases and clusters are offered only once the user has typed a letter of the word.
+        let max_extras = if word.is_empty() { 0 } else { usize::MAX };
         let servers = |option: Option<&str>| {
-            let clusters = self.roster.shards().map(cluster).take(more);
+            let clusters = self.roster.shards().map(cluster).take(max_extras);
             let others = ["all"].into_iter().chain(option).map(String::from);
             let servers = self.roster.servers().map(|server| server.to_string());
             servers.chain(clusters).chain(others).collect()
@@ -306,8 +316,9 @@ impl Language {
             Some(Takes::Wal) => servers(None),
             Some(Takes::Performance) => vec![ALL.into()],
             _ if before.trim().is_empty() || matches!(takes, Some(Takes::Topic)) => {
-                let names = self.commands().flat_map(|spec| spec.names().take(more.saturating_add(1)));
-                let names = names.chain(takes.into_iter().flat_map(|_| [LEDGER, NAMED, PAST]));
+                let names = self.commands().flat_map(|spec| spec.names().take(max_extras.saturating_add(1)));
+                let topics: &[&str] = if takes.is_some() { &[LEDGER, NAMED, PAST] } else { &[] };
+                let names = names.chain(topics.iter().copied());
                 names.filter(|name| name.len() > word.len()).map(String::from).collect()
             }
             Some(takes) if matches!(takes, Takes::Request(_)) || before.contains('/') => {
@@ -323,7 +334,7 @@ impl Language {
     }
 }
 
-/// Parses a request of the grammar. Returns `None` if it is none.
+/// Parses a request of the grammar. Returns `None` if the grammar has no such request.
 fn request(name: &'static str, argument: &str) -> Option<Result<PromptCommand, PromptError>> {
     let parsed = match request::split(&format!("{name} {argument}")) {
         Ok(words) => Typed::parse(&words)?,
@@ -332,7 +343,7 @@ fn request(name: &'static str, argument: &str) -> Option<Result<PromptCommand, P
     Some(parsed.map(PromptCommand::Request).map_err(|why| PromptError::Request { name, why }))
 }
 
-/// Whether a name begins with what was typed, in any case.
+/// Whether `name` begins with `typed`, ignoring case.
 fn starts_with(name: &str, typed: &str) -> bool {
     name.get(..typed.len()).is_some_and(|head| head.eq_ignore_ascii_case(typed))
 }
@@ -348,7 +359,8 @@ fn split_name(line: &str) -> (&str, &str) {
     line.split_at(line.find(|c: char| c.is_whitespace() || "([{".contains(c)).unwrap_or(line.len()))
 }
 
-/// The command for transactions as in set files: `(100, 501, 8)`, or reads such as `(100) (200)`.
+/// Returns the command that is implied by bare transactions as in set files: `transfer` for `(100,
+/// 501, 8)`, and `balance` for reads such as `(100) (200)`.
 fn name_of_bare(transactions: &str) -> &'static str {
     let mut each = transactions.split_inclusive(')').map(|one| one.trim_start_matches([' ', ',', ';']));
     let is_read = |one: &str| read_account(one).is_some() || one.contains('/') && words(one).len() == 1;

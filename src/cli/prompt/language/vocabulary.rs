@@ -11,22 +11,23 @@ use crate::cli::request::{MANUAL, Page};
 pub(crate) const REJOIN: &str = "--rejoin";
 /// The option of `log` and `performance`.
 pub(crate) const ALL: &str = "--all";
-/// Another name of `log --all`.
+/// An alias of `log --all`.
 pub(crate) const DATASTORE: &str = "PrintDatastore";
 
-/// The topics of `help` that introduce named accounts, list their requests, and list those about
-/// their past.
+/// The topic of `help` that introduces named accounts.
 pub(crate) const LEDGER: &str = "ledger";
+/// The topic of `help` that lists the requests for named accounts.
 pub(crate) const NAMED: &str = "named";
+/// The topic of `help` that lists the requests about the past of named accounts.
 pub(crate) const PAST: &str = "past";
 
-/// The argument of a command, and how to build the command from it.
+/// The kind of argument that a command takes, with the means to build the command from it.
 pub(crate) enum Takes {
     Nothing(PromptCommand),
     Accounts(fn(Vec<AccountId>) -> PromptCommand),
     /// The servers to change. A restart also takes [`REJOIN`].
     Servers(Change),
-    /// Any servers, and [`ALL`].
+    /// An optional list of servers, and optionally [`ALL`].
     Log,
     /// The servers whose write-ahead logs to show.
     Wal,
@@ -36,27 +37,29 @@ pub(crate) enum Takes {
     Transfer,
     /// Transfers whose coordinator dies.
     CoordinatorFailure,
-    /// A reservation, as in a set file.
+    /// A reservation, written as in a set file. The field holds the placeholders for the usage.
     Pending(&'static [&'static str]),
     File(fn(PathBuf) -> PromptCommand),
-    /// A directory, or this one.
+    /// An optional directory. The first field is the default.
     Directory(&'static str, fn(PathBuf) -> PromptCommand),
     /// Nothing, or the name of a command.
     Topic,
-    /// The words of a request that only the grammar has.
+    /// The words of a request that exists only in the grammar, not as a command of the prompt.
     Request(&'static Page),
 }
 
-/// Where a command works.
+/// The condition under which the prompt offers a command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Where {
     Everywhere,
     /// Only with a set file.
     Sets,
-    /// Only on servers that are threads of this process. The text says what to do about others.
+    /// Only if the servers are threads of this process. The text is the advice for servers that run
+    /// elsewhere.
     Threads(&'static str),
 }
 
+/// The definition of one command.
 pub(crate) struct Spec {
     pub name: &'static str,
     pub aliases: &'static [&'static str],
@@ -137,7 +140,7 @@ pub(crate) static COLUMNS: [[Group; 2]; 2] = [
     [Group { title: "Move money", commands: MONEY }, Group { title: "Break and repair", commands: FAULTS }],
 ];
 
-/// All commands. Of two that begin alike, a hint shows the earlier one.
+/// Returns all commands. If two begin with the typed text, the hint shows the earlier one.
 pub(crate) fn commands() -> impl Iterator<Item = &'static Spec> {
     own_commands().chain(REQUESTS.iter())
 }
@@ -146,7 +149,7 @@ fn own_commands() -> impl Iterator<Item = &'static Spec> {
     [MONEY, FAULTS, LOOK, PROMPT].into_iter().flatten()
 }
 
-/// The requests of the grammar whose names the prompt does not use for numbered accounts.
+/// The requests of the grammar whose names are not already commands of the prompt.
 pub(crate) static REQUESTS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
     let new = MANUAL.iter().filter(|page| !own_commands().any(|spec| spec.is_called(page.name)));
     new.map(|page| spec(page.name, Takes::Request(page), page.about, page.about)).collect()
