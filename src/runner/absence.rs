@@ -1,7 +1,8 @@
-//! Tells the servers and the coordinator who is down, so that they need not find that out through
-//! time-outs. The news only shortens waits: the servers still elect their leaders by themselves.
+//! Notifies the servers and the coordinator of which servers are down, so that they need not
+//! discover it through timeouts. The notification only shortens waits: the servers still elect
+//! their leaders by themselves.
 
-use super::{Ask, Runner};
+use super::{CoordinatorCommand, Runner};
 use crate::base::exit::CommandError;
 use crate::base::types::NodeId;
 use crate::net::admin::command::AdminCommand;
@@ -16,18 +17,20 @@ impl Runner {
                 Some(status) if status.is_of_older_release() => {}
                 Some(_) => listeners.push(server),
                 // A process that does not answer the runner may still answer its peers.
-                None => absent.extend(self.servers.are_threads().then_some(server)),
+                None if !self.servers.are_threads() => {}
+                None => absent.push(server),
             }
         }
-        // These campaign as soon as they know, and peers that do not know yet would refuse them.
+        // The first choices are notified last: they campaign at once, and peers that have not been
+        // notified yet would refuse them.
         listeners.sort_by_key(|server| self.first_choices.contains(server));
         let roster = self.topology().roster();
         for server in listeners {
             let peers: Vec<NodeId> = roster.peers_of(server).filter(|peer| absent.contains(peer)).collect();
-            // A server that refuses the news has its time-outs.
+            // A server that refuses the notification falls back on its timeouts.
             self.servers.ask(server, AdminCommand::Absent(peers))?;
         }
-        self.client.send(Ask::Absent(absent));
+        self.client.send(CoordinatorCommand::Absent(absent));
         Ok(())
     }
 }

@@ -12,33 +12,37 @@ use crate::base::config::{Timeouts, Topology};
 use crate::base::exit::CommandError;
 use crate::base::os;
 
-/// File descriptors that each server keeps for its disk, peers, pages and operators, and the number
-/// added for each server of the bank, because the gateway and the recoverer may connect to all of
-/// them. The index of a terabyte of journal has up to 42 open files.
+/// The file descriptors that each server reserves for its disk, peers, HTTP pages and operators.
+/// The index of a terabyte of journal has up to 42 open files.
 const KEPT: u64 = 112;
+/// The further descriptors that it reserves per server of the bank, because its gateway and its
+/// recoverer may connect to all servers.
 const KEPT_FOR_EACH: u64 = 2;
 
-/// File descriptors that a running server needs at least, with one client, and apart from two for
-/// each peer; then those of the rest of the process.
+/// The minimum number of file descriptors of a running server with one client, apart from two per
+/// peer.
 const OPEN_AT_ONCE: u64 = 14;
+/// The file descriptors that the rest of the process needs.
 const OPEN_BESIDES: u64 = 16;
 
-/// The threads of a server: its event loop, and the keeper and the reader of its journal.
+/// The number of threads per server: its event loop, and the keeper and reader threads of its
+/// journal.
 const THREADS: u64 = 3;
 
-/// Memory of a server and its threads at its start, and the amount added for each server of the
-/// bank, for its address and connection state.
+/// The memory of a server and its threads at startup, in bytes.
 const MEMORY: u64 = 3 << 20;
+/// The further bytes that a server needs per server of the bank, for that server's address and
+/// connection state.
 const MEMORY_FOR_EACH: u64 = 1400;
 
-/// The most servers in a process that uses huge pages.
+/// A process with more servers than this does not use huge pages.
 const SERVERS_WITH_HUGE_PAGES: usize = 16;
 
 /// With more servers than this on a core, heartbeats at the default interval would take most of its
 /// time.
 const SERVERS_ON_A_CORE: usize = 100;
 
-/// Raises the limit of file descriptors to the maximum allowed, and returns it.
+/// Raises the limit of file descriptors to the maximum allowed, and returns the limit in effect.
 fn descriptors() -> u64 {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
@@ -46,8 +50,8 @@ fn descriptors() -> u64 {
     if raised.is_ok() { maximum } else { current }.unwrap_or(u64::MAX)
 }
 
-/// Returns how many of the `wanted` client connections each of `servers` in this process can have.
-/// Logs a warning if there are not enough file descriptors for all.
+/// Returns how many of the `wanted` client connections each server can have, if this process runs
+/// `servers` servers. Logs a warning if there are not enough file descriptors for all.
 pub(crate) fn affordable(wanted: u32, servers: usize, topology: &Topology) -> u32 {
     let limit = descriptors();
     let kept = KEPT + KEPT_FOR_EACH * topology.roster().server_count() as u64 + remote_witnesses(topology);
@@ -89,13 +93,15 @@ fn needed_descriptors(topology: &Topology) -> u64 {
     OPEN_BESIDES + topology.roster().server_count() as u64 * (OPEN_AT_ONCE + 2 * peers)
 }
 
-/// The servers of other clusters that testify to one server (W4).
+/// The number of servers in other clusters that are witnesses of one server, which means that they
+/// remember how far it has got (W4).
 fn remote_witnesses(topology: &Topology) -> u64 {
     u64::from((topology.clusters - 1).min(2 * WITNESS_REACH)) * u64::from(topology.servers_per_cluster)
 }
 
-/// For how many clusters on either side the servers of one process are witnesses. That takes two
-/// connections for each pair of servers, so in a large bank they watch only their own cluster.
+/// Returns for how many clusters on either side a server acts as a witness, when all servers share
+/// one process. Witnessing takes two connections per pair of servers, so in a large bank the result
+/// is 0: servers watch only their own cluster.
 pub(crate) fn witness_reach(topology: &Topology) -> u16 {
     let servers = topology.roster().server_count();
     let needed = needed_descriptors(topology) + 2 * servers as u64 * remote_witnesses(topology);
@@ -108,7 +114,7 @@ pub(crate) fn witness_reach(topology: &Topology) -> u16 {
 ///
 /// The limit is too low. The error says how to raise it.
 pub(crate) fn check_threads(topology: &Topology) -> Result<(), CommandError> {
-    let limit = getrlimit(Resource::Nproc).current.filter(|_| !getuid().is_root());
+    let limit = if getuid().is_root() { None } else { getrlimit(Resource::Nproc).current };
     check_threads_against(topology, limit.unwrap_or(u64::MAX))
 }
 
@@ -142,8 +148,8 @@ pub(crate) fn check_memory(topology: &Topology) -> Result<(), CommandError> {
     }
 }
 
-/// Turns huge pages off for a process with many servers. The allocator gives each thread pages of
-/// its own, so huge ones would nearly triple the memory of idle servers.
+/// Turns huge pages off in a process with many servers. The allocator gives each thread its own
+/// pages, so huge pages would nearly triple the memory of idle servers.
 pub(crate) fn spare_memory(topology: &Topology) {
     if topology.roster().server_count() > SERVERS_WITH_HUGE_PAGES {
         os::disable_huge_pages();
@@ -155,7 +161,7 @@ fn needed_memory(topology: &Topology) -> u64 {
     servers * (MEMORY + servers * MEMORY_FOR_EACH)
 }
 
-/// The available memory in bytes, according to the text of `/proc/meminfo`.
+/// Parses the available memory in bytes from the text of `/proc/meminfo`.
 fn available(text: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
     Some(line.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
@@ -169,8 +175,8 @@ fn available(text: &str) -> Option<u64> {
 pub(crate) fn check_space(place: &Path, topology: &Topology) -> Result<(), CommandError> {
     let servers = topology.roster().server_count() as u64;
     let needed = servers * SEGMENT_BYTES;
-    // The directory may not exist yet, so this asks its nearest ancestor. If no answer is
-    // available, the first failing write will tell.
+    // The directory may not exist yet, so this queries its nearest existing ancestor. If that fails
+    // too, the first failing write reveals the problem.
     let there = |dir: &Path| statvfs(if dir == Path::new("") { Path::new(".") } else { dir }).ok();
     let Some(system) = place.ancestors().find_map(there) else { return Ok(()) };
     let free = system.f_bavail.saturating_mul(system.f_frsize);
@@ -183,9 +189,9 @@ pub(crate) fn check_space(place: &Path, topology: &Topology) -> Result<(), Comma
     Err(CommandError::usage(what).about(place.display()))
 }
 
-/// The time-outs for servers that share this machine. With very many servers, heartbeats would take
-/// all processor time, and late heartbeats would depose leaders, so all intervals grow with the
-/// number of servers.
+/// Returns the timeouts for servers that share this machine. With very many servers, heartbeats
+/// would take all CPU time, and late heartbeats would depose leaders, so the intervals grow with
+/// the number of servers.
 pub(crate) fn shared_timeouts(topology: &Topology) -> Timeouts {
     let cores = available_parallelism().map_or(1, usize::from);
     stretched(topology.roster().server_count().div_ceil(SERVERS_ON_A_CORE * cores) as u64)

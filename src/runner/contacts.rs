@@ -1,4 +1,4 @@
-//! Makes the contact servers of a set the leaders of their clusters.
+//! Makes the contact servers of a set, which the set file names, the leaders of their clusters.
 
 use super::Runner;
 use crate::base::codec::WireFeature;
@@ -7,7 +7,8 @@ use crate::base::types::NodeId;
 use crate::net::admin::command::AdminCommand;
 use crate::runner::report::{ServerState, Takeover};
 
-/// A leader gives up a transfer after two election time-outs, which a busy machine may need.
+/// The number of attempts to hand over the leadership. A leader abandons a handover after two
+/// election timeouts, and a busy machine may need that long.
 const ATTEMPTS: u32 = 3;
 
 impl Runner {

@@ -1,9 +1,9 @@
-//! Lets the coordinator die between the phases of a transfer, and leaves the rest to the shards
-//! (T4).
+//! Simulates the death of the coordinator between the phases of a transfer, which leaves the
+//! recovery to the shards (T4).
 
 use std::time::{Duration, Instant};
 
-use super::{Ask, BARRIER_TIMEOUT, Runner, SetRun, start_client};
+use super::{BARRIER_TIMEOUT, CoordinatorCommand, Runner, SetRun, start_client};
 use crate::base::exit::CommandError;
 use crate::base::types::{AccountId, Reason};
 use crate::runner::report::{CoordinatorFailure, Scope};
@@ -21,7 +21,8 @@ impl Runner {
         self.orphan.as_ref().map(|orphan| &orphan.accounts[..])
     }
 
-    /// Ends a typed row whose coordinator has died.
+    /// Finishes a row from the prompt whose coordinator has died: waits for its recovery, and ends
+    /// the trace recording.
     pub(crate) fn await_recovery(&mut self) -> Result<(), CommandError> {
         let result = self.recover_orphan();
         self.end_recording();
@@ -29,7 +30,7 @@ impl Runner {
     }
 
     /// Lets the shards finish the transaction of a dead coordinator, and waits for that. Returns
-    /// the time since its death.
+    /// the time from the coordinator's death until the locks were released.
     fn recover_orphan(&mut self) -> Result<Duration, CommandError> {
         self.servers.fleet.pause_recovery(false);
         let Some(orphan) = self.orphan.take() else { return Ok(Duration::ZERO) };
@@ -41,12 +42,13 @@ impl Runner {
         Ok(locked)
     }
 
-    /// Runs the next row, whose coordinator dies, and the rows that meet its locks. Unless the set
-    /// keeps the locks, it returns when the shards have released them.
+    /// Runs the next row, whose coordinator dies, and then the rows that are meant to run against
+    /// its locks. Unless [`SetRun::keeps_locks`] is set, this also waits until the shards have
+    /// released the locks.
     pub(super) fn fail_coordinator(&mut self, run: &mut SetRun<'_>) -> Result<(), CommandError> {
         let mut accounts = run.file.accounts(&run.rest()[0]);
         let n = run.results.len() + 1;
-        // Earlier transfers must not lose their coordinator, too.
+        // Earlier transfers finish first, so that they do not lose their coordinator as well.
         self.barrier(false)?;
         self.servers.fleet.pause_recovery(true);
         let death = self.run_without_recovery(run);
@@ -60,7 +62,8 @@ impl Runner {
         }
         let begun = Instant::now();
         let locked = self.recover_orphan()?;
-        // A later coordinator that dies causes a wait of its own.
+        // Finds the rows that had to wait for the locks. The search ends at the next coordinator
+        // failure, which causes a separate wait.
         let next_death = run.rest().iter().position(|row| run.file.coordinator_failures.contains(&row.line));
         let rows = (run.results.len() + 1..).zip(run.rest()).take(next_death.map_or(usize::MAX, |at| at + 1));
         let mut waiting = Vec::new();
@@ -75,11 +78,14 @@ impl Runner {
         Ok(())
     }
 
-    /// Returns when the coordinator died. It survives if it has refused the row without a vote.
+    /// Runs the next row and, if the coordinator dies with it, the rows that run against its locks.
+    /// Returns the time of death, or `None` if the coordinator survived because it refused the row
+    /// without a vote.
     fn run_without_recovery(&mut self, run: &mut SetRun<'_>) -> Result<Option<Instant>, CommandError> {
-        // Only the servers know the accounts that a bank got later, so the parser let them pass.
+        // The scope is checked again here: only the servers know the accounts that were added to
+        // the bank later, so the parser accepted those unchecked.
         if self.pending_row(0, &run.rest()[0], run.file).scope == Some(Scope::CrossShard) {
-            self.client.send(Ask::DieAfter(self.next_tag));
+            self.client.send(CoordinatorCommand::DieAfter(self.next_tag));
         }
         if !self.run_rows(1, run)? {
             return Ok(None);
@@ -88,7 +94,8 @@ impl Runner {
         self.coordinator += 1;
         self.client = start_client(self.servers.fleet.as_ref(), self.coordinator)?;
         self.choose_first(run.set);
-        // It has to learn which clusters lack a majority, or their transfers would end as unknown.
+        // The new coordinator has to find out which clusters have no majority, or their transfers
+        // would end as unknown.
         self.barrier(true)?;
         let meeting = run.file.rows_meeting_locks(run.rest());
         if meeting > 0 {
@@ -97,7 +104,8 @@ impl Runner {
         Ok(Some(death))
     }
 
-    /// Reads an account, because a read waits until its locks have ended (T6).
+    /// Waits until `account` is unlocked by reading it, because a read waits for its locks to be
+    /// released (T6).
     fn await_release(&mut self, account: AccountId) -> Result<(), CommandError> {
         let begun = Instant::now();
         while self.op(Op::Read(account, Detail::Balance))? == Outcome::Aborted(Reason::LockContention) {

@@ -16,29 +16,29 @@ use crossbeam::channel::bounded;
 
 use crate::base::os;
 
-/// Starts a thread. With `turn`, the thread is pinned to one of the cores that this process may
-/// use, and successive numbers take the cores in turns.
+/// Starts a thread. With `core_index`, the thread is pinned to one of the cores that this process
+/// may use; successive indexes take the cores round-robin.
 ///
 /// # Errors
 ///
-/// The system has no room for the thread, or does not allow pinning it.
+/// The system cannot create another thread, or does not allow pinning it.
 pub(crate) fn spawn<T: Send + 'static>(
     name: &str,
-    turn: Option<usize>,
+    core_index: Option<usize>,
     run: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<Option<T>>> {
-    let (tell, told) = bounded(1);
+    let (report_pinning, pinning) = bounded(1);
     let thread = Builder::new().name(name.into()).spawn(move || {
-        let kept = turn.map_or(Ok(()), os::pin_thread);
-        // Drops the closure before the caller learns of the error, so that its resources are free
-        // by then.
-        let run = kept.is_ok().then_some(run);
+        let pinned = core_index.map_or(Ok(()), os::pin_thread);
+        // If pinning has failed, the closure is dropped before the caller receives the error, so
+        // that its resources are free by then.
+        let run = pinned.is_ok().then_some(run);
         // The caller waits for this message.
-        let _ = tell.send(kept);
+        let _ = report_pinning.send(pinned);
         run.map(|run| run())
     })?;
-    let named = |e| io::Error::other(format!("the thread cannot be pinned to a core: {e}"));
-    told.recv().map_err(io::Error::other)?.map_err(named)?;
+    let explain = |e| io::Error::other(format!("the thread cannot be pinned to a core: {e}"));
+    pinning.recv().map_err(io::Error::other)?.map_err(explain)?;
     Ok(thread)
 }
 

@@ -8,15 +8,16 @@ use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, ShardId};
 use crate::runner::report::Failover;
 
-/// The elections that a change of servers may cause.
+/// Times the elections that a change of servers may cause.
 pub(super) struct Stopwatch {
-    /// Each cluster that needs a leader, with the one that it loses, if it has one.
+    /// Each cluster that will need a new leader, with the leader that it loses, if it has one.
     vacancies: Vec<(ShardId, Option<NodeId>)>,
     since: Instant,
 }
 
 impl Stopwatch {
-    /// Starts just before these servers come up (`true`) or go down.
+    /// Starts timing. Call it just before the servers in `changes` come up (`true`) or go down
+    /// (`false`).
     pub(crate) fn start(changes: &[(NodeId, bool)], servers: &mut Servers) -> Result<Self, CommandError> {
         let topology = *servers.topology();
         let shards: BTreeSet<ShardId> = changes.iter().map(|(s, _)| topology.roster().shard_of(*s)).collect();
@@ -27,13 +28,16 @@ impl Stopwatch {
                 Some(leader) => changes.contains(&(leader, false)),
                 None => topology.roster().servers_of(shard).any(|server| changes.contains(&(server, true))),
             };
-            vacancies.extend(is_vacant.then_some((shard, leader)));
+            if is_vacant {
+                vacancies.push((shard, leader));
+            }
         }
         Ok(Stopwatch { vacancies, since: Instant::now() })
     }
 
-    /// Returns the failovers of the clusters that have a leader now. Each ends when that server won
-    /// its election, because the runner may have waited longer for other clusters.
+    /// Returns the failovers of the clusters that have a leader now. A failover is timed until its
+    /// leader won the election, not until now, because the runner may have waited longer for other
+    /// clusters.
     pub(crate) fn stop(self, servers: &mut Servers) -> Result<Vec<Failover>, CommandError> {
         let mut failovers = Vec::new();
         for (shard, from) in self.vacancies {

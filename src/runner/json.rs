@@ -21,7 +21,7 @@ use crate::runner::set_file::{Action, Command, Keyed};
 ///
 /// # Panics
 ///
-/// The outcome of a row does not fit its command, which is a bug in the runner.
+/// The outcome of a row does not match its command, which is a bug in the runner.
 pub struct Json<'a>(pub &'a SetReport);
 
 impl Serialize for Json<'_> {
@@ -50,11 +50,11 @@ impl<T> Serialize for Each<'_, T> {
     }
 }
 
-/// One row of a set.
+/// Converts one row of a set.
 ///
 /// # Panics
 ///
-/// The outcome does not fit the command, which is a bug in the runner.
+/// The outcome does not match the command, which is a bug in the runner.
 pub(crate) fn row(row: &RowReport) -> Value {
     use RowOutcome::{Aborted, Balance, Committed, Done, Refused, Unknown};
     let what = match (row.command, row.outcome) {
@@ -69,7 +69,10 @@ pub(crate) fn row(row: &RowReport) -> Value {
         (command, outcome) => panic!("row {}: {command:?} cannot end as {outcome:?}", row.n),
     };
     let key = row.keyed.as_ref().map_or(Value::Null, key);
-    let latency = row.latency.filter(|_| row.outcome != Done).map(|latency| latency.as_micros() as u64);
+    let latency = match row.outcome {
+        Done => None,
+        _ => row.latency.map(|latency| latency.as_micros() as u64),
+    };
     merge([json!({"n": row.n}), what, outcome(row.outcome), key, json!({"latency_us": latency})])
 }
 
@@ -78,8 +81,8 @@ fn resolved(late: &Resolved) -> Value {
     merge([json!({"set": late.set, "n": late.n}), what, outcome(late.row_outcome())])
 }
 
-/// One object with the fields of several. Later values replace earlier ones, and `null` removes
-/// them.
+/// Merges the fields of `objects` into one object. Later values replace earlier ones, and `null`
+/// removes a field.
 fn merge(objects: impl IntoIterator<Item = Value>) -> Value {
     let mut all = Map::new();
     for object in objects {
@@ -91,7 +94,7 @@ fn merge(objects: impl IntoIterator<Item = Value>) -> Value {
     all.into()
 }
 
-/// A transfer, or a transaction of several.
+/// Converts a transfer, or a transaction of several.
 fn transfers(transfers: &[Transfer], scope: Option<Scope>) -> Value {
     let fields = |t: &Transfer| json!({"from": t.from.0, "to": t.to.0, "amount": t.amount});
     let (kind, fields) = match transfers {
@@ -101,7 +104,7 @@ fn transfers(transfers: &[Transfer], scope: Option<Scope>) -> Value {
     merge([json!({"kind": kind}), fields, json!({"scope": scope.map(Scope::name)})])
 }
 
-/// The key of a row. Reservations have kinds of their own.
+/// Returns the fields for the idempotency key of a row. A reservation also overrides `kind`.
 fn key(Keyed { key, action }: &Keyed) -> Value {
     match action {
         Action::Pay => json!({"key": key}),

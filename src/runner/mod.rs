@@ -1,7 +1,9 @@
-//! Runs the sets of a file: brings servers up and down, passes rows to the coordinator thread,
-//! waits at barriers, and reports. The runner decides nothing about a transaction. Every outcome
-//! comes from the servers, through the coordinator. [`Servers`] has the state and figures of the
-//! servers.
+//! Runs the sets of a set file: brings servers up and down, passes rows to the coordinator thread,
+//! waits at barriers, and reports. A *set* is a group of rows that runs to its end before the next
+//! one begins, and a *barrier* waits until all transactions are finished and applied.
+//!
+//! The runner decides nothing about a transaction. Every outcome comes from the servers, through
+//! the coordinator. [`RunServers`] provides the state and figures of the servers.
 
 mod absence;
 pub(crate) mod capacity;
@@ -37,7 +39,7 @@ use crate::base::types::{AccountId, NodeId, ShardId, Time, Transfer};
 use crate::gateway::failure::Failure;
 use crate::net::admin::command::{AdminCommand, Report};
 use crate::runner::cluster::{Changed, Fleet};
-use crate::runner::coordinator_thread::{Command as Ask, CoordinatorThread, News};
+use crate::runner::coordinator_thread::{Command as CoordinatorCommand, CoordinatorThread, News};
 use crate::runner::report::{
     Change, Performance, Resolved, RowOutcome, RowReport, Scope, ServerState, SetReport,
 };
@@ -56,15 +58,16 @@ pub(crate) use servers::Servers;
 
 /// Longer than any barrier takes unless something is broken.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(120);
-/// The most transfers that the prompt lists for an account.
+/// The maximum number of transfers that the prompt lists for an account.
 const HISTORY: u32 = 20;
 
-/// How to run the rows of a set.
+/// The options for running the rows of a set.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Options {
-    /// Rows in progress at the same time, at least 1.
+    /// The maximum number of concurrent rows, at least 1.
     pub in_flight: usize,
-    /// Start rows at once even if they share an account with others.
+    /// Start rows at once, even if they share an account with earlier rows that are still in
+    /// progress.
     pub race: bool,
     /// Start each set on fresh directories.
     pub reset_each_set: bool,
@@ -72,10 +75,11 @@ pub struct Options {
     pub progress: bool,
 }
 
-/// Starts or connects the servers, again for each set with `--reset-each-set`.
+/// Starts the servers or connects to them. With `--reset-each-set`, it is called again for each
+/// set.
 pub type Factory = Box<dyn Fn() -> Result<Box<dyn Fleet>, CommandError>>;
 
-/// A transfer whose outcome was unknown when its set ended.
+/// A transfer that was reported as unknown, and whose outcome may still arrive.
 struct Open {
     set: u64,
     n: usize,
@@ -89,7 +93,7 @@ struct SetRun<'a> {
     set: &'a Set,
     /// Whether the set may end while a dead coordinator's locks are held.
     keeps_locks: bool,
-    /// One for each row that has begun.
+    /// One report for each row that has begun.
     results: Vec<RowReport>,
     performance: Performance,
     bar: indicatif::ProgressBar,
@@ -101,7 +105,8 @@ impl<'a> SetRun<'a> {
         &self.set.rows[self.results.len()..]
     }
 
-    /// Counts the next rows that may run side by side, because nothing fails or recovers in them.
+    /// Counts the upcoming rows that may run concurrently: those before the next failure or
+    /// recovery of a server or of the coordinator.
     fn count_concurrent(&self) -> usize {
         let is_concurrent = |row: &&Row| {
             matches!(row.command, Command::Transfer(_) | Command::Balance(_))
@@ -118,24 +123,26 @@ pub struct Runner {
     pub letters: Letters,
     factory: Factory,
     client: CoordinatorThread,
-    /// The number of the present coordinator, from 1.
+    /// The number of the current coordinator, from 1. It increases with each simulated coordinator
+    /// failure.
     coordinator: u32,
-    /// The transaction of the last coordinator, while the shards keep its locks.
+    /// The transaction of a coordinator that has died, while the shards hold its locks.
     orphan: Option<Orphan>,
-    /// The servers that the coordinator asks first in the present set.
+    /// The servers that the coordinator contacts first in the current set.
     first_choices: Vec<NodeId>,
     options: Options,
     interrupt: Receiver<()>,
     next_tag: u64,
     sets_run: usize,
-    /// No barrier has confirmed the servers since they were started.
+    /// Whether servers have been started since the last barrier that confirmed them.
     fresh: bool,
+    /// The transfers of sets whose outcome is unknown, by their tags.
     open: BTreeMap<u64, Open>,
     resolved: Vec<Resolved>,
     unsure: Unsure,
     whole: Performance,
     tracing: Option<Tracing>,
-    /// What the page of a traced set shows for each row.
+    /// The subject that the trace page shows for each row of the current set.
     subjects: Vec<Subject>,
 }
 
@@ -169,12 +176,12 @@ impl Runner {
         })
     }
 
-    /// Receives a message when somebody asks this process to end.
+    /// The channel that receives a message when this process is asked to terminate.
     pub fn interrupt(&self) -> &Receiver<()> {
         &self.interrupt
     }
 
-    /// Records all further sets for a page in this directory.
+    /// Records all further sets for a trace page in `dir`.
     pub(crate) fn trace(&mut self, dir: &Path, title: &str, file: &SetFile) -> Result<(), CommandError> {
         self.tracing = Some(Tracing::new(dir, title, file, self.servers.fleet.as_ref())?);
         Ok(())
@@ -199,7 +206,7 @@ impl Runner {
         !self.open.is_empty() || self.unsure.has_open()
     }
 
-    /// Runs a set of a file, which may say more about some of its rows.
+    /// Runs `set`. `file` supplies the extras of its rows, such as keys and coordinator failures.
     pub fn run_set_of(&mut self, file: &SetFile, set: &Set) -> Result<SetReport, CommandError> {
         self.run_traced(file, set, false)
     }
@@ -229,7 +236,7 @@ impl Runner {
         {
             tracing.add_rows(report, std::mem::take(&mut self.subjects));
         }
-        // The story of a dead coordinator's transfer goes on until its recovery.
+        // If the coordinator has died, the recording continues until its transfer is recovered.
         if self.orphan.is_none() {
             self.end_recording();
         }
@@ -294,13 +301,13 @@ impl Runner {
         })
     }
 
-    /// Tells the coordinator which servers to ask first.
+    /// Tells the coordinator which servers to contact first.
     fn choose_first(&mut self, set: &Set) {
         self.first_choices = self.servers.first_choices(set);
-        self.client.send(Ask::Hints(self.first_choices.clone()));
+        self.client.send(CoordinatorCommand::Hints(self.first_choices.clone()));
     }
 
-    /// Proposes accounts to move to other shards, by the transfers of a set.
+    /// Proposes accounts to move to other shards, based on the transfers of a set.
     pub(crate) fn plan(&mut self, report: &SetReport) -> Plan {
         let accounts = self.servers.count_accounts();
         Plan::of(report, self.topology(), accounts)
@@ -314,7 +321,8 @@ impl Runner {
         let mut command = row.command;
         match command {
             _ if run.file.leader_failures.contains_key(&row.line) => {
-                // The bank may have accounts of which the file knew nothing when it was read.
+                // The bank may have accounts that were unknown when the file was parsed, so the
+                // cluster is determined again.
                 let cluster =
                     cluster_of(run.set, run.results.len(), |account| self.servers.shard_of(account));
                 command = Command::Fail(self.fail_leader(cluster)?);
@@ -332,7 +340,7 @@ impl Runner {
         Ok(())
     }
 
-    /// The time of the recorder.
+    /// The current time on the trace recorder's clock, or zero without a recorder.
     fn time(&self) -> Time {
         self.servers.fleet.recorder().map_or(Time::default(), Recorder::now)
     }
@@ -340,24 +348,22 @@ impl Runner {
     fn pending_row(&self, n: usize, &Row { line, command }: &Row, file: &SetFile) -> RowReport {
         let transaction = file.transactions.get(&line).cloned();
         let keyed = file.keyed.get(&line).cloned();
-        let scope = None;
-        let outcome = RowOutcome::Unknown;
-        let latency = None;
         let mut row = RowReport {
             n,
             command,
             transaction,
             keyed,
-            scope,
-            outcome,
-            latency,
+            scope: None,
+            outcome: RowOutcome::Unknown,
+            latency: None,
             retries: Retries::default(),
         };
         row.scope = row.transfers().and_then(|transfers| self.scope_of(&transfers));
         row
     }
 
-    /// Returns `None` if an account does not exist.
+    /// Returns whether `transfers` stay inside one shard or cross shards, or `None` if an account
+    /// does not exist.
     fn scope_of(&self, transfers: &[Transfer]) -> Option<Scope> {
         let shards = accounts_of(transfers).map(|account| self.servers.shard_of(account));
         let shards: BTreeSet<ShardId> = shards.collect::<Option<_>>()?;
@@ -365,7 +371,7 @@ impl Runner {
     }
 
     /// Passes the next `count` rows to the coordinator, and waits until all have an outcome.
-    /// Returns whether the coordinator has died with them.
+    /// Returns whether the coordinator died while it ran them.
     fn run_rows(&mut self, count: usize, run: &mut SetRun<'_>) -> Result<bool, CommandError> {
         let set = run.set.number;
         let from = run.results.len();
@@ -380,7 +386,7 @@ impl Runner {
         }
         let given = rows.iter().zip(first_tag..).map(|(row, tag)| for_coordinator(row, tag)).collect();
         let Options { in_flight, race, .. } = self.options;
-        self.client.send(Ask::Rows { rows: given, in_flight, race });
+        self.client.send(CoordinatorCommand::Rows { rows: given, in_flight, race });
         loop {
             match self.news()? {
                 News::Row { tag, outcome, latency, retries } => {
@@ -394,8 +400,7 @@ impl Runner {
                             self.open.insert(tag, Open { set, n: row.n, transfers, keyed });
                         }
                         (RowOutcome::Committed, Some(transfers)) => {
-                            let keyed = row.keyed.iter();
-                            for keyed in keyed {
+                            if let Some(keyed) = &row.keyed {
                                 self.resolve_repeated(&transfers, keyed);
                             }
                         }
@@ -403,9 +408,9 @@ impl Runner {
                     }
                     run.bar.inc(1);
                 }
-                News::RowsDone(segment) => {
-                    add(&mut run.performance, &segment);
-                    return Ok(segment.has_died);
+                News::RowsDone(measurements) => {
+                    add(&mut run.performance, &measurements);
+                    return Ok(measurements.has_died);
                 }
                 News::Op(_) | News::TurnedAway(_) => {}
                 News::Resolved { tag, outcome } => self.resolve(tag, outcome),
@@ -413,7 +418,8 @@ impl Runner {
         }
     }
 
-    /// Earlier rows with the same key and transfers have committed with this one.
+    /// Resolves as committed the unknown rows that have the same idempotency key and transfers as a
+    /// row that has just committed.
     fn resolve_repeated(&mut self, transfers: &[Transfer], keyed: &Keyed) {
         let is_same = |open: &Open| *open.transfers == *transfers && open.keyed.as_ref() == Some(keyed);
         let same: Vec<u64> = self.open.iter().filter(|(_, o)| is_same(o)).map(|(tag, _)| *tag).collect();
@@ -423,7 +429,10 @@ impl Runner {
     }
 
     fn resolve(&mut self, tag: u64, outcome: Outcome) {
-        let Some(open) = self.open.remove(&tag) else { return self.unsure.resolve(tag, &outcome) };
+        let Some(open) = self.open.remove(&tag) else {
+            self.unsure.resolve(tag, &outcome);
+            return;
+        };
         let outcome = match outcome {
             Outcome::Committed => Ok(()),
             Outcome::Aborted(reason) => Err(reason),
@@ -441,9 +450,9 @@ impl Runner {
 
     fn news(&self) -> Result<News, CommandError> {
         select! {
-            recv(self.client.news) -> news => match news {
+            recv(self.client.news) -> update => match update {
                 Ok(News::TurnedAway(why)) => Err(CommandError::failure(why)),
-                Ok(news) => Ok(news),
+                Ok(update) => Ok(update),
                 Err(_) => Err(CommandError::failure("the coordinator has stopped; see the log above")),
             },
             recv(self.interrupt) -> _ => Err(CommandError::new(Exit::Interrupted, "interrupted")),
@@ -454,7 +463,7 @@ impl Runner {
     }
 
     fn op(&mut self, op: Op) -> Result<Outcome, CommandError> {
-        self.client.send(Ask::Op(op));
+        self.client.send(CoordinatorCommand::Op(op));
         loop {
             match self.news()? {
                 News::Op(outcome) => return Ok(outcome),
@@ -464,7 +473,8 @@ impl Runner {
         }
     }
 
-    /// An account's last transfers, or the reason why there is none.
+    /// Returns an account's most recent transfers. The inner error is the reason why the servers
+    /// did not provide them.
     pub fn history(&mut self, account: AccountId) -> Result<Result<Statement, String>, CommandError> {
         Ok(match self.op(Op::Statement(account, HISTORY))? {
             Outcome::Statement(statement) => Ok(statement),
@@ -473,8 +483,8 @@ impl Runner {
         })
     }
 
-    /// Waits until servers that were just started have applied what their cluster has decided. What
-    /// they show would be old before.
+    /// Waits until servers that were just started have applied everything that their cluster has
+    /// decided. Until then, they would show stale data.
     pub(crate) fn catch_up(&mut self) -> Result<(), CommandError> {
         if self.fresh {
             self.barrier(true)?;
@@ -483,10 +493,10 @@ impl Runner {
         Ok(())
     }
 
-    /// Waits for three conditions. Every shard has a confirmed leader or is known to lack a
-    /// majority; with `anew`, this is checked again because servers have changed. All submitted
-    /// transactions are finished. And all live servers of clusters with a majority have applied all
-    /// decided slots.
+    /// Waits until three conditions hold. First, every shard has a confirmed leader or is known to
+    /// have no majority; `anew` forces this to be checked again, because servers have changed.
+    /// Second, all submitted transactions are finished. Third, all live servers of clusters with a
+    /// majority have applied all decided slots.
     fn barrier(&mut self, anew: bool) -> Result<(), CommandError> {
         if anew {
             self.announce_absent()?;
@@ -510,7 +520,7 @@ impl Runner {
         Ok(())
     }
 
-    /// The state of each shard: its leader, or that it has no majority.
+    /// Returns the state of each shard: its leader, or that it has no majority.
     fn reaches(&mut self) -> Result<Vec<Reach>, CommandError> {
         match self.op(Op::Confirm { anew: false })? {
             Outcome::Confirmed(reaches) => Ok(reaches),
@@ -520,7 +530,8 @@ impl Runner {
 
     fn reset(&mut self) -> Result<(), CommandError> {
         self.servers.collect_elections();
-        // Unknown outcomes stay unknown, because the servers that could tell are gone.
+        // Unknown outcomes stay unknown, because the servers that knew them are gone. Dropping the
+        // keys stops later rows from resolving them.
         for open in self.open.values_mut() {
             open.keyed = None;
         }
@@ -532,8 +543,8 @@ impl Runner {
         Ok(())
     }
 
-    /// Fails the leader of a cluster and returns it. Without a majority there is no leader, so this
-    /// returns a server that is already down.
+    /// Fails the leader of a cluster, and returns that server. A cluster without a majority has no
+    /// leader; then this returns a server that is already down.
     pub fn fail_leader(&mut self, cluster: ShardId) -> Result<NodeId, CommandError> {
         if let Some(&Reach::Leader { server, .. }) = self.reaches()?.get(cluster.index()) {
             return self.change(server, Change::Fail).map(|_| server);
@@ -548,15 +559,16 @@ impl Runner {
         self.change_all(&[server], change)?.remove(0)
     }
 
-    /// Changes servers together, waits for their clusters, and notes the failovers. An error of one
-    /// server does not keep the others from their change.
+    /// Applies `change` to all `servers` together, waits for their clusters, and records the
+    /// failovers. An error on one server does not stop the change on the others.
     pub(crate) fn change_all(
         &mut self,
         servers: &[NodeId],
         change: Change,
     ) -> Result<Vec<Changed>, CommandError> {
         let is_up = !matches!(change, Change::Fail | Change::Crash);
-        // A server that crashes forgets its elections.
+        // The elections are collected first, because a server that crashes loses its record of
+        // them.
         self.servers.collect_elections();
         let changes: Vec<(NodeId, bool)> = servers.iter().map(|server| (*server, is_up)).collect();
         let stopwatch = Stopwatch::start(&changes, &mut self.servers)?;

@@ -16,37 +16,38 @@ use crate::shard::history::committed_log::PhaseEntry;
 use crate::two_phase::Retries;
 use crate::wal::Ballots;
 
-/// The balances of accounts on each server of their clusters. `None` if the server has crashed.
+/// The balances of accounts on each server of their clusters. A balance is `None` if its server has
+/// crashed.
 pub(crate) type Balances = BTreeMap<AccountId, BTreeMap<NodeId, Option<u64>>>;
 
 /// The results of one set.
 #[derive(Clone, PartialEq, Debug)]
 pub struct SetReport {
-    /// The number in the file, which may occur several times.
+    /// The set's number in the file, which need not be unique.
     pub set: u64,
     /// The servers that were up when the set started, in ascending order.
     pub live: Vec<NodeId>,
-    /// The contact servers that did not lead when the set was about to begin.
+    /// The handovers to contact servers that did not lead when the set was about to begin.
     pub takeovers: Vec<Takeover>,
     /// One for each row, in file order.
     pub results: Vec<RowReport>,
-    /// Transfers of earlier sets whose unknown outcome became known during this set.
+    /// Transfers, usually of earlier sets, whose unknown outcome became known during this set.
     pub resolved: Vec<Resolved>,
     /// The balances of all accounts in the set's transfers.
     pub modified: Balances,
     pub performance: Performance,
-    /// Which accounts to move to other shards, if the set file asks for it.
+    /// The proposal of accounts to move to other shards, if the set file asks for one.
     pub reshard: Option<crate::runner::reshard::Plan>,
     pub letters: Letters,
 }
 
-/// A transfer of leadership to a contact server.
+/// A handover of leadership to a contact server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Takeover {
     pub shard: ShardId,
     pub from: NodeId,
     pub to: NodeId,
-    /// Why the transfer has failed, if it has.
+    /// The reason why the handover failed, if it did.
     pub obstacle: Option<&'static str>,
 }
 
@@ -55,14 +56,15 @@ pub struct RowReport {
     /// The position in the set, from 1.
     pub n: usize,
     pub command: Command,
-    /// All transfers of a row that has several. `command` is the first of them.
+    /// All transfers of a row that has several. `command` holds the first of them.
     pub transaction: Option<Arc<[Transfer]>>,
-    /// The key of the row, and what the row does with it.
+    /// The idempotency key of the row, and the action that the row performs under it.
     pub keyed: Option<Keyed>,
-    /// Only for transfers between existing accounts.
+    /// Whether the row crosses shards. It is set only for transfers between existing accounts.
     pub scope: Option<Scope>,
     pub outcome: RowOutcome,
-    /// From the first request to the reply. `None` if nothing was sent or nobody replied.
+    /// The time from the first request to the reply. `None` if nothing was sent or no server
+    /// replied.
     pub latency: Option<Duration>,
     pub retries: Retries,
 }
@@ -74,30 +76,31 @@ pub enum RowOutcome {
     Committed,
     Aborted(Reason),
     Refused(Refusal),
-    /// No server could tell so far.
+    /// No server has reported the outcome so far.
     Unknown,
     Balance(u64),
     Done,
 }
 
-/// Why nothing was done for a row, besides the reasons that the shards give for single transfers.
+/// The reasons why a row has no effect, besides the abort reasons that shards give for single
+/// transfers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Refusal {
     /// Nothing was reserved under the key.
     NotReserved,
-    /// A shard remembers as many keys as it may.
+    /// A shard has reached its limit of remembered idempotency keys.
     KeysFull,
-    /// The rules of a shard are older than this kind of transaction.
+    /// A shard runs at a level (a version of the rules) that predates this kind of transaction.
     OlderRules,
 }
 
-/// An outcome that became known after the end of the transfer's set.
+/// An outcome that became known after the transfer had been reported as unknown.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Resolved {
-    /// The set of the transfer, and its row there.
+    /// The number of the transfer's set. `n` is its row in that set, from 1.
     pub set: u64,
     pub n: usize,
-    /// At least one.
+    /// The transfers of the row, at least one.
     pub transfers: Arc<[Transfer]>,
     pub scope: Option<Scope>,
     /// `Err` means that the transfer aborted.
@@ -107,35 +110,36 @@ pub struct Resolved {
 /// Outcomes and speed of the transactions in a set, or in a whole run.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub struct Performance {
-    /// Transfers by outcome. Reads are not counted.
+    /// The number of committed transfers. Reads are not counted here, in `aborted` or in `unknown`.
     pub committed: u64,
-    /// Aborted and refused transfers, by their outcomes.
+    /// The number of aborted and refused transfers, by outcome.
     pub aborted: BTreeMap<RowOutcome, u64>,
     pub unknown: u64,
-    /// Transfers within one shard and across two. Transfers between unknown accounts belong to
-    /// neither.
+    /// The transfers within one shard; `cross` has those across shards. A transfer with an unknown
+    /// account belongs to neither.
     pub intra: ScopeTally,
     pub cross: ScopeTally,
-    /// All rows with a reply, including reads.
+    /// The latencies of all rows with a reply, including reads.
     pub latency: Latencies,
-    /// How long rows waited for earlier rows with the same account.
+    /// The times for which rows waited for earlier rows with the same account.
     pub held_back: Latencies,
     pub peak_in_flight: usize,
-    /// Syncs on all servers during the set.
+    /// The number of syncs on all servers during the set.
     pub syncs: u64,
-    /// From the first request to the last reply, without `paused` and the time for failures and
-    /// recoveries.
+    /// The time from the first request to the last reply, without `paused` and without the time for
+    /// failures and recoveries.
     pub span: Duration,
-    /// The time in which all rows in progress were pausing between two attempts.
+    /// The time in which all rows in progress were backing off between two attempts.
     pub paused: Duration,
-    /// The number of further attempts, and the sum of the pauses of each transfer that made any.
+    /// The number of attempts after the first, over all transfers.
     pub retries: u64,
+    /// The total backoff time of each transfer that was retried.
     pub pauses: Latencies,
     /// The state of the servers at the end.
     pub servers: Vec<ServerRow>,
     /// The work of each server while the transactions ran.
     pub work: BTreeMap<NodeId, Work>,
-    /// Their time is no part of `span`.
+    /// The failovers. Their time is not part of `span`.
     pub failovers: Vec<Failover>,
     pub coordinator_failures: Vec<CoordinatorFailure>,
 }
@@ -143,40 +147,41 @@ pub struct Performance {
 /// The work of one server in some period.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Work {
-    /// Committed transactions that it applied, whoever led.
+    /// The committed transactions that the server applied, as a leader or as a follower.
     pub commits: u64,
     pub syncs: u64,
 }
 
-/// A cluster got a new leader.
+/// The election of a new leader after a change of servers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Failover {
     pub shard: ShardId,
     /// The leader that failed. `None` if the cluster had none, and got its majority back.
     pub from: Option<NodeId>,
     pub to: NodeId,
-    /// From the failure or the recovery until the new leader was confirmed.
+    /// The time from the failure or the recovery until the new leader won its election.
     pub took: Duration,
 }
 
-/// A coordinator died between the phases of a transfer.
+/// The simulated death of a coordinator between the phases of a transfer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CoordinatorFailure {
     /// The row of the transfer in its set.
     pub n: usize,
-    /// From its death until the shards had released their locks.
+    /// The time from the coordinator's death until the shards had released their locks.
     pub locked: Duration,
-    /// The rows that needed the locked accounts next, in ascending order, and how long they waited.
+    /// The rows that needed the locked accounts next, in ascending order. They waited for `waited`.
     pub waiting: Vec<usize>,
     pub waited: Duration,
 }
 
+/// The outcomes and latencies of the transfers of one scope: inside a shard, or across shards.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub struct ScopeTally {
     pub committed: u64,
     pub aborted: u64,
     pub unknown: u64,
-    /// Only transfers with a reply, without the pauses between their attempts.
+    /// The latencies of the transfers with a reply, without the backoff between their attempts.
     pub latency: Latencies,
 }
 
@@ -200,22 +205,22 @@ pub enum ServerState {
     Live,
     /// Disconnected, with its memory and disk intact.
     Failed,
-    /// Its thread and memory are gone, and only its directory is left.
+    /// The server's thread and memory are gone, and only its directory is left.
     Crashed,
 }
 
 /// A change of a server's state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// Disconnect it.
+    /// Disconnect the server.
     Fail,
-    /// Reconnect it, or start it if it is a thread that has crashed.
+    /// Reconnect the server, or start it if it is a thread that has crashed.
     Recover,
-    /// End its thread and drop its memory. Only its disk stays.
+    /// End the server's thread and drop its memory. Only its disk stays.
     Crash,
-    /// Start it from its directory alone.
+    /// Start the server from its data directory alone.
     Restart,
-    /// Start it on an empty directory. It votes once the others have readmitted it (W3).
+    /// Start the server on an empty directory. It votes once the others have readmitted it (W3).
     Rejoin,
 }
 
@@ -225,13 +230,13 @@ pub struct Election {
     pub shard: ShardId,
     pub server: NodeId,
     pub ballot: Ballot,
-    /// Time since the start of the run.
+    /// The time since the start of the run.
     pub at: Duration,
     /// The number of open slots that phase 1 found.
     pub phase1_slots: u64,
 }
 
-/// A committed transaction in the log of one server.
+/// One transfer of a committed transaction in the log of one server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogLine {
     pub slot: Slot,
@@ -246,18 +251,19 @@ pub struct Log {
     pub lines: Vec<LogLine>,
     /// Ranges of slots, with both ends included, that the log no longer covers.
     pub gaps: Vec<(Slot, Slot)>,
-    /// The keys of some transactions. Only the shard of the account that pays knows them.
+    /// The idempotency keys of the transactions that have one. Only the shard of the paying account
+    /// knows a key.
     pub keys: BTreeMap<TxnId, Vec<u8>>,
-    /// The entries of two-phase commits, if they were asked for.
+    /// The prepares and outcomes of two-phase commits, if they were requested.
     pub phases: Vec<PhaseEntry>,
-    /// Empty if the server's release does not tell them.
+    /// The ballot of each slot. Empty if the server's release does not report ballots.
     pub ballots: Ballots,
     /// The payments between named accounts in the server's journal, from `journal_start` on.
     pub payments: Vec<Payment>,
     pub journal_start: u64,
-    /// The events before that position are missing or damaged.
+    /// Whether the events before `journal_start` are missing or damaged.
     pub has_journal_gap: bool,
-    /// The server's release lists neither phases nor payments.
+    /// Whether the server runs an older release, which lists neither phases nor payments.
     pub is_of_older_release: bool,
 }
 
@@ -267,13 +273,13 @@ pub struct Payment {
     /// The position of its event in the journal.
     pub position: u64,
     pub key: String,
-    /// The transfers that concern this shard.
+    /// The transfers that involve this shard.
     pub transfers: Vec<NamedTransfer>,
     pub scope: Scope,
 }
 
 impl RowOutcome {
-    /// One word for the outcome. That of an abort is its reason.
+    /// One word for the outcome. For an abort, that word is the reason.
     pub(crate) fn name(self) -> &'static str {
         match self {
             RowOutcome::Committed => "committed",
@@ -289,7 +295,7 @@ impl RowOutcome {
 }
 
 impl RowReport {
-    /// The latency without the pauses between attempts.
+    /// The latency without the backoff between attempts.
     pub fn work(&self) -> Option<Duration> {
         self.latency.map(|latency| latency.saturating_sub(self.retries.paused()))
     }
@@ -307,8 +313,8 @@ impl Work {
         Work { commits: metrics.counts.committed, syncs: metrics.syncs }
     }
 
-    /// The part of this work that followed `before`. A server that was restarted meanwhile counts
-    /// from zero.
+    /// Returns the part of this work that was done after the snapshot `before`. A server that was
+    /// restarted meanwhile counts from zero.
     pub(crate) fn since(self, before: Work) -> Work {
         match (self.commits.checked_sub(before.commits), self.syncs.checked_sub(before.syncs)) {
             (Some(commits), Some(syncs)) => Work { commits, syncs },
@@ -324,7 +330,7 @@ impl Resolved {
 }
 
 impl SetReport {
-    /// The state of a server at the end. Servers that are not listed count as live.
+    /// The state of a server at the end of the set. A server that is not listed is taken as live.
     pub(crate) fn state_of(&self, server: NodeId) -> ServerState {
         let row = self.performance.servers.iter().find(|row| row.server == server);
         row.map_or(ServerState::Live, |row| row.up)
@@ -377,7 +383,7 @@ impl Performance {
         self.aborted.values().sum()
     }
 
-    /// Adds a later set. The result has the later state of the servers.
+    /// Adds the figures of a later set, whose server states replace the earlier ones.
     pub fn merge(&mut self, later: &Performance) {
         self.committed += later.committed;
         for (reason, count) in &later.aborted {

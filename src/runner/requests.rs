@@ -1,19 +1,19 @@
-//! Runs single operations that are no rows of a set, such as requests of named accounts.
+//! Runs single operations that are not rows of a set, such as requests of named accounts.
 
 use std::collections::BTreeMap;
 
 use super::Runner;
 
 use crate::base::exit::CommandError;
-use crate::runner::coordinator_thread::{Command as Ask, News, Row};
+use crate::runner::coordinator_thread::{Command as CoordinatorCommand, News, Row};
 use crate::two_phase::{Op, Outcome};
 
 /// The operations whose first answer was that their outcome is unknown.
 #[derive(Default)]
 pub(super) struct Unsure {
-    /// Those that still have no outcome, by their tags.
+    /// The operations that still have no outcome, by their tags.
     open: BTreeMap<u64, Op>,
-    /// Those whose outcome has arrived, and was not reported yet.
+    /// The operations whose outcome has arrived but has not been reported yet.
     late: Vec<(Op, Outcome)>,
 }
 
@@ -22,10 +22,12 @@ impl Unsure {
         !self.open.is_empty()
     }
 
-    /// Notes a second answer, if it belongs to one of these operations.
+    /// Records a late outcome, if `tag` belongs to one of the open operations.
     pub(super) fn resolve(&mut self, tag: u64, outcome: &Outcome) {
-        if *outcome != Outcome::Unknown {
-            self.late.extend(self.open.remove(&tag).map(|op| (op, outcome.clone())));
+        if *outcome != Outcome::Unknown
+            && let Some(op) = self.open.remove(&tag)
+        {
+            self.late.push((op, outcome.clone()));
         }
     }
 }
@@ -34,11 +36,12 @@ impl Runner {
     /// Executes an operation, and waits until all live servers have applied it.
     pub(crate) fn request(&mut self, op: &Op) -> Result<Outcome, CommandError> {
         self.catch_up()?;
-        // Only a row has a tag, which tells its second answer from that of a later operation.
+        // The operation is sent as a row, because only rows have tags, and a tag distinguishes a
+        // late outcome from the answer to a later operation.
         let tag = self.next_tag;
         self.next_tag += 1;
         let rows = vec![Row { tag, op: op.clone() }];
-        self.client.send(Ask::Rows { rows, in_flight: 1, race: false });
+        self.client.send(CoordinatorCommand::Rows { rows, in_flight: 1, race: false });
         let mut first = Outcome::Unknown;
         loop {
             match self.news()? {

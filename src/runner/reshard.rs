@@ -1,10 +1,11 @@
-//! Proposes accounts to move to other shards, so that those that trade with each other are together
-//! and fewer transfers need a two-phase commit.
+//! Proposes accounts to move to other shards, so that accounts that trade with each other share a
+//! shard and fewer transfers need a two-phase commit.
 //!
-//! Finding the best division is NP-hard. This is a local search from the present one: each account
-//! in turn moves to the shard with most of its transfers, until no move helps. Shards stay within a
-//! tenth of each other. If a move would break that, an account of the other shard takes the free
-//! place, preferably one that loses nothing.
+//! Finding the best partition is NP-hard. This is a local search that starts from the current one:
+//! each account in turn moves to the shard with which it has the most transfers, until no move
+//! helps. The sizes of the shards stay within 10 % of each other. If a move would break that, an
+//! account of the target shard moves the opposite way, preferably one whose transfers do not
+//! suffer.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,20 +16,21 @@ use crate::base::types::{AccountId, ShardId};
 use crate::runner::report::{RowOutcome, RowReport, SetReport};
 use crate::runner::set_file::{Action, Command, Keyed};
 
-/// The most rounds through all accounts. Nearly always, the third one changes nothing any more.
+/// The maximum number of rounds through all accounts. The third round nearly always changes
+/// nothing.
 const ROUNDS: usize = 32;
-/// How many accounts of a shard are considered for a vacated place.
+/// The number of a shard's accounts that are considered for a move in the opposite direction.
 const CANDIDATES: usize = 1000;
 
 const BASIS: &str = "This counts only the last set, or the transfer typed after it.";
 
-/// Accounts to move, and what that would change.
+/// The accounts to move, and the effect of moving them.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Plan {
-    /// In order of accounts.
+    /// The moves, ordered by account.
     pub moves: Vec<Move>,
-    /// The share of committed transfers between two shards, now and after the moves. Zero if no
-    /// transfer committed.
+    /// The fraction of committed transfers that cross shards now; `cross_after` is the fraction
+    /// after the moves. Both are zero if no transfer committed.
     pub cross_before: f64,
     pub cross_after: f64,
 }
@@ -41,10 +43,11 @@ pub struct Move {
 }
 
 impl Plan {
-    /// A plan by the committed transfers of a set, for a bank that has so many accounts by now.
+    /// Makes a plan from the committed transfers of a set. `accounts` is the bank's current number
+    /// of accounts.
     pub fn of(report: &SetReport, topology: &Topology, accounts: u64) -> Plan {
         let committed = report.results.iter().filter(|row| row.outcome == RowOutcome::Committed);
-        // A key moves money once, and neither does a reservation nor its end.
+        // Rows with the same idempotency key move money only once, and `hold` and `void` move none.
         let mut keys = BTreeSet::new();
         let moves = committed.filter(|row| match (&row.keyed, row.command) {
             (Some(Keyed { action: Action::Hold { .. } | Action::Void, .. }), _) => false,
@@ -56,7 +59,8 @@ impl Plan {
         Plan::new(topology, accounts, transfers)
     }
 
-    /// `transfers` has both accounts of each transfer. They exist, and differ.
+    /// Makes a plan from the sender and receiver of each transfer. Both accounts must exist, and
+    /// differ.
     pub fn new(
         topology: &Topology,
         accounts: u64,
@@ -64,12 +68,15 @@ impl Plan {
     ) -> Plan {
         let mut trade = Trade::new(topology, accounts, transfers);
         let cross_before = trade.cross();
-        let rounds = (0..ROUNDS).take_while(|_| trade.improve()).count();
+        let mut rounds = 0;
+        while rounds < ROUNDS && trade.improve() {
+            rounds += 1;
+        }
         log::debug!("a division into shards was found after {rounds} rounds");
         Plan { cross_before, cross_after: trade.cross(), moves: trade.moves() }
     }
 
-    /// The plan for people.
+    /// Formats the plan for people.
     pub fn text(&self) -> String {
         let percent = |share: f64| format!("{:.0} %", share * 100.0);
         if self.moves.is_empty() {
@@ -99,17 +106,17 @@ impl Plan {
     }
 }
 
-/// Who trades with whom, and a division of the accounts into shards.
+/// The graph of transfers between accounts, and a partition of the accounts into shards.
 struct Trade<'a> {
     topology: &'a Topology,
     /// For each account with a transfer, its partners and the number of transfers with each.
     partners: BTreeMap<AccountId, BTreeMap<AccountId, u64>>,
-    /// The accounts that are not in their present shard.
+    /// The accounts that the search has moved away from their home shard, each with its new shard.
     moved: BTreeMap<AccountId, ShardId>,
     /// The number of accounts in each shard.
     sizes: Vec<u64>,
-    /// The smallest and the largest shard of the present division.
-    present: (u64, u64),
+    /// The sizes of the smallest and the largest shard before any move.
+    initial_extremes: (u64, u64),
 }
 
 impl Trade<'_> {
@@ -129,8 +136,8 @@ impl Trade<'_> {
             first.end() + 1 - first.start() + topology.placement().later_accounts(shard, accounts)
         };
         let sizes: Vec<u64> = topology.roster().shards().map(size).collect();
-        let present = extremes(&sizes);
-        Trade { topology, partners, moved: BTreeMap::new(), sizes, present }
+        let initial_extremes = extremes(&sizes);
+        Trade { topology, partners, moved: BTreeMap::new(), sizes, initial_extremes }
     }
 
     fn home(&self, account: AccountId) -> ShardId {
@@ -152,7 +159,7 @@ impl Trade<'_> {
         }
     }
 
-    /// The number of transfers of an account with each shard.
+    /// Returns the number of transfers between `account` and each shard.
     fn ties(&self, account: AccountId) -> BTreeMap<ShardId, i64> {
         let mut ties = BTreeMap::new();
         for (partner, transfers) in self.partners.get(&account).into_iter().flatten() {
@@ -161,15 +168,16 @@ impl Trade<'_> {
         ties
     }
 
-    /// How many transfers no longer cross shards if an account moves.
+    /// Returns by how much the number of transfers across shards falls if `account` moves to the
+    /// shard `to`. It may be negative.
     fn gain(&self, account: AccountId, to: ShardId) -> i64 {
         let ties = self.ties(account);
         let with = |shard| ties.get(&shard).copied().unwrap_or(0);
         with(to) - with(self.place(account))
     }
 
-    /// The best other place for an account, and how many transfers no longer cross shards then. Of
-    /// equal shards, this is the first one.
+    /// Returns the gain of the best move of `account` and its target shard, if any move has a gain.
+    /// Of equally good shards, the first one wins.
     fn best_move(&self, account: AccountId) -> Option<(i64, ShardId)> {
         let ties = self.ties(account);
         let best = ties.iter().max_by_key(|(shard, transfers)| (**transfers, Reverse(**shard)));
@@ -183,10 +191,11 @@ impl Trade<'_> {
         let before = self.moved.clone();
         let gain = |account: &AccountId| Some((Reverse(self.best_move(*account)?.0), *account));
         let mut accounts: Vec<_> = self.partners.keys().filter_map(gain).collect();
-        // A merchant moves before its customers, which saves many moves.
+        // The largest gains come first, so a merchant moves before its customers, which saves many
+        // moves.
         accounts.sort_unstable();
         for (_, account) in accounts {
-            // Others have moved since.
+            // The best move is computed again, because other accounts have moved since the sort.
             let Some((gain, to)) = self.best_move(account) else { continue };
             let from = self.place(account);
             self.put(account, to);
@@ -197,7 +206,8 @@ impl Trade<'_> {
         self.moved != before
     }
 
-    /// Moves another account the opposite way, if both moves together help.
+    /// After `account` has moved with the given `gain`, moves another account the opposite way if
+    /// both moves together help. Returns whether it did.
     fn exchange(&mut self, account: AccountId, from: ShardId, to: ShardId, gain: i64) -> bool {
         let traders = self.partners.keys().copied().filter(|other| self.place(*other) == to);
         let idle = self.topology.placement().first_accounts(to).rev().map(AccountId);
@@ -213,14 +223,15 @@ impl Trade<'_> {
         }
     }
 
-    /// Whether the largest shard has at most a tenth more accounts than the smallest one. A bank
-    /// that is divided less evenly now must not become worse.
+    /// Whether the largest shard has at most 10 % more accounts than the smallest one. A bank that
+    /// is less balanced to begin with only must not get worse.
     fn is_balanced(&self) -> bool {
         let (least, most) = extremes(&self.sizes);
-        most * 10 <= least * 11 || (least >= self.present.0 && most <= self.present.1)
+        let (initial_least, initial_most) = self.initial_extremes;
+        most * 10 <= least * 11 || (least >= initial_least && most <= initial_most)
     }
 
-    /// The share of transfers between two shards.
+    /// The fraction of transfers that cross shards.
     fn cross(&self) -> f64 {
         let mut cross = 0;
         let mut all = 0;
@@ -295,8 +306,8 @@ mod tests {
         }
     }
 
-    /// A bank of nine accounts in three shards has no room for a shard of four, so accounts change
-    /// places.
+    /// A bank of nine accounts in three shards cannot have a shard of four, so accounts swap
+    /// shards.
     #[test]
     fn small_shards_exchange_accounts() {
         let plan = plan(&bank(3, 9), &[(1, 4), (1, 5), (4, 5)]);
@@ -305,7 +316,7 @@ mod tests {
     }
 
     proptest! {
-        /// A plan never makes things worse, says truly what it changes, and keeps the shards
+        /// A plan never makes things worse, reports its effect correctly, and keeps the shards
         /// balanced.
         #[test]
         fn plans_are_true_and_balanced(
@@ -316,20 +327,20 @@ mod tests {
             let account = |n: u32| 1 + u64::from(n) % accounts;
             let trades: Vec<_> = trades.into_iter().map(|(a, b)| (account(a), account(b))).filter(|(a, b)| a != b).collect();
             let plan = plan(&topology, &trades);
-            let mut place: BTreeMap<u64, ShardId> =
+            let mut shards: BTreeMap<u64, ShardId> =
                 (1..=accounts).map(|a| (a, topology.placement().first_home_of(AccountId(a)).expect("it exists"))).collect();
-            let cross = |place: &BTreeMap<u64, ShardId>| trades.iter().filter(|(a, b)| place[a] != place[b]).count();
-            let before = cross(&place);
+            let cross = |shards: &BTreeMap<u64, ShardId>| trades.iter().filter(|(a, b)| shards[a] != shards[b]).count();
+            let before = cross(&shards);
             for m in &plan.moves {
-                prop_assert_eq!(place.insert(m.account.0, m.to), Some(m.from));
+                prop_assert_eq!(shards.insert(m.account.0, m.to), Some(m.from));
                 prop_assert!(m.from != m.to);
             }
             let all = trades.len().max(1) as f64;
             prop_assert_eq!(plan.cross_before, before as f64 / all);
-            prop_assert_eq!(plan.cross_after, cross(&place) as f64 / all);
-            prop_assert!(cross(&place) <= before);
+            prop_assert_eq!(plan.cross_after, cross(&shards) as f64 / all);
+            prop_assert!(cross(&shards) <= before);
             let mut sizes = vec![0u64; usize::from(clusters)];
-            for shard in place.values() {
+            for shard in shards.values() {
                 sizes[shard.index()] += 1;
             }
             let (least, most) = extremes(&sizes);

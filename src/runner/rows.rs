@@ -6,12 +6,12 @@ use crate::runner::report::{Performance, Refusal, RowOutcome, RowReport};
 use crate::runner::set_file::{Action, Command, Keyed};
 use crate::two_phase::{Detail, Op, Outcome};
 
-/// A transfer or a read, as the coordinator thread takes it.
+/// Converts a transfer or a read into a row for the coordinator thread.
 pub(super) fn for_coordinator(row: &RowReport, tag: u64) -> Row {
     Row { tag, op: op_of(row) }
 }
 
-/// The operation that a row asks for.
+/// Returns the operation that a row requests.
 fn op_of(row: &RowReport) -> Op {
     if let (Some(Keyed { key, action }), Some(transfers)) = (&row.keyed, row.transfers()) {
         let intent = match action {
@@ -48,10 +48,10 @@ pub(super) fn outcome_of(outcome: &Outcome) -> RowOutcome {
 }
 
 /// Adds the measurements of some rows to those of their set.
-pub(super) fn add(performance: &mut Performance, segment: &Segment) {
-    performance.span += segment.span;
-    performance.paused += segment.paused;
-    performance.latency.merge(&segment.latency);
-    performance.held_back.merge(&segment.held_back);
-    performance.peak_in_flight = performance.peak_in_flight.max(segment.peak_in_flight);
+pub(super) fn add(performance: &mut Performance, measurements: &Segment) {
+    performance.span += measurements.span;
+    performance.paused += measurements.paused;
+    performance.latency.merge(&measurements.latency);
+    performance.held_back.merge(&measurements.held_back);
+    performance.peak_in_flight = performance.peak_in_flight.max(measurements.peak_in_flight);
 }

@@ -1,4 +1,4 @@
-//! The servers of a run: their states, and what they report.
+//! The servers of a run: their states, and the queries that the runner and the prompt send them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,7 +31,7 @@ use crate::wal::StoredRecord;
 pub struct Servers {
     pub(super) fleet: Box<dyn Fleet>,
     topology: Topology,
-    /// The number of accounts, as far as the servers have told.
+    /// The largest number of accounts that the servers have reported.
     accounts: u64,
     elections: BTreeMap<(u64, NodeId), Election>,
 }
@@ -46,7 +46,8 @@ impl Servers {
         &self.topology
     }
 
-    /// All clusters of the configuration. Set files know only the founding ones.
+    /// All clusters of the configuration, including added ones. Set files know only the founding
+    /// ones.
     pub(crate) fn roster(&self) -> Roster {
         self.context().roster()
     }
@@ -56,7 +57,7 @@ impl Servers {
         self.fleet.context()
     }
 
-    /// The servers that are in this state.
+    /// Returns the servers that are in `state`.
     pub(crate) fn with_state(&self, state: ServerState) -> Vec<NodeId> {
         self.roster().servers().filter(|server| self.state(*server) == state).collect()
     }
@@ -74,15 +75,15 @@ impl Servers {
         }
     }
 
-    /// The servers whose state has to change until exactly `live` are up, each with whether it is
-    /// to be up. Excluded servers stay down.
+    /// Returns the servers whose state has to change so that exactly `live` are up, each with
+    /// `true` if it has to come up. Excluded servers stay down.
     pub fn changes(&self, live: &[NodeId]) -> Vec<(NodeId, bool)> {
         let wanted = self.topology.roster().servers().map(|server| (server, live.contains(&server)));
         let changes = wanted.filter(|(server, up)| *up != (self.fleet.state(*server) == ServerState::Live));
         changes.filter(|(server, up)| !(*up && self.fleet.is_excluded(*server))).collect()
     }
 
-    /// Makes these [changes](Servers::changes), and returns whether there were any.
+    /// Applies the [changes](RunServers::changes) for `live`, and returns whether there were any.
     pub(super) fn bring_up(&mut self, live: &[NodeId]) -> Result<bool, CommandError> {
         let changes = self.changes(live);
         for (server, up) in &changes {
@@ -91,8 +92,8 @@ impl Servers {
         Ok(!changes.is_empty())
     }
 
-    /// The servers to ask first: for each cluster the set's contact server, or else the first live
-    /// one.
+    /// Returns the servers to contact first: for each cluster, the set's contact server if that is
+    /// live, or else the first live server.
     pub(super) fn first_choices(&self, set: &Set) -> Vec<NodeId> {
         let up = |s: &NodeId| self.fleet.state(*s) == ServerState::Live;
         let choice = |shard: ShardId| {
@@ -102,7 +103,7 @@ impl Servers {
         self.topology.roster().shards().filter_map(choice).collect()
     }
 
-    /// A warning if servers stay disconnected after this program.
+    /// Returns a warning if servers will stay disconnected after this program exits.
     pub(crate) fn farewell(&self) -> Option<String> {
         let failed = self.with_state(ServerState::Failed);
         let stay = !failed.is_empty() && !self.are_threads();
@@ -121,7 +122,7 @@ impl Servers {
 
     // ---- reports ----
 
-    /// Asks how many accounts there are. The bank may have grown.
+    /// Asks the servers how many accounts there are, because the bank may have grown.
     pub(crate) fn count_accounts(&mut self) -> u64 {
         let statuses = self.statuses();
         self.count_in(&statuses)
@@ -129,31 +130,35 @@ impl Servers {
 
     fn count_in(&mut self, statuses: &[(NodeId, Option<Status>)]) -> u64 {
         for status in statuses.iter().filter_map(|(_, status)| status.as_ref()) {
-            // Only threads of this process tell it with their status.
+            // Only servers that are threads of this process include the number in their status.
             let has_to_ask = status.accounts == 0 && Feature::Growth.is_in(status.level);
-            let question = AdminCommand::Accounts { at_least: 0 };
-            let accounts = match has_to_ask.then(|| self.ask(status.server, question)) {
-                Some(Ok(Some(Report::Accounts(accounts)))) => accounts,
-                _ => status.accounts,
-            };
+            let mut accounts = status.accounts;
+            if has_to_ask
+                && let Ok(Some(Report::Accounts(reported))) =
+                    self.ask(status.server, AdminCommand::Accounts { at_least: 0 })
+            {
+                accounts = reported;
+            }
             self.accounts = self.accounts.max(accounts);
         }
         self.accounts
     }
 
-    /// The shard of an account, or `None` if the bank had no such account when its servers were
-    /// asked last.
+    /// Returns the shard of an account, or `None` if the account did not exist when the servers
+    /// were last asked.
     pub fn shard_of(&self, account: AccountId) -> Option<ShardId> {
-        self.topology.placement().home_of(account).filter(|_| account.0 <= self.accounts)
+        if account.0 > self.accounts {
+            return None;
+        }
+        self.topology.placement().home_of(account)
     }
 
-    /// How the clusters are at present.
+    /// Queries the current health of the clusters.
     pub(crate) fn health(&mut self) -> Health {
         let look = || {
             let mut statuses = self.statuses();
             let accounts = self.count_in(&statuses);
-            let answered = statuses.iter_mut().filter_map(|(_, status)| status.as_mut());
-            for status in answered {
+            for status in statuses.iter_mut().filter_map(|(_, status)| status.as_mut()) {
                 status.accounts = accounts;
             }
             let answers = statuses.iter().filter_map(|(server, status)| Some((*server, status.as_ref()?)));
@@ -162,7 +167,7 @@ impl Servers {
         settled(look).1
     }
 
-    /// The status of each server that answers.
+    /// Queries the status of each server. It is `None` for a server that does not answer.
     pub fn statuses(&mut self) -> Vec<(NodeId, Option<Status>)> {
         let servers = self.roster().servers();
         let status = |server| match self.ask(server, AdminCommand::Status).inspect_err(|e| log::warn!("{e}"))
@@ -173,7 +178,7 @@ impl Servers {
         servers.map(status).collect()
     }
 
-    /// Counts the accounts of the bank, and returns the work of each server since its start.
+    /// Updates the number of accounts, and returns the work of each server since its start.
     pub(crate) fn count_before_set(&mut self) -> BTreeMap<NodeId, Work> {
         let statuses = self.statuses();
         self.count_in(&statuses);
@@ -189,8 +194,9 @@ impl Servers {
         performance.syncs = performance.work.values().map(|work| work.syncs).sum();
     }
 
-    /// Each server's part in the commits since its start. Over all shards, these add up to two for
-    /// each transaction.
+    /// Returns the commits of each server since its start, counted in halves so that a transaction
+    /// across shards is not counted twice. Summed over one server per shard, each transaction
+    /// contributes two.
     pub(crate) fn half_commits(&mut self) -> BTreeMap<NodeId, u64> {
         let statuses = self.statuses();
         let mut halves = |status: Status| {
@@ -226,8 +232,8 @@ impl Servers {
         statuses.into_iter().map(row).collect()
     }
 
-    /// The balances on each server of the accounts' clusters. `None` if the server has crashed or
-    /// withholds them.
+    /// Queries the balances of `accounts` on each server of their clusters. A balance is `None` if
+    /// the server has crashed or refuses the query.
     pub fn balances(
         &mut self,
         accounts: impl IntoIterator<Item = AccountId>,
@@ -258,12 +264,12 @@ impl Servers {
         Ok(table)
     }
 
-    /// The committed transactions of one server, in log order.
+    /// Fetches the committed transactions of one server, in log order.
     pub fn log(&mut self, server: NodeId) -> Result<Log, CommandError> {
         self.log_with(server, false, u64::MAX)
     }
 
-    /// Like [`Servers::log`], with the arguments of [`LogDetail::Full`].
+    /// Like [`RunServers::log`], with the arguments of [`LogDetail::Full`].
     pub(crate) fn log_with(
         &mut self,
         server: NodeId,
@@ -317,7 +323,7 @@ impl Servers {
         Ok(Log { lines: committed.into_iter().filter_map(line).collect(), gaps, ..rest })
     }
 
-    /// One slot of a server's log.
+    /// Fetches one slot of a server's log.
     pub(crate) fn slot(&mut self, server: NodeId, slot: Slot) -> Result<SlotState, CommandError> {
         self.require(server, WireFeature::FullLog, "slots")?;
         match self.fleet.ask(server, AdminCommand::Slot(slot))? {
@@ -326,7 +332,7 @@ impl Servers {
         }
     }
 
-    /// The locks that a server knows of.
+    /// Fetches the locks that a server holds.
     pub(crate) fn locks(&mut self, server: NodeId) -> Result<HeldLocks, CommandError> {
         self.require(server, WireFeature::Locks, "locks")?;
         match self.fleet.ask(server, AdminCommand::Locks)? {
@@ -335,7 +341,7 @@ impl Servers {
         }
     }
 
-    /// The newest records in a server's write-ahead log.
+    /// Fetches the newest records in a server's write-ahead log.
     pub(crate) fn wal(&mut self, server: NodeId) -> Result<Vec<StoredRecord>, CommandError> {
         self.require(server, WireFeature::WalRecords, "records")?;
         match self.fleet.ask(server, AdminCommand::Wal)? {
@@ -344,7 +350,8 @@ impl Servers {
         }
     }
 
-    /// Fails if a server lacks the feature with which it would show `what`.
+    /// Fails if the server's release does not support `feature`. `what` names the requested data in
+    /// the error message.
     fn require(&mut self, server: NodeId, feature: WireFeature, what: &str) -> Result<(), CommandError> {
         if self.are_threads() {
             return Ok(());
@@ -357,7 +364,7 @@ impl Servers {
         }
     }
 
-    /// The status of a live server that leads the cluster.
+    /// Returns the status of a live server that leads the cluster of `shard`, if there is one.
     pub(crate) fn leader(&mut self, shard: ShardId) -> Result<Option<Box<Status>>, CommandError> {
         for server in self.topology.roster().servers_of(shard) {
             if self.state(server) == ServerState::Live
@@ -382,14 +389,14 @@ impl Servers {
         }
     }
 
-    /// All elections so far, oldest first.
+    /// Returns all elections so far, oldest first.
     pub fn views(&mut self) -> Vec<Election> {
         self.collect_elections();
         self.elections.values().copied().collect()
     }
 }
 
-/// The payment in an event of a journal, if it has moved money.
+/// Converts a journal event into a payment, if the event has moved money.
 fn payment(position: u64, event: Event<'_>, map: &BucketMap) -> Option<Payment> {
     let entry = event.to_entry(None).filter(|entry| entry.kind.moves_money())?;
     let accounts = entry.transfers.iter().flat_map(|one| [&one.from, &one.to]).chain(&entry.account);

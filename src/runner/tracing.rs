@@ -1,5 +1,5 @@
 //! `bank run --trace DIR` and `trace` at the prompt: records the sets of a run, and writes a page
-//! that shows how each transaction travelled.
+//! that draws the messages of each transaction.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,16 +14,16 @@ use crate::runner::trace::page::{self, About};
 use crate::runner::trace::story::Subject;
 use crate::runner::trace::{LIMIT, Recorder};
 
-/// The page of a run, with all sets so far.
+/// The trace page of a run, with all sets so far.
 pub(crate) struct Tracing {
     file: PathBuf,
     about: About,
-    /// The comments above the sets of the file, by their lines.
+    /// The comments above the sets of the file, by the line of each set.
     comments: BTreeMap<usize, String>,
     sets: Vec<String>,
-    /// The set whose recording is under way.
+    /// The set that is being recorded.
     current: Option<page::Set>,
-    /// How many more events are recorded.
+    /// The number of further events that may be recorded.
     left: usize,
 }
 
@@ -57,8 +57,8 @@ impl Tracing {
         })
     }
 
-    /// Begins to record a set, unless it continues the last one. `down` has the servers that are
-    /// down.
+    /// Begins to record `set`. If a recording is still open, as after a coordinator failure at the
+    /// prompt, `set` continues it. `down` lists the servers that are down.
     pub(crate) fn begin(&mut self, recorder: &Recorder, set: &Set, down: Vec<NodeId>) {
         if self.current.is_none() {
             let comment = self.comments.get(&set.line).cloned().unwrap_or_default();
@@ -67,7 +67,7 @@ impl Tracing {
         }
     }
 
-    /// Adds rows to the recording. `subjects` has one entry for each.
+    /// Adds the rows of `report` to the recording. `subjects` has one entry per row.
     pub(crate) fn add_rows(&mut self, report: &SetReport, subjects: Vec<Subject>) {
         if let Some(set) = &mut self.current {
             set.rows.extend(report.results.iter().map(json::row).zip(subjects));
@@ -91,7 +91,7 @@ impl Tracing {
     }
 }
 
-/// Why a run with `--config` has no trace.
+/// The error message that explains why a run with `--config` cannot be traced.
 pub(crate) const ELSEWHERE: &str =
     "a trace needs the servers in the same process, as `bank run` without --config starts them";
 

@@ -18,19 +18,20 @@ pub(super) type Log = (Wal<FileDisk>, Recovered);
 pub(super) struct Found {
     pub cluster_id: u128,
     pub logs: BTreeMap<NodeId, Log>,
-    /// Servers that stay out because their directories are damaged or empty, with the reasons.
+    /// The servers that are left out because their directories are damaged or empty, each with the
+    /// reason.
     pub excluded: BTreeMap<NodeId, String>,
 }
 
-/// Opens the logs of all servers. If no directory holds a log, this founds a new bank.
+/// Opens the logs of all servers. If no directory holds a log, this creates a new bank.
 ///
 /// # Errors
 ///
 /// A directory is missing or belongs to another bank, or damage leaves a cluster without a
 /// majority.
 pub(super) fn open_logs(topology: Topology, data: &Path) -> Result<Found, CommandError> {
-    // Before anything is changed, all directories must belong together. The first one identifies
-    // the bank.
+    // Before anything is changed, this checks that all directories belong to the same bank. The
+    // first one identifies the bank.
     let mut identities: Vec<(NodeId, Identity)> = Vec::new();
     let mut missing = None;
     let mut empty = Vec::new();

@@ -1,10 +1,10 @@
 //! Runs all servers of a bank as threads of this process, and defines the interface through which a
 //! runner controls servers.
 //!
-//! The servers share nothing. Each has its own listener, connections, directory and log, and
-//! the servers find each other by address. This module keeps a control channel and the published
-//! status of each, and reserves its port. It reads balances and logs through the lock of the
-//! server's state.
+//! The servers share nothing. Each has its own listener, connections, directory and log, and the
+//! servers find each other by address. For each server, this module keeps a control channel and the
+//! published status, and reserves the port. It reads balances and logs directly, under the lock of
+//! the server's state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -52,13 +52,13 @@ use directories::{Found, Log, open_logs, set_aside};
 pub use port::Port;
 pub(crate) use processes::Processes;
 
-/// This machine, with a port that the system chooses.
+/// The loopback address, with a port that the system chooses.
 const ANY_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 /// Longer than any catch-up takes. A server that takes longer is reported as an error.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The result of a change: the new path of the server's old directory, if [`Change::Rejoin`] has
-/// set one aside.
+/// The result of changing a server's state. It holds the new path of the server's old directory, if
+/// [`Change::Rejoin`] has moved one aside.
 pub type Changed = Result<Option<PathBuf>, CommandError>;
 
 /// The servers of a bank as a runner sees them: threads of this process, or processes elsewhere.
@@ -97,13 +97,13 @@ pub trait Fleet {
         Err(CommandError::failure("these servers have no console"))
     }
 
-    /// The recorder of the servers, if they run in this process.
+    /// The trace recorder of the servers, if they run in this process.
     fn recorder(&self) -> Option<&Recorder> {
         None
     }
 }
 
-/// The error for a report that is not the one which a command asked for.
+/// Returns the error for a report that does not match the command that was sent.
 pub(crate) fn unexpected(server: NodeId, report: Report) -> CommandError {
     match report {
         Report::Failed(why) => CommandError::failure(why),
@@ -113,7 +113,7 @@ pub(crate) fn unexpected(server: NodeId, report: Report) -> CommandError {
 
 /// The parent of the servers' directories.
 pub enum DataDir {
-    /// Removed when the servers are dropped.
+    /// A directory that is removed when the servers are dropped.
     Temporary(TempDir),
     Kept(PathBuf),
 }
@@ -150,29 +150,29 @@ pub(crate) fn remove_server_dirs(data: &Path) -> Result<(), CommandError> {
     for dir in entries.flatten().map(|entry| entry.path()).filter(|dir| is_server_dir(dir)) {
         disks.push(FileDisk::open(dir).map_err(CommandError::usage)?);
     }
-    let remove = |dir: &Path| std::fs::remove_dir_all(dir).or_usage(cannot_be("removed", dir));
     for disk in &disks {
-        remove(disk.dir())?;
+        std::fs::remove_dir_all(disk.dir()).or_usage(cannot_be("removed", disk.dir()))?;
     }
     Ok(())
 }
 
-/// Whether this is a directory with the name of a server.
+/// Whether `dir` is a directory that is named like a server, such as `S3`.
 pub(crate) fn is_server_dir(dir: &Path) -> bool {
     let number = dir.file_name().and_then(|name| name.to_str()?.strip_prefix('S'));
     number.is_some_and(|number| number.parse::<u16>().is_ok()) && dir.is_dir()
 }
 
-/// The error for a server's directory. That of the storage begins with the name of a file in it.
+/// Returns the error for an unusable directory. The message of a [`StorageError`] begins with a
+/// file name, so it is joined to `dir` as a path.
 fn unusable(dir: &Path, e: StorageError) -> CommandError {
     CommandError::usage(format!("{}/{e}", dir.display()))
 }
 
-/// What to do with a directory that holds no server yet.
+/// The action to take if a server's directory is not formatted yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Blank {
     Refuse,
-    /// Format it for the bank with this id.
+    /// Format the directory for the bank with this id.
     Format(u128, Origin),
 }
 
@@ -194,7 +194,8 @@ pub(crate) fn open_log(
     if let Blank::Format(cluster_id, origin) = blank
         && !is_formatted(&disk).or_usage(dir.display())?
     {
-        // They may be all that is left of a bank's history, and the server would overwrite them.
+        // Journal files may be all that is left of a bank's history, and the server would overwrite
+        // them.
         if let Some(file) = Inventory::of(&disk).or_usage(dir.display())?.files.first() {
             return Err(CommandError::usage(format!(
                 "{}: already here, and formatting would destroy a journal; choose an empty directory, or move the \
@@ -208,7 +209,8 @@ pub(crate) fn open_log(
     Wal::open(disk, Expected { cluster_id, topology, server }).map_err(named)
 }
 
-/// Formats a directory with an empty log. Founders begin with the rules of this release.
+/// Formats a directory with an empty log. The founding servers of a bank begin at the highest level
+/// (version of the rules) of this release.
 pub(crate) fn format_log(disk: FileDisk, identity: Identity) -> Result<(), StorageError> {
     let wal = Wal::format(disk, identity, limits::SEGMENT_BYTES)?;
     if identity.origin == Origin::Founder { wal.record_founding_level(HIGHEST_LEVEL) } else { Ok(()) }
@@ -230,7 +232,7 @@ struct Running {
 }
 
 impl Running {
-    /// Sends a message to the server's loop, unless that has ended.
+    /// Sends a message to the server's event loop. It is dropped if the loop has ended.
     fn tell(&self, message: Control) {
         let _ = self.control.send(message);
         let _ = self.waker.wake();
@@ -239,7 +241,8 @@ impl Running {
     fn ask(&self, command: AdminCommand) -> Result<Report, Unreadable> {
         if command.reads_state() {
             match self.state.read(command.clone(), CATCH_UP_TIMEOUT) {
-                // The channel below closes once the server has published why it stopped.
+                // Falls through: the reply channel below closes once the server has published why
+                // it stopped.
                 Err(Unreadable::Stopped) => {}
                 result => return result,
             }
@@ -261,7 +264,7 @@ impl Running {
     }
 }
 
-/// The servers of a bank as threads of this process.
+/// All servers of a bank, of every cluster, as threads of this process.
 pub struct Cluster {
     context: Context,
     settings: Settings,
@@ -271,14 +274,15 @@ pub struct Cluster {
     excluded: BTreeSet<NodeId>,
     clock: Clock,
     recorder: Recorder,
-    /// Serves the console from the first request for it on.
+    /// The HTTP server of the console, which starts when the console is first requested.
     console: Option<Http>,
 }
 
 impl Cluster {
-    /// Starts all servers, on ports that the system chooses. If no directory holds a server, all
-    /// are formatted. Otherwise, all servers must exist and belong to the same bank. A server whose
-    /// log is damaged beyond use is left out as crashed if its cluster has a majority without it.
+    /// Starts all servers, on ports that the system chooses. If no directory is formatted yet, all
+    /// are formatted. Otherwise, all directories must exist and belong to the same bank. A server
+    /// whose log is damaged beyond use is left out and treated as crashed, provided that its
+    /// cluster has a majority without it.
     pub fn start(topology: Topology, settings: Settings, data: DataDir) -> Result<Cluster, CommandError> {
         topology.validate().map_err(CommandError::usage)?;
         check_descriptors(&topology)?;
@@ -309,8 +313,8 @@ impl Cluster {
         let excluded = excluded.into_keys().collect();
         let clock = Clock::start();
         let recorder = Recorder::default();
-        let console = None;
-        let mut cluster = Cluster { context, settings, data, servers, excluded, clock, recorder, console };
+        let mut cluster =
+            Cluster { context, settings, data, servers, excluded, clock, recorder, console: None };
         for (server, log) in logs {
             let listener = listeners.remove(&server).expect("every server has one");
             cluster.spawn(server, listener, log)?;
@@ -324,8 +328,8 @@ impl Cluster {
         let status = self.servers[&server].status.clone();
         *status.lock() = Status::new(server);
         let listeners = vec![(listener, Audience::Anybody)];
-        // The console asks the servers like an operator. They listen on this machine only, whose
-        // users could move money as well.
+        // The console needs admin commands. That is safe, because the servers listen only on this
+        // machine, whose users could move money anyway.
         let admin = true;
         let reach = witness_reach(&self.context.topology);
         let event_loop =
@@ -360,7 +364,7 @@ impl Cluster {
         self.spawn(server, listener, log)
     }
 
-    /// Sends a command that brings a running server into `state`.
+    /// Sends `command` to a running server, and records that the server is in `state` afterwards.
     fn switch(
         &mut self,
         server: NodeId,
@@ -388,28 +392,30 @@ impl Cluster {
     }
 }
 
-/// The event loop and channels of a server.
+/// The resources of a server's event loop: its poller, listeners and channels.
 pub struct EventLoop {
     pub poll: mio::Poll,
     pub waker: Arc<Waker>,
-    /// The listeners, with the audience of each.
+    /// The listeners, each with the kind of callers that it accepts.
     pub listeners: Vec<(TcpListener, Audience)>,
     pub control: Receiver<Control>,
     pub status: Arc<Mutex<Status>>,
+    /// Whether the server accepts admin commands.
     pub admin: bool,
-    /// The server is a witness for so many clusters on either side of its own (W4).
+    /// The number of clusters on either side of its own for which the server is a witness (W4).
     pub reach: u16,
 }
 
-/// Restores a server from its log, and assembles what its event loop needs.
+/// Restores a server from its log, and assembles the setup for its event loop.
 pub fn prepare<D: SharedDisk>(
     server: NodeId,
     context: Context,
     settings: Settings,
     clock: Clock,
-    (mut wal, recovered): (Wal<D>, Recovered),
+    opened_log: (Wal<D>, Recovered),
     event_loop: EventLoop,
 ) -> Result<Setup<D>, CommandError> {
+    let (mut wal, recovered) = opened_log;
     if let Some(torn) = &recovered.torn {
         log::warn!("{server}: {torn}");
     }

@@ -1,8 +1,8 @@
-//! Keeps the port of a server for it while it is down.
+//! Reserves the port of a server while the server is down.
 //!
-//! The system gives a free port to the next program that asks for any. A server that lost its port
-//! could not start again, and its peers and clients would reach a stranger, such as a server of
-//! another bank.
+//! The system gives a free port to the next program that asks for any port. A server that lost its
+//! port could not start again, and its peers and clients would reach another program, such as a
+//! server of another bank.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -11,8 +11,8 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, soc
 
 /// A port of this machine, held by a socket that is bound and never listens.
 ///
-/// Linux then chooses the port for nobody else, and refuses connections to it. A listener that
-/// names the address can still use it, because both sockets have `SO_REUSEADDR`.
+/// Linux then assigns the port to no other socket, and refuses connections to it. A listener that
+/// binds the address explicitly can still use it, because both sockets have `SO_REUSEADDR`.
 #[derive(Debug)]
 pub struct Port {
     address: SocketAddr,
@@ -20,11 +20,11 @@ pub struct Port {
 }
 
 impl Port {
-    /// Reserves a port of the loopback interface. For 0, the system chooses one.
+    /// Reserves the port `number` on the loopback interface. For 0, the system chooses a port.
     ///
     /// # Errors
     ///
-    /// Somebody listens there, or ports or file descriptors have run out.
+    /// Another socket listens on the port, or ports or file descriptors have run out.
     pub fn reserve(number: u16) -> io::Result<Port> {
         let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
         sockopt::set_socket_reuseaddr(&socket, true)?;

@@ -13,8 +13,8 @@ use crate::runner::report::{Change, ServerState};
 
 /// Servers that run as processes.
 ///
-/// A process that cannot be reached counts as crashed until a later set finds it up again. Whether
-/// its cluster can work without it shows in the outcomes.
+/// A process that cannot be reached is treated as crashed until a later set finds it up again. The
+/// outcomes of the rows show whether its cluster can work without it.
 pub(crate) struct Processes {
     context: Context,
     states: BTreeMap<NodeId, ServerState>,
@@ -27,9 +27,9 @@ impl Processes {
         Processes { context: context.clone(), states, connections: AdminConnections::default() }
     }
 
-    /// Contacts all servers, so that each is known to be up or down, and recovers those that an
-    /// earlier run left disconnected. Fails if a server refuses because of another bank, another
-    /// topology, or forbidden commands.
+    /// Contacts all servers to find out which are up, and recovers those that an earlier run left
+    /// disconnected. Fails if a server refuses because it belongs to another bank, has another
+    /// topology, or forbids admin commands.
     pub(crate) fn connect(context: &Context) -> Result<Processes, CommandError> {
         let mut fleet = Processes::new(context);
         for server in context.roster().servers() {
@@ -38,7 +38,7 @@ impl Processes {
         Ok(fleet)
     }
 
-    /// Contacts all servers and leaves them as they are. Fails like [`Processes::connect`].
+    /// Contacts all servers without changing their state. Fails like [`Processes::connect`].
     pub(crate) fn attach(context: &Context) -> Result<Processes, CommandError> {
         let mut fleet = Processes::new(context);
         for server in context.roster().servers() {
@@ -57,8 +57,8 @@ impl Processes {
         Ok(fleet)
     }
 
-    /// Fails if the user of a secured bank may not send admin commands. Without this, the user
-    /// would only learn that transfers abort.
+    /// Fails if the user of a secured bank may not send admin commands. Without this check, the
+    /// user would see only that transfers abort.
     fn check_rights(&mut self, server: NodeId) -> Result<(), CommandError> {
         if self.context.security().is_none() {
             return Ok(());

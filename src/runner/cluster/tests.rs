@@ -4,7 +4,7 @@ use super::*;
 use crate::client::relay::Relay;
 use crate::two_phase::{Op, Outcome};
 
-/// The directory of three servers, each the only one of its cluster.
+/// Creates the directories of three servers, each the only one of its cluster.
 fn three_clusters() -> (TempDir, Topology) {
     let data = tempfile::tempdir().expect("a directory");
     let topology = Topology { clusters: 3, servers_per_cluster: 1, accounts: 12, initial_balance: 10 };
@@ -19,7 +19,7 @@ fn entries(dir: &Path) -> Vec<String> {
     names.into_iter().map(|name| name.display().to_string()).collect()
 }
 
-/// A server without `--format` must not create the directory that it misses, nor a lock file in it.
+/// A server without `--format` must not create its missing directory, nor a lock file in it.
 #[test]
 fn a_directory_that_is_not_there_is_refused_and_not_made() {
     let data = tempfile::tempdir().expect("a directory");
@@ -46,7 +46,7 @@ fn another_number_of_clusters_is_named_and_nothing_is_made() {
     assert_eq!(entries(data.path()), ["S1", "S3"]);
 }
 
-/// The core's time stands still during a turn. A server without peers proposes and decides in the
+/// The core's clock does not advance in a turn. A server without peers proposes and decides in the
 /// same turn, and the reported latency must still include the time for the disk.
 #[test]
 fn a_server_without_peers_tells_how_long_its_slots_take() {
@@ -65,7 +65,7 @@ fn a_server_without_peers_tells_how_long_its_slots_take() {
     assert!(metrics.led_durations.sum() > Duration::ZERO, "{metrics:?}");
 }
 
-/// Otherwise, the system may give the port to a server of another bank.
+/// A port stays reserved, or the system could give it to a server of another bank.
 #[test]
 fn a_server_that_is_down_keeps_its_port_and_refuses_connections() {
     use rustix::net::{AddressFamily, SocketType, bind, socket};

@@ -18,16 +18,18 @@ use crate::net::connections::{Context, Received, Role};
 use crate::runner::trace::{Packet, Place, Recorder, What, coordinator_sends};
 use crate::two_phase::{Answer, Coordinator, Input, Op, Outcome, Output, PipelineId, PipelineMode, Retries};
 
-/// The first tag for [`Command::Op`], far above the tags of rows.
+/// The first tag for [`CoordinatorCommand::Op`], far above the tags of rows.
 const FIRST_OP: u64 = 1 << 63;
 
-/// People read the logs and traces of up to so many rows, which should show no needless attempts.
+/// People read the logs and traces of batches with up to this many rows, so those batches use a
+/// pipeline mode that avoids needless attempts.
 const FEW_ROWS: usize = 1000;
 
-/// The longest time between two turns.
+/// The longest time between two turns (iterations) of the event loop.
 const IDLE_TICK: Duration = Duration::from_secs(1);
 
-/// A transfer or a read. The thread never sees the same tag twice.
+/// A row for the coordinator: an operation with a tag that identifies its answer. Tags are never
+/// reused.
 pub struct Row {
     pub tag: u64,
     pub op: Op,
@@ -35,20 +37,21 @@ pub struct Row {
 
 /// Commands to the coordinator thread.
 pub enum Command {
-    /// Run these rows. [`News::RowsDone`] follows when all have an outcome.
+    /// Run these rows, at most `in_flight` at a time. With `race`, rows that share an account are
+    /// not kept in order. [`CoordinatorUpdate::RowsDone`] follows when all have an outcome.
     Rows { rows: Vec<Row>, in_flight: usize, race: bool },
     /// End the thread between the phases of the row with this tag: when its votes are known, and
-    /// before any shard hears the outcome. The row is answered first (T3).
+    /// before any shard receives the outcome. The row is answered first (T3).
     DieAfter(u64),
-    /// Execute an operation that is no row. It is answered with [`News::Op`].
+    /// Execute an operation that is not a row. It is answered with [`CoordinatorUpdate::Op`].
     Op(Op),
-    /// The servers to ask first.
+    /// The servers to contact first.
     Hints(Vec<NodeId>),
     /// These servers are down, and all others are up.
     Absent(Vec<NodeId>),
 }
 
-/// Reports of the coordinator thread.
+/// The updates that the coordinator thread sends to its owner.
 pub enum News {
     Row {
         tag: u64,
@@ -60,25 +63,25 @@ pub enum News {
     Op(Outcome),
     /// A server rejected this client, which belongs to another bank or has another configuration.
     TurnedAway(String),
-    /// The outcome of a transfer that was unknown at first.
+    /// The late outcome of a transfer that was first reported as unknown.
     Resolved {
         tag: u64,
         outcome: Outcome,
     },
 }
 
-/// Measurements of one run of rows.
+/// The measurements of one batch of rows.
 #[derive(Clone, Default)]
 pub struct Segment {
     pub latency: Latencies,
-    /// How long rows waited for earlier rows.
+    /// The times for which rows waited for earlier rows.
     pub held_back: Latencies,
     pub peak_in_flight: usize,
-    /// From the first request to the last reply, without `paused`.
+    /// The time from the first request to the last reply, without `paused`.
     pub span: Duration,
-    /// The time in which all rows in progress were pausing between two attempts.
+    /// The time in which all rows in progress were backing off between two attempts.
     pub paused: Duration,
-    /// Whether the thread has ended with these rows; see [`Command::DieAfter`].
+    /// Whether the thread has ended with this batch; see [`CoordinatorCommand::DieAfter`].
     pub has_died: bool,
 }
 
@@ -94,8 +97,9 @@ impl CoordinatorThread {
         CoordinatorThread::spawn(context, |coordinator| coordinator, None)
     }
 
-    /// Like [`CoordinatorThread::start`], for servers that run only for this coordinator. The
-    /// recorder sees what it sends and receives, and knows it by `number`.
+    /// Like [`CoordinatorThread::start`], for servers that run only for this coordinator, so that
+    /// the bank cannot grow meanwhile. `recorder` records the messages that the coordinator sends
+    /// and receives, under the coordinator's `number`.
     pub(crate) fn start_alone(
         context: Context,
         recorder: Option<Recorder>,
@@ -127,30 +131,32 @@ impl CoordinatorThread {
     }
 }
 
-/// A recorder, and the place under which it knows this coordinator.
+/// A trace recorder, and the identity under which it records this coordinator.
 type Tap = (Recorder, Place);
 
-/// The rows in progress.
+/// The batch of rows in progress.
 struct Run {
     rows: Vec<Row>,
     /// The state of each row that was submitted.
     states: Vec<RowState>,
-    /// `None` for a race.
+    /// The pipeline that keeps the rows in order, or `None` if they race.
     pipeline: Option<PipelineId>,
     max_in_flight: usize,
+    /// The time at which the thread received the batch.
     given: Time,
+    /// The number of rows without an answer, whether or not they have been submitted.
     left: usize,
     first_sent: Option<Time>,
     last_done: Time,
-    /// The time of the last turn, if it left all rows in progress pausing.
+    /// The time of the last turn, if all rows in progress were backing off at its end.
     paused_at: Option<Time>,
-    segment: Segment,
+    measurements: Segment,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RowState {
     Started,
-    /// It had unanswered predecessors when it was submitted.
+    /// The row had to wait for unanswered predecessors when it was submitted.
     Queued,
     Answered,
 }
@@ -166,11 +172,11 @@ struct CoordinatorLoop {
     io: CoordinatorIo,
     commands: Receiver<Command>,
     reports: Sender<News>,
-    run: Option<Run>,
+    batch: Option<Run>,
     next_op: u64,
     tap: Option<Tap>,
     reporter: Reporter,
-    /// See [`Command::DieAfter`].
+    /// See [`CoordinatorCommand::DieAfter`].
     dies_after: Option<u64>,
 }
 
@@ -181,7 +187,7 @@ impl CoordinatorLoop {
             io,
             commands,
             reports,
-            run: None,
+            batch: None,
             next_op: FIRST_OP,
             tap,
             reporter,
@@ -201,10 +207,10 @@ impl CoordinatorLoop {
         let deadline = self.io.coordinator.next_deadline();
         let timeout = deadline.map_or(IDLE_TICK, |deadline| until(poller.now(), deadline)).min(IDLE_TICK);
         let Some((now, received)) = poller.receive(&mut self.io.conns, timeout) else { return false };
-        if let Some(run) = &mut self.run
-            && let Some(start) = run.paused_at.take()
+        if let Some(batch) = &mut self.batch
+            && let Some(start) = batch.paused_at.take()
         {
-            run.segment.paused += now.since(start);
+            batch.measurements.paused += now.since(start);
         }
         let mut out = Output::default();
         for item in received {
@@ -217,7 +223,7 @@ impl CoordinatorLoop {
                 self.tell(News::TurnedAway(why));
             }
         }
-        // Only the end of a turn sends requests, so no outcome has left yet.
+        // Requests are sent only at the end of a turn, so no outcome has been sent yet.
         if self.dies_after.is_some_and(|tag| out.answers.iter().any(|answer| answer.tag == tag)) {
             self.die(now, out);
             return false;
@@ -226,28 +232,29 @@ impl CoordinatorLoop {
             return false;
         }
         self.turn(now, out);
-        if let Some(run) = &mut self.run {
-            let in_flight = run.unanswered() - self.io.coordinator.waiting_in_pipelines();
-            run.segment.peak_in_flight = run.segment.peak_in_flight.max(in_flight);
-            run.paused_at = self.io.coordinator.has_pausing(now, in_flight).then_some(now);
+        if let Some(batch) = &mut self.batch {
+            let in_flight = batch.unanswered() - self.io.coordinator.waiting_in_pipelines();
+            batch.measurements.peak_in_flight = batch.measurements.peak_in_flight.max(in_flight);
+            batch.paused_at = self.io.coordinator.has_pausing(now, in_flight).then_some(now);
         }
         self.reporter.report(now, &mut self.io.conns);
         poller.flush(&mut self.io.conns);
         true
     }
 
-    /// Gives the last answers, and drops the requests that would have followed them.
+    /// Delivers the last answers, and drops the requests that would have followed them.
     fn die(&mut self, now: Time, out: Output) {
         for answer in out.answers {
             self.answer(now, answer);
         }
         record(&self.tap, || What::Down);
-        if let Some(run) = &mut self.run {
-            run.segment.has_died = true;
+        if let Some(batch) = &mut self.batch {
+            batch.measurements.has_died = true;
         }
         self.finish_run();
     }
 
+    /// Executes all pending commands. Returns `false` if the handle has been dropped.
     fn obey(&mut self, now: Time, out: &mut Output) -> bool {
         loop {
             match self.commands.try_recv() {
@@ -258,25 +265,23 @@ impl CoordinatorLoop {
                         PipelineMode::LocalOverlap
                     };
                     let left = rows.len();
-                    let segment = Segment::default();
-                    let first_sent = None;
-                    let last_done = now;
-                    self.run = Some(Run {
+                    self.batch = Some(Run {
                         rows,
                         states: Vec::with_capacity(left),
                         pipeline: (!race).then_some(PipelineId { number: 0, mode }),
                         max_in_flight: in_flight,
                         given: now,
                         left,
-                        first_sent,
-                        last_done,
+                        first_sent: None,
+                        last_done: now,
                         paused_at: None,
-                        segment,
+                        measurements: Segment::default(),
                     });
                 }
                 Ok(Command::DieAfter(tag)) => self.dies_after = Some(tag),
                 Ok(Command::Op(op)) => {
-                    // Servers may be disconnected after this barrier.
+                    // The operation may be a barrier after which servers are disconnected, so
+                    // failures are reported now.
                     self.reporter.hurry();
                     let tag = self.next_op;
                     self.next_op += 1;
@@ -300,26 +305,27 @@ impl CoordinatorLoop {
         }
     }
 
-    /// Submits all rows that may run, and repeats this while immediate answers make room for more.
+    /// Submits all rows that may run, and repeats this as long as immediate answers let further
+    /// rows start.
     fn turn(&mut self, now: Time, mut out: Output) {
         loop {
-            if let Some(run) = &mut self.run {
-                while run.unanswered() < run.max_in_flight
-                    && let Some(row) = run.rows.get(run.states.len())
+            if let Some(batch) = &mut self.batch {
+                while batch.unanswered() < batch.max_in_flight
+                    && let Some(row) = batch.rows.get(batch.states.len())
                 {
                     let tag = row.tag;
                     let op = row.op.clone();
                     record(&self.tap, || What::Submitted { tag, op: op.clone() });
-                    let input = match run.pipeline {
+                    let input = match batch.pipeline {
                         Some(pipeline) => Input::Enqueue { pipeline, tag, op },
                         None => Input::Submit { tag, op },
                     };
                     self.io.coordinator.step(now, input, &mut out);
                     if self.io.coordinator.is_behind_others(tag) {
-                        run.states.push(RowState::Queued);
+                        batch.states.push(RowState::Queued);
                     } else {
-                        run.states.push(RowState::Started);
-                        run.segment.held_back.record(now.since(run.given));
+                        batch.states.push(RowState::Started);
+                        batch.measurements.held_back.record(now.since(batch.given));
                     }
                 }
             }
@@ -342,53 +348,55 @@ impl CoordinatorLoop {
 
     fn answer(&mut self, now: Time, Answer { tag, outcome, first_sent, retries }: Answer) {
         if tag >= FIRST_OP {
-            return self.tell(News::Op(outcome));
+            self.tell(News::Op(outcome));
+            return;
         }
-        // The tags of a run are consecutive, so the tag gives the index.
-        let index = self.run.as_ref().and_then(|run| {
-            let index = tag.checked_sub(run.rows.first()?.tag)? as usize;
-            (*run.states.get(index)? != RowState::Answered).then_some(index)
+        // The tags of a batch are consecutive, so the tag gives the index.
+        let index = self.batch.as_ref().and_then(|batch| {
+            let index = tag.checked_sub(batch.rows.first()?.tag)? as usize;
+            (*batch.states.get(index)? != RowState::Answered).then_some(index)
         });
-        let (Some(run), Some(index)) = (&mut self.run, index) else {
-            return self.tell(News::Resolved { tag, outcome });
+        let (Some(batch), Some(index)) = (&mut self.batch, index) else {
+            self.tell(News::Resolved { tag, outcome });
+            return;
         };
-        if std::mem::replace(&mut run.states[index], RowState::Answered) == RowState::Queued {
-            run.segment.held_back.record(first_sent.unwrap_or(now).since(run.given));
+        if std::mem::replace(&mut batch.states[index], RowState::Answered) == RowState::Queued {
+            batch.measurements.held_back.record(first_sent.unwrap_or(now).since(batch.given));
         }
-        run.left -= 1;
-        self.reporter.unsent.count(&run.rows[index].op, &outcome);
+        batch.left -= 1;
+        self.reporter.unsent.count(&batch.rows[index].op, &outcome);
         record(&self.tap, || What::Answered { tag, outcome: outcome.clone() });
         let latency = first_sent.map(|sent| now.since(sent));
         if let (Some(latency), Some(sent)) = (latency, first_sent) {
-            run.first_sent = Some(run.first_sent.map_or(sent, |first| first.min(sent)));
-            run.last_done = now;
-            run.segment.latency.record(latency);
+            batch.first_sent = Some(batch.first_sent.map_or(sent, |first| first.min(sent)));
+            batch.last_done = now;
+            batch.measurements.latency.record(latency);
         }
         self.tell(News::Row { tag, outcome, latency, retries });
     }
 
     fn finish_run(&mut self) {
-        if self.run.as_ref().is_some_and(|run| run.left == 0)
-            && let Some(mut run) = self.run.take()
+        if self.batch.as_ref().is_some_and(|batch| batch.left == 0)
+            && let Some(mut batch) = self.batch.take()
         {
-            let span = run.first_sent.map_or(Duration::ZERO, |first| run.last_done.since(first));
-            run.segment.span = span.saturating_sub(run.segment.paused);
-            self.tell(News::RowsDone(Box::new(run.segment)));
+            let span = batch.first_sent.map_or(Duration::ZERO, |first| batch.last_done.since(first));
+            batch.measurements.span = span.saturating_sub(batch.measurements.paused);
+            self.tell(News::RowsDone(Box::new(batch.measurements)));
         }
     }
 
-    fn tell(&self, news: News) {
-        // Nobody receives news while the client is being dropped.
-        let _ = self.reports.send(news);
+    fn tell(&self, update: News) {
+        // The send fails only while the handle is being dropped.
+        let _ = self.reports.send(update);
     }
 }
 
-/// The tap, while its recorder is on.
+/// Returns the tap if its recorder is on.
 fn recording(tap: &Option<Tap>) -> Option<&Tap> {
     tap.as_ref().filter(|(recorder, _)| recorder.is_on())
 }
 
-/// Records an event, if the coordinator is recorded at the moment.
+/// Records an event, if the coordinator is currently being traced.
 #[inline]
 fn record(tap: &Option<Tap>, what: impl FnOnce() -> What) {
     if let Some((recorder, me)) = recording(tap) {

@@ -1,4 +1,5 @@
-//! Tells a server which transactions of this coordinator have failed, for the console.
+//! Reports the failed transactions of this coordinator to a server, so that the console can show
+//! them.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use crate::net::admin::failures::Failures;
 use crate::net::connections::Conns;
 use crate::shard::witness::Testimony;
 
-/// The shortest time between two reports of a busy program.
+/// The minimum interval between two reports.
 const REPORT_EVERY: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
@@ -21,7 +22,7 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    /// Lets the next report leave without a pause.
+    /// Makes the next report due immediately.
     pub(super) fn hurry(&mut self) {
         self.due = Time::default();
     }
@@ -34,7 +35,8 @@ impl Reporter {
         self.due = now + REPORT_EVERY;
         let servers = self.heard.into_iter().chain(conns.context.roster().servers());
         let token = servers.filter_map(|server| conns.dialled(server)).find(|token| conns.is_usable(*token));
-        // Earlier releases skip whatever follows the capabilities.
+        // The failures are appended to a capabilities frame, because earlier releases skip whatever
+        // follows the capabilities.
         let report = (conns.capabilities, None::<Testimony>, self.unsent);
         if token.is_some_and(|token| conns.send(token, kind::CAPABILITIES, &report)) {
             self.unsent = Failures::default();

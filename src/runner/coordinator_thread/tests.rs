@@ -46,7 +46,7 @@ fn answer(stream: &mut TcpStream, response: &Response) {
 }
 
 /// A server answers a transfer and dies at the same moment, so the answer and the end of the
-/// connection arrive in one read. The answer must count although its connection is already closed.
+/// connection arrive in one read. The answer must be used although its connection is closed.
 /// Otherwise a committed transfer is reported as unknown.
 #[test]
 fn an_answer_that_arrives_with_the_end_of_its_connection_counts() {

@@ -15,17 +15,17 @@ pub(super) const COMMANDS: &str = "\"(from, to, amount)\", (account), F(server),
                                    in a file without set numbers, also exactly three whole numbers a line";
 const LIST: &str = "a list such as \"[S1, S2, n3]\"";
 
-/// Levels of consistency for a read or a transfer, from files for banks that offer a choice. Every
-/// answer of this bank satisfies the strictest one.
+/// The consistency levels that a read or a transfer may name, in files for banks that offer a
+/// choice. They are ignored, because every answer of this bank satisfies the strictest one.
 const LEVELS: &[&str] = &["linearizable", "quorum", "ryw", "eventual"];
 
-/// Content of a transaction's cell.
+/// The parsed content of a transaction's cell.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Said {
     Command(Command),
     /// `(100, 501, 8) (100, 1501, 3)`: transfers that take effect together.
     Transaction(Vec<Transfer>),
-    /// `(100, 501, 8) KEY rent`, or a reservation.
+    /// `(100, 501, 8) KEY rent`: transfers with an idempotency key, or a reservation.
     Keyed(Vec<Transfer>, Keyed),
     /// `LF`: fail the leader.
     LeaderFails,
@@ -33,7 +33,8 @@ pub(super) enum Said {
     CoordinatorFails(Vec<Transfer>),
     /// `-100`, the form in which a spreadsheet saves `(100)`.
     Negated(AccountId),
-    /// `(1,234,567)`, which may be meant as one number.
+    /// `(1,234,567)`, which is read as a transfer, but may be meant as one number with thousands
+    /// separators.
     Grouped(Command),
 }
 
@@ -42,7 +43,7 @@ pub(super) fn transaction(text: &str, topology: &Topology) -> Result<Said, Mista
     numbered(text, topology).map_err(|mistake| named_account(text).unwrap_or(mistake))
 }
 
-/// The error for a text that has a word like `alice/EUR` before its key.
+/// Returns the error for a named account, if `text` has a word like `alice/EUR` before `KEY`.
 fn named_account(text: &str) -> Option<Mistake> {
     let is_currency = |end: &str| end.len() > 1 && end.starts_with(|c: char| c.is_ascii_alphabetic());
     let text = plain(text);
@@ -52,16 +53,20 @@ fn named_account(text: &str) -> Option<Mistake> {
     Some(Mistake::NamedAccount(name.into()))
 }
 
-/// Parses a transaction, and takes a named account for any other mistake.
+/// Parses a transaction of numbered accounts. A named account yields only a generic error, which
+/// [`transaction()`] replaces.
 fn numbered(text: &str, topology: &Topology) -> Result<Said, Mistake> {
     let cleaned = plain(text);
     let cleaned = cleaned.trim_matches(['\'', '"']);
     let Some(rest) = coordinator::strip_word(cleaned) else { return ordinary(text, topology) };
-    match rest.starts_with('(').then(|| ordinary(rest, topology)).transpose()? {
-        Some(Said::Command(Command::Transfer(one)) | Said::Grouped(Command::Transfer(one))) => {
+    if !rest.starts_with('(') {
+        return Err(coordinator::misplaced(cleaned));
+    }
+    match ordinary(rest, topology)? {
+        Said::Command(Command::Transfer(one)) | Said::Grouped(Command::Transfer(one)) => {
             Ok(Said::CoordinatorFails(vec![one]))
         }
-        Some(Said::Transaction(transfers)) => Ok(Said::CoordinatorFails(transfers)),
+        Said::Transaction(transfers) => Ok(Said::CoordinatorFails(transfers)),
         _ => Err(coordinator::misplaced(cleaned)),
     }
 }
@@ -106,11 +111,11 @@ pub(super) fn separated(inside: &str) -> Result<Option<Command>, Mistake> {
     command(&inside.split([',', ';']).map(str::trim).collect::<Vec<_>>())
 }
 
-/// Interprets the numbers between two parentheses. Returns `None` if they form neither a transfer
-/// nor a read.
+/// Interprets the numbers between a pair of parentheses. Returns `None` if they form neither a
+/// transfer nor a read.
 pub(crate) fn command(parts: &[&str]) -> Result<Option<Command>, Mistake> {
     let parts = match parts {
-        // Python writes a list with one element as `(44,)`.
+        // Python writes a tuple with one element as `(44,)`.
         [rest @ .., ""] if !rest.is_empty() => rest,
         _ => parts,
     };
@@ -131,7 +136,7 @@ pub(crate) fn command(parts: &[&str]) -> Result<Option<Command>, Mistake> {
 ///
 /// Spreadsheets do this to transfers, too, and drop the commas: `(100,501,800)` becomes -100501800.
 /// Such a number has at least five digits, because a spreadsheet drops commas only before groups of
-/// three.
+/// three. So only numbers of up to four digits are accepted.
 pub(crate) fn negated(text: &str) -> Result<AccountId, Mistake> {
     let digits = text.strip_prefix('-').unwrap_or(text);
     let digits = without_point(digits, "account").unwrap_or(digits);
@@ -162,7 +167,7 @@ fn amount(text: &str) -> Result<i64, Mistake> {
     without_point(text, "amount")?.parse().map_err(wrong)
 }
 
-/// Parses a server of this roster, written as `S3`, `n3`, `n_3`, `N-3`, `S 3` or `3`.
+/// Parses a server of `roster`, written as `S3`, `n3`, `n_3`, `N-3`, `S 3` or `3`.
 pub(crate) fn server(text: &str, roster: Roster) -> Result<NodeId, Mistake> {
     let name = &*plain(text);
     let name = name.trim().trim_matches(['\'', '"']);
@@ -181,7 +186,7 @@ fn server_number(name: &str) -> Option<&str> {
 }
 
 /// Parses a list of servers and sorts it. Returns `None` for an empty cell, whereas `[]` is a list
-/// of no servers.
+/// of no servers. `what` names the list in error messages.
 pub(super) fn servers(text: &str, what: &str, topology: &Topology) -> Result<Option<Vec<NodeId>>, Mistake> {
     if text.is_empty() {
         return Ok(None);
@@ -190,8 +195,11 @@ pub(super) fn servers(text: &str, what: &str, topology: &Topology) -> Result<Opt
     let inside = text.strip_prefix('[').and_then(|t| t.strip_suffix(']'));
     let inside = inside.ok_or_else(|| malformed(&format!("list of {what}"), text, LIST))?.trim();
     let inside = inside.strip_suffix([',', ';']).unwrap_or(inside);
+    if inside.is_empty() {
+        return Ok(Some(Vec::new()));
+    }
     let mut servers = BTreeSet::new();
-    for name in inside.split([',', ';']).filter(|_| !inside.is_empty()) {
+    for name in inside.split([',', ';']) {
         let server = server(name, topology.roster())?;
         if !servers.insert(server) {
             return Err(invalid(format!("{server} stands twice in the list of {what}"), "each server once"));
@@ -200,8 +208,8 @@ pub(super) fn servers(text: &str, what: &str, topology: &Topology) -> Result<Opt
     Ok(Some(servers.into_iter().collect()))
 }
 
-/// Parses a set number. The flag reports the form `12.0`, which programs write if they take the
-/// column for measurements.
+/// Parses a set number. The `bool` is `true` for the form `12.0`, which programs write if they
+/// treat the column as floating-point numbers.
 pub(super) fn set_number(text: &str) -> Result<(u64, bool), Mistake> {
     let text = &*plain(text);
     let (digits, zeros) = text.split_once('.').unwrap_or((text, ""));
@@ -211,8 +219,8 @@ pub(super) fn set_number(text: &str) -> Result<(u64, bool), Mistake> {
     Ok((number.ok_or_else(|| named_account(text).unwrap_or_else(wrong))?, digits.len() < text.len()))
 }
 
-/// Whether a cell holds a transaction or a list, even a malformed one. Its row is then no title or
-/// header.
+/// Whether a cell holds a transaction or a list, even a malformed one. If so, its row is not a
+/// title or a header.
 pub(super) fn looks_like_data(text: &str) -> bool {
     let text = &*plain(text);
     // For example `100, 501, 8`, where the parentheses are missing.
@@ -232,7 +240,7 @@ pub(super) fn looks_like_data(text: &str) -> bool {
     text.starts_with(['(', '[']) || is_change || is_pending || is_request || are_numbers || holds_transfer
 }
 
-/// Whether the first item of a list is a server, whatever stands around it.
+/// Whether the first item of a list is a server, ignoring the brackets and punctuation around it.
 pub(super) fn begins_with_server(text: &str) -> bool {
     let text = &*plain(text);
     let first = text.split([',', ';']).next().unwrap_or("");
@@ -247,13 +255,13 @@ pub(super) fn looks_like_number(text: &str) -> bool {
         || set_number(text).is_ok()
 }
 
-/// Whether this is the error of a formula in a spreadsheet, such as `#DIV/0!`, `#NAME?` or `#N/A`.
+/// Whether `text` is a spreadsheet's formula error, such as `#DIV/0!`, `#NAME?` or `#N/A`.
 pub(crate) fn is_formula_error(text: &str) -> bool {
     let name = text.strip_prefix('#').unwrap_or("");
     matches!(name, "N/A" | "NV") || name.len() > 1 && name.ends_with(['!', '?']) && !name.contains(' ')
 }
 
-/// Quotes text of the file for a message, on one line and with a limited length.
+/// Quotes text from the file for a message, on one line and with a limited length.
 pub(crate) fn excerpt(text: &str) -> String {
     const LONGEST: usize = 40;
     let start: String = text.chars().take(LONGEST).collect();

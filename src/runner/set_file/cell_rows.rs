@@ -11,13 +11,13 @@ pub enum Commas {
     /// The transfers take effect together or not at all.
     #[default]
     Join,
-    /// Each is a row of its own, as behind a semicolon.
+    /// Each transfer is a row of its own, as after a semicolon.
     Split,
 }
 
 /// Whether a text begins like a transaction, even a malformed one.
 pub(super) fn begins_row(text: &str) -> bool {
-    // The start is enough, and a cell may be long.
+    // Only the start of the text matters, and a cell may be long.
     let start: String = text.trim_start().chars().take(16).collect();
     let start = plain(&start);
     let name = start.split(['(', ';', ',']).next().unwrap_or("");
@@ -30,8 +30,8 @@ pub(super) fn begins_row(text: &str) -> bool {
     }
 }
 
-/// Splits a cell at each separator that a transaction or the end follows. Those in parentheses
-/// and in quoted keys separate nothing.
+/// Splits a cell at each separator that is followed by a transaction or by the end of the cell.
+/// Separators inside parentheses or quoted keys are ignored.
 pub(super) fn split(cell: &str, commas: Commas) -> Vec<&str> {
     let mut rows = Vec::new();
     let mut from = 0;

@@ -1,4 +1,4 @@
-//! Finds the lists of servers among the columns that a header names, and passes over the others.
+//! Finds the lists of servers among the columns that a header names, and skips the other columns.
 
 use std::borrow::Cow;
 
@@ -7,30 +7,32 @@ use super::keyed::open_parentheses;
 use super::notes::is_note;
 use super::{Kind, Warnings};
 
-/// The usual places of the live servers and of the contact servers.
+/// The standard indexes of the columns for the live servers and for the contact servers.
 const LIVE: usize = 2;
 const CONTACTS: usize = 3;
 
-/// What the name of a column says about it.
+/// The meaning of a column, as far as its name reveals it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Meaning {
-    /// The list that usually stands in this place.
+    /// A list of servers, identified by the index of its standard column: [`LIVE`] or [`CONTACTS`].
     List(usize),
     /// Servers in a role that this bank does not know.
     OtherServers,
-    /// Anything, because the header may be in any language.
+    /// An unrecognized name. The column may hold anything, because the header may be in any
+    /// language.
     Unclear,
 }
 
-/// The beginnings of words in the names of columns. The first line that fits counts.
+/// The word prefixes that identify the meaning of a column's name. The first entry that matches
+/// applies.
 const WORDS: [(&[&str], Meaning); 3] = [
     (&["live", "alive", "active"], Meaning::List(LIVE)),
     (&["contact"], Meaning::List(CONTACTS)),
     (&["byzantine", "malicious", "faulty", "failed", "down", "expected"], Meaning::OtherServers),
 ];
 
-/// The columns that the header of a file names, up to the last one. Without a header there are
-/// none.
+/// The columns that the header of a file names, up to the last non-empty name. Empty if there is no
+/// header.
 pub(super) struct Columns(Vec<(String, Meaning)>);
 
 impl Columns {
@@ -57,8 +59,8 @@ impl Columns {
         Columns(columns)
     }
 
-    /// Finds the lists in a header that has only spaces between its names. A line that names no
-    /// live servers may be a title, and says nothing.
+    /// Finds the lists in a header that has only spaces between its names. A line without a column
+    /// for live servers may be a title, so it yields no columns.
     pub(super) fn from_words(header: &str) -> Columns {
         let names_list = |word: &&str| {
             let word = word.to_lowercase();
@@ -70,8 +72,8 @@ impl Columns {
         if has_live { columns } else { Columns(Vec::new()) }
     }
 
-    /// Puts the fields of a row into the usual order: set number, transaction, live servers,
-    /// contact servers, and whatever else the parser has to judge.
+    /// Puts the fields of a row into the standard order: set number, transaction, live servers,
+    /// contact servers, and then any other fields that the parser has to check.
     pub(crate) fn arrange<'a>(
         &self,
         fields: Vec<Cow<'a, str>>,
@@ -83,9 +85,9 @@ impl Columns {
         }
         let mut arranged = vec![Cow::Borrowed(""); CONTACTS + 1];
         for (at, field) in fields.into_iter().enumerate().filter(|(_, field)| !field.is_empty()) {
-            match self.place(at, &field) {
-                Ok(place) if arranged.get(place).is_some_and(|taken| taken.is_empty()) => {
-                    arranged[place] = field
+            match self.standard_column(at, &field) {
+                Ok(column) if arranged.get(column).is_some_and(|taken| taken.is_empty()) => {
+                    arranged[column] = field
                 }
                 Err(name) if !is_note(&field) => {
                     warnings
@@ -97,24 +99,25 @@ impl Columns {
         arranged
     }
 
-    /// The usual column for a field of the column `at`, or the name of a column that is none of
-    /// ours.
-    fn place(&self, at: usize, field: &str) -> Result<usize, &str> {
+    /// Returns the standard column for `field`, which is in column `at`. The error holds the name
+    /// of a column that set files do not use.
+    fn standard_column(&self, at: usize, field: &str) -> Result<usize, &str> {
         let has_bracket = field.starts_with(['[', '［']);
         let has_server = begins_with_server(field);
         let lacks_live = self.0.iter().all(|(_, meaning)| *meaning != Meaning::List(LIVE));
         let is_list = match at {
-            // Outcomes depend on this list, so even a malformed one is not passed over.
+            // Outcomes depend on the list of live servers, so even a malformed one is not skipped.
             LIVE => lacks_live && (has_bracket || has_server),
             CONTACTS => has_bracket && has_server,
             _ => false,
         };
         match self.0.get(at) {
             _ if at < LIVE => Ok(at),
-            Some((_, Meaning::List(place))) => Ok(*place),
+            Some((_, Meaning::List(column))) => Ok(*column),
             Some((name, Meaning::Unclear)) if is_list || name.is_empty() => Ok(at),
             Some((name, _)) => Err(name),
-            // A remark behind the lists may contain separators, and so reach beyond the header.
+            // A remark after the lists may contain separators, and so extend beyond the header's
+            // last column.
             None => match self.0.last() {
                 Some((name, Meaning::Unclear)) if self.0.len() > CONTACTS => Err(name),
                 _ => Ok(at),

@@ -1,4 +1,4 @@
-//! Finds rows that meet at a lock if they run at once under exclusive locks.
+//! Finds rows that would conflict on a lock if they ran concurrently under exclusive locks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use super::{Command, Row, Set, SetFile};
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, Reason};
 
-/// Two transfers across shards that share an account, with no failure between them.
+/// Two transfers across shards that share an account, with no failure or recovery between them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Conflict {
     pub set: u64,
@@ -17,9 +17,9 @@ pub struct Conflict {
 }
 
 impl SetFile {
-    /// Returns the first conflict among rows that start together, up to `in_flight` at a time. The
-    /// earlier row commits in the [`model`], so it takes its locks, and the later one reaches the
-    /// shards.
+    /// Returns the first conflict among rows that start together, up to `in_flight` at a time. Two
+    /// rows conflict only if the earlier one commits in the [`model`], so that it takes its locks,
+    /// and the later one reaches the shards.
     pub fn first_conflict(
         &self,
         topology: &Topology,
@@ -46,7 +46,8 @@ impl SetFile {
             next += 1;
             let coordinator_dies = self.coordinator_failures.contains(&row.line);
             if coordinator_dies {
-                // These rows meet locks without any flag.
+                // These rows run against the dead coordinator's locks without any flag, so they are
+                // skipped.
                 next += self.rows_meeting_locks(&set.rows[next..]);
             }
             if coordinator_dies || matches!(row.command, Command::Fail(_) | Command::Recover(_)) {
@@ -55,7 +56,8 @@ impl SetFile {
             }
             let is_sent =
                 matches!(outcomes[at], Outcome::Committed | Outcome::Aborted(Reason::InsufficientBalance));
-            // A repeated key or a reservation may need no lock.
+            // A row with an idempotency key may need no lock, because it may be a duplicate or a
+            // reservation.
             if !is_sent || self.keyed.contains_key(&row.line) || !self.crosses_shards(row, topology) {
                 continue;
             }

@@ -9,19 +9,19 @@ use crate::base::types::{ShardId, Transfer};
 
 const ACCEPTED: &str = "CF before transfers across shards that have no key, such as \"CF (1, 3000, 8)\"";
 
-/// Returns the text behind the word `CF`, if the text begins with it.
+/// Returns the text after the word `CF`, if `text` begins with that word.
 pub(super) fn strip_word(text: &str) -> Option<&str> {
     let (word, rest) = text.split_at_checked(2)?;
     let is_word = word.eq_ignore_ascii_case("CF") && !rest.starts_with(char::is_alphanumeric);
     is_word.then(|| rest.trim_start())
 }
 
-/// The error for a cell in which `CF` stands before anything but transfers.
+/// Returns the error for a cell in which `CF` precedes anything but transfers without a key.
 pub(crate) fn misplaced(text: &str) -> Mistake {
     invalid(format!("the coordinator cannot die between two phases in {}", excerpt(text)), ACCEPTED)
 }
 
-/// Refuses transfers within one shard. Accounts that the bank lacks are accepted, as in other rows.
+/// Refuses transfers that stay within one shard. Unknown accounts are accepted, as in other rows.
 pub(crate) fn check(transfers: &[Transfer], topology: &Topology) -> Result<(), Mistake> {
     let shards: Option<BTreeSet<ShardId>> =
         accounts_of(transfers).map(|a| topology.placement().first_home_of(a)).collect();
@@ -36,8 +36,8 @@ pub(crate) fn check(transfers: &[Transfer], topology: &Topology) -> Result<(), M
 }
 
 impl SetFile {
-    /// Counts the rows that run while the locks of a dead coordinator are held, given the rows
-    /// below its own. They are the single transfers without a key, up to the first other row.
+    /// Counts the rows that run while the locks of a dead coordinator are held. `below` holds the
+    /// rows after the `CF` row. The count covers its leading single transfers without a key.
     pub(crate) fn rows_meeting_locks(&self, below: &[Row]) -> usize {
         let is_plain = |row: &&Row| {
             matches!(row.command, Command::Transfer(_))

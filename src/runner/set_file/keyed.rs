@@ -1,5 +1,5 @@
-//! Transactions with a key, and reservations: `(100, 501, 8) KEY rent`, `HOLD (100, 501, 8)
-//! KEY table-4 TTL 60`, `POST (100, 501, 5) KEY table-4` and `VOID (100) KEY table-4`.
+//! Transactions with an idempotency key, and reservations: `(100, 501, 8) KEY rent`, `HOLD (100,
+//! 501, 8) KEY table-4 TTL 60`, `POST (100, 501, 5) KEY table-4` and `VOID (100) KEY table-4`.
 
 use std::fmt;
 
@@ -9,38 +9,38 @@ use super::text::{is_visible, plain};
 use super::{Command, Letters, Mistake, invalid, transaction};
 use crate::base::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 
-/// What a row does under its key.
+/// The action that a row performs under its key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Action {
     /// Make the transfers.
     Pay,
-    /// Reserve the money of a transfer for so many seconds.
+    /// Reserve the money of a transfer for `seconds`.
     Hold { seconds: u64 },
     /// Make a transfer with reserved money.
     Post,
-    /// Give reserved money back. The row's transfer names the account only.
+    /// Release reserved money. The row's transfer is a placeholder that only names the account.
     Void,
 }
 
-/// The key of a row, and what the row does with it.
+/// The idempotency key of a row, and the action that the row performs under it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Keyed {
     pub key: String,
     pub action: Action,
 }
 
-/// The quotes that people and word processors put around a text.
+/// The pairs of opening and closing quotes that people and word processors use.
 pub(crate) const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('“', '”'), ('„', '“'), ('‘', '’')];
 
 const ACCEPTED: &str = "\"(100, 501, 8) KEY rent\", \"HOLD (100, 501, 8) KEY table-4 TTL 60\", \
                         \"POST (100, 501, 5) KEY table-4\", \"VOID (100) KEY table-4\"";
 
-/// Whether people separate the parts of a row with this character.
+/// Whether `c` can separate the parts of a row.
 fn is_separator(c: char) -> bool {
     matches!(c, ',' | ';' | '，' | '；')
 }
 
-/// How many parentheses a text opens and does not close.
+/// Returns the number of opening parentheses in `text` minus the number of closing ones.
 pub(super) fn open_parentheses(text: &str) -> isize {
     let one = |c| match c {
         '(' | '（' => 1,
@@ -50,7 +50,7 @@ pub(super) fn open_parentheses(text: &str) -> isize {
     text.chars().map(one).sum()
 }
 
-/// Splits off the word with which a reservation begins.
+/// Splits off a leading `HOLD`, `POST` or `VOID`, and returns that word and the rest.
 pub(super) fn split_verb(text: &str) -> Option<(&str, &str)> {
     let end = text.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(text.len());
     let (verb, rest) = text.split_at(end);
@@ -58,7 +58,7 @@ pub(super) fn split_verb(text: &str) -> Option<(&str, &str)> {
     is_known.then_some((verb, rest.trim_start()))
 }
 
-/// Splits a text before the word `KEY`.
+/// Returns the text before the word `KEY` and the text after it.
 fn split_key(text: &str) -> Option<(&str, &str)> {
     let is_word = |at: &usize| {
         let is_end = |c: char| c.is_whitespace() || is_separator(c) || matches!(c, ')' | '）');
@@ -69,7 +69,8 @@ fn split_key(text: &str) -> Option<(&str, &str)> {
     Some((&text[..at], text[at + 3..].trim()))
 }
 
-/// Splits off the key at the beginning of a text. Quotes around it allow any text in it.
+/// Splits off the key at the beginning of `text`, and returns the key and the rest. A quoted key
+/// may contain any text.
 fn split_quoted(text: &str) -> Result<(&str, &str), &'static str> {
     let Some((open, close)) = QUOTES.iter().find(|(open, _)| text.starts_with(*open)) else {
         let (key, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
@@ -162,7 +163,7 @@ fn with_key(
 }
 
 impl Keyed {
-    /// The row as it stands in a set file.
+    /// Formats the row as it is written in a set file.
     pub fn written(&self, transfers: &[Transfer], letters: Letters) -> String {
         let all = letters.written(transfers);
         match self.action {

@@ -1,4 +1,4 @@
-//! Keys and reserved money in the sequential model.
+//! Idempotency keys and reserved money in the sequential model.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use super::keyed::{Action, Keyed};
 use super::model::{Model, Outcome};
 use crate::base::types::{AccountId, Reason, Transfer};
 
-/// What the bank remembers under a key.
+/// The state that the bank remembers under a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Known {
     /// These transfers were made.
@@ -16,12 +16,12 @@ enum Known {
     Released,
 }
 
-/// All keys, each with the account that pays.
+/// The state of every used key. A key is scoped to the account that pays.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Keys(BTreeMap<(AccountId, String), Known>);
 
 impl Model {
-    /// Runs a row with a key. Its transfers take effect at one moment.
+    /// Runs a row with a key. Its transfers take effect atomically.
     pub(super) fn run_keyed(&mut self, keyed: &Keyed, transfers: &[Transfer]) -> Outcome {
         let payer = transfers.iter().map(|transfer| transfer.from).min().expect("a row has transfers");
         let name = (payer, keyed.key.clone());
@@ -56,7 +56,8 @@ impl Model {
         outcome
     }
 
-    /// Pays, reserves, or pays with reserved money.
+    /// Pays, reserves, or pays with reserved money. Returns the outcome, and the key's new state if
+    /// it changes.
     fn spend(
         &mut self,
         action: Action,

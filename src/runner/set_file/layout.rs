@@ -1,8 +1,8 @@
 //! Finds the rows with transactions among titles, headers, comments and blank rows, and detects the
 //! field separator.
 //!
-//! Only the start of the first set ends the titles. A row that could be data never counts as a
-//! title, because dropping it would make every later balance wrong without a hint.
+//! Any row before the first set may be a title, except a row that could be data: dropping that
+//! would silently make every later balance wrong.
 
 use std::borrow::Cow;
 
@@ -15,9 +15,10 @@ use super::{Commas, Fault, Kind, Warnings, invalid, spaced};
 use crate::base::config::Topology;
 
 const SEPARATORS: [char; 3] = [',', ';', '\t'];
-/// What stands before the text of a comment.
+/// The characters that may precede the text of a comment.
 pub(super) const MARKS: [char; 3] = ['#', '/', ' '];
-/// Number of rows in which the separator must show. Otherwise the file has another problem anyway.
+/// The number of rows that are searched for the separator. A file that shows none by then has
+/// another problem anyway.
 const ROWS_TO_LOOK_AT: usize = 100;
 
 /// Reads the rows of the sets in file order.
@@ -28,14 +29,15 @@ pub(super) struct Layout<'a> {
     topology: &'a Topology,
     /// The header, if there is one. Rows above it are titles.
     header: Option<Row<'a>>,
-    /// How the rows are laid out, once the first one is read.
+    /// The structure of the rows, known once the first data row has been read.
     form: Option<Form>,
 }
 
 struct Form {
-    /// Whether the rows begin with their transactions. The file is then one set.
+    /// Whether the rows begin with their transactions, without a set number. The file is then one
+    /// set.
     is_bare: bool,
-    /// The order of three numbers in a row of such a file.
+    /// The order of sender, receiver and amount in rows that consist of three bare numbers.
     order: Order,
     columns: Columns,
 }
@@ -85,20 +87,20 @@ impl Form {
 pub(super) struct DataRow<'a> {
     pub line: usize,
     fields: Vec<Cow<'a, str>>,
-    /// Line and set number of a set's first row that is commented out between the previous row and
-    /// this one.
+    /// The line and the set number of a set's first row, if that row is commented out between the
+    /// previous row and this one.
     pub commented_out: Option<(usize, u64)>,
-    /// The comments since the previous row, without those above a blank row that others follow.
+    /// The last block of comments since the previous row. Blank rows separate blocks.
     pub comment: String,
 }
 
 impl DataRow<'_> {
-    /// Returns the text of a column, from 0, or an empty text if the row is shorter.
+    /// Returns the text in `column` (from 0), or an empty string if the row is shorter.
     pub(crate) fn field(&self, column: usize) -> &str {
         self.fields.get(column).map_or("", |field| field)
     }
 
-    /// Returns the non-empty fields from a column on.
+    /// Returns the non-empty fields from `column` on.
     pub(crate) fn fields_from(&self, column: usize) -> impl Iterator<Item = &str> {
         self.fields.iter().skip(column).map(|field| &**field).filter(|field| !field.is_empty())
     }
@@ -111,7 +113,7 @@ impl<'a> Layout<'a> {
         Layout { all_rows: rows.clone(), rows, topology, header: None, form: None }
     }
 
-    /// Whether only spaces stand between the columns.
+    /// Whether only spaces separate the columns.
     pub(super) fn is_spaced(&self) -> bool {
         self.rows.is_spaced()
     }
@@ -155,7 +157,8 @@ impl<'a> Layout<'a> {
         Ok(None)
     }
 
-    /// Returns the fields of a row in the usual order. The first row decides how.
+    /// Returns the fields of a row in the standard order. The first data row determines the
+    /// structure for all rows.
     fn arrange(&mut self, mut row: Row<'a>, warnings: &mut Warnings) -> Result<Vec<Cow<'a, str>>, Fault> {
         let form = match &mut self.form {
             Some(form) => form,
@@ -168,7 +171,7 @@ impl<'a> Layout<'a> {
         Ok(form.columns.arrange(row.fields, row.line, warnings))
     }
 
-    /// Whether the first set still follows. Three numbers above it are then a title.
+    /// Whether a row with a set number follows. If so, three numbers above it are a title.
     fn has_set_numbers(&self) -> bool {
         let mut rows = self.rows.clone().map_while(Result::ok).take(ROWS_TO_LOOK_AT);
         rows.any(|row| matches!(&row.fields[..], [number, cell, ..] if looks_like_number(number) && begins_row(cell)))
@@ -181,7 +184,7 @@ impl<'a> Layout<'a> {
         are_transactions(command, self.topology) && (number.is_empty() || looks_like_number(number))
     }
 
-    /// Returns the number of the set that begins in this comment, if the comment is a disabled row.
+    /// Returns the set number in `comment`, if the comment is a disabled row that has one.
     fn start_of_set(&self, comment: &Row<'_>) -> Option<u64> {
         let number = comment.fields.first()?;
         let command = comment.fields.get(1)?;
@@ -190,20 +193,20 @@ impl<'a> Layout<'a> {
     }
 }
 
-/// Adjacent lines of comments, for readers of the set below them.
+/// A block of adjacent comment lines, which is shown with the set below it.
 #[derive(Default)]
 struct Comment {
     text: String,
-    /// A blank row follows, so that another comment replaces this one.
+    /// Whether a blank row has followed, so that the next comment line starts a new block.
     is_closed: bool,
 }
 
 impl Comment {
-    /// Adds a line. The fence of a code block is none.
+    /// Adds a line. The fence of a Markdown code block is skipped.
     fn add(&mut self, row: &Row<'_>) {
         let line = match row.fields.first() {
             Some(first) if !row.comment => first,
-            // A spreadsheet adds a separator for each column.
+            // A spreadsheet appends a separator for each column.
             _ => row.text.trim().trim_end_matches(SEPARATORS),
         };
         if !is_comment(line) {
@@ -225,7 +228,7 @@ fn are_transactions(cell: &str, topology: &Topology) -> bool {
     are_valid(Commas::Join) || are_valid(Commas::Split)
 }
 
-/// Refuses an unclosed quote in a header or comment, because it would swallow the rows behind it.
+/// Refuses an unclosed quote in a header or comment, because it would swallow the rows after it.
 fn check_lines(row: &Row<'_>) -> Result<(), Fault> {
     let holds_rows =
         |field: &&Cow<'_, str>| field.contains('\n') && field.contains(|c: char| c.is_ascii_digit());
@@ -239,9 +242,10 @@ fn is_separator_hint(row: &Row<'_>) -> bool {
     row.line == 1 && row.fields[0].get(..4).is_some_and(|start| start.eq_ignore_ascii_case("sep="))
 }
 
-/// Returns the separator that first puts a transaction into the second column, or else a set number
-/// into the first one, or else a list behind a transaction. Spaces count only between a set number
-/// and a transaction.
+/// Detects the field separator. In order of preference, it is the separator that puts a transaction
+/// into the second column, a set number into the first one, or a list after a transaction; of
+/// several, the one that does so on the earliest line wins. Spaces are accepted only if they
+/// separate a set number from a transaction.
 fn find_separator(text: &str, topology: &Topology) -> char {
     let first = |separators: &[char], fits: &dyn Fn(&Row<'_>) -> bool| {
         let found = separators.iter().filter_map(|separator| {
@@ -259,7 +263,8 @@ fn find_separator(text: &str, topology: &Topology) -> char {
     let has_number = |row: &Row<'_>| looks_like_number(&row.fields[0]);
     let has_list =
         |row: &Row<'_>| are_transactions(&row.fields[0], topology) && row.fields[1].starts_with('[');
-    // A malformed transaction counts too, so that the error names it, unless its line has tabs.
+    // A malformed transaction is accepted too, so that the error names it, unless its line has
+    // tabs.
     let is_spaced = |row: &Row<'_>| {
         has_number(row) && begins_row(&row.fields[1]) && (has_transaction(row) || !row.text.contains('\t'))
     };

@@ -1,8 +1,8 @@
-//! Rows that fail the leader of a cluster.
+//! `LF` rows, which fail the leader of a cluster.
 //!
-//! A file cannot know who will lead. The parser fills in the server that leads unless something
-//! unusual happens. The sequential model, and programs that do not know such rows, then fail one
-//! server of the right cluster. `bank run` looks up the real leader.
+//! A file cannot know which server will lead. The parser fills in the server that leads unless
+//! something unusual happens. The sequential model, and code that does not know such rows, then
+//! fail one server of the right cluster. `bank run` looks up the real leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,8 @@ use super::{Command, Set};
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, NodeId, ShardId};
 
-/// Finds the clusters of the rows at these lines, and writes the expected leaders into the rows.
+/// Writes the expected leader into each row whose line is in `lines`, and returns the cluster of
+/// each such row.
 pub(super) fn resolve(
     set: &mut Set,
     lines: &BTreeSet<usize>,
@@ -34,8 +35,9 @@ pub(super) fn resolve(
     found
 }
 
-/// Returns the cluster whose leader worked last: that of the first account in the nearest row above
-/// with an account, or else below. `shard_of` finds no shard for accounts that the bank lacks.
+/// Returns the cluster that the `LF` row at index `at` refers to: that of the first account in the
+/// nearest row above with an account, or else below. `shard_of` returns `None` for unknown
+/// accounts.
 pub(crate) fn cluster_of(set: &Set, at: usize, shard_of: impl Fn(AccountId) -> Option<ShardId>) -> ShardId {
     let (above, below) = set.rows.split_at(at);
     let mut nearest = above.iter().rev().chain(below);
@@ -43,8 +45,8 @@ pub(crate) fn cluster_of(set: &Set, at: usize, shard_of: impl Fn(AccountId) -> O
     shard.unwrap_or(ShardId(1))
 }
 
-/// Returns the contact server, or the lowest server that is up. A cluster without a majority has no
-/// leader, so a server that is already down stands for it.
+/// Returns the contact server if it is up, or else the lowest server that is up. A cluster without
+/// a majority has no leader, so this returns a server that is already down.
 fn expected_leader(set: &Set, cluster: ShardId, up: &BTreeSet<NodeId>, topology: &Topology) -> NodeId {
     let (live, down): (Vec<NodeId>, Vec<NodeId>) =
         topology.roster().servers_of(cluster).partition(|server| up.contains(server));

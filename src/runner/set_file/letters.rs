@@ -9,7 +9,7 @@ use crate::base::types::{AccountId, Transfer};
 pub struct Letters(u16);
 
 impl Letters {
-    /// The letters in a valid transaction or list of accounts. `A-C` includes B.
+    /// Collects the letters in a valid transaction or list of accounts. `A-C` includes B.
     pub(crate) fn in_text(text: &str) -> Letters {
         let text = plain(text);
         let words = text.split(|c: char| !c.is_alphanumeric() && !"-.".contains(c));
@@ -41,7 +41,7 @@ impl Letters {
         format!("({}, {}, {amount})", self.account(*from), self.account(*to))
     }
 
-    /// Transfers as they stand in a set file.
+    /// Formats transfers as they are written in a set file.
     pub(crate) fn written(self, transfers: &[Transfer]) -> String {
         transfers.iter().map(|transfer| self.transfer(transfer)).collect::<Vec<_>>().join(" ")
     }

@@ -1,12 +1,12 @@
-//! Follows the live servers through the rows of a set, to check the lists on later rows. Such a
-//! list changes nothing: only `F`, `R` and `LF` do.
+//! Tracks the live servers through the rows of a set, to check the lists on later rows. Such a list
+//! changes nothing: only `F`, `R` and `LF` do.
 
 use std::collections::BTreeSet;
 
 use super::{Command, Row};
 use crate::base::types::NodeId;
 
-/// The servers that are up at some row of a set, as far as the file tells.
+/// The servers that are up at some row of a set, as far as the file determines it.
 #[derive(Default)]
 pub(super) struct LiveServers {
     up: BTreeSet<NodeId>,
@@ -19,7 +19,8 @@ impl LiveServers {
         LiveServers { up: at_start.iter().copied().collect(), failed_leaders: 0 }
     }
 
-    /// Applies some rows. `leader_lines` has the lines of the rows that fail a leader.
+    /// Applies the failures and recoveries in `rows`. `leader_lines` has the lines of the `LF`
+    /// rows.
     pub(super) fn follow(&mut self, rows: &[Row], leader_lines: &BTreeSet<usize>) {
         for row in rows {
             match row.command {
@@ -31,13 +32,13 @@ impl LiveServers {
         }
     }
 
-    /// Whether a list without repetitions may name exactly the servers that are up.
+    /// Whether `list`, which has no duplicates, could be exactly the servers that are up.
     pub(super) fn may_be(&self, list: &[NodeId]) -> bool {
         list.iter().all(|server| self.up.contains(server))
             && self.up.len() - list.len() <= self.failed_leaders
     }
 
-    /// Whether a list leaves out servers that no `F` has named.
+    /// Whether an `LF` row has occurred, and `list` leaves out servers that no `F` row has named.
     pub(super) fn has_more_than(&self, list: &[NodeId]) -> bool {
         self.failed_leaders > 0 && self.up.len() > list.len()
     }

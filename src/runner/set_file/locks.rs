@@ -7,8 +7,8 @@ use super::{Command, Row};
 use crate::base::types::{AccountId, Reason, Transfer};
 
 impl Model {
-    /// Runs transfers whose coordinator dies, and the rows that meet their locks. Returns the
-    /// outcomes of both.
+    /// Runs `transfers`, whose coordinator dies, and the rows in `meeting`, which run while those
+    /// locks are held. Returns the outcome of `transfers`, followed by those of the rows.
     pub(super) fn run_in_doubt(&mut self, transfers: &[Transfer], meeting: &[Row]) -> Vec<Outcome> {
         let locks = self.locks_of(transfers);
         let first = self.clone().run_transfers(transfers);
@@ -33,7 +33,7 @@ impl Model {
         outcomes
     }
 
-    /// The change of each account in the shards that vote YES.
+    /// Returns the locked change of each account in the shards that vote YES.
     fn locks_of(&self, transfers: &[Transfer]) -> BTreeMap<AccountId, i128> {
         let mut changes = if self.is_sent(transfers) { net_changes(transfers) } else { BTreeMap::new() };
         let is_short =
@@ -43,7 +43,7 @@ impl Model {
         changes
     }
 
-    /// Whether the coordinator asks the shards, instead of refusing the transfers itself.
+    /// Whether the coordinator sends the transfers to the shards, instead of refusing them itself.
     fn is_sent(&self, transfers: &[Transfer]) -> bool {
         self.check(transfers).is_ok_and(|accounts| self.reaches(&accounts))
     }

@@ -1,4 +1,4 @@
-//! The errors in a row of a set file, or in a transaction that somebody types.
+//! The errors in a row of a set file, or in a transaction that a user types.
 
 use std::fmt::Display;
 
@@ -7,7 +7,7 @@ use super::cell::{excerpt, is_formula_error};
 /// Text that cannot be understood. Its message is one line, which also names what is accepted.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Mistake {
-    /// The text is no spelling of an account, a server, a list or the like.
+    /// The text is not a valid spelling of an account, a server, a list or the like.
     #[error("malformed {kind} {}{}; accepted: {accepted}", excerpt(text), broken_formula(text))]
     Malformed { kind: String, text: String, accepted: String },
     /// The parts are well formed, but they are incomplete, too large, or contradict each other.
@@ -26,7 +26,7 @@ pub enum Mistake {
     UnknownServer { name: String, accepted: String },
 }
 
-/// A mistake with its line.
+/// A mistake with its line number.
 pub(crate) type Fault = (usize, Mistake);
 
 pub(super) fn malformed(kind: &str, text: &str, accepted: impl Display) -> Mistake {

@@ -1,20 +1,21 @@
 //! Set files: the transactions that `bank run` executes, and their expected outcomes.
 //!
-//! A file consists of *sets*. Each lists the servers that are up when it starts and the rows to
-//! run. The parts use no sockets or clocks:
+//! A file consists of *sets*. Each lists the servers that are up when it starts, and the rows to
+//! run. The submodules use no sockets or clocks:
 //!
 //! * [`parse`] turns bytes into a [`SetFile`], or into a one-line error with a position. It accepts
-//!   the variants that spreadsheets, editors and other banks produce: `text` handles encodings,
-//!   `rows` fields, `spaced` tables with spaces between their columns, `layout` headers and
-//!   comments, `columns` what a header names, `cell_rows` cells with several rows, `triples`
-//!   transfers without parentheses, `cell` transactions and servers, `numbers` numbers with a
-//!   point, `live` lists on later rows, `leaders` rows that fail a leader, `coordinator` rows whose
-//!   coordinator dies, and `notes` requests for reports.
-//! * [`shape`] guesses the bank for which a file was written.
+//!   the variants that spreadsheets, editors and other implementations produce. Its helper modules
+//!   each handle one aspect: `text` (encodings), `rows` (fields), `spaced` (tables with spaces
+//!   between their columns), `layout` (headers and comments), `columns` (the names in a header),
+//!   `cell_rows` (cells with several rows), `triples` (transfers without parentheses), `cell`
+//!   (transactions and servers), `numbers` (numbers with a point), `live` (lists of live servers on
+//!   later rows), `leaders` (rows that fail a leader), `coordinator` (rows whose coordinator dies),
+//!   and `notes` (requests for reports).
+//! * [`shape`] guesses the topology of the bank for which a file was written.
 //! * [`model`] runs the file row by row on a map of balances. End-to-end tests compare the real
-//!   servers with it, and `conflicts` uses it to find rows that would meet at a lock.
+//!   servers with it, and `conflicts` uses it to find rows that would conflict on a lock.
 //!
-//! Deliberately absent: judgement of transactions. A transfer with a negative amount or between
+//! Deliberately absent: validation of transactions. A transfer with a negative amount or between
 //! unknown accounts is a valid row; the servers abort it.
 
 pub(crate) mod cell;
@@ -66,20 +67,26 @@ use crate::base::types::{AccountId, NodeId, ShardId, Transfer};
 
 /// A parsed file: at least one set, in file order.
 ///
-/// A [`Command`] cannot express every row. The maps say more about such rows, by their lines, and
-/// the command is the nearest equivalent, for programs that do not know the maps.
+/// A [`SetCommand`] cannot express every row. The maps hold the extras of such rows, keyed by
+/// [`SetRow::line`]. The row's command is then the nearest equivalent, for code that ignores the
+/// maps.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct SetFile {
     pub sets: Vec<Set>,
-    /// The clusters of the rows that fail a leader. Their commands name the expected leaders.
+    /// The rows that fail a leader, each with its cluster. The command of such a row names the
+    /// expected leader.
     pub leader_failures: BTreeMap<usize, ShardId>,
-    /// Rows whose coordinator dies between the phases. Their commands are the transfers.
+    /// The rows whose coordinator dies between the phases. The command of such a row is its
+    /// transfer.
     pub coordinator_failures: BTreeSet<usize>,
-    /// The transfers of the rows that have several. Their commands are the first ones.
+    /// All transfers of the rows that have several. The command of such a row is its first
+    /// transfer.
     pub transactions: BTreeMap<usize, Arc<[Transfer]>>,
-    /// Rows with keys, among them all reservations. Their commands are transfers.
+    /// The rows with an idempotency key, which include all reservations. The command of such a row
+    /// is a transfer.
     pub keyed: BTreeMap<usize, Keyed>,
-    /// What the parser repaired, skipped or assumed, for the author of the file.
+    /// Warnings for the author of the file about input that the parser repaired, skipped or had to
+    /// interpret.
     pub warnings: Vec<Warning>,
     /// The comments above the sets, by the line of each set's first row.
     pub comments: BTreeMap<usize, String>,
@@ -93,12 +100,12 @@ pub struct SetFile {
 pub struct Set {
     /// The number in the file. It need not be unique: a number that returns later is another set.
     pub number: u64,
-    /// Line of the first row, from 1.
+    /// The line of the first row, from 1.
     pub line: usize,
-    /// Servers that are up at the start, ascending and unique. Empty if all are down.
+    /// The servers that are up at the start, ascending and unique. Empty if all are down.
     pub live: Vec<NodeId>,
-    /// Servers that the client should ask first, ascending, at most one per cluster. This is a
-    /// hint: a server that is not in `live` is down.
+    /// The servers that the client should contact first, ascending, at most one per cluster. This
+    /// is only a hint: a contact server that is not in `live` stays down.
     pub contacts: Vec<NodeId>,
     /// The rows, at least one. A row's number in the set (`n` in JSON) is its index plus one,
     /// whatever its command.
@@ -107,8 +114,8 @@ pub struct Set {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Row {
-    /// Line of the file, from 1. It identifies the row, so rows that share a line get the next
-    /// numbers, as if each had its own.
+    /// The line in the file, from 1. It identifies the row, so rows that share a line get
+    /// consecutive numbers, as if each had a line of its own.
     pub line: usize,
     pub command: Command,
 }
@@ -144,13 +151,13 @@ impl Set {
     }
 }
 
-/// The accounts of several transfers.
+/// Returns the sender and the receiver of each transfer.
 pub(crate) fn accounts_of(transfers: &[Transfer]) -> impl Iterator<Item = AccountId> {
     transfers.iter().flat_map(|transfer| [transfer.from, transfer.to])
 }
 
 impl SetFile {
-    /// All accounts of a row as written.
+    /// Returns all accounts of a row as written.
     pub fn accounts(&self, row: &Row) -> Vec<AccountId> {
         match self.transactions.get(&row.line) {
             Some(transfers) => accounts_of(transfers).collect(),
@@ -158,25 +165,27 @@ impl SetFile {
         }
     }
 
-    /// The accounts that occur anywhere in the file, whether the bank has them or not.
+    /// Returns the accounts that occur anywhere in the file, whether the bank has them or not.
     pub(crate) fn all_accounts(&self) -> BTreeSet<AccountId> {
         self.sets.iter().flat_map(|set| &set.rows).flat_map(|row| self.accounts(row)).collect()
     }
 
-    /// The accounts that occur in transfers of a set, whether the bank has them or not.
+    /// Returns the accounts that occur in transfers of a set, whether the bank has them or not.
     pub(crate) fn all_transfer_accounts(&self, set: &Set) -> BTreeSet<AccountId> {
         let transfers = set.rows.iter().filter(|row| matches!(row.command, Command::Transfer(_)));
         transfers.flat_map(|row| self.accounts(row)).collect()
     }
 
-    /// Like [`Set::transfer_accounts`], with the accounts of rows that have several transfers.
+    /// Like [`Set::transfer_accounts`], but includes all accounts of rows that have several
+    /// transfers.
     pub fn transfer_accounts(&self, set: &Set, topology: &Topology) -> BTreeSet<AccountId> {
         let mut accounts = self.all_transfer_accounts(set);
         accounts.retain(|account| topology.placement().first_home_of(*account).is_some());
         accounts
     }
 
-    /// The clusters that some rows need, although no set and no row brings any of their servers up.
+    /// Returns the clusters that some rows need, although no set and no row brings any of their
+    /// servers up.
     pub fn clusters_never_live(&self, topology: &Topology) -> BTreeSet<ShardId> {
         let homes =
             self.all_accounts().into_iter().filter_map(|account| topology.placement().first_home_of(account));
@@ -193,7 +202,7 @@ impl SetFile {
         needed
     }
 
-    /// Returns the comment above a set, or an empty text.
+    /// Returns the comment above a set, or an empty string.
     pub fn comment(&self, set: &Set) -> &str {
         self.comments.get(&set.line).map_or("", String::as_str)
     }

@@ -7,8 +7,8 @@
 //!
 //! The only locks in the model are the shared ones of a dead coordinator. It therefore does not
 //! cover runs with conflicting rows (`--race`) or with servers that fail under load. For a row that
-//! fails a leader it uses the expected leader, which gives the same outcomes unless later rows name
-//! servers, too.
+//! fails a leader, it uses the expected leader, which gives the same outcomes unless later rows
+//! name servers, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,7 +52,7 @@ pub struct SetOutcome {
 pub struct Model {
     topology: Topology,
     up: BTreeSet<NodeId>,
-    /// Balances of the accounts that differ from the initial balance.
+    /// The balances of the accounts that have been changed. All others have the initial balance.
     changed: BTreeMap<AccountId, u64>,
     pub(super) keys: Keys,
 }
@@ -80,7 +80,7 @@ impl Model {
         self.run_set_of(&SetFile::default(), set)
     }
 
-    /// Runs a set of a file, some of whose rows may have several transfers.
+    /// Runs `set`. `file` supplies the extras of its rows, such as further transfers and keys.
     pub fn run_set_of(&mut self, file: &SetFile, set: &Set) -> SetOutcome {
         self.up = set.live.iter().copied().collect();
         let mut rows = Vec::new();
@@ -141,8 +141,8 @@ impl Model {
         self.transfer(transfers).map_or_else(Outcome::Aborted, |()| Outcome::Committed)
     }
 
-    /// The accounts of some transfers, unless one of these is invalid whatever the balances are.
-    /// The checks follow the order of [`Reason`].
+    /// Returns the accounts of `transfers`, or the reason why a transfer is invalid regardless of
+    /// balances. The checks follow the order of [`Reason`].
     pub(super) fn check(&self, transfers: &[Transfer]) -> Result<Vec<AccountId>, Reason> {
         if transfers.iter().any(|transfer| transfer.amount <= 0) {
             return Err(Reason::InvalidAmount);
@@ -160,7 +160,7 @@ impl Model {
         self.topology.placement().first_home_of(account)
     }
 
-    /// Whether the shards of these accounts have a majority.
+    /// Whether all shards of `accounts` have a majority.
     pub(super) fn reaches(&self, accounts: &[AccountId]) -> bool {
         accounts.iter().filter_map(|account| self.home_of(*account)).all(|shard| self.has_quorum(shard))
     }
@@ -170,7 +170,7 @@ impl Model {
         self.changed.insert(account, balance);
     }
 
-    /// Runs transfers that take effect at one moment.
+    /// Applies `transfers` atomically.
     pub(super) fn transfer(&mut self, transfers: &[Transfer]) -> Result<(), Reason> {
         if !self.reaches(&self.check(transfers)?) {
             return Err(Reason::NoQuorum);
@@ -186,7 +186,7 @@ impl Model {
     }
 }
 
-/// The amount by which some transfers change each of their accounts.
+/// Returns the net amount by which `transfers` change each of their accounts.
 pub(super) fn net_changes(transfers: &[Transfer]) -> BTreeMap<AccountId, i128> {
     let mut changes = BTreeMap::new();
     for Transfer { from, to, amount } in transfers {

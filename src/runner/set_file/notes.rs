@@ -2,14 +2,14 @@
 
 use super::text::plain;
 
-/// Files for other banks have this note. It has no effect here.
+/// A note that appears in files for other banks. It is accepted, but has no effect.
 pub(super) const VIEW: &str = "view";
 
 pub(super) fn is_note(text: &str) -> bool {
     Note::parse(text).is_some() || plain(text).eq_ignore_ascii_case(VIEW)
 }
 
-/// A report that a set file asks for. Each note is a word of the prompt.
+/// A report that a set file asks for. Each note is spelt like the equivalent command of the prompt.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Note {
     /// The balances of the set's accounts, on every server.

@@ -1,6 +1,6 @@
-//! Whole numbers that are written with a point, such as `7.0`. Programs write them if they take a
-//! column for measurements. Separators of thousands are refused, because some countries write a
-//! fraction in the same way.
+//! Whole numbers that are written with a decimal point, such as `7.0`. Programs write them if they
+//! treat a column as floating-point numbers. Thousands separators are refused, because some
+//! countries write a fraction in the same way.
 
 use super::cell::excerpt;
 use super::{Mistake, invalid};
@@ -16,8 +16,8 @@ fn split_at_point(text: &str) -> Option<(&str, &str)> {
     (is_digits(digits) && is_digits(fraction)).then_some((whole, fraction))
 }
 
-/// Returns `7` for `7.0` and `7.00`, and any text that is no number with a point as it is. `kind`
-/// says what the number is, for the error.
+/// Returns `7` for `7.0` and `7.00`. Any text that is not a number with a point is returned
+/// unchanged. `kind` names the number in error messages.
 ///
 /// # Errors
 ///
@@ -42,7 +42,8 @@ pub(super) fn without_point<'a>(text: &'a str, kind: &str) -> Result<&'a str, Mi
     }
 }
 
-/// The first number with a point in a valid transaction, and its whole part. A key is no number.
+/// Returns the first number with a point in a valid transaction, and its integer part. The key is
+/// not searched.
 pub(super) fn first_with_point(transaction: &str) -> Option<(&str, &str)> {
     let words = transaction.split(|c: char| !c.is_alphanumeric() && c != '.');
     let mut before_key = words.take_while(|word| !word.eq_ignore_ascii_case("key"));

@@ -1,12 +1,12 @@
 //! Parses a set file.
 //!
 //! The columns are set number, transaction, live servers and contact servers. The last two are
-//! optional. A set's number and lists stand on its first row only, or on every row. Other modules
-//! handle the variants: `text` encodings, `rows` quotes, `layout` separators, headers and comments,
-//! and `cell` the spellings of a transaction.
+//! optional. A set's number and lists appear on its first row only, or on every row. Other modules
+//! handle the variants: `text` (encodings), `rows` (quotes), `layout` (separators, headers and
+//! comments), and `cell` (the spellings of a transaction).
 //!
-//! Every field is either understood or an error, because a dropped row would make every later
-//! balance wrong without a hint. The parser repairs unambiguous mistakes, with a warning.
+//! Every field is either understood or reported as an error, because a dropped row would silently
+//! make every later balance wrong. The parser repairs unambiguous mistakes, with a warning.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +44,7 @@ pub fn parse(file_name: &str, bytes: &[u8], topology: &Topology) -> Result<SetFi
     parse_with(file_name, bytes, topology, Commas::default())
 }
 
-/// Like [`parse`], with a choice of what commas between transactions mean.
+/// Like [`parse`], but `commas` selects the meaning of commas between transactions.
 pub fn parse_with(
     file_name: &str,
     bytes: &[u8],
@@ -68,23 +68,23 @@ pub(crate) fn parse_sets(bytes: &[u8], topology: &Topology, commas: Commas) -> R
     sets.finish()
 }
 
-/// The sets so far. The last one is open: rows without a number, or with the same one, belong to
-/// it.
+/// The parser's state: the sets parsed so far. The last set is open: rows without a number, or with
+/// the same number, belong to it.
 #[derive(Default)]
 struct Sets {
     topology: Topology,
     commas: Commas,
-    /// Whether only spaces stand between the columns.
+    /// Whether only spaces separate the columns, as in a table pasted from a PDF.
     is_spaced: bool,
     file: SetFile,
-    /// Indexes of the sets without a list of live servers.
+    /// The indexes of the sets without a list of live servers.
     without_list: BTreeSet<usize>,
-    /// Lines of the rows that fail a leader.
+    /// The lines of the `LF` rows, which fail a leader.
     leaders: BTreeSet<usize>,
     /// The servers that are up after the last row.
     live: LiveServers,
     warnings: Warnings,
-    /// [`Row::line`] of the last row.
+    /// The [`SetRow::line`] of the last row.
     last_line: usize,
 }
 
@@ -106,7 +106,7 @@ impl Sets {
 
     fn add_row(&mut self, row: &DataRow<'_>) -> Result<(), Mistake> {
         let number = self.number(row)?;
-        // If the file lists no contact servers, a note may stand in their column.
+        // If the file lists no contact servers, their column may hold a note.
         let has_list = row.field(3).starts_with(['[', '［']);
         let notes = self.read_notes(row, if has_list { 4 } else { 3 })?;
         if row.field(1).is_empty() {
@@ -124,7 +124,10 @@ impl Sets {
         let open = self.file.sets.last().is_some_and(|set| number.is_none_or(|number| number == set.number));
         match number {
             _ if open => {
-                let live = live.filter(|list| !self.take_late_list(list));
+                let live = match live {
+                    Some(list) if self.take_late_list(&list) => None,
+                    live => live,
+                };
                 self.follow_live(row.line, &rows, live.as_deref())?;
                 self.continue_set(row.line, number, live.is_some(), contacts)?;
             }
@@ -151,8 +154,9 @@ impl Sets {
         Ok(())
     }
 
-    /// Makes a list the first one of the open set, if that has none and the table is pasted. Text
-    /// from a PDF has the lists of a set behind any line of its transactions.
+    /// Adopts `list` as the live servers of the open set, if the set has no list yet and only
+    /// spaces separate the columns. Returns whether it did. In text from a PDF, the lists of a set
+    /// may follow any line of its transactions.
     fn take_late_list(&mut self, list: &[NodeId]) -> bool {
         if !self.is_spaced || !self.without_list.remove(&(self.file.sets.len() - 1)) {
             return false;
@@ -164,8 +168,8 @@ impl Sets {
         true
     }
 
-    /// Applies a further line of the open set to the live servers. A list in that line must repeat
-    /// those at the start of the set, before the line, or after it.
+    /// Applies a further line of the open set to the live servers. A `list` in that line must equal
+    /// the live servers at the start of the set, just before the line, or just after it.
     fn follow_live(&mut self, line: usize, rows: &[Row], list: Option<&[NodeId]>) -> Result<(), Mistake> {
         let fits_before = list.is_some_and(|list| self.live.may_be(list));
         self.live.follow(rows, &self.leaders);
@@ -214,7 +218,7 @@ impl Sets {
         Ok(())
     }
 
-    /// Returns the notes from a column on that have an effect.
+    /// Returns the notes that have an effect, from column `from` on.
     fn read_notes(&mut self, row: &DataRow<'_>, from: usize) -> Result<Vec<Note>, Mistake> {
         let mut notes = Vec::new();
         for note in row.fields_from(from) {
@@ -249,7 +253,7 @@ impl Sets {
         Ok(Some(number))
     }
 
-    /// The rows in the cell of a transaction.
+    /// Parses the transaction cell of `row`, which may hold several rows of the set.
     fn rows(&mut self, row: &DataRow<'_>) -> Result<Vec<Row>, Mistake> {
         let texts = cell_rows::split(row.field(1), self.commas);
         if texts.len() > 1 && self.commas == Commas::Join {
@@ -258,7 +262,8 @@ impl Sets {
                 format!("semicolons separate {count} rows; transfers with only spaces between them take effect together")
             });
         }
-        let one = |text| {
+        let mut rows = Vec::with_capacity(texts.len());
+        for text in texts {
             self.last_line = row.line.max(self.last_line + 1);
             let command = self.command(text, row)?;
             if command.accounts().next().is_some() {
@@ -269,12 +274,12 @@ impl Sets {
                     format!("the number {} is read as {whole}", excerpt(written))
                 });
             }
-            Ok(Row { line: self.last_line, command })
-        };
-        texts.into_iter().map(one).collect()
+            rows.push(Row { line: self.last_line, command });
+        }
+        Ok(rows)
     }
 
-    /// Parses one transaction, and points out commas that may be meant to separate rows.
+    /// Parses one transaction, and warns about commas that may be meant to separate rows.
     fn transaction(&mut self, text: &str, line: usize) -> Result<Said, Mistake> {
         let said = cell::transaction(text, &self.topology);
         let parts = cell_rows::split(text, Commas::Split);
@@ -325,7 +330,8 @@ impl Sets {
         })
     }
 
-    /// Returns the command of the last row, which has these transfers.
+    /// Returns the command for the current row, which is its first transfer. If there are several
+    /// `transfers`, it also records them in the file.
     fn transfers(&mut self, transfers: Vec<Transfer>) -> Command {
         let first = transfers[0];
         if transfers.len() > 1 {
@@ -364,8 +370,10 @@ impl Sets {
                 set.live = self.topology.roster().servers().collect();
             }
         }
-        for set in self.file.sets.iter_mut().filter(|_| !self.leaders.is_empty()) {
-            self.file.leader_failures.extend(leaders::resolve(set, &self.leaders, &self.topology));
+        if !self.leaders.is_empty() {
+            for set in &mut self.file.sets {
+                self.file.leader_failures.extend(leaders::resolve(set, &self.leaders, &self.topology));
+            }
         }
         Ok(SetFile { warnings: self.warnings.finish(), ..self.file })
     }

@@ -1,7 +1,7 @@
 //! Splits text into rows of fields.
 //!
-//! The csv crate is stricter: it treats a space before a quote as the start of an unquoted field,
-//! and splits transactions and lists without quotes.
+//! The `csv` crate is too strict for set files: it treats a space before a quote as the start of an
+//! unquoted field, and splits unquoted transactions and lists at their commas.
 
 use std::borrow::Cow;
 
@@ -9,20 +9,21 @@ use super::cell::excerpt;
 use super::cell_rows::begins_row;
 use super::{Fault, Mistake, coordinator, invalid, keyed, spaced};
 
-/// Maximum size of a row or of an unfinished quote. A list of 9,000 servers takes a tenth of it.
+/// The maximum size of a row or of an unfinished quote, in bytes. A list of 9,000 servers takes a
+/// tenth of that.
 pub(super) const ROW_BYTES: usize = 1 << 20;
 
 /// Straight quotes, and the typographic ones that word processors substitute for them.
 const QUOTES: &[(char, &[char])] = &[('"', &['"']), ('“', &['”', '“']), ('„', &['“', '”'])];
 
 pub(super) struct Row<'a> {
-    /// Line of the file where the row begins, from 1.
+    /// The line of the file on which the row begins, from 1.
     pub line: usize,
     /// The fields, trimmed and without their quotes.
     pub fields: Vec<Cow<'a, str>>,
-    /// Whether the line begins with `#` or `//`, or is the fence of a code block.
+    /// Whether the line begins with `#` or `//`, or is the fence of a Markdown code block.
     pub comment: bool,
-    /// The row as it stands in the file.
+    /// The row as it is written in the file.
     pub text: &'a str,
 }
 
@@ -39,7 +40,7 @@ impl<'a> Rows<'a> {
         Rows { rest: text, line: 1, separator }
     }
 
-    /// Whether only spaces stand between the columns.
+    /// Whether only spaces separate the columns.
     pub(super) fn is_spaced(&self) -> bool {
         self.separator == spaced::SEPARATOR
     }
@@ -55,7 +56,7 @@ impl<'a> Rows<'a> {
             split(text, self.separator).unwrap_or_else(|_| (vec![Cow::Borrowed(text.trim())], text.len()))
         } else {
             let explain =
-                |open: Unclosed<'_>| if open.ends && !is_whole { too_long() } else { open.mistake() };
+                |open: Unclosed<'_>| if open.is_unclosed && !is_whole { too_long() } else { open.mistake() };
             split(within, self.separator).map_err(explain)?
         };
         if length == within.len() && !is_whole && !within.ends_with('\n') {
@@ -106,25 +107,26 @@ fn too_long() -> Mistake {
     invalid(format!("a row does not end within {ROW_BYTES} bytes"), "shorter rows, with every quote closed")
 }
 
-/// Why a quoted field is malformed.
+/// A malformed quoted field.
 struct Unclosed<'a> {
     text: &'a str,
-    /// The closing quote is missing. Otherwise, text follows it.
-    ends: bool,
+    /// `true` if the closing quote is missing, and `false` if more text follows the closing quote.
+    is_unclosed: bool,
 }
 
 impl Unclosed<'_> {
     fn mistake(&self) -> Mistake {
-        let what = if self.ends { "has no closing quote" } else { "goes on behind its closing quote" };
+        let what = if self.is_unclosed { "has no closing quote" } else { "goes on behind its closing quote" };
         let line = excerpt(self.text.lines().next().unwrap_or(""));
         invalid(format!("the quoted field {line} {what}"), "fields such as \"(100, 501, 8)\"")
     }
 }
 
-/// A field, and the rest of the text from its separator or line end on.
+/// A field, and the rest of the text, starting at the field's separator or line end.
 type Field<'a> = (Cow<'a, str>, &'a str);
 
-/// Splits the first row of `text`. Returns its fields, and its length with the line end.
+/// Splits the first row of `text`. Returns its fields, and its length in bytes, including the line
+/// end.
 fn split(text: &str, separator: char) -> Result<(Vec<Cow<'_, str>>, usize), Unclosed<'_>> {
     if separator == spaced::SEPARATOR {
         return Ok(spaced::split(text));
@@ -149,8 +151,8 @@ fn field(text: &str, separator: char) -> Result<Field<'_>, Unclosed<'_>> {
     }
     let behind_word =
         keyed::split_verb(start).map(|(_, rest)| rest).or_else(|| coordinator::strip_word(start));
-    // Separators inside a transaction or list belong to it. Without a closing bracket, it takes the
-    // rest of the line.
+    // Separators inside a transaction or list belong to the field. If the closing bracket is
+    // missing, the field takes the rest of the line.
     let mut from = match start.as_bytes().first() {
         Some(b'(') => end_of_transfers(start),
         _ if behind_word.is_some_and(|rest| rest.starts_with('(')) => end_of_transfers(start),
@@ -159,7 +161,7 @@ fn field(text: &str, separator: char) -> Result<Field<'_>, Unclosed<'_>> {
     };
     loop {
         let end = start[from..].find([separator, '\n']).map_or(start.len(), |at| from + at);
-        // A further transaction may follow behind a semicolon.
+        // A further transaction may follow after a semicolon.
         let further = start[from..end].rsplit_once(';').map(|(_, last)| last).filter(|last| begins_row(last));
         match further.and_then(|last| Some(end - last.len() + last.find('(')?)) {
             Some(open) => from = open + end_of_transfers(&start[open..]),
@@ -168,7 +170,8 @@ fn field(text: &str, separator: char) -> Result<Field<'_>, Unclosed<'_>> {
     }
 }
 
-/// Returns the end of the last parenthesis. Several transfers may stand side by side.
+/// Returns the offset of the closing parenthesis of the last of several adjacent transfers, or of
+/// the line end if that parenthesis is missing.
 fn end_of_transfers(text: &str) -> usize {
     let mut from = 0;
     loop {
@@ -182,15 +185,15 @@ fn end_of_transfers(text: &str) -> usize {
     }
 }
 
-/// Reads a quoted field from behind its opening quote.
+/// Reads a quoted field. `text` starts after the opening quote.
 fn quoted<'a>(text: &'a str, close: &[char], separator: char) -> Result<Field<'a>, Unclosed<'a>> {
     let mut value = Cow::Borrowed("");
     let mut rest = text;
     loop {
-        let (before, from) = rest.split_at(rest.find(close).ok_or(Unclosed { text, ends: true })?);
+        let (before, from) = rest.split_at(rest.find(close).ok_or(Unclosed { text, is_unclosed: true })?);
         value += before;
         let (quote, behind) = from.split_at(from.chars().next().map_or(0, char::len_utf8));
-        // Two quotes stand for one in the text.
+        // A doubled quote is an escaped quote.
         if let Some(behind) = behind.strip_prefix(quote) {
             value += quote;
             rest = behind;
@@ -198,7 +201,7 @@ fn quoted<'a>(text: &'a str, close: &[char], separator: char) -> Result<Field<'a
         }
         let end = behind.trim_start_matches(|c| matches!(c, ' ' | '\t' | '\r') && c != separator);
         if !end.is_empty() && !end.starts_with([separator, '\n']) {
-            return Err(Unclosed { text, ends: false });
+            return Err(Unclosed { text, is_unclosed: false });
         }
         let value = match value {
             Cow::Borrowed(text) => Cow::Borrowed(text.trim()),

@@ -1,8 +1,9 @@
-//! Guesses the bank for which a set file was written, if nobody says.
+//! Guesses the topology of the bank for which a set file was written, if no flag specifies one.
 //!
-//! A wrong guess changes outcomes, so each takes clear evidence. A file that tests what happens to
-//! a few unknown accounts, or that has a typing error in a list, keeps the usual bank. Files that
-//! write their servers as `n1` are usually for the larger bank, so one account is enough there.
+//! A wrong guess changes outcomes, so each guess needs clear evidence. A file that tests a few
+//! unknown accounts, or that has a typing error in a list, keeps the default bank. Files that write
+//! their servers as `n1` are usually for the bank with 9,000 accounts, so for them one high account
+//! is enough evidence.
 
 use std::collections::BTreeSet;
 
@@ -13,18 +14,20 @@ use super::{Command, Commas, Warnings, cell_rows};
 use crate::base::config::Topology;
 use crate::base::types::NodeId;
 
-/// The servers of the single cluster for which files with letters as accounts are written.
+/// The number of servers in the single cluster for which files with letters as accounts are
+/// written.
 const LETTER_SERVERS: u16 = 5;
-/// The accounts of the larger of the two usual banks.
+/// The number of accounts in the larger of the two common banks.
 const MORE_ACCOUNTS: u64 = 9000;
-/// How many accounts directly behind the usual bank serve as tests of `unknown-account`.
+/// The number of accounts just above the default bank's range that are taken as tests of
+/// `unknown-account`.
 const JUST_BEYOND: u64 = 10;
 
-/// A bank that fits a file better than the usual one.
+/// A topology that fits a file better than the default one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Guess {
     pub topology: Topology,
-    /// What in the file speaks for it.
+    /// A description of the evidence in the file, for the user.
     pub evidence: String,
 }
 
@@ -35,28 +38,30 @@ impl Guess {
     }
 }
 
-/// What the rows of a file name.
+/// A survey of the servers and accounts that a file mentions.
 #[derive(Default)]
 struct Named {
     servers: BTreeSet<NodeId>,
     /// Whether a list writes its servers as `n1`, `n2`, ….
     has_n_names: bool,
-    /// The rows with accounts, those among them with letters, and those with an account that only
-    /// the larger bank has.
+    /// The number of rows with accounts.
     rows: usize,
+    /// The number of those rows that write accounts as letters.
     with_letters: usize,
+    /// The number of rows with an account that only the larger bank has.
     beyond: usize,
-    /// The highest account that only the larger bank has.
+    /// The highest mentioned account that only the larger bank has, or 0.
     highest: u64,
 }
 
-/// Returns the bank for a file if it is another one than `usual`.
+/// Returns the topology that fits the file, if that differs from `usual`.
 pub fn guess(bytes: &[u8], usual: &Topology, commas: Commas) -> Option<Guess> {
     let named = Named::read(&decode(bytes).ok()?, usual, commas);
     let mut topology = *usual;
     let mut evidence = Vec::new();
     let servers = named.servers.last().map_or(0, |server| server.0);
-    // Fifteen servers may as well be three clusters of five.
+    // The division into clusters of three must be unambiguous: fifteen servers could also be three
+    // clusters of five.
     let has_one_division = servers.is_multiple_of(3) && [5, 7, 9].iter().all(|n| !servers.is_multiple_of(*n));
     if 2 * named.with_letters > named.rows && servers <= LETTER_SERVERS {
         topology.clusters = 1;
@@ -83,7 +88,7 @@ pub fn guess(bytes: &[u8], usual: &Topology, commas: Commas) -> Option<Guess> {
 }
 
 impl Named {
-    /// Passes over whatever is malformed, which the parser reports later.
+    /// Surveys `text`. Malformed input is skipped, because the parser reports it later.
     fn read(text: &str, usual: &Topology, commas: Commas) -> Named {
         let any = Topology { clusters: 1000, servers_per_cluster: 3, ..*usual };
         let mut named = Named::default();

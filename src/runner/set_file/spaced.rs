@@ -7,7 +7,7 @@
 //! (501, 1650, 15)
 //! ```
 //!
-//! Empty cells leave no trace in such a table, so the form of each part tells its column.
+//! Empty cells leave no trace in such a table, so the syntax of each part determines its column.
 
 use std::borrow::Cow;
 
@@ -16,15 +16,15 @@ use super::cell_rows::begins_row;
 use super::layout::MARKS;
 use super::rows::is_comment;
 
-/// Stands for this form among the separators.
+/// The separator value that selects this format.
 pub(super) const SEPARATOR: char = ' ';
 
-/// The column of the first field behind the lists.
+/// The column of the first field after the lists.
 const NOTES: usize = 4;
 const QUOTES: [char; 3] = ['"', '“', '”'];
 
-/// Splits the first row of `text`. Returns its fields, and its length with the line end. A line
-/// that begins with neither a number nor a transaction is one field.
+/// Splits the first row of `text`. Returns its fields, and its length in bytes, including the line
+/// end. A line that begins with neither a number nor a transaction is one field.
 pub(super) fn split(text: &str) -> (Vec<Cow<'_, str>>, usize) {
     let line = first_line(text);
     let (number, behind_number) = line.split_at(number_length(line));
@@ -45,7 +45,8 @@ pub(super) fn split(text: &str) -> (Vec<Cow<'_, str>>, usize) {
     (fields, text.len() - rest.len() + notes.len())
 }
 
-/// Adds the usual remedy to a mistake, because tall cells scatter a row over several lines.
+/// Appends the usual remedy to a mistake: in a pasted table, cells of several lines scatter a row
+/// over those lines.
 pub(super) fn explain(mut mistake: Mistake) -> Mistake {
     if let Mistake::Malformed { accepted, .. } | Mistake::Invalid { accepted, .. } = &mut mistake {
         accepted.push_str(
@@ -55,7 +56,7 @@ pub(super) fn explain(mut mistake: Mistake) -> Mistake {
     mistake
 }
 
-/// The first line of a text, with its end.
+/// Returns the first line of `text`, including its line end.
 fn first_line(text: &str) -> &str {
     text.split_inclusive('\n').next().unwrap_or("")
 }
@@ -69,8 +70,8 @@ fn unquoted(field: &str) -> &str {
     if field.starts_with(QUOTES) { field.trim_matches(is_padding) } else { field }
 }
 
-/// The length of a line up to the end of its set number, or 0. The marks of a comment count as a
-/// part of the number, as they do between other separators.
+/// Returns the length of `line` up to the end of its set number, or 0 if it has none. Leading
+/// comment marks are included in the number, as they are with other separators.
 fn number_length(line: &str) -> usize {
     let start = line.trim_start();
     let word = if is_comment(start) { start.trim_start_matches(MARKS) } else { start };
@@ -79,7 +80,7 @@ fn number_length(line: &str) -> usize {
     if marks + number == 0 { 0 } else { line.len() - word.len() + number }
 }
 
-/// The length of the text before the first list, or else before the end of the line.
+/// Returns the length of the text before the first list, or else before the end of the line.
 fn transaction_length(text: &str) -> usize {
     let follows_gap = |at: &usize| text[..*at].ends_with(|c| is_padding(c) || c == ')');
     let list = text.match_indices('[').map(|(at, _)| at).find(follows_gap);
@@ -89,7 +90,8 @@ fn transaction_length(text: &str) -> usize {
     }
 }
 
-/// Splits off the list with which a text begins. It may begin on a later line, and span several.
+/// Splits off the list at the start of `text`, and returns the list and the rest. The list may
+/// begin on a later line, and span several.
 fn next_list(text: &str) -> Option<(&str, &str)> {
     let start = text.trim_start_matches(is_padding);
     let inside = start.strip_prefix('[')?;

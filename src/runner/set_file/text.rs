@@ -11,8 +11,8 @@ use super::{Mistake, invalid};
 /// Maximum size of a set file in bytes.
 const FILE_BYTES: u64 = 1 << 30;
 
-/// First bytes of other formats that users mistake for set files, with the advice for each. HTML is
-/// recognized in any letter case.
+/// The first bytes of other formats that users mistake for set files, each with the format's name
+/// and the advice. HTML is recognized in any letter case.
 const NOT_TEXT: &[(&[u8], &str, &str)] = &[
     (b"PK\x03\x04", "an Excel workbook, or another zip archive", "text, so save the sheet as CSV UTF-8"),
     (b"\xD0\xCF\x11\xE0", "an old Excel workbook", "text, so save the sheet as CSV UTF-8"),
@@ -43,7 +43,7 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     let file = File::open(path)?;
     let mut bytes = Vec::new();
     check(file.metadata()?.len())?;
-    // Pipes and devices do not know their length.
+    // Pipes and devices report no length, so the read itself is limited too.
     file.take(FILE_BYTES + 1).read_to_end(&mut bytes)?;
     check(bytes.len() as u64)?;
     Ok(bytes)
@@ -57,7 +57,9 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
 ///
 /// The file is not text. The message says what it is.
 pub(super) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Mistake> {
-    not_text(bytes).map_or(Ok(()), Err)?;
+    if let Some(mistake) = not_text(bytes) {
+        return Err(mistake);
+    }
     let text = match (utf16_of(bytes), std::str::from_utf8(bytes)) {
         (Some(unit), _) => Cow::Owned(utf16(bytes, unit)),
         (None, Ok(text)) => Cow::Borrowed(text),
@@ -68,8 +70,8 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Mistake> {
     Ok(with_line_feeds(text))
 }
 
-/// Ends all lines in LF. Carriage returns before an LF are a part of that line end, and each other
-/// one ends a line by itself, as in the CSV files of Excel for the Mac.
+/// Converts all line ends to LF. Carriage returns before an LF are part of that line end. Any other
+/// carriage return ends a line by itself, as in the CSV files of Excel for the Mac.
 fn with_line_feeds(text: Cow<'_, str>) -> Cow<'_, str> {
     if !text.contains('\r') {
         return text;
@@ -84,16 +86,17 @@ fn with_line_feeds(text: Cow<'_, str>) -> Cow<'_, str> {
     Cow::Owned(result)
 }
 
-/// The error for a file that begins like another format.
+/// Returns an error if the file begins like another format.
 pub(crate) fn not_text(bytes: &[u8]) -> Option<Mistake> {
     let begins = |start: &[u8]| bytes.get(..start.len()).is_some_and(|b| b.eq_ignore_ascii_case(start));
     NOT_TEXT.iter().find(|(start, ..)| begins(start)).map(|(_, what, accepted)| invalid(what, accepted))
 }
 
-/// Reads a unit of UTF-16 in one order of bytes.
+/// A function that decodes a UTF-16 code unit in one byte order.
 pub(crate) type Utf16 = fn([u8; 2]) -> u16;
 
-/// The order of bytes of a file that begins like UTF-16, with or without a byte-order mark.
+/// Returns the decoder for the byte order of a file that begins like UTF-16, with or without a
+/// byte-order mark.
 pub(crate) fn utf16_of(bytes: &[u8]) -> Option<Utf16> {
     match bytes {
         [0xFF, 0xFE, ..] | [1..=255, 0, ..] => Some(u16::from_le_bytes),
@@ -131,7 +134,7 @@ pub(crate) fn plain(text: &str) -> Cow<'_, str> {
     Cow::Owned(text.chars().filter(is_visible).map(ascii).collect())
 }
 
-/// False for characters that take no room, which people copy without noticing.
+/// Whether `c` is visible, unlike the zero-width characters that people copy without noticing.
 pub(super) fn is_visible(c: &char) -> bool {
     !matches!(c, '\u{200b}'..='\u{200f}' | '\u{2060}')
 }

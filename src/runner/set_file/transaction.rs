@@ -7,7 +7,7 @@ use crate::base::types::Transfer;
 const ACCEPTED: &str = "several transfers such as \"(100, 501, 8) (100, 1501, 3)\"";
 
 /// Splits `(100, 501, 8) (100, 1501, 3)` into the contents of its parentheses. Commas, semicolons
-/// and plus signs may stand between them. Returns `None` for any other text.
+/// and plus signs may appear between them. Returns `None` for any other text.
 fn split(text: &str) -> Option<Vec<&str>> {
     let mut rest = text.strip_prefix('(')?;
     let mut groups = Vec::new();

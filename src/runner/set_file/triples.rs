@@ -1,4 +1,5 @@
-//! Lists of transfers without set numbers and parentheses: `31, 32, 4` or `31 32 4`.
+//! Lists of transfers without set numbers and parentheses. Each row is a *triple* such as `31, 32,
+//! 4` or `31 32 4`.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -15,21 +16,22 @@ const NAMES: [&[&str]; 3] = [
     &["to", "receiver", "recipient", "payee", "destination", "dest", "dst", "target", "credit"],
     &["amount", "amt", "value", "sum", "units"],
 ];
-/// A header with one of these words among its first three columns has no transfer there.
+/// If one of a header's first three columns has one of these words, those columns do not hold a
+/// transfer.
 const OTHER_NAMES: [&str; 4] = ["set", "balance", "date", "time"];
 
-/// The columns of the payer, the payee and the amount.
+/// The column indexes of the payer, the payee and the amount.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Order([usize; 3]);
 
 impl Order {
     pub(super) const USUAL: Order = Order([0, 1, 2]);
 
-    /// Reads the order from a header, and joins its three names into one column. Names in another
-    /// language keep the usual order.
+    /// Reads the order from a header, and merges the header's three names into one column. Names in
+    /// another language imply the usual order.
     pub(super) fn from_header(header: &mut Row<'_>) -> Result<Order, Fault> {
         let words: Vec<&str> = header.text.split(is_separator).filter(|word| !word.is_empty()).collect();
-        // A row with a typing error must not pass for a header.
+        // A row with a typing error must not be taken for a header.
         if words.iter().step_by(2).take(2).any(|word| word.starts_with(|c: char| c.is_ascii_digit())) {
             return Err(refusal(header, "is neither a header nor a transfer"));
         }
@@ -50,7 +52,7 @@ impl Order {
         Ok(order)
     }
 
-    /// Refuses a line above the rows that names the three columns in another order than this one.
+    /// Refuses a line above the rows that names the three columns in an order other than `self`.
     pub(super) fn check(self, line: &Row<'_>) -> Result<(), Fault> {
         let words = line.text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty());
         let named: Vec<usize> =
@@ -94,14 +96,14 @@ fn refusal(line: &Row<'_>, what: &str) -> Fault {
     (line.line, invalid(format!("{} {what}", excerpt(line.text.trim())), accepted))
 }
 
-/// Whether a header has columns of their own for the payer, the payee and the amount.
+/// Whether a header has separate columns for the payer, the payee and the amount.
 pub(super) fn are_named_by(header: &Row<'_>) -> bool {
     let Some((names, _)) = first_three(&header.fields) else { return false };
     !names[0].contains('(') && NAMES.iter().all(|words| names.iter().any(|name| has_word(name, words)))
 }
 
-/// The triple with which a row begins, and the number of fields that it takes. One of its parts may
-/// be malformed, which the parser then reports.
+/// Returns the triple at the start of a row, and the number of fields that it occupies. One of its
+/// parts may be malformed, which the parser then reports.
 pub(super) fn find(fields: &[Cow<'_, str>]) -> Option<([String; 3], usize)> {
     if fields.iter().take(2).any(|field| field.contains('(')) {
         return None;
@@ -113,11 +115,13 @@ pub(super) fn find(fields: &[Cow<'_, str>]) -> Option<([String; 3], usize)> {
         2 => parts[..2].iter().all(|part| is_plausible(&part)) && !parts[2].starts_with('['),
         _ => false,
     };
-    // With a fourth number, the first may be a set number, or the last a group of digits.
+    // A fourth number rules out a triple: the first number may be a set number, or the last a group
+    // of digits.
     (is_triple && !fields.get(width).is_some_and(|next| is_whole_number(next))).then_some((parts, width))
 }
 
-/// The three parts of the first field, or else the first three fields, with the number of fields.
+/// Returns the three parts of the first field, or else the first three fields, together with the
+/// number of fields used (1 or 3).
 fn first_three(fields: &[Cow<'_, str>]) -> Option<([String; 3], usize)> {
     fn three<'a>(parts: impl Iterator<Item = &'a str>) -> Option<[String; 3]> {
         let parts = parts.map(str::trim).filter(|part| !part.is_empty()).map(|part| plain(part).into_owned());
@@ -133,7 +137,7 @@ fn first_three(fields: &[Cow<'_, str>]) -> Option<([String; 3], usize)> {
     }
 }
 
-/// Whether a name such as `to_account` or `toAccount` has one of these words.
+/// Whether a column name such as `to_account` or `toAccount` contains one of `words`.
 fn has_word(name: &str, words: &[&str]) -> bool {
     let name = name.to_lowercase().replace("account", " ");
     let mut parts = name.split(|c: char| !c.is_alphabetic());
@@ -153,8 +157,8 @@ fn is_whole_number(text: &str) -> bool {
     without_point(text, "number").is_ok_and(|whole| whole.parse::<i128>().is_ok())
 }
 
-/// Writes `7,0` or `7,50` with a point. A comma before three digits may separate thousands, and
-/// stays.
+/// Rewrites the decimal comma in `7,0` or `7,50` as a point. A comma before three digits may
+/// separate thousands, so it stays.
 fn with_decimal_point(field: &str) -> String {
     match field.split_once(',') {
         Some((whole, fraction)) if is_number(whole) && is_digits(fraction) && fraction.len() < 3 => {

@@ -1,9 +1,9 @@
-//! Warnings about what the parser of set files repaired, skipped or assumed.
+//! Warnings about input that the parser of set files repaired, skipped or had to interpret.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A warning of one kind, however often the reason occurs. Its text is one line and begins with the
+/// One warning for all occurrences of a kind of problem. Its text is one line and begins with the
 /// line number.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Warning {

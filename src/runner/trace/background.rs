@@ -1,5 +1,5 @@
-//! The steps that carry no transaction, but explain the rows during which they happen: elections,
-//! failures, and the search for a leader.
+//! The background of a trace: the steps that carry no transaction, but explain the rows during
+//! which they happen. These are elections, failures, and the search for a leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use crate::base::types::{NodeId, ShardId, Time};
 use crate::paxos::Message;
 use crate::two_phase::message::Response;
 
-/// A time in which a server was down.
+/// A period in which a server was down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Outage {
     pub server: NodeId,
@@ -18,23 +18,25 @@ pub(crate) struct Outage {
     pub until: Option<Time>,
 }
 
-/// Collects the background of a recording, in the order of time.
+/// Collects the background steps of a recording, in chronological order.
 pub(crate) struct Background {
     roster: Roster,
-    /// Elections, failures and returns.
+    /// The steps of elections, failures and recoveries.
     changes: Vec<Part>,
     outages: Vec<Outage>,
-    /// The last pre-vote or heartbeat that each server sent to each other one.
+    /// The last pre-vote or heartbeat that each server sent to each peer, by sender and receiver.
     calls: BTreeMap<(NodeId, NodeId), Part>,
-    /// The searches that have found no leader yet, by who searches and which server is asked.
+    /// The searches that have found no leader yet, by the searching coordinator and the probed
+    /// server.
     searches: BTreeMap<(Place, NodeId), Search>,
 }
 
 #[derive(Default)]
 struct Search {
-    /// The number and the step of the last probe.
+    /// The request number and the step index of the last probe.
     probe: Option<(u64, usize)>,
-    /// The last probe that was refused, the refusal, and the calls that the server had made before.
+    /// The steps of the last refused probe: the server's preceding pre-votes or heartbeats, the
+    /// probe, and the refusal.
     refusal: Vec<Part>,
 }
 
@@ -43,7 +45,7 @@ fn part(step: usize, role: Role) -> Part {
 }
 
 impl Background {
-    /// `down` are the servers that were down when the recording began.
+    /// `down` lists the servers that were down when the recording began.
     pub(crate) fn new(roster: Roster, down: &[NodeId]) -> Background {
         let outage = |server: &NodeId| Outage { server: *server, from: Time::default(), until: None };
         let outages = down.iter().map(outage).collect();
@@ -58,8 +60,8 @@ impl Background {
         self.changes.push(part(step, role));
     }
 
-    /// Notes that a server is down, or is back. Returns whether this is news: the crash of a
-    /// disconnected server changes nothing for the others.
+    /// Records that a server is down, or is back. Returns whether this changes its state: the crash
+    /// of a disconnected server, for example, changes nothing for the others.
     pub(crate) fn set_down(&mut self, at: Time, server: NodeId, is_down: bool) -> bool {
         let open = self.outages.iter_mut().find(|outage| outage.server == server && outage.until.is_none());
         match (is_down, open) {
@@ -95,7 +97,7 @@ impl Background {
         self.searches.entry((from, server)).or_default().probe = Some((request, step));
     }
 
-    /// Notes a response if it answers a probe.
+    /// Records a response if it answers a probe.
     pub(crate) fn response_sent(&mut self, server: NodeId, to: Place, step: usize, response: &Response) {
         let peers = self.roster.cluster_of(server);
         if let Response::Leading { .. } = response {
@@ -112,8 +114,8 @@ impl Background {
         search.refusal = calls.chain([part(probe, Role::Probe), part(step, Role::of(response))]).collect();
     }
 
-    /// The steps from which a coordinator has concluded by now that a shard has no majority: for
-    /// each server, its last refusal or else the probe that it has not answered.
+    /// Returns the steps from which `coordinator` has so far concluded that `shard` has no
+    /// majority: for each server, its last refusal, or else the probe that it has not answered.
     pub(crate) fn failed_search(&self, coordinator: Place, shard: ShardId) -> Vec<Part> {
         let searches = self.roster.servers_of(shard).filter_map(|s| self.searches.get(&(coordinator, s)));
         let steps = |search: &Search| match search.probe {
@@ -123,15 +125,16 @@ impl Background {
         searches.flat_map(steps).collect()
     }
 
-    /// All changes between two moments.
+    /// Returns the changes from `from` to `until`, inclusive.
     pub(crate) fn between(&self, steps: &[Step], from: Time, until: Time) -> &[Part] {
         let first = self.changes.partition_point(|part| steps[part.step].at < from);
         let count = self.changes[first..].partition_point(|part| steps[part.step].at <= until);
         &self.changes[first..first + count]
     }
 
-    /// Whether a change belongs to the story of a transaction with this coordinator and these
-    /// shards. Pre-votes change nothing, and a transaction has its own steps of catching up.
+    /// Whether a background step is relevant to a transaction with the given `coordinator` and
+    /// `shards`. Pre-votes are not, because they change nothing. Neither are catch-up steps,
+    /// because a transaction has its own.
     pub(crate) fn concerns(
         &self,
         step: &Step,

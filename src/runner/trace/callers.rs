@@ -1,8 +1,9 @@
-//! Finds out who is at the other end of each connection to a server.
+//! Determines which coordinator or server is at the other end of each connection to a server.
 //!
-//! A server knows only the number of a connection, so the requests on it have to show the sender.
-//! One request is not enough: all coordinators count their requests from 1, and begin with equal
-//! probes. All requests of a connection are therefore compared with what each sender has sent.
+//! A server knows only the number of a connection, so the requests on it have to reveal the sender.
+//! One request is not enough: all coordinators number their requests from 1, and begin with equal
+//! probes. All requests of a connection are therefore compared with the requests that each sender
+//! has sent.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -14,14 +15,14 @@ use crate::two_phase::message::Request;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Connection {
     server: Place,
-    /// How often the server went down or came back before. After a restart, it numbers its
-    /// connections anew.
+    /// The number of times that the server went down or came back before this connection. After a
+    /// restart, a server reuses connection numbers.
     period: u32,
     client: ClientId,
 }
 
-/// The other end for each event that happens on a connection. It is `None` for other events, and if
-/// the recording has no request of that end.
+/// Returns, for each event, the other end of its connection. The result is `None` for an event
+/// without a connection, and if the recording has no request from that end.
 pub(super) fn callers(events: &[Event]) -> Vec<Option<Place>> {
     let connections = connections(events);
     let mut senders: HashMap<(Place, &Request), Vec<Place>> = HashMap::new();
@@ -43,7 +44,8 @@ pub(super) fn callers(events: &[Event]) -> Vec<Option<Place>> {
             *matches.entry((*connection, *sender)).or_default() += 1;
         }
     }
-    // The best pairs come first and use up their requests, because a request arrives only once.
+    // The pairs with the most matching requests come first and consume those requests, because a
+    // request arrives only once.
     let mut matches: Vec<_> = matches.into_iter().collect();
     matches.sort_by_key(|((connection, _), count)| (Reverse(*count), received[connection].len()));
     let mut ends = BTreeMap::new();
@@ -63,7 +65,7 @@ pub(super) fn callers(events: &[Event]) -> Vec<Option<Place>> {
     connections.iter().map(|connection| ends.get(connection.as_ref()?).copied()).collect()
 }
 
-/// The connection of each event that has one.
+/// Returns the connection of each event, if it has one.
 fn connections(events: &[Event]) -> Vec<Option<Connection>> {
     let mut periods: HashMap<Place, u32> = HashMap::new();
     let connection = |event: &Event| {

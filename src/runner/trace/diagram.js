@@ -1,18 +1,21 @@
 // Finds the steps of one transaction, puts them into an order that people can follow, and draws them.
+//
+// A `place` is a participant: a server (a positive number), a coordinator (a negative one), or CLIENT. A `part` is one
+// step of a row. An `act` is one action of one shard, such as a prepare. An `item` is a group of parts on one line.
 
-/** Adds what the texts need to know about the bank. */
+/** Extends the page’s description of the bank with lookups for shards and servers. */
 function bank(about) {
   const per = about.servers;
   const founding = about.ranges.at(-1)[1];
   const shardOf = (account) => account > founding
-    // A bank that grows gives its new accounts to the shards in turn.
+    // A bank that grows gives its new accounts to the shards round-robin, in blocks.
     ? (Math.floor((account - founding - 1) / about.block) % about.ranges.length) + 1
     : about.ranges.findIndex(([first, last]) => first <= account && account <= last) + 1;
   return {
     ...about,
     founding,
     shardOf,
-    /** The shards that a row concerns. */
+    /** The shards that take part in a row. */
     partiesOf: (row) => [...new Set(accountsOf(row).map(shardOf))],
     shardOfServer: (server) => Math.ceil(server / per),
     serversOf: (shard) => Array.from({ length: per }, (_, i) => (shard - 1) * per + i + 1),
@@ -20,10 +23,10 @@ function bank(about) {
 }
 
 const CLIENT = "client";
-/** A wait of this many microseconds gets a line of its own. */
+/** A wait of at least this many microseconds gets a line of its own. */
 const PAUSE = 200_000;
 
-/** Everything about one row: its participants, votes and steps. */
+/** Collects everything about one row: its participants, votes and steps. */
 function transaction(about, set, index) {
   const row = set.rows[index];
   const [submitted, answered, path, rawActs] = set.stories[index];
@@ -31,7 +34,7 @@ function transaction(about, set, index) {
     shard, slot, purpose, id, answer, again,
     changes: changes.map(([account, before, after, held]) => ({ account, before, after, held })),
   }));
-  // A transfer may begin with the question whether an account exists. Only later requests make a shard take part.
+  // A transfer may begin with a read that checks whether an account exists. Only later requests make a shard take part.
   const asked = acts.filter((act) => act.purpose !== "read" || row.kind === "balance");
   const shards = [...new Set(asked.map((act) => act.shard))].sort((a, b) => a - b);
   const attempts = [...new Set(acts.filter(isAttempt).map((act) => act.id))];
@@ -39,7 +42,7 @@ function transaction(about, set, index) {
     about, attempts, set, index, row, acts, shards, submitted, answered,
     isCross: about.partiesOf(row).length > 1,
     majority: Math.floor(about.servers / 2) + 1,
-    // Latencies count from the first request, which may have to wait until the coordinator knows all leaders.
+    // Latencies are measured from the first request, which may have to wait until the coordinator knows all leaders.
     start: answered !== null && row.latency_us !== undefined ? answered - row.latency_us : submitted,
     leaderOf: {},
     votes: {},
@@ -50,16 +53,16 @@ function transaction(about, set, index) {
       : set.outages.some(([server, from, until]) => server === place && from <= at && (until === null || at < until))),
     leader: (shard) => (tx.leaderOf[shard] ? `S${tx.leaderOf[shard]}` : "the leader"),
   };
-  // If a transfer was repeated under a new id, its last vote counts. Repeated requests get the same answer again.
+  // If a transfer was retried under a new id, its last vote applies. Duplicate requests only replay the same answer.
   for (const act of acts) {
     const isNew = !act.again || tx.votes[act.shard]?.id !== act.id;
     if (isAttempt(act) && isNew) tx.votes[act.shard] = act;
   }
-  // The key of a row may show that the same was done before. The client then hears that it is committed.
+  // The idempotency key of a row may show that it is a duplicate. The client is then answered “committed”.
   tx.isRepeated = row.outcome === "committed" && Object.values(tx.votes).some((act) => act.answer === "no done-before");
   // A row that fails or recovers a server is only about the shard of that server.
-  const own = row.server && about.shardOfServer(Number(row.server.slice(1)));
-  const parts = partsOf(set, path, acts).filter((part) => !own || about.shardOfServer(part.from) === own);
+  const onlyShard = row.server && about.shardOfServer(Number(row.server.slice(1)));
+  const parts = partsOf(set, path, acts).filter((part) => !onlyShard || about.shardOfServer(part.from) === onlyShard);
   for (const { role, from, act } of parts) {
     if (role === "Leads") tx.leaderOf[about.shardOfServer(from)] = from;
     if (act && ["Accept", "Answer"].includes(role)) tx.leaderOf[act.shard] = act.leader = from;
@@ -68,11 +71,11 @@ function transaction(about, set, index) {
   tx.waited = (parts.find((part) => part.role === "Request")?.at ?? submitted) - submitted;
   tx.death = parts.find((part) => part.role === "Down" && part.from < 0);
   tx.recoverers = [...new Set(parts.filter((part) => part.role === "Recovering").map((part) => tx.name(part.from)))];
-  // Repeated attempts look alike, so the overview has the first and the last one.
+  // Retries look alike, so the overview shows only the first and the last attempt.
   const hidden = EXPANDED ? [] : attempts.slice(1, -1);
   const shown = hidden.length ? partsOf(set, path, acts, hidden) : parts;
   tx.items = group(tx, [...shown, ...clientParts(tx, parts)].sort((a, b) => a.at - b.at || a.order - b.order));
-  tx.origin = own || submitted === null ? tx.items[0]?.at : submitted;
+  tx.origin = onlyShard || submitted === null ? tx.items[0]?.at : submitted;
   tx.lanes = lanesOf(tx);
   tx.locks = locksOf(tx);
   return tx;
@@ -81,7 +84,7 @@ function transaction(about, set, index) {
 const isAttempt = (act) => ["prepare", "execute"].includes(act.purpose);
 const isOutcome = (act) => ["commit", "abort"].includes(act?.purpose);
 
-/** The steps of a row, without those of the attempts with the hidden ids. */
+/** Returns the steps of a row, except those of the attempts whose ids are in `hidden`. */
 function partsOf(set, path, acts, hidden = []) {
   const flat = set.paths[path];
   const parts = new Map();
@@ -99,7 +102,8 @@ function partsOf(set, path, acts, hidden = []) {
     } else known.slots.push(act?.slot);
   }
   const all = [...parts.values()];
-  // In one turn, a server records its queries before it takes over, and its own Accept before it tells the outcome.
+  // Within one turn, a server records its queries before its takeover, and its own Accept before it sends the outcome.
+  // This moves the takeover and the outcome up, so that they appear in their logical order.
   for (const part of all.filter(({ role, from, act }) => role === "Recovering" || (role === "Request" && from > 0 && isOutcome(act)))) {
     const role = part.role === "Recovering" ? "Request" : "Accept";
     const first = all.find((other) => other.role === role && other.from === part.from && other.act.purpose === part.act.purpose
@@ -109,14 +113,14 @@ function partsOf(set, path, acts, hidden = []) {
   return all;
 }
 
-/** The steps between the client and its coordinator. */
+/** Returns the steps between the client and its coordinator, which are derived from the row and not recorded. */
 function clientParts(tx, parts) {
   const { row, submitted, answered } = tx;
   if (submitted === null || !accountsOf(row).length) return [];
   const me = parts.find((part) => part.from < 0)?.from ?? -1;
   const made = [{ at: submitted, lasted: 0, from: CLIENT, to: me, role: "Ask", order: 0 }];
   if (answered === null) return made;
-  // The outcome may leave in the same moment in which the client is answered.
+  // The outcome may be sent at the same time as the answer to the client.
   const outcome = parts.find((part) => part.role === "Request" && isOutcome(part.act) && part.act.id === tx.attempts.at(-1) && part.from === me);
   const at = Math.min(answered, outcome?.at ?? answered);
   if (row.reason === "no-quorum" && !Object.values(tx.votes).some(isNo)) {
@@ -129,7 +133,7 @@ function clientParts(tx, parts) {
 }
 
 /**
- * Steps of the same kind form one item, so that shards appear side by side even if one was faster. A step moves up to
+ * Groups steps of the same kind into items, so that shards appear side by side even if one was faster. A step moves up to
  * the earliest item that it can reach without passing a step that it depends on.
  */
 function group(tx, parts) {
@@ -146,7 +150,7 @@ function group(tx, parts) {
     }
     if (!into) {
       into = { key, role: part.role, purpose, byLeader, at: part.at, end: part.at, members: [] };
-      items.splice(placeOf(items, part), 0, into);
+      items.splice(insertionIndex(items, part), 0, into);
     }
     into.members.push(part);
     into.end = Math.max(into.end, part.at + Math.max(0, part.lasted));
@@ -156,25 +160,25 @@ function group(tx, parts) {
   return items;
 }
 
-/** The position of a new item. A shard's Learn stays above its next Accept, even if another shard has sent that already. */
-function placeOf(items, { role, act }) {
+/** Returns the index for a new item. A shard's Learn stays above its next Accept, even if another shard has sent that already. */
+function insertionIndex(items, { role, act }) {
   const isAhead = (item) => item.members.every((part) => part.act?.id === act.id && isOutcome(part.act) && part.act.shard !== act.shard);
   const ahead = role === "Decided" && !isOutcome(act) && !EXPANDED ? items.findIndex((item) => item.role === "Accept" && isAhead(item)) : -1;
   return ahead < 0 ? items.length : ahead;
 }
 
-/** Whether a step has to stay below an earlier one, which is a member of this item. */
+/** Whether the step `part` has to stay below the step `earlier`, which is a member of `item`. */
 function dependsOn(tx, part, earlier, item) {
   const shard = (place) => (place > 0 ? tx.about.shardOfServer(place) : place);
   if (["Down", "Up", "Leads"].includes(earlier.role)) return [part.from, part.to].map(shard).includes(shard(earlier.from));
   // Nobody waits for a follower to apply a slot.
   if (earlier.role === "Applied" && !item.byLeader) return part.role === "Applied" && part.from === earlier.from;
-  // Two messages reach beyond their own slot: a server that finishes a transfer turns to its own shard when the others
+  // Two dependencies cross slots: a server that finishes a transfer turns to its own shard when the others
   // have answered (T7), and a follower applies a slot when the next Accept says that it is chosen.
   const isCue = earlier.to === part.from && (part.role === "Accept" ? earlier.role === "Answer" : part.role === "Applied" && earlier.alsoLearn);
   if (part.act && earlier.act && !isCue) {
     const isSame = (...fields) => fields.every((field) => part.act[field] === earlier.act[field]);
-    // A coordinator talks to all shards at once, and Paxos runs for each slot by itself.
+    // A coordinator talks to all shards at once, and Paxos runs independently for each slot.
     if (part.from < 0 && !isSame("shard")) return false;
     if (part.role !== "Request" && !isSame("shard", "id", "purpose")) return false;
     if (["Disk", "Accepted"].includes(part.role) && !isSame("slot")) return false;
@@ -200,7 +204,7 @@ function lanesOf(tx) {
 
 // ---- Locks ----------------------------------------------------------------------------------------
 
-/** The locks of a row on each server: the items and the times with which they begin and end. */
+/** Returns the locks of a row on each server, with the item indexes and the times at which they begin and end. */
 function locksOf(tx) {
   const locks = [];
   tx.items.forEach((item, index) => {
@@ -216,7 +220,7 @@ function locksOf(tx) {
   return locks;
 }
 
-/** The other rows whose locks made this one wait or fail, each with the account and the locks. */
+/** Returns the other rows whose locks made this one wait or fail, each with the account and the locks. */
 function blockersOf(tx) {
   const conflict = tx.parts.find((part) => part.role === "ReadWaits" || (part.role === "Applied" && part.act.answer === "no lock-contention"));
   if (!conflict) return [];
@@ -235,7 +239,7 @@ function blockersOf(tx) {
 // ---- Time -----------------------------------------------------------------------------------------
 
 /**
- * Where the time between request and answer went. Beginning with the answer, this looks for the last thing that each
+ * Splits the time between request and answer into spans. Beginning with the answer, this finds the last thing that each
  * participant waited for, back to the first request.
  */
 function timeline(tx) {
@@ -250,7 +254,7 @@ function timeline(tx) {
     const before = parts.filter((part) => part.to === place && part.at + part.lasted <= now && part.at < now && part.lasted > 0);
     let last = before.sort((a, b) => a.at + a.lasted - b.at - b.lasted).at(-1);
     if (!last) break;
-    // A server that waits for its disk reads no messages, so this one waited for that disk.
+    // A server that waits for its disk reads no messages, so this message was delayed by that disk.
     const busy = before.filter((part) => part.role === "Disk" && part.at + part.lasted > last.at).at(-1);
     if (last.role !== "Disk" && busy) last = busy;
     add("work", place, last.at + last.lasted, now);
@@ -265,7 +269,7 @@ function timeline(tx) {
 
 // ---- Labels ----------------------------------------------------------------------------------------
 
-/** Each name with its protocol, and with its place in a lecture. */
+/** The name of each arrow, with its protocol and an explanation in textbook terms. */
 const ARROWS = {
   "2PC PREPARE": ["twopc", "Two-phase commit, phase 1, also called VOTE-REQUEST. It has nothing to do with the Prepare of Paxos."],
   "2PC VOTE YES": ["twopc", "The shard is prepared: it has locked its accounts, and can no longer abort on its own."],
@@ -305,7 +309,7 @@ const isMessage = (part) => part.from !== part.to;
 const messagesOf = (tx) => tx.items.flatMap((item) => item.members).filter(isMessage);
 const learns = (part) => part.alsoLearn || part.role === "AcceptDecided";
 
-/** “Accept (ballot 1.S1, slot 7)”. Narrow diagrams hide the words before the numbers. */
+/** Returns a label such as “Accept (ballot 1.S1, slot 7)”. Narrow diagrams hide the words before the numbers. */
 function labelOf(part) {
   const word = (text) => element("span", { class: "word" }, `${text} `);
   const label = element("span", {}, element("b", {}, nameOf(part)));
@@ -318,7 +322,7 @@ function labelOf(part) {
   return label;
 }
 
-/** The heading above an item with which a phase begins, and its protocol. */
+/** Returns the heading and the protocol of the phase that `item` begins, or null. */
 function phaseOf(tx, item) {
   const { role, purpose, members: [{ act, from }] } = item;
   if (role === "Request" && isAttempt(act)) {
@@ -336,7 +340,7 @@ function phaseOf(tx, item) {
   return isSearch ? ["The search for a leader fails", "plain"] : null;
 }
 
-/** The notes beside a mark: balances, locks and ballots. */
+/** Returns the notes beside a mark: balances, locks and ballots. */
 function notesOf(tx, item, { role, act, ballot }) {
   const blocked = tx.blockers.slice(0, 1).map(({ account, row }) => `${account} locked by row ${row.n}`);
   if (role === "Leads") return [`leader, ballot ${ballot}`];
@@ -362,7 +366,7 @@ function svg(name, attributes, ...children) {
   return node;
 }
 
-/** In pixels: between parallel arrows, below the lowest one, for a label, and for a note beside a mark. */
+/** Heights in pixels: between parallel arrows, below the lowest arrow, of a label, and of a note beside a mark. */
 const TRACK = 7;
 const PAD = 8;
 const LABEL = 18;
@@ -371,7 +375,7 @@ const NOTE = 20;
 const columnOf = (tx, place) => tx.lanes.findIndex((lane) => lane.place === place);
 const percent = (tx, columns) => `${(columns * 100) / tx.lanes.length}%`;
 
-/** The lines of all participants behind an item, with a bar while a server has an account locked. */
+/** Draws the lifelines of all participants in the background of an item, with a bar while a server has an account locked. */
 function lifelines(tx, index, at) {
   const others = tx.blockers.flatMap((other) => other.locks);
   return tx.lanes.flatMap(({ place }, column) => {
@@ -387,7 +391,7 @@ function lifelines(tx, index, at) {
   });
 }
 
-/** Distributes things over as few rows as possible. Each covers the columns from `low` up to, but without, `high`. */
+/** Distributes things over as few rows as possible. Each covers the columns from `low` up to, but not including, `high`. */
 function stack(things) {
   const rows = [];
   for (const thing of things) {
@@ -398,7 +402,7 @@ function stack(things) {
   return rows;
 }
 
-/** The messages of an item, gathered under their labels. Messages inside a shard have a label as wide as the shard. */
+/** Groups the messages of an item by their labels. Messages inside a shard have a label as wide as the shard. */
 function bundlesOf(tx, item) {
   const bundles = new Map();
   for (const part of item.members.filter(isMessage)) {
@@ -416,7 +420,7 @@ function bundlesOf(tx, item) {
   return [...bundles.values()].map(({ columns, ...bundle }) => {
     const arrows = [...bundle.arrows.values()].sort((a, b) => b.high - b.low - a.high + a.low);
     const [low, high] = [Math.min(...columns), Math.max(...columns) + 1];
-    // The label stands above the middle of its arrows, and takes from these margins if it needs more room.
+    // The label is centred above its arrows, and extends into these margins if it needs more space.
     const margins = [Math.min(...arrows.map((one) => one.low)) - low, high - 1 - Math.max(...arrows.map((one) => one.high))];
     return { ...bundle, low, high, tracks: stack(arrows), margins: margins.map((margin) => `${(100 * margin) / (high - low)}%`) };
   });

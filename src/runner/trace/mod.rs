@@ -1,12 +1,14 @@
-//! Watching transactions: what servers and coordinators say to each other is recorded, joined to
-//! the rows of a set, and written as a page.
+//! Tracing of transactions: records the messages between servers and coordinators, matches them to
+//! the rows of a set, and writes them as a web page.
 //!
 //! * [`Recorder`] collects events from the threads of a bank, or from a simulation.
-//! * [`ServerTap`] records a server's turns: their inputs, what passes [`Ports`], and the state.
+//! * [`ServerTap`] records a server's turns (iterations of its event loop): their inputs, the
+//!   outputs that pass through [`Ports`], and the state.
 //! * [`story`] turns events into steps, and finds the steps that belong to each row.
 //! * [`page`] writes the steps as one page of HTML, which also explains them.
 //!
-//! Deliberately absent: decisions. A bank behaves the same whether it is recorded or not.
+//! Deliberately absent: any influence on decisions. A bank behaves the same whether it is recorded
+//! or not.
 //!
 //! [`Ports`]: crate::shard::drive::Ports
 

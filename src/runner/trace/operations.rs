@@ -1,4 +1,4 @@
-//! The operations of a recording without a set file, as rows for the page.
+//! Derives the rows of the trace page from the operations of a recording that has no set file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,8 @@ use crate::base::config::{Scope, Topology};
 use crate::base::types::{ShardId, Time, Transfer};
 use crate::two_phase::{Op, Outcome};
 
-/// All transfers and reads in the order in which they began, in the form of `bank run --json`.
+/// Returns all transfers and reads in the order in which they began, in the format of `bank run
+/// --json`.
 pub fn operations(topology: &Topology, record: &Record) -> Vec<(Value, Subject)> {
     let mut order = Vec::new();
     let mut ends: BTreeMap<u64, (Time, &Outcome)> = BTreeMap::new();
@@ -48,7 +49,8 @@ pub fn operations(topology: &Topology, record: &Record) -> Vec<(Value, Subject)>
     rows
 }
 
-/// An operation that moves or reads money.
+/// Describes an operation as a JSON row. Returns `None` unless it is a transaction or a balance
+/// read of numbered accounts.
 fn described(topology: &Topology, op: &Op) -> Option<Value> {
     let transfers = op.transfers();
     let key = match op {

@@ -1,8 +1,8 @@
-// The page itself: the list of transactions, the chosen one, and the explanation of its chosen step.
+// The page itself: the list of transactions, the selected transaction, and the explanation of its selected step.
 
 const DATA = JSON.parse(document.getElementById("data").textContent);
 const ABOUT = bank(DATA.about);
-/** Rows that the list shows at first, and with each further click. */
+/** The number of rows that the list shows at first, and that each click on “Show more” adds. */
 const SHOWN = 1000;
 const ZOOM = [0, 0.5, 1, 2, 4, 8, 16];
 
@@ -28,7 +28,7 @@ function element(name, attributes = {}, ...children) {
 
 // ---- The list -------------------------------------------------------------------------------------
 
-/** The events that make a row worth a look, by the roles of its steps. */
+/** The labels that highlight a row in the list, by the role of a step that the row contains. */
 const EVENTS = { Recovering: "recovery", Leads: "election" };
 const EVENTS_OF = new Map(DATA.sets.map((set) => [set, set.paths.map((flat) => {
   const roles = new Set(flat.filter((_, i) => i % 3 === 1).map((role) => ABOUT.roles[role]));
@@ -67,7 +67,7 @@ function showRows() {
   $("rows").replaceChildren(...nodes);
 }
 
-/** The first sentence of a comment, which unfolds the rest. */
+/** Shows the first sentence of a comment, which expands to the rest on a click. */
 function commentNode(comment) {
   const [, first, rest] = comment.match(/^(.*?[.!?])\s+(\S.*)$/s) ?? [];
   return rest ? element("details", { class: "comment" }, element("summary", {}, first), rest) : element("p", { class: "comment" }, comment);
@@ -91,9 +91,9 @@ function rowNode({ row, key, event }) {
 
 // ---- One transaction ------------------------------------------------------------------------------
 
-/** Shows a row, and the step that may follow its key, as in “1.5/7”. */
-function open(place, focus = false) {
-  const [key, step] = place.split("/");
+/** Shows the row that `target` names as “set.row”, and selects a step if one follows, as in “1.5/7”. */
+function open(target, focus = false) {
+  const [key, step] = target.split("/");
   const entry = ROWS.find((row) => row.key === key);
   if (!entry) return openBest();
   if (current !== key || focus) chosen = -1;
@@ -109,7 +109,7 @@ function open(place, focus = false) {
   if (focus && !step) $("main").scrollTop = 0;
 }
 
-/** Shows the row that has the most to show: a committed transfer across shards, if there is one. */
+/** Shows the most instructive row: a committed transfer across shards, if there is one. */
 function openBest() {
   const across = ROWS.filter(({ row }) => isAcross(row));
   const committed = across.filter(({ row }) => row.outcome === "committed");
@@ -130,7 +130,7 @@ function storyNodes({ set, row }) {
   return [head, isMissing ? notRecorded(set) : steps(), summary(), timeNodes()];
 }
 
-/** A latency counts from the first message, and the diagram from the request of the client. */
+/** Describes the latency. It is measured from the first message, whereas the diagram starts at the client’s request. */
 function latencyText(row) {
   const whole = tx.answered - tx.submitted;
   const differs = tx.answered !== null && whole > 1.1 * row.latency_us;
@@ -173,7 +173,7 @@ function summary() {
   return element("section", { class: "cards" }, ...cards);
 }
 
-/** The arrows of this diagram that have a place in a lecture. */
+/** Returns the card that explains the arrows of this diagram in textbook terms. */
 function lecture() {
   const used = new Set(messagesOf(tx).flatMap((part) => [nameOf(part), learns(part) && "Learn"]));
   const terms = Object.entries(ARROWS).filter(([name]) => used.has(name));
@@ -266,7 +266,7 @@ const since = (us) => (us === 0 ? "0" : us < 0 ? `−${time(-us)}` : time(us));
 function stepNode(item, index, at, passed) {
   const span = Math.max(1, (tx.answered ?? tx.items.at(-1).at) - (tx.submitted ?? tx.items[0].at));
   const gap = Math.min(600, Math.round((passed / span) * 300 * ZOOM[zoom]));
-  // A line changes where its participant goes down or comes back.
+  // A lifeline changes its style only after the step in which its participant goes down or comes back.
   const when = ["Down", "Up"].includes(item.role) ? item.at - 1 : item.at;
   return element("button", { class: "step", "data-step": String(index), "data-role": item.role, onclick: () => choose(chosen === index ? -1 : index) },
     element("time", {}, since(at)),

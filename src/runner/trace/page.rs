@@ -1,8 +1,8 @@
-//! Writes recordings as one page of HTML that needs nothing else.
+//! Writes recordings as one self-contained HTML page.
 //!
-//! The page has the data as JSON, and its script draws and explains them. Each message is stored
-//! once, however many transactions it carries, and rows that took the same steps share one list of
-//! them.
+//! The page embeds the data as JSON, and its script draws and explains that data. Each message is
+//! stored once, however many transactions it carries, and rows that took the same steps share one
+//! list of steps.
 
 use std::collections::HashMap;
 
@@ -21,7 +21,7 @@ const TEMPLATE: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
 const SCRIPTS: [&str; 3] = [include_str!("words.js"), include_str!("diagram.js"), include_str!("page.js")];
 
-/// What the whole page is about.
+/// The information that applies to the whole page.
 #[derive(Clone, Debug)]
 pub struct About {
     /// Usually the name of the set file.
@@ -32,18 +32,18 @@ pub struct About {
     pub is_simulated: bool,
 }
 
-/// One set, or one simulation.
+/// One recorded set, or one simulation.
 pub struct Set {
     pub name: String,
-    /// What its author wrote about it.
+    /// The comment above the set in its file.
     pub comment: String,
     /// The servers that were down at the beginning.
     pub down: Vec<NodeId>,
-    /// Each row as `bank run --json` prints it.
+    /// Each row as `bank run --json` prints it, with the subject that selects its steps.
     pub rows: Vec<(Value, Subject)>,
 }
 
-/// The data of one set, for [`html`].
+/// Serializes one set as JSON, for [`html`].
 pub fn data(about: &About, record: &Record, set: Set) -> String {
     let start = record.events.first().map_or(Time::default(), |event| event.at);
     let subjects: Vec<Subject> = set.rows.iter().map(|(_, subject)| *subject).collect();
@@ -64,7 +64,7 @@ pub fn data(about: &About, record: &Record, set: Set) -> String {
     .to_string()
 }
 
-/// The page with the data of these sets.
+/// Builds the page. `sets` holds the results of [`data`].
 pub(crate) fn html(about: &About, sets: &[String]) -> String {
     let topology = about.topology;
     let ranges =
@@ -80,7 +80,7 @@ pub(crate) fn html(about: &About, sets: &[String]) -> String {
         "roles": Role::ALL.map(Role::name),
     });
     let data = format!("{{\"about\":{whole},\"sets\":[{}]}}", sets.join(","));
-    // In a script, only this character could end it.
+    // Inside a script element, only `<` could end the element early.
     let data = data.replace('<', "\\u003c");
     let mut page = String::with_capacity(data.len() + 100_000);
     for part in TEMPLATE.split("<!-- ") {
@@ -105,13 +105,14 @@ pub(crate) fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
-/// Microseconds since the beginning of the recording.
+/// Returns the microseconds from `start` to `at`.
 fn since(start: Time, at: Time) -> i64 {
     at.0 as i64 - start.0 as i64
 }
 
-/// Servers are positive numbers, coordinators negative ones.
-fn place(place: Place) -> i64 {
+/// Encodes an actor for the page: servers are positive numbers, coordinators negative ones, and an
+/// unknown caller is 0.
+fn actor_number(place: Place) -> i64 {
     match place {
         Place::Server(NodeId(id)) => id.into(),
         Place::Coordinator(id) => -i64::from(id),
@@ -119,11 +120,11 @@ fn place(place: Place) -> i64 {
     }
 }
 
-/// A duration of -1 stands for a message that did not arrive.
+/// Encodes a step as an array. A duration of -1 means that the message did not arrive.
 fn step_data(start: Time, step: &Step) -> Value {
     let lasted = step.until.map_or(-1, |until| since(step.at, until).max(0));
     let ballot = step.ballot.map_or(String::new(), |ballot| ballot.to_string());
-    json!([since(start, step.at), lasted, place(step.from), place(step.to), ballot])
+    json!([since(start, step.at), lasted, actor_number(step.from), actor_number(step.to), ballot])
 }
 
 fn outage_data(start: Time, outage: &Outage) -> Value {
@@ -131,7 +132,7 @@ fn outage_data(start: Time, outage: &Outage) -> Value {
     json!([outage.server.0, from, outage.until.map(|until| since(start, until))])
 }
 
-/// The different lists of steps.
+/// The distinct lists of steps, numbered so that rows can share them.
 #[derive(Default)]
 struct Paths {
     numbers: HashMap<Vec<Part>, usize>,
@@ -163,17 +164,17 @@ fn act_data(act: &Act) -> Value {
     let id = act.id.map(|id| id.to_string());
     match &act.effect {
         None => json!([act.shard.0, slot, purpose, id]),
-        Some(Effect { status, is_repetition, changes }) => {
+        Some(Effect { status, is_duplicate, changes }) => {
             let changes: Vec<Value> = changes
                 .iter()
                 .map(|c| json!([c.account.0, c.before, c.after, u8::from(c.is_locked)]))
                 .collect();
-            json!([act.shard.0, slot, purpose, id, answer(*status), changes, u8::from(*is_repetition)])
+            json!([act.shard.0, slot, purpose, id, answer(*status), changes, u8::from(*is_duplicate)])
         }
     }
 }
 
-/// The answer of a shard. A NO is followed by its reason.
+/// Encodes the answer of a shard. A NO is followed by its reason.
 fn answer(status: Status) -> String {
     match status {
         Status::Committed => "committed".into(),

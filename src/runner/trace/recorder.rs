@@ -1,4 +1,4 @@
-//! Collects events from many threads.
+//! Collects trace events from many threads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -17,12 +17,13 @@ use crate::two_phase::{self, Coordinator, Op, Outcome};
 /// The number of events after which a recording ends.
 pub const LIMIT: usize = 200_000;
 
-/// An end of a message.
+/// The sender or receiver of a message, or the party at which an event happens.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Place {
     Server(NodeId),
     Coordinator(u32),
-    /// The other end of this connection to the server that reports the event.
+    /// The other end of a connection to the server that reports the event, known only by the
+    /// connection's number.
     Connection(ClientId),
 }
 
@@ -52,13 +53,14 @@ pub enum What {
     },
     /// The state of a server when its recording began.
     State(Box<Bank>),
-    /// The server has waited for its disk since then, which holds its votes for these slots now.
+    /// The server has finished a sync that began at `since`. Its votes for the slots in `votes` are
+    /// now durable.
     Synced {
         since: Time,
         votes: Vec<Slot>,
     },
-    /// The server knows the slot as decided, and has applied it. The value is missing if the server
-    /// no longer had it in memory.
+    /// The server has applied the decided slot. `value` is `None` if the server no longer had it in
+    /// memory.
     Applied {
         slot: Slot,
         value: Option<Value>,
@@ -78,12 +80,14 @@ pub enum What {
         tag: u64,
         outcome: Outcome,
     },
-    /// The coordinator has given these ids to the operations with these tags.
+    /// The coordinator has assigned the transaction ids in `range` to the operations with `tags`,
+    /// in order.
     Named {
         range: Range,
         tags: Vec<u64>,
     },
-    /// This request reads a balance for the operation with this tag.
+    /// The request with the number `request`, sent to the server `to`, reads a balance for the
+    /// operation with `tag`.
     Reads {
         to: NodeId,
         request: u64,
@@ -94,22 +98,23 @@ pub enum What {
 /// A finished recording.
 #[derive(Debug)]
 pub struct Record {
-    /// In the order of time.
+    /// The events in chronological order.
     pub events: Vec<Event>,
-    /// Whether more happened than a recording holds.
+    /// Whether the recording ended early because it reached its limit of events.
     pub is_cut: bool,
 }
 
-/// A handle that all threads of a bank share.
+/// A handle to the trace recorder, which all threads of a bank share.
 #[derive(Clone, Debug)]
 pub struct Recorder(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    /// The number of the present recording, or 0 if there is none.
-    run: AtomicU64,
-    runs: AtomicU64,
-    /// How many more events this recording takes.
+    /// The number of the current recording, or 0 if there is none.
+    recording: AtomicU64,
+    /// The number of recordings begun so far.
+    recordings: AtomicU64,
+    /// The number of further events that the current recording accepts.
     left: AtomicUsize,
     is_cut: AtomicBool,
     chunks: (Sender<Chunk>, Receiver<Chunk>),
@@ -118,15 +123,15 @@ struct Shared {
 
 #[derive(Debug)]
 struct Chunk {
-    run: u64,
+    recording: u64,
     events: Vec<Event>,
 }
 
 impl Default for Recorder {
     fn default() -> Recorder {
         Recorder(Arc::new(Shared {
-            run: AtomicU64::new(0),
-            runs: AtomicU64::new(0),
+            recording: AtomicU64::new(0),
+            recordings: AtomicU64::new(0),
             left: AtomicUsize::new(0),
             is_cut: AtomicBool::new(false),
             chunks: unbounded(),
@@ -136,10 +141,10 @@ impl Default for Recorder {
 }
 
 impl Recorder {
-    /// The number of the present recording, or 0 if there is none.
+    /// The number of the current recording, or 0 if there is none.
     #[inline]
     pub fn run(&self) -> u64 {
-        self.0.run.load(Ordering::Relaxed)
+        self.0.recording.load(Ordering::Relaxed)
     }
 
     #[inline]
@@ -147,7 +152,7 @@ impl Recorder {
         self.run() != 0
     }
 
-    /// The time for events of a real bank. Simulations have their own.
+    /// The current time for the events of a real bank. Simulations supply their own time.
     pub fn now(&self) -> Time {
         Time(self.0.origin.elapsed().as_micros() as u64)
     }
@@ -157,36 +162,37 @@ impl Recorder {
         self.0.chunks.1.try_iter().for_each(drop);
         self.0.left.store(limit, Ordering::Relaxed);
         self.0.is_cut.store(false, Ordering::Relaxed);
-        let run = self.0.runs.fetch_add(1, Ordering::Relaxed) + 1;
-        self.0.run.store(run, Ordering::Release);
+        let recording = self.0.recordings.fetch_add(1, Ordering::Relaxed) + 1;
+        self.0.recording.store(recording, Ordering::Release);
     }
 
     /// Ends the recording and returns it.
     pub fn end(&self) -> Record {
-        let run = self.0.runs.load(Ordering::Relaxed);
-        self.0.run.store(0, Ordering::Release);
-        let chunks = self.0.chunks.1.try_iter().filter(|chunk| chunk.run == run);
+        let recording = self.0.recordings.load(Ordering::Relaxed);
+        self.0.recording.store(0, Ordering::Release);
+        let chunks = self.0.chunks.1.try_iter().filter(|chunk| chunk.recording == recording);
         let mut events: Vec<Event> = chunks.flat_map(|chunk| chunk.events).collect();
         // The sort is stable, so events of one server keep their order.
         events.sort_by_key(|event| event.at);
         Record { events, is_cut: self.0.is_cut.load(Ordering::Relaxed) }
     }
 
-    /// Adds what one thread has seen, in the order of time. A recording that is full ends.
+    /// Adds the events of one thread, which are in chronological order. If they exceed the limit,
+    /// they are dropped and the recording ends.
     pub fn add(&self, events: Vec<Event>) {
-        let run = self.run();
+        let recording = self.run();
         let count = events.len();
-        if run == 0 || count == 0 {
+        if recording == 0 || count == 0 {
             return;
         }
         let take = |left: usize| left.checked_sub(count);
         if self.0.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
             self.0.is_cut.store(true, Ordering::Relaxed);
-            self.0.run.store(0, Ordering::Release);
+            self.0.recording.store(0, Ordering::Release);
             return;
         }
-        // This recorder has the receiver, too, so the channel is open.
-        let _ = self.0.chunks.0.send(Chunk { run, events });
+        // The send cannot fail, because the recorder also owns the receiver.
+        let _ = self.0.chunks.0.send(Chunk { recording, events });
     }
 
     pub(crate) fn add_one(&self, at: Time, place: Place, what: What) {
@@ -194,7 +200,7 @@ impl Recorder {
     }
 }
 
-/// The event of an input of a coordinator, if the page can show it.
+/// Converts an input of a coordinator into an event, if the page can show it.
 pub(crate) fn coordinator_input(at: Time, place: Place, input: &two_phase::Input) -> Option<Event> {
     let what = match input {
         two_phase::Input::Submit { tag, op } | two_phase::Input::Enqueue { tag, op, .. } => {
@@ -208,7 +214,8 @@ pub(crate) fn coordinator_input(at: Time, place: Place, input: &two_phase::Input
     Some(Event { at, place, what })
 }
 
-/// The events of requests that leave a coordinator, with the operations that they serve.
+/// Returns the events for the requests that a coordinator sends, including those that link each
+/// request to its operations.
 pub(crate) fn coordinator_sends(
     at: Time,
     place: Place,
@@ -225,7 +232,8 @@ pub(crate) fn coordinator_sends(
                         block,
                         Command::Transfers { .. } | Command::Prepare { .. } | Command::Transaction { .. }
                     );
-                    if let Some(range) = block.range().filter(|_| executes)
+                    if executes
+                        && let Some(range) = block.range()
                         && let Some(tags) = coordinator.tags_of(range)
                     {
                         add(What::Named { range, tags: tags.to_vec() });
@@ -233,8 +241,7 @@ pub(crate) fn coordinator_sends(
                 }
             }
             Request::Read { request, .. } | Request::LocalRead { request, .. } => {
-                let tag = coordinator.reader_of(*to, *request);
-                if let Some(tag) = tag {
+                if let Some(tag) = coordinator.reader_of(*to, *request) {
                     add(What::Reads { to: *to, request: *request, tag });
                 }
             }

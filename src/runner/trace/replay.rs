@@ -1,4 +1,4 @@
-//! Applies the recorded slots again, transaction by transaction, to learn what each of them did to
+//! Replays the recorded slots, transaction by transaction, to find out what each transaction did to
 //! its accounts.
 
 use std::collections::{BTreeMap, HashMap};
@@ -11,7 +11,7 @@ use crate::base::types::{AccountId, Ballot, ShardId, Slot, Transfer, TxnId, Valu
 use crate::paxos::Message;
 
 named_enum! {
-    /// What a block asks a shard to do with a transaction.
+    /// The action that a block asks a shard to perform for a transaction.
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
     pub(crate) enum Purpose {
         /// Execute a transfer inside the shard.
@@ -20,14 +20,14 @@ named_enum! {
         Prepare => "prepare",
         Commit => "commit",
         Abort => "abort",
-        /// Find out the vote, or write NO where there is none (T4).
+        /// Read the shard's vote, or write NO if there is none (T4).
         Fence => "fence",
-        /// Read a balance. This is no block.
+        /// Read a balance. Unlike the others, this does not come from a block.
         Read => "read",
     }
 }
 
-/// What happened to an account.
+/// The effect of a transaction on one account.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Change {
     pub account: AccountId,
@@ -40,8 +40,8 @@ pub(crate) struct Change {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Effect {
     pub status: Status,
-    /// Whether the transaction had its answer before, so that nothing changed.
-    pub is_repetition: bool,
+    /// Whether the shard had answered the transaction before, so that nothing changed.
+    pub is_duplicate: bool,
     pub changes: Vec<Change>,
 }
 
@@ -50,13 +50,14 @@ pub(crate) struct Effect {
 pub(crate) struct Entry {
     pub id: TxnId,
     pub purpose: Purpose,
-    /// `None` if the slot was not seen applied, or the recording lacks an earlier slot.
+    /// `None` if no server was recorded applying the slot, or the recording is missing an earlier
+    /// slot.
     pub effect: Option<Effect>,
 }
 
 pub(crate) type Slots = BTreeMap<(ShardId, Slot), Vec<Entry>>;
 
-/// The transactions that a value refers to.
+/// Lists the transactions that a value refers to, without their effects.
 pub(crate) fn entries(value: &[u8]) -> Vec<Entry> {
     let mut all = Vec::new();
     for command in command::blocks(value).flatten() {
@@ -79,7 +80,7 @@ fn purpose(command: &Command<'_>, i: usize) -> Purpose {
     }
 }
 
-/// Every slot of the recording with its transactions, and what they did.
+/// Returns every slot of the recording with its transactions and their effects.
 pub(crate) fn replay(topology: &Topology, events: &[Event]) -> Slots {
     let mut states: BTreeMap<(ShardId, Slot), &Bank> = BTreeMap::new();
     let mut values: BTreeMap<(ShardId, Slot), &Value> = BTreeMap::new();
@@ -101,8 +102,8 @@ pub(crate) fn replay(topology: &Topology, events: &[Event]) -> Slots {
             _ => {}
         }
     }
-    // P2: of a decided slot, the proposal of the highest ballot has the value. Servers that restart
-    // apply such slots before they are recorded.
+    // For a decided slot, the proposal with the highest ballot has the decided value (P2). This
+    // fills in slots that a restarting server applies before it is recorded.
     let decided = |(shard, slot): (ShardId, Slot)| {
         values.range((shard, slot)..).next().is_some_and(|((later, _), _)| *later == shard)
     };
@@ -129,17 +130,17 @@ fn apply_all(
 ) {
     let mut next = Slot::ZERO;
     while let Some(((_, applied), bank)) = states.range((shard, next)..=(shard, Slot(u64::MAX))).next() {
-        let mut ledger = Ledger::new((*bank).clone().with_all_rules());
+        let mut shard_replay = Ledger::new((*bank).clone().with_all_rules());
         next = applied.next();
-        while let Some(entries) = values.get(&(shard, next)).and_then(|value| ledger.apply(&value.0)) {
+        while let Some(entries) = values.get(&(shard, next)).and_then(|value| shard_replay.apply(&value.0)) {
             slots.insert((shard, next), entries);
             next = next.next();
         }
     }
 }
 
-/// A shard's state with the balances of the accounts that were used. The bank itself would look at
-/// all locks for the balance of an account that is locked.
+/// A shard's state, with a cache of the balances of the accounts that were used. Without the cache,
+/// [`Bank`] would scan all locks for the balance of a locked account.
 struct Ledger {
     bank: Bank,
     balances: HashMap<AccountId, u64>,
@@ -151,7 +152,8 @@ impl Ledger {
         Ledger { bank, balances: HashMap::new(), effects: Effects::default() }
     }
 
-    /// Applies a value. Returns `None` if it needs a later release.
+    /// Applies a value, and returns its transactions with their effects. Returns `None` if the
+    /// value needs a later release.
     fn apply(&mut self, value: &[u8]) -> Option<Vec<Entry>> {
         let mut all = Vec::new();
         let mut guards = None;
@@ -163,13 +165,14 @@ impl Ledger {
             let Some(range) = command.range() else {
                 self.apply_bytes(block)?;
                 if let Command::Clock { .. } = command {
-                    // Reserved money may have come back to any account.
+                    // The clock may have expired reservations, which returns money to any account.
                     self.balances.clear();
                 }
                 continue;
             };
             if is_of_named_accounts(&command) {
-                // No row shows them, so they need not be applied one by one.
+                // No row shows transactions of named accounts, so they need not be applied one by
+                // one.
                 let mut guarded = Vec::new();
                 if let Some(guards) = guards.take() {
                     guards.put(&mut guarded);
@@ -193,7 +196,7 @@ impl Ledger {
                 }
                 let alone = match command {
                     Command::Transaction { .. } => block.to_vec(),
-                    _ => alone(&command, i, id),
+                    _ => single_block(&command, i, id),
                 };
                 let alone = [guards_of(&mut guards, id), alone].concat();
                 let effect = self.apply_one(&alone, purpose, &transfers, has_key)?;
@@ -209,8 +212,8 @@ impl Ledger {
         self.effects.newer_rules.is_none().then_some(())
     }
 
-    /// Applies one transaction. With a key, it may also reserve money or give it back, so only the
-    /// bank knows the new balances.
+    /// Applies one transaction. If it has an idempotency key, it may also reserve or release money,
+    /// so the new balances have to be read from the bank.
     fn apply_one(
         &mut self,
         block: &[u8],
@@ -225,18 +228,18 @@ impl Ledger {
                 None => accounts.push((account, amount)),
             }
         }
-        let mut own = Vec::new();
+        let mut in_this_shard = Vec::new();
         for (account, amount) in accounts {
             let known = self.balances.get(&account).copied();
             if let Some(before) = known.or_else(|| self.bank.balance(account)) {
-                own.push((account, amount, before));
+                in_this_shard.push((account, amount, before));
             }
         }
         self.apply_bytes(block)?;
         let mut status = self.effects.results.last()?.unpack()?.first().copied()?;
         let moves = self.effects.commits > 0;
         let mut changes = Vec::new();
-        for (account, amount, before) in own {
+        for (account, amount, before) in in_this_shard {
             let after = if has_key {
                 self.bank.balance(account)?
             } else if moves {
@@ -247,8 +250,8 @@ impl Ledger {
             self.balances.insert(account, after);
             changes.push(Change { account, before, after, is_locked: self.bank.is_locked(account) });
         }
-        // A shard gives the same answer when it reserves or releases money and when it has done so
-        // before.
+        // A shard gives the same answer when it reserves or releases money as when it has done so
+        // before. Only a changed balance distinguishes the two.
         let is_done = status == Status::Keyed(KeyAnswer::Done) && changes.iter().any(|c| c.before != c.after);
         if is_done {
             status = Status::Committed;
@@ -258,8 +261,8 @@ impl Ledger {
             || !self.effects.tally.prepared.is_empty()
             || !self.effects.tally.settled.is_empty()
             || !self.effects.tally.aborted.is_empty();
-        let is_repetition = !is_new && purpose != Purpose::Fence;
-        Some(Effect { status, is_repetition, changes })
+        let is_duplicate = !is_new && purpose != Purpose::Fence;
+        Some(Effect { status, is_duplicate, changes })
     }
 }
 
@@ -268,26 +271,30 @@ fn is_of_named_accounts(command: &Command<'_>) -> bool {
     matches!(command, Command::Ledger(_) | Command::Outcome { stamps: [_, ..], .. })
 }
 
-/// The transfers of transaction `i`, as far as the block has them. An outcome may have none, or
-/// only the name of several.
+/// Returns the transfers of transaction `i`, as far as the block contains them. An outcome may
+/// contain none, or only the fingerprint of several.
 fn transfers(command: &Command<'_>, i: usize) -> Vec<Transfer> {
     match command {
         Command::Transfers { records, .. } | Command::Prepare { records, .. } => {
-            (i < records.len()).then(|| records.get(i)).into_iter().collect()
+            if i < records.len() {
+                vec![records.get(i)]
+            } else {
+                Vec::new()
+            }
         }
         Command::Transaction { transaction, .. } => transaction.transfers().collect(),
-        other => other.name(i).and_then(|name| name.transfer()).into_iter().collect(),
+        other => other.name(i).and_then(|fingerprint| fingerprint.transfer()).into_iter().collect(),
     }
 }
 
-/// A block with transaction `i` of this one only.
-fn alone(command: &Command<'_>, i: usize, id: TxnId) -> Vec<u8> {
+/// Encodes a block that contains only transaction `i` of `command`.
+fn single_block(command: &Command<'_>, i: usize, id: TxnId) -> Vec<u8> {
     let mut out = Vec::new();
     let range = Range::one(id);
-    let name = command.name(i);
+    let fingerprint = command.name(i);
     let transfers = transfers(command, i);
     let commit = |commits| command::bits([command::bit(commits, i)]);
-    match (*command, name) {
+    match (*command, fingerprint) {
         (Command::Transfers { .. }, Some(_)) => {
             command::with_client_id::put_transfers(&mut out, range, &transfers)
         }
@@ -298,22 +305,22 @@ fn alone(command: &Command<'_>, i: usize, id: TxnId) -> Vec<u8> {
         (Command::Prepare { participants, .. }, None) => {
             command::put_prepare(&mut out, range, participants, &transfers);
         }
-        (Command::Outcome { commits, .. }, Some(name)) => {
-            command::with_client_id::put_outcome(&mut out, range, &commit(commits), &[name]);
+        (Command::Outcome { commits, .. }, Some(fingerprint)) => {
+            command::with_client_id::put_outcome(&mut out, range, &commit(commits), &[fingerprint]);
         }
         (Command::Outcome { commits, .. }, None) => command::put_outcome(&mut out, range, &commit(commits)),
-        (_, Some(name)) => command::with_client_id::put_fence(&mut out, range, &[name]),
+        (_, Some(fingerprint)) => command::with_client_id::put_fence(&mut out, range, &[fingerprint]),
         (_, None) => command::put_fence(&mut out, range),
     }
     out
 }
 
-/// Takes out the guards of one transaction, as a block of their own.
+/// Removes the guards of transaction `id` from `all`, and encodes them as a separate block.
 fn guards_of(all: &mut Option<GuardBlock<'_>>, id: TxnId) -> Vec<u8> {
     let mut bytes = Vec::new();
     if let Some(all) = all {
-        let own: Vec<Guard> = all.take(id).iter().map(|guard| Guard::new(0, guard.distance())).collect();
-        GuardBlock { range: Range::one(id), guards: &own, ..*all }.put(&mut bytes);
+        let guards: Vec<Guard> = all.take(id).iter().map(|guard| Guard::new(0, guard.distance())).collect();
+        GuardBlock { range: Range::one(id), guards: &guards, ..*all }.put(&mut bytes);
     }
     bytes
 }

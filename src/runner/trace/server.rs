@@ -1,4 +1,4 @@
-//! Records the turns of one server.
+//! Records the turns of one server. A *turn* is one iteration of its event loop.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,13 +13,13 @@ use crate::two_phase;
 use crate::two_phase::message::{Request, Response};
 use crate::wal::{CommitStats, StableLog};
 
-/// The recorder of one server, with what it already knows of the server's state.
+/// The recorder of one server, with the part of the server's state that it has already recorded.
 #[derive(Debug)]
 pub struct ServerTap {
     me: NodeId,
     recorder: Recorder,
-    /// The recording for which the fields below are valid.
-    run: u64,
+    /// The number of the recording for which the fields below are valid.
+    recording: u64,
     applied: Slot,
     /// The ballots of this server's votes for the slots after `applied`.
     votes: BTreeMap<Slot, Ballot>,
@@ -27,7 +27,7 @@ pub struct ServerTap {
 
 impl ServerTap {
     pub fn new(me: NodeId, recorder: Recorder) -> ServerTap {
-        ServerTap { me, recorder, run: 0, applied: Slot::ZERO, votes: BTreeMap::new() }
+        ServerTap { me, recorder, recording: 0, applied: Slot::ZERO, votes: BTreeMap::new() }
     }
 
     #[inline]
@@ -39,9 +39,10 @@ impl ServerTap {
         &self.recorder
     }
 
-    /// The server has started again, from its disk.
+    /// Notes that the server has restarted from its disk, so that the next turn records its state
+    /// again.
     pub(crate) fn restarted(&mut self) {
-        self.run = 0;
+        self.recording = 0;
     }
 
     /// Records that the server is down, or is back.
@@ -49,7 +50,7 @@ impl ServerTap {
         self.recorder.add_one(at, Place::Server(self.me), what);
     }
 
-    /// Runs [`drive::turn`] and records it. `clock` tells the recorder's time.
+    /// Runs [`drive::turn`] and records it. `clock` returns the time on the recorder's clock.
     pub fn turn<P: Ports>(
         &mut self,
         now: Time,
@@ -60,8 +61,9 @@ impl ServerTap {
         clock: impl Fn(&P) -> Time,
     ) -> io::Result<()> {
         let at = clock(ports);
-        let mut tapped = Tapped { since: at, fresh: Vec::new(), events: Vec::new(), tap: self, ports, clock };
-        if tapped.tap.run != tapped.tap.recorder.run() {
+        let mut tapped =
+            Tapped { since: at, unsynced: Vec::new(), events: Vec::new(), tap: self, ports, clock };
+        if tapped.tap.recording != tapped.tap.recorder.run() {
             tapped.begin(at, shard);
         }
         for input in &inputs {
@@ -74,16 +76,16 @@ impl ServerTap {
     }
 }
 
-/// Passes everything on to `ports`, and records it.
+/// A wrapper that forwards every call to `ports`, and records it.
 struct Tapped<'a, P, C> {
     tap: &'a mut ServerTap,
     ports: &'a mut P,
     clock: C,
     events: Vec<Event>,
-    /// When the disk operation began, if there is one.
+    /// The time at which the current disk operation began, if there is one.
     since: Time,
-    /// Slots for which this round has votes that are not on disk yet.
-    fresh: Vec<Slot>,
+    /// The slots for which this turn has votes that are not on disk yet.
+    unsynced: Vec<Slot>,
 }
 
 impl<P: Ports, C: Fn(&P) -> Time> Tapped<'_, P, C> {
@@ -97,11 +99,11 @@ impl<P: Ports, C: Fn(&P) -> Time> Tapped<'_, P, C> {
     }
 
     fn begin(&mut self, at: Time, shard: &Shard) {
-        self.tap.run = self.tap.recorder.run();
+        self.tap.recording = self.tap.recorder.run();
         self.tap.applied = shard.bank().applied();
         self.tap.votes.clear();
         self.note_votes(shard);
-        self.fresh.clear();
+        self.unsynced.clear();
         self.push(at, What::State(Box::new(shard.bank().clone())));
     }
 
@@ -121,20 +123,20 @@ impl<P: Ports, C: Fn(&P) -> Time> Tapped<'_, P, C> {
         self.push(at, What::Received { from, packet });
     }
 
-    /// Notes votes that are new, or of another ballot than before.
+    /// Adds to `unsynced` the slots whose votes are new, or have another ballot than before.
     fn note_votes(&mut self, shard: &Shard) {
         let mut slot = self.tap.applied.next();
         while let Some((ballot, _)) = shard.replica().entry(slot) {
             if self.tap.votes.insert(slot, *ballot) != Some(*ballot) {
-                self.fresh.push(slot);
+                self.unsynced.push(slot);
             }
             slot = slot.next();
         }
     }
 }
 
-/// Whether the page can show a message of this kind. Parts of snapshots would only fill the
-/// recording.
+/// Whether the page can show a message of this kind. Pieces of snapshots are left out, because they
+/// would only fill the recording.
 fn is_shown(message: &Message) -> bool {
     !matches!(message, Message::Piece { .. } | Message::GetPiece { .. })
 }
@@ -173,7 +175,7 @@ impl<P: Ports, C: Fn(&P) -> Time> Ports for Tapped<'_, P, C> {
     fn synced(&mut self, stats: &CommitStats) {
         self.ports.synced(stats);
         let at = (self.clock)(self.ports);
-        let votes = std::mem::take(&mut self.fresh);
+        let votes = std::mem::take(&mut self.unsynced);
         self.push(at, What::Synced { since: self.since, votes });
     }
 

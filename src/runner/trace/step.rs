@@ -5,15 +5,16 @@ use crate::base::types::{Ballot, Time, named_enum};
 use crate::paxos::Message;
 use crate::two_phase::message::{Refusal, Response};
 
-/// A message, or work at one place.
+/// A message, or work inside one server or coordinator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Step {
     pub at: Time,
-    /// When the message arrived or the work was done; `None` for messages that were lost.
+    /// The time at which the message arrived or the work was done; `None` for a message that was
+    /// lost.
     pub until: Option<Time>,
     pub from: Place,
     pub to: Place,
-    /// The ballot of a message of Paxos, or the one in which a server begins to lead.
+    /// The ballot of a Paxos message, or the ballot in which a server begins to lead.
     pub ballot: Option<Ballot>,
 }
 
@@ -40,7 +41,7 @@ named_enum! {
         Refused,
         Unsure,
         Accept,
-        /// The same, and the slot is decided already.
+        /// Like `Accept`, for a slot that is already decided.
         AcceptDecided,
         Accepted,
         Disk,
@@ -48,7 +49,7 @@ named_enum! {
         Applied,
         Heartbeat,
         HeartbeatReply,
-        /// A server begins to finish what another coordinator left behind (T4).
+        /// A server begins to finish a transaction that another coordinator left unfinished (T4).
         Recovering,
         PreVote,
         PreVoteReply,
@@ -80,11 +81,11 @@ impl Role {
     }
 }
 
-/// A step of a row.
+/// A step as it occurs in one row: the index of the step, and its role in that row.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) struct Part {
     pub step: usize,
     pub role: Role,
-    /// The position in the acts of the row, if the step serves one of them.
+    /// The index into the row's acts, if the step belongs to one of them.
     pub act: Option<usize>,
 }

@@ -1,9 +1,9 @@
 //! Turns recorded events into steps, and finds the steps that belong to each row.
 //!
-//! A *step* is a message, or work inside a server. The wire has no ids that name a message, so both
-//! ends are joined by its content, in the order of sending. Messages carry batches: a request, or a
-//! slot of a log, refers to many transactions. Such a *carrier* collects its steps once, and each
-//! row takes the steps of its carriers.
+//! A *step* is a message, or work inside a server. Messages have no ids on the wire, so a send is
+//! matched to its receipt by content, in the order of sending. Messages carry batches: a request,
+//! or a slot of a log, refers to many transactions. Such a *carrier* collects its steps once, and
+//! each row takes the steps of its carriers.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
@@ -19,18 +19,18 @@ use crate::shard;
 use crate::two_phase::message::Request;
 use crate::two_phase::{Op, Outcome};
 
-/// What a row of the page is about.
+/// The subject of a row of the page, which selects the steps that the row shows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Subject {
     /// The operation that the coordinator knows by this tag.
     Operation { tag: u64 },
-    /// What happened between two moments, such as the failure of a server.
+    /// The events between two times, such as the failure of a server.
     Between(Time, Time),
     /// Nothing was recorded.
     Nothing,
 }
 
-/// What one shard did with a transaction.
+/// One action of one shard for a transaction, such as a prepare or a commit.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Act {
     pub shard: ShardId,
@@ -46,26 +46,27 @@ pub(crate) struct RowStory {
     pub submitted: Option<Time>,
     pub answered: Option<Time>,
     pub acts: Vec<Act>,
-    /// In the order of time.
+    /// The steps of the row in chronological order.
     pub parts: Vec<Part>,
 }
 
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Story {
     pub steps: Vec<Step>,
-    /// One for each subject.
+    /// One story per subject.
     pub rows: Vec<RowStory>,
     pub outages: Vec<Outage>,
 }
 
-/// Joins a recording to rows. `down` are the servers that were down when it began.
+/// Assigns the steps of a recording to the rows in `subjects`. `down` lists the servers that were
+/// down when the recording began.
 pub(crate) fn tell(topology: &Topology, record: &Record, subjects: &[Subject], down: &[NodeId]) -> Story {
     let mut joiner = Joiner {
         topology: *topology,
         carriers: Vec::new(),
         slots: HashMap::new(),
         steps: Vec::new(),
-        under_way: HashMap::new(),
+        in_transit: HashMap::new(),
         requests: HashMap::new(),
         readers: HashMap::new(),
         unconfirmed: HashMap::new(),
@@ -86,14 +87,14 @@ pub(crate) fn tell(topology: &Topology, record: &Record, subjects: &[Subject], d
     joiner.finish(subjects)
 }
 
-/// What a carrier refers to.
+/// An item that a carrier refers to: a transaction by its id, or a read by its tag.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 enum Key {
     Txn(TxnId),
     Tag(u64),
 }
 
-/// A request or a slot, with its steps.
+/// A request or a slot, with the items that it carries and its steps.
 struct Carrier {
     shard: ShardId,
     slot: Option<Slot>,
@@ -101,39 +102,44 @@ struct Carrier {
     parts: Vec<(usize, Role)>,
 }
 
+/// The state for matching events to steps and carriers. A `usize` is an index into `carriers` or
+/// `steps`.
 struct Joiner<'a> {
     topology: Topology,
     carriers: Vec<Carrier>,
     slots: HashMap<(ShardId, Slot), usize>,
     steps: Vec<Step>,
-    /// Messages that have not arrived, by destination, in the order of sending.
-    under_way: HashMap<Place, VecDeque<(usize, &'a Packet)>>,
-    /// The carriers of requests, by sender, server and number.
+    /// The messages that have not arrived, each with its step, by destination and in the order of
+    /// sending.
+    in_transit: HashMap<Place, VecDeque<(usize, &'a Packet)>>,
+    /// The carriers of requests, by sender, server and request number.
     requests: HashMap<(Place, Place, u64), usize>,
-    /// The tags of reads, in the same way.
+    /// The tags of reads, by sender, server and request number.
     readers: HashMap<(Place, Place, u64), u64>,
-    /// Reads that wait for the next heartbeat round of a server (P5), and those of known rounds.
+    /// The carriers of the reads that wait for the next heartbeat round of each server (P5).
     unconfirmed: HashMap<Place, Vec<usize>>,
+    /// The carriers of the reads that each heartbeat round confirms, by leader, ballot and round.
     rounds: HashMap<(Place, Ballot, u64), Vec<usize>>,
-    /// Slots that a follower was asked to accept in a ballot and has not accepted yet.
+    /// The slots that a follower was asked to accept in a ballot and has not accepted yet.
     proposed: HashMap<(Place, Ballot), BTreeSet<Slot>>,
-    /// The last message that told each server about a decided slot.
+    /// For each server, the step of the last message that carried a decided slot number, and that
+    /// slot.
     decider: HashMap<Place, (usize, Slot)>,
     /// The carriers of the reads that each server has received, by account.
     reads: HashMap<(Place, AccountId), Vec<usize>>,
     /// The operations by their tags.
-    operations: HashMap<u64, Operation>,
+    operations: HashMap<u64, TracedOperation>,
     background: Background,
 }
 
 #[derive(Clone, Default)]
-struct Operation {
-    /// When it was submitted, and to which coordinator.
+struct TracedOperation {
+    /// The time at which the operation was submitted, and its coordinator.
     submitted: Option<(Time, Place)>,
     answered: Option<Time>,
     shards: BTreeSet<ShardId>,
     ids: Vec<TxnId>,
-    /// The search that ended with an abort for lack of a quorum.
+    /// The steps of the search for a leader, if the operation aborted because it found no quorum.
     failed_search: Vec<Part>,
 }
 
@@ -149,7 +155,7 @@ impl<'a> Joiner<'a> {
         self.steps.len() - 1
     }
 
-    /// Adds a step that happens at one place and takes no time.
+    /// Adds a step that happens at one actor and takes no time.
     fn moment(&mut self, at: Time, place: Place) -> usize {
         self.step(Step { at, until: Some(at), from: place, to: place, ballot: None })
     }
@@ -161,7 +167,7 @@ impl<'a> Joiner<'a> {
         }
     }
 
-    /// Adds a step to a slot of the server's shard.
+    /// Adds a step to the carrier of a slot in the server's shard.
     fn add_to_slot(&mut self, server: Place, slot: Slot, step: usize, role: Role) {
         let Some(shard) = self.shard_of(server) else { return };
         if let Some(carrier) = self.slots.get(&(shard, slot)) {
@@ -169,7 +175,7 @@ impl<'a> Joiner<'a> {
         }
     }
 
-    /// `caller` is the other end of the event's connection, if that is known.
+    /// Processes one event. `caller` is the other end of the event's connection, if that is known.
     fn take(&mut self, event: &'a Event, caller: Option<Place>) {
         let Event { at, place, what } = event;
         let at = *at;
@@ -231,7 +237,7 @@ impl<'a> Joiner<'a> {
         operation.shards.extend(accounts.filter_map(|account| self.topology.placement().home_of(account)));
     }
 
-    /// The last answer counts: an unknown outcome may become known.
+    /// Records an answer. The last answer wins, because an unknown outcome may become known.
     fn answered(&mut self, at: Time, place: Place, tag: u64, outcome: &Outcome) {
         let operation = self.operations.entry(tag).or_default();
         operation.answered = Some(at);
@@ -243,12 +249,12 @@ impl<'a> Joiner<'a> {
 
     fn sent(&mut self, at: Time, place: Place, to: Place, packet: &'a Packet) {
         if let Place::Connection(_) = to {
-            // The request was sent before the recording began, or by somebody who is not recorded.
+            // The request was sent before the recording began, or by a client that is not recorded.
             return;
         }
         let ballot = if let Packet::Peer(message) = packet { ballot_of(message) } else { None };
         let step = self.step(Step { at, until: None, from: place, to, ballot });
-        self.under_way.entry(to).or_default().push_back((step, packet));
+        self.in_transit.entry(to).or_default().push_back((step, packet));
         match packet {
             Packet::Peer(message) => self.peer_sent(place, to, step, message),
             Packet::Request(request) => self.request_sent(place, to, step, request),
@@ -298,7 +304,8 @@ impl<'a> Joiner<'a> {
     fn add_to_round(&mut self, key: (Place, Ballot, u64), step: usize, role: Role) {
         for carrier in self.rounds.get(&key).into_iter().flatten() {
             let parts = &mut self.carriers[*carrier].parts;
-            // An idle leader repeats the number of its last round.
+            // An idle leader repeats the number of its last round, so reads that already have their
+            // answer are skipped.
             if !parts.iter().any(|(_, role)| *role == Role::Answer) {
                 parts.push((step, role));
             }
@@ -318,7 +325,8 @@ impl<'a> Joiner<'a> {
                 self.carriers.len() - 1
             }
             Request::Probe { request, .. } => {
-                return self.background.probe_sent(place, server, *request, step);
+                self.background.probe_sent(place, server, *request, step);
+                return;
             }
             Request::Status { .. }
             | Request::Journal { .. }
@@ -333,7 +341,7 @@ impl<'a> Joiner<'a> {
     }
 
     fn received(&mut self, at: Time, place: Place, from: Place, packet: &'a Packet) {
-        let Some(queue) = self.under_way.get_mut(&place) else { return };
+        let Some(queue) = self.in_transit.get_mut(&place) else { return };
         let found = queue.iter().position(|(step, sent)| self.steps[*step].from == from && *sent == packet);
         let Some((step, _)) = found.and_then(|found| queue.remove(found)) else { return };
         self.steps[step].until = Some(at);
@@ -367,7 +375,8 @@ impl<'a> Joiner<'a> {
         self.add_to_slot(place, slot, step, Role::Applied);
     }
 
-    /// The event does not name the read. It is the oldest one of the account that is still open.
+    /// Records that a read waits for a lock. The event does not identify the read, so this takes
+    /// the oldest unanswered read of the account.
     fn read_waits(&mut self, at: Time, place: Place, account: AccountId) {
         let step = self.moment(at, place);
         let Some(reads) = self.reads.get_mut(&(place, account)) else { return };
@@ -391,7 +400,8 @@ impl<'a> Joiner<'a> {
     // ---- rows ----
 
     fn finish(mut self, subjects: &[Subject]) -> Story {
-        // Where each transaction and read occurs: the carrier, and the position in it.
+        // The occurrences of each transaction and read: the index of the carrier, and the position
+        // in it.
         let mut places: BTreeMap<Key, Vec<(usize, usize)>> = BTreeMap::new();
         for (at, carrier) in self.carriers.iter().enumerate() {
             for (i, (key, ..)) in carrier.refers.iter().enumerate() {
@@ -418,7 +428,8 @@ impl<'a> Joiner<'a> {
         let submitted = operation.submitted.map(|(at, _)| at);
         let mut row = RowStory { submitted, answered: operation.answered, ..RowStory::default() };
         let keys = operation.ids.iter().map(|id| Key::Txn(*id)).chain([Key::Tag(tag)]);
-        // Slots come first in the list of carriers, so requests find the acts that they led to.
+        // Slots come first in the list of carriers, so a request finds the act that it led to
+        // already in the row.
         for (key, at, i) in
             keys.flat_map(|key| places.get(&key).into_iter().flatten().map(move |(at, i)| (key, *at, *i)))
         {
@@ -428,11 +439,13 @@ impl<'a> Joiner<'a> {
             let act = Act { shard: *shard, slot: *slot, id, purpose: *purpose, effect: effect.clone() };
             let same =
                 |other: &Act| (other.shard, other.id, other.purpose) == (act.shard, act.id, act.purpose);
-            let found = row.acts.iter().position(same).filter(|_| slot.is_none());
-            let index = found.unwrap_or_else(|| {
-                row.acts.push(act);
-                row.acts.len() - 1
-            });
+            let index = match row.acts.iter().position(same) {
+                Some(index) if slot.is_none() => index,
+                _ => {
+                    row.acts.push(act);
+                    row.acts.len() - 1
+                }
+            };
             row.parts.extend(parts.iter().map(|(step, role)| Part {
                 step: *step,
                 role: *role,
@@ -444,27 +457,28 @@ impl<'a> Joiner<'a> {
         row
     }
 
-    /// Adds the elections and failures that happened while an operation was under way, and the
-    /// search that made it abort.
-    fn add_background(&self, operation: &Operation, row: &mut RowStory) {
+    /// Adds the elections and failures that happened while an operation was in progress, and the
+    /// failed search for a leader that made it abort.
+    fn add_background(&self, operation: &TracedOperation, row: &mut RowStory) {
         let Some((from, coordinator)) = operation.submitted else { return };
         let at = |part: &Part| self.steps[part.step].at;
         let asked = row.parts.iter().filter(|part| matches!(part.role, Role::Request | Role::Answer));
         let ended = asked.map(at).chain(row.answered).max().unwrap_or(from);
-        // A server that was down gets the slots long after the end. Only its return explains that.
+        // A server that was down receives the slots long after the operation has ended. Of that
+        // later period, only its return is needed as an explanation.
         let caught_up = row.parts.iter().map(at).fold(ended, Time::max);
         row.parts.extend(self.background.between(&self.steps, from, caught_up).iter().filter(|part| {
             (at(part) <= ended || part.role == Role::Up)
                 && self.background.concerns(&self.steps[part.step], part.role, coordinator, &operation.shards)
         }));
-        // Only the calls that were lost say why a server has no majority.
+        // Of the pre-votes and heartbeats, only the lost ones explain why a server has no majority.
         row.parts.extend(operation.failed_search.iter().filter(|part| {
             !matches!(part.role, Role::PreVote | Role::Heartbeat) || self.steps[part.step].until.is_none()
         }));
     }
 }
 
-/// Drops the steps that belong to no row.
+/// Drops the steps that belong to no row, and renumbers the rest.
 fn keep_used(steps: Vec<Step>, rows: &mut [RowStory]) -> Vec<Step> {
     let mut numbers = vec![None; steps.len()];
     for part in rows.iter().flat_map(|row| &row.parts) {

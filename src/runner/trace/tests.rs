@@ -70,7 +70,7 @@ fn record(world: &mut World) -> Recorder {
     recorder
 }
 
-/// Records operations, and tells their story.
+/// Records operations, and builds their story.
 fn recorded(world: &mut World, client: u32, ops: &[Op]) -> (Record, Story) {
     let recorder = record(world);
     let tags = run(world, client, ops);
@@ -80,7 +80,7 @@ fn recorded(world: &mut World, client: u32, ops: &[Op]) -> (Record, Story) {
     (record, story)
 }
 
-/// The places from which a row has steps in a role.
+/// Returns the actors from which a row has steps in a role.
 fn places(story: &Story, row: &RowStory, role: Role) -> Vec<Place> {
     let parts = row.parts.iter().filter(|part| part.role == role);
     let all: BTreeSet<Place> = parts.map(|part| story.steps[part.step].from).collect();
@@ -157,7 +157,7 @@ fn transactions_that_share_messages_share_the_steps_and_have_their_own_effects()
     let effects: Vec<_> = story.rows.iter().map(|row| row.acts[0].effect.clone().expect("applied")).collect();
     let ends: Vec<_> = effects.iter().map(|effect| effect.status).collect();
     assert_eq!(ends, [Status::Committed, Status::Committed, Status::Aborted(Reason::InsufficientBalance)]);
-    // The second transfer begins with what the first one has left, though one slot has both.
+    // The second transfer starts from the balance that the first left, though they share a slot.
     let steps = effects.iter().flat_map(|effect| effect.changes.iter().map(|c| (c.before, c.after)));
     assert_eq!(steps.collect::<Vec<_>>(), [(10, 7), (10, 13), (13, 9), (10, 14), (14, 14), (9, 9)]);
 
@@ -210,8 +210,8 @@ fn balances_follow_reserved_money_until_its_time_is_over() {
     let record = recorder.end();
     let subjects: Vec<Subject> = tags.into_iter().map(|tag| Subject::Operation { tag }).collect();
     let story = story::tell(&TOPOLOGY, &record, &subjects, &[]);
-    // For each row, how the first shard changed account 1.
-    let told = story.rows.iter().map(|row| {
+    // The change that the first shard made to account 1, for each row.
+    let changes_by_row = story.rows.iter().map(|row| {
         let acts = row.acts.iter().filter(|act| act.shard == ShardId(1));
         let effects = acts.map(|act| act.effect.as_ref().expect("the slot was applied"));
         effects.map(|effect| (effect.status, effect.changes[0].before, effect.changes[0].after)).collect()
@@ -229,7 +229,7 @@ fn balances_follow_reserved_money_until_its_time_is_over() {
         vec![(done, 3, 2)],
         vec![(done, 3, 2)],
     ];
-    assert_eq!(told.collect::<Vec<Vec<_>>>(), expected);
+    assert_eq!(changes_by_row.collect::<Vec<Vec<_>>>(), expected);
 
     let rows = operations(&TOPOLOGY, &record);
     let kinds: Vec<&str> = rows.iter().filter_map(|(row, _)| row["kind"].as_str()).collect();
@@ -355,8 +355,8 @@ fn a_recording_holds_so_many_events_and_says_if_there_were_more() {
     };
     add(1);
     recorder.begin(2);
-    for item in [4, 3] {
-        add(item);
+    for at in [4, 3] {
+        add(at);
     }
     let record = recorder.end();
     assert_eq!(
@@ -364,8 +364,8 @@ fn a_recording_holds_so_many_events_and_says_if_there_were_more() {
         (vec![3, 4], false)
     );
     recorder.begin(2);
-    for item in [5, 6, 7, 8] {
-        add(item);
+    for at in [5, 6, 7, 8] {
+        add(at);
     }
     assert!(!recorder.is_on(), "a full recording costs nothing more");
     let record = recorder.end();

@@ -1,4 +1,4 @@
-// What the page says. Every function returns plain text: users' input never becomes HTML.
+// The texts of the page. Every function returns plain text: users' input never becomes HTML.
 
 const RULES = {
   P1: ["Disk first", "A server writes to its disk before it answers. Otherwise a power failure could erase something that others already rely on."],
@@ -33,7 +33,7 @@ const REASONS = {
   "too-late": "the attempt came too late",
 };
 
-/** The same for several transfers at once. */
+/** The variants of REASONS for a transaction with several transfers. */
 const SEVERAL = {
   "insufficient-balance": "one of the accounts did not have enough money",
   "unknown-account": "one of the accounts does not exist",
@@ -41,7 +41,7 @@ const SEVERAL = {
   "invalid-amount": "one of the amounts is not positive",
 };
 
-/** Why a key was refused. */
+/** The reasons why an idempotency key was refused, by the kind of row. */
 const TAKEN = {
   post: "its key stands for another transfer, or for less money",
   void: "the money under its key was spent before",
@@ -59,7 +59,7 @@ function time(us) {
   return `${(us / 1e6).toFixed(2)} s`;
 }
 
-/** “S1, S2 and S3”, without repetitions and in the order of numbers. */
+/** Joins words as in “S1, S2 and S3”, without duplicates and in numeric order. */
 function list(words, last = "and") {
   const all = [...new Set(words)].sort((a, b) => String(a).localeCompare(String(b), "en", { numeric: true }));
   return all.length < 2 ? all.join("") : `${all.slice(0, -1).join(", ")} ${last} ${all.at(-1)}`;
@@ -84,7 +84,7 @@ function accountsOf(row) {
   return [...new Set(transfersOf(row).flatMap(({ from, to }) => [from, to]))];
 }
 
-/** The account that the bank may have got last. */
+/** The highest account of a row, which is the one most likely not to exist yet. */
 const lastOf = (row) => Math.max(...transfersOf(row).flatMap(({ from, to }) => [from, to]), row.from ?? 0);
 
 const accountsIn = (tx, shard) => accountsOf(tx.row).filter((account) => tx.about.shardOf(account) === shard);
@@ -99,10 +99,10 @@ function payersIn(tx, shard) {
   return [...sums].filter(([account, sum]) => sum > 0 && tx.about.shardOf(account) === shard);
 }
 
-/** What the texts call a row. */
+/** The noun that the texts use for a row. */
 const noun = (row) => ({ transaction: "transaction", hold: "request", void: "request" }[row.kind] ?? "transfer");
 
-/** A row in the list, without its amount. */
+/** The title of a row in the list, without its amount. */
 function titleOf(row) {
   const pairs = transfersOf(row).map(({ from, to }) => `${from} → ${to}`);
   if (row.kind === "transfer") return pairs[0];
@@ -135,7 +135,7 @@ function outcomeOf(row) {
 
 // ---- One transaction ------------------------------------------------------------------------------
 
-/** What an entry of a log says. */
+/** Describes the log entry with the given purpose. */
 function entryText(tx, purpose) {
   const { kind, from, to, amount, transfers } = tx.row;
   const execute = {
@@ -152,7 +152,7 @@ function entryText(tx, purpose) {
   }[purpose];
 }
 
-/** Why the payers of a shard could pay, as in “account 5 has 10 units, enough for 3”. */
+/** Explains why the payers of a shard could pay, as in “account 5 has 10 units, enough for 3”. */
 function fundsText(tx, act, has, have) {
   const payers = payersIn(tx, act.shard);
   const names = payers.map(([account]) => account);
@@ -162,7 +162,7 @@ function fundsText(tx, act, has, have) {
   return `${named(names)} ${has} ${units(before)}, enough for ${payers[0][1]}`;
 }
 
-/** Why a shard voted as it did. */
+/** Explains why a shard voted as it did. */
 function voteReason(tx, act) {
   const payers = payersIn(tx, act.shard);
   if (act.answer === "yes") return payers.length ? fundsText(tx, act, "has", "have") : `${named(accountsIn(tx, act.shard))} can receive the money`;
@@ -175,13 +175,13 @@ function voteReason(tx, act) {
   return reasonOf(tx.row, reason) ?? "it could not take part";
 }
 
-/** “account 5 was locked by row 2, which was still undecided”. */
+/** Names the blocking locks, as in “account 5 was locked by row 2, whose outcome the shard did not know yet”. */
 function blockedText(tx) {
   const [accounts, rows] = [[...new Set(tx.blockers.map(({ account }) => account))], tx.blockers.map(({ row }) => row.n)];
   return `${named(accounts)} ${verb(accounts, "was", "were")} locked by ${verb(rows, "row", "rows")} ${list(rows)}, whose outcome the shard did not know yet`;
 }
 
-/** What it means that one shard has carried out a row. */
+/** Describes the effect of a row that a single shard has executed. */
 function effectText(row) {
   return {
     hold: "Nothing else can spend the reserved money now. It comes back if it is not spent in time.",
@@ -196,7 +196,7 @@ function belongText(row, shard) {
   return accounts.length === 1 ? `This concerns only account ${accounts[0]}, which belongs to ${shard}` : `${accounts.length > 2 ? "All" : "Both"} accounts belong to ${shard}`;
 }
 
-/** The end of a transfer, in a few sentences. */
+/** Explains the outcome of a row in a few sentences. */
 function whyText(tx) {
   const said = [...endText(tx), ...missingText(tx)];
   if (tx.row.kind === "balance" && tx.blockers.length) said.push(`The read had to wait, because ${blockedText(tx)}.`);
@@ -255,7 +255,7 @@ function missingIn(tx, shard) {
   return down.length > tx.about.servers - tx.majority ? down : [];
 }
 
-/** Which shards of a row had lost their majority. */
+/** Describes which shards of a row had lost their majority. */
 function missingText(tx) {
   if (tx.row.reason !== "no-quorum" && tx.row.kind !== "fail") return [];
   const shards = [...new Set(tx.lanes.map((lane) => lane.shard))].filter((shard) => shard && missingIn(tx, shard).length);
@@ -278,7 +278,7 @@ function changeText(tx) {
   return [`${row.server} was disconnected from everybody else.`, ...leads, ...carriedOn];
 }
 
-/** How the shards finished a transfer without its coordinator (T4). */
+/** Describes how the shards finished a transfer without its coordinator (T4). */
 function recoveryText(tx) {
   const begun = tx.parts.find((part) => part.role === "Recovering");
   if (!begun) return tx.death && tx.locks.some((lock) => lock.until === Infinity) ? ["The coordinator died, and the recording ended before the shards had finished."] : [];
@@ -292,17 +292,17 @@ function recoveryText(tx) {
   ];
 }
 
-/** For sentences about all shards that take part. */
+/** Returns “both” or “all”, for sentences about the shards that take part. */
 const every = (tx) => (tx.shards.length > 2 ? "all" : "both");
 
-/** What a leader did that could decide alone. */
+/** Describes the action of the leader in a row that needs only one shard. */
 function executedText(tx) {
   const { answer } = tx.votes[tx.shards[0]] ?? {};
   if (answer !== "committed") return answer === "no done-before" ? "found that the same was done before" : `refused the ${noun(tx.row)}`;
   return { hold: "set the money aside", void: "released the money" }[tx.row.kind] ?? "moved the money";
 }
 
-/** What each participant did: pairs of a name and a sentence. */
+/** Describes what each participant did, as pairs of a name and a sentence. */
 function partsText(tx) {
   const { row } = tx;
   const who = [];
@@ -341,7 +341,7 @@ function caption(tx, item) {
   return upper(captionText(tx, item));
 }
 
-/** Whether servers that began to finish a transfer have asked nobody since. */
+/** Whether the servers in `item` began to recover a transfer, but have sent no request since. */
 const isOvertaken = (tx, item) => item.members.every(({ from, at }) => !tx.parts.some((part) => part.role === "Request" && part.from === from && part.at >= at));
 
 function askText(row) {
@@ -444,7 +444,7 @@ function appliedCaption(tx, item) {
   }[item.purpose]}`;
 }
 
-/** What a step is for, and the rule that it serves. */
+/** Returns the explanation of a step, and the number of the rule that it serves. */
 function explain(tx, item) {
   const from = list(froms(tx, item));
   const to = list(tos(tx, item));
@@ -548,7 +548,7 @@ function appliedText(tx, item) {
 
 // ---- What if? -------------------------------------------------------------------------------------
 
-/** What would have happened if the coordinator had died right after this step (T4). */
+/** Describes what would have happened if the coordinator had died right after the item at `index` (T4). */
 function whatIf(tx, index) {
   const { row } = tx;
   const seen = tx.items.slice(0, index + 1);
@@ -588,7 +588,7 @@ function whatIf(tx, index) {
   return `The requests to vote had left already, so the shards would have voted without the coordinator. After about ${wait}, the leader of one shard would have noticed that no outcome arrives, and asked for the other votes: ${allYes ? `${all} are YES` : "one is NO"}, ${rest}. Had a request been lost together with the coordinator, the shard without a vote would have voted NO, and no money would have moved. ${client}`;
 }
 
-/** The same for the most interesting moment: all votes are stored, and nobody knows them yet. */
+/** Like whatIf, for the most interesting point: all votes are stored, but the coordinator has not sent the outcome. */
 function middleText(tx) {
   if (!tx.isCross || tx.shards.length === 0 || tx.death || tx.recoverers.length) return "";
   const firsts = tx.shards.map((shard) => tx.items.findIndex((item) => item.role === "Applied" && item.members.some((m) => m.act === tx.votes[shard])));
