@@ -15,23 +15,23 @@ use crate::sim::edge;
 use crate::sim::plan::Plan;
 use crate::sim::world::trace::Trace;
 
-/// The number of log lines in a report: of the whole world, and of each server.
+/// The number of log lines in a report: the last ones overall, and the last ones of each server.
 const LAST_LINES: usize = 60;
 const SERVER_LINES: usize = 8;
 
-/// A violated rule.
+/// A rule that the run of a seed has violated.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Violation {
     pub seed: u64,
     /// The message of the assertion, with the number of the rule.
     pub message: String,
-    /// The position of the assertion in the sources.
+    /// The file and line of the assertion.
     pub place: String,
 }
 
 impl Violation {
-    /// The number of the rule, such as P2, or `None` for a failure without a rule (a livelock, an
-    /// overflow).
+    /// Returns the number of the rule, such as P2, or `None` for a failure without a rule (a
+    /// livelock, an overflow).
     pub fn rule(&self) -> Option<&str> {
         let text = self.message.as_bytes();
         let at = text
@@ -41,8 +41,8 @@ impl Violation {
         begins.then(|| &self.message[at..at + 2])
     }
 
-    /// Runs the seed again and returns what led to the violation: the plan, the last log lines of
-    /// the world, and the last ones of every server.
+    /// Runs the seed again and returns a report: the plan, the last log lines of the world, and the
+    /// last log lines of every server.
     pub fn story(&self) -> String {
         let lines = Rc::new(RefCell::new(VecDeque::new()));
         let again = attempt(self.seed, Trace::Recent(lines.clone()));
@@ -55,15 +55,17 @@ impl Violation {
         for line in last.into_iter().rev() {
             text += &format!("{line}\n");
         }
-        let word = |line: &String| line.split_whitespace().nth(1).map(str::to_string);
-        let mut places: Vec<String> = lines.iter().filter_map(word).collect();
-        places.retain(|p| p.starts_with('S') && p[1..].parse::<u16>().is_ok());
-        places.sort_by_key(|p| p[1..].parse::<u16>().unwrap_or(0));
-        places.dedup();
-        for place in places {
-            text += &format!("\n{place} last:\n");
-            let own: Vec<&String> = lines.iter().filter(|line| word(line).as_ref() == Some(&place)).collect();
-            for line in own.iter().skip(own.len().saturating_sub(SERVER_LINES)) {
+        // The second word of a line names its server or client.
+        let source = |line: &String| line.split_whitespace().nth(1).map(str::to_string);
+        let mut servers: Vec<String> = lines.iter().filter_map(source).collect();
+        servers.retain(|name| name.starts_with('S') && name[1..].parse::<u16>().is_ok());
+        servers.sort_by_key(|name| name[1..].parse::<u16>().unwrap_or(0));
+        servers.dedup();
+        for server in servers {
+            text += &format!("\n{server} last:\n");
+            let its_lines: Vec<&String> =
+                lines.iter().filter(|line| source(line).as_ref() == Some(&server)).collect();
+            for line in its_lines.iter().skip(its_lines.len().saturating_sub(SERVER_LINES)) {
                 text += &format!("{line}\n");
             }
         }
@@ -82,8 +84,8 @@ thread_local! {
     static CAUGHT: RefCell<Option<(String, String)>> = const { RefCell::new(None) };
 }
 
-/// Panics of simulated runs are results. This hook stores them in [`CAUGHT`] instead of printing
-/// them.
+/// Installs a hook that stores the panics of simulated runs in [`CAUGHT`] instead of printing them,
+/// because such a panic is the result of its run.
 fn catch_panics_of_runs() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -107,7 +109,8 @@ pub fn run(seed: u64, trace: Trace) -> Summary {
     run_recorded(seed, trace, None)
 }
 
-/// Like [`run`]. The recorder sees every message of the seed's first bank.
+/// Like [`run`]. The recorder receives every message of the seed's first bank, but none of the
+/// further banks that [`edge`] simulates.
 fn run_recorded(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> Summary {
     let mut summary = chaos::run_recorded(seed, trace.clone(), recorder);
     if edge::is_due(seed) {
@@ -125,7 +128,7 @@ pub fn attempt(seed: u64, trace: Trace) -> Result<Summary, Violation> {
     attempt_recorded(seed, trace, None)
 }
 
-/// Like [`attempt`]. The recorder sees every message, also before a violation.
+/// Like [`attempt`]. The recorder receives every message, also in a run that ends with a violation.
 pub fn attempt_recorded(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> Result<Summary, Violation> {
     catch_panics_of_runs();
     CATCHING.set(true);

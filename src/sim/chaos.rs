@@ -1,5 +1,6 @@
-//! One random run: clients work while faults strike; then everything heals and must come to rest
-//! within a bounded virtual time.
+//! One random run of the simulator. Clients submit operations while faults are injected. Then the
+//! world is *healed*, which means that the faults are repaired, and it must become quiescent
+//! (finish all work) within a bounded virtual time.
 
 use std::collections::BTreeSet;
 
@@ -9,6 +10,7 @@ use crate::base::types::{AccountId, NodeId, Reason, ShardId, Time, Transfer, Txn
 use crate::runner::trace::Recorder;
 use crate::sim::checks::recovery::Disasters;
 use crate::sim::coverage::{Coverage, Seen};
+use crate::sim::faults::power::StopCause;
 use crate::sim::faults::scenarios::Plot;
 use crate::sim::load::hold_lists::HoldList;
 use crate::sim::load::keys::KeyedOp;
@@ -23,51 +25,55 @@ use crate::sim::world::trace::Trace;
 use crate::sim::world::{Options, World};
 use crate::two_phase::{Detail, Op, Outcome};
 
-/// Virtual time within which everything must come to rest after the world has healed.
+/// The virtual time within which the world must become quiescent after it has healed.
 pub(crate) const REST_LIMIT_US: u64 = 60_000_000;
-/// The maximum number of open operations of one coordinator.
+/// The maximum number of unanswered operations of one coordinator.
 pub(crate) const OPEN_MAX: usize = 40;
 
 /// Statistics of one run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Summary {
     pub seed: u64,
-    /// Equal for equal runs.
+    /// A hash of the run's packets, faults and final states. Identical runs have the same hash.
     pub hash: u64,
     pub committed: u64,
-    /// Submitted transfers and reads.
+    /// The number of submitted operations, such as transfers and reads.
     pub asked: u64,
-    /// Virtual time of the whole run, and from healing to rest.
+    /// The virtual time of the whole run.
     pub virtual_us: u64,
+    /// The virtual time from healing to quiescence.
     pub rest_us: u64,
-    /// Whether the search for an order that explains the clients' transcript finished. If it did,
-    /// there is such an order.
+    /// Whether the search for a serial order of the clients' operations finished within its budget.
+    /// If it finished, such an order exists.
     pub judged: bool,
     pub coverage: Coverage,
 }
 
-/// A server that hears its peers with ever more delay.
+/// A server that receives the messages of its peers with a growing delay.
 pub(crate) struct Clogged {
     pub server: NodeId,
-    /// The additional delay of each step, small enough that the server still believes it is the
-    /// leader.
+    /// The delay that each step adds. It is small enough that the server does not give up its
+    /// leadership.
     pub step_us: u64,
-    /// The steps that are left until the server's own messages no longer arrive.
+    /// The number of steps until the server's outgoing messages are dropped as well.
     pub steps: u64,
 }
 
+/// One run in progress: the world, the plan, and the state of the load and of the faults.
 pub(crate) struct Run {
     pub world: World,
     pub plan: Plan,
-    /// All transfers of each client; a client never submits the same transfer twice.
+    /// The transfers submitted so far, as (client, from, to, amount). A client never submits the
+    /// same transfer twice.
     pub(crate) used: BTreeSet<(u32, u64, u64, i64)>,
     /// Links that keep failing and recovering.
     pub flapping: Vec<(Place, Place)>,
     pub clogged: Option<Clogged>,
+    /// The targeted sequence of faults that is in progress.
     pub plot: Option<Plot>,
-    /// Transfers to which clients gave ids, the latest last.
+    /// The transactions with client-chosen ids, the latest last.
     pub named: Vec<(TxnId, Op)>,
-    /// Transactions to which clients gave keys, the latest last.
+    /// The transactions with idempotency keys, the latest last.
     pub keyed: Vec<KeyedOp>,
     pub ledger: LedgerLoad,
     pub readers: Readers,
@@ -79,7 +85,7 @@ pub(crate) struct Run {
     away: BTreeSet<NodeId>,
 }
 
-/// Plays and judges the run of a seed. The recorder sees every message.
+/// Executes and checks the run of a seed. The recorder receives every message.
 pub(crate) fn run_recorded(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> Summary {
     let (run, rest_us) = play(seed, trace, recorder);
     let judged = run.world.judge();
@@ -98,7 +104,8 @@ pub fn ledger_transcript(seed: u64) -> Transcript {
     play(seed, Trace::Off, None).0.world.ledger_transcript()
 }
 
-/// Plays all phases of a run. Returns it together with the virtual time from healing to rest.
+/// Executes all phases of a run. Returns the finished simulation and the virtual time from healing
+/// to quiescence, in microseconds.
 fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
     let mut run = Run::new(Plan::draw(seed), trace, recorder);
     run.world.has_pipelines = run.pipelines.is_on();
@@ -157,10 +164,12 @@ impl Run {
         run
     }
 
+    /// Draws a random number in `0..bound`.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.world.rng.below(bound)
     }
 
+    /// Returns true with a probability of `per_thousand` in a thousand.
     pub(crate) fn chance(&mut self, per_thousand: u64) -> bool {
         self.world.rng.below(1000) < per_thousand
     }
@@ -169,7 +178,7 @@ impl Run {
         NodeId(self.world.rng.below(self.world.servers.len() as u64) as u16 + 1)
     }
 
-    /// A server that believes it is the leader, or any server if there is none.
+    /// Returns a random server that considers itself a leader, or any server if there is none.
     pub(crate) fn any_leader(&mut self) -> NodeId {
         let all: Vec<NodeId> = self.world.servers.values().filter(|s| s.leads()).map(|s| s.id).collect();
         match all.len() {
@@ -191,7 +200,8 @@ impl Run {
         }
     }
 
-    /// Injects faults, repairs some, and submits operations every ten milliseconds.
+    /// Runs the phase with faults: every ten milliseconds, injects faults, repairs some, and
+    /// submits operations.
     fn chaos(&mut self) {
         if self.plan.swarm.plot > 0 {
             self.plot_founding();
@@ -203,7 +213,7 @@ impl Run {
         }
     }
 
-    /// Takes one step with the faults and with the operator.
+    /// Takes one step: injects and repairs faults, and lets the operator act.
     pub(crate) fn disturb(&mut self) {
         self.harm();
         self.relieve();
@@ -235,7 +245,8 @@ impl Run {
         }
     }
 
-    /// Asks one cluster after the other for more accounts, as an operator does until all have them.
+    /// Sometimes tells a random cluster to add numbered accounts, until all clusters have the
+    /// planned ones. An operator retries in the same way.
     fn grow(&mut self) {
         let Some(last) = self.plan.later.iter().copied().max() else { return };
         if self.chance(20) && self.world.checker.lacks(last) {
@@ -254,9 +265,9 @@ impl Run {
         }
     }
 
-    /// Fills the queue on the way to a server, step by step. When the queue is long, the server's
-    /// own messages stop arriving as well. The others then elect a leader while their answers to
-    /// the old one are still on their way (P5).
+    /// Adds one step of delay to the messages for the clogged server, as if a queue filled up.
+    /// After the last step, its outgoing messages are dropped as well. Its peers then elect a new
+    /// leader while their answers to the old leader are still in flight (P5).
     fn clog(&mut self) {
         let Some(Clogged { server, step_us, steps }) = &mut self.clogged else { return };
         self.world.lag_behind(*server, *step_us);
@@ -267,6 +278,7 @@ impl Run {
         }
     }
 
+    /// Lets `client` submit a random operation, unless it has too many unanswered ones.
     pub(crate) fn ask(&mut self, client: u32) {
         let open = self.world.clients[&client].asked.values().filter(|a| !a.is_answered()).count();
         if open >= OPEN_MAX {
@@ -316,7 +328,7 @@ impl Run {
         }
     }
 
-    /// An account that the bank has from the beginning, or gets later.
+    /// Returns a random numbered account that the bank has from the beginning, or gets later.
     pub(crate) fn any_account(&mut self) -> AccountId {
         let first = self.world.options.topology.accounts;
         match self.world.rng.below(first + self.plan.later.len() as u64) {
@@ -325,7 +337,8 @@ impl Run {
         }
     }
 
-    /// A transfer that this client has not asked for before.
+    /// Returns a random transfer that `client` has not submitted before, or `None` if 20 draws find
+    /// none.
     pub(crate) fn new_transfer(&mut self, client: u32) -> Option<Transfer> {
         for _ in 0..20 {
             let from = self.any_account();
@@ -338,31 +351,37 @@ impl Run {
         None
     }
 
-    /// Several transfers that belong together. In some of them, an account passes on what it gets.
+    /// Returns the transfers of a random transaction. In some transactions, the payee of one
+    /// transfer is the payer of the next.
     fn new_transaction(&mut self, client: u32) -> Vec<Transfer> {
         let count = 2 + self.below(3);
         let mut transfers: Vec<Transfer> = Vec::new();
         for _ in 0..count {
-            let last = transfers.last().copied().filter(|_| self.world.rng.one_in(3));
-            let Some(transfer) = self.new_transfer(client) else { break };
-            let onward = last.map(|last| Transfer { from: last.to, ..transfer });
-            let fits = |t: &Transfer| t.from != t.to;
-            let onward =
-                onward.filter(fits).filter(|t| self.used.insert((client, t.from.0, t.to.0, t.amount)));
-            transfers.push(onward.unwrap_or(transfer));
+            let previous_payee = match transfers.last() {
+                Some(last) if self.world.rng.one_in(3) => Some(last.to),
+                _ => None,
+            };
+            let Some(mut transfer) = self.new_transfer(client) else { break };
+            if let Some(payer) = previous_payee
+                && payer != transfer.to
+                && self.used.insert((client, payer.0, transfer.to.0, transfer.amount))
+            {
+                transfer.from = payer;
+            }
+            transfers.push(transfer);
         }
         transfers
     }
 
-    /// Repairs everything. In half of the runs, a minority of each cluster stays down, including
-    /// the servers that are lost for good.
+    /// Repairs all faults. Permanently lost servers stay down. In half of the runs, further servers
+    /// stay down with them, up to a minority of each cluster.
     pub(crate) fn heal(&mut self) {
         self.world.note(|| "healing".into());
         let roster = self.world.options.roster();
         for id in roster.servers() {
             self.world.give_up_rollback(id);
         }
-        // A server with undiscovered damage restarts, which makes it discover the damage.
+        // A restart makes a server discover the damage on its disk.
         for id in roster.servers() {
             if self.world.servers[&id].disk_fault.is_some() && self.world.servers[&id].running.is_some() {
                 self.world.crash(id);
@@ -390,7 +409,7 @@ impl Run {
             }
             self.world.disarm(id);
             if self.world.servers[&id].leaves_by.is_some() {
-                self.world.stop(id, false, false);
+                self.world.stop(id, StopCause::ProcessDies);
             }
             // If no digest comparison is due, a server with a wrong state may never notice it.
             if self.world.servers[&id].misreading.is_present() && !self.world.must_stop(id) {
@@ -413,14 +432,13 @@ impl Run {
     /// Chooses the servers that stay down: those that are lost, and sometimes others.
     fn choose_away(&mut self) -> BTreeSet<NodeId> {
         let roster = self.world.options.roster();
-        // Of two servers in dispute, nobody can tell which one is wrong (P4).
+        // If the digests of two servers differ, neither can determine which state is wrong (P4).
         let is_missing = |id: &NodeId| {
             let server = &self.world.servers[id];
             server.is_gone() || server.misreading.is_present() || self.world.lacks_founding(*id)
         };
         let gone: BTreeSet<NodeId> = roster.servers().filter(is_missing).collect();
-        // A server that waits for its admission does not count towards any majority, but must come
-        // back.
+        // A server that waits for its admission is part of no majority, but must not stay down.
         let waits = |id: &NodeId| {
             let server = &self.world.servers[id];
             server.disk_fault.is_none() && !server.lost
@@ -445,11 +463,11 @@ impl Run {
         away
     }
 
-    /// Completes a bank that has not been founded yet, which takes every server. A lost server gets
-    /// a new disk.
+    /// Makes a server of a cluster without a founding entry able to start, because that first log
+    /// entry needs every server (W3). A lost server gets a new disk.
     fn complete(&mut self, id: NodeId) {
         self.world.disarm(id);
-        // A damaged server on a full disk cannot start, because it has to write its log anew.
+        // A damaged server on a full disk cannot start, because it has to rewrite its log.
         self.world.free_disk(id);
         while self.world.servers[&id].disk_fault.is_some() && !self.world.servers[&id].lost {
             self.world.start(id);
@@ -464,8 +482,8 @@ impl Run {
             Weather { min_delay_us: max_us / 6, max_delay_us: max_us, ..Weather::CALM };
     }
 
-    /// Lets time pass in the healed world, and restarts a server that dies of a fault armed
-    /// earlier.
+    /// Runs the healed world for `length_us`, then restarts the servers that have died of a fault
+    /// that was armed earlier.
     pub(crate) fn calm(&mut self, length_us: u64) {
         self.world.run_until(Time(self.world.now.0 + length_us));
         for id in self.world.options.roster().servers() {
@@ -475,8 +493,8 @@ impl Run {
         }
     }
 
-    /// Waits until no operation is open, and returns how long that took. Meanwhile, the last old
-    /// frames are repeated.
+    /// Runs the world until it has no unfinished work, and returns how many microseconds that took.
+    /// Meanwhile, the remaining old frames are delivered again.
     pub(crate) fn rest(&mut self) -> u64 {
         let failures =
             |world: &World| world.coverage.count(Seen::WriteFailed) + world.coverage.count(Seen::SyncFailed);
@@ -488,8 +506,9 @@ impl Run {
                 self.world.redeliver();
                 continue;
             }
-            // Pieces have a few bytes here, and each one takes a round trip. A failure that was
-            // armed before the healing may stop their receiver, which then needs them all again.
+            // The pieces of a snapshot have only a few bytes here, and each takes a round trip. A
+            // disk failure that was armed before the healing may stop the receiver, which then
+            // needs all pieces again.
             let transfers = 1 + failures(&self.world) - failed_before;
             let limit_us = REST_LIMIT_US + transfers * self.world.max_pieces * 2 * self.plan.steady_us;
             let Some(work) = self.world.unfinished_work() else {
@@ -539,8 +558,9 @@ impl Run {
         }
     }
 
-    /// Slow packets of the past are still on their way. New connections wait behind them, however
-    /// often a client retries, and the client may still believe that a cluster has no majority.
+    /// Waits until the packets that were delayed before the healing have arrived, and four seconds
+    /// more. New connections queue after those packets however often a client retries, and the
+    /// client may still assume that a cluster has no majority.
     pub(crate) fn await_calm_network(&mut self) {
         let arrived = self.world.network.last_arrival();
         while self.world.now < arrived {
@@ -551,9 +571,12 @@ impl Run {
         }
     }
 
+    /// Submits `op` and waits for its final answer or a timeout. Returns the outcomes received
+    /// until then.
     pub(crate) fn ask_and_wait(&mut self, client: u32, op: Op) -> Vec<Outcome> {
         let mut end = Time(self.world.now.0 + 5_000_000);
-        // A request with labels first waits for newer rules, while some shard lacks them.
+        // While some shard has rules without labels, a request with labels first waits for newer
+        // rules.
         if matches!(&op, Op::Ledger { request, .. } if !request.labels.is_empty())
             && !Feature::Splits.is_in(self.world.checker.lowest_level())
         {
@@ -589,7 +612,8 @@ impl Run {
         if self.world.options.timeouts.session_idle_timeout_ms > FORGETFUL_MS {
             return;
         }
-        // G11: the sessions of a child last until all shards accept them.
+        // G11: the sessions that a child shard has issued do not expire until all shards accept
+        // them.
         let checker = &self.world.checker;
         if !Feature::AddedIssuers.is_in(checker.lowest_level())
             && checker.coverage.count(Seen::IssuedByChild) > 0
@@ -608,8 +632,8 @@ impl Run {
         }
     }
 
-    /// Checks that every reservation of a named account ends whose deadline all clocks of its
-    /// cluster have reached (L4), and waits until no transaction of such accounts is in doubt.
+    /// Checks that each reservation of a named account ends once all clocks of its cluster have
+    /// reached its deadline (L4). Also waits until no transaction of named accounts is in doubt.
     pub(crate) fn finish_ledger(&mut self) {
         let roster = self.world.options.roster();
         let reached = |shard| {

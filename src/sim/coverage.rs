@@ -1,6 +1,6 @@
-//! Counts the situations that runs have met: every kind of fault, counted where it takes effect and
-//! not where it is injected, and every rare path of the protocol. A suite of runs that never meets
-//! one of them has a gap, and names it.
+//! Counts the situations that runs have met: every kind of fault, and every rare path of the
+//! protocol. A fault is counted where it takes effect, not where it is injected. A suite of runs
+//! that never meets some situation has a gap in its coverage, and reports that situation.
 
 use serde::{Deserialize, Serialize};
 
@@ -234,7 +234,7 @@ situations! {
     SearchFailed "a leader could not read its index or its journal when it searched for a key (J3)",
     LedWithoutJournal "a server led while its journal or its index was incomplete (J3)",
     LeftForJournal "such a leader transferred leadership (J3)",
-    // Questions about the past.
+    // Queries about the past.
     LateEvent "a commit was applied long after the shard's time had passed its stamp (J4)",
     RaisedToShard "a reader raised the time of a shard to that of another one (J4)",
     RaisedToClock "a reader raised the time of a shard to a wall time (J4)",
@@ -313,7 +313,7 @@ situations! {
 
 const COUNT: usize = Seen::ALL.len();
 
-/// How often each situation was met.
+/// The number of times that each situation was met.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(try_from = "Vec<u64>", into = "Vec<u64>")]
 pub struct Coverage([u64; COUNT]);
@@ -325,6 +325,7 @@ impl Default for Coverage {
 }
 
 impl Coverage {
+    /// Counts one occurrence of `situation`.
     pub fn see(&mut self, situation: Seen) {
         self.0[situation as usize] += 1;
     }
@@ -348,7 +349,7 @@ impl Coverage {
         Seen::ALL.iter().copied().filter(|s| self.count(*s) == 0).collect()
     }
 
-    /// The situations that were met, one a line, with their counts.
+    /// Lists the situations that were met, one per line, with their counts.
     pub(crate) fn seen(&self) -> String {
         let met = Seen::ALL.iter().filter(|situation| self.count(**situation) > 0);
         met.map(|situation| format!("{:>10}  {}\n", self.count(*situation), situation.text())).collect()

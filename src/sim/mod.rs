@@ -1,16 +1,16 @@
-//! A deterministic world in virtual time: the production core, the write-ahead log on a disk that
-//! loses unsynced data, and the turn that all drivers share. A seed or a script determines
-//! everything.
+//! A deterministic simulator in virtual time. It runs the production core, the write-ahead log on a
+//! disk that loses unsynced data, and the turn (one iteration of a server's event loop) that all
+//! drivers share. A seed or a script determines everything.
 //!
 //! * `world` runs servers and coordinators, with their disks, clocks and network.
-//! * `faults` harms all of these, at random or in scenarios that attack one rule.
+//! * `faults` injects faults into all of these, at random or in scenarios that attack one rule.
 //! * `load` has the clients, and the operator who splits shards.
-//! * `checks` panics with the number of a violated rule. [`serializability`] judges what clients
-//!   were told, and has the sequential model of named accounts.
-//! * `edge` adds real gateways with clients in RESP and HTTP, the library, and an import.
-//! * [`Plan`] is drawn from a seed, and `chaos` executes it: faults first, then healing, and then
-//!   everything must come to rest. [`attempt`] catches violations. [`Coverage`] counts the
-//!   situations that runs have met.
+//! * `checks` panics with the number of a violated rule. [`serializability`] checks the answers
+//!   that clients received, and has the sequential model of named accounts.
+//! * `edge` adds real gateways with RESP and HTTP clients, the client library, and an import.
+//! * A *run* is one execution of a seed. A [`Plan`] is drawn from the seed, and `chaos` executes
+//!   it: it injects faults, then *heals* (repairs) them, and then the bank must become quiescent.
+//!   [`attempt`] catches violations. [`Coverage`] counts the situations that runs have met.
 //!
 //! Deliberately absent: sockets, real time, code that runs in parallel, and any second description
 //! of the protocol. The simulator checks the code that ships.

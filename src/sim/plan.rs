@@ -18,21 +18,22 @@ use crate::sim::world::releases::Releases;
 use crate::sim::world::trace::Trace;
 use crate::wal::Retention;
 
-/// The frequency of each fault, as a probability per thousand in each step of ten milliseconds.
+/// The frequency of each fault and of each kind of operation. Unless a field says otherwise, its
+/// value is the probability, per thousand, in each step of ten milliseconds.
 #[derive(Clone, Default, Debug)]
 pub struct Swarm {
     /// A server loses its power, or its process dies.
     pub crash: u64,
-    /// A server is made to die at one of its next writes or syncs, or of a write or sync that
-    /// fails.
+    /// A fault is armed, so that a server dies at one of its next writes or syncs, or stops because
+    /// that operation fails.
     pub harm: u64,
-    /// A server is made to lose its power when it next overwrites votes.
+    /// A fault is armed, so that a server loses its power when it next overwrites votes.
     pub overwrite: u64,
     /// A server is asked to stop.
     pub leave: u64,
-    /// A starting server is made to die again soon; per thousand starts.
+    /// A fault is armed in a starting server, so that it dies again soon; per thousand starts.
     pub relapse: u64,
-    /// A server's cable is unplugged.
+    /// A server's network cable is unplugged.
     pub fail: u64,
     /// A server stalls.
     pub stall: u64,
@@ -41,7 +42,7 @@ pub struct Swarm {
     pub flap: u64,
     /// Connections break.
     pub rupture: u64,
-    /// A kept frame is delivered again.
+    /// A frame that the network has kept is delivered again.
     pub redeliver: u64,
     pub slow_network: u64,
     /// Messages to a server take longer and longer, as if a queue filled up.
@@ -55,37 +56,41 @@ pub struct Swarm {
     pub full: u64,
     /// The disk of a stopped server is replaced by an empty one.
     pub wipe: u64,
-    /// A disk is copied, or comes back from its copy.
+    /// A disk is copied, or restored from its old copy.
     pub image: u64,
+    /// A server's log, snapshot or sync point is damaged.
     pub damage: u64,
     /// A server restarts and reads one bit of its log wrongly.
     pub mislead: u64,
-    /// A plot begins, unless another one is under way.
+    /// A scenario (a targeted sequence of faults) begins, unless another one is in progress.
     pub plot: u64,
     /// A coordinator dies, and another one replaces it.
     pub death: u64,
     /// A coordinator is suspended.
     pub pause: u64,
-    /// Something broken is repaired.
+    /// A fault is repaired.
     pub mend: u64,
-    /// Of the submitted operations, those on transactions whose ids clients choose; per thousand.
+    /// The operations on transactions with client-chosen ids; per thousand submitted operations.
+    /// For named accounts, see `ledger`.
     pub named: u64,
-    /// Of these and of the other transfers, those that are submitted together with others; per
-    /// thousand.
+    /// The transactions with several transfers, with or without client-chosen ids; per thousand
+    /// transactions.
     pub transactions: u64,
-    /// Of the submitted operations, those with keys; per thousand.
+    /// The operations on numbered accounts with idempotency keys; per thousand submitted
+    /// operations.
     pub keyed: u64,
-    /// Of the submitted operations, those on named accounts; per thousand.
+    /// The operations on named accounts; per thousand submitted operations.
     pub ledger: u64,
-    /// Of these, the questions about the past; per thousand. A consumer follows the stream, too.
+    /// The queries about the past; per thousand operations on named accounts. If this is not 0, a
+    /// consumer also follows the journal's stream.
     pub queries: u64,
-    /// The keeper of a journal stalls.
+    /// The keeper, the thread that writes a server's journal, stalls.
     pub keeper_stall: u64,
     /// A file of a journal or of an index is damaged.
     pub journal_damage: u64,
     /// A client submits an operation; per thousand attempts.
     pub submit: u64,
-    /// A gateway gives up the operations that its coordinator has.
+    /// A coordinator abandons its open operations, as it does when they time out in a gateway.
     pub give_up: u64,
 }
 
@@ -95,7 +100,7 @@ pub struct Plan {
     pub options: Options,
     pub coordinators: u64,
     pub swarm: Swarm,
-    /// The accounts that the bank gets during the run, as far as clients use them.
+    /// The numbered accounts that are added during the run and that clients use.
     pub later: Vec<AccountId>,
     pub splits: Vec<PlannedSplit>,
     /// The number of holders of named accounts.
@@ -103,14 +108,14 @@ pub struct Plan {
     /// Whether some amounts of named accounts come close to 64 bits.
     pub has_huge_amounts: bool,
     pub wall_faults: WallFaults,
-    /// The longest time that the threads of a journal take to begin their work.
+    /// The longest delay before a thread of a journal begins its work.
     pub thread_lag_us: u64,
     /// The bytes that a coordinator can send to one server in a turn.
     pub buffer_bytes: usize,
-    /// Reads among all requests, per thousand.
+    /// The reads of a balance; per thousand requests.
     pub reads: u64,
-    /// The initial balance and the usual amounts are multiples of this number. In some runs, they
-    /// need more than one byte.
+    /// The initial balance and the usual amounts are multiples of this number. In some runs it is
+    /// large enough that amounts need more than one byte.
     pub unit: u64,
     /// The duration of the phase with faults.
     pub chaos_us: u64,
@@ -119,13 +124,13 @@ pub struct Plan {
     pub steady_us: u64,
 }
 
-/// In runs whose sessions expire, idle ones do so after less than this time.
+/// In runs whose sessions expire, the idle timeout of a session is below this limit.
 pub(crate) const FORGETFUL_MS: u64 = 10_000;
 /// The longest delay of a message in a fast network.
 pub(crate) const FAST_US: u64 = 600;
 
 impl Plan {
-    /// Draws all choices. New ones come last, so that a given seed keeps its other choices.
+    /// Draws all choices. Add any new draw at the end, so that each seed keeps its other choices.
     pub fn draw(seed: u64) -> Plan {
         let rng = &mut SplitMix64::new(seed ^ 0x5eed);
         let mut plan = Plan::draw_usual(seed, rng);
@@ -147,8 +152,8 @@ impl Plan {
         plan.swarm.named = if rng.one_in(4) { 100 + rng.below(700) } else { 0 };
         plan.swarm.leave = on(rng, 20);
         if plan.swarm.named > 0 {
-            // Transfer names make a state large, and in a slow network each piece of it takes a
-            // round trip.
+            // Client-chosen ids make the state large, and in a slow network each piece of a
+            // snapshot takes a round trip.
             plan.options.limits.piece_bytes = plan.options.limits.piece_bytes.max(64);
         }
         if rng.one_in(3) {
@@ -174,7 +179,7 @@ impl Plan {
         if !plan.options.releases.keeps_first_rules() && rng.below(5) < 2 {
             plan.use_named_accounts(rng);
         }
-        // No seed in `data/seeds.txt` had this remainder, so all of those runs stay as they were.
+        // No seed in `data/seeds.txt` has this remainder, so the choice changes none of those runs.
         if seed % 25 == 13 {
             plan.change_timeouts(rng);
         }
@@ -188,8 +193,8 @@ impl Plan {
         plan
     }
 
-    /// A few transactions fill a coordinator's window or a lock table, and a few requests its
-    /// connection.
+    /// Shrinks the limits, so that a few transactions fill a coordinator's window or a lock table,
+    /// and a few requests fill a connection's buffer.
     fn shrink_buffers(&mut self, rng: &mut SplitMix64) {
         self.options.limits.unvoted_bytes = 1 + rng.below(2_000) as usize;
         self.buffer_bytes = 100 + rng.below(600) as usize;
@@ -197,7 +202,7 @@ impl Plan {
         self.options.limits.lock_bytes = 1_500 + rng.below(3_000);
     }
 
-    /// A bank with the usual faults, which heals completely.
+    /// Draws the basic plan: a bank with the usual faults, all of which heal.
     fn draw_usual(seed: u64, rng: &mut SplitMix64) -> Plan {
         let clusters = [1, 2, 2, 2, 3, 4][rng.below(6) as usize];
         let unit = if seed % 4 == 3 { 100 } else { 1 };
@@ -233,23 +238,22 @@ impl Plan {
         };
         let reads = 100 + rng.below(600);
         let chaos_us = 2_000_000 + rng.below(6_000_000);
-        let (later, holders, has_huge_amounts, wall_faults, thread_lag_us) = Default::default();
-        let steady_us = FAST_US;
+
         Plan {
             options,
             coordinators,
             swarm,
-            later,
+            later: Vec::new(),
             splits: Vec::new(),
-            holders,
-            has_huge_amounts,
-            wall_faults,
-            thread_lag_us,
+            holders: 0,
+            has_huge_amounts: false,
+            wall_faults: WallFaults::default(),
+            thread_lag_us: 0,
             buffer_bytes: CLIENT_BUFFER_BYTES,
             reads,
             unit,
             chaos_us,
-            steady_us,
+            steady_us: FAST_US,
         }
     }
 
@@ -264,6 +268,7 @@ impl Plan {
         self.options.lines = rng.one_in(2) || self.swarm.relapse > 100;
     }
 
+    /// Chooses the network's delay after the healing.
     fn choose_final_delay(&mut self, rng: &mut SplitMix64) {
         let slow_us = 1000 + rng.below(longest_delay_us(&self.options.timeouts));
         self.steady_us = match rng.below(4) {
@@ -273,7 +278,7 @@ impl Plan {
         };
     }
 
-    /// Lets servers and clients have two sets of time-outs, as during a rolling restart.
+    /// Gives some servers and clients a second set of timeouts, as during a rolling restart.
     fn change_timeouts(&mut self, rng: &mut SplitMix64) {
         let session_idle_timeout_ms = self.options.timeouts.session_idle_timeout_ms;
         let new = Timeouts { session_idle_timeout_ms, ..odd_timeouts(rng) };
@@ -282,7 +287,8 @@ impl Plan {
         self.options.releases = self.options.releases.clone().with_new_timeouts(new, servers);
     }
 
-    /// In half of the runs, idle sessions expire soon, and some of these have few sessions.
+    /// In half of the runs, lets idle sessions expire soon. Half of those runs also allow only a
+    /// few sessions.
     fn let_sessions_expire(&mut self, rng: &mut SplitMix64) {
         if !rng.one_in(2) {
             return;
@@ -296,7 +302,8 @@ impl Plan {
         }
     }
 
-    /// In half of the runs, shards soon forget keys, and some of these remember few at a time.
+    /// In half of the runs, lets shards forget idempotency keys soon. In some of those runs, a
+    /// shard also stores only a few keys at a time.
     fn choose_key_limits(&mut self, rng: &mut SplitMix64) {
         let attempt_ms = 200 + rng.below(1_000);
         let key_ms = rng.below(500);
@@ -310,15 +317,15 @@ impl Plan {
         }
     }
 
-    /// In some runs, the bank gets more accounts.
+    /// In some runs, plans numbered accounts that the bank adds later.
     fn choose_later_accounts(&mut self, rng: &mut SplitMix64) {
         let count = 1 + rng.below(4);
         let is_far = rng.one_in(2);
         if !rng.one_in(4) {
             return;
         }
-        // The first shard gets more than a thousand accounts before another one gets any. Full
-        // disks and snapshots in tiny pieces are not made for that.
+        // The first shard gets more than a thousand added accounts before another shard gets any. A
+        // state of that size does not suit runs with full disks or with snapshots in tiny pieces.
         let is_roomy = self.options.retention == Retention::default() && self.swarm.full == 0;
         let distance = if is_far && is_roomy && self.options.topology.clusters > 1 { 1024 } else { 0 };
         let later = |i| AccountId(self.options.topology.accounts + 1 + i + i % 2 * distance);
@@ -329,12 +336,14 @@ impl Plan {
         self.swarm.ledger = 400 + rng.below(550);
         self.holders = 2 + rng.below(4);
         self.has_huge_amounts = rng.one_in(4);
-        // Keys that last make a state large, and each piece of it takes a round trip.
+        // Named accounts keep their keys, which makes the state large, and each piece of a snapshot
+        // takes a round trip.
         self.options.limits.piece_bytes = self.options.limits.piece_bytes.max(256);
         self.shrink_journals(rng);
     }
 
-    /// A few events fill a file, so that keys soon leave the state, and the index has many runs.
+    /// Shrinks the journal's files to a few events, so that keys soon move from the state to the
+    /// index, and the index has many sorted runs.
     fn shrink_journals(&mut self, rng: &mut SplitMix64) {
         let limits = &mut self.options.limits;
         let most = [200, 400, 800, 800, 4_000, 12_000][rng.below(6) as usize];
@@ -354,7 +363,8 @@ impl Plan {
         }
     }
 
-    /// A value has to fit into a segment, however many sessions clients leave behind.
+    /// Limits the size of a slot's value, so that it fits into a log segment however many sessions
+    /// clients abandon.
     fn fit_segments(&mut self) {
         let most = self.options.segment_bytes as usize / 4;
         self.options.limits.reserve_bytes = self.options.segment_bytes / 8;
@@ -362,8 +372,8 @@ impl Plan {
         self.options.limits.frame_bytes = self.options.limits.frame_bytes.min(most);
     }
 
-    /// A full disk matters only when a server needs another segment, so segments are small, and the
-    /// reserve is a few slots.
+    /// Lets disks fill up. A full disk matters only when a server needs another segment, so
+    /// segments are small, and the reserve holds only a few slots.
     fn fill_disks(&mut self, rng: &mut SplitMix64) {
         self.swarm.full = 5 + rng.below(25);
         self.options.segment_bytes = 12_288 + 4_096 * rng.below(3);
@@ -379,7 +389,7 @@ fn weather(rng: &mut SplitMix64) -> Weather {
     let max_delay_us = 100 + rng.below(if storm { 100_000 } else { 3_000 });
     Weather {
         min_delay_us: 50,
-        // A few networks are so slow that timeouts overtake responses.
+        // A few networks are so slow that timeouts expire before responses arrive.
         max_delay_us: if rng.one_in(20) { 2_000_000 } else { max_delay_us },
         loss: on(rng, 300),
         duplication: on(rng, 200),
@@ -390,7 +400,7 @@ fn weather(rng: &mut SplitMix64) -> Weather {
     }
 }
 
-/// The faults of a run. `Plan::draw` adds some of them later.
+/// Draws the frequencies of the basic faults. `Plan::draw` adds further faults.
 fn swarm(rng: &mut SplitMix64) -> Swarm {
     Swarm {
         crash: on(rng, 20),
@@ -416,9 +426,9 @@ fn swarm(rng: &mut SplitMix64) -> Swarm {
     }
 }
 
-/// The longest delay of a network in which these time-outs work. A campaign needs a round trip
-/// within an election timeout, a read and a probe need one within their own timeouts, and so does a
-/// new connection.
+/// Returns the longest network delay with which `timeouts` still work. A campaign needs a round
+/// trip within the election timeout. A read, a probe and a new connection each need a round trip
+/// within their own timeout.
 fn longest_delay_us(timeouts: &Timeouts) -> u64 {
     (timeouts.election_timeout_ms * 375).min(timeouts.read_timeout_ms * 300).min(120_000)
 }
@@ -442,8 +452,8 @@ fn odd_timeouts(rng: &mut SplitMix64) -> Timeouts {
     }
 }
 
-/// Returns the default limits in half of the runs. In the others, all of them are reached all the
-/// time.
+/// Returns the default limits in half of the runs. In the other half, the limits are so small that
+/// they are reached all the time.
 fn limits(rng: &mut SplitMix64) -> Limits {
     if rng.one_in(2) {
         return Limits::default();
@@ -454,7 +464,7 @@ fn limits(rng: &mut SplitMix64) -> Limits {
         batch_bytes: rng.below(300) as usize,
         tail_bytes: rng.below(2_000) as usize,
         catch_up_bytes: rng.below(500) as usize,
-        // A queue must have room for the largest request.
+        // A queue must have space for the largest request.
         queue_bytes: frame_bytes + 400 + rng.below(1_500) as usize,
         waiting_reads: 2 + rng.below(20) as usize,
         recoveries: 1 + rng.below(4) as usize,
@@ -466,18 +476,18 @@ fn limits(rng: &mut SplitMix64) -> Limits {
     }
 }
 
-/// In half of the runs, servers take snapshots often and keep so little log that many of them need
-/// a snapshot from another server. In the other half there are none.
+/// In half of the runs, lets servers take snapshots often and keep so little log that many of them
+/// need a snapshot from another server. The other half has no snapshots.
 fn snapshots(rng: &mut SplitMix64, limits: &mut Limits) -> Retention {
     if rng.one_in(2) {
         return Retention::default();
     }
     limits.digest_slots = limits.digest_slots.min(1 << rng.below(4));
-    // Small pieces make a transfer take long.
+    // Small pieces prolong the transfer of a snapshot.
     limits.piece_bytes = if rng.one_in(4) { 64 << rng.below(4) } else { 8 };
     limits.snapshot_bytes = 500 + rng.below(10_000);
     let audit_bytes = rng.below(2) * 40_000;
-    // Ages that fit the short life of these servers.
+    // The ages are short, because a run lasts only seconds.
     match rng.below(3) {
         0 => Retention {
             audit_bytes: u64::MAX,
@@ -487,7 +497,7 @@ fn snapshots(rng: &mut SplitMix64, limits: &mut Limits) -> Retention {
     }
 }
 
-/// Zero in half of the runs, and a number below `most` in the others.
+/// Returns 0 with a probability of one half, and otherwise a random number below `most`.
 fn on(rng: &mut SplitMix64, most: u64) -> u64 {
     if rng.one_in(2) { rng.below(most) } else { 0 }
 }

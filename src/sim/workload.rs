@@ -1,27 +1,28 @@
 //! Random set files for end-to-end tests.
 //!
-//! A seed gives the same file on every machine and for ever, so that a failing seed keeps failing.
-//! Library generators may change their output between versions, so this module contains its own
-//! (splitmix64).
+//! A seed gives the same file on every machine and in every release, so that a failing seed keeps
+//! failing. Library generators may change their output between versions, so this module contains
+//! its own (splitmix64).
 
 use std::fmt::Write;
 
 use crate::base::config::Topology;
 
-/// The contents of a random file.
+/// The options of [`random_set_file`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SetFileOptions {
-    /// Sets into which the rows are divided; at least 1.
+    /// The number of sets into which the rows are divided; at least 1.
     pub sets: usize,
     /// Include reads of balances.
     pub reads: bool,
-    /// Include `F` and `R` rows, and sets that start with some servers down. Some of them deprive a
-    /// cluster of its majority.
+    /// Include rows that fail (`F`) and recover (`R`) a server, and sets that start with some
+    /// servers down. Some of these leave a cluster without a majority.
     pub failures: bool,
     /// Include transfers that every server must refuse: with an amount of zero or less, with one
     /// account twice, or with unknown accounts.
     pub invalid: bool,
-    /// Use only this many accounts of each shard, so that transfers conflict and balances run out.
+    /// If set, the number of accounts of each shard to use. With few accounts, transfers conflict
+    /// and balances run out.
     pub hot_accounts: Option<u64>,
     /// Amounts are between 1 and this number, which is at least 1.
     pub max_amount: u64,
@@ -40,8 +41,7 @@ impl Default for SetFileOptions {
     }
 }
 
-/// Returns the text of a set file with this many rows, in one of three formats that the seed
-/// selects.
+/// Returns the text of a set file with `rows` rows, in one of three formats that the seed selects.
 pub fn random_set_file(seed: u64, topology: &Topology, rows: usize, options: &SetFileOptions) -> String {
     let mut rng = SplitMix64::new(seed);
     let shape = [Shape::Contacts, Shape::Header, Shape::Tabs][rng.below(3) as usize];
@@ -67,6 +67,8 @@ pub fn random_set_file(seed: u64, topology: &Topology, rows: usize, options: &Se
     text
 }
 
+/// The format of a set file: CSV with a column of contact servers, CSV with a header, or
+/// tab-separated with a header.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Shape {
     Contacts,
@@ -88,8 +90,8 @@ impl Shape {
     }
 }
 
-/// One server in ten is down. Most sets miss one server or none, and some lose the majority of a
-/// cluster.
+/// Draws whether a server is down at the start of a set, which one in ten is. Most sets thus miss
+/// one server or none, and some lose the majority of a cluster.
 fn is_down(rng: &mut SplitMix64, options: &SetFileOptions) -> bool {
     options.failures && rng.one_in(10)
 }
@@ -113,7 +115,7 @@ fn random_command(
     }
     let mut from = random_account(rng, topology, options);
     let mut to = random_account(rng, topology, options);
-    // Only invalid rows should contain one account twice, so chance must not do it.
+    // Only the deliberately invalid rows should name one account twice, so draw again.
     for _ in 0..64 {
         if from != to {
             break;
@@ -168,8 +170,8 @@ fn write_row(
     written.expect("writing to a string cannot fail");
 }
 
-/// G. Steele, D. Lea and C. Flood, "Fast Splittable Pseudorandom Number Generators" (2014). Not for
-/// secrets.
+/// A random number generator that is not suitable for secrets. See G. Steele, D. Lea and C. Flood,
+/// "Fast Splittable Pseudorandom Number Generators" (2014).
 #[derive(Clone, Debug)]
 pub struct SplitMix64 {
     state: u64,
@@ -188,7 +190,8 @@ impl SplitMix64 {
         z ^ (z >> 31)
     }
 
-    /// Uniform below `bound`, which is not 0. The bias is far too small for a test to notice.
+    /// Returns a uniform random number in `0..bound`. The bias is far too small for a test to
+    /// notice. Panics if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         assert!(bound > 0, "nothing is below 0");
         ((u128::from(self.next_u64()) * u128::from(bound)) >> 64) as u64

@@ -1,13 +1,14 @@
-//! Checks P2 from outside, with a record of what every server was seen to promise and accept:
+//! Checks P2 from outside the servers, with a record of the promises and votes that the simulator
+//! has observed:
 //!
-//! * A slot may count as decided, and a server may lead, only if a majority was seen to allow it.
-//! * A vote that was seen does not vanish.
+//! * A slot may be decided, and a server may lead, only with the observed support of a majority.
+//! * An observed vote does not vanish.
 //! * In one ballot, a slot has one value.
 //! * Once a majority has voted for a value, decided or not, every vote in a higher ballot is for
 //!   the same value.
 //!
-//! A server may have had several disks. For each slot, the disk counts that was admitted last
-//! before it (W3).
+//! A server may have had several disks. For each slot, only the votes of the disk that was admitted
+//! last before that slot are valid (W3).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,17 +18,17 @@ use crate::base::types::{Ballot, Incarnation, NodeId, ShardId, Slot, Value};
 use crate::paxos::Message;
 use crate::shard::Shard;
 
-/// Everything that one disk of a server was seen to hold, at the end of turns whose records are
-/// durable.
+/// The promise and the votes that were observed on one disk of a server, at the end of turns whose
+/// records are durable.
 #[derive(Default, Debug)]
 struct Holds {
     promised: Ballot,
     /// By ballot: the highest position, up to which every slot is accepted in that ballot or
     /// decided.
     positions: BTreeMap<Ballot, Slot>,
-    /// The votes above its decided slot, as last seen.
+    /// The votes above the server's decided slot, as last observed.
     votes: BTreeMap<Slot, (Ballot, Value)>,
-    /// The ballot in which the server led when it was last seen, and its decided slot.
+    /// The server's ballot and decided slot, if it was the leader when it was last observed.
     led: Option<(Ballot, Slot)>,
 }
 
@@ -37,8 +38,8 @@ impl Holds {
     }
 }
 
-/// The acceptances that a message acknowledges: the ballot, and the position up to which they
-/// reach.
+/// Returns the ballot and the position up to which `message` acknowledges acceptances, if it
+/// acknowledges any.
 pub(crate) fn acknowledgement(message: &Message) -> Option<(Ballot, Slot)> {
     match message {
         Message::Accepted(m) => Some((m.ballot, m.position)),
@@ -49,7 +50,7 @@ pub(crate) fn acknowledgement(message: &Message) -> Option<(Ballot, Slot)> {
 
 type Disk = (NodeId, Incarnation);
 
-/// The disk with which a server founds the bank.
+/// Returns the incarnation of the disk that `server` has when the bank is created.
 pub(crate) fn first_disk(server: NodeId) -> Incarnation {
     Incarnation(u128::from(server.0))
 }
@@ -59,18 +60,19 @@ pub struct Acceptances {
     disks: BTreeMap<Disk, Holds>,
     /// The disks that were admitted, by the slots whose values admit them.
     admitted: BTreeMap<(ShardId, Slot), Vec<Disk>>,
-    /// The value for which a majority was seen to vote, and the lowest ballot in which it did.
+    /// For each slot: the lowest ballot in which a majority was seen to vote for one value, and
+    /// that value.
     chosen: BTreeMap<(ShardId, Slot), (Ballot, Value)>,
 }
 
 impl Acceptances {
     pub fn new(roster: Roster) -> Acceptances {
-        let (disks, admitted, chosen) = Default::default();
-        Acceptances { roster, disks, admitted, chosen }
+        Acceptances { roster, disks: BTreeMap::new(), admitted: BTreeMap::new(), chosen: BTreeMap::new() }
     }
 
-    /// Forgets a server's votes above a slot, because they are gone. Its promises and acceptances
-    /// stay: messages that carry them may still be on their way.
+    /// Forgets the votes of `server` for the slots after `above`, because they are lost. Its
+    /// promises and acknowledged positions stay, because messages that carry them may still be in
+    /// flight.
     pub fn forget(&mut self, server: NodeId, above: Slot) {
         for (_, holds) in self.disks.iter_mut().filter(|((of, _), _)| *of == server) {
             holds.votes.split_off(&above.next());
@@ -78,8 +80,9 @@ impl Acceptances {
         }
     }
 
-    /// Records the disks that a decided value admits. They count in later slots. The entry that
-    /// founds a bank names one disk of every server, and these vote on the entry itself.
+    /// Records the disks that a decided value admits. Their votes are valid in later slots. The
+    /// exception is the founding entry, the first one of a new bank: it names one disk of every
+    /// server, and those disks vote on the entry itself.
     pub(crate) fn admits(&mut self, shard: ShardId, slot: Slot, value: &Value) {
         let named = command::rejoined(value).into_iter();
         let disks: Vec<_> = named.map(|(server, known)| (server, known.incarnation)).collect();
@@ -96,7 +99,8 @@ impl Acceptances {
         positions.is_some_and(|positions| positions.values().any(|position| *position >= slot))
     }
 
-    /// Whether this disk of a server counts for a slot.
+    /// Whether the votes of `disk` are valid for `slot`: it is the server's last disk that was
+    /// admitted before that slot.
     fn counts(&self, (server, disk): Disk, slot: Slot) -> bool {
         let shard = self.roster.shard_of(server);
         let before = self.admitted.range((shard, Slot::ZERO)..(shard, slot)).rev();
@@ -104,8 +108,8 @@ impl Acceptances {
         latest.map_or(disk == first_disk(server), |(_, known)| *known == disk)
     }
 
-    /// Whether a server votes with the disk that counts after everything decided, and nobody has
-    /// voted to admit another one.
+    /// Whether `server` votes with the disk that the decided slots admitted last, and no server has
+    /// voted to admit another disk for it.
     pub(crate) fn may_vote(&self, server: &Shard) -> bool {
         let disk = (server.id(), server.replica().membership().mine());
         server.replica().votes()
@@ -113,8 +117,8 @@ impl Acceptances {
             && !self.may_be_replaced(disk, server.replica().decided())
     }
 
-    /// Whether a vote for a slot above the decided ones would admit another disk of this server. A
-    /// disk that was replaced keeps its votes for older slots.
+    /// Whether some vote for a slot after `decided` would admit another disk of `server`. This
+    /// includes the votes on replaced disks, which keep their votes for older slots.
     fn may_be_replaced(&self, (server, disk): Disk, decided: Slot) -> bool {
         let votes = self.disks.values().flat_map(|holds| holds.votes.range(decided.next()..));
         let mut named = votes.flat_map(|(_, (_, value))| command::rejoined(value));
@@ -133,8 +137,8 @@ impl Acceptances {
         let holds = self.disks.entry(disk).or_default();
         let mut fresh = Vec::new();
         let before = std::mem::take(&mut holds.votes);
-        // Votes that damage has destroyed are excepted (W2). The simulator tells them apart when
-        // the server starts.
+        // Skips the votes that damage has destroyed (W2). The simulator identifies those when the
+        // server starts.
         for (slot, (ballot, value)) in
             before.range(decided.next()..).filter(|(slot, _)| replica.vouches(**slot))
         {
@@ -185,7 +189,7 @@ impl Acceptances {
         }
     }
 
-    /// Checks a vote that is new since the server was last seen.
+    /// Checks a vote that is new since the server was last observed.
     fn check_vote(&mut self, disk: Disk, shard: ShardId, slot: Slot) {
         let me = disk.0;
         let (ballot, value) = &self.disks[&disk].votes[&slot];
@@ -208,8 +212,8 @@ impl Acceptances {
         }
     }
 
-    /// Records an acknowledgement that left a server. What it says is durable, or else P1 is
-    /// violated, which other checks detect.
+    /// Records an acknowledgement that `server` has sent. The acknowledged votes must be durable;
+    /// otherwise P1 is violated, which other checks detect.
     pub(crate) fn acknowledged(&mut self, server: NodeId, message: &Message) {
         let (Some((ballot, position)), Some(disk)) = (acknowledgement(message), message.vouched_by()) else {
             return;
@@ -218,11 +222,11 @@ impl Acceptances {
         *known = position.max(*known);
     }
 
-    /// Counts the servers that have a disk with this property.
-    fn count(&self, shard: ShardId, holds: impl Fn(Disk, &Holds) -> bool) -> usize {
+    /// Counts the servers of `shard` that have a disk for which `predicate` holds.
+    fn count(&self, shard: ShardId, predicate: impl Fn(Disk, &Holds) -> bool) -> usize {
         let is_so = |server: &NodeId| {
             let mut disks = self.disks.range((*server, Incarnation(0))..=(*server, Incarnation(u128::MAX)));
-            disks.any(|(disk, known)| holds(*disk, known))
+            disks.any(|(disk, holds)| predicate(*disk, holds))
         };
         self.roster.servers_of(shard).filter(is_so).count()
     }
@@ -264,7 +268,7 @@ mod tests {
         Topology { clusters: 1, servers_per_cluster: 3, accounts: 3, initial_balance: 1 };
 
     /// Readmissions wait while a slot is open, so one slot may readmit a server as often as the
-    /// cluster has servers, and with several disks. The last one counts.
+    /// cluster has servers, and with several disks. The last one is valid.
     #[test]
     fn the_disk_counts_that_was_admitted_last() {
         let mut acceptances = Acceptances::new(TOPOLOGY.roster());

@@ -1,5 +1,6 @@
-//! At the end of a run, every server lists its committed transactions from its disk, and the last
-//! transfers of an account. Each list must agree with what was decided (B3).
+//! Checks the history of numbered accounts at the end of a run. Every server lists, from its disk,
+//! its committed transactions and the last transfers of one account. Each list must agree with the
+//! decided log (B3).
 
 use crate::base::types::AccountId;
 use crate::shard::history::committed_log::{Listing, Replay};
@@ -10,8 +11,8 @@ use crate::sim::world::server::Running;
 use crate::wal::StorageError;
 
 impl World {
-    /// Lists the transfers of one account on every running server. They must be the last ones that
-    /// committed, and lead back to the first balance if the list is complete.
+    /// Reads the statement of one account on every running server. It must list the last transfers
+    /// that committed. If it is complete, it must lead back to the initial balance.
     pub(crate) fn check_statements(&mut self) {
         for server in self.servers.values().filter(|server| server.is_up() && !server.flipped) {
             let Some(Running { shard, wal, .. }) = &server.running else { continue };
@@ -52,7 +53,8 @@ impl World {
         }
     }
 
-    /// Reads the log of every running server and checks the list that results.
+    /// Lists the committed transactions from the log of every running server, and compares them
+    /// with the checker's list.
     pub(crate) fn check_listings(&mut self) {
         for server in self.servers.values().filter(|server| server.is_up()) {
             let Some(Running { shard, wal, .. }) = &server.running else { continue };
@@ -81,8 +83,8 @@ impl World {
             for (listed, expected) in pairs {
                 assert_eq!(listed, expected, "B3: what {} lists", server.id);
             }
-            // The servers retire only the oldest part of a log. Any other gap must come from
-            // another server's snapshot, which skipped it, or from damage.
+            // Servers delete only the oldest part of a log. Any other gap must come from damage, or
+            // from another server's snapshot that skipped those slots.
             let retired = |from: u64| from == 1 && wal.oldest_segment() > 1;
             let excused = server.was_sent_snapshot || server.flipped;
             let hole = listing.gaps.iter().find(|(from, _)| !retired(from.0) && !excused);

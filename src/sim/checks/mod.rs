@@ -1,11 +1,13 @@
 //! The checks of a run. Each panics with the number of the rule that it finds violated.
 //!
-//! The [`checker`] sees everything at once. [`promises`] checks P1 for servers that restart, and
-//! [`acceptances`] checks P2 for servers that lead and decide. At the end, [`verdict`] passes the
-//! transcript of the clients to [`serializability`](super::serializability). [`recovery`] then lets
-//! shards lose their last slots, and checks what `bank recover` would make of the rest.
+//! The [`checker`] sees all servers and clients at once. [`promises`] checks P1 for servers that
+//! restart, and [`acceptances`] checks P2 for servers that lead and decide. At the end of a run,
+//! [`verdict`] passes the clients' transcript (their operations and answers) to
+//! [`serializability`](super::serializability). [`recovery`] then drops the last slots of some
+//! shards, and checks the bank that `bank recover` would build from the rest.
 //!
-//! [`pipelines`] checks the order of pipelines, and lets a [`predictor`] foretell their answers.
+//! [`pipelines`] checks that pipelined requests take effect in order, and compares their answers
+//! with those of a [`predictor`].
 
 pub(crate) mod acceptances;
 pub(crate) mod checker;

@@ -1,4 +1,6 @@
-//! Judges the pipelines of a run by their answers and by the events of the shards (O1, O4).
+//! Checks the pipelines of a run against their answers and the events of the shards (O1, O4). A
+//! pipeline is a sequence of requests that are sent without waiting for replies, and must take
+//! effect in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +13,10 @@ use crate::sim::world::World;
 use crate::sim::world::clients::Asked;
 use crate::two_phase::{Op, Outcome, PipelineMode};
 
-/// The events of each submission, by its memo.
+/// The events of each submission, by the memo that identifies the submission.
 type Events<'a> = BTreeMap<&'a str, Vec<&'a Event>>;
 
-/// All balances that the model has given to each predictable account.
+/// All balances that each predictable account has had in the sequential model.
 type Balances = BTreeMap<Account, BTreeSet<i128>>;
 
 impl World {
@@ -59,13 +61,14 @@ fn events_of<'a>(asked: &Asked, events: &'a Events<'_>) -> &'a [&'a Event] {
     events.get(request.memo.as_str()).map_or(&[], Vec::as_slice)
 }
 
-/// The first answer, unless it is *unknown*.
+/// Returns the first answer to an operation, unless that answer is *unknown*.
 pub(super) fn definite(asked: &Asked) -> Option<&Outcome> {
     asked.outcomes.first().filter(|outcome| **outcome != Outcome::Unknown)
 }
 
-/// On each account, no transaction gets its YES before an earlier one that was never unknown. With
-/// guards, it gets the higher stamp, too.
+/// Checks that on each account, no transaction gets its YES before an earlier transaction of the
+/// pipeline whose outcome was never unknown (O1). With `has_guards`, the later transaction must
+/// also get the higher stamp (O3).
 fn check_order(pipeline: &[&Asked], events: &Events<'_>, has_guards: bool) {
     let mut last: BTreeMap<&Account, &Event> = BTreeMap::new();
     for asked in pipeline {
@@ -92,6 +95,7 @@ fn check_order(pipeline: &[&Asked], events: &Events<'_>, has_guards: bool) {
     }
 }
 
+/// Checks that nothing in the pipeline takes effect from its first refused request on (O4).
 fn check_stop(pipeline: &[&Asked], events: &Events<'_>) {
     let has_failed = |asked: &Asked| {
         definite(asked).is_some_and(|outcome| !matches!(outcome, Outcome::Stamped(_) | Outcome::Repeated(_)))
@@ -101,7 +105,8 @@ fn check_stop(pipeline: &[&Asked], events: &Events<'_>) {
     }
 }
 
-/// Returns the number of answers that the model could predict.
+/// Compares the answers of a pipeline with those of the sequential model, and records the model's
+/// balances in `balances`. Returns the number of answers that the model could predict.
 fn compare_with_model(pipeline: &[&Asked], events: &Events<'_>, balances: &mut Balances) -> usize {
     let mut predictor = Predictor::default();
     let mut compared = 0;

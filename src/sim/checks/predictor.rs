@@ -1,4 +1,4 @@
-//! Predicts the answers to a client whose accounts nobody else changes (O1).
+//! Predicts the answers to a client whose accounts no other client changes (O1).
 
 use std::collections::BTreeSet;
 
@@ -13,18 +13,19 @@ use crate::two_phase::{Op, Outcome};
 #[derive(Default)]
 pub(crate) struct Predictor {
     model: Model,
-    /// A request without a definite answer may take effect at any time, which makes its accounts
-    /// unpredictable.
+    /// The accounts of requests without a definite answer. Such a request may take effect at any
+    /// time, so their balances cannot be predicted.
     unpredictable: BTreeSet<Account>,
 }
 
-/// The model treats a numbered account like a named one without an overdraft.
+/// Returns the name of a numbered account in the model, which treats it as a named account without
+/// an overdraft.
 fn as_named(account: AccountId) -> Account {
     format!("n{account}/NUMBERED").parse().expect("a valid name")
 }
 
 impl Predictor {
-    /// Gives the client a numbered account.
+    /// Adds a numbered account of the client to the model.
     pub(crate) fn add_numbered(&mut self, account: AccountId, balance: u64) {
         let account = as_named(account);
         self.model.execute(&Request::open(&account, Limit::ZERO));
@@ -44,8 +45,9 @@ impl Predictor {
         self.model.accounts().filter_map(|account| Some((account, self.model.account(account)?.balance)))
     }
 
-    /// Compares the answer to the next operation with that of the model. Returns whether it could
-    /// be predicted. `has_effect` says whether this very submission has taken effect, or may have.
+    /// Compares the answer to the client's next operation with the model's answer, and returns
+    /// whether the model could predict it. `has_effect` says whether this submission, as opposed to
+    /// another one with its key, has or may have taken effect.
     pub(crate) fn check(&mut self, asked: &Asked, has_effect: bool) -> bool {
         match (&asked.op, definite(asked)) {
             (Op::Account(account), Some(Outcome::Account(info))) => {
@@ -90,7 +92,7 @@ impl Predictor {
         let possible: &[Expected] = match outcome {
             Some(Outcome::Stamped(_)) if has_effect => &[Expected::New],
             Some(Outcome::Stamped(_) | Outcome::Repeated(_)) => &[Expected::Repeated],
-            // The answer for numbered accounts does not tell a repetition.
+            // With numbered accounts, a retry gets the same answer as the first attempt.
             Some(Outcome::Committed) => &[Expected::New, Expected::Repeated],
             Some(Outcome::Declined(_) | Outcome::Aborted(Reason::InsufficientBalance)) => {
                 &[Expected::Declined]

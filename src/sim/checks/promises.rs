@@ -1,5 +1,5 @@
-//! Checks P1 from outside: compares what a server has promised to others with what it knows after a
-//! restart.
+//! Checks P1 from outside a server: compares the promises and acknowledgements that it has sent
+//! with its state after a restart.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +8,12 @@ use crate::paxos::Message;
 use crate::shard::Shard;
 use crate::sim::checks::acceptances::acknowledgement;
 
+/// The promises and acknowledgements that a server has sent to its peers.
 #[derive(Clone, Default, Debug)]
 pub struct Told {
     /// The highest ballot in which the server sent a message; every such message implies a promise.
     promised: Ballot,
-    /// The kind of that message.
+    /// The kind of the message that raised `promised`, for the text of a violation.
     words: &'static str,
     /// By ballot: the highest position that the server acknowledged.
     accepted: BTreeMap<Ballot, Slot>,
@@ -22,8 +23,8 @@ pub struct Told {
 }
 
 impl Told {
-    /// Records a message to another server. `decided` is the last slot that the sender knew to be
-    /// decided.
+    /// Records a message that server `me` sends to a peer. `decided` is the last slot that the
+    /// sender knew to be decided.
     pub fn note(&mut self, me: NodeId, decided: Slot, message: &Message) {
         let (ballot, words) = match message {
             Message::Promise(m) => (m.ballot, "a promise"),
@@ -45,9 +46,9 @@ impl Told {
         }
     }
 
-    /// W2: excuses votes that were lost with damaged records, if a later record resolved doubts
-    /// about slots above this one. Hidden votes for these slots were void by then if their ballot
-    /// was older than the promise.
+    /// Stops expecting the votes for slots after `above` whose ballot is older than `promised`
+    /// (W2). Such votes were lost with damaged records, and were already void when a later record
+    /// resolved the doubts about those slots.
     pub(crate) fn forgive(&mut self, promised: Ballot, above: Slot) {
         for (ballot, position) in &mut self.accepted {
             if *ballot < promised {
@@ -56,8 +57,8 @@ impl Told {
         }
     }
 
-    /// Checks a server that was just restored from its disk: it must know everything that it told
-    /// others.
+    /// Checks a server that was just restored from its disk: it must remember every promise and
+    /// acknowledgement that it has sent.
     pub fn check(&self, server: &Shard) {
         let me = server.id();
         let replica = server.replica();

@@ -1,12 +1,14 @@
-//! Explains reservations and later accounts to [`crate::sim::serializability`], which knows only
-//! transfers between the accounts of a bank.
+//! Translates reservations and added accounts for [`crate::sim::serializability`], which knows only
+//! transfers between a fixed set of accounts.
 //!
-//! Each key that reserves money gets an account of its own behind those of the bank. A reservation
-//! pays into it. Spending it pays out, to the receiver and back to the payer, and so does giving it
-//! up. The bank may give the money back by itself at any time, which is a transfer without a reply.
+//! Each idempotency key that reserves money gets an extra account, numbered after the bank's
+//! accounts. The reservation is a transfer into the extra account. Posting it transfers the money
+//! to the payee and any remainder back to the payer. Voiding it transfers all back to the payer.
+//! The reservation may also expire at any time, which is a transfer without a reply.
 //!
-//! For the search, all accounts exist from the beginning and have the same money. An account that
-//! has none yet therefore pays it away before anything else happens.
+//! The search assumes that all accounts exist from the beginning, with the same balance. An account
+//! that should start empty therefore transfers that balance to a sink account before anything else
+//! happens.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +19,8 @@ use crate::sim::serializability::{Call, Operation, Reply};
 use crate::sim::world::clients::{Asked, accounts_of};
 use crate::two_phase::Op;
 
-/// The account of one reservation, and when a client first asked for it.
+/// The extra account of one reservation, the reserved transfer, and the logical time at which a
+/// client first requested it.
 struct Reserved {
     account: AccountId,
     transfer: Transfer,
@@ -26,15 +29,16 @@ struct Reserved {
 
 pub(crate) struct Reservations {
     topology: Topology,
-    /// Accounts that the bank got later.
+    /// The accounts that were added to the bank during the run.
     later: BTreeSet<AccountId>,
-    /// The account behind those of the bank, which takes the first money of those without any.
+    /// The first account after those of the bank. It receives the initial balance of the accounts
+    /// that should start empty.
     sink: AccountId,
     all: BTreeMap<(AccountId, KeyText), Reserved>,
 }
 
 impl Reservations {
-    /// Looks for the reservations in everything that clients asked for.
+    /// Collects the reservations and the added accounts from all submitted operations.
     pub(crate) fn of<'a>(topology: Topology, asked: impl Iterator<Item = &'a Asked> + Clone) -> Reservations {
         let named = asked.clone().flat_map(|asked| accounts_of(&asked.op));
         let later: BTreeSet<AccountId> = named.filter(|account| account.0 > topology.accounts).collect();
@@ -52,14 +56,14 @@ impl Reservations {
         Reservations { topology, later, sink, all }
     }
 
-    /// The bank with the additional accounts.
+    /// Returns the bank's topology with the extra accounts.
     pub(crate) fn topology(&self) -> Topology {
         let is_plain = self.all.is_empty() && self.later.is_empty();
         let last = if is_plain { self.topology.accounts } else { self.sink.0 + self.all.len() as u64 };
         Topology { accounts: last, ..self.topology }
     }
 
-    /// What a request with a key does, in transfers. `None` if it does nothing.
+    /// Translates a request with a key into transfers. Returns `None` if it moves no money.
     pub(crate) fn call(&self, key: &KeyText, transfers: &[Transfer], intent: Intent) -> Option<Call> {
         let transfer = transfers[0];
         let reserved = || self.all.get(&(transfer.from, key.clone()));
@@ -79,14 +83,16 @@ impl Reservations {
         })
     }
 
-    /// The moment since which the money may be back that this operation gives back. The bank may
-    /// have done so by itself before the client asked, and then gives the same answer.
+    /// If `op` voids a reservation, returns the earliest logical time at which the money may have
+    /// returned. The reservation may have expired before the client's request, and the bank gives
+    /// the same answer in that case.
     pub(crate) fn released_since(&self, op: &Op) -> Option<u64> {
         let Op::Keyed { owner: None, key, transfers, intent: Intent::Void } = op else { return None };
         self.all.get(&(transfers[0].from, key.clone())).map(|reserved| reserved.invoked)
     }
 
-    /// The transfers that the bank makes by itself.
+    /// Returns the transfers that no client requests: those into the sink, and the possible expiry
+    /// of each reservation.
     pub(crate) fn operations(&self) -> impl Iterator<Item = Operation> + '_ {
         let emptied = |from| {
             let amount = self.topology.initial_balance as i64;
@@ -103,6 +109,7 @@ impl Reservations {
 }
 
 impl Reserved {
+    /// Returns the transfer that gives the reserved money back to the payer.
     fn back(&self) -> Transfer {
         Transfer { from: self.account, to: self.transfer.from, amount: self.transfer.amount }
     }

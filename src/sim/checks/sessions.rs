@@ -1,4 +1,6 @@
-//! The logs' record of closed and expired sessions, and the conditions that hold afterwards (T7).
+//! Records which sessions the logs have opened, closed and expired, and checks the conditions that
+//! must hold afterwards (T7). A session is a range of transaction ids; its *issuer* is the shard
+//! that opened it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,12 +13,14 @@ use crate::sim::coverage::{Coverage, Seen};
 #[derive(Default)]
 pub(crate) struct Sessions {
     opened: BTreeSet<Session>,
+    /// The sessions that were opened for client-chosen ids.
     naming: BTreeSet<Session>,
     closed: BTreeSet<(ShardId, Session)>,
     /// Sessions that their issuers forgot before any other shard knew them.
     unheard: BTreeSet<Session>,
     expired: BTreeSet<(ShardId, Session)>,
-    /// The number of added clusters that each shard counted when it first closed a session.
+    /// The number of added clusters that had joined, according to each shard, when that shard first
+    /// closed a session.
     added: BTreeMap<(Session, ShardId), u16>,
 }
 
@@ -41,7 +45,8 @@ impl Sessions {
         self.added.entry((session, shard)).or_insert(added);
     }
 
-    /// The number of added clusters that have to close a session, too (G2).
+    /// The number of added clusters that have to close `session` in addition to the founding
+    /// clusters (G2).
     pub(crate) fn added_clusters(&self, session: Session) -> u16 {
         let closers = self.added.range((session, ShardId(0))..=(session, ShardId(u16::MAX)));
         closers.map(|(_, added)| *added).min().unwrap_or_default()
@@ -54,12 +59,13 @@ impl Sessions {
         self.expired.insert((shard, session))
     }
 
-    /// Records that a session was forgotten before any other shard heard of it.
+    /// Records that the issuer forgot `session` before any other shard knew it.
     pub(crate) fn forget_unheard(&mut self, session: Session) {
         self.unheard.insert(session);
     }
 
-    /// Checks the span around an expiring session that its issuer calls expired.
+    /// Checks the range of sessions around the expiring `session` that its issuer reports as
+    /// expired.
     pub(crate) fn span(&self, session: Session, span: Option<Span>) {
         let Some(Span { first, last }) = span else { return };
         let issuer = session.shard();
@@ -71,7 +77,8 @@ impl Sessions {
         }
     }
 
-    /// Checks a reference to a session in a log.
+    /// Checks that no other shard's log refers to a session that its issuer has forgotten as
+    /// unused.
     pub(crate) fn named(&self, shard: ShardId, session: Session) {
         assert!(
             shard == session.shard() || !self.unheard.contains(&session),
@@ -79,7 +86,7 @@ impl Sessions {
         );
     }
 
-    /// Records a new session. `is_naming` says that it is for transfers with ids from clients.
+    /// Records a new session. `has_client_ids` says that it is for client-chosen ids.
     pub(crate) fn opened(&mut self, session: Session, is_naming: bool) {
         assert!(self.opened.insert(session), "T7: {session} was issued twice");
         if is_naming {
@@ -87,7 +94,8 @@ impl Sessions {
         }
     }
 
-    /// Checks a shard's answer to the question whether a session is one of those.
+    /// Checks a shard's answer to a `Touch`. It may confirm only a session that it opened for
+    /// client-chosen ids.
     pub(crate) fn touched(&self, shard: ShardId, session: Session, status: Status) {
         self.check_status(shard, session, status);
         let right = session.shard() == shard && self.naming.contains(&session);
@@ -102,7 +110,7 @@ impl Sessions {
     }
 
     /// Checks a reference to a transaction, or to a session's low-water mark, in a log. `first`
-    /// says that the transaction had no register in that shard.
+    /// says that the transaction had no register in `shard` before.
     pub(crate) fn mentioned(&self, shard: ShardId, id: TxnId, status: Status, first: bool) {
         self.check_status(shard, id.session, status);
         let votes = matches!(status, Status::Committed | Status::Yes);
@@ -120,7 +128,8 @@ impl Sessions {
         );
     }
 
-    /// Whether transactions of this session that have no register in this shard can never get one.
+    /// Whether the transactions of `session` that have no register (stored vote) in `shard` can
+    /// never get one.
     pub(crate) fn is_closed(&self, shard: ShardId, session: Session) -> bool {
         self.closed.contains(&(shard, session)) || self.is_expired(shard, session)
     }

@@ -1,5 +1,5 @@
-//! The verdict on the clients' transcript by [`crate::sim::serializability`], which knows nothing
-//! of logs and servers.
+//! Builds the *transcript* of a run, which is every operation of the clients with its answer, and
+//! passes it to [`crate::sim::serializability`]. That checker knows nothing of logs and servers.
 
 use std::collections::HashMap;
 
@@ -14,11 +14,13 @@ use crate::sim::world::World;
 use crate::sim::world::clients::{Asked, WithKey};
 use crate::two_phase::{Op, Outcome};
 
-/// The steps that the search may take for one run; nearly all runs need far fewer.
+/// The number of steps that the search for a serial order may take in one run. Nearly all runs need
+/// far fewer.
 const BUDGET: u64 = 200_000_000;
 
-/// How a client saw an operation abort. Here, every account exists from the beginning, although the
-/// bank may have got it later.
+/// Returns the reply for an abort. The search assumes that every account exists from the beginning,
+/// although the bank may have added it later. `UnknownAccount` therefore becomes `NoQuorum`, which
+/// claims only that nothing happened.
 fn aborted(reason: Reason) -> Reply {
     Reply::Aborted(if reason == Reason::UnknownAccount { Reason::NoQuorum } else { reason })
 }
@@ -30,12 +32,12 @@ fn operation(client: u32, asked: &Asked, reservations: &Reservations) -> Option<
         Op::Transfer(transfer) => Call::Transfer(*transfer),
         Op::Transaction { id: None, transfers } => Call::Transaction(transfers[..].into()),
         Op::Read(account, _) => Call::Read(*account),
-        // A request with a key that did not take effect itself. `joint_operation` handles the
-        // others.
+        // A refused request with an idempotency key is an operation of its own. `joint_operation`
+        // handles the other requests with keys.
         Op::Keyed { key, transfers, intent, .. } if asked.was_refused() => {
             reservations.call(key, transfers, *intent)?
         }
-        // `joint_operation` handles transactions whose ids clients chose.
+        // `joint_operation` handles the transactions with client-chosen ids or with keys.
         Op::WithClientId { .. } | Op::Transaction { .. } | Op::Keyed { .. } => {
             return None;
         }
@@ -61,14 +63,15 @@ fn operation(client: u32, asked: &Asked, reservations: &Reservations) -> Option<
     Some(Operation { client, call, invoked: asked.invoked, replied: asked.answered.zip(reply) })
 }
 
-/// What makes several requests one operation.
+/// The client-chosen id or the idempotency key that makes several requests one operation.
 #[derive(PartialEq, Eq, Hash)]
 enum Joint {
     Id(TxnId),
     Key(AccountId, KeyText, Intent),
 }
 
-/// What a client asked for under an id that it chose, or with a key.
+/// Returns the id or key of a request, with its call. Returns `None` if the request has neither, or
+/// has a key and was refused.
 fn joint_call(asked: &Asked, reservations: &Reservations) -> Option<(Joint, Call)> {
     match &asked.op {
         Op::WithClientId { id, transfer } => Some((Joint::Id(*id), Call::Transfer(*transfer))),
@@ -76,16 +79,18 @@ fn joint_call(asked: &Asked, reservations: &Reservations) -> Option<(Joint, Call
             Some((Joint::Id(*id), Call::Transaction(transfers[..].into())))
         }
         op => {
-            let WithKey { account, key, transfers, intent } =
-                WithKey::of(op).filter(|_| !asked.was_refused())?;
+            if asked.was_refused() {
+                return None;
+            }
+            let WithKey { account, key, transfers, intent } = WithKey::of(op)?;
             Some((Joint::Key(account, key.clone(), intent), reservations.call(key, transfers, intent)?))
         }
     }
 }
 
-/// Combines all requests for a transaction whose id clients chose, or that has a key. However many
-/// clients submitted it, and however often, it is one operation. It began with the first request
-/// and ended with the first final answer.
+/// Combines all requests for one transaction with a client-chosen id or a key. However many clients
+/// submitted it, and however often, it is one operation, which begins with the first request and
+/// ends with the first final answer.
 fn joint_operation(asked: &[(u32, &Asked)], call: Call, reservations: &Reservations) -> Option<Operation> {
     let (client, first) = asked.iter().min_by_key(|(_, asked)| asked.invoked)?;
     let told = |asked: &Asked| {
@@ -102,10 +107,10 @@ fn joint_operation(asked: &[(u32, &Asked)], call: Call, reservations: &Reservati
     Some(Operation { client: *client, call, invoked, replied })
 }
 
-/// All requests with one id or key, and one meaning, each with its client.
+/// A call, and all requests for it under one id or key, each with its client.
 type Requests<'a> = (Call, Vec<(u32, &'a Asked)>);
 
-/// A request of named accounts as its client saw it.
+/// Returns a write to named accounts as its client saw it.
 fn write(asked: &Asked) -> Option<Write> {
     let Op::Ledger { request, .. } = &asked.op else { return None };
     let reply = match asked.outcomes.last() {
@@ -119,7 +124,7 @@ fn write(asked: &Asked) -> Option<Write> {
     Some(Write { request: (**request).clone(), invoked: asked.invoked, replied: asked.answered.zip(reply) })
 }
 
-/// A read of a named account, if its answer says something about the account.
+/// Returns a read of a named account, if the answer says something about the account.
 fn read(asked: &Asked) -> Option<Read> {
     let Op::Account(account) = &asked.op else { return None };
     let info = match asked.outcomes.last()? {
@@ -130,14 +135,15 @@ fn read(asked: &Asked) -> Option<Read> {
     Some(Read { account: account.clone(), invoked: asked.invoked, answered: asked.answered?, info })
 }
 
-/// A question about the past, if it was answered.
+/// Returns a query about the past, if it was answered.
 fn question(asked: &Asked) -> Option<Question> {
     let (Op::Query(query), Outcome::Read(answer)) = (&asked.op, asked.outcomes.last()?) else { return None };
     Some(Question { query: (**query).clone(), invoked: asked.invoked, answer: (**answer).clone() })
 }
 
 impl World {
-    /// The operations of all coordinators, living or not.
+    /// Returns the operations of all coordinators, running or dead, each with its coordinator's
+    /// number.
     pub(crate) fn all_asked(&self) -> impl Iterator<Item = (u32, &Asked)> {
         let living = self.clients.iter().flat_map(|(id, client)| client.asked.values().map(|a| (*id, a)));
         living.chain(self.departed.iter().map(|(id, asked)| (*id, asked)))
@@ -151,7 +157,8 @@ impl World {
         })
     }
 
-    /// Everything that clients and shards have said about named accounts.
+    /// Returns the clients' operations on named accounts, with the shards' events and final
+    /// accounts.
     pub(crate) fn ledger_transcript(&self) -> Transcript {
         Transcript {
             map: self.checker.map().clone(),
@@ -163,7 +170,8 @@ impl World {
         }
     }
 
-    /// The transcript of all clients, in the order of invocation.
+    /// Returns the operations of all clients on numbered accounts, in the order of invocation. The
+    /// topology includes the extra accounts that stand for reservations.
     pub fn history(&self) -> (Topology, Vec<Operation>) {
         let asked: Vec<(u32, &Asked)> = self.all_asked().collect();
         let reservations = Reservations::of(self.options.topology, asked.iter().map(|(_, asked)| *asked));
@@ -178,7 +186,7 @@ impl World {
         let mut all: Vec<Operation> =
             asked.iter().filter_map(|(id, asked)| operation(*id, asked, &reservations)).collect();
         all.extend(joint.into_values().filter_map(|(call, all)| joint_operation(&all, call, &reservations)));
-        // The moments of the clients begin after moment 0.
+        // Logical time 0 is reserved for the transfers that empty the extra accounts.
         for operation in &mut all {
             operation.invoked += 1;
             if let Some((at, _)) = &mut operation.replied {
@@ -190,8 +198,8 @@ impl World {
         (reservations.topology(), all)
     }
 
-    /// Panics if no order of instants explains the transcript. Returns false if the search ran out
-    /// of its budget.
+    /// Checks the transcripts of named and of numbered accounts. Panics if no serial order explains
+    /// them. Returns false if the search ran out of its budget.
     pub(crate) fn judge(&self) -> bool {
         if let Err(broken) = self.ledger_transcript().check() {
             panic!("{broken}");

@@ -6,22 +6,23 @@ use crate::gateway::failure::{Code, Failure};
 use crate::ledger::{Account, Cause, Decline, Mention, Request, Stamp};
 use crate::two_phase::Outcome;
 
-/// The answer that a customer has got for one step.
+/// The answer that a customer has received for one step.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Told {
     Outcome(Outcome),
-    /// An ordered call says that the request has taken effect out of its turn (O5).
+    /// An ordered call of the library reports that the request has taken effect out of order (O5).
     Late(Stamp),
-    /// The answer to a [`Probe`](super::steps::Probe).
+    /// The answer to a [`ReadStep`](super::steps::ReadStep).
     Numbers(Vec<i128>),
 }
 
 impl Told {
     pub(super) const UNKNOWN: Told = Told::Outcome(Outcome::Unknown);
-    /// Nothing was done, and perhaps nobody has looked at the key.
+    /// The request had no effect, and the bank may not even have checked its idempotency key.
     pub(super) const NOT_DONE: Told = Told::Outcome(Outcome::Skipped);
 
-    /// The refusal of a request because of one of its accounts.
+    /// Returns the refusal of `request` for `cause`, because of its first account that satisfies
+    /// `is_blamed`.
     pub(super) fn declined(request: &Request, cause: Cause, is_blamed: impl Fn(&Account) -> bool) -> Told {
         let mut mentions = (0..=2 * request.transfers.len() as u16).map(Mention);
         let mention = mentions.find(|mention| is_blamed(request.account_at(*mention)));
@@ -30,7 +31,8 @@ impl Told {
         Told::Outcome(Outcome::Declined(Decline { cause, mention }))
     }
 
-    /// An error in RESP or HTTP. A refusal of named accounts begins with the name of an account.
+    /// Converts an error of RESP or HTTP. For named accounts, the message of a refusal begins with
+    /// the name of an account.
     pub(super) fn error(step: &Step, code: &str, message: &str) -> Told {
         let code = Code::from_name(code).unwrap_or_else(|| panic!("{code} is no code"));
         let cause = Cause::ALL.into_iter().find(|cause| Code::from(*cause) == code);
@@ -40,7 +42,7 @@ impl Told {
                 Told::NOT_DONE
             }
 
-            // A shard that has just been founded may not have the newest rules yet.
+            // A shard that has just been created may not have the newest rules yet.
             (_, Code::Err, _) if message == Failure::Unsupported.to_string() => Told::NOT_DONE,
             (Step::Write(request), _, Some(cause)) => {
                 Told::declined(request, cause, |account| message.starts_with(&format!("{account} ")))

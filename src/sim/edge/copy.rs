@@ -1,5 +1,5 @@
-//! Imports the export of one simulated bank into another, in several pieces and under faults. Both
-//! must then answer alike (L9).
+//! Imports the export of one simulated bank, the *original*, into another, the *copy*, in several
+//! pieces and under faults. Both must then give the same answers (L9).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
@@ -18,17 +18,20 @@ use crate::sim::chaos::Run;
 use crate::sim::coverage::Seen;
 use crate::sim::workload::SplitMix64;
 
-/// The copy begins this long after the original: before its long reservations end, or after.
+/// The possible times by which the copy's clocks are ahead of the original's: one before the
+/// original's long reservations end, and one after.
 const LATER_US: [u64; 2] = [600_000_000, 86_400_000_000];
 const MAX_PIECES: u64 = 4;
-/// The longest pause between two pieces. A reservation whose time is over lasts a second in a copy.
+/// The longest interval between two pieces. An imported reservation whose deadline has passed lasts
+/// one second in the copy.
 const MAX_PAUSE_US: u64 = 2_500_000;
-/// A fault that was armed before the healing may still strike after it.
+/// The number of attempts that a program gets in a healed bank. It needs several, because a fault
+/// that was armed before the healing may strike afterwards.
 const HEALTHY_ATTEMPTS: usize = 4;
 
-/// The answers of a bank to a client that repeats everything.
+/// The answers of a bank to a client that retries all requests.
 struct Answers {
-    /// Each request, and whether it succeeds. The result is `None` if its outcome is unknown.
+    /// Each request with its result, which is `None` if the outcome is unknown.
     repetitions: Vec<(Request, Option<Result<(), Error>>)>,
     /// All accounts afterwards, in the order of their names.
     accounts: Vec<ListedAccount>,
@@ -39,6 +42,7 @@ struct Side<'a> {
     run: &'a mut Run,
     gateways: Gateways,
     rng: SplitMix64,
+    /// The time by which the wall clocks of this bank and its programs are ahead of the true time.
     ahead_us: u64,
     is_healed: bool,
 }
@@ -59,7 +63,8 @@ pub(super) fn check(original: &mut Run, copy: &mut Run, rng: &mut SplitMix64) {
     original.gateways.stop(&mut original.run.world);
 }
 
-/// Repeats every request that has taken effect, and every reversal, at both banks.
+/// Retries every request that has taken effect, and every reversal, at both banks, and compares the
+/// answers.
 fn compare(original: &mut Side<'_>, copy: &mut Side<'_>, journal: &[Entry]) {
     let world = &original.run.world;
     let memos: BTreeSet<&str> =
@@ -97,7 +102,8 @@ fn compare(original: &mut Side<'_>, copy: &mut Side<'_>, journal: &[Entry]) {
     copy.run.world.coverage.see(Seen::CopyAnswered);
 }
 
-/// Repeats these requests, and reverses the payments with these memos, which are reversed already.
+/// Retries `requests`. Also reverses again the already reversed payments, whose memos are in
+/// `reversed`.
 fn repeat_everything(
     bank: &Bank,
     requests: &[Request],
@@ -111,8 +117,9 @@ fn repeat_everything(
     for payment in payments {
         again.push(bank.reversal(payment.stamp)?);
     }
-    let definite = |result: Result<(), Error>| {
-        Some(result).filter(|result| !result.as_ref().is_err_and(|e| !e.is_definite()))
+    let definite = |result: Result<(), Error>| match result {
+        Err(error) if !error.is_definite() => None,
+        result => Some(result),
     };
     let results = bank.execute_in_order(again.clone()).into_iter().map(|result| definite(result.map(drop)));
     let repetitions = again.into_iter().zip(results).collect();
@@ -121,7 +128,7 @@ fn repeat_everything(
     Ok(Answers { repetitions, accounts })
 }
 
-/// Whether a payment has a higher stamp than a freeze that would have stopped it.
+/// Whether some payment in `journal` has a higher stamp than a freeze that would have stopped it.
 fn has_overtaking_freeze(journal: &[Entry]) -> bool {
     let mut states: BTreeMap<&Account, State> = BTreeMap::new();
     journal.iter().any(|entry| {
@@ -144,7 +151,8 @@ impl<'a> Side<'a> {
         }
     }
 
-    /// Takes one step. The faults strike for as long as the plan says.
+    /// Takes one step. Injects faults until the plan's phase with faults is over, and then heals
+    /// the bank.
     fn step(&mut self, programs: &mut [Program<impl Sized>]) {
         self.gateways.run_for(&mut self.run.world, STEP_US, programs);
         if self.is_healed {
@@ -159,7 +167,7 @@ impl<'a> Side<'a> {
         }
     }
 
-    /// Runs a function again until it succeeds, as its user would.
+    /// Runs `run` as a program of the library, and retries it until it succeeds, as a user would.
     fn insist<T, E>(&mut self, run: impl Fn(&Bank) -> Result<T, E> + Clone + Send + 'static) -> T
     where
         T: Send + 'static,

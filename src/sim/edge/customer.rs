@@ -1,5 +1,6 @@
-//! A client of gateways that has accounts of its own. It sends *bursts* of steps, each after the
-//! answers to the one before, and keeps what it is told for the checks.
+//! A client of gateways whose accounts no other client uses. It sends its steps (requests) in
+//! *bursts*, and waits for the answers to one burst before it sends the next. It keeps the answers
+//! for the checks.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -26,12 +27,13 @@ use crate::sim::world::clients::Asked;
 use crate::two_phase::{Op, Outcome, PipelineId, PipelineMode};
 
 pub(super) const MAX_CUSTOMERS: u64 = 24;
-/// The numbered accounts of each customer.
+/// The number of numbered accounts of each customer.
 pub(super) const NUMBERED_ACCOUNTS: u64 = 3;
-/// The steps of a customer. Once an answer is lost, few of the later ones can be predicted.
+/// The number of steps after which a customer stops. Once an answer is lost, few of the later
+/// answers can be predicted.
 const STEPS: usize = 30;
 const MAX_BURST: u64 = 10;
-/// The checks take each burst for a client of its own, with a number from this one on.
+/// The checks treat each burst as a separate client. The numbers of these clients start here.
 const FIRST_CLIENT: u32 = 1_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,7 +45,7 @@ enum Protocol {
 
 enum Exchange {
     Resp(Pipeline),
-    /// The connection.
+    /// The token of the connection.
     Http(usize),
     Library(Box<Program<Vec<Told>>>),
 }
@@ -55,7 +57,7 @@ struct Burst {
     exchange: Exchange,
 }
 
-/// A step with its answer, and the moments at which its burst began and ended.
+/// A step with its answer, and the logical times at which its burst began and ended.
 struct Answered {
     step: Step,
     told: Told,
@@ -67,7 +69,8 @@ impl Answered {
         if let Step::Write(request) = &self.step { Some(request) } else { None }
     }
 
-    /// The stamp with which this very submission has taken effect.
+    /// Returns the stamp with which this submission, as opposed to another one with its key, has
+    /// taken effect.
     fn effect(&self, effects: &Effects) -> Option<Stamp> {
         effects.get(&self.request()?.memo).copied()
     }
@@ -81,7 +84,7 @@ pub(super) struct Customer {
     protocol: Protocol,
     rng: SplitMix64,
     draw: Draw,
-    /// The openings that have yet to succeed.
+    /// The requests that open accounts and have not succeeded yet.
     unopened: Vec<Step>,
     burst: Option<Burst>,
     history: Vec<Answered>,
@@ -118,8 +121,9 @@ impl Customer {
         !self.is_waiting() && self.history.len() >= STEPS
     }
 
-    /// Sends the next burst, if one is due. Each write gets the next of all `submissions` as its
-    /// memo, which tells it apart from others with its key.
+    /// Sends the next burst, if one is due. Each write increments the counter `submissions` and
+    /// gets the new value as its memo, which distinguishes it from other writes with the same
+    /// idempotency key.
     pub(super) fn go_on(&mut self, world: &mut World, wires: &mut Wires, submissions: &mut u64) {
         if self.is_waiting() || self.is_done() || wires.gateways.is_empty() {
             return;
@@ -129,7 +133,8 @@ impl Customer {
             if let Step::Write(request) = step {
                 *submissions += 1;
                 request.memo = submissions.to_string().into();
-                // A post in HTTP repeats the key of its reservation as its `Idempotency-Key` (A5).
+                // In HTTP, a request that posts a reservation uses the reservation's key as its
+                // `Idempotency-Key` (A5).
                 if self.protocol == Protocol::Http && request.kind == Kind::Post {
                     request.labels.set_post_key(request.key.as_deref().map(PostKey::of));
                 }
@@ -190,13 +195,14 @@ impl Customer {
         }
     }
 
-    /// Rewrites the two answers that are right, although a shard would have given another one in
-    /// the request's turn.
+    /// Rewrites two kinds of answers that are correct, although they differ from the answer that a
+    /// shard would give at the request's position in the sequence.
     fn excuse(&mut self, effects: &Effects) {
         for place in 0..self.history.len() {
             let answered = &self.history[place];
             let excused = match (self.protocol, &answered.told) {
-                // O5: the call cannot mark a late request without the stamp of its successor.
+                // O5: the call cannot mark a request as late unless it knows the stamp of the
+                // request's successor.
                 (Protocol::Library(Calls::InOrder), &Told::Outcome(Outcome::Stamped(stamp))) => {
                     let mut successors =
                         self.history[place..].iter().take_while(|later| later.moments == answered.moments);
@@ -206,7 +212,8 @@ impl Customer {
                         .any(|later| later.told == Told::UNKNOWN && came_first(later))
                         .then_some(Told::Late(stamp))
                 }
-                // A post that finds no reservation to read does not tell that its key is cancelled.
+                // In HTTP, a post first reads its reservation. If there is none, it reports
+                // `NotReserved` even if its key is cancelled.
                 (
                     Protocol::Http,
                     Told::Outcome(Outcome::Declined(Decline { cause: Cause::NotReserved, .. })),
@@ -234,8 +241,7 @@ impl Customer {
     /// Compares the answers with those of the model, and adds them to the transcript of the run.
     pub(super) fn check(mut self, world: &mut World) {
         let is_ordered = self.protocol != Protocol::Library(Calls::All);
-        // Only the steps of one burst have their stamps in order (O3), and only if they travel
-        // together.
+        // Stamps are in order only within one burst (O3), and only if its steps are pipelined.
         let is_pipelined = is_ordered && self.protocol != Protocol::Library(Calls::OneByOne);
         let pipeline = is_pipelined.then_some(PipelineId { number: 0, mode: PipelineMode::Overlapping });
         let effects: Effects =
@@ -265,7 +271,7 @@ impl Customer {
             let (op, has_effect, situation) = match step {
                 Step::Read(_) => continue,
                 Step::Numbered(_) if outcomes == [Outcome::Skipped] => continue,
-                // Nothing records whether such a transaction has taken effect.
+                // No event records whether a transaction of numbered accounts has taken effect.
                 Step::Numbered(op) => {
                     (op, !matches!(outcomes[0], Outcome::Aborted(_)), Seen::PredictedNumbered)
                 }

@@ -23,12 +23,12 @@ const IDLE_TURN_US: u64 = 100_000;
 
 /// A gateway and its server.
 struct Host {
-    /// Its number as a coordinator of the world.
+    /// The gateway's number among the coordinators of the world.
     id: u32,
     server: NodeId,
     gateway: Gateway,
     next_turn: Time,
-    /// Consecutive turns at one time that had no input.
+    /// The number of consecutive turns without input, at one virtual time.
     spinning: u32,
 }
 
@@ -37,11 +37,11 @@ pub(super) struct Gateways {
     pub wires: Wires,
     rng: SplitMix64,
     budget: Budget,
-    /// How often a gateway dies, or loses its connection to a server, per thousand steps.
+    /// The probability that a gateway dies or loses its connection to a server, per thousand steps.
     harm: u64,
 }
 
-/// The requests and connections that a gateway asks for in one turn.
+/// The requests that a gateway sends, and the connections that it opens, in one turn.
 #[derive(Default)]
 struct Outgoing {
     requests: Vec<(NodeId, Request)>,
@@ -60,10 +60,11 @@ impl Links for Outgoing {
 }
 
 impl Gateways {
-    /// In half of the runs, a few requests fill the budget of a gateway.
+    /// Draws the settings; no gateway is running yet. In half of the runs, a few requests exhaust
+    /// the budget of a gateway.
     pub(super) fn new(rng: &mut SplitMix64) -> Gateways {
-        let mut small = || 1 + rng.below(6) as usize;
-        let small = Budget { in_flight: small(), granted: small(), prompt_questions: small() };
+        let mut few = || 1 + rng.below(6) as usize;
+        let small = Budget { in_flight: few(), granted: few(), prompt_questions: few() };
         Gateways {
             hosts: Vec::new(),
             wires: Wires::new(rng.next_u64(), [0, 20, 60, 150][rng.below(4) as usize]),
@@ -73,7 +74,7 @@ impl Gateways {
         }
     }
 
-    /// Lets the world, the gateways and these clients run for some time.
+    /// Runs the world, the gateways and `clients` for `length_us`.
     pub(super) fn run_for(&mut self, world: &mut World, length_us: u64, clients: &mut [impl Client]) {
         let end = Time(world.now.0 + length_us);
         self.start_missing(world);
@@ -126,7 +127,7 @@ impl Gateways {
         self.wires.remove_gateway(id);
     }
 
-    /// Takes one step with the faults that strike a gateway alone.
+    /// Sometimes kills a gateway or breaks its connection to a server. Called once per step.
     pub(super) fn disturb(&mut self, world: &mut World) {
         if self.hosts.is_empty() || self.rng.below(1000) >= self.harm {
             return;
@@ -160,11 +161,10 @@ impl Host {
         let inputs = world.mailboxes.get_mut(&self.id).map(std::mem::take).unwrap_or_default();
         let requests = wires.take_requests(self.id);
         let has_input = !inputs.is_empty() || !requests.is_empty();
-        let Some(running) =
-            world.servers[&self.server].running.as_ref().filter(|_| has_input || self.next_turn <= now)
-        else {
+        if !has_input && self.next_turn > now {
             return;
-        };
+        }
+        let Some(running) = &world.servers[&self.server].running else { return };
         for input in inputs {
             self.gateway.receive(now, input);
         }

@@ -1,4 +1,4 @@
-//! A client that sends one step to the HTTP API.
+//! A client that sends one step (a customer's request) to the HTTP API.
 
 use serde_json::{Value, json};
 
@@ -17,7 +17,7 @@ pub(super) fn send(wires: &mut Wires, connection: usize, step: &Step) {
     wires.send(connection, ToGateway::Http(request.into()));
 }
 
-/// The answer to the step, once it has come or no longer can.
+/// Returns the answer to `step` once it has arrived, or *unknown* once the connection is closed.
 pub(super) fn poll(wires: &mut Wires, connection: usize, step: &Step) -> Option<Told> {
     let told = match wires.take_reply(connection)? {
         ToClient::Bytes(response) => interpret(step, &String::from_utf8_lossy(&response)),
@@ -48,7 +48,7 @@ fn write(request: &Request) -> String {
             body["ttl"] = seconds.into();
             ("/holds".into(), body)
         }
-        // The gateway has to find the receiver.
+        // The request omits the payee, so the gateway has to look it up.
         Kind::Post => {
             (format!("{account}/holds/{key}/post"), json!({"amount": request.transfers[0].amount.0}))
         }
@@ -87,7 +87,7 @@ fn interpret(step: &Step, response: &str) -> Told {
     let (_, body) = response.split_once("\r\n\r\n").expect("a head and a body");
     let body: Value = serde_json::from_str(body).expect("a body in JSON");
     match (step, body["code"].as_str()) {
-        // A client may go by either of these, whatever the code says (A3).
+        // A client may rely on either of these two fields, whatever the error code is (A3).
         (_, Some(_)) if body["outcome"] == "unknown" && body["status"] == 504 => Told::UNKNOWN,
         (_, Some("UNKNOWN")) => Told::NOT_DONE,
         (_, Some(code)) => Told::error(step, code, body["detail"].as_str().unwrap_or_default()),

@@ -1,4 +1,5 @@
-//! A client that passes its steps to the library, as a [`Program`](super::program::Program) does.
+//! A client that executes a customer's steps (requests) through the client library. It runs inside
+//! a [`Program`](super::program::Program).
 
 use super::answers::Told;
 use super::steps::{Probe, Step};
@@ -8,10 +9,10 @@ use crate::gateway::failure::Failure;
 use crate::ledger::{AccountCursor, Filter, HoldCursor, Request, Selection};
 use crate::two_phase::{Op, Outcome};
 
-/// More accounts and reservations than any customer has.
+/// The size of a page, which exceeds the number of accounts and reservations of any customer.
 const PAGE: usize = 100;
 
-/// The calls with which a program executes several steps.
+/// The methods of the library with which a program executes several steps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Calls {
     OneByOne,

@@ -1,13 +1,13 @@
-//! The edge of the bank in the simulator: real gateways, their clients, and an import.
+//! Simulates the client-facing side of the bank: real gateways, their clients, and an import.
 //!
-//! Some seeds play two further banks after their first one. The *original* has the usual faults
+//! Some seeds simulate two further banks after their first one. The *original* has the usual faults
 //! and the usual load on named accounts. It also has [`gateways`], which lose answers, die, and
-//! reach their budgets. Their [`customer`]s speak [`resp`] or [`http`], or run the [`library`] as a
-//! [`program`]. Whatever a customer is told joins the transcript of the run, and the sequential
-//! model predicts it. The [`copy`] then imports the export of the original, under faults of its
-//! own, and must answer as the original does.
+//! exhaust their budgets. Their [`customer`]s speak [`resp`] or [`http`], or call the [`library`]
+//! from a [`program`]. Every answer to a customer is added to the transcript of the run, and
+//! compared with the sequential model. The [`copy`] then imports an export of the original, under
+//! faults of its own, and must give the same answers as the original.
 //!
-//! Deliberately absent: the library's relay and lanes, which choose among sockets, and logins.
+//! Deliberately absent: logins, and the library's relay and lanes, which choose among sockets.
 
 mod answers;
 mod copy;
@@ -32,18 +32,19 @@ use crate::sim::world::trace::Trace;
 use customer::{Customer, MAX_CUSTOMERS, NUMBERED_ACCOUNTS};
 use gateways::Gateways;
 
-/// The distance between two seeds that have the further banks.
+/// One in this many seeds simulates the two further banks.
 const SEEDS_PER_RUN: u64 = 8;
 /// The time between two steps of the faults and the clients.
 const STEP_US: u64 = 10_000;
-/// The customers that are at work at the same time.
+/// The maximum number of customers that are active at the same time.
 const ACTIVE_CUSTOMERS: usize = 6;
 
+/// Whether `seed` simulates the two further banks.
 pub(super) fn is_due(seed: u64) -> bool {
     seed % SEEDS_PER_RUN == 2
 }
 
-/// Plays the original and its copy. Panics with the number of the violated rule.
+/// Simulates the original and its copy. Panics with the number of a violated rule.
 pub(super) fn run(seed: u64, trace: &Trace) -> [Summary; 2] {
     let mut rng = SplitMix64::new(seed ^ 0xed6e);
     let mut original = Run::new(draw_plan(&mut rng, |_| true), trace.clone(), None);
@@ -64,8 +65,8 @@ pub(super) fn run(seed: u64, trace: &Trace) -> [Summary; 2] {
     [original.summary(seed, 0, judged), copy.summary(seed, 0, true)]
 }
 
-/// A usual plan with named accounts, for servers of this release that lose no data. Clients of
-/// gateways have the numbered accounts to themselves.
+/// Draws a usual plan with named accounts that satisfies `is_wanted`. All servers run the current
+/// release and lose no data. Only the clients of gateways use the numbered accounts.
 fn draw_plan(rng: &mut SplitMix64, is_wanted: impl Fn(&Plan) -> bool) -> Plan {
     let mut plan = loop {
         let plan = Plan::draw(rng.next_u64());
@@ -105,7 +106,8 @@ fn serve_customers(run: &mut Run, rng: &mut SplitMix64) -> Vec<Customer> {
         gateways.disturb(&mut run.world);
         let number = customers.len() as u64;
         let active = customers.iter().filter(|customer| !customer.is_done()).count();
-        // The bank has named accounts once one of them is open.
+        // An event exists once an account is open, which shows that the bank supports named
+        // accounts.
         if number < MAX_CUSTOMERS && active < ACTIVE_CUSTOMERS && !run.world.checker.events.is_empty() {
             customers.push(Customer::new(number, rng));
         }
@@ -127,9 +129,9 @@ fn serve_customers(run: &mut Run, rng: &mut SplitMix64) -> Vec<Customer> {
 
 /// A client of gateways.
 trait Client {
-    /// Handles what has arrived, and whatever else is due.
+    /// Handles the replies that have arrived, and any other work that is due.
     fn poll(&mut self, world: &mut World, wires: &mut wires::Wires);
 
-    /// When the next poll is due if nothing arrives.
+    /// The time at which the next poll is due if nothing arrives.
     fn next_deadline(&self) -> Option<Time>;
 }

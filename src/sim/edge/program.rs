@@ -1,10 +1,10 @@
 //! Runs the client library in virtual time.
 //!
-//! The calls of the library block, so a program has a thread of its own. That thread runs only
-//! while the simulator waits for it, and the other way round, so a seed still determines
-//! everything. The program's [`Transport`] reads the virtual clocks, and hands operations to the
-//! simulator. That sends them as the library's relay does: a transaction whose connection breaks
-//! is *unknown*, and everything else is sent again.
+//! The library's calls block, so each program has its own thread. That thread and the simulator
+//! take turns and never run at the same time, so a seed still determines everything. The program's
+//! [`Transport`] reads the virtual clocks, and passes operations to the simulator. The simulator
+//! sends them as the library's relay does: if the connection breaks, the outcome of a transaction
+//! is *unknown*, and any other operation is retried.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -28,13 +28,13 @@ use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
 use crate::two_phase::{Op, Outcome};
 
-/// The pause after a gateway was busy, or none could be reached.
+/// The backoff after a gateway was busy, or no gateway could be reached.
 const PAUSE_US: u64 = 50_000;
 
 /// A request of a program's thread to the simulator.
 enum Ask {
     Submit(Vec<(usize, Op)>, ReplyTo),
-    /// Resume the thread after the next reply, or at this time.
+    /// Resume the thread after the next reply, or at the given time if that is earlier.
     Wait(Time),
 }
 
@@ -42,9 +42,9 @@ struct Virtual {
     asks: Sender<Ask>,
     resumed: Receiver<()>,
     now: Arc<Mutex<Time>>,
-    /// The instant that stands for the virtual time 0. Only differences to it have an effect.
+    /// The instant that stands for virtual time 0. Only differences from it affect the run.
     origin: Instant,
-    /// How far the wall clock of the program is ahead of the true time.
+    /// The time by which the program's wall clock is ahead of the true time.
     ahead_us: u64,
     timeouts: Timeouts,
     rng: Mutex<SplitMix64>,
@@ -52,7 +52,7 @@ struct Virtual {
 
 impl Transport for Virtual {
     fn submit(&self, ops: Vec<(usize, Op)>, to: &ReplyTo, _: Option<Instant>) {
-        // After a failure of the run, the next wait ends the thread.
+        // Sending fails only after the run has failed, and then the next wait ends the thread.
         let _ = self.asks.send(Ask::Submit(ops, to.clone()));
     }
 
@@ -105,7 +105,7 @@ pub(super) struct Program<T> {
     asks: Receiver<Ask>,
     resume: Sender<()>,
     now: Arc<Mutex<Time>>,
-    /// When the thread goes on.
+    /// The time at which the thread resumes.
     wakes_at: Time,
     connection: Option<usize>,
     unsent: VecDeque<Pending>,
@@ -115,7 +115,8 @@ pub(super) struct Program<T> {
 }
 
 impl<T: Send + 'static> Program<T> {
-    /// Runs a function until it first waits. Its wall clock is `ahead_us` ahead of the true time.
+    /// Runs the function `run` until it first waits. Its wall clock is `ahead_us` ahead of the true
+    /// time.
     pub(super) fn start(
         world: &World,
         seed: u64,
@@ -159,7 +160,7 @@ impl<T: Send + 'static> Program<T> {
 }
 
 impl<T> Program<T> {
-    /// The result of the function, once it has returned.
+    /// Takes the result of the function, once it has returned.
     pub(super) fn take_result(&mut self) -> Option<T> {
         self.result.take()
     }
@@ -173,7 +174,10 @@ impl<T> Program<T> {
                     op,
                     to: to.clone(),
                 })),
-                Ask::Wait(until) => return self.wakes_at = until,
+                Ask::Wait(until) => {
+                    self.wakes_at = until;
+                    return;
+                }
             }
         }
         let ended = self.thread.take().map(JoinHandle::join);
@@ -221,7 +225,10 @@ impl<T> Program<T> {
 
     fn send(&mut self, now: Time, wires: &mut Wires) {
         self.connection = self.connection.or_else(|| wires.connect());
-        let Some(token) = self.connection else { return self.sends_at = Time(now.0 + PAUSE_US) };
+        let Some(token) = self.connection else {
+            self.sends_at = Time(now.0 + PAUSE_US);
+            return;
+        };
         let mut calls = Vec::new();
         for pending in self.unsent.drain(..) {
             self.last_tag += 1;
@@ -246,13 +253,15 @@ impl<T> Client for Program<T> {
         if !self.unsent.is_empty() && self.sends_at <= now {
             self.send(now, wires);
         }
-        if let Some(token) = self.connection.take_if(|_| self.thread.is_none()) {
+        if self.thread.is_none()
+            && let Some(token) = self.connection.take()
+        {
             wires.hang_up(token);
         }
     }
 
     fn next_deadline(&self) -> Option<Time> {
         let next = if self.unsent.is_empty() { self.wakes_at } else { self.wakes_at.min(self.sends_at) };
-        self.thread.as_ref().map(|_| next)
+        self.thread.is_some().then_some(next)
     }
 }

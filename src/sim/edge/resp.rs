@@ -1,4 +1,4 @@
-//! A client that sends its steps in RESP, as one pipeline.
+//! A client that sends a customer's steps (requests) in RESP, as one pipeline.
 
 use super::answers::Told;
 use super::steps::{Probe, Step};
@@ -11,7 +11,7 @@ use crate::two_phase::{Op, Outcome};
 
 pub(super) struct Pipeline {
     connection: usize,
-    /// The beginning of the next reply.
+    /// The bytes received so far of the next reply.
     received: Vec<u8>,
     told: Vec<Told>,
 }
@@ -23,7 +23,8 @@ impl Pipeline {
         Pipeline { connection, received: Vec::new(), told: Vec::new() }
     }
 
-    /// Reads replies. Returns the answers to all steps, once no more of them can come.
+    /// Reads the replies that have arrived. Returns the answers to all steps once each has a reply
+    /// or the connection is closed.
     pub(super) fn poll(&mut self, wires: &mut Wires, steps: &[Step]) -> Option<Vec<Told>> {
         while let Some(message) = wires.take_reply(self.connection) {
             match message {
@@ -40,10 +41,11 @@ impl Pipeline {
             }
             self.received = rest.to_vec();
         }
-        (self.told.len() == steps.len()).then(|| {
-            wires.hang_up(self.connection);
-            std::mem::take(&mut self.told)
-        })
+        if self.told.len() != steps.len() {
+            return None;
+        }
+        wires.hang_up(self.connection);
+        Some(std::mem::take(&mut self.told))
     }
 }
 
@@ -121,7 +123,7 @@ fn number(reply: &Reply) -> i128 {
     reply.to_string().trim_start_matches(':').parse().unwrap_or_else(|_| panic!("{reply} is no number"))
 }
 
-/// The values in an array of names, each followed by its value.
+/// Returns the values of an array in which names and values alternate.
 fn values(pairs: &Reply) -> impl Iterator<Item = &Reply> {
     items(pairs).iter().skip(1).step_by(2)
 }
@@ -130,7 +132,7 @@ fn numbers(probe: &Probe, reply: &Reply) -> Vec<i128> {
     match probe {
         Probe::Balance(_) => vec![number(reply)],
         Probe::Balances(_) => values(&items(reply)[1]).map(number).collect(),
-        // The balance is the last field of a line.
+        // The balance is the last field of a statement's line.
         Probe::Statement(_) => {
             items(reply).iter().filter_map(|line| values(&items(line)[1]).last()).map(number).collect()
         }

@@ -1,4 +1,5 @@
-//! The requests of a customer. Its accounts are its own, so the model can predict every answer.
+//! Generates the requests of a customer. No other client uses the customer's accounts, so the
+//! sequential model can predict every answer.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::sim::workload::SplitMix64;
 use crate::two_phase::{Detail, Op};
 
 const ACCOUNTS: u64 = 3;
-/// No reservation expires during a run.
+/// The lifetime of a reservation, which is long enough that none expires during a run.
 const TTL: Duration = Duration::from_secs(3600);
 
 /// One request of a customer.
@@ -20,7 +21,7 @@ const TTL: Duration = Duration::from_secs(3600);
 pub(super) enum Step {
     /// A transaction of named accounts. A reversal has the stamp of its original among its labels.
     Write(Request),
-    /// A transaction with a key, or a read, of numbered accounts.
+    /// A read of a numbered account, or a transaction of numbered accounts with an idempotency key.
     Numbered(Op),
     Read(Probe),
 }
@@ -29,7 +30,7 @@ pub(super) enum Step {
 #[derive(Clone, Debug)]
 pub(super) enum Probe {
     Balance(Account),
-    /// The balances of several accounts at one moment.
+    /// The balances of several accounts at one point in time.
     Balances(Vec<Account>),
     /// The balance in the last line of a statement.
     Statement(Account),
@@ -42,7 +43,7 @@ pub(super) enum Probe {
 }
 
 impl Probe {
-    /// The answer of the model, unless it depends on an unpredictable account. `own` are all
+    /// Returns the model's answer, unless it depends on an unpredictable account. `own` are all
     /// accounts of the customer.
     pub(super) fn expected(&self, predictor: &Predictor, own: &[Account]) -> Option<Vec<i128>> {
         let accounts = match self {
@@ -98,7 +99,7 @@ impl Draw {
         }
     }
 
-    /// Notes that a request has taken effect, so that the customer may reverse it.
+    /// Records that a request has taken effect, so that the customer may reverse it.
     pub(super) fn stamped(&mut self, stamp: Stamp, request: &Request) {
         if request.kind.pays() {
             self.paid.push((stamp, request.clone()));
@@ -110,7 +111,7 @@ impl Draw {
         self.accounts.iter().map(|account| Step::Write(Request::open(account, limit))).collect()
     }
 
-    /// A write of named accounts, or a read of them.
+    /// Draws a write of named accounts or, if `may_read`, sometimes a read.
     pub(super) fn named(&mut self, may_read: bool) -> Step {
         if may_read && self.rng.one_in(4) {
             return Step::Read(self.probe());
@@ -120,7 +121,7 @@ impl Draw {
         Step::Write(request)
     }
 
-    /// A read of a numbered account, or a new or repeated transaction of such accounts.
+    /// Draws a read of a numbered account, or a new or retried transaction of numbered accounts.
     pub(super) fn numbered(&mut self) -> Step {
         let earlier = self.any_earlier(|step| matches!(step, Step::Numbered(_)));
         let step = match (self.rng.below(6), earlier) {
@@ -149,7 +150,8 @@ impl Draw {
         format!("k{}", self.earlier.len())
     }
 
-    /// Half of the time it is the first one, so that requests depend on each other.
+    /// Draws one of the customer's accounts. At least half of the draws return the first account,
+    /// so that requests depend on each other.
     fn account(&mut self) -> Account {
         let number = self.rng.below(2) * self.rng.below(ACCOUNTS);
         self.accounts[number as usize].clone()
@@ -179,7 +181,8 @@ impl Draw {
     }
 
     fn transfer(&mut self) -> NamedTransfer {
-        let [from, to] = [self.account(), self.account()];
+        let from = self.account();
+        let to = self.account();
         let amount = Amount(1 + self.rng.below(10));
         match self.rng.below(2) {
             _ if from != to => NamedTransfer::new(&from, &to, amount),
@@ -215,7 +218,7 @@ impl Draw {
         request.unwrap_or_else(|| Request::single(Kind::Transfer, first).key(&key))
     }
 
-    /// Voids a reservation, or posts all of it, a part, or too much.
+    /// Draws a request that voids a reservation, or posts all of it, a part, or too much.
     fn end_reservation(&mut self) -> Option<Request> {
         let hold = self.earlier_request(|request| matches!(request.kind, Kind::Hold { .. }))?;
         let key = hold.key.as_deref()?;
@@ -227,7 +230,8 @@ impl Draw {
         })
     }
 
-    /// The transaction that a gateway has to make of the reversal of a payment.
+    /// Picks an earlier payment, and returns the transaction that a gateway must build to reverse
+    /// it.
     fn reversal(&mut self) -> Option<Request> {
         let (stamp, paid) = self.paid.get(self.rng.below(self.paid.len().max(1) as u64) as usize)?;
         let (reversal, _) = reversal_of(*stamp, paid)?;

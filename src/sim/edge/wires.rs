@@ -1,5 +1,5 @@
-//! The connections between gateways and their clients. They keep the order of what they carry,
-//! until they break.
+//! The connections between gateways and their clients. Each is identified by a token, and delivers
+//! its messages in order until it breaks.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,7 +18,7 @@ const MAX_DELAY_US: u64 = 2_000;
 const MAX_STALL_US: u64 = 1_500_000;
 
 pub(super) enum ToGateway {
-    /// Whole requests in RESP.
+    /// Complete requests in RESP.
     Resp(Vec<u8>),
     /// One request in HTTP.
     Http(Vec<u8>),
@@ -27,7 +27,7 @@ pub(super) enum ToGateway {
 }
 
 pub(super) enum ToClient {
-    /// Whole replies in RESP, or one response in HTTP. A long reply may come in parts.
+    /// Replies in RESP, or one response in HTTP. A long reply may arrive in parts.
     Bytes(Vec<u8>),
     Answer(CallAnswer),
     Closed,
@@ -43,7 +43,7 @@ struct Wire {
 pub(super) struct Wires {
     pub now: Time,
     rng: SplitMix64,
-    /// How often a connection breaks, per thousand requests and answers.
+    /// The probability that a connection breaks, per thousand requests and answers.
     pub breaks: u64,
     /// The gateways that accept connections.
     pub gateways: Vec<u32>,
@@ -65,7 +65,7 @@ impl Wires {
         }
     }
 
-    /// Connects to any gateway, if there is one.
+    /// Connects to a random gateway, if there is one, and returns the token of the connection.
     pub(super) fn connect(&mut self) -> Option<usize> {
         let place = self.rng.below(self.gateways.len().max(1) as u64);
         let gateway = *self.gateways.get(place as usize)?;
@@ -79,7 +79,8 @@ impl Wires {
         Time(self.now.0 + 1 + self.rng.below(max_delay_us))
     }
 
-    /// Sends to a gateway. If the connection breaks meanwhile, the gateway may read it much later.
+    /// Sends `message` to a gateway. If the connection breaks meanwhile, the message is lost or may
+    /// be read much later.
     pub(super) fn send(&mut self, token: usize, message: ToGateway) {
         let breaks = self.rng.below(1000) < self.breaks;
         let is_lost = breaks && self.rng.one_in(3);
@@ -104,7 +105,8 @@ impl Wires {
         }
     }
 
-    /// Ends a connection. Each end hears of that after whatever is on its way to it.
+    /// Closes a connection. Each end receives the close after the messages that are in flight to
+    /// it.
     pub(super) fn close(&mut self, token: usize) {
         let at = self.arrival(MAX_DELAY_US);
         if let Some(wire) = self.wires.get_mut(&token).filter(|wire| !wire.is_broken) {
@@ -132,7 +134,7 @@ impl Wires {
         }
     }
 
-    /// Takes everything that has reached a gateway, with the tokens of its connections.
+    /// Takes all messages that have reached `gateway`, each with the token of its connection.
     pub(super) fn take_requests(&mut self, gateway: u32) -> Vec<(usize, ToGateway)> {
         self.wires.retain(|_, wire| !(wire.is_broken && wire.requests.is_empty() && wire.replies.is_empty()));
         let mut arrived = Vec::new();
@@ -146,7 +148,7 @@ impl Wires {
         arrived
     }
 
-    /// Takes the next thing that has reached the client of a connection.
+    /// Takes the next message that has reached the client of a connection.
     pub(super) fn take_reply(&mut self, token: usize) -> Option<ToClient> {
         let (_, message) = self.wires.get_mut(&token)?.replies.pop_front_if(|(at, _)| *at <= self.now)?;
         Some(message)
@@ -159,7 +161,7 @@ impl Wires {
     }
 }
 
-/// The bank is open, and every client reads its replies at once.
+/// The bank requires no login, and every client reads its replies at once.
 impl Sockets for Wires {
     fn name(&self, token: usize) -> String {
         format!("connection {token}")
@@ -185,8 +187,8 @@ impl Sockets for Wires {
 
     fn release_request(&mut self, _: usize) {}
 
-    /// A gateway reads all requests at once, as it does when many connections are ready in one
-    /// turn.
+    /// Ignores the limit: a gateway reads all requests at once, as it does when many connections
+    /// are ready in one turn.
     fn set_pipeline(&mut self, _: usize) {}
 
     fn has_hung_up(&self, token: usize) -> bool {

@@ -1,14 +1,20 @@
-//! Damage to files: flipped bits, lost sectors, truncated and missing files, and writes that were
-//! lost or went to the wrong place (W2, W3).
+//! Damages files: flipped bits, unreadable sectors, truncated and missing files, and writes that
+//! were lost or went to the wrong offset (W2, W3).
+//!
+//! The *sync point* is the file `mark`, which records how far the log is durable.
 
 use std::collections::BTreeMap;
 
 use crate::base::types::NodeId;
 use crate::sim::coverage::Seen;
+use crate::sim::faults::power::StopCause;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
 use crate::sim::world::server::DiskFault;
 use crate::wal::{Disk, MemDisk, SPARE, survey};
+
+/// The size of the header of a record in a log segment.
+pub(super) const RECORD_HEADER_BYTES: usize = 56;
 
 /// The kinds of damage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -18,13 +24,15 @@ pub enum Damage {
     Noise,
     /// A sector cannot be read.
     Sector,
+    /// The file is truncated.
     Cut,
+    /// The file is missing.
     Gone,
     /// A group of records was never written, although the disk reported success.
     LostWrite,
     /// Like `LostWrite`, for the last group, which replaced earlier votes.
     LostOverwrite,
-    /// A group of records was written to the wrong place.
+    /// A group of records was written to the wrong offset.
     Misdirected,
 }
 
@@ -40,8 +48,8 @@ const LOG: &[Damage] = &[
     Damage::LostWrite,
     Damage::Misdirected,
 ];
-/// Damage that a server can distinguish from a torn write even after a power failure, when the mark
-/// file may be older than the log (W1).
+/// Damage that a server can distinguish from a torn write even after a power failure, when the sync
+/// point may be older than the log (W1).
 const AFTER_POWER: &[Damage] = &[Damage::Cut, Damage::Gone];
 /// Damage to any other file of a stopped server.
 pub(crate) const ANY: &[Damage] = &[Damage::Bit, Damage::Noise, Damage::Sector, Damage::Cut, Damage::Gone];
@@ -67,13 +75,13 @@ pub(crate) fn pick<T: Copy>(rng: &mut SplitMix64, all: &[T]) -> T {
 }
 
 impl World {
-    /// Damages a file of one of these kinds. The server's process either dies first, or goes on and
-    /// may notice the damage when it reads. After a power failure the mark file may be older than
-    /// the log, so W1 promises less.
+    /// Damages a random file whose name ends with one of `kinds`. The server's process either dies
+    /// first, or keeps running and may notice the damage when it reads. After a power failure the
+    /// sync point may be older than the log, so W1 promises less.
     pub(crate) fn damage(&mut self, id: NodeId, kinds: &[&str]) {
         let goes_on = kinds.contains(&".seg") && self.rng.one_in(3) && self.servers[&id].is_up();
         if self.servers[&id].running.is_some() && !goes_on {
-            self.stop(id, false, false);
+            self.stop(id, StopCause::ProcessDies);
         }
         let server = &self.servers[&id];
         let power_lost = server.power_lost && server.running.is_none();
@@ -97,7 +105,8 @@ impl World {
         };
         let harm = pick(&mut self.rng, harms);
         let Some(where_to) = inflict(&mut self.rng, &disk, &name, harm) else { return };
-        // Half of the time the second copy goes as well. Otherwise nothing is lost.
+        // Half of the time, also delete the spare copy of the sync point. While that copy exists,
+        // nothing is lost.
         if name == "mark" && self.rng.one_in(2) {
             disk.take_away(SPARE);
         }
@@ -107,19 +116,19 @@ impl World {
         self.note(|| format!("{harm:?} in {name} of {id} at {where_to}"));
     }
 
-    /// Kills a server that has replaced votes and acknowledged the new ones, although its disk
-    /// never wrote them.
+    /// Kills a server that has replaced votes and acknowledged the new ones, and undoes that write,
+    /// as if its disk had never performed it.
     pub(crate) fn lose_write(&mut self, id: NodeId) {
         if self.can_spare(id) {
-            self.stop(id, false, false);
+            self.stop(id, StopCause::ProcessDies);
             self.harm_last(id, Damage::LostOverwrite);
         }
     }
 
-    /// Cuts the power of a server, which loses its last writes or the file that holds them.
+    /// Cuts the power of a server, and then truncates or deletes its last log segment.
     pub(crate) fn lose_segment(&mut self, id: NodeId) {
         if self.can_spare(id) && self.servers[&id].disk_fault.is_none() {
-            self.stop(id, true, false);
+            self.stop(id, StopCause::PowerFails);
             let harm = pick(&mut self.rng, AFTER_POWER);
             self.harm_last(id, harm);
         }
@@ -141,8 +150,8 @@ impl World {
         self.note(|| format!("{harm:?} in {name} of {id}, its last segment"));
     }
 
-    /// Damages a decided value on the disk of a running server, just when another server has fallen
-    /// so far behind that it will request that value. Only if other servers have the value as well.
+    /// Damages a decided value on the disk of a running server, just when a lagging peer is about
+    /// to request that value. Does so only if another server has the value as well.
     pub(crate) fn spoil_wanted(&mut self) {
         let topology = self.options.topology;
         let decided = |id: &NodeId| Some(self.servers[id].running.as_ref()?.shard.replica().decided());
@@ -161,10 +170,16 @@ impl World {
         let mut place = None;
         let seen = survey(&disk, |seen| {
             if seen.slot == slot && matches!(seen.kind, "accept" | "learn") && !seen.payload.is_empty() {
-                place = Some((format!("wal-{:08}.seg", seen.segment), seen.offset as usize + 56));
+                place = Some((
+                    format!("wal-{:08}.seg", seen.segment),
+                    seen.offset as usize + RECORD_HEADER_BYTES,
+                ));
             }
         });
-        let Some((name, at)) = place.filter(|_| seen.is_ok()) else { return };
+        if seen.is_err() {
+            return;
+        }
+        let Some((name, at)) = place else { return };
         let Some(mut content) = disk.contents(&name) else { return };
         content[at] ^= 1;
         disk.overwrite(&name, content);
@@ -177,7 +192,7 @@ impl World {
     }
 }
 
-/// Damages a file unless it is empty, and returns the position.
+/// Damages a file unless it is empty, and returns the offset of the damage.
 pub(crate) fn inflict(rng: &mut SplitMix64, disk: &MemDisk, name: &str, harm: Damage) -> Option<u64> {
     let mut content = disk.contents(name)?;
     let written = content.iter().rposition(|byte| *byte != 0)? as u64 + 1;
@@ -227,15 +242,15 @@ pub(crate) fn inflict(rng: &mut SplitMix64, disk: &MemDisk, name: &str, harm: Da
     Some(at)
 }
 
-/// The positions of the groups of records in a segment, as far as they lie in it; `None` if there
-/// are none.
+/// Returns the start and end offsets of each group of records in the segment `name`, limited to
+/// that segment. Returns `None` if it has no groups.
 fn groups(disk: &MemDisk, name: &str) -> Option<Vec<(usize, usize)>> {
     let mut groups: BTreeMap<u64, (usize, usize)> = BTreeMap::new();
     let length = disk.contents(name)?.len();
     survey(disk, |seen| {
         if name == format!("wal-{:08}.seg", seen.segment) {
             let from = seen.offset as usize;
-            let to = from + 56 + seen.payload.len().next_multiple_of(8);
+            let to = from + RECORD_HEADER_BYTES + seen.payload.len().next_multiple_of(8);
             // The padding of the last record may be missing.
             let to = to.min(length);
             groups.entry(seen.group).or_insert((from, to)).1 = to;

@@ -1,9 +1,11 @@
-//! Damage to all servers of a cluster that leaves every record intact on some of them (W2). The
-//! name alludes to the two strands of DNA, each of which holds a copy of the other.
+//! Damages the logs of all servers of a cluster, but leaves every record intact on some of them
+//! (W2). The name alludes to the two strands of DNA, each of which holds a copy of the other.
 
 use crate::base::types::{NodeId, ShardId, Slot};
 use crate::sim::coverage::Seen;
 use crate::sim::faults::damage::Damage;
+use crate::sim::faults::damage::RECORD_HEADER_BYTES;
+use crate::sim::faults::power::StopCause;
 use crate::sim::world::World;
 use crate::sim::world::server::DiskFault;
 use crate::wal::survey;
@@ -12,9 +14,9 @@ use crate::wal::survey;
 const SPOTS: u64 = 3;
 
 impl World {
-    /// Kills every process of a cluster and damages some values in each log, but those of each slot
-    /// on one server only. The servers then restart and must recover everything together. Does
-    /// nothing if a server is missing, because recovery would be impossible.
+    /// Kills every server of a cluster and damages some values in each log, but each slot on only
+    /// one server. The servers then restart and must recover everything together. Does nothing if a
+    /// server is unavailable, because recovery would be impossible.
     pub(crate) fn helix(&mut self, shard: ShardId) {
         let members: Vec<NodeId> = self.options.roster().servers_of(shard).collect();
         let sound = |id: &NodeId| {
@@ -30,7 +32,7 @@ impl World {
             )
         });
         for (strand, id) in (0..).zip(&members) {
-            self.stop(*id, false, false);
+            self.stop(*id, StopCause::ProcessDies);
             self.spoil(*id, strand, members.len() as u64);
         }
         let mut lost = 0;
@@ -47,16 +49,16 @@ impl World {
         self.coverage.see_if(lost >= self.options.roster().majority(), Seen::Helix);
     }
 
-    /// Damages some records of the slots of this strand: their values, or the whole record if that
-    /// puts no vote in doubt.
+    /// Damages some records whose slot modulo `strands` is `strand`. It damages the value, or
+    /// sometimes the whole record if that puts no vote in doubt.
     fn spoil(&mut self, id: NodeId, strand: u64, strands: u64) {
         let disk = self.servers[&id].disk.inner.clone();
         let mut spots = Vec::new();
         let mut decided = Slot::ZERO;
         let mut top = Slot::ZERO;
         let found = survey(&disk, |seen| {
-            // A lost record may have replaced the votes in front of it, unless the log shows that
-            // their slots were decided.
+            // A lost record may have replaced the votes before it, unless the log shows that their
+            // slots were decided.
             let settled = top <= decided;
             decided = seen.decided.unwrap_or_default().max(decided);
             top = seen.slot.max(decided).max(top);
@@ -70,17 +72,17 @@ impl World {
         if found.is_err() || spots.is_empty() {
             return;
         }
-        // Earlier damage makes the server assume a position further ahead than the one that it had
+        // After earlier damage, the server assumes a later position than the one that it had
         // reached.
         let bounded = !self.servers[&id].flipped;
         for _ in 0..1 + self.rng.below(SPOTS) {
             let (top, segment, at, len) = spots[self.rng.below(spots.len() as u64) as usize];
-            // A lost record puts as many votes in doubt as its bytes could have contained, from the
-            // position that the server had reached, unless all of these slots are known to be
+            // A lost record puts as many votes in doubt as its bytes could have held, starting at
+            // the position that the server had reached, unless all of those slots are known to be
             // decided.
-            let votes = (56 + len as u64).div_ceil(56) * 2 * SPOTS;
+            let votes = (RECORD_HEADER_BYTES + len).div_ceil(RECORD_HEADER_BYTES) as u64 * 2 * SPOTS;
             let whole = bounded && top.is_some_and(|top| top.0 + votes <= decided.0) && self.rng.one_in(2);
-            let at = if whole { at + 8 } else { at + 56 + len / 2 };
+            let at = if whole { at + 8 } else { at + RECORD_HEADER_BYTES + len / 2 };
             let name = format!("wal-{segment:08}.seg");
             let Some(mut bytes) = disk.contents(&name) else { continue };
             bytes[at] ^= if whole { 0xff } else { 1 << self.rng.below(8) };

@@ -1,13 +1,16 @@
-//! Disks that come back from an older image, and the checks of the guard against them (W4).
+//! Restores disks from stale images, and checks that their servers detect this (W4). A *witness* is
+//! a server that remembers how far another server's disk had got, and so can expose an old copy.
 //!
-//! The fault model ends where the guard's promise ends: some witness remembers more of the disk,
-//! and answers before the server gives up waiting. The server is restarted until that happens. If
-//! the witness forgets meanwhile, the disk is wiped instead.
+//! W4 promises detection only if some witness remembers a later state of the disk, and answers
+//! before the server stops waiting. To stay within that fault model, the simulator restarts the
+//! server until the witness has answered. If the witness forgets meanwhile, the disk is wiped
+//! instead.
 
 use crate::base::types::{NodeId, Slot};
 use crate::shard::witness::{Condition, DiskMark, Witness};
 use crate::sim::checks::promises::Told;
 use crate::sim::coverage::Seen;
+use crate::sim::faults::power::StopCause;
 use crate::sim::world::World;
 use crate::sim::world::disk::SimDisk;
 use crate::wal::MemDisk;
@@ -20,13 +23,13 @@ pub struct Image {
     flipped: bool,
 }
 
-/// A disk from the past that its server has not recognised yet.
+/// A disk that was restored from an old image, and that its server has not recognised as stale yet.
 #[derive(Clone, Copy)]
 pub struct Rollback {
     witness: NodeId,
-    /// How often the disk of the witness had been replaced.
+    /// The number of times that the witness's disk had been replaced.
     disks: u64,
-    /// What the witness remembers.
+    /// The state of the restored disk that the witness remembers.
     seen: DiskMark,
 }
 
@@ -39,7 +42,10 @@ impl World {
     pub(crate) fn take_image(&mut self, id: NodeId) {
         let server = &self.servers[&id];
         let Some(witness) = self.witness(id).filter(|witness| !witness.stands_aside()) else { return };
-        let Some(running) = server.running.as_ref().filter(|_| !server.is_gone()) else { return };
+        if server.is_gone() {
+            return;
+        }
+        let Some(running) = &server.running else { return };
         let mark = DiskMark { synced: running.wal.synced_bytes(), ..witness.disk() };
         let disk = server.disk.inner.copy();
         let told = server.told.clone();
@@ -47,7 +53,7 @@ impl World {
         self.note(|| format!("an image of the disk of {id} is taken"));
     }
 
-    /// Restarts a server from its image, if some other server has stored a later mark of that disk.
+    /// Restarts a server from its image, if some witness has stored a later mark of that disk.
     pub(crate) fn roll_back(&mut self, id: NodeId) {
         let Some(Image { mark, .. }) = &self.servers[&id].image else { return };
         let evidence = |witness: NodeId| {
@@ -62,7 +68,7 @@ impl World {
         }
         let rollback = all[self.rng.below(all.len() as u64) as usize];
         if self.servers[&id].running.is_some() {
-            self.stop(id, false, false);
+            self.stop(id, StopCause::ProcessDies);
         }
         let server = self.server(id);
         let Some(Image { disk, told, flipped, .. }) = server.image.take() else { return };
@@ -79,8 +85,8 @@ impl World {
         self.start(id);
     }
 
-    /// Keeps a disk from the past within the fault model. Returns whether its server may take the
-    /// next turn.
+    /// Keeps a stale disk within the fault model, by restarting its server or wiping the disk if
+    /// necessary. Returns whether the server may take its next turn.
     pub(crate) fn awaits_witness(&mut self, id: NodeId) -> bool {
         let (Some(Rollback { witness, disks, seen }), Some(own)) =
             (self.servers[&id].rollback, self.witness(id))
@@ -93,7 +99,7 @@ impl World {
         if self.servers[&witness].disks != disks || !own.disk().is_behind(&[seen]) {
             self.give_up_rollback(id);
         } else if own.rounds_left() == 1 {
-            self.stop(id, false, false);
+            self.stop(id, StopCause::ProcessDies);
             self.start(id);
         } else {
             return true;
@@ -101,18 +107,18 @@ impl World {
         false
     }
 
-    /// Wipes a disk from the past that has not been recognised yet.
+    /// Wipes the server's disk if it is stale and has not been recognised as such yet.
     pub(crate) fn give_up_rollback(&mut self, id: NodeId) {
         if self.servers[&id].rollback.is_some() {
             if self.servers[&id].running.is_some() {
-                self.stop(id, false, false);
+                self.stop(id, StopCause::ProcessDies);
             }
             self.wipe(id);
             self.start(id);
         }
     }
 
-    /// Checks that a server has a reason to take its disk for one from the past.
+    /// Checks that a server whose disk `witness` has exposed as stale really has a stale disk.
     pub(crate) fn check_exposure(&mut self, id: NodeId, witness: NodeId) {
         assert!(self.servers[&id].rollback.is_some(), "W4: {witness} makes {id} give up a sound disk");
         let topology = self.options.topology;
@@ -120,7 +126,8 @@ impl World {
         self.coverage.see_if(is_remote, Seen::ExposedFromAfar);
     }
 
-    /// Checks that the guard refuses a disk from the past, and nothing else.
+    /// Checks that a server refuses to take part with a stale disk, and that it raises no false
+    /// alarm.
     pub(crate) fn check_guard(&mut self, id: NodeId) {
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         let Some(shard) = server.running.as_ref().map(|running| &running.shard) else { return };
@@ -138,7 +145,7 @@ impl World {
         } else {
             assert!(witness.stands_aside(), "W4: {id} takes part with a disk that a witness knows to be old");
         }
-        // Its votes must not count twice, under two incarnations.
+        // The disk's votes must not be counted twice, under two incarnations.
         self.checker.acceptances.forget(id, Slot::ZERO);
     }
 }

@@ -1,8 +1,9 @@
-//! Damage to the files of journals and indexes, and the checks of what those files hold (J1, J2).
+//! Damages the files of journals and their indexes, and checks the contents of those files (J1,
+//! J2). The *keeper* is the thread that writes a server's journal.
 //!
-//! A file of a journal is damaged only while other disks have its events. But a disk may be lost,
-//! or stay away, before its peers have fetched what only it has. They cannot become whole then,
-//! and all other rules must hold nevertheless.
+//! A journal file is damaged only while other disks have its events. But one of those disks may be
+//! lost, or stay down, before its peers have fetched the events that only it has. The peers cannot
+//! complete their journals then, and all other rules must hold nevertheless.
 
 use std::ops::Range;
 
@@ -17,18 +18,19 @@ use crate::sim::world::World;
 use crate::sim::world::disk::{JOURNAL_HEADER_BYTES, journal_position};
 use crate::wal::{Disk, DiskFile, Kept, MemDisk};
 
-/// The anchor at the start of a file, within its header. Its checksum follows it.
+/// The bytes of a file's header that hold the anchor (position and hash) at which the file starts.
+/// The anchor's checksum follows them.
 const START: Range<usize> = 8..48;
-/// No event of a run is larger.
+/// An upper bound for the size of an event in a simulated run.
 const EVENT_BYTES: u64 = 1024;
 
 /// The faults of one server's journal and index.
 #[derive(Default)]
 pub struct JournalFaults {
     pub(crate) has_occurred: bool,
-    /// The positions of the damaged files that have not been fetched again.
+    /// The start position and the damage of each damaged file that has not been fetched again.
     damaged: Vec<(u64, Damage)>,
-    /// The positions that were written to a file after it had been damaged.
+    /// The ranges of positions that may be appended to a file after it has been damaged.
     doomed: Vec<Range<u64>>,
     /// The disks that the server had before.
     pub(crate) earlier_disks: Vec<MemDisk>,
@@ -42,7 +44,8 @@ fn sealed_files(disk: &MemDisk) -> Files<MemDisk> {
     Files::open(disk.clone(), u64::MAX).expect("a memory disk lists its files")
 }
 
-/// The positions of a journal that each file of a disk has, up to its first wrong byte.
+/// Returns, for each journal file on `disk`, the range of positions that it holds up to its first
+/// byte that differs from `journal`.
 fn intact_parts(disk: &MemDisk, journal: &[u8]) -> Vec<Range<u64>> {
     let files = sealed_files(disk);
     let part = |name: String| {
@@ -61,18 +64,23 @@ fn intact_parts(disk: &MemDisk, journal: &[u8]) -> Vec<Range<u64>> {
     names(disk).into_iter().filter_map(part).collect()
 }
 
-/// Like [`intact_parts`], after a power failure that spares nothing.
+/// Like [`intact_parts`], after a power failure that loses all unsynced data.
 fn durable_parts(disk: &MemDisk, journal: &[u8]) -> Vec<Range<u64>> {
     let copy = disk.copy();
     copy.crash(|_| Kept::Lost);
     intact_parts(&copy, journal)
 }
 
-/// The first position of a range that none of the parts has.
+/// Returns the first position in `range` that none of `parts` covers.
 fn first_gap(mut parts: Vec<Range<u64>>, range: Range<u64>) -> Option<u64> {
     parts.sort_unstable_by_key(|part| part.start);
-    let reach = |end: u64, part: Range<u64>| if part.start <= end { end.max(part.end) } else { end };
-    Some(parts.into_iter().fold(range.start, reach)).filter(|end| *end < range.end)
+    let mut covered_to = range.start;
+    for part in parts {
+        if part.start <= covered_to {
+            covered_to = covered_to.max(part.end);
+        }
+    }
+    (covered_to < range.end).then_some(covered_to)
 }
 
 impl Run {
@@ -131,7 +139,7 @@ impl World {
         }
     }
 
-    /// Damages a file of a journal, if other servers have all of its events for good.
+    /// Damages a file of a server's journal, if other servers have all of its events durably.
     fn damage_journal(&mut self, id: NodeId) {
         let roster = self.options.roster();
         let disk = self.servers[&id].disk.inner.clone();
@@ -167,12 +175,13 @@ impl World {
         Some(harm)
     }
 
-    /// Examines what a keeper tells the operator.
+    /// Checks and counts a notice that a keeper reports to the operator.
     pub(crate) fn see_notice(&mut self, id: NodeId, notice: &Notice) {
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         match notice {
             Notice::Damaged(text) | Notice::IndexDamaged(text) => {
-                // A power failure may tear events that a snapshot from a peer has left behind.
+                // A power failure may tear the events that precede a snapshot installed from a
+                // peer.
                 let is_caused = server.journal_faults.has_occurred || server.was_sent_snapshot;
                 assert!(is_caused, "J1: {id} reports damage on a sound disk: {text}");
                 self.coverage.see_if(matches!(notice, Notice::IndexDamaged(_)), Seen::IndexDamaged);
@@ -193,7 +202,8 @@ impl World {
         }
     }
 
-    /// Checks that a power failure could take no event before a server's own new snapshot (J2).
+    /// Checks that a server has synced all events up to a snapshot that it has just taken itself,
+    /// so that no power failure can lose them (J2).
     pub(crate) fn check_synced(&self, id: NodeId, snapshot: Slot) {
         let server = &self.servers[&id];
         let shard = self.options.roster().shard_of(id);
@@ -207,24 +217,25 @@ impl World {
         }
     }
 
-    /// The parts of its journal that a running server has, in files and in memory.
+    /// Returns the ranges of its journal that a running server has, in files and in memory.
     fn present_parts(&self, id: NodeId) -> Vec<Range<u64>> {
         let server = &self.servers[&id];
-        let Some(running) = server.running.as_ref().filter(|_| server.is_up()) else { return Vec::new() };
+        let Some(running) = server.running_if_up() else { return Vec::new() };
         let mut parts = intact_parts(&server.disk.inner, self.checker.journal(running.shard.shard()));
         parts.extend(running.shard.unwritten_events().map(|piece| piece.start.position..piece.end.position));
         parts
     }
 
-    /// Checks a server that has begun to call its journal whole, which makes it ready (J2).
+    /// Checks a server that has just begun to report its journal as complete, which makes the
+    /// server ready (J2).
     pub(crate) fn check_whole(&self, id: NodeId) {
         if !self.servers[&id].journal_faults.has_occurred {
             assert_eq!(self.unfinished_journal(id), None, "J2: {id} calls its journal whole");
         }
     }
 
-    /// Whether the running servers of a shard have its whole journal among them. Panics if a part
-    /// is missing that no fault has taken (J2).
+    /// Whether the running servers of `shard` together have its complete journal. Panics if a part
+    /// is missing that no fault has destroyed (J2).
     pub(crate) fn has_every_part(&self, shard: ShardId) -> bool {
         let journal = self.checker.journal(shard);
         let roster = self.options.roster();
@@ -244,10 +255,11 @@ impl World {
         false
     }
 
-    /// Describes what a running server lacks of its journal or its index, whether it knows or not.
+    /// Describes what is missing from the journal or the index of a running server, whether or not
+    /// the server has noticed.
     pub(crate) fn unfinished_journal(&self, id: NodeId) -> Option<String> {
         let server = &self.servers[&id];
-        let shard = &server.running.as_ref().filter(|_| server.is_up())?.shard;
+        let shard = &server.running_if_up()?.shard;
         let ledger = shard.bank().ledger();
         if !shard.has_whole_journal() {
             let progress = shard.journal_progress();
@@ -263,7 +275,7 @@ impl World {
         names(&self.servers[&id].disk.inner).iter().filter_map(|name| journal_position(name)).count() as u64
     }
 
-    /// Checks the hashes in the sealed files of a server whose journal is whole (J1).
+    /// Checks the hashes in the sealed files of a server whose journal is complete (J1).
     pub(crate) fn check_seals(&mut self, id: NodeId) {
         let disk = &self.servers[&id].disk.inner;
         let shard = self.options.roster().shard_of(id);
@@ -271,7 +283,7 @@ impl World {
         for anchor in files.spans().flat_map(|span| [span.start, span.end]) {
             assert!(self.checker.has_anchor(shard, anchor), "J1: a file of {id} names {anchor:?}");
         }
-        // Only a merge leaves a file without a run that begins with it.
+        // A file has no sorted run of the index that starts with it only if runs were merged.
         let has_run =
             |start: u64| self.index_files(id).iter().any(|run| run.contains(&format!("{start:016x}")));
         let is_merged = files.spans().nth(1).is_some_and(|span| !has_run(span.start.position)) && has_run(0);

@@ -1,4 +1,5 @@
-//! Injects and repairs faults, step by step, with the probabilities of the plan's swarm.
+//! Injects and repairs faults, step by step, with the probabilities in the plan's
+//! [`Swarm`](crate::sim::plan::Swarm).
 
 pub(crate) mod damage;
 pub(crate) mod helix;
@@ -30,8 +31,8 @@ impl Run {
         self.harm_cut();
     }
 
-    /// Restarts a server whose release is outdated. Without this, few upgrades would be complete in
-    /// time for named accounts.
+    /// Sometimes restarts a server whose release is outdated. Otherwise, few upgrades would finish
+    /// early enough for the run to use named accounts.
     fn upgrade(&mut self) {
         if self.plan.swarm.ledger == 0 || !self.chance(100) {
             return;
@@ -68,8 +69,8 @@ impl Run {
             let id = self.any_server();
             let length_us = 100_000 + self.world.rng.below(3_000_000);
             self.world.stall(id, length_us);
-            // Clients still reach the server while its cluster moves on, so its answers after the
-            // stall may be stale (P5).
+            // Clients still reach the server while its cluster continues without it, so its answers
+            // after the stall may be stale (P5).
             if self.world.rng.one_in(2) {
                 let topology = self.world.options.topology;
                 let members = topology.roster().cluster_of(id);
@@ -112,8 +113,8 @@ impl Run {
         if self.plan.swarm.full > 0 && self.chance(self.plan.swarm.full) {
             self.fill_disks();
         }
-        // A snapshot that was just installed, and that the server's own log does not lead up to, is
-        // damaged at once.
+        // Damage a snapshot that was just installed, because the server's own log cannot rebuild
+        // it.
         let fresh =
             self.world.servers.values_mut().find_map(|s| std::mem::take(&mut s.installed).then_some(s.id));
         if let Some(id) = fresh
@@ -154,7 +155,7 @@ impl Run {
         }
     }
 
-    /// Copies a disk, or puts its copy back.
+    /// Sometimes copies a disk, or restores a disk from its old copy.
     fn use_images(&mut self) {
         if self.plan.swarm.image == 0 || !self.chance(self.plan.swarm.image) {
             return;
@@ -284,6 +285,8 @@ impl Run {
         }
     }
 
+    /// Restarts a stopped server, reconnects an unplugged one, or sometimes replaces the disk of a
+    /// lost one.
     pub(crate) fn bring_back(&mut self, id: NodeId) {
         if self.world.servers[&id].lost {
             if self.chance(200) {

@@ -1,5 +1,5 @@
-//! The shapes of partitions. Most systems survive a split into two halves; the other shapes are
-//! those that cause endless elections.
+//! Network partitions of several shapes. Most systems survive a split into two halves; the other
+//! shapes are the ones that cause endless elections.
 
 use crate::base::types::NodeId;
 use crate::sim::coverage::Seen;
@@ -25,7 +25,8 @@ impl World {
         let other = self.rng.below(count as u64) as usize;
         let sides: Vec<bool> = places.iter().map(|_| self.rng.one_in(2)).collect();
         let topology = self.options.topology;
-        // The position on the ring of the server's cluster. Coordinators reach everybody.
+        // Returns a server's shard and its position on that cluster's ring. Coordinators reach
+        // every server.
         let seat = |place: &Place| match place {
             Place::Server(id) => {
                 let shard = topology.roster().shard_of(*id);
@@ -68,7 +69,7 @@ impl World {
         }
     }
 
-    /// The peers of a server, each with the links to it and from it.
+    /// Returns, for each peer of server `id`, the link to the peer and the link from it.
     fn links(&self, id: NodeId) -> impl Iterator<Item = [(Place, Place); 2]> + use<> {
         let topology = self.options.topology;
         let peers = topology.roster().peers_of(id);
@@ -106,7 +107,7 @@ impl World {
         if self.rng.one_in(2) { vec![(a, b)] } else { vec![(a, b), (b, a)] }
     }
 
-    /// Breaks the connections between two places, one of which is a server.
+    /// Breaks the connections between two random endpoints, at least one of which is a server.
     pub(crate) fn rupture(&mut self) {
         let places = self.places();
         let servers = self.servers.len() as u64;

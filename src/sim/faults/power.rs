@@ -1,5 +1,5 @@
-//! Faults of servers: power failures, restarts, unplugged cables, stalls, broken disks and wrong
-//! clocks.
+//! Faults of servers: power failures, restarts, unplugged network cables, stalls, broken disks and
+//! wrong clocks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::base::config::limits::WITNESS_REACH;
 use crate::base::types::{ClientId, NodeId, Origin, ShardId, Slot, Time};
 use crate::journal;
-use crate::runner::trace::{ServerTap, What};
+use crate::runner::trace::What;
 use crate::shard::Input;
 use crate::shard::drive::{self, ServerConfig};
 use crate::sim::checks::acceptances::first_disk;
@@ -22,13 +22,24 @@ use crate::sim::world::server::{DiskFault, Harm, RemovedDisk, Running, Server};
 use crate::sim::world::{Options, World};
 use crate::wal::{Expected, Identity, Kept, StorageError, Unsynced, Wal, survey};
 
-/// The observations during a successful start.
+/// The way in which a server stops, which determines the fate of its unsynced writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StopCause {
+    /// The operating system keeps running, so no write is lost.
+    ProcessDies,
+    /// Each unsynced write is lost, kept, or torn.
+    PowerFails,
+    /// Each unsynced write is torn.
+    PowerFailsMidWrite,
+}
+
+/// The observations made while a server started successfully.
 struct Start {
     /// The log was damaged.
     damaged: bool,
-    /// Some file was reported as damaged.
+    /// Some file, possibly only a snapshot, was reported as damaged.
     named: bool,
-    /// Whether it misread a value of its log.
+    /// The server misread a value of its log.
     misled: bool,
 }
 
@@ -36,10 +47,10 @@ impl World {
     /// Stops a server by a power failure or the death of its process. After a power failure,
     /// unsynced data is lost completely, in part, or not at all.
     pub fn crash(&mut self, id: NodeId) {
-        // A mark file that reverts to an older state would hide damage, for which rule W1 promises
+        // A sync point that reverts to an older state would hide damage, for which W1 promises
         // nothing. A damaged server therefore keeps its power.
-        let power = self.rng.one_in(2) && self.servers[&id].disk_fault.is_none();
-        self.stop(id, power, false);
+        let loses_power = self.rng.one_in(2) && self.servers[&id].disk_fault.is_none();
+        self.stop(id, if loses_power { StopCause::PowerFails } else { StopCause::ProcessDies });
     }
 
     /// Asks a server to stop, which gives it time to transfer leadership.
@@ -52,8 +63,8 @@ impl World {
         }
     }
 
-    /// Tells the servers of a cluster to let the bank have this many accounts. Operators
-    /// do so once all shards follow rules that allow it.
+    /// Tells the servers of a random cluster to grow the bank to `total` numbered accounts. Like an
+    /// operator, it waits until all shards follow rules that allow this.
     pub(crate) fn grow(&mut self, total: u64) {
         if !self.checker.allows_growth() {
             return;
@@ -78,16 +89,19 @@ impl World {
         };
         let all: Vec<NodeId> = self.servers.values().filter(done).map(|s| s.id).collect();
         for id in all {
-            self.stop(id, false, false);
+            self.stop(id, StopCause::ProcessDies);
         }
     }
 
     /// Cuts the power in the middle of a write, so that a part of it is kept.
     pub(crate) fn tear(&mut self, id: NodeId) {
-        self.stop(id, true, true);
+        self.stop(id, StopCause::PowerFailsMidWrite);
     }
 
-    pub(crate) fn stop(&mut self, id: NodeId, power: bool, tears: bool) {
+    /// Stops a server at once, and discards its memory.
+    pub(crate) fn stop(&mut self, id: NodeId, cause: StopCause) {
+        let loses_power = cause != StopCause::ProcessDies;
+        let tears = cause == StopCause::PowerFailsMidWrite;
         self.note(|| format!("{id} crashes"));
         self.hash.add(&("crash", self.now, id));
         let mut dice = self.rng.clone();
@@ -96,10 +110,10 @@ impl World {
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         self.coverage.see_if(server.running.is_some(), Seen::Crashed);
         server.misreading.stopped();
-        // The record of its admission may be among the lost data.
+        // The record of the admission of a new disk may be among the lost data.
         server.rejoining = server.disks > 0;
         server.healing = server.flipped;
-        server.power_lost = power || server.power_lost && server.running.is_none();
+        server.power_lost = loses_power || server.power_lost && server.running.is_none();
         let writing = server.running.as_ref().is_some_and(|running| running.wal.has_work());
         self.coverage.see_if(writing, Seen::DiedWritingSnapshot);
         server.running = None;
@@ -111,14 +125,15 @@ impl World {
         server.inbox.clear();
         server.busy_until = Time(0);
         server.disk.set_fuse(None);
-        if power {
+        if loses_power {
             let coverage = &mut self.coverage;
             server.disk.inner.crash(|unsynced| {
-                // The mark file fits into one sector and relies on sectors being atomic.
+                // The sync point fits into one sector and relies on sectors being atomic.
                 let log = match unsynced {
                     Unsynced::Write { file, len, .. } if file.ends_with(".seg") => Some(len),
                     _ => None,
                 };
+                // 0: the write is lost, 1: it is kept, 2: it is torn.
                 let fate = match (tears, lines) {
                     (true, _) => 2,
                     (false, true) => dice.below(8).min(2),
@@ -153,7 +168,7 @@ impl World {
         self.drop_connections(Place::Server(id));
     }
 
-    /// Informs everybody who had a connection to this server that it is closed.
+    /// Closes the connections to server `id`, and lets their owners notice after a delay.
     fn drop_clients(&mut self, id: NodeId) {
         let mut gone: BTreeSet<(ClientId, Place)> =
             std::mem::take(&mut self.server(id).clients).into_iter().collect();
@@ -161,7 +176,7 @@ impl World {
         gone.extend(self.connections.to(id));
         for (connection, owner) in gone {
             let at = Time(self.now.0 + 1 + self.rng.below(20_000));
-            // An unplugged cable transmits no news, so the timeout of the operating system closes
+            // An unplugged cable transmits no reset, so a timeout of the operating system closes
             // the connection.
             if self.connections.falls_silent(owner, id, connection) {
                 self.schedule(at, Event::ConnectTimeout { owner, server: id, connection });
@@ -169,7 +184,8 @@ impl World {
         }
     }
 
-    /// Removes the connections that a place has opened. The servers at their ends notice.
+    /// Removes the connections that `owner` has opened. The servers at their ends notice after a
+    /// delay.
     pub(crate) fn drop_connections(&mut self, owner: Place) {
         for (server, connection) in self.connections.remove_all_of(owner) {
             let at = Time(self.now.0 + 1 + self.rng.below(20_000));
@@ -194,23 +210,23 @@ impl World {
         let local = server.clock.local(now);
         server.disk.inner.set_time(now.0);
         let expected = Expected { cluster_id: Some(1), topology, server: id };
-        let mut situations = Vec::new();
         let misreads = server.misreading.take_request();
         let mut damaged = false;
         let mut named = false;
         let mut misled = false;
         let started = Wal::open(server.disk.clone(), expected).and_then(|(mut wal, recovered)| {
-            situations.extend(recovered.torn.is_some().then_some(Seen::TornTailCut));
-            situations.extend(recovered.snapshot.is_some().then_some(Seen::StartedFromSnapshot));
-            let snapshots = |text: &String| text.starts_with("snapshot-");
-            situations.extend(recovered.damaged.iter().any(snapshots).then_some(Seen::SnapshotDamaged));
-            damaged = !recovered.damaged.iter().all(snapshots);
+            let is_snapshot = |text: &String| text.starts_with("snapshot-");
+            damaged = !recovered.damaged.iter().all(is_snapshot);
             named = !recovered.damaged.is_empty();
-            situations.extend(damaged.then_some(Seen::LogDamaged));
-            situations.extend(recovered.loss.is_some().then_some(Seen::VotesLost));
-            situations.extend((!recovered.votes.is_empty()).then_some(Seen::Restarted));
-            let nothing = if misreads { recovered.decided } else { Slot::ZERO };
-            let mut log = FaultyLog::for_start(&mut wal, nothing);
+            let coverage = &mut self.coverage;
+            coverage.see_if(recovered.torn.is_some(), Seen::TornTailCut);
+            coverage.see_if(recovered.snapshot.is_some(), Seen::StartedFromSnapshot);
+            coverage.see_if(recovered.damaged.iter().any(is_snapshot), Seen::SnapshotDamaged);
+            coverage.see_if(damaged, Seen::LogDamaged);
+            coverage.see_if(recovered.loss.is_some(), Seen::VotesLost);
+            coverage.see_if(!recovered.votes.is_empty(), Seen::Restarted);
+            let misread_up_to = if misreads { recovered.decided } else { Slot::ZERO };
+            let mut log = FaultyLog::for_start(&mut wal, misread_up_to);
             let journal_held = journal::held(&server.disk).map_err(io("the journal", "read it"))?;
             let config = ServerConfig { server: id, topology, timeouts, limits, journal_held };
             let mut shard =
@@ -223,9 +239,7 @@ impl World {
             let journal = Threads::open(&server.disk, &shard).map_err(io("the journal", "open it"))?;
             Ok(Running { shard, wal, journal })
         });
-        for situation in situations {
-            self.coverage.see(situation);
-        }
+
         match (started, server.disk_fault) {
             (Ok(_), Some(DiskFault::Wiped)) => panic!("W3: {id} starts from a wiped disk"),
             (Ok(running), _) => {
@@ -254,8 +268,8 @@ impl World {
         }
     }
 
-    /// Tells a server that has started, and the others of its cluster, which rules each of them
-    /// knows.
+    /// Exchanges the highest supported level of rules between a server that has started and its
+    /// running peers.
     fn exchange_levels(&mut self, id: NodeId) {
         let topology = self.options.topology;
         let own = self.servers[&id].highest_level;
@@ -271,7 +285,8 @@ impl World {
         }
     }
 
-    /// Tells all running servers each other's time-outs, in a run in which these may differ.
+    /// Sends the timeouts of all running servers to each of them, in a run in which timeouts may
+    /// differ.
     fn exchange_timeouts(&mut self) {
         if self.options.releases.new_timeouts().is_none() {
             return;
@@ -284,7 +299,7 @@ impl World {
         }
     }
 
-    /// The longest election time-out that any server may have.
+    /// The longest election timeout that any server may have.
     fn longest_election(&self) -> Duration {
         let new = self.options.releases.new_timeouts().map(|timeouts| timeouts.election());
         self.options.timeouts.election().max(new.unwrap_or_default())
@@ -294,7 +309,8 @@ impl World {
     fn started(&mut self, id: NodeId, running: Running, start: Start) {
         let Start { damaged, named, misled } = start;
         let server = self.servers.get_mut(&id).expect("a server of this topology");
-        if let Some(DiskFault::Damaged(harm)) = server.disk_fault.take().filter(|_| named) {
+        let disk_fault = server.disk_fault.take();
+        if named && let Some(DiskFault::Damaged(harm)) = disk_fault {
             self.coverage.see(harm.situation());
             // The power is never cut before damage is found, so the damage happened after the power
             // failure.
@@ -317,8 +333,8 @@ impl World {
         let copy = running.shard.bank().ledger().copy_status();
         self.coverage.see_if(copy.is_some_and(|copy| copy.next > 0), Seen::CopyRestarted);
         server.running = Some(running);
-        if let Some(item) = &mut server.tap {
-            ServerTap::restarted(item);
+        if let Some(tap) = &mut server.tap {
+            tap.restarted();
         }
         server.record(self.now, What::Up);
         self.exchange_levels(id);
@@ -327,14 +343,14 @@ impl World {
         self.wake(Place::Server(id), self.now);
     }
 
-    /// Gives up a server that refuses to start.
+    /// Marks a server that refuses to start as permanently lost.
     fn lose(&mut self, id: NodeId, why: &str) {
         self.note(|| format!("{id} refuses to start for good: {why}"));
         self.server(id).lost = true;
     }
 
-    /// Whether a cluster can spare this server as well, which means that the lost and damaged ones
-    /// remain a minority.
+    /// Whether the cluster of `id` can lose one more server, which means that the lost and damaged
+    /// servers remain a minority.
     pub(crate) fn can_spare(&self, id: NodeId) -> bool {
         let topology = self.options.topology;
         let members = topology.roster().cluster_of(id);
@@ -342,8 +358,9 @@ impl World {
         gone < topology.roster().spare()
     }
 
-    /// Whether a server has yet to accept the founding entry that the others have decided. Until
-    /// then it votes on nothing, so its cluster needs all other servers (W3).
+    /// Whether a server has yet to accept the founding entry (the first entry of a new bank) that
+    /// its peers have decided. Until then it votes on nothing, so its cluster needs all other
+    /// servers (W3).
     pub(crate) fn lacks_founding(&self, id: NodeId) -> bool {
         let shard = self.options.roster().shard_of(id);
         self.needs_founding(shard)
@@ -352,12 +369,13 @@ impl World {
             && !self.checker.acceptances.has_accepted((id, first_disk(id)), Slot(1))
     }
 
-    /// Whether the bank of a shard is founded. Until then, all servers of its cluster are needed.
+    /// Whether `shard` has decided its founding entry, or needs none. Until then, all servers of
+    /// its cluster are needed.
     pub(crate) fn is_founded(&self, shard: ShardId) -> bool {
         !self.needs_founding(shard) || self.checker.decided(shard) > Slot::ZERO
     }
 
-    /// Whether the bank of a shard begins with a founding entry, because the disks that were
+    /// Whether the log of `shard` must begin with a founding entry, because the disks that were
     /// formatted together are no majority (W3).
     pub(crate) fn needs_founding(&self, shard: ShardId) -> bool {
         let topology = self.options.topology;
@@ -366,7 +384,8 @@ impl World {
         founders.count() < topology.roster().majority()
     }
 
-    /// Returns a lost server with a new disk, as a learner (W3).
+    /// Gives a lost server a new disk, and starts it as a learner, which does not vote until it is
+    /// readmitted (W3).
     pub(crate) fn replace_disk(&mut self, id: NodeId) {
         let server = self.server(id);
         assert!(server.lost && server.running.is_none(), "only disks of servers that are lost are replaced");
@@ -378,8 +397,8 @@ impl World {
     }
 
     fn insert_new_disk(&mut self, id: NodeId) {
-        // Half of the new disks are formatted by the server's own start with `--format`. Before the
-        // bank is founded, all of them are.
+        // Half of the new disks are formatted by the server itself, when it starts with `--format`.
+        // Before the founding entry is decided, all new disks are.
         let founded = self.is_founded(self.options.roster().shard_of(id));
         let replaces = founded && (self.options.seed + self.servers[&id].disks).is_multiple_of(2);
         self.insert_disk(id, if replaces { Origin::Replacement } else { Origin::Provisional });
@@ -391,7 +410,7 @@ impl World {
         server.swap_disk(SimDisk::default());
         server.rejoining = true;
         server.disks += 1;
-        // The new disk has not told anybody anything yet.
+        // No promise has been sent with the new disk yet.
         server.told = Told::default();
         let incarnation = first_disk(id).0 | u128::from(server.disks) << 16;
         let identity = Identity { cluster_id: 1, topology, server: id, incarnation, origin };
@@ -400,11 +419,11 @@ impl World {
         self.note(|| format!("{id} gets a new disk"));
     }
 
-    /// Stops a server and exchanges its disk: for a new one, or for the previous one, which was not
-    /// lost after all.
+    /// Stops a server, exchanges its disk, and restarts it. The first call inserts a new disk. Each
+    /// later call inserts the previous disk, which was not lost after all.
     pub fn exchange_disk(&mut self, id: NodeId) {
         if self.servers[&id].running.is_some() {
-            self.stop(id, false, false);
+            self.stop(id, StopCause::ProcessDies);
         }
         let server = self.server(id);
         assert!(!server.lost && server.disk_fault.is_none(), "the disk that is taken out is sound");
@@ -458,7 +477,8 @@ impl World {
         self.note(|| format!("{id} has misread its log"));
     }
 
-    /// Whether the state of a server was wrong at a slot whose digests are compared, and still is.
+    /// Whether a server must stop by itself: its state was wrong at a slot whose digests are
+    /// compared, and still is.
     pub(crate) fn must_stop(&self, id: NodeId) -> bool {
         let server = &self.servers[&id];
         let (Some(running), Some(wrong_at)) = (&server.running, server.misreading.wrong_at()) else {
@@ -469,7 +489,7 @@ impl World {
         self.checker.is_wrong(&running.shard) && wrong_at.0 <= agreed
     }
 
-    /// Unplugs the cable of a server and stops its timers. The server keeps its memory.
+    /// Unplugs the network cable of a server and stops its timers. The server keeps its memory.
     pub fn fail(&mut self, id: NodeId) {
         if !self.servers[&id].is_up() {
             return;
@@ -483,12 +503,14 @@ impl World {
         }
         let server = self.server(id);
         server.failed = true;
-        // The server's thread closes every connection, but its core learns only that it is back.
+        // The server's thread closes every connection, but its core receives only the input that it
+        // has resumed.
         server.inbox = vec![Input::Resume];
         self.servers[&id].record(self.now, What::Down);
         self.events.cancel_turn(Place::Server(id));
     }
 
+    /// Undoes [`World::fail`].
     pub fn recover(&mut self, id: NodeId) {
         if self.servers[&id].failed {
             self.note(|| format!("{id} recovers"));
@@ -509,7 +531,7 @@ impl World {
         self.note(|| format!("{id} stalls until {until:?}"));
     }
 
-    /// Slows down all operations of a server's disk by this factor.
+    /// Slows down all operations of a server's disk by the factor `slowness`.
     pub(crate) fn slow_disk(&mut self, id: NodeId, slowness: u64) {
         self.server(id).disk_slowness = slowness;
     }
@@ -540,7 +562,7 @@ impl World {
         self.wake(Place::Server(id), now);
     }
 
-    /// Moves a server's clock.
+    /// Moves a server's clock by `by_us`, which is backwards if negative.
     pub(crate) fn jump(&mut self, id: NodeId, by_us: i64) {
         let now = self.now;
         self.note(|| format!("the clock of {id} jumps by {by_us} µs"));
@@ -561,11 +583,11 @@ impl World {
             Harm::FailWrite(n) => server.disk.inner.fail_write(n),
             Harm::FailSync(n) => server.disk.inner.fail_sync(n),
             Harm::BeforeRelease => server.dies_before_release = true,
-            Harm::Overwriting(doom) => server.overwriting = doom,
+            Harm::Overwriting(fault) => server.overwriting = fault,
         }
     }
 
-    /// Disarms a server's pending faults, except for failing writes and syncs.
+    /// Disarms a server's fuse and its fault on overwriting a vote. Other armed faults remain.
     pub fn disarm(&mut self, id: NodeId) {
         let server = self.server(id);
         server.overwriting = OverwriteFault::None;
@@ -577,7 +599,8 @@ fn io(file: &'static str, doing: &'static str) -> impl Fn(std::io::Error) -> Sto
     move |source| StorageError::Io { file: file.into(), doing, source }
 }
 
-/// The lowest slot above which a record resolves doubts (W2).
+/// Returns the lowest slot above which a `vouch` record in the log resolves doubts about lost votes
+/// (W2).
 fn vouched(disk: &SimDisk) -> Option<Slot> {
     let mut lowest: Option<Slot> = None;
     let seen = survey(disk, |seen| {
@@ -585,7 +608,7 @@ fn vouched(disk: &SimDisk) -> Option<Slot> {
             lowest = Some(lowest.map_or(seen.slot, |slot| slot.min(seen.slot)));
         }
     });
-    lowest.filter(|_| seen.is_ok())
+    if seen.is_ok() { lowest } else { None }
 }
 
 /// Whether the error says that the files differ from what the server wrote. A flipped bit may hit

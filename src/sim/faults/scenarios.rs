@@ -1,53 +1,56 @@
-//! Targeted sequences of faults, each designed to violate one rule, that random faults would hardly
-//! ever produce. The other faults of a run continue meanwhile. If they foil a plot, it is
-//! abandoned.
+//! Scenarios: targeted sequences of faults, each designed to violate one rule, that random faults
+//! would hardly ever produce. The other faults of a run continue meanwhile. If they disrupt a
+//! scenario, it is abandoned.
 
 use crate::bank::command;
 use crate::base::types::{NodeId, ShardId, Slot, Time};
 use crate::paxos::Replica;
 use crate::sim::chaos::Run;
 use crate::sim::coverage::Seen;
+use crate::sim::faults::power::StopCause;
 use crate::sim::world::disk::OverwriteFault;
 use crate::sim::world::network::Place;
 use crate::sim::world::server::Harm;
 
-/// The speed, in millionths, of the clock of a server that has to wait.
+/// The speed of a clock that practically stands still, in millionths of the true speed.
 const FROZEN: u64 = 100;
-/// The simulation advances event by event for at most this long before the rest of the run
-/// continues.
+/// A scenario advances the simulation event by event for at most this long before the rest of the
+/// run continues.
 const MOMENT_US: u64 = 10_000;
 
-/// A plot that is under way, with its next step.
+/// A scenario in progress. Each variant is one stage of a scenario.
 pub(crate) enum Plot {
-    /// W3: `unaware` receive nothing while `others` and the victim decide slots. At `until`, the
-    /// victim loses its disk and `others` are cut off. `unaware` and the new disk then form a
-    /// majority in which nobody knows what was decided.
+    /// W3: the servers in `unaware` receive nothing while `others` and the victim decide slots. At
+    /// `until`, the victim loses its disk and `others` are cut off. `unaware` and the new disk then
+    /// form a majority in which no server knows what was decided.
     NewDisk { victim: NodeId, unaware: Vec<NodeId>, others: Vec<NodeId>, until: Time },
-    /// That majority is isolated from the others until `until`.
+    /// The victim and `unaware`, which form a majority, are isolated from `others` until `until`.
     Among { victim: NodeId, unaware: Vec<NodeId>, others: Vec<NodeId>, until: Time },
     /// W3: the victim has sent a promise to a candidate, which has not received it yet, and has
-    /// lost its disk. The plot waits until the new disk is admitted.
+    /// then lost its disk. The scenario waits until the new disk is admitted, at most until the
+    /// given time.
     Admission(Cast, Time),
-    /// `late` knows that the disk was admitted. It is cut off from the others until they have
-    /// decided a slot with the new disk, without the victim's server having heard so. Then the old
-    /// promise arrives and, together with that of `late`, completes a majority.
+    /// `late` knows that the new disk was admitted. It is cut off until the other servers have
+    /// decided a slot with the new disk, and the victim does not know of that decision yet. Then
+    /// the old promise arrives and, together with the promise of `late`, completes a majority.
     Decide(Cast, Time),
-    /// The candidate and `late` are left to themselves until `until`.
+    /// The candidate and `late` campaign in isolation until the given time.
     Campaign(Cast, Time),
     /// W2: in a cluster of three, `unaware` receives nothing while the leader and the victim decide
     /// slots. At `until`, the victim loses its votes.
     Doubt { leader: NodeId, victim: NodeId, unaware: NodeId, until: Time },
     /// `victim` and `unaware`, neither of which knows what was decided, are isolated until `until`.
     Doubters { leader: NodeId, victim: NodeId, unaware: NodeId, until: Time },
-    /// W3: the victim's disk was believed lost. The new disk waits for the leader to propose its
-    /// admission.
+    /// W3: the victim's disk was assumed to be lost, and was replaced. The new disk waits for the
+    /// leader to propose its admission.
     Replaced { leader: NodeId, victim: NodeId, others: Vec<NodeId>, until: Time },
     /// The leader has proposed the admission. Until `until`, it receives acceptances only from the
     /// victim, which runs with its old disk again.
     Returned { leader: NodeId, others: Vec<NodeId>, until: Time },
 }
 
-/// The roles in the plot of an old promise, in a cluster of five.
+/// The roles in the scenario of an old promise, which starts with [`Scenario::Admission`], in a
+/// cluster of five.
 #[derive(Clone, Copy)]
 pub(crate) struct Cast {
     leader: NodeId,
@@ -58,7 +61,8 @@ pub(crate) struct Cast {
 }
 
 impl Run {
-    /// Takes the next step of the current plot if it is due, or perhaps begins a new plot.
+    /// Takes the next step of the current scenario if it is due. Without a current scenario,
+    /// sometimes begins one.
     pub(crate) fn go_on_plotting(&mut self) {
         let now = self.world.now;
         let Some(plot) = self.plot.take() else {
@@ -136,8 +140,8 @@ impl Run {
         Some(Plot::Admission(cast, until))
     }
 
-    /// Delivers the old promise as soon as the leader has decided a slot of which `late` and the
-    /// victim have not heard.
+    /// Delivers the old promise as soon as the leader has decided a slot that neither `late` nor
+    /// the victim knows to be decided.
     fn await_unheard_slot(&mut self, cast: Cast, until: Time) -> Option<Plot> {
         let Cast { leader, victim, late, candidate, .. } = cast;
         let now = self.world.now;
@@ -159,7 +163,7 @@ impl Run {
         Some(Plot::Decide(cast, until))
     }
 
-    /// Abandons a plot and undoes its effects.
+    /// Abandons the current scenario. For the scenario of an old promise, also undoes its faults.
     pub(crate) fn give_up_plot(&mut self) {
         if let Some(Plot::Admission(cast, _) | Plot::Decide(cast, _) | Plot::Campaign(cast, _)) =
             self.plot.take()
@@ -199,8 +203,8 @@ impl Run {
         }
         match (self.below(8), &others[..]) {
             (0, _) => self.lose_overwrite(),
-            // W1: this segment contains everything that the server told others, and the mark file
-            // may not reflect it.
+            // W1: the last segment backs the promises and votes that the server has sent, and the
+            // sync point may not reflect them.
             (1, _) => self.world.lose_segment(others[0]),
             (2..4, &[ally, victim, late, candidate]) => {
                 self.begin_old_promise(Cast { leader, ally, victim, late, candidate });
@@ -235,8 +239,9 @@ impl Run {
         self.plot = Some(Plot::NewDisk { victim, unaware, others, until });
     }
 
-    /// Waits until a bank has just been founded and only its leader knows, and continues with
-    /// `isolate` or `found_twice`.
+    /// Waits until a cluster that needs a founding entry (the first entry of a new bank) has a
+    /// leader, before the other servers know of that entry. Then continues with `isolate` or
+    /// `found_twice`.
     pub(crate) fn plot_founding(&mut self) {
         let roster = self.world.options.roster();
         let new: Vec<ShardId> = roster.shards().filter(|shard| self.world.needs_founding(*shard)).collect();
@@ -256,9 +261,9 @@ impl Run {
         if self.world.rng.one_in(2) { self.isolate(leader, others) } else { self.found_twice(leader, others) }
     }
 
-    /// W3: a server founds the bank, nobody hears of it, and its disk is believed lost. The bank is
-    /// founded again with the new disk, without some of the servers. Then the old disk returns
-    /// among these.
+    /// W3: a server proposes the founding entry, no peer receives it, and the server's disk is
+    /// assumed to be lost. A second founding entry is decided with the new disk, without some of
+    /// the servers. Then the old disk returns among those servers.
     fn found_twice(&mut self, victim: NodeId, mut others: Vec<NodeId>) {
         let topology = self.world.options.topology;
         let shard = topology.roster().shard_of(victim);
@@ -286,9 +291,9 @@ impl Run {
         self.plot = Some(Plot::Among { victim, unaware, others, until });
     }
 
-    /// Cuts the leader off from everybody but its ally for a moment. The candidate asks for
-    /// promises in a higher ballot, of which the leader does not learn. Only the victim gives one,
-    /// and its message is held back.
+    /// Briefly cuts the leader off from every server but its ally. The candidate requests promises
+    /// in a higher ballot, which the leader does not see. Only the victim promises, and its message
+    /// is held back.
     fn begin_old_promise(&mut self, cast: Cast) {
         let Cast { leader, ally, victim, late, candidate } = cast;
         self.world.note(|| format!("plot: {victim} will give {candidate} a promise and lose its disk"));
@@ -318,8 +323,8 @@ impl Run {
         self.end(cast);
     }
 
-    /// The victim has lost its latest writes. A candidate learns of the votes from the old leader
-    /// and dies before it writes its own. The victim hears of the new ballot, but not of the values
+    /// The victim loses its latest writes. A candidate receives the votes from the old leader, and
+    /// dies before it writes its own. The victim receives the new ballot, but not the values
     /// proposed in it.
     fn begin_doubt(&mut self, leader: NodeId, victim: NodeId, unaware: NodeId) -> Option<Plot> {
         self.join(&[unaware], &[leader, victim]);
@@ -371,7 +376,7 @@ impl Run {
         Some(Plot::Returned { leader, others, until: self.soon(50_000, 500_000) })
     }
 
-    /// Whether a leader has proposed to admit a new disk of this server, and does not know yet that
+    /// Whether `leader` has proposed to admit a new disk of `server`, and does not know yet that
     /// the proposal is decided.
     fn proposes_admission(&self, leader: NodeId, server: NodeId) -> bool {
         let Some(replica) = self.replica(leader).filter(|replica| replica.is_leader()) else { return false };
@@ -384,7 +389,7 @@ impl Run {
         self.world.servers[&id].running.as_ref().map(|r| r.shard.replica())
     }
 
-    /// Whether a server is running and gave its latest promise to this candidate.
+    /// Whether server `id` is running and gave its latest promise to `candidate`.
     fn has_promised(&self, id: NodeId, candidate: NodeId) -> bool {
         self.replica(id).is_some_and(|r| r.promised().leader() == Some(candidate))
     }
@@ -404,13 +409,14 @@ impl Run {
         if self.world.servers[&id].running.is_none() || !self.world.can_spare(id) {
             return false;
         }
-        self.world.stop(id, false, false);
+        self.world.stop(id, StopCause::ProcessDies);
         self.world.wipe(id);
         self.world.start(id);
         self.world.replace_disk(id);
         true
     }
 
+    /// Returns a random time between `at_least_us` and `below_us` from now.
     fn soon(&mut self, at_least_us: u64, below_us: u64) -> Time {
         Time(self.world.now.0 + at_least_us + self.below(below_us - at_least_us))
     }
@@ -422,6 +428,7 @@ impl Run {
         }
     }
 
+    /// Restores the links between two groups of servers.
     fn join(&mut self, some: &[NodeId], others: &[NodeId]) {
         for (a, b) in pairs(some, others) {
             self.world.network.uncut(a, b);

@@ -1,6 +1,6 @@
-//! The wall clocks of the servers, from which stamps and the ends of reservations come (L4). They
-//! differ, drift, and are set forward and back. One of them may be wrong by years, and so may all
-//! clocks of one cluster.
+//! The wall clocks of the servers, which determine the stamps of transactions and the deadlines of
+//! reservations (L4). They differ, drift, and are set forward and back. One of them may be wrong by
+//! years, and so may all clocks of one cluster.
 
 use crate::base::config::Roster;
 use crate::base::config::rules::Feature;
@@ -11,17 +11,17 @@ use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
 use crate::sim::world::clock::Clock;
 
-/// A right clock shows this when a run begins: 2027-01-01, in microseconds since 1970.
+/// The time on a correct clock when a run begins: 2027-01-01, in microseconds since 1970.
 pub(crate) const EPOCH_US: u64 = 1_798_761_600_000_000;
 const YEAR_US: u64 = 365 * 24 * 3600 * 1_000_000;
 pub(crate) const YEAR_NANOS: u64 = YEAR_US * 1000;
 
-/// How wrong the wall clocks of a run are.
+/// The faults of the wall clocks in a run.
 #[derive(Clone, Default, Debug)]
 pub struct WallFaults {
-    /// The clocks begin up to this far apart.
+    /// The maximum difference between the clocks at the start.
     spread_us: u64,
-    /// A clock is set, or changes its speed; per thousand steps.
+    /// The probability that a clock is set or changes its speed, per thousand steps.
     changes: u64,
     /// The server whose clock is sometimes wrong by years.
     stray: Option<NodeId>,
@@ -32,7 +32,8 @@ pub struct WallFaults {
 impl WallFaults {
     pub(crate) fn draw(rng: &mut SplitMix64, roster: Roster) -> WallFaults {
         let servers: Vec<NodeId> = roster.servers().collect();
-        let [stray, other] = [0; 2].map(|_| servers[rng.below(servers.len() as u64) as usize]);
+        let stray = servers[rng.below(servers.len() as u64) as usize];
+        let other = servers[rng.below(servers.len() as u64) as usize];
         WallFaults {
             spread_us: [0, 1_000, 50_000, 3_000_000][rng.below(4) as usize],
             changes: if rng.one_in(2) { rng.below(60) } else { 0 },
@@ -43,21 +44,24 @@ impl WallFaults {
 }
 
 impl World {
-    /// Sets the wall clock of a server this far ahead of the true time. A server has none before,
-    /// and named accounts need those of a majority.
+    /// Sets the wall clock of a server `ahead_us` ahead of the true time. A server has no wall
+    /// clock before this call, and named accounts need the wall clocks of a majority.
     pub fn set_wall_clock(&mut self, id: NodeId, ahead_us: i64) {
         self.server(id).wall_clock = Some(Clock::new(Time(EPOCH_US.saturating_add_signed(ahead_us))));
     }
 
-    /// What the wall clock of a server shows, in nanoseconds since 1970.
+    /// The time on the wall clock of a server, in nanoseconds since 1970.
     pub(crate) fn wall_time(&self, id: NodeId) -> Option<u64> {
         self.servers[&id].wall_clock.map(|clock| clock.local(self.now).0 * 1000)
     }
 
-    /// The reading for the turn of a server, unless its release takes none.
+    /// Returns the reading of the wall clock as an input for a server's turn, unless the server's
+    /// release has no named accounts.
     pub(crate) fn read_wall_clock(&mut self, id: NodeId) -> Option<Input> {
-        let wall =
-            self.wall_time(id).filter(|_| Feature::NamedAccounts.is_in(self.servers[&id].highest_level))?;
+        if !Feature::NamedAccounts.is_in(self.servers[&id].highest_level) {
+            return None;
+        }
+        let wall = self.wall_time(id)?;
         self.checker.wall_clock_shows(id, self.now, wall);
         Some(Input::WallTime(wall))
     }
@@ -70,7 +74,8 @@ impl Run {
         }
     }
 
-    /// Gives a clock its usual error. That of the stray server is often wrong by years on top.
+    /// Resets a clock to its usual error. The clock of the stray server often gets an additional
+    /// error of years.
     fn reset_wall_clock(&mut self, id: NodeId) {
         let WallFaults { spread_us, stray, ahead, .. } = self.plan.wall_faults;
         let is_ahead = ahead == Some(self.world.options.roster().shard_of(id));

@@ -1,11 +1,12 @@
-//! Clients that give ids to their transactions. They submit them again through any coordinator and
-//! look up their outcomes. Sometimes a client uses an id for a second, different one.
+//! Clients that choose the ids of their transactions. They retry a transaction through any
+//! coordinator, and look up its outcome. Sometimes a client reuses an id for a different
+//! transaction.
 
 use crate::base::types::{AccountId, Session, ShardId, Transfer, TxnId};
 use crate::sim::chaos::Run;
 use crate::two_phase::Op;
 
-/// Clients repeat one of this many latest transfers.
+/// The number of latest transactions from which clients pick one to retry.
 const RECENT: u64 = 6;
 
 impl Run {
@@ -41,7 +42,7 @@ impl Run {
         self.world.submit(client, op);
     }
 
-    /// A transfer with this id, or several.
+    /// Draws a transaction of one or several transfers with the id `id`.
     fn something_under(&mut self, id: TxnId) -> Op {
         if !self.chance(self.plan.swarm.transactions) {
             return Op::WithClientId { id, transfer: self.some_transfer() };
@@ -51,8 +52,8 @@ impl Run {
         Op::Transaction { id: Some(id), transfers }
     }
 
-    /// An unused id, usually of a session that was opened lately, sometimes of a coordinator's
-    /// session or of one that does not exist.
+    /// Draws a new id. It is usually the next id of a recently opened session, and sometimes an id
+    /// of a coordinator's session or of a session that does not exist.
     fn new_name(&mut self) -> TxnId {
         if self.world.rng.one_in(15) {
             let shard = ShardId(1 + self.below(u64::from(self.world.options.topology.clusters)) as u16);

@@ -1,5 +1,6 @@
-//! A reader who pages through the open reservations while shards split. Such a list has no moment,
-//! but it shows no reservation twice, and each one that stays open meanwhile (J8).
+//! A reader that pages through the open reservations while shards split. Such a list is not a
+//! consistent snapshot. But it must show no reservation twice, and must show each reservation that
+//! stays open while it is read (J8).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use crate::sim::coverage::Seen;
 use crate::sim::load::readers::Ticket;
 use crate::sim::world::World;
 
-/// A list in progress. Each reservation is known by the stamp of its `HOLD`.
+/// A listing in progress. Each reservation is identified by the stamp of its `HOLD`.
 pub(crate) struct HoldList {
     cursor: HoldCursor,
     question: Option<Ticket>,
@@ -48,7 +49,8 @@ impl World {
 }
 
 impl Run {
-    /// Asks any coordinator for the next page, or for the last one again if that has failed.
+    /// Requests the next page from a random coordinator, or retries the last page if that has
+    /// failed.
     pub(crate) fn go_on_listing_holds(&mut self) {
         let is_waiting = self
             .hold_list

@@ -1,6 +1,6 @@
-//! Clients that give keys to their transactions, and ask for them again through any coordinator.
-//! Sometimes a client uses a key for a second, different transaction. Some transfers are pending
-//! first, and some keys are ruled out.
+//! Clients that give idempotency keys to transactions of numbered accounts, and retry them through
+//! any coordinator. Sometimes a client reuses a key for a different transaction. Some transfers
+//! reserve their money first, and some keys are cancelled.
 
 use std::collections::BTreeSet;
 
@@ -10,23 +10,23 @@ use crate::base::types::{AccountId, KeyText, Transfer, Transfers};
 use crate::sim::chaos::Run;
 use crate::two_phase::Op;
 
-/// Clients repeat one of this many latest transactions.
+/// The number of latest transactions from which clients pick one to retry.
 const RECENT: u64 = 5;
 
-/// A transaction with a key, and the time of its shard when a client first asked for it.
+/// A transaction with a key. `since` is the time of its shard when a client first submitted it.
 pub(crate) struct KeyedOp {
     /// The account to which the key belongs.
     account: AccountId,
     key: KeyText,
     transfers: Transfers,
     since: ShardTime,
-    /// The clients that have asked for it.
+    /// The clients that have submitted it.
     clients: BTreeSet<u32>,
-    /// The money of the first transfer is reserved first, for so many milliseconds.
+    /// If set, the money of the first transfer is reserved first, for this many milliseconds.
     ttl_ms: Option<u64>,
 }
 
-/// The operation for transfers whose key belongs to this account.
+/// Returns the operation for `transfers` under a key that belongs to `account`.
 fn with_key(account: AccountId, key: KeyText, transfers: Transfers, intent: Intent) -> Op {
     match account == transaction::payer(&transfers) {
         true => Op::Keyed { owner: None, key, transfers, intent },
@@ -41,22 +41,24 @@ impl Run {
         }
         let known = self.keyed.len() as u64;
         let recent = known.saturating_sub(1 + self.below(RECENT));
-        let again =
-            (known > 0 && self.below(100) < 70).then(|| self.ask_again(client, recent as usize)).flatten();
+        let reuses_key = known > 0 && self.below(100) < 70;
+        let again = if reuses_key { self.ask_again(client, recent as usize) } else { None };
         if let Some(op) = again.or_else(|| self.new_keyed(client)) {
             self.world.submit(client, op);
         }
     }
 
-    /// The same once more, or other transfers with the same key. Returns `None` if the shard may
-    /// have forgotten the key.
+    /// Draws a further request with the key of `self.keyed[at]`: a retry, a cancellation, the next
+    /// step of a reservation, or different transfers. Returns `None` if the shard may have
+    /// forgotten the key, or `client` has already used one of the transfers.
     fn ask_again(&mut self, client: u32, at: usize) -> Option<Op> {
         let KeyedOp { account, key, transfers, since, clients, ttl_ms } = self.keyed.get_mut(at)?;
         if self.world.checker.shard_time(*account) >= *since + self.world.options.limits.key_ms {
             return None;
         }
         if clients.insert(client) {
-            // The checker tells the other transfers of a client apart from these.
+            // The checker must be able to distinguish these transfers from the client's other
+            // transfers.
             for Transfer { from, to, amount } in transfers.iter() {
                 if !self.used.insert((client, from.0, to.0, *amount)) {
                     clients.remove(&client);
@@ -79,8 +81,8 @@ impl Run {
         Some(with_key(account, key, other.into(), Intent::Pay))
     }
 
-    /// Reserves money again, spends all or a part of it, or gives it back. The transfers behind
-    /// the first one are made when the money is spent.
+    /// Draws the next request for a reservation: it reserves the money again, posts all or a part
+    /// of it, or voids it. The transfers after the first one are part of the post.
     fn go_on(&mut self, client: u32, key: KeyText, transfers: &[Transfer], ttl_ms: u64) -> Op {
         let transfer = transfers[0];
         let part = Transfer { amount: 1 + transfer.amount / 2, ..transfer };

@@ -1,5 +1,5 @@
-//! Clients of named accounts. They use few accounts in two currencies, so their requests meet, and
-//! they repeat, reuse and cancel keys through any coordinator.
+//! Clients of named accounts. They use few accounts in two currencies, so their requests conflict.
+//! They retry requests, and reuse and cancel idempotency keys, through any coordinator.
 
 use std::time::Duration;
 
@@ -9,27 +9,31 @@ use crate::sim::chaos::Run;
 use crate::sim::serializability::ledger::reversal_of;
 use crate::two_phase::Op;
 
-/// Clients often come back to one of this many latest requests.
+/// The number of latest requests from which clients often pick one to revisit.
 const RECENT: u64 = 6;
 
-/// What the clients of named accounts have done so far.
+/// The state of the clients of named accounts.
 #[derive(Default)]
 pub(crate) struct LedgerLoad {
-    /// The number in the name of each holder. A holder whose account is closed gets another one.
+    /// The number in the name of each account holder. A holder whose account is closed gets a new
+    /// number.
     holders: Vec<u64>,
+    /// The last number that was used in a holder's name.
     names: u64,
+    /// The last number that was used in a key.
     keys: u64,
-    /// Each submission has its number as its memo.
+    /// The number of submissions so far. Each submission has its number as its memo.
     pub submissions: u64,
-    /// The requests that may be repeated, and the reservations among them; the latest last.
+    /// The requests that may be retried, the latest last.
     requests: Vec<Request>,
+    /// The reservations among `requests`.
     holds: Vec<Request>,
 }
 
 impl LedgerLoad {
-    /// One of a few references, which many transactions share.
+    /// Returns one of two reference texts, so that many transactions share each.
     pub(crate) fn reference(&self) -> &'static str {
-        ["even", "odd"][self.submissions as usize % 2]
+        if self.submissions.is_multiple_of(2) { "even" } else { "odd" }
     }
 }
 
@@ -63,10 +67,12 @@ impl Run {
             _ => self.payment(&account),
         };
         self.ledger.requests.push(request.clone());
-        // Sometimes the key is ruled out before its first use.
-        let cancel = request.key.as_ref().filter(|_| self.world.rng.one_in(25));
-        let cancel = cancel.map(|key| Request::cancel(key, &request.account));
-        self.submit_request(client, cancel.unwrap_or(request));
+        // Sometimes the key is cancelled before its first use.
+        let request = match &request.key {
+            Some(key) if self.world.rng.one_in(25) => Request::cancel(key, &request.account),
+            _ => request,
+        };
+        self.submit_request(client, request);
     }
 
     fn submit_request(&mut self, client: u32, mut request: Request) {
@@ -84,8 +90,8 @@ impl Run {
         }
     }
 
-    /// Whether the next submission comes as if from an import (L9). Those of a `POST` follow its
-    /// `HOLD`, as they do in a journal.
+    /// Whether the next submission is marked as replayed, as if it came from an import (L9). A
+    /// `POST` is replayed only after its `HOLD` has taken effect, as in a journal.
     fn is_replay_due(&self, request: &Request) -> bool {
         let is_its_hold = |other: &Request| {
             matches!(other.kind, Kind::Hold { .. })
@@ -103,19 +109,19 @@ impl Run {
             }
     }
 
-    /// The next submission of a request.
+    /// Returns the operation that submits `request`, with the next submission's number as its memo.
     pub(crate) fn labelled(&mut self, request: Request) -> Op {
         self.ledger.submissions += 1;
         Op::ledger(request.memo(&self.ledger.submissions.to_string()))
     }
 
-    /// One of the requests so far, which may have been refused.
+    /// Draws one of the requests so far, which may have been refused.
     pub(crate) fn earlier_request(&mut self) -> Option<Request> {
         self.earlier(|load| &load.requests)
     }
 
-    /// One of the requests that have taken effect, if it has a key. A `VOID` no longer counts once
-    /// a replayed `POST` has replaced it (L9).
+    /// Draws one of the requests that have taken effect. Returns `None` if it has no key, or is a
+    /// `VOID` that a replayed `POST` has replaced (L9).
     pub(crate) fn applied_request(&mut self) -> Option<Request> {
         let place = self.below(self.world.checker.events.len() as u64) as usize;
         let events = &self.world.checker.events;
@@ -128,7 +134,8 @@ impl Run {
         (request.key.is_some() && !is_replaced).then_some(request)
     }
 
-    /// An account of one of the holders, who are spread evenly over the shards.
+    /// Draws the account in `currency` of one of the holders, who are spread evenly over the
+    /// shards.
     pub(crate) fn any_named(&mut self, currency: &str) -> Account {
         while (self.ledger.holders.len() as u64) < self.plan.holders {
             let holder = self.new_holder(self.ledger.holders.len());
@@ -173,7 +180,7 @@ impl Run {
         format!("k{}", self.ledger.keys)
     }
 
-    /// One of the latest requests of a list, or sometimes any of them.
+    /// Draws a request from `list`: one of the latest, or sometimes any of them.
     fn earlier(&mut self, list: fn(&LedgerLoad) -> &[Request]) -> Option<Request> {
         let reach = if self.world.rng.one_in(2) { RECENT } else { RECENT + list(&self.ledger).len() as u64 };
         let back = self.below(reach) as usize;
@@ -181,28 +188,29 @@ impl Run {
         list.get(list.len().saturating_sub(1 + back)).cloned()
     }
 
-    /// Repeats a request, cancels its key, uses that key for something else, or reverses a payment.
+    /// Draws a request that refers to an earlier one: it retries that request, cancels its key,
+    /// reuses the key for something else, or reverses a payment.
     fn come_back(&mut self) -> Option<Request> {
         let earlier = self.earlier_request()?;
         let account = &earlier.account;
         Some(match (self.below(10), &earlier.key) {
             (0, Some(key)) => Request::cancel(key, account),
             (1, Some(key)) => Request::deposit(key, account, self.any_amount()),
-            // The same key of another account is another key.
+            // Keys are scoped to their account, so this one is unused.
             (2, Some(key)) => Request::withdraw(key, &self.any_named(account.currency()), self.any_amount()),
             (3 | 4, _) => self.reversal().unwrap_or(earlier),
             _ => earlier,
         })
     }
 
-    /// The reversal of one of the latest payments that have taken effect.
+    /// Draws the reversal of one of the latest payments that have taken effect.
     fn reversal(&mut self) -> Option<Request> {
         if !Feature::Labels.is_in(self.world.checker.lowest_level()) {
             return None;
         }
         let back = self.below(RECENT) as usize;
         let payments = self.world.checker.events.iter().rev().filter(|event| event.request.kind.pays());
-        // Pipelines have accounts of their own, whose balances they predict.
+        // Skip the accounts of pipelines, whose balances the model predicts.
         let is_own =
             |request: &Request| self.ledger.requests.iter().any(|own| own.account == request.account);
         let event = payments.filter(|event| is_own(&event.request)).take(1 + back).last()?;
@@ -210,7 +218,8 @@ impl Run {
         Some(reversal)
     }
 
-    /// Changes what an account allows, or works towards closing it.
+    /// Draws a request that changes the limit or the freeze of `account`, or works towards closing
+    /// it.
     fn change(&mut self, account: &Account) -> Request {
         let info = self.world.checker.named_account(account);
         let is_frozen = info.as_ref().is_some_and(|info| info.state != State::Open);
@@ -226,7 +235,7 @@ impl Run {
         if self.world.rng.one_in(2) { request.key(&self.new_key()) } else { request }
     }
 
-    /// A transfer between this account and another one, which may be `world`.
+    /// Draws a transfer between `account` and another account, which may be `world`.
     fn transfer_of(&mut self, account: &Account) -> NamedTransfer {
         let other = self.any_named(account.currency());
         let amount = self.any_amount();
@@ -237,7 +246,8 @@ impl Run {
         }
     }
 
-    /// Sometimes adds transfers, in which accounts pass money on or exchange it, and force.
+    /// Sometimes adds transfers to `request`, in which accounts pass money on or exchange it.
+    /// Sometimes also marks the request as forced.
     fn extend(&mut self, mut request: Request) -> Request {
         while request.transfers.len() < 4 && self.world.rng.one_in(4) {
             let last = request.transfers[request.transfers.len() - 1].to.clone();
@@ -248,7 +258,7 @@ impl Run {
         if self.world.rng.one_in(12) { request.force() } else { request }
     }
 
-    /// Moves money, or reserves it for a short time.
+    /// Draws a request that moves money, or reserves it for a short time.
     fn payment(&mut self, account: &Account) -> Request {
         let NamedTransfer { from, to, amount } = self.transfer_of(account);
         let key = self.new_key();
@@ -261,7 +271,7 @@ impl Run {
         hold
     }
 
-    /// Voids a reservation, or posts all of it, a part, or too much.
+    /// Draws a request that voids a reservation, or posts all of it, a part, or too much.
     fn end_reservation(&mut self) -> Option<Request> {
         let hold = self.earlier(|load| &load.holds)?;
         let key = hold.key.as_ref()?;

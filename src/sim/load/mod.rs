@@ -1,7 +1,8 @@
 //! The clients of a run that have coordinators of their own, and the operator who splits shards.
 //!
-//! Numbered accounts get transactions with [`client_ids`] and with [`keys`]. Named accounts get
-//! those of [`ledger`] and of [`pipelines`], and the questions of [`readers`] and [`hold_lists`].
+//! Numbered accounts get transactions with [`client_ids`] and with idempotency [`keys`]. Named
+//! accounts get the transactions of [`ledger`] and [`pipelines`], and the queries of [`readers`]
+//! and [`hold_lists`].
 
 pub(crate) mod client_ids;
 pub(crate) mod hold_lists;

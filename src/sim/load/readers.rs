@@ -1,5 +1,5 @@
-//! Clients that ask about the past of named accounts, and a consumer that follows the stream
-//! through one coordinator after the other. At the end of a run, all of them must get answers.
+//! Clients that query the past of named accounts, and a consumer that follows the journal's stream
+//! through changing coordinators. At the end of a run, all of them must get answers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,27 +14,31 @@ use crate::sim::faults::wall_clocks::YEAR_NANOS;
 use crate::sim::world::World;
 use crate::two_phase::{Op, Outcome};
 
-/// The number of old requests that are repeated at the end of a run.
+/// The number of old requests that are retried at the end of a run.
 const LAST_REPETITIONS: usize = 4;
 
-/// A question with its coordinator and its tag.
+/// Identifies a submitted query by its coordinator and its tag.
 pub(crate) type Ticket = (u32, u64);
 
-/// The readers that ask again after an answer.
+/// The readers that send a further query after each answer.
 #[derive(Default)]
 pub(crate) struct Readers {
-    /// The consumer's open question, and the last stamp that it has seen.
+    /// The consumer's open query.
     consumer: Option<Ticket>,
+    /// The last stamp that the consumer has seen.
     cursor: Option<Stamp>,
-    /// The open question of a reader who pages through a statement or through all accounts.
+    /// The open query of a reader that pages through a statement or through all accounts.
     pager: Option<Ticket>,
 }
 
-/// The question for the page behind this one.
+/// Returns the query for the page after `reading`, if there may be one.
 fn next_page(query: &Query, reading: &Reading) -> Option<Query> {
     match (query, reading) {
         (Query::Statement { account, selection }, Reading::Page(page)) => {
-            let last = page.entries.last().filter(|_| page.entries.len() == selection.count)?.stamp;
+            if page.entries.len() != selection.count {
+                return None;
+            }
+            let last = page.entries.last()?.stamp;
             let rest =
                 if selection.is_reversed { selection.to(last.previous()) } else { selection.after(last) };
             Some(Query::Statement { account: account.clone(), selection: rest })
@@ -45,7 +49,7 @@ fn next_page(query: &Query, reading: &Reading) -> Option<Query> {
 }
 
 impl World {
-    /// Checks and counts the answer to a question.
+    /// Checks the answer to a query, and counts it for the coverage.
     pub(crate) fn check_reading(&mut self, query: &Query, outcome: &Outcome) {
         let answer = match outcome {
             Outcome::Read(answer) if matches!(**answer, Ok(Reading::List(_))) => return,
@@ -76,12 +80,13 @@ impl World {
         });
     }
 
-    /// Sometimes lets a client ask about an account as soon as its payment is acknowledged. The
-    /// shards may not have the outcome yet.
+    /// Sometimes lets a client query an account as soon as its payment is acknowledged. The shards
+    /// may not have the outcome yet.
     pub(crate) fn read_back(&mut self, client: u32, request: &Request) {
-        let Some(last) = request.transfers.last().filter(|_| self.reads_back && self.rng.one_in(3)) else {
+        let Some(last) = request.transfers.last() else { return };
+        if !self.reads_back || !self.rng.one_in(3) {
             return;
-        };
+        }
         let account = if self.rng.one_in(2) { last.from.clone() } else { last.to.clone() };
         let query = match account.is_world() || self.rng.one_in(2) {
             true => Query::Balances { accounts: vec![account], at: None },
@@ -94,7 +99,7 @@ impl World {
         (client, self.submit(client, Op::Query(Arc::new(query))))
     }
 
-    /// Whether the coordinator of a question is at work on it.
+    /// Whether a query is unanswered, and its coordinator is still running.
     pub(crate) fn is_open(&self, (client, tag): Ticket) -> bool {
         self.clients.get(&client).is_some_and(|client| !client.paused && !client.asked[&tag].is_answered())
     }
@@ -109,7 +114,7 @@ impl World {
 }
 
 impl Run {
-    /// Asks a question of any kind, about this account if it needs one.
+    /// Submits a query of a random kind, about `account` if the query needs one.
     pub(crate) fn ask_query(&mut self, client: u32, account: Account) {
         let query = match self.below(20) {
             0..6 => Query::Statement { account, selection: self.any_selection() },
@@ -133,10 +138,13 @@ impl Run {
         };
         let has_pages = matches!(query, Query::Statement { .. } | Query::Accounts { .. });
         let ticket = self.world.submit_query(client, query);
-        self.readers.pager = self.readers.pager.or(has_pages.then_some(ticket));
+        if has_pages && self.readers.pager.is_none() {
+            self.readers.pager = Some(ticket);
+        }
     }
 
-    /// In half of the cases, a stamp at or near that of an event or a cut, or one near a clock.
+    /// In half of the calls, returns a random stamp: at or near the stamp of an event or a cut, or
+    /// near the time on a server's clock.
     fn perhaps_stamp(&mut self) -> Option<Stamp> {
         let count = self.world.checker.events.len() as u64;
         if count == 0 || self.world.rng.one_in(2) {
@@ -170,7 +178,7 @@ impl Run {
         if self.world.rng.one_in(2) { all.reversed() } else { all }
     }
 
-    /// Lets the consumer and the reader of pages ask their next questions, of any coordinator.
+    /// Lets the consumer and the paging reader send their next queries to a random coordinator.
     pub(crate) fn go_on_reading(&mut self) {
         if self.plan.swarm.queries == 0 || !self.chance(self.plan.swarm.queries) {
             return;
@@ -199,8 +207,8 @@ impl Run {
         self.readers.cursor.map_or(Selection::ALL, |last| Selection::ALL.after(last))
     }
 
-    /// Checks that every server gets its whole journal and a sufficient index (J2), and that the
-    /// bank then finds old keys and answers questions.
+    /// Checks that every server gets its complete journal and a sufficient index (J2), and that the
+    /// bank then finds old keys and answers queries.
     pub(crate) fn finish_journals(&mut self) {
         let roster = self.world.options.roster();
         if self.world.checker.events.is_empty() {
@@ -209,7 +217,7 @@ impl Run {
         let whole: Vec<ShardId> = roster.shards().filter(|shard| self.world.has_every_part(*shard)).collect();
         let servers = whole.iter().flat_map(|shard| roster.servers_of(*shard));
         let servers: Vec<NodeId> = servers.filter(|id| self.world.servers[id].is_up()).collect();
-        // A keeper looks for damage in one file a second.
+        // The thread that writes a journal scans one file per second for damage.
         let files = servers.iter().map(|id| self.world.journal_files(*id)).max().unwrap_or_default();
         let end = Time(self.world.now.0 + REST_LIMIT_US + 2 * files * 1_000_000);
         while let Some(work) = servers.iter().find_map(|id| self.world.unfinished_journal(*id)) {
@@ -219,7 +227,7 @@ impl Run {
         for id in &servers {
             self.world.check_seals(*id);
         }
-        // A shard whose cluster has an old server takes no questions.
+        // A shard whose cluster has a server of an old release accepts no queries.
         if whole.len() == roster.shards().count() && self.world.checker.has_named_accounts_everywhere() {
             self.read_everything();
         }
@@ -242,13 +250,13 @@ impl Run {
         self.check_idle(client);
     }
 
-    /// Checks that a consumer who has read everything makes no shard write (J4).
+    /// Checks that a consumer that has read everything causes no write in any shard (J4).
     fn check_idle(&mut self, client: u32) {
         let counts = |run: &Run| (run.world.checker.events.len(), run.world.checker.raises);
         let last = self.world.checker.events.iter().map(|event| event.stamp).max().unwrap_or(Stamp::ZERO);
         let query = Arc::new(Query::Stream { selection: Selection::ALL.after(last), wait_ms: 100 });
         let (events, _) = counts(self);
-        // The first question brings all shards to one time.
+        // The first query raises all shards to the same time.
         self.insist("J4", client, |_| Op::Query(query.clone()));
         let (_, raises) = counts(self);
         self.insist("J4", client, |_| Op::Query(query.clone()));
@@ -256,7 +264,8 @@ impl Run {
         assert!(!is_idle || counts(self).1 == raises, "J4: a consumer raises the time of an idle bank");
     }
 
-    /// Repeats an operation until it succeeds. Its first attempts may come across damage.
+    /// Retries an operation until it succeeds, because its first attempts may come across damage.
+    /// Panics with the number `rule` after a timeout.
     fn insist(&mut self, rule: &str, client: u32, mut op: impl FnMut(&mut Run) -> Op) {
         let end = Time(self.world.now.0 + REST_LIMIT_US);
         loop {

@@ -1,5 +1,7 @@
-//! An operator who splits shards while faults strike. It decides like `bank split`, but from the
-//! states of any servers, however old, and its orders may arrive again much later.
+//! An operator that splits shards while faults strike. A split moves half of a parent shard's named
+//! accounts to a child, at an event called the *cut*. The operator chooses its steps like `bank
+//! split`, but from the states of random servers, however stale. Its orders may arrive again much
+//! later.
 
 use std::collections::BTreeMap;
 
@@ -20,10 +22,12 @@ use crate::sim::world::World;
 use crate::sim::world::network::Place;
 use crate::two_phase::{Op, Outcome};
 
-/// With this value, no seed splits that was in `data/seeds.txt` or in a test before shards could.
+/// Mixed into the seed. It is chosen so that no shard splits in the older seeds of `data/seeds.txt`
+/// and of the tests.
 const SALT: u64 = 0x2_f688_4900_0000;
 const MAX_CLUSTERS: u16 = 5;
-/// Clients work for so many steps during a split in the healed world, and after the last one.
+/// The number of steps for which clients work during each split in the healed world, and after the
+/// last split.
 const STEPS_WITH_LOAD: u64 = 40;
 
 /// One split of a run.
@@ -31,25 +35,26 @@ const STEPS_WITH_LOAD: u64 = 40;
 pub struct PlannedSplit {
     parent: ShardId,
     child: ShardId,
-    /// It begins at this time, or when the one before it has ended.
+    /// The split begins at this time, or when the previous split has ended.
     start: Time,
-    /// How often the operator acts, per thousand steps.
+    /// The probability that the operator acts, per thousand steps.
     pace: u64,
 }
 
 #[derive(Default)]
 pub(crate) struct Operator {
-    /// The number of splits that it has seen end.
+    /// The number of splits that the operator has seen finish.
     finished: usize,
     statuses: BTreeMap<ShardId, SplitStatus>,
-    /// The different orders that it has given.
+    /// The distinct orders that the operator has given.
     orders: Vec<(ShardId, SplitStep)>,
-    /// The number of cuts that have had their chance of a fault.
+    /// The number of cuts for which `harm_cut` has already drawn a fault.
     harmed_cuts: usize,
 }
 
 impl Plan {
-    /// Adds clusters to two in five banks with named accounts. The other runs stay as they are.
+    /// Plans splits, with their added clusters, in two of five runs with named accounts. The other
+    /// plans stay unchanged.
     pub(crate) fn choose_splits(&mut self) {
         let rng = &mut SplitMix64::new(self.options.seed ^ SALT);
         if rng.below(5) >= 2 || self.swarm.ledger == 0 {
@@ -69,12 +74,14 @@ impl Plan {
                 self.options.provisional.extend(roster.servers_of(child));
             }
         }
-        // Only witnesses compare digests when they start. A server needs that to continue a journal
-        // which was confirmed between the regular comparisons, as at a cut.
+        // Only witnesses compare digests when they start. A server needs that comparison to
+        // continue a journal that was confirmed between two regular comparisons, as happens at a
+        // cut.
         self.options.releases = self.options.releases.clone().with_witnesses();
         self.holders = self.holders.max(roster.clusters().into());
         self.wall_faults = WallFaults::draw(rng, roster);
-        // A split needs each cluster at some time.
+        // A split needs each cluster to be available at some time, so faults are repaired more
+        // often.
         if !rng.one_in(4) {
             self.swarm.mend = self.swarm.mend.max(50);
         }
@@ -104,7 +111,7 @@ impl World {
         }
     }
 
-    /// What a split needs next, after everything that was decided.
+    /// Returns the next step of a split, according to the decided logs instead of a server's state.
     fn true_next(&self, PlannedSplit { parent, child, .. }: PlannedSplit) -> Next {
         let statuses: Vec<_> = (1..=child.0).map(|shard| self.checker.split_status(ShardId(shard))).collect();
         split_plan::next(&statuses, parent, 0).unwrap_or_else(|e| panic!("G1: {parent} cannot split: {e}"))
@@ -112,10 +119,12 @@ impl World {
 }
 
 impl Run {
-    /// The next split, unless the bank has older rules.
+    /// Returns the next split, unless some shard has rules without splits.
     fn pending_split(&self) -> Option<PlannedSplit> {
-        let split = self.plan.splits.get(self.operator.finished).copied();
-        split.filter(|_| Feature::Splits.is_in(self.world.checker.lowest_level()))
+        if !Feature::Splits.is_in(self.world.checker.lowest_level()) {
+            return None;
+        }
+        self.plan.splits.get(self.operator.finished).copied()
     }
 
     pub(crate) fn go_on_splitting(&mut self) {
@@ -152,12 +161,13 @@ impl Run {
                 assert_eq!(true_next, Next::Done, "G4: the operator takes {split:?} for finished");
                 self.operator.finished += 1;
             }
-            // The true states give no error, so this one comes from a server that lags.
+            // The decided states cause no error, so an error comes from a server that lags.
             Ok(Next::Copying { .. } | Next::Finishing) | Err(_) => {}
         }
     }
 
-    /// Asks any server of a shard. Without an answer, the operator keeps the last one.
+    /// Reads the split status from a random server of `shard`. Without an answer, the operator
+    /// keeps the previous status.
     fn poll_status(&mut self, shard: ShardId) {
         let roster = self.world.options.roster();
         let id = roster.servers_of(shard).nth(self.below(roster.cluster_size() as u64 + 1) as usize);
@@ -169,7 +179,7 @@ impl Run {
         }
     }
 
-    /// Often crashes or stalls one side of a cut that was just decided.
+    /// Often crashes or stalls the parent or the child of a cut that was just decided.
     pub(crate) fn harm_cut(&mut self) {
         let Some(&Cut { parent, child, .. }) = self.world.checker.map().cuts().get(self.operator.harmed_cuts)
         else {
@@ -203,7 +213,8 @@ impl Run {
         self.rest();
     }
 
-    /// Returns false if faults have taken a part of a journal that the split needs.
+    /// Drives `split` to its end. Returns false if faults have destroyed a part of a journal that
+    /// the split needs.
     fn finish_split(&mut self, split: PlannedSplit) -> bool {
         let end = Time(self.world.now.0 + REST_LIMIT_US);
         let finished = self.operator.finished;
@@ -230,8 +241,8 @@ impl Run {
         true
     }
 
-    /// Checks that a new client writes to a child while it reaches no founder, and to the founders
-    /// once they are back (G11).
+    /// Checks that a new client can write to a child while it reaches no founding shard, and to the
+    /// founding shards once it reaches them again (G11).
     pub(crate) fn write_without_founders(&mut self) {
         let map = self.world.checker.map().clone();
         let Some(child) = map.cuts().first().map(|cut| cut.child) else { return };
@@ -255,8 +266,8 @@ impl Run {
         self.open_calmly(client, &map, ShardId(1), true);
     }
 
-    /// Opens a new account in a shard, and returns whether that has succeeded. With `is_expected`,
-    /// only a fault or a limit of the run may prevent it.
+    /// Opens a new account in `shard`, and returns whether that has succeeded. If `is_expected`,
+    /// panics unless a fault or a limit of the run has prevented it.
     fn open_calmly(&mut self, client: u32, map: &BucketMap, shard: ShardId, is_expected: bool) -> bool {
         let mut names = (0..).map(|n| format!("late{n}/EUR").parse::<Account>().expect("a valid name"));
         let account = names.find(|name| name.home_in(map) == Some(shard)).expect("the shard has buckets");

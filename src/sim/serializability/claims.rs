@@ -1,5 +1,5 @@
-//! Judges each operation as far as that is possible without any state, and turns the rest into
-//! claims.
+//! Checks each operation as far as that is possible without any state, and turns the rest into
+//! claims about balances.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ pub(crate) struct Claims {
     pub observations: Vec<Observation>,
 }
 
-/// Why a reply is wrong whatever the balances were.
+/// The reason why a reply is wrong whatever the balances were.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(crate) enum WrongReply {
     #[error("the reply came before the invocation")]
@@ -64,7 +64,8 @@ impl Claims {
         }
     }
 
-    /// Judges valid transfers that make these changes.
+    /// Checks the reply to valid transfers with the net effect `changes`, as (account, change), and
+    /// records its effect or claim.
     fn add_transfers(
         &mut self,
         index: u32,
@@ -90,7 +91,7 @@ impl Claims {
                     });
                 }
                 [] => return Err(WrongReply::NoPayer),
-                // One of several accounts lacked money, and nobody knows which one.
+                // One of several payers had too little money, and the reply does not say which.
                 _ => {}
             },
             Some((_, Reply::Aborted(reason))) => return Err(WrongReply::TransferAborted(reason)),
@@ -102,7 +103,7 @@ impl Claims {
         Ok(())
     }
 
-    /// Judges a read of an account that exists.
+    /// Checks the reply to a read of an account that exists, and records its claim.
     fn add_read(
         &mut self,
         index: u32,
@@ -131,7 +132,8 @@ impl Claims {
     }
 }
 
-/// Judges an operation that is invalid in every state. It has no effect, with or without a reply.
+/// Checks the reply to an operation that is invalid in every state. The operation has no effect,
+/// with or without a reply.
 fn check_refused(operation: &Operation, reason: Reason) -> Result<(), WrongReply> {
     match operation.replied {
         Some((_, reply)) if reply != Reply::Aborted(reason) => Err(WrongReply::MustAbort(reason)),
@@ -139,7 +141,8 @@ fn check_refused(operation: &Operation, reason: Reason) -> Result<(), WrongReply
     }
 }
 
-/// Returns the net change of each account's balance if these transfers happen at one moment.
+/// Returns the net change of each account's balance, as (account, change), if `transfers` happen
+/// atomically.
 fn changes(transfers: &[Transfer]) -> Vec<(u64, i128)> {
     let mut changes: BTreeMap<u64, i128> = BTreeMap::new();
     for Transfer { from, to, amount } in transfers {
@@ -149,9 +152,9 @@ fn changes(transfers: &[Transfer]) -> Vec<(u64, i128)> {
     changes.into_iter().filter(|(_, delta)| *delta != 0).collect()
 }
 
-/// Returns what is wrong with a transfer in every state; the first check that fails decides. The
-/// rules are written out here rather than taken from the bank, because the bank is what this module
-/// judges.
+/// Returns the defect that makes a transfer invalid in every state; the first check that fails
+/// decides. The rules are written out here rather than taken from the bank, because the bank is the
+/// code under test.
 fn refusal(transfer: &Transfer, known: impl Fn(AccountId) -> bool) -> Option<Reason> {
     if transfer.amount <= 0 {
         Some(Reason::InvalidAmount)

@@ -1,5 +1,6 @@
-//! One independent part of a transcript: replays an order, and searches for one that satisfies
-//! every claim.
+//! One independent part of a transcript: replays an order of its operations, and searches for an
+//! order that satisfies every claim. A *claim* bounds one balance at an operation's instant. An
+//! *open* transfer has no reply, and may take effect at any later time or never.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,8 +9,8 @@ use crate::sim::serializability::order::{FIXED, Order};
 use crate::sim::serializability::solver::{Contradiction, Lit, Solver, Value};
 use crate::sim::serializability::sum::{Sum, Term};
 
-/// An account between two moments at which no transfer was under way, so that its first balance is
-/// known.
+/// A period of one account, between two times at which none of its transfers was in progress. The
+/// balance at its start, `base`, is therefore known.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Stretch {
     pub account: u64,
@@ -18,8 +19,9 @@ pub(crate) struct Stretch {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
-    /// Moves money: for each stretch, what it adds to the balance. `checked` says that whoever pays
-    /// must have the amount; only the search for a minimal violation switches that off.
+    /// Moves money. `changes` has the index of each affected span, with the change of its balance.
+    /// `checked` says that each payer must have the amount; only the search for a minimal violation
+    /// switches that off.
     Effect { changes: Arc<[(u32, i128)]>, checked: bool },
     /// A balance within these bounds was observed.
     Observation { stretch: u32, low: Option<i128>, high: Option<i128> },
@@ -31,7 +33,8 @@ pub(crate) struct Node {
     /// The operation's index in the transcript.
     pub operation: u32,
     pub invoked: u64,
-    /// `None`: the transfer may have taken effect at any later moment, or never.
+    /// The time of the reply. If it is `None`, the transfer may have taken effect at any later
+    /// time, or never.
     pub replied: Option<u64>,
     pub kind: Kind,
 }
@@ -42,7 +45,7 @@ pub(crate) struct Component {
     pub nodes: Vec<Node>,
 }
 
-/// A stretch, and the least and the most balance that it may have.
+/// The index of a span, and the lowest and the highest balance that the claim allows.
 pub(crate) type Claim = (u32, Option<i128>, Option<i128>);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,7 +59,7 @@ pub(crate) enum Answer {
 }
 
 impl Node {
-    /// Whether this operation ended before the other began.
+    /// Whether this operation ended before `other` began.
     pub(crate) fn precedes(&self, other: &Node) -> bool {
         self.replied.is_some_and(|r| r < other.invoked)
     }
@@ -67,13 +70,14 @@ impl Node {
         self.replied.map_or(u64::MAX, |r| self.invoked + (r - self.invoked) / 2)
     }
 
-    /// The change that this operation makes to the balance of a stretch.
+    /// The change that this operation makes to the balance of the span with the index `of`.
     pub(crate) fn delta(&self, of: u32) -> i128 {
         let Kind::Effect { changes, .. } = &self.kind else { return 0 };
         changes.iter().find(|(stretch, _)| *stretch == of).map_or(0, |(_, delta)| *delta)
     }
 
-    /// The claims about balances: for each the stretch, the lower bound and the upper bound.
+    /// Returns the operation's claims: that each payer has enough money, or that an observed
+    /// balance is right.
     pub(crate) fn claims(&self) -> impl Iterator<Item = Claim> + '_ {
         let (changes, seen) = match &self.kind {
             Kind::Effect { changes, checked: true } => (&changes[..], None),
@@ -89,12 +93,13 @@ impl Node {
     }
 }
 
-/// The search restarts after this many conflicts times the next number of Luby's sequence.
+/// The search restarts after a number of conflicts that is this constant times the next number of
+/// Luby's sequence.
 const RESTART: u64 = 128;
 
 impl Component {
     /// Decides whether there is an order of instants, each within its interval, that satisfies
-    /// every claim. Takes the steps that it needs from `budget`, and at most `most`.
+    /// every claim. Takes at most `most` steps, and subtracts them from `budget`.
     pub(crate) fn solve(&self, budget: &mut u64, most: u64) -> Answer {
         self.solve_or_blame(budget, most).0
     }
@@ -121,8 +126,8 @@ impl Component {
     }
 
     /// Replays a total order and returns the nodes whose claims do not hold. `taken` says whether
-    /// an open transfer takes effect; where that is undecided, the transfer takes effect if the
-    /// sender has the money.
+    /// an open transfer takes effect. If that is undecided, the transfer takes effect if the payer
+    /// has the money.
     fn replay(&self, order: &[u32], taken: impl Fn(u32) -> Value) -> Vec<u32> {
         let mut violated = Vec::new();
         let mut balances: Vec<i128> = self.stretches.iter().map(|s| s.base).collect();
@@ -150,8 +155,8 @@ impl Component {
         violated
     }
 
-    /// Returns the effects of a stretch that may lie on either side of a node, and the balance that
-    /// results from the effects that certainly come before it.
+    /// Returns the balance of `span` after the effects that certainly precede `node`, and the
+    /// effects on `span` that may lie on either side of `node`.
     pub(crate) fn around(&self, index: &Index, node: &Node, stretch: u32) -> (i128, Vec<u32>) {
         let lists = &index.effects[stretch as usize];
         let before = lists.by_reply.partition_point(|n| self.nodes[*n as usize].precedes(node));
@@ -172,14 +177,14 @@ impl Component {
     }
 }
 
-/// The effects of one stretch, sorted for look-ups.
+/// The effects on one span, as indices of nodes, sorted for lookups.
 #[derive(Default)]
 struct Lists {
     by_reply: Vec<u32>,
-    /// `sums[i]` is the change in balance that the first i effects make together.
+    /// `sums[i]` is the total change in balance by the first i effects of `by_reply`.
     sums: Vec<i128>,
     by_invocation: Vec<u32>,
-    /// `latest[i]` is the latest reply among the first i + 1 effects.
+    /// `latest[i]` is the latest reply among the first i + 1 effects of `by_invocation`.
     latest: Vec<u64>,
     open: Vec<u32>,
 }
@@ -272,11 +277,13 @@ impl<'a> Search<'a> {
         search
     }
 
-    /// An open transfer is concurrent with everything that follows it, and each such pair is a
-    /// question of its own. Without help, the search would learn one conflict at a time that the
-    /// transfer cannot come before one claim and after a later one. This function states it
-    /// directly, with one additional variable for each moment between claims: has the transfer
-    /// happened by then?
+    /// Adds clauses which say that an open transfer cannot come before one claim and after a later
+    /// one.
+    ///
+    /// An open transfer is concurrent with everything that follows it, and each such pair has its
+    /// own variable. Without these clauses, the search would learn the rule one conflict at a time.
+    /// They use one additional variable for each time between claims, which says whether the
+    /// transfer has happened by then.
     fn once_before_always_before(&mut self, pairs: &BTreeMap<(u32, u32), Lit>) {
         let mut noticing: Vec<Vec<(u32, Lit)>> = vec![Vec::new(); self.taken.len()];
         for (&(a, b), &lit) in pairs {
@@ -347,9 +354,9 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Answers every question about the claims of one node as the present order does, the most
-    /// distant operations first, so that the questions left for propagation are those about its
-    /// neighbours.
+    /// Decides every variable in the claims of the node `violated` as the current order suggests.
+    /// The most distant operations come first, so that the variables left for propagation are those
+    /// of the node's neighbours.
     fn pursue(&mut self, violated: u32) {
         let here = self.solver.order.position(violated);
         let mut decided = false;
@@ -371,7 +378,7 @@ impl<'a> Search<'a> {
             decided = true;
             match self.solver.settle() {
                 Ok(false) => {}
-                // A conflict taught the solver a clause, which `run` takes into account.
+                // The solver has learnt a clause from a conflict, which `run` takes into account.
                 _ => return,
             }
         }
@@ -379,9 +386,9 @@ impl<'a> Search<'a> {
 }
 
 /// Returns the nodes in the order of the first guess, with edges that enforce real time. An edge
-/// for each pair of operations that do not overlap would be too many. Additional nodes for moments
-/// replace them: an operation that ended by a moment comes before its node, and one invoked later
-/// comes after.
+/// for each pair of operations that do not overlap would be too many. Additional nodes for points
+/// in time replace those edges: an operation that ended by such a time comes before its node, and
+/// an operation that was invoked later comes after it.
 fn real_time(nodes: &[Node]) -> Order {
     let mut replies: Vec<u64> = nodes.iter().filter_map(|n| n.replied).collect();
     replies.sort_unstable();
@@ -417,8 +424,8 @@ fn real_time(nodes: &[Node]) -> Order {
     order
 }
 
-/// M. Luby, A. Sinclair and D. Zuckerman, "Optimal Speedup of Las Vegas Algorithms" (1993): the
-/// sequence 1 1 2 1 1 2 4 …, counted from 1.
+/// Returns element `i`, counted from 1, of the sequence 1 1 2 1 1 2 4 … See M. Luby, A. Sinclair
+/// and D. Zuckerman, "Optimal Speedup of Las Vegas Algorithms" (1993).
 fn luby(i: u64) -> u64 {
     let mut i = i;
     loop {

@@ -1,4 +1,5 @@
-//! Explains to a person why a part has no order: the few claims that contradict each other.
+//! Writes the message that explains why a part of a transcript has no serial order. It names the
+//! few claims (bounds on a balance) that contradict each other.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -6,14 +7,14 @@ use std::fmt::Write;
 use crate::sim::serializability::component::{Answer, Claim, Component, Index, Kind, Node};
 use crate::sim::serializability::{Call, Failure, Operation, Reply, Undecided, Violation};
 
-/// Steps for each attempt to leave a claim out, and for all attempts together. A claim stays in if
-/// the steps do not suffice.
+/// The number of steps for each attempt to leave a claim out, and for all attempts together. A
+/// claim stays in if the steps do not suffice.
 const ATTEMPT: u64 = 10_000_000;
 const ATTEMPTS: u64 = 400_000_000;
-/// A message names this many transfers or balances and counts the rest.
+/// The maximum number of transfers or balances that a message lists. It only counts the rest.
 const NAMED: usize = 12;
 
-/// The violation by a single operation that is wrong in every state.
+/// Returns the violation by a single operation that is wrong in every state.
 pub(crate) fn alone(operations: &[Operation], index: usize, why: super::claims::WrongReply) -> Failure {
     let text = format!("{}\n  {why}", describe(operations, index));
     Failure::Violation(Violation { operations: vec![index], text })
@@ -38,7 +39,7 @@ pub(crate) fn undecided(operations: &[Operation], part: &Component) -> Undecided
     Undecided { operations: members, text }
 }
 
-/// The violation in a part that has no order.
+/// Reduces a part that has no order to a few contradicting claims, and returns them as a violation.
 pub(crate) fn violation(operations: &[Operation], part: &Component) -> Failure {
     let mut effort = ATTEMPTS;
     let part = blamed(part.clone(), &mut effort);
@@ -146,8 +147,8 @@ fn is_impossible(part: &Component, effort: &mut u64) -> bool {
     *effort > 0 && part.solve(effort, ATTEMPT) == Answer::Impossible
 }
 
-/// Returns the part as it was known at a moment: without operations invoked later, and with those
-/// that had no reply yet as open ones.
+/// Returns the part as it was known at `time`: operations invoked later are removed, and transfers
+/// without a reply by then are open.
 fn until(part: &Component, moment: u64) -> Component {
     let nodes = part.nodes.iter().filter(|n| n.invoked <= moment).filter_map(|n| {
         let replied = n.replied.filter(|r| *r <= moment);

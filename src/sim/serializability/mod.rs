@@ -1,29 +1,30 @@
-//! Judges what clients saw: is there one bank, doing one thing at a time, that explains all of it?
+//! Checks what clients saw: could a single bank that does one thing at a time explain all of it?
 //!
-//! The input is a **transcript**: every operation with its call, its reply and the moments of both.
-//! The literature calls it a *history*, hence the module's name; it has nothing to do with the
-//! committed transactions that a bank lists as its history.
+//! The input is a **transcript**: every operation with its call, its reply and the times of both.
+//! The literature calls it a *history*; it has nothing to do with the committed transactions that a
+//! bank lists as its history.
 //!
 //! The correctness condition is strict serializability. A transfer is one operation on the bank as
 //! one object, so that is the same as linearizability (Herlihy and Wing, "Linearizability: A
 //! Correctness Condition for Concurrent Objects", 1990). Every operation needs an instant between
-//! its invocation and its reply at which it happened at once:
+//! its invocation and its reply at which it happened atomically:
 //!
 //! | reply | what must be true at the instant |
 //! |---|---|
 //! | a transfer committed | the sender had the amount, and both balances changed |
-//! | several transfers committed | whoever paid on balance had the money; all balances changed |
+//! | several transfers committed | each net payer had the money; all balances changed |
 //! | aborted: insufficient balance | a sender had less than the amount |
 //! | aborted: lock contention, no quorum, storage full | the transfer never has an effect |
 //! | aborted: invalid amount, same or unknown account | this is the first defect of the transfer |
 //! | a read of a balance | the account had exactly this |
-//! | none | a transfer took effect at some moment after its invocation, or never |
+//! | none | a transfer took effect at some time after its invocation, or never |
 //!
-//! All moments come from one clock. A precedes B if A's reply is *before* B's invocation. Equal
-//! moments count as concurrent, because the clock cannot tell which came first. An operation
-//! without a reply never ends.
+//! All times come from one clock. A precedes B if A's reply is *before* B's invocation. Operations
+//! whose times are equal are concurrent, because the clock cannot show which came first. An
+//! operation without a reply is *open*: it never ends.
 //!
-//! Named accounts have stamps and need no search: [`ledger`] judges them.
+//! Transactions of named accounts have stamps that give their order, so they need no search:
+//! [`ledger`] checks them.
 //!
 //! # Algorithm
 //!
@@ -33,18 +34,18 @@
 //! far, of which n concurrent operations have 2^n. Money allows a better search: effects add up, so
 //! a balance depends only on *which* transfers came before.
 //!
-//! 1. [`claims`] judges everything that needs no state. Effects, and claims about single balances,
-//!    remain.
-//! 2. [`split`] cuts the transcript at moments with known balances into independent parts.
+//! 1. [`claims`] checks everything that needs no state. What remains are *effects* (transfers that
+//!    may have moved money) and *claims* (bounds on one balance at an operation's instant).
+//! 2. [`split`] cuts the transcript into independent parts, at times when balances are known.
 //! 3. [`component`] guesses an order (every operation in the middle of its interval) and replays
-//!    it. Most parts of a correct transcript are done then.
+//!    it. This suffices for most parts of a correct transcript.
 //! 4. Otherwise each claim becomes a sum: a known balance, and a term for each transfer that could
-//!    lie on either side. [`solver`] searches for answers to all questions "is this before that?"
-//!    that make every sum right and form an order ([`order`]), and learns a new clause from each
-//!    dead end. When propagation stops, the present total order is replayed. The search ends when a
-//!    replay satisfies every claim. Otherwise it goes on with the violated claim that took part in
-//!    the most recent conflicts, so it decides nothing that no violated claim asks for. [`sum`]
-//!    reasons about a single balance, by bounds and by subset sums.
+//!    lie on either side of the claim. [`solver`] has a variable "is A before B?" for each such
+//!    pair. It searches for values that satisfy every sum and form an order ([`order`]), and learns
+//!    a new clause from each conflict. When propagation stops, the current total order is replayed.
+//!    The search ends when a replay satisfies every claim. Otherwise it continues with the violated
+//!    claim that took part in the most recent conflicts, so it decides only variables that a
+//!    violated claim needs. [`sum`] reasons about a single balance, by bounds and by subset sums.
 //! 5. [`explain`] reduces a part without an order to the claims that the proof needs, then to the
 //!    shortest prefix without an order, and then to a minimal set of claims.
 //!
@@ -54,8 +55,8 @@
 //! first to last and every claim held. The order respects real time, so instants within the
 //! intervals exist: give each operation the latest invocation among itself and its predecessors. If
 //! that were after its reply, the operation would precede something that the order places earlier.
-//! Parts are independent because they share no stretch of an account in which the balance is in
-//! question. Their instants are real moments, so the orders can be merged.
+//! Parts are independent because they share no period in which the balance of an account is
+//! uncertain. Their instants are real times, so the orders can be merged.
 //!
 //! *Rejected means inexplicable.* Every conclusion holds in all explanations: sums, because an
 //! explanation places each concurrent transfer on one side of each claim; cycles, because an
@@ -79,9 +80,9 @@
 //!
 //! * Servers, logs and votes. This module sees only what clients saw, so it also finds errors on
 //!   which the servers agree.
-//! * A claim by *lock contention*. A lock is held until the outcome is applied, possibly long after
-//!   the reply of the transfer that took it (T3), so such an abort proves nothing about
-//!   concurrency.
+//! * Any claim from an abort for *lock contention*. A lock is held until the outcome is applied,
+//!   possibly long after the reply of the transfer that took it (T3), so such an abort proves
+//!   nothing about concurrency.
 //! * An order within one client beyond real time: a client may have many operations open.
 //! * Clocks, randomness, and containers whose order differs from run to run: a transcript always
 //!   gets the same verdict.
@@ -105,7 +106,7 @@ use crate::sim::serializability::component::Answer;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Call {
     Transfer(Transfer),
-    /// Several transfers that take effect at the same moment, or not at all.
+    /// Several transfers that take effect atomically, or not at all.
     Transaction(Arc<[Transfer]>),
     Read(AccountId),
 }
@@ -123,9 +124,10 @@ pub enum Reply {
 pub struct Operation {
     pub client: u32,
     pub call: Call,
-    /// A moment of the clock that all operations share, like the moment of the reply.
+    /// The time of the invocation, on the clock that all operations share.
     pub invoked: u64,
-    /// `None`: the client died or never learnt the outcome.
+    /// The time of the reply, and the reply. `None` if the client died or never received the
+    /// outcome.
     pub replied: Option<(u64, Reply)>,
 }
 
@@ -161,7 +163,7 @@ pub struct Violation {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{text}")]
 pub struct Undecided {
-    /// The operations of the part.
+    /// The indices of the part's operations in the transcript.
     pub operations: Vec<usize>,
     text: String,
 }
@@ -175,10 +177,10 @@ pub enum Failure {
     Undecided(Undecided),
 }
 
-/// The steps that [`check`] may take. In the worst case they last about a minute; a transcript of
-/// some hundred operations takes milliseconds.
+/// The number of steps that [`check`] may take. In the worst case they last about a minute; a
+/// transcript of a few hundred operations takes milliseconds.
 pub const BUDGET: u64 = 1_000_000_000;
-/// Steps for each part before any part gets more.
+/// The number of steps that each part gets before any part gets more.
 const FIRST_TRY: u64 = 1_000_000;
 
 /// Decides whether one order of instants, each within its operation's interval, explains everything

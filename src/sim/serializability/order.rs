@@ -17,6 +17,7 @@ pub(crate) struct Order {
     out: Vec<Vec<(u32, Tag)>>,
     inc: Vec<Vec<u32>>,
     position: Vec<u32>,
+    /// The node at each position; the inverse of `position`.
     at: Vec<u32>,
     /// Scratch space: the edge by which the forward search reached a node.
     came: Vec<Option<(u32, Tag)>>,
@@ -24,8 +25,8 @@ pub(crate) struct Order {
 }
 
 impl Order {
-    /// Creates a graph without edges, with its nodes in this order. `sequence` contains every
-    /// number from 0 on exactly once.
+    /// Creates a graph without edges, with its nodes in the order of `sequence`, which contains
+    /// every number from 0 on exactly once.
     pub(crate) fn new(sequence: Vec<u32>) -> Order {
         let n = sequence.len();
         let mut position = vec![0; n];
@@ -79,7 +80,7 @@ impl Order {
         Ok(())
     }
 
-    /// Removes the edge between these nodes, which must be the newest of both.
+    /// Removes the edge from `from` to `to`, which must be the newest edge of both nodes.
     pub(crate) fn remove(&mut self, from: u32, to: u32) {
         let out = self.out[from as usize].pop();
         let inc = self.inc[to as usize].pop();

@@ -1,5 +1,5 @@
-//! Conflict-driven clause learning over questions "is this before that?", sums of balances, and an
-//! order.
+//! A SAT solver with conflict-driven clause learning. Its variables say "is A before B?", and its
+//! constraints are clauses, sums of balances, and an acyclic order.
 //!
 //! Source: J. Marques-Silva and K. Sakallah, "GRASP" (1996), and M. Moskewicz et al., "Chaff"
 //! (2001), for learning and watched literals; the first unique implication point ends each
@@ -12,7 +12,7 @@ use std::ops::Not;
 use crate::sim::serializability::order::{Order, Tag};
 use crate::sim::serializability::sum::{Side, Sum};
 
-/// A question or its negation.
+/// A variable or its negation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 pub(crate) struct Lit(u32);
 
@@ -62,8 +62,8 @@ pub(crate) struct Contradiction;
 
 pub(crate) struct Solver {
     pub order: Order,
-    /// The meaning of a variable for the order: true adds an edge from the first node to the
-    /// second, false the reverse edge.
+    /// The meaning of each variable for the order: true adds an edge from the first node to the
+    /// second, and false adds the reverse edge.
     edges: Vec<Option<(u32, u32)>>,
     value: Vec<Value>,
     level: Vec<u32>,
@@ -79,18 +79,19 @@ pub(crate) struct Solver {
     sums: Vec<Sum>,
     /// The occurrences of a variable in sums: (sum, term).
     terms_of: Vec<Vec<(u32, u32)>>,
+    /// For each variable, the sums that it activates.
     guards_of: Vec<Vec<u32>>,
     dirty: Vec<u32>,
     dirty_exact: Vec<u32>,
     is_dirty: Vec<bool>,
     is_dirty_exact: Vec<bool>,
     seen: Vec<bool>,
-    /// How often each sum took part in conflicts; recent conflicts weigh more.
+    /// For each sum, a score of how often it took part in conflicts. Recent conflicts weigh more.
     pub blame: Vec<u64>,
     weight: u64,
-    /// The sums on which the learnt clauses rest, and the permanently assigned variables that they
-    /// take for granted.
+    /// For each sum, whether the learnt clauses depend on it.
     used: Vec<bool>,
+    /// For each variable, whether the learnt clauses depend on its assignment at level 0.
     granted: Vec<bool>,
     pub conflicts: u64,
     /// Elementary steps so far, which the caller compares with its budget.
@@ -147,12 +148,12 @@ impl Solver {
         lit
     }
 
-    /// Adds a clause of at least two literals. Only before the search begins.
+    /// Adds a clause of at least two literals. Call it only before the search begins.
     pub(crate) fn require(&mut self, clause: Vec<Lit>) {
         self.attach(clause);
     }
 
-    /// Adds a sum and returns its number. Only before the search begins.
+    /// Adds a sum and returns its index. Call it only before the search begins.
     pub(crate) fn claim(&mut self, sum: Sum) -> usize {
         let number = self.sums.len() as u32;
         for (i, term) in sum.terms.iter().enumerate() {
@@ -182,7 +183,7 @@ impl Solver {
         }
     }
 
-    /// The edge that this literal stands for.
+    /// The edge that `lit` stands for.
     pub(crate) fn edge(&self, lit: Lit) -> Option<(u32, u32)> {
         self.edges[lit.var()].map(|(a, b)| if lit.is_positive() { (a, b) } else { (b, a) })
     }
@@ -222,13 +223,14 @@ impl Solver {
         self.weight += self.weight / 32;
         if self.weight > 1 << 50 {
             self.weight >>= 40;
-            for b in &mut self.blame {
-                *b >>= 40;
+            for score in &mut self.blame {
+                *score >>= 40;
             }
         }
     }
 
-    /// After a contradiction: the sums that its proof needs.
+    /// Returns, for each sum, whether the proof of the contradiction needs it. Call it only after a
+    /// contradiction.
     pub(crate) fn used(&mut self) -> &[bool] {
         for index in (0..self.trail.len()).rev() {
             let lit = self.trail[index];
@@ -409,8 +411,8 @@ impl Solver {
         }
     }
 
-    /// The clause behind a conclusion of a sum, without the concluded literal. All its literals are
-    /// false.
+    /// Returns the clause that justifies a conclusion of a sum, without the concluded literal. All
+    /// its literals are false.
     fn because(&mut self, number: u32, side: Side, concluded: Option<Lit>) -> Vec<Lit> {
         self.blame[number as usize] += self.weight;
         self.used[number as usize] = true;
@@ -423,7 +425,8 @@ impl Solver {
             (self.value(lit) == Value::True && when < before && (when as usize) < self.done).then_some(when)
         };
         let mut work = 0;
-        let mut lits = sum.explain(side, concluded.filter(|_| !is_guard), decided, &mut work);
+        let forced = if is_guard { None } else { concluded };
+        let mut lits = sum.explain(side, forced, decided, &mut work);
         if !is_guard {
             lits.extend(sum.active);
         }
@@ -437,8 +440,8 @@ impl Solver {
         let top = conflict.iter().map(|l| self.level[l.var()]).max().unwrap_or(0);
         if top == 0 {
             self.contradictory = true;
-            for l in &conflict {
-                self.granted[l.var()] = true;
+            for lit in &conflict {
+                self.granted[lit.var()] = true;
             }
             return;
         }
@@ -498,24 +501,21 @@ impl Solver {
             _ => false,
         };
         let mut granted = Vec::new();
-        let needed: Vec<Lit> = learnt
-            .iter()
-            .copied()
-            .filter(|lit| {
-                let is_needed = !redundant(lit);
-                if let (false, Reason::Clause(number)) = (is_needed, self.reason[lit.var()]) {
-                    granted.extend(self.clauses[number as usize].iter().map(|l| l.var()));
-                }
-                is_needed
-            })
-            .collect();
+        let mut needed = Vec::new();
+        for lit in learnt {
+            if !redundant(lit) {
+                needed.push(*lit);
+            } else if let Reason::Clause(number) = self.reason[lit.var()] {
+                granted.extend(self.clauses[number as usize].iter().map(|l| l.var()));
+            }
+        }
         for var in granted {
             self.granted[var] |= self.level[var] == 0;
         }
         needed
     }
 
-    /// The false literals of the clause that made this literal true.
+    /// Returns the false literals of the clause that made `lit` true.
     fn antecedents(&mut self, lit: Lit) -> Vec<Lit> {
         match self.reason[lit.var()] {
             Reason::Decision => Vec::new(),
@@ -535,7 +535,7 @@ impl Solver {
         number
     }
 
-    /// Undoes every decision level above this one.
+    /// Undoes every decision level above `level`.
     fn back_to(&mut self, level: u32) {
         let Some(&keep) = self.levels.get(level as usize) else { return };
         while self.trail.len() > keep {

@@ -1,24 +1,26 @@
-//! Cuts a transcript into parts that can be judged independently.
+//! Cuts a transcript into parts that can be checked independently.
 //!
-//! While no transfer is under way on an account, its balance is known, because everything that
-//! began has ended. An account's life therefore falls into *stretches*: maximal runs of overlapping
-//! transfers. A claim involves the stretches that its interval meets, and a transfer connects the
-//! stretches of its accounts. Parts that are not connected are independent:
-//! instants within the operations' own intervals, chosen for each part alone, form an answer for
-//! the whole (locality; Herlihy and Wing 1990, theorem 1, with stretches for objects).
+//! While no transfer is in progress on an account, its balance is known, because every transfer
+//! that began has ended. The transfers of an account therefore fall into *busy periods*: maximal
+//! sequences of overlapping transfers. A claim (a bound on a balance) joins the busy periods that
+//! its interval meets into one *span*, and a transfer connects the spans of its accounts. Parts
+//! that are not connected are independent: instants within the operations' own intervals, chosen
+//! for each part alone, form an answer for the whole (locality; Herlihy and Wing 1990, theorem 1,
+//! with spans for objects).
 
 use crate::sim::serializability::component::{Component, Kind, Node, Stretch};
 
-/// A transfer that may move money, before stretches are known: it names accounts instead.
+/// A transfer that may move money. It refers to accounts, because the spans are not known yet.
 #[derive(Clone, Debug)]
 pub(crate) struct Effect {
     pub operation: u32,
     pub invoked: u64,
     pub replied: Option<u64>,
-    /// What it adds to the balance of each account, none twice.
+    /// The accounts that it changes, each once, with the change of the balance.
     pub changes: Vec<(u64, i128)>,
 }
 
+/// A read or an abort which shows that the balance of `account` was within `low..=high`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Observation {
     pub operation: u32,
@@ -29,14 +31,15 @@ pub(crate) struct Observation {
     pub high: Option<i128>,
 }
 
-/// A run of overlapping transfers on one account.
+/// A maximal sequence of overlapping transfers on one account.
 struct Run {
     account: u64,
     start: u64,
-    /// `None`: a transfer in this run never ends.
+    /// The time of the last reply, or `None` if a transfer in this period never ends.
     end: Option<u64>,
+    /// The balance at the start.
     base: i128,
-    /// The sum of all changes to the balance; meaningless if the run never ends.
+    /// The sum of all changes to the balance; meaningless if the period never ends.
     change: i128,
 }
 
@@ -85,7 +88,7 @@ pub(crate) fn split(initial: i128, effects: &[Effect], observations: &[Observati
         place[stretch]
     };
     for (effect, sides) in effects.iter().zip(&sides) {
-        // Money that only goes round in circles says nothing about balances.
+        // Transfers that cancel each other out change no balance.
         let Some(first) = sides.first() else { continue };
         let index = part(&mut groups, *first, &mut parts);
         let change =
@@ -108,8 +111,8 @@ pub(crate) fn split(initial: i128, effects: &[Effect], observations: &[Observati
     parts
 }
 
-/// The stretch of each run, named after its first run. Runs of one account that an observation
-/// spans form one stretch.
+/// Returns the span of each busy period, as the index of the span's first period. The periods of
+/// one account that an observation overlaps form one span.
 fn stretches(runs: &[Run], groups: &mut Groups) -> Vec<u32> {
     let mut stretch_of: Vec<u32> = (0..runs.len() as u32).collect();
     for i in 1..runs.len() as u32 {
@@ -125,8 +128,8 @@ fn observe(seen: &Observation, stretch: u32) -> Node {
     Node { operation, invoked, replied: Some(replied), kind: Kind::Observation { stretch, low, high } }
 }
 
-/// Returns the runs of all accounts, by account and time, and for each effect the runs of its
-/// changes.
+/// Returns the busy periods of all accounts, sorted by account and time. Also returns, for each
+/// effect, the index of the period of each of its changes.
 fn runs(initial: i128, effects: &[Effect]) -> (Vec<Run>, Vec<Vec<u32>>) {
     let mut entries: Vec<(u64, u64, u32, u32)> = Vec::with_capacity(2 * effects.len());
     for (number, effect) in effects.iter().enumerate() {
@@ -139,7 +142,7 @@ fn runs(initial: i128, effects: &[Effect]) -> (Vec<Run>, Vec<Vec<u32>>) {
     for (account, invoked, number, i) in entries {
         let effect = &effects[number as usize];
         let previous = runs.last().filter(|r| r.account == account);
-        // Equal moments overlap.
+        // Intervals that share one point in time overlap.
         if previous.is_none_or(|r| r.end.is_some_and(|end| end < invoked)) {
             let base = previous.map_or(initial, |r| r.base + r.change);
             runs.push(Run { account, start: invoked, end: Some(invoked), base, change: 0 });
@@ -153,12 +156,14 @@ fn runs(initial: i128, effects: &[Effect]) -> (Vec<Run>, Vec<Vec<u32>>) {
     (runs, sides)
 }
 
+/// The result of comparing an observation with the busy periods of its account.
 enum Meeting {
-    /// The claim fits a moment at which the balance is known.
+    /// The claim holds at a time at which the balance is known.
     Satisfied,
-    /// The operation could see only one balance, which does not fit.
+    /// The operation could see only this balance, which does not fit the claim.
     Known(i128),
-    /// The operation must have seen a moment within these runs.
+    /// The operation's instant must lie within these busy periods, given as the first and the last
+    /// index.
     Runs(u32, u32),
 }
 
@@ -178,8 +183,8 @@ fn meet(runs: &[Run], initial: i128, seen: &Observation) -> Meeting {
         return if fits(balance) { Meeting::Satisfied } else { Meeting::Known(balance) };
     }
     for (i, run) in runs[first..last].iter().enumerate() {
-        // The gap before a run is visible to the operation unless it was invoked within the first
-        // run.
+        // The operation can see the gap before each period, except before the first one if it was
+        // invoked within that period.
         if (i > 0 || seen.invoked < run.start) && fits(run.base) {
             return Meeting::Satisfied;
         }

@@ -1,5 +1,5 @@
-//! One claim about a balance as a sum over undecided questions: which concurrent transfers came
-//! before it?
+//! One claim about a balance, as a sum over the solver's variables. Each variable says whether a
+//! concurrent transfer came before the claim.
 //!
 //! `base + Σ delta·[literal]` must lie in `low..=high`. There are two kinds of reasoning: bounds
 //! (how much the undecided terms can still add or subtract), and for exact balances a subset sum
@@ -7,7 +7,8 @@
 
 use crate::sim::serializability::solver::{Lit, Value};
 
-/// Subset sums are limited to targets of this size. Bounds decide larger ones, only later.
+/// The largest target of a subset sum. Larger targets are left to the bounds, which detect a
+/// conflict later.
 const KNAPSACK_WIDTH: i128 = 1 << 13;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,6 +31,17 @@ pub(crate) struct Sum {
     pub most: i128,
     /// The largest change by one term.
     largest: i128,
+}
+
+/// A term whose variable has a value.
+struct DecidedTerm {
+    /// The position of the assignment in the solver's trail.
+    when: u32,
+    /// The term's literal or its negation, whichever is true.
+    lit: Lit,
+    delta: i128,
+    /// The amount that the term adds to the sum: `delta` or 0.
+    contribution: i128,
 }
 
 /// The bound on which a conclusion rests.
@@ -84,7 +96,7 @@ impl Sum {
             || self.high.is_some_and(|high| self.least + self.largest > high)
     }
 
-    /// For an undecided term, the literal that must hold to keep a bound.
+    /// Returns the literal of an undecided term that must hold to keep a bound, with that bound.
     pub(crate) fn forced(&self, term: Term) -> Option<(Lit, Side)> {
         let size = term.delta.abs();
         let up = if term.delta > 0 { term.lit } else { !term.lit };
@@ -97,7 +109,10 @@ impl Sum {
     /// Returns the literals that follow from the subset sum, or `None` if no subset fits.
     pub(crate) fn knapsack(&self, value: impl Fn(Lit) -> Value, work: &mut u64) -> Option<Vec<Lit>> {
         let mut forced = Vec::new();
-        let Some(target) = self.low.filter(|_| self.is_exact()) else { return Some(forced) };
+        let target = match self.low {
+            Some(low) if self.is_exact() => low,
+            _ => return Some(forced),
+        };
         let range = self.most - self.least;
         let goal = target - self.least;
         if goal < 0 || goal > range {
@@ -146,9 +161,9 @@ impl Sum {
         Some(forced)
     }
 
-    /// Returns decided literals that suffice for a conclusion: that `forced` holds, or without it
-    /// that the sum violates a bound. `decided` returns when a literal became true, if it did and
-    /// may be used. The latest literals are left out first.
+    /// Returns decided literals that suffice for a conclusion: that `forced` holds or, if it is
+    /// `None`, that the sum violates a bound. `decided` returns the trail position at which a
+    /// literal became true, if it did and may be used. The latest literals are left out first.
     pub(crate) fn explain(
         &self,
         side: Side,
@@ -156,8 +171,7 @@ impl Sum {
         decided: impl Fn(Lit) -> Option<u32>,
         work: &mut u64,
     ) -> Vec<Lit> {
-        // (when, literal, delta, its share of the sum)
-        let mut known: Vec<(u32, Lit, i128, i128)> = Vec::new();
+        let mut known: Vec<DecidedTerm> = Vec::new();
         let mut free: Vec<i128> = Vec::new();
         let mut fixed = self.base;
         for term in &self.terms {
@@ -166,16 +180,16 @@ impl Sum {
             } else if forced == Some(term.lit) {
                 // The opposite of the forced literal adds nothing.
             } else if let Some(when) = decided(term.lit) {
-                known.push((when, term.lit, term.delta, term.delta));
+                known.push(DecidedTerm { when, lit: term.lit, delta: term.delta, contribution: term.delta });
             } else if let Some(when) = decided(!term.lit) {
-                known.push((when, !term.lit, term.delta, 0));
+                known.push(DecidedTerm { when, lit: !term.lit, delta: term.delta, contribution: 0 });
             } else {
                 free.push(term.delta);
             }
         }
-        known.sort_unstable_by_key(|k| std::cmp::Reverse(k.0));
+        known.sort_unstable_by_key(|term| std::cmp::Reverse(term.when));
         *work += self.terms.len() as u64;
-        fixed += known.iter().map(|k| k.3).sum::<i128>();
+        fixed += known.iter().map(|term| term.contribution).sum::<i128>();
         let mut spare = match side {
             Side::Low => {
                 let most = fixed + free.iter().map(|d| d.max(&0)).sum::<i128>();
@@ -188,21 +202,22 @@ impl Sum {
             Side::Exact => return self.explain_exact(known, &free, fixed),
         };
         debug_assert!(spare >= 0, "the conclusion does not follow");
-        known.retain(|(_, _, delta, share)| {
-            let loss = if side == Side::Low { delta.max(&0) - share } else { share - delta.min(&0) };
+        known.retain(|DecidedTerm { delta, contribution, .. }| {
+            let loss =
+                if side == Side::Low { delta.max(&0) - contribution } else { contribution - delta.min(&0) };
             let needed = loss > spare;
             spare -= if needed { 0 } else { loss };
             needed
         });
-        known.into_iter().map(|k| k.1).collect()
+        known.into_iter().map(|term| term.lit).collect()
     }
 
-    fn explain_exact(&self, mut known: Vec<(u32, Lit, i128, i128)>, free: &[i128], fixed: i128) -> Vec<Lit> {
+    fn explain_exact(&self, mut known: Vec<DecidedTerm>, free: &[i128], fixed: i128) -> Vec<Lit> {
         let target = self.low.expect("concluded from it");
         let lowest = self.base + self.terms.iter().map(|t| t.delta.min(0)).sum::<i128>();
         let width = (target - lowest.min(fixed)).max(0);
         if width > 8 * KNAPSACK_WIDTH {
-            return known.into_iter().map(|k| k.1).collect();
+            return known.into_iter().map(|term| term.lit).collect();
         }
         let mut least = fixed + free.iter().map(|d| d.min(&0)).sum::<i128>();
         let mut made = vec![0u64; width as usize / 64 + 1];
@@ -211,8 +226,8 @@ impl Sum {
             let row = made.clone();
             or_shifted_up(&mut made, &row, delta.abs());
         }
-        known.retain(|(_, _, delta, share)| {
-            let freed = least - share + delta.min(&0);
+        known.retain(|DecidedTerm { delta, contribution, .. }| {
+            let freed = least - contribution + delta.min(&0);
             let mut more = made.clone();
             or_shifted_up(&mut more, &made, delta.abs());
             let needed = target >= freed && has(&more, (target - freed) as usize);
@@ -222,7 +237,7 @@ impl Sum {
             }
             needed
         });
-        known.into_iter().map(|k| k.1).collect()
+        known.into_iter().map(|term| term.lit).collect()
     }
 }
 
@@ -230,7 +245,7 @@ fn has(bits: &[u64], index: usize) -> bool {
     bits.get(index / 64).is_some_and(|word| word >> (index % 64) & 1 == 1)
 }
 
-/// Combines `to` with `row << by`; bits beyond the end of the row are lost.
+/// Performs `to |= row << by`; bits beyond the end of the row are lost.
 fn or_shifted_up(to: &mut [u64], row: &[u64], by: i128) {
     if by >= to.len() as i128 * 64 {
         return;
@@ -250,7 +265,7 @@ fn or_shifted_up(to: &mut [u64], row: &[u64], by: i128) {
     }
 }
 
-/// Combines `to` with `row >> by`.
+/// Performs `to |= row >> by`.
 fn or_shifted_down(to: &mut [u64], row: &[u64], by: i128) {
     if by >= to.len() as i128 * 64 {
         return;

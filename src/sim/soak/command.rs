@@ -36,7 +36,8 @@ pub fn run_seed(seed: u64, log: bool, trace: Option<&Path>) -> Result<Exit, Comm
     Ok(conclude(is_good))
 }
 
-/// Runs a range of seeds. The command fails if a rule was violated, or a full suite has a gap.
+/// Runs a range of seeds. The command fails if a rule was violated, or a full suite has missed a
+/// situation.
 pub fn run_seeds(plan: &Plan) -> Result<Exit, CommandError> {
     let totals = soak(plan)?;
     report(&totals);
@@ -61,7 +62,8 @@ fn one(seed: u64, log: bool, recorder: Option<&Recorder>) -> bool {
     let log = if log { Trace::Tell(|line| say(line)) } else { Trace::Off };
     let Ok(summary) = attempt_recorded(seed, log, recorder).inspect_err(describe) else { return false };
     let sim::Summary { asked, committed, hash, .. } = summary;
-    let [time, rest] = [summary.virtual_us, summary.rest_us].map(|us| us as f64 / 1e6);
+    let time = summary.virtual_us as f64 / 1e6;
+    let rest = summary.rest_us as f64 / 1e6;
     let times = format!("{time:.1} s of virtual time, at rest {rest:.1} s after healing");
     say(format_args!("{asked} requests, {committed} committed, {times}\ntrace {hash:016x}"));
     say(summary.coverage.seen().trim_end());

@@ -21,28 +21,30 @@ mod queue;
 pub use command::{parse_range, run_seed, run_seeds};
 use queue::Queue;
 
-/// This many runs together must have met every situation.
+/// A suite with at least this many runs must have met every situation.
 pub const FULL_COVERAGE: u64 = 500;
-/// One in so many transcripts may be too hard to judge. All other rules are checked in those runs
-/// as well.
+/// At most one transcript in this many runs may be too hard for the search for a serial order. All
+/// other rules are still checked in those runs.
 const UNJUDGED: u64 = 500;
 
 /// A range of seeds, and the conditions for stopping.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The first seed, and the one after the last.
+    /// The first seed.
     pub first: u64,
+    /// The seed after the last one.
     pub end: u64,
     /// Skip the seeds in which no shard splits.
     pub only_splits: bool,
-    /// No further block of seeds begins after this time. The first one always runs.
+    /// The time limit, after which no further block of seeds begins. The first block always runs.
     pub limit: Option<Duration>,
-    /// Runs at the same time; one for each core by default.
+    /// The number of runs at the same time; one for each CPU by default.
     pub jobs: Option<usize>,
     /// Continue after a violation.
     pub keep_going: bool,
     /// The file that records the progress, and from which an interrupted range resumes.
     pub progress: Option<PathBuf>,
+    /// Show a progress bar.
     pub bar: bool,
 }
 
@@ -51,12 +53,13 @@ pub struct Plan {
 pub struct Totals {
     pub runs: u64,
     pub committed: u64,
+    /// The number of submitted operations.
     pub asked: u64,
     pub virtual_us: u64,
-    /// The longest time from healing to rest, and its seed.
+    /// The longest time from healing to quiescence, and the seed of that run.
     pub longest_rest_us: u64,
     pub longest_rest_seed: u64,
-    /// Seeds of runs whose transcript was too hard to judge.
+    /// The seeds of the runs in which the search for a serial order ran out of its budget.
     pub unjudged: Vec<u64>,
     /// The wall time of the runs, including earlier parts of a resumed range.
     pub wall: Duration,
@@ -82,7 +85,9 @@ impl Totals {
                 self.committed += summary.committed;
                 self.asked += summary.asked;
                 self.virtual_us += summary.virtual_us;
-                self.unjudged.extend((!summary.judged).then_some(summary.seed));
+                if !summary.judged {
+                    self.unjudged.push(summary.seed);
+                }
                 self.coverage.merge(&summary.coverage);
                 if summary.rest_us > self.longest_rest_us {
                     self.longest_rest_us = summary.rest_us;
@@ -93,7 +98,8 @@ impl Totals {
         }
     }
 
-    /// One paragraph: the amount and speed of the runs, and the situations that were never met.
+    /// Returns a paragraph with the number and speed of the runs, and the situations that were
+    /// never met.
     pub fn text(&self) -> String {
         let seconds = self.wall.as_secs_f64().max(1e-6);
         let virtual_s = self.virtual_us as f64 / 1e6;
@@ -120,8 +126,8 @@ impl Totals {
         text
     }
 
-    /// Whether the runs prove anything: no rule was violated, nearly every transcript was judged,
-    /// and a full suite has met every situation.
+    /// Whether the suite passes: no rule was violated, the search finished for nearly every
+    /// transcript, and a full suite has met every situation.
     pub fn is_good(&self) -> bool {
         let judged = self.unjudged.len() as u64 <= 1 + self.runs / UNJUDGED;
         let met = self.runs < FULL_COVERAGE || self.coverage.missing().is_empty();
@@ -151,7 +157,7 @@ pub fn soak(plan: &Plan) -> Result<Totals, CommandError> {
             let run = is_wanted.then(|| sim::attempt(seed, Trace::Off));
             let mut queue = queue.lock();
             queue.finish(seed, run);
-            // The bar stands still at a seed that never ends.
+            // The bar stops at a seed that never ends.
             bar.set_position(queue.first_unfinished() - plan.first);
         }
     };

@@ -1,7 +1,8 @@
 //! Hands out the seeds of a range, and adds up their results in the order of the seeds.
 //!
-//! One run can take as long as fifty others. No thread waits for it: only the later results do, so
-//! that the progress file never counts a seed that a resumed range would run again.
+//! One run can take as long as fifty others. No thread waits for a slow run. Only the results of
+//! later seeds wait, so that the progress file never includes a seed that a resumed range would run
+//! again.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -14,21 +15,22 @@ use crate::sim::{Summary, Violation};
 /// file.
 const BLOCK: u64 = 50;
 
-/// The result of a seed, unless it was skipped.
+/// The result of a seed, or `None` if it was skipped.
 type Run = Option<Result<Summary, Violation>>;
 
 pub(super) struct Queue<'a> {
     plan: &'a Plan,
     totals: Totals,
-    /// The seed at which this part of the range began, and when.
+    /// The seed with which this process began. In a resumed range, it follows the seeds that ran
+    /// earlier.
     first: u64,
     started: Instant,
-    /// The time up to which the totals count the wall time.
+    /// The instant up to which `totals.wall` includes the elapsed time.
     counted: Instant,
     next: u64,
     /// The results that wait for an earlier seed.
     waiting: BTreeMap<u64, Run>,
-    /// A violation ends the range.
+    /// Whether a violation has ended the range.
     is_stopped: bool,
     saved: Result<(), CommandError>,
 }
@@ -50,7 +52,7 @@ impl<'a> Queue<'a> {
         }
     }
 
-    /// The next seed to run, if the range goes on.
+    /// Returns the next seed to run, or `None` if the range is finished or stopped.
     pub(super) fn take(&mut self) -> Option<u64> {
         let seed = self.next;
         let is_late = self.plan.limit.is_some_and(|limit| self.started.elapsed() >= limit);
@@ -86,20 +88,23 @@ impl<'a> Queue<'a> {
         self.totals.next
     }
 
-    /// The totals, after all seeds that were taken have finished.
+    /// Returns the totals. Call it after all seeds that were taken have finished.
     pub(super) fn into_totals(self) -> Result<Totals, CommandError> {
         let next = self.failed_seed().unwrap_or(self.totals.next);
         self.saved.map(|()| Totals { next, ..self.totals })
     }
 
-    /// Whether a block ends just before this seed.
+    /// Whether a block of seeds ends just before `seed`.
     fn follows_block(&self, seed: u64) -> bool {
         seed == self.plan.end || seed > self.first && (seed - self.first).is_multiple_of(BLOCK)
     }
 
-    /// The seed whose violation ends the range. It may belong to an earlier part.
+    /// The seed whose violation ends the range. It may have run before the range was resumed.
     fn failed_seed(&self) -> Option<u64> {
-        self.totals.violations.first().filter(|_| !self.plan.keep_going).map(|violation| violation.seed)
+        if self.plan.keep_going {
+            return None;
+        }
+        self.totals.violations.first().map(|violation| violation.seed)
     }
 }
 

@@ -1,5 +1,5 @@
-//! The coordinators of the world, with what they were asked to do, what they send, and the answers
-//! that they gave.
+//! The clients of the world. Each is a coordinator, with the operations that were submitted to it,
+//! the requests that it sends, and the answers that it gave.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -28,19 +28,21 @@ pub struct Asked {
     pub pipeline: Option<PipelineId>,
     /// The decided slot of the account's shard when a read was submitted.
     since: Slot,
-    /// Whether a transfer with this id had committed when a lookup was submitted, or a payment with
-    /// this key when another copy of it was.
+    /// For a lookup: whether a transfer with its id had committed when the lookup was submitted.
+    /// For a payment with a key: whether that payment had committed before this retry was
+    /// submitted.
     committed: bool,
-    /// Whether the bank had all accounts of this operation when it was submitted, and when all
-    /// other copies with its id were.
+    /// Whether the bank had all accounts of this operation when it was submitted, and also at all
+    /// earlier submissions with its id.
     had_accounts: bool,
     pub outcomes: Vec<Outcome>,
-    /// The moments of submission and of the final answer, in one order for the whole world.
+    /// The logical time of the submission. One logical clock serves the whole world.
     pub invoked: u64,
+    /// The logical time of the final answer.
     pub answered: Option<u64>,
 }
 
-/// An operation on numbered accounts that has a key.
+/// An operation on numbered accounts that has an idempotency key.
 #[derive(Clone, Copy)]
 pub(crate) struct WithKey<'a> {
     /// The account to which the key belongs.
@@ -63,7 +65,7 @@ impl WithKey<'_> {
     }
 }
 
-/// The fingerprint of the transfers that an operation asks for.
+/// Returns the fingerprint of the transfers of `op`, if it is a transaction of numbered accounts.
 pub(crate) fn name_of(op: &Op) -> Option<Fingerprint> {
     match op {
         Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => Some((*transfer).into()),
@@ -81,7 +83,7 @@ pub(crate) fn name_of(op: &Op) -> Option<Fingerprint> {
     }
 }
 
-/// The accounts that an operation names.
+/// Returns the numbered accounts that `op` refers to.
 pub(crate) fn accounts_of(op: &Op) -> Vec<AccountId> {
     match op {
         Op::Read(account, _) | Op::Statement(account, _) => vec![*account],
@@ -90,7 +92,8 @@ pub(crate) fn accounts_of(op: &Op) -> Vec<AccountId> {
 }
 
 impl Asked {
-    /// An operation as the client of a gateway saw it, from moment to moment.
+    /// Creates the record of an operation as the client of a gateway saw it. `interval` has the
+    /// logical times of its submission and its answer.
     pub(crate) fn at_gateway(
         op: Op,
         pipeline: Option<PipelineId>,
@@ -110,14 +113,15 @@ impl Asked {
         }
     }
 
-    /// See [`name_of`].
+    /// See [`fingerprint_of`].
     pub fn name(&self) -> Option<Fingerprint> {
         name_of(&self.op)
     }
 
-    /// The same for a transaction whose id its coordinator chooses, and that nobody repeats.
+    /// The fingerprint, if the transaction has neither a client-chosen id nor a key, so that no
+    /// client retries it.
     fn unnamed(&self) -> Option<Fingerprint> {
-        self.name().filter(|_| self.op.id().is_none() && !self.is_keyed())
+        if self.op.id().is_some() || self.is_keyed() { None } else { self.name() }
     }
 
     pub(crate) fn is_keyed(&self) -> bool {
@@ -133,6 +137,7 @@ impl Asked {
         self.is_keyed() && self.outcomes.last().is_some_and(refused)
     }
 
+    /// Whether the operation has a final answer, which is any outcome but *unknown*.
     pub(crate) fn is_answered(&self) -> bool {
         self.outcomes.last().is_some_and(|o| *o != Outcome::Unknown)
     }
@@ -175,7 +180,7 @@ impl World {
         id
     }
 
-    /// Removes a coordinator for good.
+    /// Removes a coordinator permanently.
     pub fn kill_client(&mut self, id: u32) {
         self.note(|| format!("K{id} dies"));
         self.hash.add(&("dies", self.now, id));
@@ -206,8 +211,8 @@ impl World {
                 _ => false,
             };
             if paused && client.inbox.iter().any(is_keyed) {
-                // A coordinator does not know how long a request waited for it, so a key protects
-                // only requests that it has read.
+                // A coordinator does not know how long a request has waited in its inbox, so a key
+                // protects only the requests that it has read.
                 return;
             }
             client.paused = paused;
@@ -220,20 +225,20 @@ impl World {
         }
     }
 
-    /// Whether a client still waits for an answer. It does not if it heard "unknown" and no shard
-    /// can ever tell the outcome.
+    /// Whether a client still waits for an answer. It does not if it has received *unknown* and no
+    /// final answer can follow.
     pub(crate) fn is_waiting(&self, id: u32, asked: &Asked) -> bool {
         let forgotten = asked.unnamed().is_some_and(|transfer| self.checker.is_forgotten(id, transfer));
         let unknown = asked.outcomes.last() == Some(&Outcome::Unknown);
-        // The coordinator of a named transfer cannot exclude that another one has sent it, so
-        // "unknown" is final. The client submits the transfer again.
-        // The same holds for named accounts, where even a freeze that took effect may stay unknown.
-        let is_repeatable =
-            asked.op.id().is_some() || asked.is_keyed() || matches!(asked.op, Op::Ledger { .. });
-        let named = is_repeatable && unknown;
-        !asked.is_answered() && !named && (!forgotten || !unknown)
+        // With a client-chosen id or a key, a coordinator cannot exclude that another coordinator
+        // has sent the transaction, so *unknown* is final and the client retries. The same holds
+        // for named accounts, where even a freeze that took effect may stay unknown.
+        let is_retried = asked.op.id().is_some() || asked.is_keyed() || matches!(asked.op, Op::Ledger { .. });
+        let stays_unknown = unknown && (is_retried || forgotten);
+        !asked.is_answered() && !stays_unknown
     }
 
+    /// Submits `op` to client `id`, and returns the tag of the operation.
     pub fn submit(&mut self, id: u32, op: Op) -> u64 {
         let is_ordered = self.has_pipelines
             && id.is_multiple_of(2)
@@ -353,7 +358,7 @@ impl World {
         }
     }
 
-    /// Sends the requests of one turn, as far as the buffers of the connections take them.
+    /// Sends the requests of one turn, as far as they fit into the buffers of the connections.
     pub(crate) fn send_requests(&mut self, id: u32, requests: Vec<(NodeId, Request)>) {
         let me = Place::Client(id);
         let mut buffered = BTreeMap::<NodeId, usize>::new();
@@ -380,8 +385,7 @@ impl World {
         }
     }
 
-    /// Lets a coordinator give up all operations so far, as its gateway does when their time is
-    /// over.
+    /// Makes a coordinator abandon all operations so far, as its gateway does when they time out.
     pub(crate) fn give_up(&mut self, id: u32) {
         self.coverage.see(Seen::GaveUp);
         self.note(|| format!("K{id} gives up"));
@@ -448,7 +452,8 @@ impl World {
         self.check_answer(id, &op, outcome, since, committed);
     }
 
-    /// Compares an answer with the logs. `since` and `committed` are those of [`Asked`].
+    /// Compares an answer with the logs. `since` and `committed` are the fields of the operation's
+    /// [`SubmittedOp`].
     fn check_answer(&mut self, id: u32, op: &Op, outcome: Outcome, since: Slot, committed: bool) {
         if let Some(keyed) = WithKey::of(op) {
             let denies = matches!(outcome, Outcome::Aborted(_) | Outcome::NotReserved) && committed;

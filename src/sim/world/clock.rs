@@ -1,12 +1,13 @@
-//! The clocks of the simulated places. Safety must not depend on them, so they may run fast or
-//! slow, be wrong, and jump both ways.
+//! The clocks of the simulated servers and clients. Safety must not depend on them, so they may run
+//! fast or slow, be wrong, and jump both ways.
 
 use crate::base::types::Time;
 
+/// The rate of a clock that runs at the true speed.
 const EVEN: u64 = 1_000_000;
 
-/// A clock that shows `shown` at `anchor`, and from then on runs at `rate` millionths of the true
-/// speed.
+/// A clock that shows `shown` at the true time `anchor`, and from then on runs at `rate` millionths
+/// of the true speed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Clock {
     anchor: Time,
@@ -21,24 +22,26 @@ impl Default for Clock {
 }
 
 impl Clock {
-    /// A clock of the true speed that starts at `shown`.
+    /// Creates a clock of the true speed that starts at `shown`.
     pub fn new(shown: Time) -> Clock {
         Clock { anchor: Time(0), shown, rate: EVEN }
     }
 
-    /// The time that the clock shows at a true time.
+    /// Returns the time that the clock shows at the true time `now`.
     pub(crate) fn local(&self, now: Time) -> Time {
         let passed = u128::from(now.0.saturating_sub(self.anchor.0)) * u128::from(self.rate);
         Time(self.shown.0 + (passed / u128::from(EVEN)) as u64)
     }
 
-    /// The first true time at which the clock shows `local`, or `now` if that has passed.
+    /// Returns the first true time at which the clock shows `local`, or `now` if that time has
+    /// passed.
     pub(crate) fn global(&self, local: Time, now: Time) -> Time {
         let Some(ahead) = local.0.checked_sub(self.local(now).0).filter(|ahead| *ahead > 0) else {
             return now;
         };
         let true_time = (u128::from(ahead) * u128::from(EVEN)).div_ceil(u128::from(self.rate));
-        // Rounding may make this one tick too early; a turn in which nothing is due does no harm.
+        // Rounding may make the result one tick too early. A turn in which nothing is due does no
+        // harm.
         Time(now.0.saturating_add(u64::try_from(true_time).unwrap_or(u64::MAX)))
     }
 
@@ -51,7 +54,7 @@ impl Clock {
         *self = Clock { anchor: now, shown: self.local(now), rate };
     }
 
-    /// Moves the clock by so many microseconds, possibly backwards, but never below zero.
+    /// Moves the clock by `by` microseconds, possibly backwards, but never below zero.
     pub(crate) fn jump(&mut self, now: Time, by: i64) {
         *self =
             Clock { anchor: now, shown: Time(self.local(now).0.saturating_add_signed(by)), rate: self.rate };

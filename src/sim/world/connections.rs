@@ -1,4 +1,5 @@
-//! The connections of coordinators to servers, as seen by the places that opened them.
+//! The connections of coordinators to servers, as seen by their *owners*, the clients or servers
+//! that opened them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,34 +35,44 @@ impl Connections {
         Some(id)
     }
 
-    /// Notes that the server has accepted a connection. Returns whether its owner still wants it.
+    /// Records that the server has accepted the connection `id`. Returns whether its owner still
+    /// has that connection.
     pub(crate) fn accepted(&mut self, owner: Place, server: NodeId, id: ClientId) -> bool {
-        let known = self.all.get_mut(&(owner, server)).filter(|known| known.id == id);
-        known.map(|known| known.is_open = true).is_some()
+        self.set_open(owner, server, id, true)
     }
 
-    /// Whether the owner still has this connection, open or not.
+    /// Whether `owner` still has the connection `id`, open or not.
     pub(crate) fn has(&self, owner: Place, server: NodeId, id: ClientId) -> bool {
         self.all.get(&(owner, server)).is_some_and(|known| known.id == id)
     }
 
-    /// The connection between two places, if it is open.
+    /// Returns the connection from `owner` to `server`, if it is open.
     pub(crate) fn open(&self, owner: Place, server: NodeId) -> Option<ClientId> {
         self.all.get(&(owner, server)).filter(|known| known.is_open).map(|known| known.id)
     }
 
-    /// Notes that a server no longer answers on a connection. Returns whether there is such a
-    /// connection.
+    /// Records that a server has stopped answering on the connection `id`. Returns whether that
+    /// connection exists.
     pub(crate) fn falls_silent(&mut self, owner: Place, server: NodeId, id: ClientId) -> bool {
-        let known = self.all.get_mut(&(owner, server)).filter(|known| known.id == id);
-        known.map(|known| known.is_open = false).is_some()
+        self.set_open(owner, server, id, false)
+    }
+
+    /// Marks the connection `id` as open or not. Returns whether that connection exists.
+    fn set_open(&mut self, owner: Place, server: NodeId, id: ClientId, is_open: bool) -> bool {
+        match self.all.get_mut(&(owner, server)) {
+            Some(connection) if connection.id == id => {
+                connection.is_open = is_open;
+                true
+            }
+            _ => false,
+        }
     }
 
     pub(crate) fn remove(&mut self, owner: Place, server: NodeId) -> Option<ClientId> {
         self.all.remove(&(owner, server)).map(|known| known.id)
     }
 
-    /// Removes all connections that a place has opened.
+    /// Removes all connections that `owner` has opened, and returns them with their servers.
     pub(crate) fn remove_all_of(&mut self, owner: Place) -> Vec<(NodeId, ClientId)> {
         let mine = self.all.iter().filter(|((other, _), _)| *other == owner);
         let mine: Vec<_> = mine.map(|((_, server), known)| (*server, known.id)).collect();
@@ -81,7 +92,7 @@ impl Connections {
         }
     }
 
-    /// Whether the request with this number was a probe.
+    /// Whether the request with the number `request` on the connection `id` was a probe.
     pub(crate) fn is_probe(&self, id: ClientId, request: u64) -> bool {
         self.probes.contains(&(id, request))
     }

@@ -1,9 +1,9 @@
-//! A memory disk with a fuse: the power fails before the n-th write or sync.
+//! An in-memory disk with a *fuse*: the power fails after a given number of writes and syncs.
 //!
-//! [`MemDisk`] already forgets what was not synced, and its injected failures are errors that a
-//! disk reports. The fuse adds the other kind: the machine stops *between* two operations. Data
-//! that was written but not synced may then have reached the medium completely, in part, or not at
-//! all.
+//! [`MemDisk`] already forgets unsynced data, and its injected failures are errors that a disk
+//! reports. The fuse adds the other kind of failure: the machine stops *between* two operations.
+//! Data that was written but not synced may then have reached the medium completely, in part, or
+//! not at all.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -20,9 +20,9 @@ pub enum OverwriteFault {
     #[default]
     None,
     /// The power fails between the write and its sync, or soon after the server begins to write a
-    /// snapshot from another one.
+    /// snapshot that it received from a peer.
     PowerFails,
-    /// The disk reports that the group is written, but it is not.
+    /// The disk reports that the group of records is written, but it is not.
     WriteIsLost,
 }
 
@@ -32,7 +32,7 @@ pub(crate) struct FaultyLog<'a> {
     /// Strikes the next time that another value replaces a vote.
     fault: OverwriteFault,
     has_struck: bool,
-    /// A decided value as faulty memory reads it, with one wrong bit. The disk is sound.
+    /// A decided value as faulty memory reads it, with one wrong bit. The disk is intact.
     misread: Option<(Slot, Value)>,
     is_starting: bool,
 }
@@ -42,8 +42,8 @@ impl<'a> FaultyLog<'a> {
         FaultyLog { wal, fault, has_struck: false, misread: None, is_starting: false }
     }
 
-    /// The log of a starting server, which misreads an amount or a memo in the last value up to
-    /// `last` that contains one.
+    /// Returns the log of a starting server, which misreads an amount or a memo in the last value
+    /// up to slot `last` that contains one.
     pub(crate) fn for_start(wal: &'a mut Wal<SimDisk>, last: Slot) -> FaultyLog<'a> {
         let wrong = |slot| {
             let (_, _, value) = wal.read(slot, 0).ok()?.into_iter().next()?;
@@ -110,8 +110,8 @@ impl StableLog for FaultyLog<'_> {
 
     fn begin_snapshot(&mut self, source: Box<dyn Pieces>, foreign: bool) -> io::Result<()> {
         if foreign && self.fault == OverwriteFault::PowerFails {
-            // Some fail while the snapshot is being written, some just after it has replaced the
-            // old one.
+            // Some power failures strike while the snapshot is being written, and some just after
+            // it has replaced the old one.
             self.wal.disk().set_fuse(Some(2 + source.info().slot.0 * 7 % 90));
         }
         self.writer().begin_snapshot(source, foreign)
@@ -130,7 +130,7 @@ impl StableLog for FaultyLog<'_> {
     }
 }
 
-/// Changes the memo of a request of named accounts, so that only its event is wrong.
+/// Changes the memo of a request of named accounts, so that only its event in the journal is wrong.
 fn with_other_memo(value: &Value) -> Option<Value> {
     let memo = command::blocks(&value.0).flatten().find_map(|block| match block {
         Command::Ledger(block) => block.entries().find_map(|entry| entry.memo.first()),
@@ -147,7 +147,8 @@ fn with_other_amount(value: &Value) -> Option<Value> {
     Some(with_other_byte(value, amount))
 }
 
-/// Flips the lowest bit of one byte of this value.
+/// Returns a copy of `value` in which the lowest bit of `byte` is flipped. `byte` must point into
+/// `value`.
 fn with_other_byte(value: &Value, byte: &u8) -> Value {
     let mut wrong = value.0.to_vec();
     wrong[std::ptr::from_ref(byte).addr() - value.0.as_ptr().addr()] ^= 1;
@@ -157,19 +158,19 @@ fn with_other_byte(value: &Value, byte: &u8) -> Value {
 /// The size of the header with which a file of a journal begins.
 pub(crate) const JOURNAL_HEADER_BYTES: u64 = 128;
 
-/// The position of the first event in a file, if the name is that of a journal's file.
+/// Returns the position of the first event in a file, if `name` is the name of a journal file.
 pub(crate) fn journal_position(name: &str) -> Option<u64> {
     u64::from_str_radix(name.strip_prefix("journal-")?, 16).ok()
 }
 
-/// The bytes that were appended to a journal, each with their position.
+/// The writes that were appended to a journal, each with its position.
 type Appended = Vec<(u64, Vec<u8>)>;
 
 /// A handle to one server's disk; clones share it.
 #[derive(Clone, Default, Debug)]
 pub struct SimDisk {
     pub inner: MemDisk,
-    /// Operations until the power fails.
+    /// The number of writes and syncs until the power fails.
     fuse: Rc<Cell<Option<u64>>>,
     reads: Rc<Cell<u64>>,
     appended: Rc<RefCell<Appended>>,
@@ -180,10 +181,11 @@ pub struct SimFile {
     inner: MemFile,
     fuse: Rc<Cell<Option<u64>>>,
     reads: Rc<Cell<u64>>,
-    /// For a new file of a journal: its position, and the list for what is appended.
+    /// For a new journal file: its start position, and the list that records its appended bytes.
     journal: Option<(u64, Rc<RefCell<Appended>>)>,
 }
 
+/// Counts one operation against the fuse. Fails if the power has failed.
 fn burn(fuse: &Cell<Option<u64>>) -> io::Result<()> {
     match fuse.get() {
         Some(0) => Err(io::Error::other("the power has failed")),

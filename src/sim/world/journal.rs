@@ -1,5 +1,6 @@
-//! The keeper and the reader of each server's journal. A real server gives each of them a thread.
-//! Here they work between its turns, at random later times.
+//! Runs the two workers of each server's journal: the *keeper*, which writes its files, and the
+//! *reader*, which answers queries. A real server gives each of them a thread. Here they work
+//! between the server's turns, after random delays.
 
 use std::io;
 
@@ -18,15 +19,16 @@ pub struct Threads {
     journal: Journal<SimDisk>,
     keeper: Keeper<SimDisk>,
     reader: Reader<SimDisk>,
-    /// When the keeper's next work is due, and when it does that work.
+    /// The time at which the keeper's next work is due, and the later time at which it does that
+    /// work.
     keeps: Option<(Time, Time)>,
-    /// When the reader answers its next question.
+    /// The time at which the reader answers its next query.
     reads: Option<Time>,
     /// The keeper does nothing before this time.
     stalled_until: Time,
-    /// Whether the server called its journal whole after its last turn.
+    /// Whether the server reported its journal as complete after its last turn.
     was_whole: bool,
-    /// The furthest index that a peer has reported to the server.
+    /// The furthest position up to which a peer has reported its own index to the server.
     reported: Option<u64>,
 }
 
@@ -52,7 +54,7 @@ impl Threads {
 }
 
 impl World {
-    /// Ends a turn as the event loop does.
+    /// Does the journal's work at the end of a turn, as the event loop does, and checks the result.
     pub(crate) fn tend_journal(&mut self, id: NodeId, outbox: &mut Outbox) -> io::Result<()> {
         let Some(running) = &mut self.server(id).running else { return Ok(()) };
         let tended = running.journal.journal.tend(&mut running.shard, outbox);
@@ -60,7 +62,8 @@ impl World {
         let lacks = progress.lacking > 0;
         let is_whole = running.shard.has_whole_journal();
         let is_behind = running.shard.replica().is_leader() && !is_whole;
-        if !std::mem::replace(&mut running.journal.was_whole, is_whole) && is_whole {
+        let was_whole = std::mem::replace(&mut running.journal.was_whole, is_whole);
+        if is_whole && !was_whole {
             self.check_whole(id);
         }
         self.check_durable(id, progress);
@@ -71,7 +74,8 @@ impl World {
         tended
     }
 
-    /// Checks that a majority has written the events that a snapshot may follow (J2).
+    /// Checks that a majority has written the events that the server considers synced, because a
+    /// snapshot may rely on them (J2).
     fn check_durable(&mut self, id: NodeId, Progress { written, synced, .. }: Progress) {
         let server = self.server(id);
         server.journal_written = server.journal_written.max(written);
@@ -90,15 +94,15 @@ impl World {
         }
     }
 
-    /// Checks that a leader who leaves because of its journal knows of a better one. Leadership
-    /// would circle otherwise (J3).
+    /// Checks that a leader that steps down because of its journal knows of a peer with a
+    /// sufficient index. Otherwise leadership could pass around forever (J3).
     pub(crate) fn check_successor(&self, id: NodeId) {
         let Some(running) = &self.servers[&id].running else { return };
         let is_known = running.journal.reported >= Some(running.shard.bank().ledger().forgotten());
         assert!(is_known, "J3: {id} transfers leadership, although no peer has reported a sufficient index");
     }
 
-    /// Keeps the keeper of a server from its work, as a slow disk or a large merge does.
+    /// Stalls the keeper of a server for `length_us`, as a slow disk or a large merge does.
     pub(crate) fn stall_keeper(&mut self, id: NodeId, length_us: u64) {
         let until = Time(self.now.0 + length_us);
         let Some(running) = &mut self.server(id).running else { return };
@@ -108,7 +112,7 @@ impl World {
         self.wake_threads(id);
     }
 
-    /// Schedules the work that the threads have got.
+    /// Schedules the pending work of the keeper and the reader.
     fn wake_threads(&mut self, id: NodeId) {
         let now = self.now;
         let most_us = self.thread_lag_us;
@@ -117,17 +121,20 @@ impl World {
         let threads = &mut running.journal;
         let clock = server.clock;
         let mut lagging = |at: Time| Time(at.0 + 1 + if most_us > 0 { self.rng.below(most_us) } else { 0 });
-        // A keeper without events has nothing to do, and its news would only cause turns.
+        // A keeper without events has nothing to do, and its reports would only cause turns.
         let has_events = running.shard.bank().ledger().head().position > 0;
-        let due = has_events.then(|| threads.keeper.next_deadline(clock.local(now))).flatten();
+        let due = if has_events { threads.keeper.next_deadline(clock.local(now)) } else { None };
         if let Some(due) = due.map(|due| clock.global(due, now).max(threads.stalled_until))
             && threads.keeps.is_none_or(|(earlier, _)| due < earlier)
         {
-            let (_, at) = *threads.keeps.insert((due, lagging(due)));
+            let at = lagging(due);
+            threads.keeps = Some((due, at));
             self.events.add(at, Event::Keeper(id));
         }
         if threads.reads.is_none() && threads.reader.has_work() {
-            self.events.add(*threads.reads.insert(lagging(now)), Event::Reader(id));
+            let at = lagging(now);
+            threads.reads = Some(at);
+            self.events.add(at, Event::Reader(id));
         }
     }
 

@@ -1,5 +1,6 @@
-//! The world: virtual time, the queue of events, servers, coordinators, and the faults injected
-//! into them.
+//! The simulated world: virtual time, the queue of events, servers, coordinators, and the faults
+//! injected into them. A *client* here is a coordinator with the operations that were submitted to
+//! it. A *turn* is one iteration of the event loop of a server or client.
 
 pub(crate) mod clients;
 pub(crate) mod clock;
@@ -42,17 +43,17 @@ use crate::wal::{Identity, Retention, Wal};
 
 /// The time that a connection attempt waits for an answer.
 const CONNECT_TIMEOUT_US: u64 = 300_000;
-/// The number of consecutive turns that a deadline in the past may cause.
+/// The maximum number of consecutive turns that an expired deadline may cause.
 pub(crate) const SPIN_LIMIT: u32 = 50;
 
-/// Servers see their clients numbered from 1 on. This number stands for a connection that is gone;
-/// responses to it are dropped.
+/// The id of a connection that is gone; responses to it are dropped. Real connections are numbered
+/// from 1 on.
 const NOBODY: ClientId = ClientId(u64::MAX - 1);
 
 #[derive(Clone, Debug)]
 pub struct Options {
     pub topology: Topology,
-    /// The clusters that all configurations list behind the founders.
+    /// The number of clusters that all configurations list after the founding clusters.
     pub added_clusters: u16,
     pub timeouts: Timeouts,
     pub limits: Limits,
@@ -88,11 +89,13 @@ pub struct World {
     pub network: Network,
     pub servers: BTreeMap<NodeId, Server>,
     pub clients: BTreeMap<u32, Client>,
-    /// The unread inputs of the coordinators in gateways, which take their turns outside the world.
+    /// The unread inputs of the coordinators in gateways, whose turns `edge` runs instead of the
+    /// world.
     pub(crate) mailboxes: BTreeMap<u32, Vec<two_phase::Input>>,
-    /// Operations of coordinators that have died, and of the clients of gateways.
+    /// The operations of coordinators that have died, and of the clients of gateways, each with its
+    /// client's number.
     pub departed: Vec<(u32, Asked)>,
-    /// Sessions that were opened for transfers with ids from clients.
+    /// The sessions that were opened for client-chosen ids.
     pub opened: Vec<Session>,
     pub checker: Checker,
     pub coverage: Coverage,
@@ -103,15 +106,15 @@ pub struct World {
     pub chatter: bool,
     pub(crate) events: Schedule,
     pub(crate) connections: Connections,
-    /// Servers that are recovering a transaction at the moment.
+    /// For each transaction in doubt, the servers that are currently recovering it.
     pub(crate) recoverers: BTreeMap<TxnId, BTreeSet<NodeId>>,
     /// The number of pieces of the largest snapshot that a server was offered.
     pub(crate) max_pieces: u64,
-    /// The longest time that the threads of a journal take to begin their work.
+    /// The longest delay before a thread of a journal begins its work.
     pub(crate) thread_lag_us: u64,
     /// The bytes that a coordinator can send to one server in a turn.
     pub(crate) buffer_bytes: usize,
-    /// Whether clients ask about their payments of named accounts at once.
+    /// Whether clients sometimes query a named account as soon as their payment is acknowledged.
     pub(crate) reads_back: bool,
     /// Whether the operations of every second client form a pipeline.
     pub(crate) has_pipelines: bool,
@@ -121,7 +124,7 @@ pub struct World {
 }
 
 impl World {
-    /// Formats all disks, and starts all servers but a late one.
+    /// Formats all disks, and starts all servers except one that is planned to start late.
     pub fn new(options: Options) -> World {
         let Options { topology, limits, weather, seed, segment_bytes, odd_clocks, .. } = options;
         let roster = options.roster();
@@ -164,11 +167,11 @@ impl World {
                 .expect("W3: a new disk takes a log");
             world.servers.insert(id, server);
             if is_provisional && world.is_founded(roster.shard_of(id)) {
-                // The bank counts the disk that it was created with, which was lost before its
+                // The bank expects the disk that it was created with, which was lost before its
                 // first use.
                 world.insert_disk(id, Origin::Provisional);
             }
-            // A founding needs every server, so it would only begin later.
+            // A founding entry needs every server, so a late server would only delay it.
             if !world.options.releases.starts_late(id) || !world.options.provisional.is_empty() {
                 world.start(id);
             }
@@ -176,7 +179,7 @@ impl World {
         world
     }
 
-    /// Shows everything that happens from now on to a recorder, which is on already.
+    /// Passes everything that happens from now on to `recorder`, which must already be recording.
     pub fn record(&mut self, recorder: &Recorder) {
         for server in self.servers.values_mut() {
             server.tap = Some(ServerTap::new(server.id, recorder.clone()));
@@ -184,6 +187,7 @@ impl World {
         self.recorder = Some(recorder.clone());
     }
 
+    /// Adds a line to the log. Calls `line` only if the log is on.
     pub fn note(&mut self, line: impl FnOnce() -> String) {
         let text = |now: Time| format!("{:>9.3} {}", now.0 as f64 / 1000.0, line());
         match &self.options.trace {
@@ -204,7 +208,7 @@ impl World {
         self.events.add(at.max(self.now), event);
     }
 
-    /// Schedules a turn for this place at `at`, unless an earlier one is due.
+    /// Schedules a turn for `endpoint` at `at`, unless an earlier turn is due.
     pub(crate) fn wake(&mut self, place: Place, at: Time) {
         self.events.add_turn(at.max(self.now), place);
     }
@@ -265,15 +269,14 @@ impl World {
         }
     }
 
-    /// Holds back all packets on a link, including those that are already under way.
+    /// Holds back all packets on a link, including those that are already in flight.
     pub fn hold(&mut self, from: Place, to: Place) {
         self.network.hold(from, to);
         let under_way = self.events.remove_packets(|a, b, _| (a, b) == (from, to));
         self.network.parked.extend(under_way);
     }
 
-    /// Delivers all packets that were held back, in order, including requests of places that are
-    /// gone.
+    /// Delivers all packets that were held back, in order, including requests whose sender is gone.
     pub fn release(&mut self) {
         for (from, to, packet) in self.network.release() {
             let packet = match packet {
@@ -284,7 +287,7 @@ impl World {
         }
     }
 
-    /// Like `release`, but of the messages between servers only heartbeats arrive.
+    /// Like `release`, but delivers only the heartbeats and drops all other held packets.
     pub fn release_heartbeats(&mut self) {
         self.network
             .parked
@@ -394,7 +397,7 @@ impl World {
         }
     }
 
-    /// Breaks the connections between two places. Packets under way are lost, and a frame may be
+    /// Breaks the connections between two endpoints. Packets in flight are lost, and a frame may be
     /// cut in half.
     pub(crate) fn break_link(&mut self, a: Place, b: Place) {
         let links = [(a, b), (b, a)];
@@ -412,7 +415,7 @@ impl World {
         }
     }
 
-    /// Delivers a kept frame again, if there is one.
+    /// Delivers again a random frame that the network has kept, if there is one.
     pub(crate) fn redeliver(&mut self) {
         if let Some((from, to, packet)) = self.network.kept_frame(&mut self.rng, self.now) {
             self.note(|| format!("an old frame from {from} to {to} is delivered again"));
@@ -427,8 +430,8 @@ impl World {
         self.servers[&server].running.as_ref()?.shard.bank().balance(account)
     }
 
-    /// Describes something that has not come to rest, if there is any. Considers only running
-    /// servers.
+    /// Describes some unfinished work, or returns `None` if the world is quiescent. Considers only
+    /// running servers.
     pub fn unfinished_work(&self) -> Option<String> {
         for (id, client) in &self.clients {
             if let Some(asked) = client.asked.values().find(|a| self.is_waiting(*id, a)) {
@@ -437,8 +440,7 @@ impl World {
         }
         for server in self.servers.values().filter(|s| s.is_up()) {
             let Some(Running { shard, .. }) = &server.running else { continue };
-            // If the cluster has no work, a vote that nobody will ever decide may name another
-            // disk.
+            // If the cluster has no work, a vote that will never be decided may name another disk.
             if server.rejoining && !shard.replica().votes() {
                 return Some(format!("W3: {} is not readmitted", server.id));
             }
@@ -455,12 +457,10 @@ impl World {
                 return Some(format!("P4: the state of {} is wrong, but it continues", server.id));
             }
         }
-        // Without a leader, nobody knows which votes there are and which accounts they will lock.
+        // Without a leader, it is unknown which votes exist and which accounts they will lock.
         let roster = self.options.roster();
-        let led = |server: &Server| {
-            let running = server.running.as_ref().filter(|_| server.is_up());
-            running.is_some_and(|r| r.shard.replica().phase1_decided())
-        };
+        let led =
+            |server: &Server| server.running_if_up().is_some_and(|r| r.shard.replica().phase1_decided());
         for shard in roster.shards() {
             if !roster.servers_of(shard).any(|id| led(&self.servers[&id])) {
                 return Some(format!("{shard} has no leader"));

@@ -1,10 +1,11 @@
-//! The network between places: which links work, how long a packet takes, and which packets are
-//! lost.
+//! The network between servers and clients: which links work, how long a packet takes, and which
+//! packets are lost.
 //!
-//! A link is a directed pair of places. By default it preserves order, like TCP. A seed may switch
-//! on loss, duplication, reordering and stragglers. Requests and responses are never duplicated,
-//! because no TCP connection does that. Copies of some frames between servers are kept and
-//! delivered again much later, and some requests are held back and delivered only then.
+//! A link is a directed pair of endpoints. By default it preserves order, like TCP. A seed may
+//! switch on loss, duplication, reordering and stragglers (very slow packets). Requests and
+//! responses are never duplicated, because no TCP connection does that. Copies of some frames
+//! between servers are kept and delivered again much later, and some requests are held back and
+//! delivered only then.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -23,7 +24,7 @@ use crate::two_phase::message::{Request, Response};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Place {
     Server(NodeId),
-    /// One incarnation of a coordinator.
+    /// A coordinator, by its number. The replacement of a dead coordinator gets a new number.
     Client(u32),
 }
 
@@ -36,8 +37,8 @@ impl fmt::Display for Place {
     }
 }
 
-/// The unit that travels over a link. Everything but the first two kinds belongs to a connection,
-/// numbered by [`ClientId`].
+/// The unit that travels over a link. A [`ClientId`] identifies the connection to which a packet
+/// belongs.
 #[derive(Clone, PartialEq, Hash, Debug)]
 pub enum Packet {
     Peer(PeerMessage),
@@ -49,7 +50,7 @@ pub enum Packet {
     /// only now.
     Late(Request),
     Response(ClientId, Response),
-    /// The place that opened the connection is gone.
+    /// The endpoint that opened the connection is gone.
     Close(ClientId),
     /// The server is gone, or was never there.
     Reset(ClientId),
@@ -88,8 +89,9 @@ impl Packet {
         }
     }
 
-    /// Breaks the connection within this frame. The other end reads some of its bytes, which do not
-    /// form a frame, and then nothing more. The checksum determines how many.
+    /// Checks a connection that breaks within this frame. The receiver reads some of the frame's
+    /// bytes and then nothing more, and must not mistake them for a frame. The checksum determines
+    /// the number of bytes.
     pub(crate) fn breaks_off(&self) {
         let mut bytes = Vec::new();
         match self {
@@ -162,15 +164,16 @@ pub struct Network {
     cut: BTreeMap<(Place, Place), Seen>,
     /// Directed links whose packets wait until they are released.
     held: BTreeSet<(Place, Place)>,
+    /// The packets that wait on held links, as (from, to, packet).
     pub parked: Vec<(Place, Place, Packet)>,
-    /// Additional delay of all packets to and from a place.
+    /// The additional delay of all packets to and from an endpoint, in microseconds.
     slow: BTreeMap<Place, u64>,
-    /// Additional delay of all packets on a directed link.
+    /// The additional delay of all packets on a directed link, in microseconds.
     lag: BTreeMap<(Place, Place), u64>,
-    /// The arrival of the last packet on a link that preserves order; the next packet arrives
-    /// later.
+    /// For each link, the arrival time of the last packet that preserves order. The next such
+    /// packet arrives later.
     last: BTreeMap<(Place, Place), Time>,
-    /// The arrival of the latest packet on a link.
+    /// For each link, the latest arrival time of any packet.
     latest: BTreeMap<(Place, Place), Time>,
     kept_frames: Vec<(Time, Place, Place, Packet)>,
 }
@@ -199,7 +202,7 @@ impl Network {
         self.lag.clear();
     }
 
-    /// Whether this link drops its packets.
+    /// Whether the link from `from` to `to` is cut. Counts the dropped packet for the coverage.
     pub(crate) fn swallows(&mut self, from: Place, to: Place) -> bool {
         let shape = self.cut.get(&(from, to));
         if let Some(shape) = shape {
@@ -228,12 +231,13 @@ impl Network {
         std::mem::take(&mut self.parked)
     }
 
-    /// The arrival of the last packet that is under way.
+    /// The arrival time of the last packet in flight.
     pub(crate) fn last_arrival(&self) -> Time {
         self.latest.values().max().copied().unwrap_or_default()
     }
 
-    /// Removes a random packet from those kept for later, in the form in which it is delivered.
+    /// Removes a random packet from those kept for later, and returns it as (from, to, packet), in
+    /// the form in which it is delivered.
     pub(crate) fn kept_frame(&mut self, rng: &mut SplitMix64, now: Time) -> Option<(Place, Place, Packet)> {
         if self.kept_frames.is_empty() {
             return None;
@@ -253,7 +257,7 @@ impl Network {
         }
     }
 
-    /// The arrival times of a packet that is sent at `at`: none, one or two.
+    /// Routes a packet that is sent at `at`, and returns its arrivals: none, one or two.
     pub(crate) fn route(
         &mut self,
         rng: &mut SplitMix64,

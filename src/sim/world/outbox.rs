@@ -1,4 +1,5 @@
-//! Collects the outputs of a turn. The model checker and tests use the same type.
+//! Collects the outputs of a turn (one iteration of a server's event loop). The model checker and
+//! tests use the same type.
 
 use crate::base::types::{ClientId, NodeId, Time};
 use crate::shard::PeerMessage;
@@ -23,9 +24,9 @@ pub enum Sent {
 /// An output of a turn.
 #[derive(Debug)]
 pub struct Outgoing {
-    /// When it leaves.
+    /// The time at which the output leaves the server.
     pub at: Time,
-    /// The number of syncs before it.
+    /// The number of syncs that precede the output in its turn.
     pub syncs: usize,
     pub sent: Sent,
 }

@@ -1,5 +1,5 @@
-//! Which release each server runs, and what its configuration asks for. Both decide which rules a
-//! leader proposes.
+//! The release that each server runs, and the settings in its configuration. Together they
+//! determine which level (version of the rules) a leader proposes.
 
 use std::collections::BTreeSet;
 
@@ -21,27 +21,28 @@ use crate::two_phase::message::{Ask, Request};
 pub struct Releases {
     /// The servers that begin with an older release.
     old: BTreeSet<NodeId>,
-    /// The highest level that this release knows.
+    /// The highest level that the older release supports.
     old_level: u32,
     /// From this time on, servers start with the newest release.
     upgrade_at: Time,
-    /// A server that is down at first, so nobody knows its release.
+    /// A server that is down at first, so that its peers do not know its release.
     late: Option<NodeId>,
     /// Whether all servers are configured to stay at level 0.
     keeps_first_rules: bool,
     /// The kind of locks in the configuration.
     locks: Locks,
-    /// The servers that have the other kind in theirs.
+    /// The servers whose configuration has the other kind of locks.
     differing: BTreeSet<NodeId>,
-    /// Whether servers of the newest release are witnesses (W4). Those of release 0.2.0 are not.
+    /// Whether servers of the newest release are witnesses, which detect stale copies of other
+    /// servers' disks (W4). Servers of release 0.2.0 are not.
     witnesses: bool,
-    /// Other time-outs, and the servers that always have them. Servers and clients that start after
-    /// `upgrade_at` have them, too.
+    /// A second set of timeouts, and the servers that always use it. Servers and clients that start
+    /// after `upgrade_at` use it, too.
     retimed: Option<(Timeouts, BTreeSet<NodeId>)>,
 }
 
 impl Releases {
-    /// Every server has the newest release and this kind of locks.
+    /// Lets every server run the newest release, with `locks`.
     pub fn newest(locks: Locks) -> Releases {
         Releases { locks, ..Releases::default() }
     }
@@ -52,9 +53,9 @@ impl Releases {
         let upgrades = rng.one_in(3);
         let differs = rng.one_in(6);
         let upgrade_at = Time(rng.below(4_000_000));
-        let mut some = |all: bool| servers.iter().copied().filter(|_| all && rng.one_in(2)).collect();
-        let old = some(upgrades);
-        let differing = some(differs);
+        let mut random_half = || servers.iter().copied().filter(|_| rng.one_in(2)).collect();
+        let old = if upgrades { random_half() } else { BTreeSet::new() };
+        let differing = if differs { random_half() } else { BTreeSet::new() };
         let late = servers.iter().copied().nth(rng.below(2 * servers.len() as u64) as usize);
         let keeps_first_rules = locks.is_none();
         let locks = locks.unwrap_or_default();
@@ -81,7 +82,7 @@ impl Releases {
         Releases { old_level, ..self }
     }
 
-    /// Lets the time-outs change by a rolling restart, which these servers have behind them.
+    /// Changes the timeouts by a rolling restart, which `servers` have already been through.
     pub(crate) fn with_new_timeouts(self, timeouts: Timeouts, servers: BTreeSet<NodeId>) -> Releases {
         Releases { retimed: Some((timeouts, servers)), ..self }
     }
@@ -90,7 +91,8 @@ impl Releases {
         self.retimed.as_ref().map(|(timeouts, _)| *timeouts)
     }
 
-    /// The time-outs of a server, or else of a client, that starts now.
+    /// Returns the timeouts of a server, or of a client if `server` is `None`, that starts at
+    /// `now`. `first` are the timeouts before the change.
     pub(crate) fn timeouts(&self, server: Option<NodeId>, now: Time, first: Timeouts) -> Timeouts {
         match &self.retimed {
             Some((new, _)) if now >= self.upgrade_at => *new,
@@ -121,7 +123,7 @@ impl Releases {
         now < self.upgrade_at && self.old.contains(&server)
     }
 
-    /// The highest level that a server supports if it starts now.
+    /// The highest level that `server` supports if it starts at `now`.
     pub(crate) fn highest_level(&self, server: NodeId, now: Time) -> u32 {
         match (self.keeps_first_rules, self.is_old(server, now)) {
             (true, _) => 0,

@@ -1,23 +1,25 @@
-//! The events that are yet to happen, in the order of their times.
+//! The queue of future events, in the order of their times.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::types::{ClientId, NodeId, Time};
 use crate::sim::world::network::{Packet, Place};
 
-/// The number of events in one run. A run that needs more is in a livelock.
+/// The maximum number of events in one run. A run that needs more is in a livelock.
 const EVENTS_LIMIT: u64 = 3_000_000;
 
 pub(crate) enum Event {
     Arrive {
         from: Place,
         to: Place,
-        /// The schedule moves its events often, so they must be small.
+        /// Boxed, because the schedule moves its events often, so they must be small.
         packet: Box<Packet>,
     },
+    /// A server or client takes a turn.
     Wake(Place),
-    /// A thread of a server's journal does its next piece of work.
+    /// The thread that writes a server's journal does its next piece of work.
     Keeper(NodeId),
+    /// The thread that reads a server's journal does its next piece of work.
     Reader(NodeId),
     ConnectTimeout {
         owner: Place,
@@ -28,11 +30,11 @@ pub(crate) enum Event {
 
 #[derive(Default)]
 pub(crate) struct Schedule {
-    /// By time. Events of the same time keep their order. Most new events belong near the front,
-    /// where inserting is cheap.
+    /// Sorted by time. Events with the same time keep their order. Most new events belong near the
+    /// front, where inserting is cheap.
     events: VecDeque<(Time, Event)>,
     taken: u64,
-    /// The next turn of each place. Other `Wake` events are outdated.
+    /// The time of each endpoint's next turn. `Wake` events with other times are stale.
     turns: BTreeMap<Place, Option<Time>>,
 }
 
@@ -42,7 +44,7 @@ impl Schedule {
         self.events.insert(position, (at, event));
     }
 
-    /// Schedules a turn for this place, unless an earlier one is due.
+    /// Schedules a turn for `endpoint`, unless an earlier turn is due.
     pub(crate) fn add_turn(&mut self, at: Time, place: Place) {
         let turn = self.turns.entry(place).or_default();
         if turn.is_none_or(|due| at < due) {
@@ -55,7 +57,7 @@ impl Schedule {
         self.turns.remove(&place);
     }
 
-    /// Whether a place has its turn at this time. The turn is no longer due afterwards.
+    /// Returns whether `endpoint` has its turn at `at`, and if so, marks the turn as taken.
     pub(crate) fn take_turn(&mut self, at: Time, place: Place) -> bool {
         self.turns.get_mut(&place).is_some_and(|turn| turn.take_if(|due| *due == at).is_some())
     }
@@ -73,8 +75,8 @@ impl Schedule {
         Some(next)
     }
 
-    /// Removes the packets under way for which `is_taken` returns true, and returns them in the
-    /// order of their arrival.
+    /// Removes the packets in flight for which `is_taken` returns true, and returns them as (from,
+    /// to, packet) in the order of their arrival.
     pub(crate) fn remove_packets(
         &mut self,
         mut is_taken: impl FnMut(Place, Place, &Packet) -> bool,

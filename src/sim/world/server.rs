@@ -18,14 +18,15 @@ use crate::wal::Wal;
 /// Faults that end a server's turn early.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Harm {
-    /// The power fails after this many more writes and syncs.
+    /// The power fails after the given number of further writes and syncs.
     Fuse(u64),
-    /// The n-th write, or sync, from now fails, and the server must stop.
+    /// The n-th write from now fails, and the server must stop.
     FailWrite(u64),
+    /// The n-th sync from now fails, and the server must stop.
     FailSync(u64),
     /// The server dies after its sync, before it sends the messages that waited for it.
     BeforeRelease,
-    /// This fault strikes when the server next overwrites a vote.
+    /// The given fault strikes when the server next overwrites a vote.
     Overwriting(OverwriteFault),
 }
 
@@ -60,7 +61,7 @@ impl Misreading {
         self.is_due = true;
     }
 
-    /// Whether the start that begins now misreads the log.
+    /// Returns whether the start that begins now misreads the log, and clears the request.
     pub(crate) fn take_request(&mut self) -> bool {
         std::mem::take(&mut self.is_due)
     }
@@ -71,7 +72,7 @@ impl Misreading {
         self.has_occurred |= misread;
     }
 
-    /// The server stops and loses its wrong state.
+    /// Records that the server has stopped, which discards its wrong state.
     pub(crate) fn stopped(&mut self) {
         self.is_present = false;
         self.wrong_at = None;
@@ -86,7 +87,7 @@ impl Misreading {
         self.has_occurred
     }
 
-    /// Records that the state is wrong after this slot.
+    /// Records that the state is wrong after `slot`.
     pub(crate) fn is_wrong_after(&mut self, slot: Slot) {
         self.wrong_at.get_or_insert(slot);
     }
@@ -96,10 +97,10 @@ impl Misreading {
     }
 }
 
-/// A disk outside its server.
+/// A disk that has been taken out of its server.
 pub struct RemovedDisk {
     pub disk: SimDisk,
-    /// The record of what the server told others while using it.
+    /// The promises and acknowledgements that the server sent while it used this disk.
     pub told: Told,
     /// Whether its files were ever damaged.
     pub flipped: bool,
@@ -117,17 +118,17 @@ pub struct Server {
     pub id: NodeId,
     pub disk: SimDisk,
     pub running: Option<Running>,
-    /// The cable is unplugged and the timers stand still; the memory is kept.
+    /// The network cable is unplugged and the timers are stopped; the memory is kept.
     pub failed: bool,
     pub inbox: Vec<Input>,
-    /// Connections to this server, and the places that opened them.
+    /// The connections to this server, and the endpoints that opened them.
     pub clients: BTreeMap<ClientId, Place>,
     /// The time at which the turn and its disk operations end.
     pub busy_until: Time,
     pub dies_before_release: bool,
     pub overwriting: OverwriteFault,
     pub clock: Clock,
-    /// It counts microseconds since 1970.
+    /// The wall clock, which counts microseconds since 1970.
     pub wall_clock: Option<Clock>,
     /// The factor by which all disk operations are slowed down.
     pub disk_slowness: u64,
@@ -136,8 +137,8 @@ pub struct Server {
     /// The clock was moved, forward (`true`) or backward, and the server has not taken a turn
     /// since.
     pub jumped: Option<bool>,
-    /// Whether the power failed since the server last ran. The mark file may then be older than the
-    /// log.
+    /// Whether the power failed since the server last ran. The sync point may then be older than
+    /// the log.
     pub power_lost: bool,
     pub disk_fault: Option<DiskFault>,
     /// The disk was replaced and is not admitted yet.
@@ -146,7 +147,7 @@ pub struct Server {
     pub healing: bool,
     /// The highest level of rules that the server's release knows, or 0 until its first start.
     pub highest_level: u32,
-    /// How often the disk was replaced.
+    /// The number of times that the disk was replaced.
     pub disks: u64,
     /// The disk that was removed, although it was not lost.
     pub other: Option<RemovedDisk>,
@@ -154,25 +155,25 @@ pub struct Server {
     pub rollback: Option<Rollback>,
     /// Whether another server ever began to send a snapshot to this one.
     pub was_sent_snapshot: bool,
-    /// The server has just installed such a snapshot.
+    /// The server has just installed a snapshot from another server.
     pub installed: bool,
     /// Whether the files were ever damaged.
     pub flipped: bool,
     pub journal_faults: JournalFaults,
-    /// The furthest position that any of its keepers has written.
+    /// The furthest position of the journal that the server has ever written, across restarts.
     pub journal_written: u64,
     /// The server refused or dropped something for lack of space, and has not reported free space
     /// since.
     pub starved: bool,
-    /// The server refused to start and is given up.
+    /// The server has refused to start, and stays down until it gets a new disk.
     pub lost: bool,
-    /// The record of everything that the server told others (P1).
+    /// The promises and acknowledgements that the server has sent (P1).
     pub told: Told,
     pub misreading: Misreading,
-    /// The server was asked to stop. It does so when it has transferred leadership, at the latest
-    /// at this time.
+    /// If the server was asked to stop, the deadline for that. It stops earlier once it has
+    /// transferred leadership.
     pub leaves_by: Option<Time>,
-    /// Consecutive turns that had no other cause than a deadline in the past.
+    /// The number of consecutive turns that had no other cause than an expired deadline.
     pub spinning: u32,
     pub tap: Option<ServerTap>,
 }
@@ -182,20 +183,20 @@ impl Server {
         Server { id, clock, disk_slowness: 1, ..Server::default() }
     }
 
-    /// Takes the disk out, and puts this one in.
+    /// Replaces the server's disk by `disk`.
     pub(crate) fn swap_disk(&mut self, disk: SimDisk) {
         self.journal_faults.earlier_disks.push(std::mem::replace(&mut self.disk, disk).inner);
     }
 
-    /// Records an event of this server, if it is recorded.
+    /// Records an event of this server, if a recorder is attached.
     pub fn record(&self, now: Time, what: What) {
         if let Some(tap) = &self.tap {
             tap.changed(now, what);
         }
     }
 
-    /// Whether a majority cannot count on this server: it is lost, may turn out to be, or waits for
-    /// readmission or repair.
+    /// Whether a majority cannot rely on this server: it is lost, may turn out to be lost, or waits
+    /// for readmission or repair.
     pub(crate) fn is_gone(&self) -> bool {
         self.lost || self.disk_fault.is_some() || self.rejoining || self.healing || self.rollback.is_some()
     }
@@ -204,7 +205,12 @@ impl Server {
         self.running.is_some() && !self.failed
     }
 
-    /// Whether the server believes it is the leader.
+    /// The running state, unless the server is stopped or unplugged.
+    pub(crate) fn running_if_up(&self) -> Option<&Running> {
+        if self.failed { None } else { self.running.as_ref() }
+    }
+
+    /// Whether the server considers itself the leader.
     pub fn leads(&self) -> bool {
         self.running.as_ref().is_some_and(|r| r.shard.replica().is_leader())
     }

@@ -1,4 +1,5 @@
-//! Detects situations for [`Coverage`](crate::sim::Coverage), always where they take effect.
+//! Counts situations for [`Coverage`](crate::sim::Coverage), always where they take effect. The
+//! functions named `see_…` do the counting.
 
 use std::io;
 
@@ -17,7 +18,7 @@ use crate::two_phase::message::{Refusal, Response};
 use crate::wal::Wal;
 use crate::{shard, two_phase};
 
-/// The properties of a server before a turn that decide what the turn counts as.
+/// The state of a server before a turn, from which `see_turn` detects the situations of the turn.
 pub(crate) struct Before {
     in_flight: bool,
     reads: u64,
@@ -58,7 +59,9 @@ impl World {
         outbox: &Outbox,
         error: Option<&io::Error>,
     ) {
-        if let Some(snapshot) = after.snapshot.filter(|_| after.snapshot != before.log.snapshot) {
+        if after.snapshot != before.log.snapshot
+            && let Some(snapshot) = after.snapshot
+        {
             self.check_synced(id, snapshot.slot);
         }
         let now = self.now;
@@ -87,7 +90,7 @@ impl World {
         }
     }
 
-    /// Examines a message that reaches a server.
+    /// Counts the situations of a message that reaches a server.
     pub(crate) fn see_message(&mut self, to: NodeId, message: &PeerMessage) {
         if let PeerMessage::Named(NamedMessage::Indexed { position, has_cold_files: true }) = message {
             self.hear_of_index(to, *position);
@@ -106,7 +109,7 @@ impl World {
         self.coverage.see_if(campaigns && refuse.promised > refuse.ballot, Seen::PreparedAgain);
     }
 
-    /// Examines a server's answer to a client.
+    /// Counts the refusals for lack of space among a server's answers to clients.
     pub(crate) fn see_refusal(&mut self, id: NodeId, response: &Response) {
         if matches!(response, Response::Refused { why: Refusal::StorageFull, .. }) {
             self.coverage.see(Seen::NewWorkRefused);

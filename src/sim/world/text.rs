@@ -160,7 +160,7 @@ pub(crate) fn peer_message(peer_message: &PeerMessage) -> String {
     }
 }
 
-/// Whether messages of this kind are so frequent that a log is easier to read without them.
+/// Whether messages of this kind are so frequent that the log is easier to read without them.
 pub(crate) fn is_chatter(message: &PeerMessage) -> bool {
     matches!(
         message,

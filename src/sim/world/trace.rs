@@ -1,4 +1,4 @@
-//! The readable log of a run, and a hash that tells whether two runs were the same.
+//! The readable log of a run, and a hash that shows whether two runs were identical.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -14,7 +14,7 @@ pub enum Trace {
     Off,
     /// Kept in [`crate::sim::World::log`].
     Keep,
-    /// Passed on line by line, so that nothing is lost if the run panics.
+    /// Passed to a function line by line, so that nothing is lost if the run panics.
     Tell(fn(&str)),
     /// The last lines, stored outside of the world, so that they survive a panic.
     Recent(Rc<RefCell<VecDeque<String>>>),
@@ -34,8 +34,8 @@ pub(crate) fn keep_recent(lines: &RefCell<VecDeque<String>>, line: String) {
     lines.push_back(line);
 }
 
-/// A running hash over every packet that arrives and every fault that strikes. Equal for equal runs
-/// of one build.
+/// A running hash over every packet that arrives and every fault that strikes. Identical runs of
+/// one build have the same hash.
 #[derive(Clone, Debug, Default)]
 pub struct TraceHash(DefaultHasher);
 

@@ -1,7 +1,8 @@
-//! The turn of a simulated server: its inputs, the production turn, the checks of the result, and
-//! the faults that strike at its end.
+//! One turn (iteration of the event loop) of a simulated server: its inputs, the production code of
+//! the turn, the checks of the result, and the faults that strike at its end.
 
 use std::io;
+use std::ops::ControlFlow;
 
 use crate::base::types::{NodeId, Origin, Slot, Time};
 use crate::shard::{self, Input, PeerMessage, drive};
@@ -18,10 +19,10 @@ use crate::two_phase;
 use crate::two_phase::message::{Refusal, Response};
 
 impl Server {
-    /// Takes the inputs of a turn, including a timer that is due. If there is nothing to do, fails
+    /// Takes the inputs of a turn, including a timer that is due. If there is nothing to do, breaks
     /// with the time of the next deadline.
-    fn take_inputs(&mut self, now: Time, random: u64) -> Result<Vec<Input>, Time> {
-        let Some(running) = &self.running else { return Err(Time(u64::MAX)) };
+    fn take_inputs(&mut self, now: Time, random: u64) -> ControlFlow<Time, Vec<Input>> {
+        let Some(running) = &self.running else { return ControlFlow::Break(Time(u64::MAX)) };
         let mut inputs = std::mem::take(&mut self.inbox);
         self.spinning = if inputs.is_empty() { self.spinning + 1 } else { 0 };
         let has_work = running.wal.has_work() || running.journal.has_work();
@@ -29,22 +30,23 @@ impl Server {
             inputs.push(Input::Timer { random });
         } else if inputs.is_empty() && !running.shard.has_backlog() && !has_work {
             self.spinning = 0;
-            return Err(self.clock.global(running.shard.next_deadline(), now));
+            return ControlFlow::Break(self.clock.global(running.shard.next_deadline(), now));
         }
         if has_work {
             self.spinning = 0;
         }
-        Ok(inputs)
+        ControlFlow::Continue(inputs)
     }
 
-    /// The time at which the next turn is due. Panics if it never moves forward.
+    /// Returns the time at which the next turn is due. Panics if the server spins, which means that
+    /// this time never moves forward.
     fn next_turn(&mut self, now: Time, sync_us: u64) -> Time {
         let Some(running) = &self.running else { return now };
         let mut wake = self.clock.global(running.shard.next_deadline(), now);
         if running.shard.has_backlog() || running.journal.has_work() {
             wake = now;
         } else if running.wal.has_work() {
-            // Writing ahead takes time, during which messages arrive.
+            // The log's background writes take time, during which messages arrive.
             wake = wake.min(Time(now.0 + (sync_us / 2).min(500)));
         }
         if wake > now {
@@ -71,8 +73,8 @@ impl World {
             return self.wake(Place::Server(id), at);
         }
         let mut inputs = match server.take_inputs(now, random) {
-            Ok(inputs) => inputs,
-            Err(at) => return self.wake(Place::Server(id), at),
+            ControlFlow::Continue(inputs) => inputs,
+            ControlFlow::Break(at) => return self.wake(Place::Server(id), at),
         };
         inputs.extend(self.read_wall_clock(id));
         let server = self.server(id);
@@ -124,8 +126,8 @@ impl World {
         }
     }
 
-    /// Compares a server with what the checker knows. Returns false if it has to crash, because its
-    /// wrong state is beyond the fault model.
+    /// Compares a server with the checker's state. Returns false if the server has to crash,
+    /// because its wrong state is beyond the fault model.
     fn check_turn(&mut self, id: NodeId, durable: bool) -> bool {
         self.check_guard(id);
         let server = self.servers.get_mut(&id).expect("a server of this topology");
@@ -134,24 +136,24 @@ impl World {
         let disk_damaged = server.disk_fault.is_some();
         let observed = Observed { restored: false, durable, misled, disk_damaged };
         self.checker.observe(&running.shard, observed, |slot| running.value(slot));
-        // W2: the next record has to say how far slots are decided. Otherwise the record would
-        // count for less than it proves.
+        // W2: the next record has to say how far slots are decided. Otherwise a recovery would
+        // conclude less from the record than it proves.
         let said = running.wal.decided();
         let decided = running.shard.replica().decided();
         assert!(
             !durable || said >= decided,
             "W2: the log of {id} records slot {said} as decided instead of {decided}"
         );
-        // The misread value may have no effect, or a later one, such as the amount of a prepared
-        // transfer.
+        // The misread value may have no effect, or take effect only later, as the amount of a
+        // prepared transfer does.
         if misled && self.checker.is_wrong(&running.shard) {
             server.misreading.is_wrong_after(running.shard.bank().applied());
         }
-        // A wrong leader would give clients wrong answers before anybody can notice.
+        // A leader with a wrong state would give clients wrong answers before any peer can notice.
         !(misled && running.shard.replica().is_leader())
     }
 
-    /// Prepares segments ahead, and sometimes deletes those that have become too old.
+    /// Prepares log segments in advance, and sometimes deletes those that have become too old.
     fn maintain_log(&mut self, id: NodeId, random: u64) -> io::Result<()> {
         let by_age = self.options.retention.audit_age.is_some() && random.is_multiple_of(16);
         let server = self.servers.get_mut(&id).expect("a server of this topology");
@@ -190,7 +192,8 @@ impl World {
         self.note(|| format!("{id} stops: {error}"));
         let server = &self.servers[&id];
         let is_damaged = server.flipped || server.journal_faults.has_occurred;
-        // The power may be back by the time that the keeper's failure reaches the event loop.
+        // The power may be back by the time that a failure of the journal's thread reaches the
+        // event loop.
         let is_injected =
             ["injected failure", "the power has failed"].iter().any(|text| error.to_string().contains(text));
         let is_caused = server.disk.is_dead() || is_damaged || is_injected;
@@ -198,12 +201,12 @@ impl World {
         if let Some(divergence) = drive::divergence(error) {
             let topology = self.options.topology;
             let mut members = topology.roster().cluster_of(id);
-            let others = members.any(|m| m != id && self.servers[&m].misreading.has_occurred());
+            let peer_was_misled = members.any(|m| m != id && self.servers[&m].misreading.has_occurred());
             let misled = self.servers[&id].misreading.is_present();
-            self.checker.stops(divergence, misled, others);
+            self.checker.stops(divergence, misled, peer_was_misled);
         }
         self.coverage.see_if(died_overwriting, Seen::DiedOverwriting);
-        // A mark file that reverts to an older state would hide undiscovered damage, for which W1
+        // A sync point that reverts to an older state would hide undiscovered damage, for which W1
         // promises nothing.
         if died_overwriting && self.servers[&id].disk_fault.is_none() {
             self.tear(id)

@@ -1,10 +1,11 @@
-//! The conditions under which a shard may forget a session (T7).
+//! Checks the conditions under which a shard may forget a session, which is a range of transaction
+//! ids (T7).
 
 use super::*;
 
 impl Checker {
-    /// Checks that everything the shards know of a session is finished for good, in all of them,
-    /// when one of them forgets it (T7).
+    /// Checks a shard that forgets `session`: all transactions of the session must be permanently
+    /// finished, in all shards (T7).
     pub(super) fn expired(&mut self, shard: ShardId, session: Session, status: Status) {
         if !self.sessions.expire(shard, session, status) {
             return;

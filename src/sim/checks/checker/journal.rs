@@ -1,5 +1,5 @@
-//! The one journal that the servers of a shard may have (J1), and the blocks and answers that
-//! concern it.
+//! Derives the only journal that the servers of a shard may have (J1), and checks the blocks and
+//! answers that concern it. The journal is the sequence of all events of named accounts.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,8 @@ use crate::sim::checks::checker::Checker;
 use crate::sim::coverage::Seen;
 use crate::sim::serializability::ledger::home_at;
 
-/// A reader finds an event only through the index if the shard's time had passed it by so much.
+/// An event is *late* if the shard's time had passed its stamp by this much. A reader finds a late
+/// event only through the index.
 const LATE_NANOS: u64 = 100_000_000;
 
 /// The journal of one shard, as the checker derives it from the log.
@@ -24,17 +25,19 @@ const LATE_NANOS: u64 = 100_000_000;
 pub(super) struct Journal {
     bytes: Vec<u8>,
     head: Anchor,
-    /// The hash behind each event, by position.
+    /// The hash of the journal after each event, by the position at which the event ends.
     hashes: BTreeMap<u64, [u8; 32]>,
-    /// Its length after slots 1, 2, …
+    /// The journal's length after slots 1, 2, …
     ends: Vec<u64>,
-    /// The time of the shard after the last slot, and the position before which it had no keys.
+    /// The time of the shard after the last slot.
     time: u64,
+    /// The position before which the shard's state has dropped the idempotency keys.
     forgotten: u64,
 }
 
 impl Checker {
-    /// Follows a slot that the bank of its shard has just applied.
+    /// Extends the journal with the events of a slot that the checker's bank has just applied, and
+    /// checks the slot's blocks.
     pub(super) fn follow_journal(&mut self, shard: ShardId, value: &Value, effects: &Effects) {
         for block in command::blocks(&value.0).flatten() {
             self.check_journal_block(shard, block);
@@ -99,6 +102,7 @@ impl Checker {
         slot.0.checked_sub(1).map_or(0, |n| self.logs[shard.index()].journal.ends[n as usize])
     }
 
+    /// Whether the shard's journal has the hash of `anchor` at the position of `anchor`.
     pub(crate) fn has_anchor(&self, shard: ShardId, anchor: Anchor) -> bool {
         let hashes = &self.logs[shard.index()].journal.hashes;
         anchor == Anchor::default() || hashes.get(&anchor.position) == Some(&anchor.hash)
@@ -116,8 +120,9 @@ impl Checker {
         assert!(is_confirmed, "J2: {id} writes events up to {end}, but only slot {slot} is confirmed");
     }
 
-    /// Checks that the accounts of a question are settled up to the time of its answer (J4). The
-    /// contents are compared at the end of the run, when no event can be missing.
+    /// Checks that the accounts of a query are settled up to the time of its answer, so that no
+    /// earlier stamp can still appear (J4). The contents of the answer are compared at the end of
+    /// the run, when no event can be missing.
     pub(crate) fn told_reading(&self, query: &Query, reading: &Reading) {
         let at = reading.at();
         for shard in self.map.owners().filter(|shard| !self.map.buckets_at(at.nanos(), *shard).is_empty()) {

@@ -1,4 +1,4 @@
-//! The keys of transactions: under one key money moves at most once (B4).
+//! Checks the idempotency keys of numbered accounts: under one key, money moves at most once (B4).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,26 +21,28 @@ fn key_of(key: &Keyed<'_>) -> Key {
 struct Attempt {
     shard: ShardId,
     key: Key,
+    /// The hash of the transfers.
     contents: u128,
     pays: bool,
 }
 
-/// What clients did with keys, and what came of it.
+/// The requests that clients made with keys, and their results.
 #[derive(Default)]
 pub(super) struct Keys {
-    /// How often each client asked with each key.
+    /// The number of requests of each client with each key.
     asked: BTreeMap<(u32, Key), u32>,
     /// The attempts that each client sent.
     sent: BTreeMap<(u32, Key), BTreeSet<TxnId>>,
     /// Each attempt that was decided in the shard of its key.
     attempts: BTreeMap<TxnId, Attempt>,
-    /// The attempt that took effect, with the time of its shard.
+    /// The attempt that took effect under each key, with its shard and that shard's time.
     effects: BTreeMap<Key, (TxnId, ShardId, ShardTime)>,
     /// The keys under which money was reserved.
     reserved: BTreeSet<Key>,
-    /// The keys that were ruled out.
+    /// The keys that were cancelled.
     cancelled: BTreeSet<Key>,
-    /// The attempts of the present slot that heard that their key stands for something else.
+    /// The attempts in the current slot that were refused because their key belongs to another
+    /// transaction.
     refused: Vec<TxnId>,
 }
 
@@ -56,7 +58,7 @@ impl Keys {
         assert!(!self.cancelled.contains(&attempt.key), "B4: {id} took effect with a key that was ruled out");
     }
 
-    /// Checks the refusals of a slot.
+    /// Checks that each attempt that the slot refused has a key that is really in use.
     pub(crate) fn end_slot(&mut self) {
         for id in self.refused.drain(..) {
             let key = &self.attempts[&id].key;
@@ -67,7 +69,7 @@ impl Keys {
 }
 
 impl Checker {
-    /// The time of the shard to which the keys of this account belong.
+    /// The time of the shard that stores the keys of `account`.
     pub(crate) fn shard_time(&self, account: AccountId) -> ShardTime {
         let shard = self.topology.placement().home_of(account).expect("a possible account");
         self.logs[shard.index()].bank.keys().clock().now
@@ -77,7 +79,7 @@ impl Checker {
         *self.keys.asked.entry((client, (op.account, op.key.to_vec()))).or_default() += 1;
     }
 
-    /// Whether these transfers were made under this key, and the bank still knows that.
+    /// Whether `transfers` were paid under `key`, and the bank has not forgotten the key yet.
     pub(crate) fn has_paid(&self, WithKey { account, key, transfers, .. }: WithKey<'_>) -> bool {
         let key = (account, key.to_vec());
         let Some((id, shard, time)) = self.keys.effects.get(&key) else { return false };
@@ -93,7 +95,9 @@ impl Checker {
         let is_first = self.keys.attempts.insert(id, attempt).is_none();
         match (statuses, key.intent) {
             ([Status::Keyed(KeyAnswer::Taken)], _) if is_first => self.keys.refused.push(id),
-            ([Status::Keyed(KeyAnswer::Done)], Intent::Hold(_)) => _ = self.keys.reserved.insert(key_of(key)),
+            ([Status::Keyed(KeyAnswer::Done)], Intent::Hold(_)) => {
+                self.keys.reserved.insert(key_of(key));
+            }
             ([Status::Keyed(KeyAnswer::Done)], Intent::Cancel) => {
                 let is_unused = !self.keys.effects.contains_key(&key_of(key));
                 assert!(is_unused, "B4: {id} rules out a key under which money has moved");
@@ -127,7 +131,7 @@ impl Checker {
         self.coverage.see_if(forgets, Seen::KeyForgotten);
     }
 
-    /// Checks the outcome of a transaction with a key.
+    /// Checks the outcome that `client` received for a transaction with a key.
     pub(crate) fn told_keyed(&mut self, client: u32, op: WithKey<'_>, outcome: &Outcome) {
         let WithKey { account, key, transfers, intent } = op;
         let key = (account, key.to_vec());
@@ -139,7 +143,7 @@ impl Checker {
                 );
                 self.coverage.see(Seen::KeyCancelled);
             }
-            // Nothing took effect yet, or never will.
+            // A reservation has moved no money yet, and a void never moves any.
             Outcome::Committed if intent.is_local() => {}
             Outcome::Committed => {
                 let contents = hash_contents(transfers);
@@ -155,7 +159,8 @@ impl Checker {
                 self.coverage.see_if(account != transaction::payer(transfers), Seen::KeyOfOtherPayer);
                 self.coverage.see_if(intent == Intent::Post && transfers.len() > 1, Seen::PostedWithFurther);
             }
-            // If the client asked only once, nothing that its coordinator sent may take effect.
+            // If the client used the key only once, no attempt that its coordinator sent may take
+            // effect.
             Outcome::Aborted(_) if self.keys.asked.get(&(client, key.clone())) == Some(&1) => {
                 for id in self.keys.sent.remove(&(client, key)).unwrap_or_default() {
                     let txn = self.txns.entry((id, None)).or_default();

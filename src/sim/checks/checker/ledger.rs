@@ -1,6 +1,9 @@
-//! Follows the named accounts of each shard slot by slot: stamps rise, and what is settled stays so
-//! (L3). It keeps the events, which [`crate::sim::serializability::ledger`] judges at the end of a
-//! run.
+//! Tracks the named accounts of each shard slot by slot, and checks that stamps rise and that
+//! settled times never fall (L3). A stamp is the time and number of a transaction; an account is
+//! *settled* up to a time if it can get no stamp up to that time any more.
+//!
+//! The checker also collects the events, which [`crate::sim::serializability::ledger`] checks at
+//! the end of a run.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +17,7 @@ use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::faults::wall_clocks::YEAR_NANOS;
 use crate::sim::serializability::ledger::{Event, Part, Vote};
 
-/// An undecided YES.
+/// A YES vote on a transaction whose outcome the shard has not applied yet.
 struct Lock {
     vote: Vote,
     request: Request,
@@ -26,17 +29,18 @@ pub(super) struct Followed {
     locks: BTreeMap<TxnId, Lock>,
     /// The nanoseconds of the highest stamp of all votes and events.
     time: u64,
-    /// The time up to which the shard has called each account settled, and all of them.
+    /// The time up to which the shard has reported each account as settled.
     settled: BTreeMap<Account, u64>,
+    /// The time up to which the shard has reported all of its accounts as settled.
     all_settled: u64,
-    /// The stamp of the last change of each account's limit or freezing.
+    /// The stamp of each account's last freeze or change of its limit.
     changed: BTreeMap<Account, Stamp>,
     /// The deadlines of the open reservations, by account and key.
     deadlines: BTreeMap<(Account, Vec<u8>), u64>,
 }
 
 impl Followed {
-    /// Checks a stamp that the shard issues itself, when it has reached the time `before`.
+    /// Checks a stamp that the shard issues itself, when its time is `before`.
     fn check_issued(Vote { stamp, wall }: Vote, before: u64) {
         assert!(stamp.nanos() > before, "L3: {stamp} is issued after a vote or an event at {before}");
         assert!(stamp.nanos() >= wall, "L3: {stamp} is issued at the wall time {wall}");
@@ -63,14 +67,21 @@ impl Followed {
         self.time = self.time.max(stamp.nanos());
         let key = (request.account.clone(), request.key.as_deref().unwrap_or_default().into());
         match (event.details.until, request.kind) {
-            (Some(until), _) => _ = self.deadlines.insert(key, until),
-            (None, Kind::Hold { .. } | Kind::Post | Kind::Void) => _ = self.deadlines.remove(&key),
-            (None, Kind::Freeze(_) | Kind::Limit(_)) => _ = self.changed.insert(key.0, stamp),
+            (Some(until), _) => {
+                self.deadlines.insert(key, until);
+            }
+            (None, Kind::Hold { .. } | Kind::Post | Kind::Void) => {
+                self.deadlines.remove(&key);
+            }
+            (None, Kind::Freeze(_) | Kind::Limit(_)) => {
+                self.changed.insert(key.0, stamp);
+            }
             _ => {}
         }
     }
 
-    /// Follows a cut of which this shard is the parent or the child.
+    /// Applies a cut, which moves half of the parent's buckets to the child. `shard` is one of the
+    /// two.
     fn follow_cut(&mut self, shard: ShardId, cut: Cut, map: &BucketMap, coverage: &mut Coverage) {
         assert!(cut.nanos > self.time.max(self.all_settled), "G4: {cut:?} lies in the past of {shard}");
         coverage.see_if(self.all_settled > self.time && shard == cut.parent, Seen::CutAfterRaise);
@@ -80,7 +91,8 @@ impl Followed {
         coverage.see_if(!self.deadlines.is_empty() && shard == cut.child, Seen::ReservationMoved);
     }
 
-    /// Takes over the locks and the settled times after a slot that began at the time `before`.
+    /// Copies the locks and the settled times from `bank` after a slot, and checks them. `before`
+    /// is the shard's time at the start of the slot.
     fn follow_state(&mut self, bank: &Bank, wall: u64, before: u64) {
         self.locks.retain(|id, _| bank.locks().get(id).is_some());
         for (id, lock) in bank.locks().iter().filter_map(|(id, lock)| Some((id, lock.ledger()?))) {
@@ -99,7 +111,7 @@ impl Followed {
         self.settle_all(ledger.all_settled());
     }
 
-    /// Counts the situations of an event before it is followed.
+    /// Counts the situations of an event for the coverage. Call it before `follow_event`.
     fn see(&self, event: &bank::named::Event<'_>, request: &Request, vote: Vote, coverage: &mut Coverage) {
         let is_overtaken = |(account, _)| self.changed.get(&account).is_some_and(|at| *at > vote.stamp);
         coverage.see_if(lines(event).any(is_overtaken), Seen::YesStood);
@@ -122,8 +134,8 @@ fn lines<'a>(event: &bank::named::Event<'a>) -> impl Iterator<Item = (Account, b
         .map(|(name, line)| (Account::from_bytes(name).expect("P4: an event has valid names"), line))
 }
 
-/// The transactions of named accounts that a slot has executed in one shard, now or earlier. Panics
-/// if the shard has refused a stamp.
+/// Returns the transactions of named accounts that a slot reports as committed in `shard`,
+/// including duplicates of earlier ones. Panics if the shard has refused a stamp.
 fn executed(shard: ShardId, value: &Value, effects: &Effects) -> Vec<TxnId> {
     let mut all = Vec::new();
     for (block, result) in command::blocks(&value.0).flatten().zip(&effects.results) {
@@ -144,8 +156,8 @@ fn executed(shard: ShardId, value: &Value, effects: &Effects) -> Vec<TxnId> {
 }
 
 impl Checker {
-    /// Follows a slot that the bank of its shard has just applied. Returns the transactions of
-    /// named accounts that have taken effect in it.
+    /// Checks a slot that the checker's bank has just applied, and records its events. Returns the
+    /// transactions of named accounts that have taken effect in the slot.
     pub(super) fn follow_ledger(&mut self, shard: ShardId, value: &Value, effects: &Effects) -> Vec<TxnId> {
         let wall = self.check_wall_time(shard, value).unwrap_or_default();
         let log = &mut self.logs[shard.index()];
@@ -174,7 +186,7 @@ impl Checker {
             let bank::named::Event { stamp, details: bank::named::Details { is_expiry, until, .. }, .. } =
                 event;
             let request = event.entry.expect("only a restore has no request").to_request();
-            // A copied event counts only in the shard that made it.
+            // An event that a child copies is recorded only for the shard that created it.
             if self.map.buckets_at(followed.time + 1, shard).is_empty() {
                 followed.follow_event(&event, &request);
                 continue;
@@ -204,8 +216,8 @@ impl Checker {
         done
     }
 
-    /// Checks that a client hears of a freeze or a new limit only when every earlier YES on the
-    /// account is decided (L6).
+    /// Checks that a freeze or a new limit is acknowledged only when every earlier YES on the
+    /// account has its outcome (L6).
     pub(crate) fn told_stamp(&self, request: &Request, stamp: Stamp) {
         let (Kind::Freeze(_) | Kind::Limit(_), account) = (request.kind, &request.account) else { return };
         let Some(home) = account.home_in(&self.map) else { return };
@@ -223,7 +235,7 @@ impl Checker {
         self.logs[account.home_in(&self.map)?.index()].bank.ledger().account(account)
     }
 
-    /// All named accounts and parts of `world` after everything that was decided.
+    /// All named accounts, and each shard's part of `world`, after everything that was decided.
     pub(crate) fn named_accounts(&self) -> BTreeMap<Part, AccountInfo> {
         let of_shard = |shard: ShardId| {
             let bank = self.completed_bank(shard);
@@ -235,8 +247,8 @@ impl Checker {
         self.roster.shards().flat_map(of_shard).collect()
     }
 
-    /// Describes a lock on named accounts of a shard, or a reservation that should have ended at
-    /// this wall time.
+    /// Describes a remaining lock on named accounts of `shard`, or a reservation that should have
+    /// ended by the wall time `wall`.
     pub(crate) fn unfinished_in_ledger(&self, shard: ShardId, wall: u64) -> Option<String> {
         let Followed { locks, deadlines, .. } = &self.logs[shard.index()].ledger;
         let lock =

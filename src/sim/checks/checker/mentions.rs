@@ -1,5 +1,6 @@
-//! What the decided commands of a shard say about transactions and sessions: each register is
-//! written once (T1), and the outcomes follow from the votes (T2).
+//! Checks the decided commands of a shard that refer to transactions and sessions. Each register,
+//! which holds a shard's vote on one transaction, is written once (T1), and the outcomes follow
+//! from the votes (T2).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,15 +19,15 @@ pub(super) struct Txn {
     pub votes: BTreeMap<ShardId, bool>,
     pub committed: BTreeSet<ShardId>,
     pub aborted: BTreeSet<ShardId>,
-    /// Shards in which a fence set the register.
+    /// The shards in which a fence (a request for the vote that writes NO if there is none) set the
+    /// register.
     pub fenced: BTreeSet<ShardId>,
-    /// The final answer to its client: whether it committed.
+    /// The final answer to its client, if there was one: `true` for committed.
     pub told: Option<bool>,
 }
 
 impl Txn {
-    /// Counts the situations in which a command met this transaction. `is_named` says that a client
-    /// gave the id.
+    /// Counts, for the coverage, the situations in which a command met this transaction.
     fn see(
         &self,
         shard: ShardId,
@@ -55,8 +56,8 @@ impl Txn {
         coverage.see_if(status == Status::Busy, Seen::BeyondWindow);
     }
 
-    /// Returns the vote of a shard that the result of a command implies, if it implies one.
-    /// `commits` is the outcome in the command.
+    /// Returns the vote (`true` for YES) that `status` implies for `shard`, if it implies one. If
+    /// the command is an outcome, `commits` says whether it commits.
     fn implied_vote(
         &mut self,
         id: TxnId,
@@ -84,8 +85,8 @@ impl Txn {
 }
 
 impl Checker {
-    /// Records what a decided command and its results say. `statuses` has one for each transaction
-    /// or session that the command names.
+    /// Records and checks a decided command with its results. `statuses` has one result for each
+    /// transaction or session that the command names.
     pub(super) fn mentions(&mut self, shard: ShardId, block: Command<'_>, statuses: &[Status]) {
         if let Some(session) = block.session() {
             self.sessions.named(shard, session);
@@ -106,17 +107,16 @@ impl Checker {
             }
             Command::Mark { session, mark } => {
                 let id = TxnId { session, seq: mark };
-                for s in statuses {
-                    self.sessions.mentioned(shard, id, *s, false);
+                for status in statuses {
+                    self.sessions.mentioned(shard, id, *status, false);
                 }
                 return;
             }
             Command::Close { .. } if statuses == [Status::Busy] => return,
             Command::Close { session, .. } => {
                 self.sessions.counts_at_close(shard, session, self.logs[shard.index()].lineage.added);
-                let coverage = &mut self.coverage;
-                for s in statuses {
-                    self.sessions.close(shard, session, *s, coverage);
+                for status in statuses {
+                    self.sessions.close(shard, session, *status, &mut self.coverage);
                 }
                 return;
             }
@@ -128,8 +128,8 @@ impl Checker {
                 for session in live {
                     self.sessions.named(shard, session);
                 }
-                for s in statuses {
-                    self.expired(shard, session, *s);
+                for status in statuses {
+                    self.expired(shard, session, *status);
                 }
                 return;
             }
@@ -157,7 +157,9 @@ impl Checker {
         for (i, (seq, status)) in range.seqs().zip(statuses).enumerate() {
             let id = TxnId { session: range.session, seq };
             let name = block.name(i);
-            self.client_ids.extend(name.map(|_| id));
+            if name.is_some() {
+                self.client_ids.insert(id);
+            }
             let txn = self.txns.entry((id, name)).or_default();
             if txn.participants.is_empty() {
                 txn.participants = participants.clone();

@@ -1,8 +1,9 @@
-//! Sees every server and every client at once, and panics with the number of the violated rule.
+//! The global checker. It sees every server and every client at once, and panics with the number of
+//! a violated rule.
 //!
-//! For each shard, the checker keeps the one log that may exist and a bank that applies it, and
-//! compares servers with both after every turn. It compares the answers that clients got with the
-//! logs, at once and for the rest of the run.
+//! For each shard, the checker keeps the only log that may exist, and a bank that applies this log.
+//! After every turn of a server, it compares the server with both. It also compares each answer to
+//! a client with the logs, when the answer arrives and for the rest of the run.
 
 mod expiry;
 mod growth;
@@ -39,15 +40,15 @@ use crate::sim::world::text;
 use crate::two_phase::Outcome;
 use crate::two_phase::message::{Request, Response};
 
-/// A transaction as its client knows it: the client's number, and transfers that this client never
-/// repeats.
+/// Identifies a transaction as its client knows it: the client's number, and the fingerprint of its
+/// transfers. A client never submits the same transfers twice.
 type ClientTransfer = (u32, Fingerprint);
 
-/// A transaction: its id, and its fingerprint if a client gave the id. Clients may use one id for
-/// several transfers.
+/// Identifies a transaction in the logs: its id, and its fingerprint if a client chose the id.
+/// Clients may use one id for different transfers.
 type Key = (TxnId, Option<Fingerprint>);
 
-/// The log that all servers of a shard must have.
+/// The log that all servers of a shard must have, and the state that follows from it.
 struct ShardLog {
     values: Vec<Value>,
     committed: Vec<Committed>,
@@ -61,16 +62,17 @@ struct ShardLog {
     lineage: Lineage,
 }
 
-/// The state of the server that is compared.
+/// The circumstances in which a server is compared with the checker.
 #[derive(Clone, Copy)]
 pub(crate) struct Observed {
     /// The server was just restored from its disk.
     pub restored: bool,
-    /// Everything that the server wrote is durable, unless it is about to die of a failed disk.
+    /// Everything that the server wrote is durable. This is false only if its disk has failed and
+    /// it is about to die.
     pub durable: bool,
-    /// Its state was made wrong on purpose.
+    /// The simulator has deliberately made the server's state wrong.
     pub misled: bool,
-    /// Its disk is damaged, so records may be gone again.
+    /// The server's disk is damaged, so records may have been lost.
     pub disk_damaged: bool,
 }
 
@@ -79,6 +81,7 @@ pub struct Checker {
     roster: Roster,
     map: BucketMap,
     logs: Vec<ShardLog>,
+    /// The last slot up to which each server's log has been compared.
     compared: BTreeMap<NodeId, Slot>,
     pub acceptances: Acceptances,
     /// Decided slots that only servers without durable records have reported.
@@ -86,34 +89,36 @@ pub struct Checker {
     txns: BTreeMap<Key, Txn>,
     /// Ids that clients chose.
     client_ids: BTreeSet<TxnId>,
-    /// Those that were submitted before the bank had all accounts of their transfers.
+    /// The client-chosen ids that were submitted before the bank had all accounts of their
+    /// transfers.
     premature: BTreeSet<TxnId>,
-    /// The transfers of each transaction, by its name.
+    /// The transfers of each transaction, by its fingerprint.
     transfers_of: BTreeMap<Fingerprint, Transfers>,
-    /// The name of the transaction to which a client's transfer belongs.
+    /// The fingerprint of the transaction to which a client's transfer belongs.
     transaction_of: BTreeMap<ClientTransfer, Fingerprint>,
     ids: BTreeMap<ClientTransfer, TxnId>,
     keys: Keys,
-    /// Ids that were replaced, because their session was lost.
+    /// The ids that their coordinator replaced by new ones, because their session was lost.
     renamed: BTreeSet<TxnId>,
     sessions: Sessions,
+    /// Transfers that were reported as aborted before they were sent.
     never_sent: BTreeSet<ClientTransfer>,
-    /// Transfers whose clients were told that the outcome is unknown.
+    /// Transfers whose outcome was reported as unknown.
     unknown: BTreeSet<ClientTransfer>,
     /// The decided slot when a read or probe arrived, by server, client and request number.
     arrivals: BTreeMap<(NodeId, ClientId, u64), Slot>,
     sent_votes: SentVotes,
     /// Applied debits minus applied credits of all transactions between shards.
     in_transit: i128,
-    /// Servers that stopped although their state was right, by the slot and digest that
-    /// contradicted theirs.
+    /// Servers that stopped although their state was right, by the shard, the slot, and the digest
+    /// that contradicted theirs.
     stopped: BTreeMap<(ShardId, Slot, u64), BTreeSet<NodeId>>,
     walls: WallTimes,
     /// Everything that has happened to named accounts, in the order in which it was decided.
     pub(crate) events: Vec<Event>,
     /// The number of blocks that have raised the time of a shard for a reader.
     pub(crate) raises: u64,
-    /// Counts invocations and final answers of clients; the count serves as their clock.
+    /// The clients' logical clock, which counts their invocations and final answers.
     moment: u64,
     pub committed: u64,
     pub coverage: Coverage,
@@ -168,7 +173,8 @@ impl Checker {
         }
     }
 
-    /// The moment of an invocation or a final answer that happens now.
+    /// Returns the logical time for an invocation or a final answer, and advances the logical
+    /// clock.
     pub(crate) fn next_moment(&mut self) -> u64 {
         self.moment += 1;
         self.moment - 1
@@ -179,7 +185,7 @@ impl Checker {
         &self.logs[shard.index()].committed
     }
 
-    /// The participants of the transaction that has committed in a shard under this id.
+    /// Returns the participants of the transaction that has committed in `shard` under `id`.
     pub(crate) fn participants_of(&self, id: TxnId, shard: ShardId) -> Vec<ShardId> {
         let mut txns = self.txns.range((id, None)..).map(|(_, txn)| txn);
         txns.find(|txn| txn.committed.contains(&shard))
@@ -187,7 +193,7 @@ impl Checker {
             .unwrap_or_default()
     }
 
-    /// The lowest level of all shards.
+    /// The lowest level (version of the rules) of all shards.
     pub(crate) fn lowest_level(&self) -> u32 {
         self.logs.iter().map(|log| log.bank.rules().level).min().unwrap_or_default()
     }
@@ -251,11 +257,12 @@ impl Checker {
                 // The value is no longer in memory; the comparison of digests covers it.
                 (None, Some(_)) => {}
                 (None, None) => {
-                    let chosen = || self.acceptances.chosen(shard, slot).filter(|_| disk_damaged);
-                    let value = read(slot).or_else(chosen);
+                    let mut value = read(slot);
+                    if value.is_none() && disk_damaged {
+                        value = self.acceptances.chosen(shard, slot);
+                    }
                     if value.is_none() && !durable {
-                        // The server learnt and applied the value and loses it again, because it is
-                        // about to die.
+                        // The server has applied the value without storing it, and is about to die.
                         return;
                     }
                     assert!(value.is_some(), "P2: {me} considers slot {slot} decided and has lost its value");
@@ -301,10 +308,11 @@ impl Checker {
         server.bank().digest() != self.digest(shard, server.bank().applied())
     }
 
-    /// Checks that a server has a reason to stop over a differing digest. `misled` says that its
-    /// state was wrong, `others` that the state of another server of its cluster ever was.
-    pub(crate) fn stops(&mut self, divergence: &Divergence, misled: bool, others: bool) {
-        assert!(misled || others, "P4: nobody's state was wrong: {divergence}");
+    /// Checks that a server has a reason to stop because of a differing digest. `misled` says that
+    /// its own state was wrong, and `peer_was_misled` that the state of another server of its
+    /// cluster ever was.
+    pub(crate) fn stops(&mut self, divergence: &Divergence, misled: bool, peer_was_misled: bool) {
+        assert!(misled || peer_was_misled, "P4: nobody's state was wrong: {divergence}");
         self.coverage.see_if(misled && divergence.outvoted, Seen::Outvoted);
         self.coverage.see_if(!divergence.outvoted, Seen::StoppedInDispute);
         if !misled {
@@ -322,6 +330,7 @@ impl Checker {
         }
     }
 
+    /// Appends a newly decided value to the shard's log, applies it, and checks its effects.
     fn decide(&mut self, shard: ShardId, slot: Slot, value: &Value) {
         let mut effects = Effects::default();
         let log = &mut self.logs[shard.index()];
@@ -376,7 +385,8 @@ impl Checker {
         assert_eq!(sum + self.in_transit, opened, "B2: money after slot {slot} of {shard}");
     }
 
-    /// Whether a shard can never commit this transfer any more, so that it has no effect anywhere.
+    /// Whether some participant can never commit the transaction `id`, so that it has no effect
+    /// anywhere.
     fn is_dead(&self, id: TxnId, fingerprint: Fingerprint) -> bool {
         let votes = self.txns.get(&(id, None)).map(|txn| &txn.votes);
         self.parts(fingerprint).into_iter().any(|part| match votes.and_then(|votes| votes.get(&part)) {
@@ -393,7 +403,7 @@ impl Checker {
         accounts.filter_map(|account| self.topology.placement().home_of(account)).collect()
     }
 
-    /// Records the transfers that a client wants to take effect together.
+    /// Records the transfers of a transaction that `client` submits.
     pub(crate) fn submitted(&mut self, client: u32, transfers: &[Transfer], is_named: bool) {
         let name = Fingerprint::of(transfers);
         self.transfers_of.insert(name, transfers.into());
@@ -413,7 +423,7 @@ impl Checker {
         self.logs.iter().map(|log| log.bank.sessions().count()).sum()
     }
 
-    /// Checks a transaction that took effect in a shard. `transfers` are those of its numbered
+    /// Checks a transaction that took effect in a shard. `transfers` are its transfers of numbered
     /// accounts that concern the shard.
     fn took_effect(&mut self, shard: ShardId, id: TxnId, transfers: &[Transfer]) {
         self.sessions.took_effect(shard, id);
@@ -464,7 +474,7 @@ impl Checker {
                     if let Some(key) = &transaction.key {
                         self.keys.sent(client, id, key);
                     }
-                    // Transactions with keys are not listed there.
+                    // `transaction_of` has no entries for transactions with keys.
                     let name = self.transaction_of.get(&(client, one.into()));
                     (Range::one(id), name.copied().into_iter().collect())
                 }
@@ -496,7 +506,7 @@ impl Checker {
         }
     }
 
-    /// Checks the outcome of a transfer that a client was told.
+    /// Checks the outcome that `client` received for a transaction whose id its coordinator chose.
     pub(crate) fn told(&mut self, client: u32, fingerprint: Fingerprint, outcome: &Outcome) {
         let client_transfer = (client, fingerprint);
         let (commit, id) = match (outcome, self.ids.get(&client_transfer)) {
@@ -518,7 +528,7 @@ impl Checker {
         self.told_of(client, id, false, fingerprint, commit);
     }
 
-    /// Checks the outcome of a transfer whose id the client chose.
+    /// Checks the outcome that `client` received for a transaction with a client-chosen id.
     pub(crate) fn told_named(&mut self, client: u32, id: TxnId, fingerprint: Fingerprint, outcome: &Outcome) {
         let commit = match outcome {
             Outcome::Committed => true,
@@ -563,7 +573,8 @@ impl Checker {
         self.txns.get(&(*self.ids.get(&(client, fingerprint))?, None))
     }
 
-    /// The progress of a transfer whose client still waits for the outcome.
+    /// Returns the situation to count if `client` dies now, which depends on how far its unanswered
+    /// transaction has got.
     pub(crate) fn step_of(&self, client: u32, fingerprint: Fingerprint) -> Option<Seen> {
         if !self.ids.contains_key(&(client, fingerprint)) {
             return Some(Seen::DiedUnsent);
@@ -581,7 +592,7 @@ impl Checker {
         }
     }
 
-    /// Whether a transfer between shards is finished in both of them.
+    /// Whether a cross-shard transaction is committed or aborted in all of its participants.
     pub(crate) fn is_over(&self, client: u32, fingerprint: Fingerprint) -> bool {
         let parts = self.parts(fingerprint).len();
         self.txn_of(client, fingerprint)
@@ -593,7 +604,8 @@ impl Checker {
     pub fn read(&self, account: AccountId, balance: u64, since: Slot) {
         let shard =
             self.topology.placement().home_of(account).expect("a read of a known account was answered");
-        // The search for an order of all operations covers later accounts.
+        // An account that was added later has no recorded balances. The search for a serial order
+        // checks its reads.
         let Some(balances) = self.logs[shard.index()].balances.get(&account) else { return };
         let before = balances.iter().rposition(|(slot, _)| *slot <= since).unwrap_or(0);
         let fits = balances[before..].iter().any(|(_, known)| *known == balance);
@@ -618,8 +630,8 @@ impl Checker {
         }
     }
 
-    /// Checks a server's answer. A server that claims to lead, or that reads a balance, must know
-    /// everything that was decided when the request arrived (P5).
+    /// Checks a server's answer. A server that claims to lead, or that reads a balance, must have
+    /// applied everything that was decided when the request arrived (P5).
     pub(crate) fn replied(&mut self, server: &Shard, client: ClientId, response: &Response) {
         self.sent_votes.replied(server, client, response);
         let me = server.id();

@@ -1,5 +1,7 @@
-//! Follows splits: a child has its parent's journal and ledger (G1), every shard counts it before
-//! the cut (G2), the cut leaves no lock behind (G3), and each bucket has one owner (G4).
+//! Checks splits, in which a child shard copies its parent's journal up to a *cut* and then takes
+//! half of the parent's buckets. The child has its parent's journal and ledger (G1), every shard
+//! knows that the child has joined before the cut (G2), no lock remains at the cut (G3), and each
+//! bucket has one owner (G4).
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -14,19 +16,21 @@ use crate::base::types::{ShardId, Value};
 use crate::sim::checks::checker::Checker;
 use crate::sim::coverage::Seen;
 
-/// What the checker keeps about one shard of a bank with added clusters.
+/// The checker's record of one shard in a bank with added clusters.
 #[derive(Default)]
 pub(super) struct Lineage {
-    /// Its ledger after each slot with events, by the length of its journal.
+    /// The shard's ledger after each slot with events, by the length of its journal.
     ledgers: BTreeMap<u64, Ledger>,
-    /// The length of its parent's journal with the cut, and the clients' moment at that cut.
+    /// For a child: the length of its parent's journal including the cut, and the clients' logical
+    /// time at the cut.
     cut: Option<(u64, u64)>,
-    /// The number of added clusters that it counted before the present slot.
+    /// The number of added clusters that had joined, according to this shard, before the current
+    /// slot.
     pub added: u16,
 }
 
 impl Checker {
-    /// The owners of the buckets, by all cuts that parents have decided.
+    /// The owners of the buckets, according to all cuts that parents have decided.
     pub(crate) fn map(&self) -> &BucketMap {
         &self.map
     }
@@ -40,12 +44,13 @@ impl Checker {
         self.logs[shard.index()].bank.split_status()
     }
 
-    /// Whether a shard has cut since this moment of the clients.
-    pub(crate) fn has_cut_since(&self, moment: u64) -> bool {
-        self.logs.iter().any(|log| log.lineage.cut.is_some_and(|(_, cut)| moment < cut))
+    /// Whether some shard has cut after the clients' logical time `since`.
+    pub(crate) fn has_cut_since(&self, since: u64) -> bool {
+        self.logs.iter().any(|log| log.lineage.cut.is_some_and(|(_, cut_time)| since < cut_time))
     }
 
-    /// The bank of a shard. If faults keep a child from reaching its cut, this completes the copy.
+    /// Returns the bank of a shard. If faults have kept a child from copying up to its cut, returns
+    /// a clone in which the copy is completed.
     pub(super) fn completed_bank(&self, shard: ShardId) -> Cow<'_, Bank> {
         let log = &self.logs[shard.index()];
         let mut bank = Cow::Borrowed(&log.bank);
@@ -60,7 +65,8 @@ impl Checker {
         bank
     }
 
-    /// Follows a slot that the bank of its shard has just applied, before its events are followed.
+    /// Checks the cuts and copies in a slot that the checker's bank has just applied. Call it
+    /// before `follow_ledger` and `follow_journal`.
     pub(super) fn follow_splits(&mut self, shard: ShardId, value: &Value, effects: &Effects) {
         if self.roster == self.topology.roster() {
             return;
@@ -137,7 +143,8 @@ impl Checker {
         }
     }
 
-    /// Checks that exactly one shard serves each bucket, or will when it has copied its cut.
+    /// Checks that exactly one shard serves each bucket, or will serve it after copying up to its
+    /// cut.
     fn check_owners(&self) {
         let claimed = |shard| match self.ledger(shard) {
             ledger if ledger.has_buckets() => Some(ledger.map().buckets(shard)),
@@ -180,7 +187,10 @@ impl Checker {
             is_stale && (result.has(Status::Yes) || result.has(Status::Committed)),
             Seen::VoteOutlivedCut,
         );
-        let Some(cut) = ledger.map().cuts().last().filter(|_| !is_stale) else { return };
+        if is_stale {
+            return;
+        }
+        let Some(cut) = ledger.map().cuts().last() else { return };
         let is_found = |finding: &Finding| finding.as_bytes()[0] != 0;
         for (note, finding) in result.notes().zip(block.findings) {
             if note.and_then(Note::stamp).is_some_and(|stamp| stamp.nanos() < cut.nanos) {

@@ -1,6 +1,8 @@
-//! Knows which votes each server has sent. The transactions may have committed since. So no balance
-//! may leave that server without their outcomes, and none that was asked for afterwards may leave
-//! any other server of the shard without them (T6).
+//! Checks that reads wait for the transactions that may have committed (T6).
+//!
+//! A transaction may commit as soon as a server has sent the shard's YES. From then on, that server
+//! must not return the balance of a locked account without the transaction's outcome. Nor may any
+//! other server of the shard, if the read arrived after the YES was sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -13,9 +15,9 @@ use crate::two_phase::message::{Request, Response};
 
 struct Arrival {
     request: Request,
-    /// The number of votes that had been sent.
+    /// The number of votes that had been sent when the request arrived.
     votes: usize,
-    /// The number of cuts that the shard had decided.
+    /// The number of cuts that the shard had decided when the request arrived.
     cuts: usize,
 }
 
@@ -23,8 +25,8 @@ struct Arrival {
 pub(crate) struct SentVotes {
     /// Requests without an answer, by server, client and number.
     asked: BTreeMap<(NodeId, ClientId, u64), Arrival>,
-    /// The shard's YES on each transaction: how many others had been sent before it, and by which
-    /// servers it was sent.
+    /// For each YES of a shard: the number of votes that were sent before it, and the servers that
+    /// have sent it.
     sent: BTreeMap<(ShardId, TxnId), (usize, BTreeSet<NodeId>)>,
 }
 
@@ -43,14 +45,17 @@ impl SentVotes {
             (Request::Submit { blocks, .. }, Response::Done { results, .. }) => {
                 let blocks = command::blocks(&blocks.0).map(|block| block.expect("P4: the leader took it"));
                 for (block, result) in blocks.zip(results) {
-                    let votes = matches!(
+                    let is_voted_on = matches!(
                         block,
                         Command::Prepare { .. }
                             | Command::Transaction { .. }
                             | Command::Ledger(_)
                             | Command::Fence { .. }
                     );
-                    let Some(range) = block.range().filter(|_| votes) else { continue };
+                    if !is_voted_on {
+                        continue;
+                    }
+                    let Some(range) = block.range() else { continue };
                     let statuses = result.unpack().expect("a status for each transaction");
                     let votes = range.seqs().zip(statuses).filter(|(_, status)| *status == Status::Yes);
                     for (seq, _) in votes {
@@ -67,7 +72,7 @@ impl SentVotes {
                 self.check_read(server, account.into(), account, arrival.votes);
             }
             (Request::Account { account, settled: None, .. }, Response::Account { info: Ok(_), .. }) => {
-                // A cut may have taken the account after the answer, in the same turn.
+                // A cut may have moved the account to a child after the answer, in the same turn.
                 let ledger = server.bank().ledger();
                 let was_cut = ledger.map().cuts().len() > arrival.cuts;
                 let position = if was_cut { ledger.row_of(&account) } else { ledger.position(&account) };
@@ -91,6 +96,7 @@ impl SentVotes {
         }
     }
 
+    /// Records that `server` has sent a YES on the transaction `id`.
     fn note(&mut self, server: &Shard, id: TxnId) {
         let order = self.sent.len();
         let sent = self.sent.entry((server.shard(), id));

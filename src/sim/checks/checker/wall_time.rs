@@ -1,7 +1,8 @@
-//! The wall time in a slot is one that a majority of the cluster's clocks has reached (L4).
+//! Checks that a majority of the cluster's clocks has reached the wall time in each slot (L4).
 //!
-//! A leader adds the time since a reading to it, and cannot know that the clock was set back
-//! meanwhile. So a clock counts with the greatest lead on the true time that it has ever shown.
+//! A leader adds the elapsed time to each reading of a clock, and cannot know that the clock was
+//! set back meanwhile. The check therefore credits each clock with the greatest lead over the true
+//! time that it has ever had.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use crate::sim::checks::checker::Checker;
 use crate::sim::coverage::Seen;
 use crate::sim::faults::wall_clocks::YEAR_NANOS;
 
-/// A reading counts for so many election time-outs.
+/// The number of election timeouts for which a reading of a clock is valid.
 const READING_LIFETIME: u32 = 5;
 
 /// The last reading of a server's wall clock and its greatest lead, in nanoseconds.
@@ -27,14 +28,15 @@ pub(super) struct WallTimes {
     shown: BTreeMap<NodeId, Shown>,
     /// The true time of the last reading, in nanoseconds.
     now: u64,
-    /// By how much a leader with a faulty timer may overestimate the age of a reading.
+    /// For each shard, the nanoseconds by which a leader with a faulty timer may overestimate the
+    /// age of a reading.
     allowance: BTreeMap<ShardId, u64>,
     /// The wall time in the last slot of each shard that had one.
     logged: BTreeMap<ShardId, u64>,
 }
 
 impl Checker {
-    /// Records what the wall clock of a server shows in a turn.
+    /// Records the reading `wall` of a server's wall clock, taken in a turn at the true time `now`.
     pub(crate) fn wall_clock_shows(&mut self, server: NodeId, now: Time, wall: u64) {
         self.walls.now = now.0 * 1000;
         let shown = self.walls.shown.entry(server).or_default();
@@ -48,7 +50,7 @@ impl Checker {
         self.walls.allowance.insert(self.roster.shard_of(server), allowance);
     }
 
-    /// Whether a majority of a cluster's clocks may have shown this time.
+    /// Whether a majority of the clocks of the shard's cluster may have shown the time `wall`.
     pub(super) fn clocks_have_reached(&self, shard: ShardId, wall: u64) -> bool {
         let roster = self.roster;
         let WallTimes { shown, now, allowance, .. } = &self.walls;

@@ -1,9 +1,10 @@
-//! Recoveries from lost disks (R1 to R5).
+//! Checks the recovery from lost disks (R1 to R5).
 //!
-//! During a run, this module notes now and then how far each shard has got, and what one of its
-//! servers holds. At the end, it stops the bank at some of these moments, leaves some shards only
-//! what one server had earlier, and calls the functions of `bank recover`. `named`, `numbered` and
-//! `splits` compare the result with what really happened.
+//! During a run, this module takes *samples* at random times: how many slots each shard has
+//! decided, and the log of one of its servers. At the end, it picks some samples as the time of a
+//! disaster. Some shards keep only the log that one server had then or earlier, and the module
+//! calls the functions of `bank recover` on these logs. `named`, `numbered` and `splits` compare
+//! the result with what really happened.
 
 mod named;
 mod numbered;
@@ -25,15 +26,17 @@ const RECOVERIES: usize = 3;
 /// The clock of the machine that recovers, in seconds since 1970.
 const SECONDS: u64 = 1_798_770_000;
 
-/// The log of one server, or of a whole cluster.
+/// The log that survives a disaster: that of one server, or the intact log of a cluster.
 #[derive(Clone, Default)]
 struct Held {
+    /// The number of decided slots.
     decided: usize,
+    /// The values that the server has accepted for the slots after the decided ones.
     votes: Vec<Value>,
     is_whole: bool,
 }
 
-/// The result of applying such a log.
+/// The result of applying a [`SurvivingLog`].
 struct Replayed {
     bank: Bank,
     values: Vec<Value>,
@@ -41,10 +44,11 @@ struct Replayed {
     journal: Vec<u8>,
 }
 
+/// The samples of a run, from which disasters are simulated at its end.
 pub(crate) struct Disasters {
-    /// It is separate, so that watching changes no run.
+    /// A separate generator, so that sampling does not change the run.
     rng: SplitMix64,
-    /// For each moment and shard: the number of decided slots, and the log of one server.
+    /// For each sample and shard: the number of decided slots, and the log of one server.
     moments: Vec<Vec<(usize, Held)>>,
     /// The number of submissions of named accounts before all shards had level 6.
     old_submissions: Option<u64>,
@@ -63,18 +67,20 @@ impl Disasters {
             return;
         }
         let roster = world.options.roster();
-        let of_shard = |shard| {
+        let mut sample = Vec::new();
+        for shard in roster.shards() {
             let server = roster.servers_of(shard).nth(self.rng.below(roster.cluster_size() as u64) as usize);
-            (
-                world.checker.values(shard).len(),
-                server.and_then(|server| held_by(world, server)).unwrap_or_default(),
-            )
-        };
-        self.moments.push(roster.shards().map(of_shard).collect());
+            let log = server.and_then(|server| held_by(world, server)).unwrap_or_default();
+            sample.push((world.checker.values(shard).len(), log));
+        }
+        self.moments.push(sample);
     }
 
     pub(crate) fn check(&mut self, world: &mut World) {
-        for _ in (0..RECOVERIES).filter(|_| !self.moments.is_empty()) {
+        if self.moments.is_empty() {
+            return;
+        }
+        for _ in 0..RECOVERIES {
             let stop = self.rng.below(self.moments.len() as u64) as usize;
             let of_shard = |index: usize| {
                 let lag = [1, 5, stop + 1][self.rng.below(3) as usize].min(stop + 1);
@@ -110,7 +116,8 @@ fn replay(world: &World, shard: ShardId, held: &Held) -> Replayed {
     Replayed { bank, values, committed, journal }
 }
 
-/// The journals of the shards become those that the recovered bank continues (G10).
+/// Reconciles the shards as `bank recover` does. Replaces the journals in `shards` by those that
+/// the recovered bank continues (G10).
 fn reconcile(world: &World, logs: &[Held], shards: &mut [Replayed]) -> Result<Reconciled, Irreconcilable> {
     let survivor =
         |(held, shard): (&Held, &Replayed)| Survivor { bank: shard.bank.clone(), is_whole: held.is_whole };
@@ -166,5 +173,5 @@ fn check_recovery(world: &mut World, logs: &[Held], old_submissions: u64) {
         assert!(end > SECONDS * 1_000_000_000, "R5: a reservation ends before its POST can be repeated");
     }
     splits::check(world, &shards, &recovered.banks);
-    named::check(world, &shards, recovered, (old_submissions, is_overruled));
+    named::check(world, &shards, recovered, old_submissions, is_overruled);
 }

@@ -1,5 +1,5 @@
-//! After a recovery, each transaction of named accounts is whole or reported as partial, and
-//! clients can repeat their requests (R2, R4).
+//! Checks named accounts after a recovery: each transaction is complete or reported as partial, and
+//! clients can retry their requests (R2, R4).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +34,7 @@ fn apply(bank: &mut Bank, put: impl FnOnce(&mut Vec<u8>)) -> BlockResult {
 }
 
 impl Restarted<'_> {
-    /// The vote on a request whose key belongs to this shard.
+    /// Retries a request whose idempotency key belongs to this shard, and returns the shard's vote.
     fn repeat(&mut self, request: &Request, participants: &[ShardId]) -> BlockResult {
         let mut bytes = Vec::new();
         command::put_entry(&mut bytes, request, "", |_| true);
@@ -51,7 +51,7 @@ impl Restarted<'_> {
     }
 }
 
-/// Starts the recovered shards. Added ones use the sessions of founders.
+/// Starts the recovered shards. Added shards use sessions of the founding shards.
 fn restart<'a>(map: &BucketMap, banks: Vec<Bank>, events: &'a [Vec<Event<'a>>]) -> Vec<Restarted<'a>> {
     let mut banks: Vec<Bank> = banks.into_iter().map(|bank| bank.with_limits(&Limits::default())).collect();
     let open = |bank| match apply(bank, command::put_open) {
@@ -79,7 +79,8 @@ fn participants(map: &BucketMap, request: &Request, at: Stamp) -> Vec<ShardId> {
     accounts.filter_map(|account| home_at(map, account, at)).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// The transfers that are left of a transaction, if it was reported as partial.
+/// Returns the remaining part of the transaction at `stamp`, if the recovery reported it as
+/// partial.
 fn part(items: &[Item], stamp: Stamp) -> Option<&Request> {
     items.iter().find_map(|item| match item {
         Item::Partial(other, part) if *other == stamp => Some(&**part),
@@ -87,13 +88,15 @@ fn part(items: &[Item], stamp: Stamp) -> Option<&Request> {
     })
 }
 
-/// Submissions up to `old_submissions` may have met a shard below level 6. With `is_overruled`, the
-/// shards have slots that the real ones never had.
+/// Checks the named accounts of a recovered bank. Submissions up to number `old_submissions` may
+/// have met a shard below level 6. `is_overruled` says that the surviving logs contain votes for
+/// values that the real shards never decided.
 pub(super) fn check(
     world: &World,
     shards: &[Replayed],
     recovered: Reconciled,
-    (old_submissions, is_overruled): (u64, bool),
+    old_submissions: u64,
+    is_overruled: bool,
 ) {
     let Reconciled { banks, events: added, items, .. } = recovered;
     let map = &super::splits::joined_map(world, shards);
@@ -117,7 +120,8 @@ pub(super) fn check(
     }
     check_sides(map, &paid, &items, &banks);
     let mut restarted = restart(map, banks, &events);
-    // The keys are in the states at first, and then only in the journals (J3).
+    // In the first round the keys are in the shards' states, and in the second only in their
+    // journals (J3).
     for _ in 0..2 {
         for (stamp, (request, _)) in &paid {
             let vote = restarted[home(map, request).index()]
@@ -146,6 +150,8 @@ pub(super) fn check(
     }
 }
 
+/// Checks that exactly the participants have each payment, and that the payments add up to the
+/// balances.
 fn check_sides(map: &BucketMap, paid: &Payments, items: &[Item], banks: &[Bank]) {
     let mut balances = BTreeMap::<&Account, i128>::new();
     for (stamp, (request, found)) in paid {
@@ -167,7 +173,8 @@ fn check_sides(map: &BucketMap, paid: &Payments, items: &[Item], banks: &[Bank])
     }
 }
 
-/// Repeats the lost openings, and the reservations that these transactions have spent.
+/// Retries the lost requests that opened accounts, and the reservations that the requests in `paid`
+/// have posted.
 fn repeat_earlier(
     world: &World,
     map: &BucketMap,

@@ -1,4 +1,5 @@
-//! After a recovery, each transaction of numbered accounts is whole or absent (R3).
+//! Checks numbered accounts after a recovery: each transaction has taken effect completely or not
+//! at all (R3).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,6 @@
-//! After a recovery, both sides have each cut that any shard has kept, and a child without a cut is
-//! empty (G10).
+//! Checks splits after a recovery (G10). A *cut* is the event that gives half of a parent shard's
+//! buckets to a child. Parent and child both have each cut that any shard has kept, and a child
+//! without a cut is empty.
 
 use super::Replayed;
 use crate::bank::Bank;
@@ -8,7 +9,7 @@ use crate::base::types::ShardId;
 use crate::sim::coverage::Seen;
 use crate::sim::world::World;
 
-/// The owners of the buckets, by all cuts that have survived.
+/// Returns the owners of the buckets, according to all cuts that have survived.
 pub(super) fn joined_map(world: &World, shards: &[Replayed]) -> BucketMap {
     let mut map = world.options.topology.placement().founding_map();
     for shard in shards {

@@ -1,9 +1,9 @@
-//! Clients that send many dependent requests without waiting for the answers.
+//! Clients that send pipelines: many dependent requests, without waiting for the answers.
 //!
 //! In a third of the runs, some clients send their usual operations as a pipeline, which competes
-//! with all others. Further pipelines have *private* accounts, so that a sequential model predicts
-//! each answer. Other clients read these accounts, and lock their money with transfers that always
-//! fail.
+//! with all other clients. Further pipelines have *private* accounts, so that a sequential model
+//! can predict each answer. Other clients read these accounts, and lock their money with transfers
+//! that always fail.
 
 mod slow_payee;
 
@@ -16,14 +16,15 @@ const ACCOUNTS: u64 = 4;
 const MAX_PIPELINES: u64 = 4;
 
 pub(crate) struct PipelineLoad {
-    /// It is separate, so that runs without pipelines draw no numbers for them.
+    /// A separate generator, so that runs without pipelines draw no numbers for them.
     rng: SplitMix64,
     is_on: bool,
     /// The latest private pipeline.
     id: PipelineId,
     client: u32,
-    /// Its requests so far, and the number of those that are still to come.
+    /// The requests of that pipeline so far.
     requests: Vec<Request>,
+    /// The number of operations that the pipeline has yet to send.
     left: u64,
     last_tag: u64,
 }
@@ -47,7 +48,8 @@ impl PipelineLoad {
         format!("p{}.{}/PIP", self.id.number, number * 37).parse().expect("a valid name")
     }
 
-    /// Half of the time it is the first one, which therefore pays or is paid in long runs.
+    /// Draws one of the pipeline's accounts. At least half of the draws return the first account,
+    /// which therefore pays or is paid many times in a row.
     fn any_account(&mut self) -> Account {
         let number = self.rng.below(2) * self.rng.below(ACCOUNTS);
         self.account(number)
@@ -57,7 +59,8 @@ impl PipelineLoad {
         let count = self.requests.len() as u64;
         let key = count.to_string();
         let amount = Amount(1 + self.rng.below(10));
-        let [from, to] = [self.any_account(), self.any_account()];
+        let from = self.any_account();
+        let to = self.any_account();
         let request = match self.rng.below(24) {
             _ if count < ACCOUNTS => Request::open(&self.account(count), Limit::of(Amount(2 * amount.0))),
             0 => Request::freeze(&from, Direction::Out).key(&key),
@@ -96,11 +99,13 @@ impl Run {
     }
 
     fn begin_pipeline(&mut self) {
-        // The bank has named accounts once one of them is open.
+        // An event exists once an account is open, which shows that the bank supports named
+        // accounts.
         let is_due = self.pipelines.id.number < MAX_PIPELINES && !self.world.checker.events.is_empty();
-        let Some(client) = self.any_client().filter(|_| is_due && self.pipelines.rng.one_in(10)) else {
+        let Some(client) = self.any_client() else { return };
+        if !is_due || !self.pipelines.rng.one_in(10) {
             return;
-        };
+        }
         let load = &mut self.pipelines;
         let mode = match load.rng.below(8) {
             0 => PipelineMode::LocalOverlap,
@@ -132,7 +137,8 @@ impl Run {
         self.contend();
     }
 
-    /// Sends money of a private account to one that nobody has opened.
+    /// Lets a random client lock money of a private account, with a transfer to an account that was
+    /// never opened.
     fn contend(&mut self) {
         let Some(client) = self.any_client() else { return };
         let load = &mut self.pipelines;

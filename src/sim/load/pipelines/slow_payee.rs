@@ -1,4 +1,6 @@
-//! A pipeline whose stamps depend on its gate, which random requests hardly ever form (O3).
+//! A pipeline that random requests hardly ever form, whose stamps are in order only because of a
+//! *gate* (O3). The gate of a transaction is the participant from which the coordinator withholds
+//! it until the other shards have voted on its predecessors.
 
 use super::MAX_PIPELINES;
 use crate::base::config::rules::Feature;
@@ -8,7 +10,8 @@ use crate::sim::chaos::{REST_LIMIT_US, Run};
 use crate::two_phase::{PipelineId, PipelineMode};
 
 const PIPELINE: PipelineId = PipelineId { number: MAX_PIPELINES + 1, mode: PipelineMode::Overlapping };
-/// Longer than a round in the healed world.
+/// The time for which the payee's shard stalls, which is longer than a round trip in the healed
+/// world.
 const STALL_US: u64 = 25_000;
 
 impl Run {
@@ -17,7 +20,10 @@ impl Run {
     pub(in crate::sim) fn pay_slow_payee(&mut self) {
         let has_guards = Feature::Guards.is_in(self.world.checker.lowest_level());
         let is_due = self.pipelines.is_on && self.plan.swarm.ledger > 0 && has_guards;
-        let Some(client) = self.world.clients.keys().next().copied().filter(|_| is_due) else { return };
+        if !is_due {
+            return;
+        }
+        let Some(client) = self.world.clients.keys().next().copied() else { return };
         let roster = self.world.options.roster();
         let mut shards: Vec<ShardId> = self.world.checker.map().owners().collect();
         shards.sort_by_key(|shard| roster.servers_of(*shard).filter_map(|id| self.world.wall_time(id)).min());
@@ -45,7 +51,7 @@ impl Run {
             .expect("the shard has buckets")
     }
 
-    /// Sends requests without a pause, and waits for their answers.
+    /// Sends `requests` as one pipeline, and waits for their answers.
     fn run_calmly(&mut self, client: u32, requests: impl IntoIterator<Item = Request>) {
         let mut tags = Vec::new();
         for request in requests {

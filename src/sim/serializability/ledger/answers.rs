@@ -1,4 +1,4 @@
-//! Compares the answers that clients got with what has taken effect.
+//! Compares the answers that clients received with the transactions that have taken effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,8 @@ struct Judge<'a> {
     map: &'a BucketMap,
     transactions: &'a Transactions<'a>,
     states: &'a States,
-    /// The first moment at which a client had heard of each transaction, or a shard had applied it.
+    /// For each transaction, the first logical time at which a client had received its stamp or a
+    /// shard had applied it.
     known: &'a BTreeMap<Stamp, u64>,
 }
 
@@ -33,7 +34,8 @@ pub(super) fn check(
 }
 
 impl Transaction<'_> {
-    /// Whether a request gets the stamp of this transaction: as its own, or as a repetition.
+    /// Whether `request` may be answered with the stamp of this transaction, as the original or as
+    /// a retry.
     fn answers(&self, request: &Request) -> bool {
         if self.is_expiry {
             return request.kind == Kind::Void && self.shares_key(request);
@@ -89,7 +91,8 @@ impl Judge<'_> {
         Ok(())
     }
 
-    /// Whether the key of a request gave this cause at some moment between the two.
+    /// Whether the state of the request's idempotency key justified `cause` at some time between
+    /// `invoked` and `answered`.
     fn key_is_lookup_consistent(&self, request: &Request, cause: Cause, invoked: u64, answered: u64) -> bool {
         let home = request.account.home_in(self.map);
         let uses = |until: u64| {
@@ -111,7 +114,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Whether the account that a refusal names gave its cause at some moment between the two.
+    /// Whether the state of the account that `decline` names justified its cause at some time
+    /// between `invoked` and `answered`.
     fn account_is_lookup_consistent(
         &self,
         request: &Request,
@@ -146,8 +150,8 @@ impl Judge<'_> {
         window.iter().any(|state| state.as_ref().map_or(decline.cause == Cause::UnknownAccount, holds))
     }
 
-    /// A read must show a state that the account has had, with every transaction that was known
-    /// when the read began. Each part of `world` is read at a moment of its own.
+    /// Checks that a read shows a state that the account has had, including every transaction that
+    /// was known when the read began. Each shard's part of `world` may be read at a different time.
     fn check_read(&self, read: &Read) -> Result<(), Broken> {
         let Read { account, invoked, answered, info } = read;
         let window = |part| self.states.window(part, |_, stamp| self.known[&stamp] <= *invoked, *answered);

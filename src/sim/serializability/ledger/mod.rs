@@ -1,17 +1,19 @@
-//! Judges a run of named accounts: do the events of all shards and the answers to all clients tell
-//! one story?
+//! Checks a run of named accounts: are the events of all shards and the answers to all clients
+//! consistent with one serial execution?
 //!
-//! Stamps give the serial order, so nothing is searched:
+//! Each transaction has a stamp (a time and a number). The stamps give the serial order, so no
+//! search is needed:
 //!
-//! 1. The events with one stamp must be one transaction that a client asked for, once in each of
+//! 1. The events with one stamp must be one transaction that a client submitted, once in each of
 //!    its participants.
-//! 2. [`model`] carries the transactions out in the order of their stamps, and must allow each one.
+//! 2. [`model`] executes the transactions in the order of their stamps, and must allow each one.
 //! 3. [`states`] adds their effects up in the order in which each shard applied them. The results
-//!    must be the lines of the events, and at last the accounts of the shards.
-//! 4. [`answers`] compares what clients were told with those states.
+//!    must match the lines of the events, and in the end the accounts of the shards.
+//! 4. [`answers`] compares the clients' answers with those states.
 //! 5. [`readings`] compares statements, past balances and the stream with the model's changes.
 //!
-//! Every submission has a memo of its own, which tells it apart from the other ones with its key.
+//! Every submission has a unique memo, which distinguishes it from other submissions with its
+//! idempotency key.
 
 /// Returns a [`Broken`] rule unless the condition holds.
 macro_rules! ensure {
@@ -43,11 +45,13 @@ use states::States;
 pub use model::{Expected, Model};
 pub use readings::expected_kind;
 
-/// An account in the shard that has it at the end, or the part of `world` beside such accounts. So
-/// the model moves nothing at a cut.
+/// An account with the shard that has it at the end of the run, or the part of `world` that belongs
+/// to the accounts of that shard. Because the final shard is used, the model moves nothing when a
+/// shard splits.
 pub type Part = (ShardId, Account);
 
-/// The shard that had the accounts of `home` at a stamp: itself, or one of its ancestors (G9).
+/// Returns the shard that had the accounts of `home` at the stamp `at`: `home` itself, or one of
+/// its ancestors (G9).
 fn owner_at(map: &BucketMap, home: ShardId, at: Stamp) -> ShardId {
     match map.cut_for(home) {
         Some(cut) if at.nanos() <= cut.nanos => owner_at(map, cut.parent, at),
@@ -55,12 +59,13 @@ fn owner_at(map: &BucketMap, home: ShardId, at: Stamp) -> ShardId {
     }
 }
 
-/// The shard that had an account at a stamp. `world` has none.
+/// Returns the shard that had `account` at the stamp `at`, or `None` for `world`.
 pub(crate) fn home_at(map: &BucketMap, account: &Account, at: Stamp) -> Option<ShardId> {
     account.home_in(map).map(|home| owner_at(map, home, at))
 }
 
-/// The transaction that a bank makes of the reversal of a payment with this stamp, and its key.
+/// Returns the transaction with which a bank reverses `payment`, whose stamp is `stamp`, and the
+/// key of that transaction.
 pub fn reversal_of(stamp: Stamp, payment: &Request) -> Option<(Request, String)> {
     let entry = Entry {
         account: Some(payment.account.clone()),
@@ -82,20 +87,20 @@ pub struct Broken {
     pub text: String,
 }
 
-/// A shard's consent to a transaction. If no other shard takes part, it has the transaction's
-/// stamp.
+/// A shard's YES to a transaction. If no other shard takes part, the vote's stamp is the
+/// transaction's stamp.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Vote {
     pub stamp: Stamp,
-    /// The wall time in its slot.
+    /// The wall time in the vote's slot.
     pub wall: u64,
 }
 
-/// Something that has taken effect in one shard.
+/// A transaction or an expiry that has taken effect in one shard.
 #[derive(Clone, Debug)]
 pub struct Event {
     pub shard: ShardId,
-    /// The first moment of the clients at which the event was decided.
+    /// The first logical time of the clients at which the event was decided.
     pub moment: u64,
     pub stamp: Stamp,
     pub vote: Vote,
@@ -103,7 +108,7 @@ pub struct Event {
     /// `HOLD`.
     pub request: Request,
     pub is_expiry: bool,
-    /// The deadline of the reservation that the event makes.
+    /// The deadline of the reservation that the event creates.
     pub until: Option<u64>,
     /// The change of each account, and its balance afterwards.
     pub lines: BTreeMap<Account, (i128, i128)>,
@@ -114,13 +119,13 @@ pub struct Event {
 pub enum Reply {
     Stamped(Stamp),
     Declined(Decline),
-    /// Nothing was done, for a reason that lies in no account.
+    /// The request had no effect, for a reason that has nothing to do with its accounts.
     Aborted,
-    /// Its pipeline has skipped it, so nobody has looked at the key.
+    /// The request's pipeline skipped it, so no shard has checked its key.
     Unsent,
 }
 
-/// One submission of a request, with the moments of its invocation and its final answer.
+/// One submission of a request, with the logical times of its invocation and its final answer.
 #[derive(Clone, Debug)]
 pub struct Write {
     pub request: Request,
@@ -134,11 +139,11 @@ pub struct Read {
     pub account: Account,
     pub invoked: u64,
     pub answered: u64,
-    /// `None` if the client heard that nobody has opened the account.
+    /// `None` if the answer was that the account does not exist.
     pub info: Option<AccountInfo>,
 }
 
-/// A question about the past that was answered.
+/// A query about the past that was answered.
 #[derive(Clone, Debug)]
 pub struct Question {
     pub query: Query,
@@ -146,7 +151,7 @@ pub struct Question {
     pub answer: Result<Reading, Unread>,
 }
 
-/// Everything that is known of a run at whose end no transaction is in doubt.
+/// The record of a run at whose end no transaction is in doubt.
 #[derive(Clone, Debug)]
 pub struct Transcript {
     /// The owners of the buckets at the end, with all cuts.
@@ -154,7 +159,8 @@ pub struct Transcript {
     pub writes: Vec<Write>,
     pub reads: Vec<Read>,
     pub questions: Vec<Question>,
-    /// Those of each shard are in the order of their application. Copies are left out.
+    /// The events of each shard are in the order of their application. Events that a child copied
+    /// from its parent are left out.
     pub events: Vec<Event>,
     /// The accounts of all shards at the end.
     pub accounts: BTreeMap<Part, AccountInfo>,
@@ -169,12 +175,14 @@ struct Transaction<'a> {
 }
 
 impl Transaction<'_> {
-    /// Its event for the accounts that end in this shard.
+    /// Returns the transaction's event for the accounts that are in the shard `home` at the end of
+    /// the run.
     fn event(&self, map: &BucketMap, home: ShardId) -> &Event {
         self.events[&owner_at(map, home, self.stamp)]
     }
 
-    /// The stamp of the vote for those accounts. Without events, that of the transaction counts.
+    /// Returns the stamp of the vote for the accounts of `home`. Without events, returns the
+    /// transaction's stamp.
     fn vote(&self, map: &BucketMap, home: ShardId) -> Stamp {
         if self.events.is_empty() { self.stamp } else { self.event(map, home).vote.stamp }
     }
@@ -185,7 +193,7 @@ type Transactions<'a> = BTreeMap<Stamp, Transaction<'a>>;
 impl Transcript {
     /// # Errors
     ///
-    /// The first rule that the run has violated.
+    /// Returns the first rule that the run has violated.
     pub fn check(&self) -> Result<(), Broken> {
         let transactions = self.transactions()?;
         let mut model = Model::with_shards(self.map.clone());
@@ -205,7 +213,8 @@ impl Transcript {
         Ok(())
     }
 
-    /// The first moment at which a client had heard of each transaction, or a shard had applied it.
+    /// Returns, for each transaction, the first logical time at which a client had received its
+    /// stamp or a shard had applied it.
     fn known(&self) -> BTreeMap<Stamp, u64> {
         let applied = self.events.iter().map(|event| (event.stamp, event.moment));
         let acknowledged = self.writes.iter().filter_map(|write| match write.replied? {
@@ -220,7 +229,7 @@ impl Transcript {
         known
     }
 
-    /// Joins the events that have one stamp.
+    /// Groups the events by stamp into transactions.
     fn transactions(&self) -> Result<Transactions<'_>, Broken> {
         let by_memo: BTreeMap<&str, &Request> =
             self.writes.iter().map(|write| (write.request.memo.as_str(), &write.request)).collect();

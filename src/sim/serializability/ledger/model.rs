@@ -1,10 +1,11 @@
 //! The sequential model of named accounts: one bank that does one thing at a time, and calls none
-//! of the product's rules. It judges the simulator's runs and the loads on real servers, and
+//! of the product's rules. It checks the simulator's runs and the loads on real servers, and
 //! predicts the answers in pipelines.
 //!
-//! It has no locks, so it knows of undecided transactions only that a YES stands: a transaction is
-//! judged by the limit and the freezing that its vote found. Without the events of the shards, each
-//! vote counts as cast at the transaction's stamp, and no deadline is checked.
+//! The model has no locks. Its only rule for undecided transactions is that a YES stays valid: a
+//! transaction is checked against the limit and the freeze that applied at its vote. Without the
+//! events of the shards, the model assumes that each vote was cast at the transaction's stamp, and
+//! checks no deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,12 +60,12 @@ struct Holder {
     reserved: i128,
     /// All terms since the opening, each with the stamp from which it holds.
     terms: Vec<(Stamp, Terms)>,
-    /// The stamp of the last debit that passed the limit by force.
+    /// The stamp of the last forced or replayed debit, which may exceed the limit.
     forced: Stamp,
 }
 
 impl Holder {
-    /// The terms that a vote found, and all later ones.
+    /// Returns the terms that applied at the stamp `vote`, and all later ones.
     fn terms_since(&self, vote: Stamp) -> impl Iterator<Item = Terms> + '_ {
         let found = self.terms.iter().rposition(|(since, _)| *since < vote).unwrap_or(0);
         self.terms[found..].iter().map(|(_, terms)| *terms)
@@ -74,11 +75,14 @@ impl Holder {
         self.terms[self.terms.len() - 1].1
     }
 
-    /// The least that may be available after a debit with this vote. Debits that were allowed
-    /// after the vote may have earlier stamps, so their allowance counts, too.
+    /// Returns the lowest available balance that a debit with the vote `vote` may leave. Debits
+    /// that were allowed after the vote may have earlier stamps, so their limits apply, too.
     fn floor(&self, vote: Stamp) -> i128 {
         let limit = self.terms_since(vote).map(|terms| terms.limit).max().and_then(Limit::amount);
-        limit.filter(|_| self.forced < vote).map_or(i64::MIN.into(), |Amount(limit)| -i128::from(limit))
+        match limit {
+            Some(Amount(limit)) if self.forced < vote => -i128::from(limit),
+            _ => i64::MIN.into(),
+        }
     }
 }
 
@@ -96,7 +100,7 @@ pub enum Expected {
     Declined,
 }
 
-/// Whether a request is a repetition of an earlier one, whatever their texts and times are (L5).
+/// Whether `request` is a retry of `earlier`, whatever their texts and times are (L5).
 pub(super) fn repeats(request: &Request, earlier: &Request) -> bool {
     let bare = |request: &Request| {
         let kind =
@@ -120,11 +124,12 @@ pub struct Model {
     holders: BTreeMap<Account, Holder>,
     /// The balance of `world` in each currency.
     worlds: BTreeMap<Account, i128>,
-    /// The keys that are used, by their accounts. Those of open reservations have one.
+    /// The used idempotency keys, each with its account. The value is the key's reservation while
+    /// that is open.
     keys: BTreeMap<(Account, String), Option<Reservation>>,
     /// The keys whose reservations have ended without a payment.
     released: BTreeSet<(Account, String)>,
-    /// The requests to which [`Model::execute`] has given effect.
+    /// The requests that have taken effect through [`NamedAccountsModel::execute`].
     executed: Vec<Request>,
 }
 
@@ -148,16 +153,16 @@ impl Model {
         }
     }
 
-    /// Carries out a request that has taken effect with the next stamp.
+    /// Applies a request that has taken effect with `stamp`, which follows all earlier stamps.
     ///
     /// # Errors
     ///
-    /// The rule that forbids it. The request may have changed the model in part.
+    /// Returns the rule that forbids the request. The request may have changed the model in part.
     pub fn book(&mut self, stamp: Stamp, request: &Request) -> Result<(), Broken> {
         self.apply(&Transaction { stamp, request, is_expiry: false, events: BTreeMap::new() }).map(drop)
     }
 
-    /// Answers a request, and carries it out if the rules allow that.
+    /// Answers a request, and applies it if the rules allow that.
     pub fn execute(&mut self, request: &Request) -> Expected {
         if self.executed.iter().any(|earlier| repeats(request, earlier)) {
             return Expected::Repeated;
@@ -171,7 +176,7 @@ impl Model {
         Expected::New
     }
 
-    /// The state of an account, or `None` if nobody has opened it.
+    /// The state of an account, or `None` if it was never opened.
     pub fn account(&self, account: &Account) -> Option<AccountInfo> {
         if account.is_world() {
             let balance = self.worlds.get(account).copied().unwrap_or_default();
@@ -198,7 +203,7 @@ impl Model {
         self.keys.iter().filter(|((owner, _), reservation)| owner == account && reservation.is_some()).count()
     }
 
-    /// Carries out the transaction with the next stamp, and returns its effect on each account.
+    /// Applies the transaction with the next stamp, and returns its effect on each account.
     pub(super) fn apply(&mut self, transaction: &Transaction<'_>) -> Result<Changes, Broken> {
         let Transaction { stamp, request, .. } = *transaction;
         let owner = self.part(&request.account, &request.account);
@@ -221,7 +226,7 @@ impl Model {
         if let Some(NamedTransfer { from, to, amount }) = self.use_key(transaction, &owner)? {
             changes.entry(self.part(&from, &to)).or_default().reserved -= i128::from(amount.0);
         }
-        // The account of the key has a line, even if `world` pays.
+        // The account that owns the key has a line, even if `world` pays.
         changes.entry(owner.clone()).or_default();
         match request.kind {
             Kind::Void => {}
@@ -247,13 +252,14 @@ impl Model {
         Ok(changes)
     }
 
-    /// The place of an account. `world` has its part beside the other account of the transfer.
+    /// Returns `account` with its shard. For `world`, that is the shard of `other`, the other
+    /// account of the transfer.
     fn part(&self, account: &Account, other: &Account) -> Part {
         let home = account.home_in(&self.map).or(other.home_in(&self.map));
         (home.expect("a valid request names an account other than world"), account.clone())
     }
 
-    /// An account that was opened before its shard voted on the transaction.
+    /// Returns an account, and checks that it was opened before its shard voted on the transaction.
     fn holder(&self, transaction: &Transaction<'_>, (shard, account): &Part) -> Result<&Holder, Broken> {
         let vote = transaction.vote(&self.map, *shard);
         let is_open = self.holders.get(account).is_some_and(|holder| holder.terms[0].0 < vote);
@@ -261,7 +267,8 @@ impl Model {
         Ok(&self.holders[account])
     }
 
-    /// Uses the key up. Returns the transfer of the reservation that the transaction ends.
+    /// Marks the transaction's key as used. Returns the transfer of the reservation that the
+    /// transaction ends, if it ends one.
     fn use_key(
         &mut self,
         transaction: &Transaction<'_>,
@@ -312,7 +319,8 @@ impl Model {
         Ok(Some(held))
     }
 
-    /// Checks that an account may be on one side of a transfer, and returns its place.
+    /// Checks that `account` may be on the given `side` of a transfer with `other`, and returns the
+    /// account with its shard.
     fn admit(
         &self,
         transaction: &Transaction<'_>,
@@ -369,7 +377,7 @@ impl Model {
         Ok(Some(terms))
     }
 
-    /// Changes an account. Only its net change has to keep the limit.
+    /// Applies `change` to an account. Only the net change has to stay within the limit.
     fn change(
         &mut self,
         transaction: &Transaction<'_>,

@@ -1,8 +1,8 @@
-//! Compares the answers to questions about the past with the transactions of the whole run (J4).
+//! Compares the answers to queries about the past with the transactions of the whole run (J4).
 //!
-//! An answer names the stamp up to which it reaches. It must have exactly the transactions up to
-//! there, so it is complete and final. And that stamp must follow every transaction of its accounts
-//! that was known when the question began.
+//! An answer names the stamp (the time and number of a transaction) up to which it reaches. It must
+//! contain exactly the transactions up to that stamp, so it is complete and final. The stamp must
+//! also cover every transaction of the query's accounts that was known when the query began.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,8 @@ pub(super) struct Past<'a> {
     pub map: &'a BucketMap,
     pub transactions: &'a Transactions<'a>,
     pub changes: &'a BTreeMap<Stamp, Changes>,
-    /// The first moment at which a client had heard of each transaction, or a shard had applied it.
+    /// For each transaction, the first logical time at which a client had received its stamp or a
+    /// shard had applied it.
     pub known: &'a BTreeMap<Stamp, u64>,
 }
 
@@ -29,7 +30,8 @@ impl Transaction<'_> {
     }
 }
 
-/// The kind of entry that a request must leave. The checks do not take it from the servers' code.
+/// Returns the kind of entry that a request must leave in the journal. This is deliberately
+/// independent of the servers' code.
 pub fn expected_kind(kind: Kind) -> EntryKind {
     match kind {
         Kind::Open(_) => EntryKind::Open,
@@ -45,7 +47,7 @@ pub fn expected_kind(kind: Kind) -> EntryKind {
     }
 }
 
-/// The first of these lines that a selection takes, if they are settled up to `settled`.
+/// Returns the lines of `all` that `selection` selects, among those up to the stamp `settled`.
 fn select<T>(all: impl Iterator<Item = (Stamp, T)>, selection: Selection, settled: Stamp) -> Vec<(Stamp, T)> {
     let Selection { from, to, count, is_reversed } = selection;
     let mut taken: Vec<_> = all.filter(|(stamp, _)| (from..=to.min(settled)).contains(stamp)).collect();
@@ -60,7 +62,7 @@ impl Past<'_> {
     pub(super) fn check(&self, question: &Question) -> Result<(), Broken> {
         let Question { query, invoked, answer } = question;
         let reading = match answer {
-            // A list of reservations has no moment, so its reader checks it.
+            // A list of reservations is not a consistent snapshot, so its reader checks it instead.
             Ok(Reading::List(_)) => return Ok(()),
             Ok(reading) => reading,
             Err(why) => return self.check_refusal(query, *invoked, why),
@@ -153,7 +155,7 @@ impl Past<'_> {
         Ok(())
     }
 
-    /// The changes of an account in order. Those of `world` may share a stamp.
+    /// Returns the changes of an account in order. Several changes of `world` may share a stamp.
     fn changes_of<'a>(&'a self, account: &'a Account) -> impl Iterator<Item = (Stamp, &'a Change)> {
         self.changes.iter().flat_map(move |(stamp, changes)| {
             changes.iter().filter(move |(part, _)| part.1 == *account).map(|(_, change)| (*stamp, change))
@@ -164,7 +166,7 @@ impl Past<'_> {
         self.changes_of(account).take_while(|(stamp, _)| *stamp <= at).map(|(_, change)| change.balance).sum()
     }
 
-    /// The entries of a page that is settled up to `at`.
+    /// Returns the expected entries of a page that is settled up to `at`.
     fn entries(&self, query: &Query, at: Stamp) -> Vec<Entry> {
         let (account, selection, key) = match query {
             Query::Statement { account, selection } => (account, *selection, None),
@@ -199,7 +201,8 @@ impl Past<'_> {
         select(lines.filter(has_key), selection, at).into_iter().map(line).collect()
     }
 
-    /// The line of a payee if the shard of the payer has not told the texts of its `HOLD`.
+    /// Returns the alternative form of a payee's line, in which the payer's shard has not passed on
+    /// the labels of the `HOLD`. Returns `None` unless payer and payee are in different shards.
     fn without_held_texts(&self, query: &Query, line: &Entry) -> Option<Entry> {
         let Query::Statement { account, .. } = query else { return None };
         let request = self.transactions[&line.stamp].request;
@@ -208,7 +211,8 @@ impl Past<'_> {
         (request.account.home_in(self.map) != account.home_in(self.map)).then_some(line)
     }
 
-    /// A transaction with all its transfers, or with those of one account.
+    /// Returns the entry of a transaction, with all its transfers or with only those of the account
+    /// `only`.
     fn entry(&self, stamp: Stamp, only: Option<&Account>) -> Entry {
         let transaction @ Transaction { request, is_expiry, events, .. } = &self.transactions[&stamp];
         let mut entry = Entry::new(stamp, transaction.entry_kind());
@@ -231,16 +235,17 @@ impl Past<'_> {
             (other.is_expiry || other.request.kind == Kind::Void)
                 && (&other.request.account, &other.request.key) == (&request.account, &request.key)
         };
-        let hold = matches!(request.kind, Kind::Post | Kind::Void)
-            .then(|| self.transactions.values().map(|other| other.request).find(is_hold))
-            .flatten();
+        let hold = match request.kind {
+            Kind::Post | Kind::Void => self.transactions.values().map(|other| other.request).find(is_hold),
+            _ => None,
+        };
         if let Some(hold) = hold
             && request.labels.is_empty()
             && !(request.kind == Kind::Post && self.transactions.values().any(is_release))
         {
             entry.annex.labels = hold.labels.clone();
         }
-        let voided = hold.filter(|_| request.kind == Kind::Void);
+        let voided = if request.kind == Kind::Void { hold } else { None };
         let all = (0..).zip(voided.unwrap_or(request).transfers.iter().cloned());
         (entry.annex.places, entry.transfers) =
             all.filter(|(_, one)| only.is_none_or(|own| [&one.from, &one.to].contains(&own))).unzip();
@@ -266,7 +271,8 @@ impl Past<'_> {
         all
     }
 
-    /// All accounts of a shard, in the order of their opening. No run has more than fit on a page.
+    /// Returns all accounts of a shard, in the order in which they were opened. In every run they
+    /// fit on one page.
     fn listing(&self, first: ListCursor, at: Stamp) -> Vec<ListedAccount> {
         let opens = |one: &&Transaction<'_>| {
             matches!(one.request.kind, Kind::Open(_))

@@ -1,5 +1,6 @@
-//! The states through which each account goes in its shard. They follow the order of application,
-//! which differs from that of the stamps while a transaction is in doubt.
+//! The states through which each account goes in its shard. They follow the order in which the
+//! shard applies transactions, which differs from the order of the stamps while a transaction is in
+//! doubt.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use super::{Broken, Event, Part, owner_at};
 use crate::base::config::BucketMap;
 use crate::ledger::{Account, AccountInfo, Kind, Stamp};
 
-/// An account after an event.
+/// The state of an account after an event.
 struct After {
     moment: u64,
     stamp: Stamp,
@@ -17,11 +18,12 @@ struct After {
 
 pub(super) struct States {
     parts: BTreeMap<Part, Vec<After>>,
-    /// The balance of `world` in each shard. A parent keeps all of its own at a cut (G5).
+    /// The balance of `world` in each shard. In a split, the parent keeps its whole balance of
+    /// `world` (G5).
     worlds: BTreeMap<Part, i128>,
 }
 
-/// An account before its first event. Only `world` exists then.
+/// Returns the state of an account before its first event. Only `world` exists then.
 fn at_first(account: &Account) -> Option<AccountInfo> {
     account.is_world().then_some(AccountInfo::WORLD)
 }
@@ -77,7 +79,9 @@ impl States {
             let last = self.parts.get(part).and_then(|states| states.last());
             let found = accounts.get(part);
             let mut expected = last.map(|last| last.info.clone()).or(at_first(&part.1));
-            if let Some(world) = expected.as_mut().filter(|_| part.1.is_world()) {
+            if part.1.is_world()
+                && let Some(world) = &mut expected
+            {
                 world.balance = self.worlds.get(part).copied().unwrap_or_default();
             }
             ensure!(found == expected.as_ref(), "L2", "{part:?} ends as {found:?} instead of {expected:?}");
@@ -90,9 +94,9 @@ impl States {
         Ok(())
     }
 
-    /// The states that an account has had until the moment `end`, beginning with the first one that
-    /// includes every event that `is_needed` selects by its moment and stamp. `None` stands for an
-    /// account that is not opened yet.
+    /// Returns the states that an account has had until the logical time `end`. The first of them
+    /// is the earliest state that includes every event that `is_needed` selects by its time and
+    /// stamp. `None` stands for an account that is not opened yet.
     pub(super) fn window(
         &self,
         part: &Part,
