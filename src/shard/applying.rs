@@ -29,7 +29,9 @@ impl Shard {
             }
             self.comparison.applied(slot, self.bank.digest());
             self.after_slot(before, &effects);
-            if let Some(witness) = self.rollback.witness_mut().filter(|_| slot == Slot(1)) {
+            if slot == Slot(1)
+                && let Some(witness) = self.rollback.witness_mut()
+            {
                 witness.founded(self.bank.digest());
             }
             self.snapshot_schedule.applied(&self.bank, &value);
@@ -37,7 +39,7 @@ impl Shard {
             committed += effects.commits;
             half_commits += self.half_commits(&effects);
             aborted.append(&mut effects.tally.aborted);
-            // No request waits here for a slot that this leader inherited in its election.
+            // A slot that this leader inherited in its election has no batch of waiting requests.
             let batch = self.requests.take_batch(slot);
             if self.leading.is_some() {
                 self.note_effects(now, batch.is_some(), &value, &effects);
@@ -53,8 +55,8 @@ impl Shard {
         self.replica.trim();
     }
 
-    /// This shard's part in the commits of a slot, for the metrics. It counts in halves, because
-    /// two shards share a transfer; see [`Event::Applied`].
+    /// Returns this shard's contribution to the commits of a slot, for the metrics. The unit is
+    /// half a commit, because two shards share a cross-shard transfer; see [`Event::Applied`].
     fn half_commits(&self, effects: &Effects) -> u64 {
         let shard = self.settings.shard;
         let of_others =
@@ -62,10 +64,11 @@ impl Shard {
         2 * (effects.commits - of_others as u64) - effects.singles_across
     }
 
-    /// Updates a leader's view of transactions in doubt and of idle sessions. `is_own` says whether
-    /// this leader proposed the slot.
+    /// Updates a leader's tracking of transactions in doubt and of idle sessions. `is_own` says
+    /// whether this leader proposed the slot.
     fn note_effects(&mut self, now: Time, is_own: bool, value: &Value, effects: &Effects) {
-        // What a drain prolongs tells nothing about the time that transactions need.
+        // A drain delays transactions, so those that overlap with one are no measure of how long
+        // transactions normally take.
         let undisturbed = self.reads.drain().undisturbed_since(now);
         self.recovery_timers.applied(now, effects, undisturbed, &self.settings, &mut self.jitter);
         self.reads.applied(&self.bank, value, effects);
@@ -76,7 +79,8 @@ impl Shard {
         }
     }
 
-    /// Answers the requests in a slot that was just applied. `value` holds their blocks.
+    /// Answers the requests in a slot that was just applied. `value` holds the blocks of these
+    /// requests.
     fn answer_batch(
         &mut self,
         now: Time,
@@ -93,8 +97,9 @@ impl Shard {
             let request = answered.request;
             let results: Vec<_> = results.by_ref().take(answered.blocks).collect();
             transactions += results.iter().map(|result| result.transactions()).sum::<u64>();
-            // P4, T8: the request is decided, but others contradict its results. The clock must
-            // know all the same, or it would count the time of its tick again.
+            // P4, T8: the request is decided, but its results may be wrong, because other servers
+            // report different digests. The key clock gets its result anyway, or it would add the
+            // time of its tick a second time.
             let response = match self.comparison.is_silent() && answered.requester != Requester::Clock {
                 true => Response::Unsure { request },
                 false => Response::Done { request, results },

@@ -27,7 +27,7 @@ pub enum Input {
     },
     /// The client's connection is closed, so answers to it would be lost.
     ClientGone(ClientId),
-    /// The entries for a [`paxos::ReadLog`], as far as the disk holds them.
+    /// The entries for a [`paxos::ReadLog`], as many of them as the disk holds.
     LogRead {
         purpose: Purpose,
         first: Slot,
@@ -38,48 +38,54 @@ pub enum Input {
         purpose: Purpose,
         slot: Slot,
     },
-    /// For the recoverer: connections to servers of other clusters, and their answers.
+    /// An input for the recoverer: a change in a connection to a server of another cluster, or a
+    /// response from that server.
     Remote(two_phase::Input),
     /// Another server of the cluster has reported the highest level of rules that it supports.
     Supports {
         server: NodeId,
         level: u32,
     },
-    /// The time-outs of the other servers that are connected, of any cluster, have changed.
+    /// The timeouts of the other connected servers, of any cluster. The driver sends this when they
+    /// change.
     Timeouts(Vec<Timeouts>),
     /// A message from a witness, in this cluster or another one (W4).
     Testimony(Box<Testimony>),
-    /// This server's wall clock shows these nanoseconds since 1970. Drivers send this in each turn.
+    /// The time on this server's wall clock, in nanoseconds since 1970. Drivers send this in each
+    /// turn.
     WallTime(u64),
-    /// The deadline passed.
+    /// The time that [`Shard::next_deadline`](super::Shard::next_deadline) returned has passed.
+    /// `random` is a fresh random number.
     Timer {
         random: u64,
     },
-    /// The server is about to stop: it accepts no new requests, and transfers its leadership if it
-    /// has it.
+    /// The server is about to stop: it accepts no new requests and, if it leads, transfers its
+    /// leadership.
     Leave,
-    /// An operator wants this peer to lead. Only a leader acts on it.
+    /// An operator requests that the given peer lead. Only a leader acts on this input.
     HandOver(NodeId),
-    /// The server was disconnected, with its timers stopped, and is back.
+    /// The server resumes after it was disconnected with its timers stopped.
     Resume,
-    /// An operator reports that these peers are down, and that all others are up.
+    /// An operator reports that the listed peers are down, and that all others are up.
     Absent(Vec<NodeId>),
-    /// An operator wants the bank to have this many accounts.
+    /// An operator requests that the bank grow to `total` numbered accounts.
     Grow {
         total: u64,
     },
-    /// An operator asks for a step of a split. Only a leader acts on it.
+    /// An operator requests one step of a split. Only a leader acts on this input.
     Split(SplitStep),
-    /// The server knows these records of users, which its shard may lack (U1).
+    /// The user records that this server has, which its shard may not have yet (U1).
     Users(Arc<Records>),
-    /// How many bytes of records are certain to fit into the log, or `None` while the disk has
-    /// space. This comes before each turn and after each group of records.
+    /// The number of bytes of records that are certain to fit into the log, or `None` while the
+    /// disk has enough space. The driver sends this before each turn and after each group of
+    /// records.
     FreeSpace(Option<u64>),
-    /// The newest durable snapshot has changed, or there is none any more.
+    /// The newest durable snapshot has changed. `None` means that no snapshot is left.
     Snapshot(Option<SnapshotInfo>),
-    /// There was no space for a snapshot from another server.
+    /// A snapshot from another server could not be stored, because the disk had no space.
     SnapshotLost,
-    /// The answer to a [`ReadPiece`], if the piece exists.
+    /// The result of a [`ReadPiece`]. `bytes` is `None` if the piece does not exist or cannot be
+    /// read.
     PieceRead {
         read: ReadPiece,
         bytes: Option<Value>,
@@ -91,26 +97,30 @@ pub enum Input {
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub struct Output {
     pub paxos: paxos::Output,
-    /// The other messages to servers of this cluster. They may leave at once.
+    /// The messages to servers of this cluster that are not in `paxos`. They may be sent without
+    /// waiting for the sync.
     pub peers: Vec<(NodeId, PeerMessage)>,
-    /// Replies that may leave at once: they concern decided slots, or vouch for nothing.
+    /// Replies that may be sent without waiting for the sync: they concern decided slots, or
+    /// promise nothing about the disk.
     pub replies: Vec<(ClientId, Response)>,
-    /// The recoverer's requests to servers of other clusters. `connect` has the servers to which it
-    /// needs a connection.
+    /// The recoverer's requests to servers of other clusters.
     pub remote: Vec<(NodeId, Request)>,
+    /// The servers of other clusters to which the recoverer needs a connection.
     pub connect: Vec<NodeId>,
+    /// The messages of this server's witness, to servers of any cluster (W4).
     pub testimonies: Vec<(NodeId, Testimony)>,
     /// A snapshot to write in the background, and whether it came from another server.
     pub snapshot: Option<(Image, bool)>,
     /// Pieces of snapshots that the driver reads from disk and passes back.
     pub pieces: Vec<ReadPiece>,
     pub events: Vec<Event>,
-    /// If set, the server must stop for good after `paxos.now` and `peers` have left. Nothing else
-    /// may leave.
+    /// If set, the server must send `paxos.now` and `peers`, and then stop permanently. Nothing
+    /// else may be sent.
     pub stop: Option<Divergence>,
     /// If set, the server must stop at once, because the log needs a later release.
     pub newer_rules: Option<NewerRules>,
-    /// The server has to stop, because its configuration is outdated.
+    /// If set, the server must stop, because its configuration omits a cluster that has joined the
+    /// bank.
     pub unlisted: Option<UnlistedCluster>,
 }
 
@@ -123,17 +133,18 @@ pub enum Event {
         transactions: u64,
         latency: Duration,
     },
-    /// Transactions ended in the slots that were just applied: how many committed, and why each of
-    /// the others aborted. The reason is `None` if another shard voted NO. Repetitions are left
-    /// out.
+    /// Transactions have ended in the slots that were just applied. `committed` is the number that
+    /// committed, and `aborted` has the reason for each of the others. The reason is `None` if
+    /// another shard voted NO. Duplicates are not included.
     Applied {
         committed: u64,
-        /// Over all shards, these add up to two for each committed transaction. Both shards of a
-        /// single transfer count one, and the first participant of any other kind counts two.
+        /// Summed over all shards, this is two for each committed transaction. Each shard of a
+        /// single cross-shard transfer adds one. For any other transaction, the first participant
+        /// adds two.
         half_commits: u64,
         aborted: Vec<Option<Reason>>,
     },
-    /// This leader has proposed other rules for its shard.
+    /// This leader has proposed a change of its shard's rules.
     RulesProposed(Rules),
     /// This leader misses its own deadlines by so much that it starts to transfer its leadership.
     TooSlow,
@@ -146,8 +157,8 @@ pub enum Event {
     ReadWaits {
         account: AccountId,
     },
-    /// This leader keeps its votes on new transactions back, because reads of their accounts wait
-    /// (T6).
+    /// This leader has begun a drain: it withholds its votes on new transactions, because reads of
+    /// their accounts are waiting (T6).
     Draining {
         accounts: usize,
     },
@@ -159,26 +170,27 @@ pub enum Event {
     DigestConfirmed {
         slot: Slot,
     },
-    /// Some other server has another digest than this one.
+    /// Another server has reported a digest for `slot` that differs from this server's.
     DigestsDiffer {
         slot: Slot,
     },
-    /// This witness has seen more of this server's disk than the disk holds (W4).
+    /// `witness` has seen this server's disk with a longer log than it holds, so the disk was
+    /// restored from an old copy (W4).
     DiskFromThePast {
         witness: NodeId,
     },
-    /// This server lags so far behind that another one sends it a snapshot.
+    /// This server lags so far behind that the server `from` sends it a snapshot.
     SnapshotBegun {
         from: NodeId,
         slot: Slot,
     },
-    /// The transfer of a snapshot continues at another server.
+    /// The transfer of a snapshot continues with `from` as the new sender.
     SnapshotMoved {
         from: NodeId,
         slot: Slot,
     },
-    /// A snapshot from another server is no state of this shard, or not the one that was announced
-    /// (P4).
+    /// A snapshot from another server is not a valid state of this shard, or is not the snapshot
+    /// that was announced (P4).
     SnapshotRefused {
         from: NodeId,
         slot: Slot,
@@ -194,7 +206,7 @@ pub enum Event {
         slot: Slot,
     },
     Journal(Notice),
-    /// A decided value cannot be read back from the log. Other servers are asked for it (W2).
+    /// A decided value cannot be read back from the log, and is requested from other servers (W2).
     LogDamaged {
         slot: Slot,
         why: String,
@@ -212,12 +224,13 @@ pub enum PeerMessage {
 /// A message that only shards with named accounts send.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum NamedMessage {
-    /// The sender's wall clock shows these nanoseconds since 1970 (L4).
+    /// The time on the sender's wall clock, in nanoseconds since 1970 (L4).
     WallTime(u64),
-    /// The sender's index reaches this position of the journal (J3). A server that cannot read its
-    /// cold files says so (J9).
+    /// The sender's index covers the journal up to `position` (J3). `has_cold_files` is false if
+    /// the sender cannot read the files in its cold directory (J9).
     Indexed { position: u64, has_cold_files: bool },
-    /// A message between the keepers of two journals, of which one lacks a part (J2).
+    /// A message between the journal keepers of two servers, one of which is missing a part of its
+    /// journal (J2).
     Journal(Value),
 }
 

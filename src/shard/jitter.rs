@@ -14,7 +14,7 @@ impl Jitter {
         self.0 = self.0.wrapping_add(value);
     }
 
-    /// The next number from 0 to 1.
+    /// Returns the next number between 0 and 1.
     pub(super) fn fraction(&mut self) -> f64 {
         self.0 = self.0.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(1);
         (self.0 >> 40) as f64 / (1u64 << 24) as f64

@@ -1,15 +1,18 @@
-//! The pure core of one server: its replica, the bank that applies the log, the waiting clients,
-//! and the recovery of transactions in doubt (T4).
+//! The pure core of one server: its Paxos replica, the bank that applies the log, the waiting
+//! client requests, and the recovery of transactions in doubt (T4).
 //!
 //! All input enters through [`Shard::step_all`] and [`Shard::step`], and all output leaves as
-//! [`Output`]. The order in which a driver acts on it is in [`crate::shard::drive`]. A step
-//! cannot fail: stale or senseless input becomes an event and nothing else, and a broken invariant
-//! panics.
+//! [`Output`]. [`crate::shard::drive`] defines the order in which a driver acts on the output. A
+//! *turn* is one iteration of the driver's event loop, and ends with [`Input::TurnEnd`]. A step
+//! cannot fail: stale or invalid input produces at most an event, and a broken invariant panics.
 //!
-//! [`Shard`] is composed of parts that keep their state private and receive what they need as
-//! arguments. It only connects them: for a turn in this file, and otherwise in `serving`,
-//! `proposing`, `applying`, `leadership` and `recovery`. Its read-only methods are in `status`, and
-//! `hooks` lists what only named accounts add.
+//! [`Shard`] is composed of parts that keep their state private and receive their dependencies as
+//! arguments. `Shard` only connects the parts: this file does so for a turn as a whole, and
+//! `serving`, `proposing`, `applying`, `leadership` and `recovery` do the rest. The read-only
+//! methods are in `status`, and `hooks` lists the points at which named accounts add work.
+//!
+//! A *witness* is a server that remembers the progress of other servers, so that it can detect a
+//! disk that was restored from an old copy (W4).
 //!
 //! Deliberately absent: sockets, files, clocks, threads and random numbers.
 
@@ -83,7 +86,7 @@ pub struct Shard {
 
     replica: Replica,
     bank: Bank,
-    /// Buffers that each slot fills anew, kept to save allocations.
+    /// Buffers for the effects of one slot, which are reused to save allocations.
     scratch: Incidental<Effects>,
     comparison: Comparison,
     commit_list: CommitList,
@@ -97,8 +100,8 @@ pub struct Shard {
     leaving: bool,
     handover: Option<Handover>,
 
-    /// The ballot in which this server leads. The parts below do the work of that leader, which
-    /// ends with the ballot.
+    /// The ballot in which this server leads, if it does. The fields below hold the state of that
+    /// leadership, which ends with the ballot.
     leading: Option<Ballot>,
     requests: ProposalQueue,
     reads: Reads,
@@ -109,7 +112,7 @@ pub struct Shard {
     slow_leader: SlowLeaderDetector,
 }
 
-/// The parts of a server that a restart computes from the log, beside the bank.
+/// The parts of a server, other than the bank, that a restart computes by replaying the log.
 pub(crate) struct Replayed {
     pub snapshot_schedule: SnapshotSchedule,
     pub commit_list: CommitList,
@@ -117,7 +120,8 @@ pub(crate) struct Replayed {
 }
 
 impl Shard {
-    /// Creates a server from the state on its disk: a replica, and the bank up to the decided slot.
+    /// Creates a server from the state on its disk: a replica, and a bank that has applied all
+    /// decided slots.
     pub fn new(
         me: NodeId,
         topology: Topology,
@@ -167,24 +171,23 @@ impl Shard {
         .with_roster(roster, now)
     }
 
-    /// Sets all clusters that this server has addresses for, before it becomes a witness.
+    /// Sets the list of all clusters that this server has addresses for. Must be called before the
+    /// server becomes a witness.
     pub fn with_roster(self, roster: Roster, now: Time) -> Shard {
         let mut recoverer = self.recoverer.with_roster(roster, now);
         recoverer.step(now, two_phase::Input::Connected(self.settings.me), &mut two_phase::Output::default());
         Shard { settings: Settings { roster, ..self.settings }, recoverer, ..self }
     }
 
-    /// Sets the newest snapshot on disk, and the state that was computed from the log after it.
-    pub(crate) fn with_log(
-        mut self,
-        saved: Option<SnapshotInfo>,
-        Replayed { snapshot_schedule, commit_list, tail }: Replayed,
-    ) -> Shard {
+    /// Sets the newest snapshot on disk, and the state that was computed from the log after that
+    /// snapshot.
+    pub(crate) fn with_log(mut self, saved: Option<SnapshotInfo>, replayed: Replayed) -> Shard {
+        let Replayed { snapshot_schedule, commit_list, tail } = replayed;
         self.services = Services::new(tail);
         Shard { snapshots: SnapshotTransfer::new(saved), snapshot_schedule, commit_list, ..self }
     }
 
-    /// Replaces the default limits, except for those of the bank.
+    /// Replaces the default limits. The bank keeps its own limits.
     pub fn with_limits(self, limits: Limits) -> Shard {
         let replica = self.replica.with_limits(limits);
         let recoverer = self.recoverer.with_limits(limits);
@@ -192,20 +195,23 @@ impl Shard {
         Shard { settings: Settings { limits, ..self.settings }, replica, recoverer, comparison, ..self }
     }
 
-    /// Sets the highest level of the release that formatted the directories of all servers.
+    /// Sets the founding level: the highest level of rules that is supported by the release that
+    /// formatted the directories of all servers.
     pub fn with_founding_level(mut self, level: u32) -> Shard {
         self.rule_changes.set_founding_level(level);
         self
     }
 
-    /// Makes this server a witness. It stands aside until its own witnesses have answered.
+    /// Makes this server a witness. The server takes no part in its cluster until its own witnesses
+    /// have answered.
     pub(crate) fn with_witness(self, start: Start) -> Shard {
         let Settings { me, topology, roster, timeouts, .. } = self.settings;
-        let witness = Witness::new(me, (topology, roster), &timeouts, start);
+        let witness = Witness::new(me, topology, roster, &timeouts, start);
         Shard { rollback: RollbackDetector::new(witness), ..self }
     }
 
-    /// The waiting requests whose keys have yet to be searched for in the index, in order (J3).
+    /// Returns, in order, the waiting requests whose idempotency keys have yet to be looked up in
+    /// the journal's index (J3).
     pub(crate) fn key_searches(&mut self) -> impl Iterator<Item = (&Value, &mut KeySearch)> {
         self.requests.key_searches()
     }
@@ -218,14 +224,14 @@ impl Shard {
         self.comparison.confirmed().map_or(Slot::ZERO, |(slot, _)| slot)
     }
 
-    /// Sets the digest after a slot that was applied before this server started. Callers do so
-    /// before the first step.
+    /// Records the digest of the state after `slot`, which was applied before this server started.
+    /// Must be called before the first step.
     pub(crate) fn remember_digest(&mut self, slot: Slot, digest: u64) {
         self.comparison.applied(slot, digest);
     }
 
-    /// When the next [`Input::Timer`] is due. The driver asks before each sleep. Timers are no
-    /// outputs, so there is nothing to cancel, and no timer is stale.
+    /// Returns the time at which the next [`Input::Timer`] is due. The driver calls this before
+    /// each sleep. Timers are not outputs, so none has to be cancelled, and none is ever stale.
     pub fn next_deadline(&self) -> Time {
         let deadlines = [
             self.recovery_timers.next_deadline(),
@@ -273,7 +279,7 @@ impl Shard {
             self.rollback.testify(now, &self.replica, self.bank.ledger().map(), out);
             self.begin_snapshot(out);
             self.snapshots.free_replaced();
-            // Thousands of reads may wait, so they are checked only once in a turn.
+            // Thousands of reads may be waiting, so they are checked only once per turn.
             self.answer_reads(now, out);
             if out.stop.is_some() || out.newer_rules.is_some() {
                 out.replies.clear();
@@ -384,8 +390,8 @@ impl Shard {
         }
     }
 
-    /// Does the work that is done once for all inputs of a turn. A leader turns the waiting
-    /// requests into slots here.
+    /// Does the work that is needed once per turn, after all inputs. A leader proposes the waiting
+    /// requests here.
     fn end_turn(&mut self, now: Time, out: &mut Output) {
         self.follow_witness(now, out);
         self.recover_in_doubt(now, out);
@@ -417,7 +423,7 @@ impl Shard {
         self.replica.turn_end(now, &mut out.paxos);
         self.slow_leader.watch(now, self.requests.has_open_slots(), &self.settings.timeouts);
         if self.is_installing() {
-            // A campaign waits until the snapshot is written.
+            // Postpone any campaign until the snapshot is written.
             self.replica.catching_up(now);
         }
         if !out.paxos.records.is_empty() || self.snapshot_schedule.waits() {
@@ -427,7 +433,7 @@ impl Shard {
         }
     }
 
-    /// Adapts to the time-outs of the servers that are connected now.
+    /// Adapts to the timeouts of the servers that are currently connected.
     fn keep_pace(&mut self, now: Time, others: &[Timeouts]) {
         let pace = Pace::new(&self.settings.timeouts, others);
         let before = std::mem::replace(&mut self.settings.pace, pace);
@@ -440,9 +446,11 @@ impl Shard {
             witness.set_pace(now, pace.heartbeat);
         }
         self.services.wall_clocks.report_at_once();
-        if let Some(after) = pace.session_idle.filter(|_| pace.session_idle < before.session_idle) {
-            // The last signs of life came at the slower pace.
-            self.session_expiry.count_all_as_used(now, after);
+        if let Some(session_idle) = pace.session_idle
+            && pace.session_idle < before.session_idle
+        {
+            // Clients sent their last keep-alives at the interval that suited the longer timeout.
+            self.session_expiry.count_all_as_used(now, session_idle);
         }
     }
 
@@ -455,7 +463,8 @@ impl Shard {
         self.step_aside(now, out);
     }
 
-    /// Lets this server leave or enter its cluster, as its witness demands (W4).
+    /// Suspends or resumes this server's part in its cluster, depending on the answers of its
+    /// witnesses (W4).
     fn follow_witness(&mut self, now: Time, out: &mut Output) {
         if self.rollback.was_founded() {
             self.replica.forbid_founding();
@@ -467,14 +476,14 @@ impl Shard {
         }
     }
 
-    /// Asks the peers to compare their digests with that of the present state (P4).
+    /// Asks the peers to compare their digests with the digest of this server's current state (P4).
     fn compare_digests(&mut self) {
         if self.may_report_digest() {
             self.comparison.report(self.bank.applied(), self.bank.digest());
         }
     }
 
-    /// Whether this server has a disk that its witnesses accept (W4).
+    /// Whether this server's witnesses accept its disk (W4).
     fn may_report_digest(&self) -> bool {
         self.witness().is_some() && !self.rollback.stands_aside()
     }

@@ -10,7 +10,8 @@ use crate::two_phase;
 use crate::two_phase::message::{Refusal, Request, Response};
 
 impl Shard {
-    /// Accepts a request, or returns its response if that is already known.
+    /// Handles a request. Returns the response if it is known at once, and `None` if the request
+    /// was accepted and is answered later.
     pub(super) fn request(
         &mut self,
         now: Time,
@@ -20,8 +21,8 @@ impl Shard {
     ) -> Option<Response> {
         let number = request.number();
         let refuse = |why| Some(Response::Refused { request: number, why });
-        // P4: nobody is told anything about a state that others contradict. Probes only ask who
-        // leads.
+        // P4: a server reveals nothing about its state while other servers report different
+        // digests. A probe only asks which server leads.
         if self.comparison.is_silent() && !matches!(request, Request::Probe { .. }) {
             return refuse(Refusal::Busy);
         }
@@ -37,7 +38,8 @@ impl Shard {
             return refuse(why);
         }
         let question = match request {
-            // G12: its NO, or its close of a session, would contradict the real disks.
+            // G12: this shard may have replaced one whose disks were lost. If it voted NO or closed
+            // a session, it could contradict the original disks.
             Request::Submit { .. } if self.bank.may_replace_lost_shard() => return refuse(Refusal::Busy),
             Request::Submit { blocks, .. } => {
                 let why = self.enqueue(now, from, number, blocks).err()?;
@@ -55,8 +57,8 @@ impl Shard {
         self.reads.accept(now, from, number, question, decided, &self.settings).err().and_then(refuse)
     }
 
-    /// Why this server can accept no request now, if it does not lead or is about to stop leading.
-    /// If no leader is known, it may `campaign` first.
+    /// Returns the reason to refuse all requests, if this server does not lead or is about to step
+    /// down. If `campaign` is set and no leader is known, the server may start a campaign first.
     fn refusal(&mut self, now: Time, campaign: bool, out: &mut Output) -> Option<Refusal> {
         if let Some(why) = self.rollback.refusal(now, &self.replica) {
             return Some(why);
@@ -90,7 +92,7 @@ impl Shard {
         }
     }
 
-    /// Continues, ends or begins the drain of these accounts (T6).
+    /// Continues, ends or begins the drain of `accounts` (T6).
     pub(super) fn drain(&mut self, now: Time, accounts: &ReadAccounts, out: &mut Output) {
         let conditions = DrainConditions {
             is_phase1_decided: self.replica.phase1_decided(),
@@ -102,10 +104,11 @@ impl Shard {
         self.send_kept(now, kept, out);
     }
 
-    /// Sends the votes that a drain has kept back.
+    /// Sends the votes that a drain has withheld.
     pub(super) fn send_kept(&mut self, now: Time, kept: Vec<(Requester, Response)>, out: &mut Output) {
         for (requester, response) in kept {
-            // P4: others may contradict the results by now.
+            // P4: other servers may have reported different digests since the results were
+            // computed.
             let response = match self.comparison.is_silent() {
                 true => Response::Unsure { request: response.number() },
                 false => response,

@@ -14,6 +14,7 @@ pub(crate) struct Settings {
     pub limits: Limits,
     /// This server's own timeouts.
     pub timeouts: Timeouts,
-    /// The timeouts that also suit the connected servers. Only these change while a server runs.
+    /// The timeouts, adjusted so that they also suit the connected servers. This is the only field
+    /// that changes while a server runs.
     pub pace: Pace,
 }

@@ -1,4 +1,4 @@
-//! What drivers, monitoring and tests can read from the core of a server.
+//! Read-only access to the core of a server, for drivers, monitoring and tests.
 
 use crate::bank::Bank;
 use crate::base::config::{Limits, Timeouts, Topology};
@@ -38,40 +38,42 @@ impl Shard {
         &self.bank
     }
 
-    /// The last agreed slot at which a majority had the same digest as this server, and the digest
-    /// (P4).
+    /// The last agreed slot at which a majority had the same digest as this server, and that digest
+    /// (P4). An *agreed slot* is one at which the servers compare digests.
     pub fn confirmed_digest(&self) -> Option<(Slot, u64)> {
         self.comparison.confirmed()
     }
 
-    /// The committed transactions that are not in the log yet.
+    /// The parts of the list of committed transactions that are not written to the log yet.
     pub(crate) fn unwritten_commits(&self) -> impl Iterator<Item = Run> + '_ {
         self.commit_list.unwritten(self.bank.applied())
     }
 
-    /// Whether clients are told nothing about this server's state, because others contradict it
-    /// (P4).
+    /// Whether this server withholds its state from clients, because other servers report different
+    /// digests (P4).
     pub(crate) fn is_silent(&self) -> bool {
         self.comparison.is_silent()
     }
 
-    /// The number of keys that count towards [`Shard::key_limit`], those of reservations included.
+    /// The number of idempotency keys that count towards [`Shard::key_limit`], including the keys
+    /// of reservations.
     pub(crate) fn keys_in_use(&self) -> usize {
         keys_in_use(&self.bank)
     }
 
-    /// The most keys that this server lets its shard remember while it leads.
+    /// The maximum number of idempotency keys that the shard may remember while this server leads.
     pub(crate) fn key_limit(&self) -> usize {
         self.settings.limits.keys
     }
 
-    /// Whether this server leads, and its state has everything that its shard has decided.
+    /// Whether this server leads, and its state includes everything that its shard has decided.
     pub(crate) fn leads_up_to_date(&self) -> bool {
         self.is_established_leader() && !self.rollback.leads_behind(&self.replica) && !self.is_silent()
     }
 
-    /// The most bytes that this server can write in a turn, apart from the turn's inputs. The
-    /// reserve covers promises, notes and the server's own recoveries, which are small.
+    /// Returns the maximum number of bytes that this server can write in a turn, not counting the
+    /// turn's inputs. The reserve covers promises, notes and the server's own recoveries, which are
+    /// small.
     pub(crate) fn demand(&self) -> u64 {
         let queued: u64 = self.requests.blocks().map(record_bytes).sum();
         let sessions = self.recoverer.retiring_bytes() + self.session_expiry.demand();
@@ -84,7 +86,7 @@ impl Shard {
         self.snapshots.saved()
     }
 
-    /// The server that sends this one a snapshot.
+    /// The server from which this server is receiving a snapshot, if any.
     pub(crate) fn receives_from(&self) -> Option<NodeId> {
         self.snapshots.receives_from()
     }
@@ -98,6 +100,7 @@ impl Shard {
         self.rollback.witness()
     }
 
+    /// The state of this server's disk and shard, according to the witnesses (W4).
     pub(crate) fn condition(&self) -> Condition {
         self.rollback.condition(&self.replica)
     }
@@ -107,8 +110,8 @@ impl Shard {
         self.rollback.detected(now, &self.replica, &self.settings)
     }
 
-    /// The number of requests that wait for a slot, and the size of their blocks. Only a leader has
-    /// any.
+    /// The number of requests that wait for a slot, and the size of their blocks in bytes. Only a
+    /// leader has waiting requests.
     pub fn queue(&self) -> (usize, usize) {
         (self.requests.len(), self.requests.bytes())
     }

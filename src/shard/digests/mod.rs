@@ -1,42 +1,49 @@
-//! P4 between servers: compares the digests of their states at agreed slots.
+//! Detects servers whose states have diverged (P4), by comparing the digests (hashes) of their
+//! states at agreed slots.
 //!
 //! An *agreed slot* is one whose number is a multiple of
-//! [`Limits::digest_slots`](crate::base::config::Limits::digest_slots), or one at which some server
-//! stood when it connected to a peer or needed a confirmation. After applying one, a server
-//! *reports* its digest to the others, so an idle cluster compares its states, too. For each of the
-//! latest agreed slots, a server keeps a *view*: the digests that it knows, by server. A report
-//! carries the sender's whole view, so news travels around broken links. Once in a heartbeat
-//! interval, a server sends its view of the latest agreed slot to every server that has not shown
-//! the same view, and asks for that server's view. The exchange ends when all live servers have
-//! shown the same view. A view in which digests differ goes to all servers whenever it grows,
-//! because under load the next agreed slot comes before the heartbeat.
+//! [`Limits::digest_slots`](crate::base::config::Limits::digest_slots), or one that was the last
+//! applied slot of some server when it connected to a peer or needed a confirmation. The second
+//! kind lets an idle cluster compare its states, too. After applying an agreed slot, a server
+//! *reports* its digest to the others.
 //!
-//! A server whose own report is in a view of a cluster of n servers draws one of these conclusions:
+//! For each of the latest agreed slots, a server keeps a *view*: the digests that it knows, by
+//! server. A report carries the sender's whole view, so digests are relayed around broken links.
+//! Once per heartbeat interval, a server sends its view of the latest agreed slot to every server
+//! that has not sent the same view, and requests that server's view. The exchange ends when all
+//! live servers have sent the same view. A view in which digests differ is sent to all servers
+//! whenever it grows, because under load the next agreed slot comes before the heartbeat.
 //!
-//! * *Agreed*: a majority of the n servers reported its digest. The highest such slot is confirmed.
-//! * *Outvoted*: a majority reported one other digest. The server stops at once.
-//! * *Hopeless*: the digests differ, and no missing report can lead to a majority. The server stops
-//!   at once.
+//! In a cluster of n servers, a server draws one of these conclusions from a view that contains its
+//! own report:
+//!
+//! * *Agreed*: a majority of the n servers reported this server's digest. The highest slot with
+//!   this conclusion is *confirmed*.
+//! * *Outvoted*: a majority agrees on a different digest. The server stops at once.
+//! * *Hopeless*: the digests differ, and the missing reports cannot lead to a majority. The server
+//!   stops at once.
 //! * *Disputed*: the digests differ, and the missing reports may still lead to a majority. The
-//!   server waits for three election time-outs, and meanwhile tells clients nothing about
-//!   its state ([`Comparison::is_silent`]). Then it stops if a majority of the servers has reported
-//!   and shown exactly this view: all of these wait for the same news, and stop as well. Otherwise
-//!   it continues until the next agreed slot. Either it is disconnected and cannot serve anybody,
-//!   or other servers know more and will report it.
+//!   server waits for three election timeouts, and meanwhile withholds its state from clients
+//!   ([`DigestComparison::is_silent`]). Then it stops if a majority of the servers has reported and
+//!   sent exactly this view: all of them wait for the same missing reports, and stop as well.
+//!   Otherwise it continues until the next agreed slot. In that case either it is disconnected and
+//!   cannot serve any client, or other servers have more reports and will send them.
 //!
-//! Once a slot is confirmed, differences at earlier slots are settled. A digest also covers the
-//! path to a state ([`Bank::digest`](crate::bank::Bank::digest)), so a server that was
-//! wrong at an earlier slot has restarted since, and is right now.
+//! Once a slot is confirmed, differences at earlier slots do not matter. A digest also covers the
+//! path to a state ([`Bank::digest`](crate::bank::Bank::digest)), so a server that was wrong at an
+//! earlier slot must have restarted since, and its current state is correct.
 //!
-//! A server reports what it knows before it stops. Not all members of a majority that agree can
-//! stop. A server that stops over a dispute has shown its view to a majority. Any two of these
-//! majorities share a server, and views only grow, so one view among those of the stopping servers
-//! contains all others, with a report of each. If these reports came from a majority and were
-//! equal, the server with that view would not have stopped. In a cluster of three, one faulty
-//! server can thus stop one healthy one while the third is unreachable, but never both.
+//! A server sends its view before it stops. If a majority agrees, at least one of its members keeps
+//! running. Proof: a server that stops over a dispute has shown its view to a majority. Any two of
+//! these majorities share a server, and views only grow, so the view of one stopping server
+//! contains the views of all other stopping servers, and a report from each of them. If these
+//! reports came from a majority and were equal, the server with that view would not have stopped.
+//! In a cluster of three, one faulty server can thus stop one healthy server while the third is
+//! unreachable, but never both healthy servers.
 //!
-//! Reports travel between all servers, in a message of their own. Heartbeats connect a leader with
-//! one follower only, and a server with a wrong state has to find out by itself.
+//! Reports are messages of their own, and are sent between all servers. Heartbeats would not do,
+//! because they connect each follower only with the leader, and a server with a wrong state has to
+//! detect that by itself.
 //!
 //! Deliberately absent: the content of a digest, and the recovery from a difference. A restarted
 //! server recomputes its state from its log.
@@ -51,43 +58,45 @@ use crate::base::config::Timeouts;
 use crate::base::types::{NodeId, Slot, Time};
 use crate::shard::{Event, Output, PeerMessage};
 
-/// The number of views that a server keeps of agreed slots that it has reached.
+/// The number of views that a server keeps for agreed slots that it has applied.
 const KEPT: usize = 8;
-/// The number of views of agreed slots that it has not reached. A lagging server compares its
-/// digests with these earlier reports.
+/// The number of views that a server keeps for agreed slots that it has not applied yet. A lagging
+/// server compares its digests with these reports once it reaches their slots.
 const AHEAD: usize = 1024;
-/// The longest dispute, in election time-outs. Within one, a live server answers, but it may have
-/// to catch up first.
+/// The maximum duration of a dispute, in election timeouts. A live server answers within one
+/// election timeout, but it may have to catch up first.
 const VERDICT_WAIT_ELECTIONS: u32 = 3;
 
 /// The reported digests, by server.
 type Reports = BTreeMap<NodeId, u64>;
 
-/// "As far as I know, these servers reported these digests of their states after this slot."
+/// A report: the digests of the state after `slot` that the sender knows, by server.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Digests {
     pub slot: Slot,
     pub reports: BTreeMap<NodeId, u64>,
-    /// Whether the sender asks for the receiver's reports.
+    /// Whether the sender requests the receiver's view in return.
     pub asks: bool,
 }
 
-/// The knowledge about one agreed slot.
+/// The reports that this server has for one agreed slot, and the state of their exchange.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 struct View {
     reports: Reports,
     /// The last view that each of the other servers has sent.
     shown: BTreeMap<NodeId, Reports>,
-    /// Whether this view was sent to all servers since this server's own report, or a report that
-    /// reveals a difference, was added.
+    /// Whether this view has been sent to all servers since it last gained this server's own
+    /// report, or a report that reveals a difference.
     sent: bool,
+    /// The time at which the dispute about this slot began, if one is open.
     disputed: Option<Time>,
-    /// Whether an event has reported that digests differ.
+    /// Whether [`Event::DigestsDiffer`] has been emitted for this slot.
     noted: bool,
 }
 
+/// The conclusion that a server draws from a view. See the module documentation.
 enum Finding {
-    /// Too few reports are known, and none differ.
+    /// There are too few reports for a conclusion, and none of them differ.
     Open,
     Agreed(u64),
     Outvoted,
@@ -122,7 +131,8 @@ impl View {
         self.reports.values().any(|digest| Some(digest) != first)
     }
 
-    /// The number of servers, this one included, that have reported and shown exactly this view.
+    /// Returns the number of servers, including this one, that have a report in this view and have
+    /// sent exactly this view.
     fn backing(&self) -> usize {
         let backs =
             |(id, shown): &(&NodeId, &Reports)| self.reports.contains_key(id) && **shown == self.reports;
@@ -130,7 +140,7 @@ impl View {
     }
 }
 
-/// Why a server stops for good: its state differs from that of others (P4).
+/// The reason why a server stops permanently: its state differs from that of other servers (P4).
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Divergence {
     pub server: NodeId,
@@ -138,9 +148,10 @@ pub struct Divergence {
     pub slot: Slot,
     /// The last earlier slot at which a majority agreed with this server, as far as it remembers.
     pub agreed: Option<Slot>,
-    /// The servers that reported another digest than this one, with their digests.
+    /// The servers whose digest differs from this server's, with their digests.
     pub others: Vec<(NodeId, u64)>,
-    /// Whether a majority agrees on another digest. Otherwise nobody can tell which state is right.
+    /// Whether a majority agrees on a different digest. If not, it is unknown which state is
+    /// correct.
     pub outvoted: bool,
 }
 
@@ -177,21 +188,23 @@ pub(crate) struct Comparison {
     me: NodeId,
     /// The servers of the cluster, this one included.
     servers: Vec<NodeId>,
-    /// Every multiple of this is an agreed slot.
+    /// Every multiple of this number is an agreed slot.
     every: u64,
+    /// The time between two transmissions of the latest view.
     pace: Duration,
     patience: Duration,
     views: BTreeMap<Slot, View>,
     /// The last slot that this server applied.
     reached: Slot,
-    /// Whether there were reports since the end of the last turn.
+    /// Whether a report was added or received since the end of the last turn.
     news: bool,
     confirmed: Option<(Slot, u64)>,
-    /// When to repeat the latest view to the servers that have not shown the same one.
+    /// The time at which to resend the latest view to the servers that have not sent the same view.
     repeat_due: Option<Time>,
-    /// When the first open dispute ends.
+    /// The time at which the first open dispute ends.
     dispute_ends: Option<Time>,
-    /// The last slot that was compared ahead of time, and when that counts as failed.
+    /// The slot of the last [`DigestComparison::report_early`], and the time at which that attempt
+    /// expires.
     hurried: (Slot, Time),
 }
 
@@ -214,12 +227,12 @@ impl Comparison {
         }
     }
 
-    /// Replaces the distance between agreed slots, before the first report.
+    /// Sets the distance between regular agreed slots. Must be called before the first report.
     pub(crate) fn with_every(self, every: u64) -> Comparison {
         Comparison { every, ..self }
     }
 
-    /// Replaces the time between two reports.
+    /// Sets the time between two transmissions of the latest view.
     pub(crate) fn set_pace(&mut self, pace: Duration) {
         self.pace = pace;
     }
@@ -229,18 +242,19 @@ impl Comparison {
         self.confirmed
     }
 
-    /// Whether a dispute is open. Meanwhile clients are told nothing about a state that may be
-    /// wrong. Every dispute ends by itself.
+    /// Whether a dispute is open. During a dispute, the server withholds its state from clients,
+    /// because the state may be wrong. Every dispute ends after a timeout.
     pub(crate) fn is_silent(&self) -> bool {
         self.dispute_ends.is_some()
     }
 
-    /// When [`Comparison::turn_end`] should be called next.
+    /// The time at which [`DigestComparison::turn_end`] should be called next.
     pub(crate) fn next_deadline(&self) -> Option<Time> {
         self.repeat_due.into_iter().chain(self.dispute_ends).min()
     }
 
-    /// Notes the digest of this server after a slot that it has applied.
+    /// Handles a slot that this server has applied. `digest` is the digest of the state after the
+    /// slot.
     pub(crate) fn applied(&mut self, slot: Slot, digest: u64) {
         self.reached = slot;
         if slot.0.is_multiple_of(self.every) || self.views.contains_key(&slot) {
@@ -248,7 +262,8 @@ impl Comparison {
         }
     }
 
-    /// Makes the last slot that this server has applied an agreed one.
+    /// Makes `slot`, the last slot that this server has applied, an agreed slot, and adds this
+    /// server's digest to its view.
     pub(crate) fn report(&mut self, slot: Slot, digest: u64) {
         if slot > Slot::ZERO {
             self.reached = slot;
@@ -258,27 +273,27 @@ impl Comparison {
         }
     }
 
-    /// Like [`Comparison::report`], for somebody who waits for a confirmation. One such report is
-    /// open at a time, because more would push each other out before the peers answer. The peers
-    /// may have passed its slot, so it stays open for one election time-out at most.
+    /// Like [`DigestComparison::report`], for a caller that waits for a confirmation. Only one
+    /// early report is open at a time, because several would evict each other's views before the
+    /// peers answer. The peers may already have passed `slot`, so an early report stays open for at
+    /// most one election timeout.
     pub(crate) fn hurry(&mut self, now: Time, slot: Slot, digest: u64) {
         let (open, until) = self.hurried;
         if until <= now || self.confirmed.is_some_and(|(confirmed, _)| open <= confirmed) {
             self.hurried = (slot, now + self.patience / VERDICT_WAIT_ELECTIONS);
             self.report(slot, digest);
-            // A peer may have restarted since it showed this view.
+            // A peer may have restarted since it sent this view.
             self.views.entry(slot).and_modify(|view| view.sent = false);
         }
     }
 
-    /// Whether a report about `slot` calls for one about `applied`, where this server stands. If it
-    /// has passed a slot at which others differ, only a later one can settle their dispute.
+    /// Whether a received report about `slot` requires this server to report its digest for
+    /// `applied`, its last applied slot. If the server has passed a slot at which other servers
+    /// differ, only a report about a later slot can settle their dispute.
     pub(crate) fn awaits_report(&self, slot: Slot, applied: Slot) -> bool {
-        let lacks = |view: &&View| !view.reports.contains_key(&self.me);
-        self.views
-            .get(&slot)
-            .filter(lacks)
-            .is_some_and(|view| slot == applied || slot < applied && view.differs())
+        let Some(view) = self.views.get(&slot) else { return false };
+        let has_own_report = view.reports.contains_key(&self.me);
+        !has_own_report && (slot == applied || (slot < applied && view.differs()))
     }
 
     /// Handles a report from another server.
@@ -298,7 +313,9 @@ impl Comparison {
             }
         }
         view.shown.insert(from, m.reports.clone());
-        view.sent &= view.reports.len() == known || !view.differs();
+        if view.reports.len() != known && view.differs() {
+            view.sent = false;
+        }
         if m.asks {
             tell(m.slot, view, [from], false, out);
         }
@@ -316,7 +333,7 @@ impl Comparison {
         }
     }
 
-    /// Restarts the time-outs of all disputes after a disconnection, during which no report could
+    /// Restarts the timeouts of all disputes after a disconnection, during which no report could
     /// arrive.
     pub(crate) fn resume(&mut self) {
         for view in self.views.values_mut() {
@@ -325,7 +342,7 @@ impl Comparison {
         self.news = true;
     }
 
-    /// Ends a turn: judges the views, and sends reports.
+    /// Ends a turn: draws a conclusion from each view, and sends reports.
     pub(crate) fn turn_end(&mut self, now: Time, out: &mut Output) {
         let due = self.next_deadline().is_some_and(|due| due <= now);
         if !std::mem::take(&mut self.news) && !due {
@@ -342,20 +359,17 @@ impl Comparison {
                 out.events.push(Event::DigestConfirmed { slot: *slot });
             }
         }
-        // Where a majority agrees at a later slot, earlier differences do not matter.
+        // Differences at earlier slots do not matter once a majority agrees at a later slot.
         let settled = self.confirmed.map_or(Slot::ZERO, |(slot, _)| slot);
         for (slot, view) in &mut self.views {
-            // The majority notes it as well, because a server that is outvoted stops at once.
-            if view.reports.contains_key(&self.me)
-                && view.differs()
-                && !std::mem::replace(&mut view.noted, true)
-            {
+            // The servers of the majority emit the event too, because an outvoted server stops at
+            // once.
+            if view.reports.contains_key(&self.me) && view.differs() && !view.noted {
+                view.noted = true;
                 out.events.push(Event::DigestsDiffer { slot: *slot });
             }
-            let finding = match view.judge(self.me, self.servers.len()) {
-                _ if *slot <= settled => Finding::Open,
-                finding => finding,
-            };
+            let finding =
+                if *slot <= settled { Finding::Open } else { view.judge(self.me, self.servers.len()) };
             if !matches!(finding, Finding::Disputed) {
                 view.disputed = None;
             }
@@ -389,7 +403,10 @@ impl Comparison {
             tell(*slot, view, peers.iter().copied(), false, out);
         }
         let latest = self.views.iter().rfind(|(_, view)| reported(view));
-        let Some((slot, view)) = latest else { return self.repeat_due = None };
+        let Some((slot, view)) = latest else {
+            self.repeat_due = None;
+            return;
+        };
         let behind: Vec<NodeId> =
             peers.into_iter().filter(|peer| view.shown.get(peer) != Some(&view.reports)).collect();
         self.repeat_due = match self.repeat_due {
@@ -404,7 +421,8 @@ impl Comparison {
         };
     }
 
-    /// Stops this server, after a last report of what it knows. Some of its receivers may continue.
+    /// Stops this server, after sending its view of `slot` one last time. Some of the receivers may
+    /// keep running.
     fn stop(&self, slot: Slot, outvoted: bool, out: &mut Output) {
         let view = &self.views[&slot];
         tell(slot, view, self.peers(), false, out);

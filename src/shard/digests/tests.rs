@@ -1,4 +1,5 @@
-//! All orders in which reports may arrive, and lost reports.
+//! Tests the comparison of digests with all orders in which reports may arrive, and with lost
+//! reports.
 
 use super::*;
 
@@ -14,7 +15,7 @@ fn patience() -> Duration {
     timeouts().election() * VERDICT_WAIT_ELECTIONS
 }
 
-/// The servers of one cluster, and the messages on their way.
+/// The servers of one cluster, and the messages in flight.
 struct World {
     now: Time,
     servers: BTreeMap<NodeId, Comparison>,
@@ -58,7 +59,7 @@ impl World {
         self.turn(id, |server, _| server.applied(slot, digest));
     }
 
-    /// Delivers the n-th message on its way.
+    /// Delivers the `n`-th message in flight.
     fn deliver(&mut self, n: usize) {
         let (from, to, message, _) = self.wire.remove(n);
         let PeerMessage::Digests(m) = message else { panic!("only digests are sent here") };
@@ -103,15 +104,15 @@ impl World {
     }
 }
 
-/// A small generator of choices, to sample the orders of five servers.
+/// Returns the next pseudo-random number. The tests use it to sample the orders of five servers.
 fn next(seed: &mut u64) -> usize {
     *seed = seed.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
     (*seed >> 33) as usize
 }
 
-/// Applies the slot on all servers with these digests. `choose` determines the order of applying
-/// and receiving. If `prompt`, answers to messages arrive at once, which keeps the number of orders
-/// small.
+/// Applies the slot on all servers, which compute the given `digests`. `choose` determines the
+/// order of applying and receiving. If `prompt` is set, answers to messages arrive at once, which
+/// keeps the number of orders small.
 fn run(digests: &[u64], prompt: bool, mut choose: impl FnMut(usize) -> usize) -> World {
     let mut world = World::new(digests.len() as u16);
     let mut left: Vec<u16> = (1..=digests.len() as u16).collect();
@@ -131,7 +132,8 @@ fn run(digests: &[u64], prompt: bool, mut choose: impl FnMut(usize) -> usize) ->
     world
 }
 
-/// Calls `each` with every sequence of choices, one after the other.
+/// Calls `each` with every sequence of choices, one after the other. Returns the number of
+/// sequences.
 fn every_order(mut each: impl FnMut(&mut dyn FnMut(usize) -> usize)) -> usize {
     let mut path: Vec<(usize, usize)> = Vec::new();
     let mut runs = 0;
@@ -189,8 +191,8 @@ fn of_three_that_agree_nobody_stops_in_every_order() {
 fn of_three_that_all_differ_all_stop_in_every_order() {
     every_order(|choose| {
         let mut world = run(&[RIGHT, WRONG, 5], true, choose);
-        // The last server to report may have stopped before its report reached all others. Its last
-        // message did.
+        // The last server to report may have stopped before its report reached all others, but the
+        // message that it sent when it stopped did reach them.
         world.pass(timeouts().heartbeat() * 2);
         assert_eq!(world.stopped(), [1, 2, 3]);
         assert!(world.stopped.values().all(|stop| !stop.outvoted));
@@ -229,7 +231,7 @@ fn of_five_without_a_majority_all_stop() {
     }
 }
 
-/// All reports are lost for a while. The repeated ones arrive.
+/// All reports are lost at first. The resent ones arrive.
 #[test]
 fn what_is_lost_is_said_again() {
     for digests in [[RIGHT, RIGHT, RIGHT], [RIGHT, RIGHT, WRONG]] {
@@ -284,8 +286,8 @@ fn what_two_cannot_tell_each_other_the_third_tells_them() {
     assert!(world.servers.values().all(|s| s.confirmed() == Some((SLOT, RIGHT))));
 }
 
-/// S3 is wrong and hears only from S2. Agreed slots follow each other so fast that nothing is ever
-/// repeated.
+/// S3 is wrong and can reach only S2. Agreed slots follow each other so fast that no report is ever
+/// resent.
 #[test]
 fn under_load_news_gets_around_a_link_that_is_cut() {
     let mut world = World::new(3);
@@ -332,8 +334,8 @@ fn one_wrong_server_never_stops_both_of_two_that_agree() {
     assert!(one > 0 && both > 0, "the schedule that this test is about never came up: {one}, {both}");
 }
 
-/// A server that is disconnected right after it heard of a difference does not stop, and serves
-/// clients again.
+/// A server that is disconnected right after it received a differing report does not stop, and
+/// serves clients again.
 #[test]
 fn nobody_stops_over_what_a_majority_has_not_shown() {
     let mut world = World::new(3);
@@ -436,8 +438,8 @@ fn a_server_that_lags_compares_with_what_others_reported_before() {
 }
 
 /// S3 agrees with S1 at a later slot, and S1 never receives S3's report for the earlier one, for
-/// example because S3 restarted since. S2 is wrong, and S3 has already stopped over that. S1 must
-/// not follow it, or no server would be left.
+/// example because S3 has restarted since. S2 is wrong, and S3 has already stopped because of that.
+/// S1 must not stop too, or no server would be left.
 #[test]
 fn what_a_majority_agrees_on_later_settles_what_differed_before() {
     let mut world = World::new(3);
@@ -449,7 +451,7 @@ fn what_a_majority_agrees_on_later_settles_what_differed_before() {
     let right = Digests { slot: Slot(8), reports: Reports::from([(NodeId(3), RIGHT)]), asks: false };
     world.turn(1, |server, out| server.hear(NodeId(3), &right, out));
     assert!(!world.servers[&NodeId(1)].is_silent());
-    // S2 shows exactly what S1 knows about the first slot, for as long as S1 waits.
+    // S2 sends exactly S1's view of the first slot, for as long as S1 waits.
     let shown = Reports::from([(NodeId(1), RIGHT), (NodeId(2), WRONG)]);
     let shown = Digests { slot: Slot(4), reports: shown, asks: false };
     for _ in 0..2 {
@@ -468,7 +470,7 @@ fn a_hurried_report_is_repeated_for_a_peer_that_has_restarted() {
         world.turn(1, |server, _| server.hurry(now, Slot(7), RIGHT));
         world.pass(patience());
     };
-    // S2 lags, and shows the view of S1 before it forgets it.
+    // S2 lags. It sends the same view as S1, and then loses it in a restart.
     hurry(&mut world);
     world.servers.insert(NodeId(2), World::new(3).servers[&NodeId(2)].clone());
     hurry(&mut world);

@@ -1,4 +1,5 @@
-//! The disk work of a turn that serves lagging servers: old entries and snapshots.
+//! The disk work of a turn that serves lagging servers: reading old log entries, and reading and
+//! writing snapshots.
 
 use std::io::ErrorKind;
 
@@ -9,7 +10,8 @@ use crate::paxos::ReadLog;
 use crate::shard::{Event, Input, Output, ReadPiece, Shard};
 use crate::wal::{Pieces, StableLog};
 
-/// Reads the entries that the core asked for. Returns whether there were any requests.
+/// Reads the log entries that the core requested, and passes them to the core. Returns whether
+/// there were any requests.
 pub(super) fn read_entries(
     now: Time,
     shard: &mut Shard,
@@ -25,7 +27,8 @@ pub(super) fn read_entries(
     stepped
 }
 
-/// Reads the pieces of snapshots that the core asked for. Returns whether there were any requests.
+/// Reads the snapshot pieces that the core requested, and passes them to the core. Returns whether
+/// there were any requests.
 pub(super) fn read_pieces(
     now: Time,
     shard: &mut Shard,
@@ -36,11 +39,11 @@ pub(super) fn read_pieces(
     let stepped = !pieces.is_empty();
     for read in pieces {
         let bytes = wal.read_piece(read.slot, read.n).unwrap_or_else(|e| {
-            // W2: other servers have the same snapshot, or the receiver can do without it.
+            // W2: other servers have the same snapshot, or the receiver does not need it.
             let slot = read.slot;
             let why = e.to_string();
             out.events.push(Event::SnapshotDamaged { slot, why });
-            // Other errors may be temporary, such as a lack of file descriptors.
+            // Other errors may be temporary, such as running out of file descriptors.
             if matches!(e.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) {
                 wal.distrust_snapshot(slot);
                 shard.step(now, Input::Snapshot(wal.snapshot()), out);
@@ -53,8 +56,8 @@ pub(super) fn read_pieces(
     stepped
 }
 
-/// W2: if the disk cannot return an entry, the core asks other servers for it, and this server
-/// continues.
+/// Reads the entries for one request. If the disk cannot return an entry, this server keeps
+/// running, and the core requests the entry from other servers (W2).
 fn read_log(wal: &impl StableLog, read: ReadLog, out: &mut Output) -> Input {
     let ReadLog { purpose, from, to, max_bytes } = read;
     match wal.read(from, max_bytes) {
@@ -70,8 +73,8 @@ fn read_log(wal: &impl StableLog, read: ReadLog, out: &mut Output) -> Input {
     }
 }
 
-/// An image whose digest is checked while it is written, because the log before it is deleted once
-/// it is durable.
+/// An image of the bank whose digest is verified while it is written as a snapshot. The check is
+/// needed because the log before a snapshot is deleted once the snapshot is durable.
 #[derive(Debug)]
 pub(crate) struct Checked {
     image: Image,
@@ -96,7 +99,8 @@ impl Pieces for Checked {
     }
 }
 
-/// Tells the core if its newest durable snapshot has changed, or if one could not be installed.
+/// Notifies the core if the newest durable snapshot has changed, or if a received snapshot could
+/// not be installed.
 pub(super) fn report_snapshot(now: Time, shard: &mut Shard, wal: &mut impl StableLog, out: &mut Output) {
     if wal.snapshot() != shard.snapshot_saved() {
         shard.step(now, Input::Snapshot(wal.snapshot()), out);

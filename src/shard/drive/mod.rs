@@ -1,14 +1,17 @@
-//! Persist, then release: the order of one turn, for every driver.
+//! The order of one turn (an iteration of a server's event loop), for every driver: persist first,
+//! then release the messages that depend on the disk.
 //!
-//! 0. Reserve space for everything that the turn may write, or tell the core how much there is.
+//! 0. Reserve space for everything that the turn may write, or report to the core how much space is
+//!    left.
 //! 1. Step all inputs of the turn, then `TurnEnd`, at which a leader closes its batch.
-//! 2. Send everything that vouches for nothing on disk: proposals, heartbeats, and replies about
-//!    decided slots.
+//! 2. Send all messages that promise nothing about the disk: proposals, heartbeats, and replies
+//!    about decided slots.
 //! 3. Append the records as one group, and sync **once** (P1).
 //! 4. Release the messages that waited for the disk. Messages from this server to itself, such as a
 //!    leader's own vote, start another round of the same turn, which usually needs no disk.
 //!
-//! Followers therefore write while their leader does, and nobody waits for two disks in a row.
+//! Followers therefore write at the same time as their leader, and no request waits for two syncs
+//! in a row.
 
 mod catch_up;
 mod restart;
@@ -28,31 +31,33 @@ use catch_up::{read_entries, read_pieces, report_snapshot};
 pub(crate) use restart::load;
 pub use restart::{ServerConfig, restore};
 
-/// The interface of a driver. Delivery is not guaranteed: the protocol tolerates the loss of any
-/// message.
+/// The interface through which a turn sends messages and reports events. Each driver implements it.
+/// Delivery is not guaranteed: the protocol tolerates the loss of any message.
 pub trait Ports {
     /// Sends a message to another server of the cluster.
     fn peer(&mut self, to: NodeId, message: &PeerMessage);
     fn client(&mut self, to: ClientId, response: Response);
     /// Sends a request to a server of another cluster, in the role of a client.
     fn remote(&mut self, to: NodeId, request: Request);
-    /// Sends a testimony to any server of the bank. Only a [witness](watch) has some.
+    /// Sends a testimony to any server of the bank. Only a [witness](make_witness) produces
+    /// testimonies.
     fn testimony(&mut self, _to: NodeId, _testimony: Testimony) {}
-    /// Asks for a connection to a server of another cluster.
+    /// Requests a connection to a server of another cluster.
     fn connect(&mut self, to: NodeId);
     /// Sends everything that is buffered, because a slow disk operation follows.
     fn flush(&mut self);
     fn synced(&mut self, stats: &CommitStats);
     fn paxos_event(&mut self, event: paxos::Event);
     fn shard_event(&mut self, event: shard::Event);
-    /// All inputs of a round have been stepped, and nothing that follows from them has left yet.
+    /// Called when all inputs of a round have been stepped, before any of the resulting output is
+    /// sent.
     fn stepped(&mut self, _shard: &Shard) {}
 }
 
 /// Runs one turn of a server.
 ///
-/// After an error the server must stop for good. Either it is unknown what reached the disk, or the
-/// server's state differs from that of the others ([`divergence`]).
+/// After an error the server must stop permanently. Either it is unknown what reached the disk, or
+/// the server's state differs from that of the other servers ([`divergence`]).
 pub fn turn(
     now: Time,
     shard: &mut Shard,
@@ -72,14 +77,16 @@ pub fn turn(
         let mut round = std::mem::take(&mut out);
         send_now(&mut round, ports);
         if let Some(divergence) = round.stop {
-            // P4: the last messages are for its peers, and nothing is written any more.
+            // P4: send the last messages to the peers, and write nothing more.
             ports.flush();
             return Err(std::io::Error::other(divergence));
         }
         if let Some(newer_rules) = round.newer_rules {
             return Err(std::io::Error::other(newer_rules));
         }
-        round.unlisted.map_or(Ok(()), |unlisted| Err(std::io::Error::other(unlisted)))?;
+        if let Some(unlisted) = round.unlisted {
+            return Err(std::io::Error::other(unlisted));
+        }
         persist(&round.paxos.records, shard, wal, ports)?;
         reserve_for_own_messages(now, shard, wal, &round.paxos, &mut out)?;
         if let Some((image, foreign)) = round.snapshot {
@@ -136,10 +143,11 @@ fn persist(
             wal.append(record);
         }
     }
-    // This comes after the records: the header of a record must not state slots as decided whose
-    // values are in later records, or older votes would count as these values. It is necessary even
-    // without records, because the values decided in this turn are in the log. Otherwise a value
-    // that is learned next would count as a mere vote.
+    // The decided slot is set after the records are appended. The header of a record must not
+    // declare a slot as decided whose value is in a later record, or a restart would take an older
+    // vote for the decided value. The call is necessary even without records, because the values
+    // that were decided in this turn are already in the log. Without the call, a restart would take
+    // the next learned value for a mere vote.
     wal.set_decided(shard.replica().decided());
     if !records.is_empty() {
         let stats = wal.commit()?;
@@ -148,8 +156,8 @@ fn persist(
     Ok(())
 }
 
-/// Reserves space again, if records have used some or this server's messages to itself need some. A
-/// candidate that is alone in its cluster receives all of its own votes at once.
+/// Reserves space again if records have used some, or if this server's messages to itself need
+/// some. A candidate that is alone in its cluster receives all of its own votes at once.
 fn reserve_for_own_messages(
     now: Time,
     shard: &mut Shard,
@@ -165,8 +173,8 @@ fn reserve_for_own_messages(
     Ok(())
 }
 
-/// Sends the messages that waited for the disk, and steps those of this server to itself. Returns
-/// whether there were any of the latter.
+/// Sends the messages that waited for the disk, and steps the messages from this server to itself.
+/// Returns whether any message was stepped.
 fn release(
     now: Time,
     shard: &mut Shard,
@@ -187,8 +195,8 @@ fn release(
     stepped
 }
 
-/// Returns the difference from other servers that caused an error of [`turn`], unless the disk
-/// failed (P4).
+/// Returns the divergence from other servers that caused an error of [`turn`] (P4), or `None` if
+/// the error has another cause.
 pub fn divergence(error: &std::io::Error) -> Option<&Divergence> {
     error.get_ref()?.downcast_ref()
 }
@@ -198,9 +206,9 @@ pub(crate) fn newer_rules(error: &std::io::Error) -> Option<&NewerRules> {
     error.get_ref()?.downcast_ref()
 }
 
-/// Reserves space before work. Afterwards either everything fits that the core may write, or the
-/// core knows the limit and produces no more. A group of records is therefore never left half
-/// written, or unwritten, for lack of space.
+/// Reserves space before the core does any work. Afterwards either everything that the core may
+/// write fits, or the core knows the limit and stays within it. A full disk therefore never leaves
+/// a group of records half written or unwritten.
 fn reserve_space(
     now: Time,
     shard: &mut Shard,
@@ -214,8 +222,8 @@ fn reserve_space(
     Ok(())
 }
 
-/// Makes a restored server a witness for its own cluster, and for the `reach` nearest ones on
-/// either side (W4). Its driver calls [`remember`] after each turn.
+/// Makes a restored server a witness for its own cluster, and for the `reach` nearest clusters on
+/// either side (W4). The driver must call [`store_witness_memory`] after each turn.
 pub(crate) fn watch<D: Disk>(shard: Shard, random: u64, wal: &Wal<D>, reach: u16) -> Shard {
     let (incarnation, origin) = wal.counts_as();
     let (reincarnation, bytes) = wal.memory();
@@ -223,22 +231,24 @@ pub(crate) fn watch<D: Disk>(shard: Shard, random: u64, wal: &Wal<D>, reach: u16
     shard.with_witness(Start { memory: Memory::decode(reincarnation, bytes), disk, process: random, reach })
 }
 
-/// Tells a witness how far the log is synced, and stores its memory if that is due.
+/// Reports to the server's witness how far the log is synced, and stores the witness's memory if
+/// that is due.
 ///
 /// # Errors
 ///
-/// The disk failed, and the server must stop.
+/// Fails if the disk failed. The server must then stop.
 pub(crate) fn remember<D: Disk>(shard: &mut Shard, wal: &mut Wal<D>) -> std::io::Result<()> {
     let Some(witness) = shard.witness_mut() else { return Ok(()) };
     witness.remember(wal.synced_bytes(), |memory| wal.store_memory(memory.reincarnation(), &memory.encode()))
 }
 
-/// Records the decided slot of a server that stops in good order, unless its disk is full. A timer
-/// would do so a moment later, and tools that read the directory list only decided slots.
+/// Records the decided slot when a server shuts down cleanly, unless its disk is full. A running
+/// server would record the slot shortly afterwards on a timer, and tools that read the directory
+/// list only decided slots.
 ///
 /// # Errors
 ///
-/// The disk failed.
+/// Fails if the disk failed.
 pub(crate) fn save_decided(shard: &Shard, wal: &mut impl StableLog) -> std::io::Result<()> {
     if let Some(slot) = shard.replica().unsaved_decided()
         && wal.secure(limits::RECORD_BYTES, false)?.is_none()

@@ -11,7 +11,7 @@ fn io_error(source: std::io::Error) -> StorageError {
     StorageError::Io { file: "the write-ahead log".into(), doing: "reading it back", source }
 }
 
-/// Loads the bank from a server's newest snapshot, or creates a new one if there is none.
+/// Loads the bank from a server's newest snapshot, or creates a new bank if there is no snapshot.
 pub(crate) fn load(
     topology: Topology,
     id: ShardId,
@@ -30,7 +30,7 @@ pub(crate) fn load(
     incoming.finish().map_err(refused)
 }
 
-/// The error of a disk whose snapshot yields no bank.
+/// Returns the error for a snapshot from which no bank can be loaded.
 fn refused_snapshot(slot: Slot, error: ImageError) -> StorageError {
     let file = format!("the snapshot of slot {slot}");
     let what = error.to_string();
@@ -41,14 +41,16 @@ fn refused_snapshot(slot: Slot, error: ImageError) -> StorageError {
 }
 
 /// Applies every decided value in the log that the bank does not contain yet. Returns the last
-/// agreed slot and its digest.
+/// agreed slot (at which servers compare digests) and its digest.
 fn replay(
     bank: &mut Bank,
-    Replayed { snapshot_schedule, commit_list, tail }: &mut Replayed,
+    replayed: &mut Replayed,
     decided: Slot,
-    ServerConfig { limits: Limits { digest_slots, .. }, journal_held, .. }: ServerConfig,
+    config: ServerConfig,
     wal: &impl StableLog,
 ) -> Result<Option<(Slot, u64)>, StorageError> {
+    let Replayed { snapshot_schedule, commit_list, tail } = replayed;
+    let digest_slots = config.limits.digest_slots;
     let mut effects = Effects::default();
     let agreed = |bank: &Bank| {
         let slot = bank.applied();
@@ -71,7 +73,7 @@ fn replay(
                 }
                 snapshot_schedule.applied(bank, &value);
                 commit_list.applied(slot, &effects.history);
-                tail.replayed(slot, head, bank.ledger().head(), effects.events.bytes(), journal_held);
+                tail.replayed(slot, head, bank.ledger().head(), effects.events.bytes(), config.journal_held);
                 last = agreed(bank).or(last);
             }
         }
@@ -86,13 +88,13 @@ pub struct ServerConfig {
     pub topology: Topology,
     pub timeouts: Timeouts,
     pub limits: Limits,
-    /// The position up to which finished files hold the journal. A restart keeps only the later
-    /// events in memory.
+    /// The position up to which the journal is stored in finished files. A restart keeps only the
+    /// later events in memory.
     pub journal_held: u64,
 }
 
 impl ServerConfig {
-    /// The configuration with the default time-outs and limits.
+    /// Returns the configuration with the default timeouts and limits.
     pub fn new(server: NodeId, topology: Topology) -> ServerConfig {
         ServerConfig {
             server,
@@ -104,8 +106,8 @@ impl ServerConfig {
     }
 }
 
-/// Restores a server from its disk: the bank from its snapshot and the decided slots after it, and
-/// the replica from its promise and votes.
+/// Restores a server from its disk: the bank from the snapshot and the decided slots after it, and
+/// the replica from the stored promise and votes.
 pub fn restore(
     config: ServerConfig,
     now: Time,
@@ -127,8 +129,8 @@ pub fn restore(
     let agreed = replay(&mut bank, &mut replayed, recovered.decided, config, wal)?;
     // P2: the votes of a server follow its decided slot without a gap.
     let expected = (recovered.decided.0 + 1..).map(Slot);
-    if let Some((slot, ..)) = recovered.votes.iter().zip(expected).find_map(|(v, e)| (v.0 != e).then_some(v))
-    {
+    let voted = recovered.votes.iter().map(|(slot, ..)| *slot);
+    if let Some((slot, _)) = voted.zip(expected).find(|(slot, expected)| slot != expected) {
         return Err(StorageError::Damaged {
             file: "the write-ahead log".into(),
             offset: None,

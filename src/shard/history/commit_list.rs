@@ -1,24 +1,27 @@
 //! Writes the list of committed transactions to the log (B3).
 //!
-//! Applying a slot yields the transactions that it committed. Those up to each agreed slot become
-//! one record of the log, once a majority has confirmed the state there (P4). Otherwise a server
-//! that computed a wrong state would preserve its mistake. The record is written together with
-//! others and never synced for its own sake. A crash before that loses nothing, because a restart
-//! applies these slots again. A snapshot would end that possibility, so it waits until the list
-//! before it is written.
+//! Applying a slot yields the transactions that it committed. The transactions up to each *agreed
+//! slot* (a slot at which the servers compare digests) become one record of the log, once a
+//! majority has confirmed the state after that slot (P4). Without that condition, a server that
+//! computed a wrong state would preserve its mistake.
+//!
+//! The record is written together with other records, and never causes a sync of its own. A crash
+//! before the sync loses nothing, because a restart applies these slots again. A restart cannot
+//! apply slots that precede its snapshot, so a snapshot waits until the list up to its slot is
+//! written.
 
 use std::collections::VecDeque;
 
 use crate::base::config::limits::{RECORD_BYTES, VALUE_BYTES};
 use crate::base::types::{Record, Slot, Value};
 
-/// A run of slots ends before its agreed slot if it reaches this many bytes.
+/// A [`CommitBatch`] ends before the next agreed slot if it reaches this size.
 const MAX_RUN_BYTES: usize = 64 * 1024;
-/// The most bytes that may wait. A server that applies slots for so long without hearing from a
-/// majority drops the oldest runs from its list.
+/// The maximum total size of the batches that wait to be written. A server that exceeds it, because
+/// it applies slots without a confirmation from a majority, drops the oldest batches.
 const MAX_UNWRITTEN_BYTES: u64 = 64 * 1024 * 1024;
 
-/// The transactions that a run of slots committed, encoded by
+/// The transactions that the slots `from..=to` committed, encoded by
 /// [`crate::bank::numbered::commit_list`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Run {
@@ -28,7 +31,7 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// The records that hold this run, none larger than the largest value.
+    /// Splits this batch into log records, none of which is larger than the largest value.
     fn records(&self) -> impl Iterator<Item = Record> + '_ {
         let parts = self.bytes.len().div_ceil(VALUE_BYTES).max(1);
         (0..parts).map(move |n| {
@@ -38,33 +41,36 @@ impl Run {
         })
     }
 
+    /// The number of bytes that the records of this batch need in the log.
     fn cost(&self) -> u64 {
         self.bytes.len() as u64 + RECORD_BYTES * self.bytes.len().div_ceil(VALUE_BYTES).max(1) as u64
     }
 }
 
-/// The end of the list of committed transactions, which is not in the log yet.
+/// The newest part of the list of committed transactions, which is not in the log yet.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct CommitList {
     digest_slots: u64,
-    /// The first slot of the open run, and its transactions so far.
+    /// The first slot of the open batch.
     from: Slot,
+    /// The transactions of the open batch so far.
     bytes: Vec<u8>,
-    /// Complete runs that are not written yet.
+    /// The complete batches that are not written yet, oldest first.
     closed: VecDeque<Run>,
-    /// The number of complete runs for which the log certainly has space.
+    /// The number of complete batches for which the log is certain to have space.
     secured: usize,
 }
 
 impl CommitList {
-    /// Starts after the slot `noted`. Everything up to there is in the log, or will never be.
+    /// Creates a list that begins after the slot `noted`. The transactions up to that slot are in
+    /// the log, or never will be.
     pub(crate) fn new(noted: Slot, digest_slots: u64) -> CommitList {
         let bytes = Vec::new();
         let closed = VecDeque::new();
         CommitList { digest_slots, from: noted.next(), bytes, closed, secured: 0 }
     }
 
-    /// Adds the transactions of the next slot.
+    /// Adds `bytes`, the encoded transactions of the next slot.
     pub(crate) fn applied(&mut self, slot: Slot, bytes: &[u8]) {
         if slot < self.from {
             return;
@@ -86,48 +92,50 @@ impl CommitList {
         }
     }
 
-    /// Continues after a snapshot of `slot`. Its digest does not confirm the state that this server
-    /// computed before, so runs that are not confirmed yet never will be, and are dropped.
+    /// Continues after a snapshot of `slot` has been installed. The snapshot's digest does not
+    /// confirm the state that this server computed before, so the batches after `confirmed` can
+    /// never be confirmed, and are dropped.
     pub(crate) fn jump(&mut self, confirmed: Slot, slot: Slot) {
         self.closed.retain(|run| run.to <= confirmed);
         self.bytes.clear();
         self.from = slot.next();
     }
 
-    /// The bytes of the records that wait.
+    /// The number of bytes that the complete, unwritten batches need in the log.
     pub(crate) fn demand(&self) -> u64 {
         self.closed.iter().map(Run::cost).sum()
     }
 
-    /// Notes that the log has space for all waiting runs, or that [`CommitList::write`] will
-    /// receive the space that is left.
+    /// Notes that the log has space for all waiting batches, or that [`CommitList::write`] will be
+    /// passed the space that is left.
     pub(crate) fn secure(&mut self) {
         self.secured = self.closed.len();
     }
 
-    /// Hands out the runs that are confirmed and certain to fit: on a full disk, at most `space`
-    /// bytes.
+    /// Moves the batches that are confirmed and certain to fit to `records`. On a full disk, they
+    /// take at most `space` bytes.
     pub(crate) fn write(&mut self, confirmed: Slot, mut space: u64, records: &mut Vec<Record>) {
-        let fits = |run: &&Run| {
-            let left = space.checked_sub(run.cost());
-            space = left.unwrap_or(0);
-            left.is_some()
-        };
         let confirmed = self.closed.iter().take(self.secured).take_while(|run| run.to <= confirmed);
-        let ready = confirmed.take_while(fits).count();
+        let mut ready = 0;
+        for run in confirmed {
+            let Some(left) = space.checked_sub(run.cost()) else { break };
+            space = left;
+            ready += 1;
+        }
         self.secured -= ready;
         for run in self.closed.drain(..ready) {
             records.extend(run.records());
         }
     }
 
-    /// The last slot whose transactions were handed out.
+    /// The last slot whose transactions [`CommitList::write`] has turned into records.
     pub(crate) fn written(&self) -> Slot {
         let next = self.closed.front().map_or(self.from, |run| run.from);
         Slot(next.0 - 1)
     }
 
-    /// The runs that were not handed out yet, up to the last applied slot.
+    /// Returns the batches that are not written yet, including the open one, which ends at
+    /// `applied`.
     pub(crate) fn unwritten(&self, applied: Slot) -> impl Iterator<Item = Run> + '_ {
         let open = Run { from: self.from, to: applied, bytes: self.bytes.clone() };
         self.closed.iter().cloned().chain([open]).filter(|run| run.from <= run.to)
@@ -155,8 +163,8 @@ mod tests {
         }
     }
 
-    /// After a jump, a later confirmation refers to another state than the one that was computed
-    /// here.
+    /// After a snapshot was installed, a later confirmation refers to a different state than the
+    /// one that this server computed.
     #[test]
     fn what_was_not_confirmed_before_a_snapshot_never_is() {
         let mut list = CommitList::new(Slot(2), 4);
@@ -170,7 +178,7 @@ mod tests {
         assert_eq!(left, [(45, 45, vec![45])]);
     }
 
-    /// A full disk receives the runs that fit, in order.
+    /// A full disk receives the batches that fit, in order.
     #[test]
     fn no_more_is_written_than_there_is_room_for() {
         let mut list = CommitList::new(Slot::ZERO, 4);

@@ -13,21 +13,24 @@ use crate::ledger::NamedTransfer;
 use crate::shard::Shard;
 use crate::wal::{Ballots, DecidedReader, Disk, Entry, Identity, StorageError, Wal, snapshot_pieces};
 
-/// A part of the list.
+/// A part of the list of committed transactions.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Listing {
     pub committed: Vec<Committed>,
-    /// Runs of slots whose transactions are no longer known, each with its first and last slot.
+    /// Ranges of slots whose transactions are no longer known, each as its first and last slot.
     pub gaps: Vec<(Slot, Slot)>,
-    /// The keys of transactions that begin in these slots. They may be committed in later ones.
+    /// The idempotency keys of the transactions that begin in the listed slots. These transactions
+    /// may commit in later slots.
     #[serde(skip)]
     pub keys: BTreeMap<TxnId, Vec<u8>>,
-    /// Empty unless a [`Replay`] was asked for them.
+    /// The log entries of two-phase commits. Empty unless they were requested with
+    /// `CommitLister::with_phases`.
     #[serde(skip)]
     pub phases: Vec<PhaseEntry>,
 }
 
-/// An entry of a two-phase commit. Coordinators resend requests, so a log may have it twice.
+/// A log entry of a two-phase commit. Coordinators resend requests, so a log may contain the same
+/// entry twice.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PhaseEntry {
     pub slot: Slot,
@@ -37,19 +40,20 @@ pub struct PhaseEntry {
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Phase {
-    /// The request for the shard's vote, with the transfers that concern it.
+    /// The request for the shard's vote, with the transfers that concern the shard.
     Prepare(Vec<Transfer>),
     PrepareNamed(Vec<NamedTransfer>),
     Commit,
     Abort,
 }
 
-/// One slot of the log, as one server has it.
+/// The state of one slot of the log on one server.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SlotState {
     pub is_decided: bool,
     pub is_applied: bool,
-    /// `None` if the server has accepted nothing yet, or if a snapshot has replaced the slot.
+    /// The accepted ballot and value. `None` if the server has accepted nothing yet, or if a
+    /// snapshot has replaced the slot.
     pub entry: Option<(Ballot, Value)>,
 }
 
@@ -72,7 +76,7 @@ impl Listing {
     ///
     /// # Errors
     ///
-    /// The history of some slots does not match their values.
+    /// Fails if the recorded transactions of some slots do not match the values of these slots.
     pub fn extend(&mut self, entries: Vec<Entry>) -> Result<(), StorageError> {
         for entry in entries {
             match entry {
@@ -97,7 +101,8 @@ impl Listing {
         }
     }
 
-    /// Takes out the keys of the committed transactions.
+    /// Removes all idempotency keys from this listing, and returns those of its committed
+    /// transactions.
     pub(crate) fn take_keys(&mut self) -> BTreeMap<TxnId, Vec<u8>> {
         let mut keys = std::mem::take(&mut self.keys);
         self.committed.iter().filter_map(|committed| keys.remove_entry(&committed.id)).collect()
@@ -111,7 +116,7 @@ impl Listing {
     }
 }
 
-/// The keys of the transactions that begin in a slot.
+/// Returns the idempotency keys of the transactions that begin in a slot's value.
 fn keys_in(value: &Value) -> impl Iterator<Item = (TxnId, Vec<u8>)> + '_ {
     command::blocks(&value.0).filter_map(|block| match block {
         Ok(Command::Transaction { id, transaction, .. }) => Some((id, transaction.key?.text.to_vec())),
@@ -119,7 +124,7 @@ fn keys_in(value: &Value) -> impl Iterator<Item = (TxnId, Vec<u8>)> + '_ {
     })
 }
 
-/// The prepares of payments in a slot, and all outcomes.
+/// Appends a slot's prepares of payments, and all of its outcomes, to `phases`.
 fn phases_in(slot: Slot, value: &Value, phases: &mut Vec<PhaseEntry>) {
     let mut add = |id, phase| phases.push(PhaseEntry { slot, id, phase });
     for block in command::blocks(&value.0).flatten() {
@@ -137,7 +142,9 @@ fn phases_in(slot: Slot, value: &Value, phases: &mut Vec<PhaseEntry>) {
             }
             Command::Ledger(block) if !block.is_local() => {
                 for (seq, entry) in block.range.seqs().zip(block.entries()) {
-                    if let Some(request) = entry.read_request().filter(|_| entry.kind.pays()) {
+                    if let Some(request) = entry.read_request()
+                        && entry.kind.pays()
+                    {
                         add(block.range.id(seq), Phase::PrepareNamed(request.transfers().to_vec()));
                     }
                 }
@@ -161,7 +168,7 @@ fn damaged(from: Slot, what: String) -> StorageError {
 ///
 /// # Errors
 ///
-/// The snapshot cannot be read, or its content does not match its digest (P4).
+/// Fails if the snapshot cannot be read, or if its content does not match its digest (P4).
 pub(crate) fn check_snapshot<D: Disk>(
     disk: &D,
     identity: &Identity,
@@ -180,7 +187,8 @@ pub(crate) fn check_snapshot<D: Disk>(
     Ok(())
 }
 
-/// Lists the transactions of a running server up to a slot, one segment of its log at a time.
+/// Lists the committed transactions of a running server up to the slot `to`, one segment of its log
+/// at a time.
 pub struct Replay {
     log_cursor: DecidedReader,
     to: Slot,
@@ -192,12 +200,12 @@ impl Replay {
         Replay { log_cursor: wal.audit(), to, with_phases: false }
     }
 
-    /// Chooses whether the list has the entries of two-phase commits, too.
+    /// Sets whether the list also contains the log entries of two-phase commits.
     pub(crate) fn with_phases(self, with_phases: bool) -> Replay {
         Replay { with_phases, ..self }
     }
 
-    /// Describes the first damage in the log so far. It may have caused a gap.
+    /// A description of the first damage found in the log so far. The damage may have caused a gap.
     pub(crate) fn damage(&self) -> Option<&str> {
         self.log_cursor.damage()
     }
@@ -211,26 +219,28 @@ impl Replay {
     ///
     /// # Errors
     ///
-    /// The disk cannot be read, or is damaged.
+    /// Fails if the disk cannot be read, or is damaged.
     pub fn advance<D: Disk>(&mut self, wal: &Wal<D>, shard: &Shard) -> Result<(Listing, bool), StorageError> {
         let mut listing = Listing::default();
         let on_disk =
             if self.log_cursor.covered() < self.to { wal.audit_on(&mut self.log_cursor)? } else { None };
-        let last = on_disk.is_none();
+        let is_last = on_disk.is_none();
         match on_disk {
             Some(entries) => self.extend(&mut listing, entries)?,
             // The remaining transactions are not in the log yet.
             None => self.unwritten(shard, &mut listing)?,
         }
         listing.committed.retain(|committed| committed.slot <= self.to);
-        Ok((listing, last))
+        Ok((listing, is_last))
     }
 
     fn extend(&self, listing: &mut Listing, entries: Vec<Entry>) -> Result<(), StorageError> {
-        for entry in entries.iter().filter(|_| self.with_phases) {
-            if let Entry::History { from, values, .. } = entry {
-                for (slot, value) in (from.0..=self.to.0).map(Slot).zip(values) {
-                    phases_in(slot, value, &mut listing.phases);
+        if self.with_phases {
+            for entry in &entries {
+                if let Entry::History { from, values, .. } = entry {
+                    for (slot, value) in (from.0..=self.to.0).map(Slot).zip(values) {
+                        phases_in(slot, value, &mut listing.phases);
+                    }
                 }
             }
         }
@@ -251,7 +261,7 @@ impl Replay {
                 Some(values) => {
                     self.extend(listing, vec![Entry::History { from: run.from, values, bytes: run.bytes }])?;
                 }
-                // The values went with the log that another server's snapshot replaced.
+                // The values were lost when another server's snapshot replaced the log.
                 None => listing.gap(run.from, run.to),
             }
         }

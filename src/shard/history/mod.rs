@@ -1,4 +1,4 @@
-//! The list of committed transactions: how a server writes it to its log, and reads it back.
+//! The list of committed transactions: writing it to a server's log, and reading it back.
 
 pub(crate) mod commit_list;
 pub mod committed_log;

@@ -1,11 +1,12 @@
-//! The statement of an account: its last transfers, with the balance after each.
+//! The statement of a numbered account: its most recent transfers, with the balance after each.
 //!
-//! The log lists committed transactions, but no balances. So a statement begins with the balance
-//! after some slot, and undoes one transaction after the other. It reads the log backwards, one
-//! segment at a time, each together with what later segments say about its last slots.
+//! The log lists committed transactions, but no balances. A statement therefore starts from the
+//! balance after some slot, and undoes one transaction after the other. It reads the log backwards,
+//! one segment at a time. Each segment is read together with the records in later segments that
+//! concern its last slots.
 //!
-//! The money of an account includes what is reserved on it. Only committed transactions change that
-//! sum.
+//! The *money* of an account includes the amounts that are reserved on it. Only committed
+//! transactions change that sum.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,38 +18,40 @@ use crate::base::types::{AccountId, Slot, TxnId, Value};
 use crate::shard::Run;
 use crate::wal::{Disk, Entry, LogReader, StorageError};
 
-/// Segments that are read together, at most. The list of committed transactions is written soon
-/// after them.
+/// The maximum number of segments that are read together. The list of committed transactions is
+/// written soon after the values that it refers to.
 const TOGETHER: u32 = 20;
-/// The number of segments whose accounts a reader remembers, and the most bits for each of them.
+/// The maximum number of segments for which a reader keeps a [`SegmentFilter`].
 const SUMMARIES: usize = 512;
+/// The maximum size of a [`SegmentFilter`], in bits.
 const SUMMARY_BITS: usize = 1 << 19;
 
-/// A request for a statement, and the state from which it leads back.
+/// A request for a statement, and the state from which the statement is computed backwards.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Wanted {
     pub account: AccountId,
-    /// The most transfers to list.
+    /// The maximum number of transfers to list.
     pub count: usize,
     /// The money of the account after `slot`.
     pub money: u64,
     pub slot: Slot,
-    /// Transactions whose list is not in the log yet.
+    /// The committed transactions that are not listed in the log yet.
     pub unwritten: Vec<Run>,
 }
 
-/// Reads statements, and remembers which segments concern which accounts.
+/// Reads statements, and caches which segments concern which accounts.
 #[derive(Default)]
 pub(crate) struct Reader {
     summaries: BTreeMap<u32, Summary>,
 }
 
 impl Reader {
-    /// Reads a statement as long as `goes_on` says so.
+    /// Reads a statement. `may_continue` is called between segments; once it returns `false`, the
+    /// statement ends with [`End::TimeUp`].
     ///
     /// # Errors
     ///
-    /// The log cannot be read, or contradicts the balance.
+    /// Fails if the log cannot be read, or contradicts the balance.
     pub(crate) fn read<D: Disk>(
         &mut self,
         log: &LogReader<D>,
@@ -62,15 +65,18 @@ impl Reader {
         let mut end = End::LogEnds;
         while last > Slot::ZERO && !lines.is_complete() {
             let is_full = lines.is_full();
-            let summary = self.summaries.get(&segment).filter(|summary| summary.to == last);
-            if let Some(summary) = summary.filter(|summary| !is_full && !summary.may_have(wanted.account)) {
+            if let Some(summary) = self.summaries.get(&segment)
+                && summary.to == last
+                && !is_full
+                && !summary.may_have(wanted.account)
+            {
                 last = Slot(summary.from.0 - 1);
                 together = 0;
             } else {
                 let before = last;
                 let mut accounts = BTreeSet::new();
                 let goes_back = match lines.add(log, segment, &mut last, &mut accounts) {
-                    // Only keys were missing.
+                    // The transfers are complete, and only their idempotency keys were missing.
                     Err(_) if is_full => break,
                     result => result?,
                 };
@@ -106,14 +112,16 @@ impl Reader {
     }
 }
 
-/// The lines of a statement so far.
+/// A statement under construction.
 struct Lines<'a> {
     wanted: &'a Wanted,
-    /// The money of the account before the last line.
+    /// The money of the account before the oldest transaction that has been undone.
     money: i128,
     movements: Vec<Movement>,
-    /// Transactions whose beginning was not found yet, and the keys of others.
+    /// The listed transactions whose first log entry, which would have their idempotency key, has
+    /// not been found yet.
     unnamed: BTreeSet<TxnId>,
+    /// The idempotency keys that have been found.
     keys: BTreeMap<TxnId, Vec<u8>>,
 }
 
@@ -129,13 +137,14 @@ impl Lines<'_> {
         self.movements.len() >= self.wanted.count
     }
 
-    /// Whether no key is missing either.
+    /// Whether the statement is full, and no idempotency key is missing.
     fn is_complete(&self) -> bool {
         self.is_full() && self.unnamed.is_empty()
     }
 
-    /// Adds the transactions up to the slot `last` whose values begin in this segment, and moves
-    /// `last` before them. Returns `false` if nothing is known of the slots before.
+    /// Adds the transactions up to the slot `last` whose values begin in `segment`, and sets `last`
+    /// to the slot before them. Adds all accounts that they concern to `accounts`. Returns `false`
+    /// if nothing is known about earlier slots.
     fn add<D: Disk>(
         &mut self,
         log: &LogReader<D>,
@@ -146,7 +155,7 @@ impl Lines<'_> {
         let Some(mut entries) = self.entries(log, segment, *last)? else { return Ok(true) };
         while let Some(entry) = entries.pop() {
             let Entry::History { from, values, bytes } = entry else {
-                // The slots before the first complete run are those of an earlier segment.
+                // The slots before the first complete batch belong to an earlier segment.
                 return Ok(entries.iter().all(|entry| matches!(entry, Entry::Gap { .. })));
             };
             if from > *last {
@@ -169,8 +178,8 @@ impl Lines<'_> {
         Ok(true)
     }
 
-    /// What the log lists from this segment up to the slot `last`. `None` if the values of its last
-    /// transactions begin earlier.
+    /// Returns the entries that the log lists from `segment` up to the slot `last`. Returns `None`
+    /// if the values of the last transactions begin in an earlier segment.
     fn entries<D: Disk>(
         &self,
         log: &LogReader<D>,
@@ -192,7 +201,8 @@ impl Lines<'_> {
         Ok(Some(entries))
     }
 
-    /// Adds the transactions of the account, the last one first.
+    /// Undoes the account's transactions in `committed`, newest first, and adds their transfers to
+    /// the statement.
     fn undo(&mut self, committed: &[Committed]) -> Result<(), String> {
         let account = self.wanted.account;
         let transactions = committed.chunk_by(|one, next| (one.slot, one.id) == (next.slot, next.id));
@@ -215,8 +225,9 @@ impl Lines<'_> {
         Ok(())
     }
 
-    /// Looks for the keys of transactions in the values that began them. Their accounts are added
-    /// to `accounts`, because the transfers may be listed later.
+    /// Looks for the idempotency keys of transactions in the values that began these transactions.
+    /// The accounts of transactions with a key are added to `accounts`, because their transfers may
+    /// be listed in a later segment.
     fn find_keys(&mut self, values: &[Value], accounts: &mut BTreeSet<AccountId>) {
         for block in values.iter().flat_map(|value| command::blocks(&value.0)).flatten() {
             match block {
@@ -255,7 +266,7 @@ fn damaged(from: Slot, what: String) -> StorageError {
     StorageError::Damaged { file, offset: None, what }
 }
 
-/// The accounts that some slots concern, as far as a few bits can tell (a Bloom filter).
+/// A Bloom filter of the accounts that the slots `from..=to` concern.
 struct Summary {
     from: Slot,
     to: Slot,

@@ -1,4 +1,5 @@
-//! How a leader readmits a server that lost its disk and returned with another one (W3).
+//! Lets a leader readmit a *learner*: a server that lost its disk, returned with a new one, and
+//! does not vote yet (W3).
 
 use std::collections::BTreeMap;
 
@@ -12,14 +13,15 @@ use crate::shard::settings::Settings;
 /// The readmissions that a leader has proposed.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Readmissions {
-    /// When it last proposed to readmit each server.
+    /// The time at which the leader last proposed to readmit each server.
     proposed_at: BTreeMap<NodeId, Time>,
 }
 
 impl Readmissions {
-    /// Proposes to readmit a learner once it has nearly caught up. From then on its answers count,
-    /// and it would slow down every decision that needs them. If the proposal is lost, the
-    /// learner's next message repeats it.
+    /// Handles a learner's message, and proposes to readmit the learner once it has nearly caught
+    /// up. After the readmission its answers count towards majorities, so a lagging learner would
+    /// slow down every decision that needs them. If the proposal is lost, the learner's next
+    /// message triggers another one.
     pub(crate) fn on_learner(
         &mut self,
         now: Time,

@@ -1,4 +1,4 @@
-//! How a shard follows changes of leadership, and when its leader transfers leadership to another
+//! Reacts to changes of leadership, and decides when a leader transfers its leadership to another
 //! server.
 
 pub(crate) mod learners;
@@ -20,21 +20,23 @@ use crate::shard::{Event, Output, Shard};
 use crate::two_phase;
 use crate::two_phase::message::{Refusal, Response};
 
-/// How far a server leads at one moment, for the parts that propose blocks of their own.
+/// A server's current leadership status, for the parts of the core that propose blocks of their
+/// own.
 #[derive(Clone, Copy)]
 pub(crate) struct Role {
     pub leads: bool,
-    /// Whether it leads, and the slots that its election found are decided.
+    /// Whether the server leads, and the slots that its election found are decided.
     pub is_established: bool,
-    /// Whether it accepts no requests and transfers any leadership.
+    /// Whether the server refuses requests and, if it leads, is transferring its leadership.
     pub is_stepping_down: bool,
 }
 
-/// A transfer of leadership that an operator has asked for.
+/// A transfer of leadership that an operator has requested.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Handover {
     to: NodeId,
-    /// If the peer is not able to lead by this time, the leader stays and takes requests again.
+    /// If the peer is not able to lead by this time, the leader keeps its leadership and accepts
+    /// requests again.
     pub until: Time,
 }
 
@@ -48,7 +50,8 @@ impl Shard {
         }
     }
 
-    /// Whether a requested transfer has neither led to a new leader nor timed out yet.
+    /// Whether a requested transfer of leadership is in progress: it has neither led to a new
+    /// leader nor timed out.
     pub(crate) fn is_handing_over(&self) -> bool {
         self.handover.is_some()
     }
@@ -61,18 +64,18 @@ impl Shard {
         }
     }
 
-    /// See [`Role::is_established`].
+    /// See [`LeaderStatus::is_established`].
     pub(super) fn is_established_leader(&self) -> bool {
         self.leading.is_some() && self.replica.phase1_decided()
     }
 
-    /// Whether a server that is about to stop may do so now. As far as it knows, its cluster then
-    /// still has a leader.
+    /// Whether a server that is shutting down may stop now. As far as the server knows, its cluster
+    /// then still has a leader.
     pub(crate) fn has_left(&self, now: Time) -> bool {
         let alone = self.settings.topology.roster().cluster_size() == 1;
         let followed = matches!(self.replica.standing(now), Standing::Following(_));
         let is_idle = self.requests.is_empty() && !self.requests.has_open_slots();
-        self.leaving && (followed || alone && is_idle || self.rollback.stands_aside())
+        self.leaving && (followed || (alone && is_idle) || self.rollback.stands_aside())
     }
 
     /// Starts to transfer leadership if this leader is too slow and another server could take over.
@@ -86,7 +89,8 @@ impl Shard {
         }
     }
 
-    /// Why this server accepts no requests and transfers any leadership, if it does.
+    /// Returns the reason why this server refuses requests and, if it leads, transfers its
+    /// leadership. Returns `None` if it is not stepping down.
     pub(super) fn step_down_reason(&self, now: Time) -> Option<&'static str> {
         if self.leaving {
             Some(STEP_DOWN_FOR_SHUTDOWN)
@@ -99,12 +103,16 @@ impl Shard {
         }
     }
 
-    /// Transfers leadership if this leader should, and no request waits for a slot any more. A slow
-    /// leader remains if no other server can take over: a slow leader is better than none.
+    /// Transfers leadership if this leader has a reason to step down, and no request waits for a
+    /// slot. A slow leader stays if no other server can take over: a slow leader is better than
+    /// none.
     pub(super) fn transfer_leadership(&mut self, now: Time, out: &mut Output) {
         let is_following = matches!(self.replica.standing(now), Standing::Following(_));
         self.handover = self.handover.filter(|handover| now < handover.until && !is_following);
-        let Some(why) = self.step_down_reason(now).filter(|_| self.requests.is_empty()) else { return };
+        let Some(why) = self.step_down_reason(now) else { return };
+        if !self.requests.is_empty() {
+            return;
+        }
         let is_preferred = |peer| self.prefers_successor(now, peer);
         let successor = match self.handover {
             Some(handover) if !self.leaving => self.replica.successor(now, |peer| peer == handover.to),
@@ -115,8 +123,8 @@ impl Shard {
         }
     }
 
-    /// After a change of leadership: answers everybody who waits for the leader that this server
-    /// was, and sets up the state of the leader that it now is.
+    /// Handles a change of leadership, if there was one: answers all requests that waited for this
+    /// server as the old leader, and sets up its state if it is the new leader.
     pub(super) fn follow_leadership(&mut self, now: Time, out: &mut Output) {
         let leading = self.replica.is_leader().then(|| self.replica.promised());
         if leading == self.leading {
@@ -147,15 +155,16 @@ impl Shard {
         }
     }
 
-    /// Takes this server out of its cluster, and ends any leadership, if its witness demands that.
+    /// Suspends this server's part in its cluster, and ends any leadership, if the answers of its
+    /// witnesses require that (W4).
     pub(super) fn step_aside(&mut self, now: Time, out: &mut Output) {
         if self.rollback.step_aside(now, &mut self.replica, out) {
             self.follow_leadership(now, out);
         }
     }
 
-    /// Keeps a leader that is behind the mark of its shard from proposing or answering anything
-    /// (W4).
+    /// Keeps a leader from proposing or answering anything if its log ends before the slot that
+    /// witnesses remember as decided in its shard (W4).
     pub(super) fn refuse_if_rolled_back(&mut self, now: Time, out: &mut Output) {
         if self.rollback.leads_behind(&self.replica) {
             self.answer_waiting(now, &Refusal::NoQuorum, out);
@@ -163,14 +172,14 @@ impl Shard {
         }
     }
 
-    /// Answers everybody who waits for this server, because it no longer leads.
+    /// Answers all requests that wait at this server, because it cannot serve them as a leader.
     fn answer_waiting(&mut self, now: Time, why: &Refusal, out: &mut Output) {
         let (queued, proposed) = std::mem::take(&mut self.requests).abandon();
         let queued = queued.map(|queued| (queued.requester, queued.request));
         for (requester, request) in queued.chain(self.reads.abandon()) {
             self.reply(now, requester, Response::Refused { request, why: why.clone() }, out);
         }
-        // T8: these were proposed, so the next leader may still decide them.
+        // T8: these requests were proposed, so the next leader may still decide them.
         for request in proposed {
             self.reply(now, request.requester, Response::Unsure { request: request.request }, out);
         }

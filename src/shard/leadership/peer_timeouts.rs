@@ -1,25 +1,26 @@
-//! How a server gets along with others whose time-outs differ, as they do during a rolling restart.
+//! Adapts a server to others whose timeouts differ, as they do during a rolling restart.
 //!
-//! A server always waits by its own time-outs. It serves the others often and soon
-//! enough for the most impatient of them: heartbeats, reports, testimonies, and the end of a drain.
-//! Sessions are the reverse case. A gateway shows that a session is in use as often as its own
-//! time-out requires, so the leader keeps sessions for the longest time-out.
+//! A server always uses its own timeouts when it waits for others. When others wait for it, it acts
+//! often and soon enough for the shortest of their timeouts: this applies to heartbeats, reports,
+//! testimonies, and the end of a drain. Sessions are the reverse case. A gateway signals that a
+//! session is in use as often as its own timeout requires, so the leader keeps sessions for the
+//! longest timeout.
 //!
-//! No time-out goes through the log, because none has a part in applying it.
+//! No timeout is stored in the log, because none affects how the log is applied.
 
 use std::time::Duration;
 
 use crate::base::config::Timeouts;
 
-/// The times that suit a server and all servers that are connected to it.
+/// The timeouts that suit a server and all servers that are connected to it. Each is the shortest
+/// among these servers, except for `session_idle`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Pace {
-    /// The shortest of each of these time-outs.
     pub heartbeat: Duration,
     pub election: Duration,
     pub in_doubt: Duration,
     pub unreachable: Duration,
-    /// The longest time for which a session may be idle. `None` if this server lets none expire.
+    /// The longest of the timeouts for idle sessions. `None` if this server lets no session expire.
     pub session_idle: Option<Duration>,
 }
 

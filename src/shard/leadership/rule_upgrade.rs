@@ -1,11 +1,11 @@
-//! How a cluster changes the rules by which it applies its log.
+//! Upgrades the rules by which a cluster applies its log. A *level* is a version of these rules.
 //!
 //! A leader proposes the highest level that all servers of its cluster support, once each of them
-//! has said so, and if it is at least 4. A server that does not know the rules in its log has to
-//! stop, because it would compute another state than the others.
+//! has reported its level, and if the result is at least 4. A server that does not support the
+//! rules in its log has to stop, because it would compute a different state than the others.
 //!
-//! A new bank need not wait for a silent server if one command formatted all directories. No server
-//! of such a bank is meant to run an older release than that command.
+//! A new bank need not wait for the report of an absent server if one command formatted all
+//! directories. No server of such a bank is expected to run an older release than that command.
 
 use std::collections::BTreeMap;
 
@@ -18,19 +18,20 @@ use crate::shard::settings::Settings;
 use crate::shard::{Event, Output};
 use crate::two_phase::{self, Coordinator, Op};
 
-/// What a server knows about the levels of its cluster, and what it has proposed.
+/// The levels that the servers of the cluster support, and the times of this server's proposals to
+/// change the rules.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct RuleChanges {
     /// The highest level that each other server has reported.
     supported: BTreeMap<NodeId, u32>,
-    /// The level that is assumed for a server until it reports one: that of the release which
+    /// The level that is assumed for a server until it reports one: the level of the release that
     /// formatted all directories, or else 0.
     founding: u32,
-    /// When this server last proposed rules.
+    /// The time at which this server last proposed rules.
     rules_proposed_at: Option<Time>,
-    /// When this server last asked the leaders of other shards for their levels, and when it last
-    /// proposed that its shard may issue more sessions.
+    /// The time at which this server last queried the leaders of other shards for their levels.
     levels_asked_at: Option<Time>,
+    /// The time at which this server last proposed that its shard may issue more sessions.
     sessions_proposed_at: Option<Time>,
 }
 
@@ -47,16 +48,18 @@ impl RuleChanges {
         self.founding = level;
     }
 
-    /// The rules that this server would propose as a leader. `None` if they are in force already.
+    /// Returns the rules that this server would propose as a leader, or `None` if there is no
+    /// change to propose.
     fn wanted_rules(&self, present: Rules, settings: &Settings) -> Option<Rules> {
         let others = settings.topology.roster().peers_of(settings.me).map(|peer| self.supported_by(peer));
-        // The kind of locks may change although a server is away or outdated.
+        // The kind of locks may change even if a server is unreachable or runs an older release.
         let level = others.fold(settings.limits.highest_level, u32::min).max(present.level);
         let wanted = Rules { level, locks: settings.limits.locks };
         (Feature::Transactions.is_in(level) && wanted != present).then_some(wanted)
     }
 
-    /// Queues a proposal for other rules if there is reason to.
+    /// Queues a proposal to change the rules, if a change is possible and was not proposed
+    /// recently.
     pub(crate) fn propose(
         &mut self,
         now: Time,
@@ -70,7 +73,7 @@ impl RuleChanges {
             return;
         }
         let Some(rules) = self.wanted_rules(bank.rules(), settings) else { return };
-        // The last proposal may be lost, for lack of disk space or with a leadership.
+        // The last proposal may have been lost to a full disk or a change of leadership.
         let early = |at: Time| now.since(at) < settings.timeouts.election();
         if self.rules_proposed_at.is_some_and(early) {
             return;
@@ -83,9 +86,10 @@ impl RuleChanges {
         }
     }
 
-    /// Lets this shard issue more sessions once all shards have the rules for it (T7). Until then,
-    /// a leader asks the others from time to time. Its log remembers the answer for good, because
-    /// levels never fall. Returns the input with which the recoverer asks, if that is due.
+    /// Proposes that this shard may issue more sessions, once all shards have the necessary rules
+    /// (T7). Until then, a leader periodically queries the other shards for their levels. The log
+    /// records the result permanently, because levels never fall. Returns the input that makes the
+    /// recoverer send the query, if one is due.
     pub(crate) fn propose_more_sessions(
         &mut self,
         now: Time,

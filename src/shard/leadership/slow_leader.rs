@@ -1,11 +1,11 @@
-//! Detects a leader that is alive but too slow to lead, because other programs use most of its
-//! processor or disk.
+//! Detects a leader that is alive but too slow to lead, because other programs use most of its CPU
+//! or disk.
 //!
-//! Its heartbeats still arrive within an election time-out, so no other server takes over, and the
-//! whole cluster is as slow as its leader. A leader therefore judges itself. While one of its
-//! proposals is open, it repeatedly sets itself a near deadline, and measures how late it meets
-//! each. If it is too slow, it transfers its leadership. If the next leader is no faster, it does
-//! not do so again for a while. Safety does not depend on this.
+//! The heartbeats of such a leader still arrive within an election timeout, so no other server
+//! takes over, and the whole cluster is as slow as its leader. A leader therefore measures itself.
+//! While one of its proposals is open, it repeatedly sets itself a short deadline, and measures how
+//! late it meets each one. If it is too slow, it transfers its leadership. It then does not do so
+//! again for a while, in case the next leader is no faster. Safety does not depend on this module.
 //!
 //! Source of the problem: P. Huang et al., "Gray Failure: The Achilles' Heel of Cloud-Scale
 //! Systems" (HotOS 2017).
@@ -15,13 +15,13 @@ use std::time::Duration;
 use crate::base::config::Timeouts;
 use crate::base::types::Time;
 
-/// The length of a measurement, in election time-outs. A leader is too slow if its delays in one
-/// measurement add up to one election time-out.
+/// The length of a measurement, in election timeouts. A leader is too slow if its delays in one
+/// measurement add up to one election timeout.
 const STRETCH: u32 = 3;
-/// After a failed attempt to transfer leadership, the detector pauses for this many election
-/// time-outs. Meanwhile the leader accepts requests.
+/// The backoff after a failed attempt to transfer leadership, in election timeouts. The leader
+/// accepts requests during the backoff.
 const RETRY: u32 = 10;
-/// The same pause after a successful transfer.
+/// The backoff after a successful transfer of leadership, in election timeouts.
 const PAUSE: u32 = 100;
 
 /// The number of deadlines in a heartbeat interval.
@@ -30,14 +30,14 @@ const PART: u32 = 10;
 /// Measures how late a leader meets its own deadlines.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct SlowLeaderDetector {
-    /// When the present measurement started.
+    /// The start of the current measurement.
     since: Time,
-    /// The sum of the delays since then.
+    /// The sum of the delays in the current measurement.
     late: Duration,
     due: Option<Time>,
-    /// Until when it tries to transfer its leadership.
+    /// The time at which the current attempt to transfer leadership ends.
     leaves_until: Option<Time>,
-    /// Until when the detector pauses.
+    /// The end of the backoff. The detector reports no slowness before this time.
     not_before: Time,
 }
 
@@ -48,7 +48,8 @@ impl SlowLeaderDetector {
         *self = SlowLeaderDetector { since: now, not_before: pause, ..SlowLeaderDetector::default() };
     }
 
-    /// Sets the next deadline at the end of a turn, or none if the leader is not `busy`.
+    /// Sets the next deadline at the end of a turn, or clears it if the leader is not `busy` with a
+    /// proposal.
     pub(crate) fn watch(&mut self, now: Time, busy: bool, timeouts: &Timeouts) {
         let next = now + timeouts.heartbeat() / PART;
         self.due = busy.then(|| self.due.unwrap_or(next));
@@ -58,12 +59,12 @@ impl SlowLeaderDetector {
         self.due
     }
 
-    /// If the deadline has passed, adds the delay. Returns `true` once when the leader turns out to
-    /// be too slow.
+    /// If the deadline has passed, adds the delay to the measurement. Returns `true` if the leader
+    /// is too slow, and then starts a new measurement.
     ///
-    /// Delays of up to half a heartbeat interval do not count: a turn with much work takes as long.
-    /// Nor is a single pause enough, however long it is. One pause does not make a slow server, and
-    /// after a very long one, others lead anyway.
+    /// Delays of up to half a heartbeat interval are ignored, because a turn with much work takes
+    /// that long. A single stall is not enough either, however long it is: it does not make a
+    /// server slow, and after a very long stall another server leads anyway.
     pub(crate) fn is_too_slow(&mut self, now: Time, timeouts: &Timeouts) -> bool {
         let Some(due) = self.due.take_if(|due| *due <= now) else { return false };
         if due.since(self.since) >= timeouts.election() * STRETCH {
@@ -80,8 +81,8 @@ impl SlowLeaderDetector {
         slow
     }
 
-    /// Starts a transfer. For two election time-outs the leader accepts no new requests, so that
-    /// its open proposals can be decided.
+    /// Starts a transfer of leadership. For two election timeouts the leader accepts no new
+    /// requests, so that its open proposals can be decided.
     pub(crate) fn leave(&mut self, now: Time, timeouts: &Timeouts) {
         self.leaves_until = Some(now + timeouts.election() * 2);
         self.not_before = now + timeouts.election() * RETRY;
@@ -101,8 +102,8 @@ mod tests {
         Duration::from_millis(n)
     }
 
-    /// Runs a busy leader for five seconds, with consecutive turns of these lengths in
-    /// milliseconds. Returns when it turns out to be too slow.
+    /// Runs a busy leader for five seconds. Its `n`-th turn takes `length(n)` milliseconds. Returns
+    /// the times, in milliseconds, at which it turns out to be too slow.
     fn found(length: impl Fn(u64) -> u64) -> Vec<u64> {
         let timeouts = Timeouts::default();
         let mut slow_leader = SlowLeaderDetector::default();
@@ -135,7 +136,7 @@ mod tests {
         assert!(found(|_| 1).is_empty());
         assert!(found(|_| 40).is_empty());
         assert!(found(|n| if n % 4000 == 3 { 2_000 } else { 1 }).is_empty());
-        // Pauses far apart do not add up, even if few deadlines were met between them.
+        // Stalls that are far apart do not add up, even if few deadlines were met between them.
         let timeouts = Timeouts::default();
         let mut slow_leader = SlowLeaderDetector::default();
         for pause in 1..5 {

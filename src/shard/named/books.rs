@@ -1,8 +1,9 @@
-//! Questions about the past of named accounts, as far as the core deals with them.
+//! The core's part in answering queries about the history of named accounts.
 //!
-//! A leader waits until the accounts of a question are *settled* up to the time in question: the
-//! shard's time has reached it, and no lock on them has a vote at or before it. It then takes that
-//! time and the end of the journal from one state, and leaves the reading to another thread (J4).
+//! A leader waits until the accounts of a query are *settled* up to the requested time: the shard's
+//! time has reached that time, and no lock on the accounts has a vote at or before it. The leader
+//! then takes that time and the end of the journal from the same state, and leaves the reading of
+//! the journal to another thread (J4).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,51 +19,56 @@ use crate::shard::proposing::requests::ProposalQueue;
 use crate::shard::reads::ReadView;
 use crate::two_phase::message::{Ask, Told};
 
-/// How often a shard with full disks raises its time.
+/// The maximum number of times per read timeout that a shard with full disks raises its time.
 const RAISES_PER_READ_TIMEOUT: u32 = 5;
 
-/// A question whose answer is final, and is in the journal.
+/// A query for the journal's reader thread. Its answer is final, and is in the journal.
 #[derive(Clone, Debug)]
 pub(crate) struct Task {
     pub client: ClientId,
     pub request: u64,
     pub query: Arc<Query>,
-    /// The accounts of the question are settled up to this stamp.
+    /// The accounts of the query are settled up to this stamp.
     pub at: Stamp,
     /// See [`Ask::Resume`].
     pub checks_cursor: bool,
-    /// The position of each of them, unless it is in another shard.
+    /// The position of each account of the query in the ledger, or `None` if this shard does not
+    /// have the account.
     pub positions: Vec<Option<u32>>,
-    /// All accounts, if the question goes through them or their reservations.
+    /// All accounts, if the query scans them or their reservations. Otherwise empty.
     pub rows: Rows,
     pub holds: OpenHolds,
-    /// The cuts in the journal.
+    /// The cuts in the journal, at each of which a split moved buckets to another shard.
     pub map: BucketMap,
-    /// The end of the journal, and its newest events.
+    /// The position of the end of the journal.
     pub head: u64,
+    /// The newest events, which may not be in a file yet.
     pub tail: Vec<Piece>,
 }
 
-/// A question that waits at a leader.
+/// A query about the history of named accounts that waits at a leader.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct BooksQuery {
     ask: Ask,
     arrived: Time,
-    /// The time up to which its accounts have to be settled, and whether another wait follows.
+    /// The time up to which the query's accounts have to be settled, and whether a second wait
+    /// follows that one.
     goal: Option<(u64, bool)>,
-    /// They are looked up when the shard's time has reached the goal.
+    /// The positions of the query's accounts. They are looked up when the shard's time has reached
+    /// the goal.
     positions: Option<Vec<Option<u32>>>,
 }
 
-/// The next thing to do for a question.
+/// The next thing to do for a query.
 pub(crate) enum Step {
     Wait,
-    /// Wait, but no longer than this.
+    /// Wait, but at most until this time.
     WaitUntil(Time),
-    /// Wait, and propose to raise the shard's time to this one.
+    /// Wait, and propose to raise the shard's time to this value.
     RaiseTime(u64),
+    /// Send this response.
     Tell(Result<Told, Unread>),
-    /// The reader of the journal answers.
+    /// The query was passed to the journal's reader thread, which sends the response.
     Reading,
 }
 
@@ -71,11 +77,13 @@ impl BooksQuery {
         BooksQuery { ask, arrived: now, goal: None, positions: None }
     }
 
-    /// Takes a question as far as the state allows. Its heartbeat round is confirmed (P5).
+    /// Advances the query as far as the state allows. The heartbeat round of the query must be
+    /// confirmed (P5).
     pub(crate) fn advance(
         &mut self,
         now: Time,
-        (client, request): (ClientId, u64),
+        client: ClientId,
+        request: u64,
         view: &ReadView<'_>,
         journal: &mut JournalState,
     ) -> Step {
@@ -84,7 +92,7 @@ impl BooksQuery {
         let wall = view.wall_time.unwrap_or_default();
         let (query, first_goal) = match &self.ask {
             Ask::Watch { from, wait_ms } => {
-                // A client takes a longer silence for a sign of trouble.
+                // A client treats a longer silence as a failure.
                 let until =
                     self.arrived + Duration::from_millis(*wait_ms).min(view.settings.pace.unreachable / 2);
                 let is_over = Stamp::last_of(time) >= *from || until <= now;
@@ -94,28 +102,32 @@ impl BooksQuery {
                     Step::WaitUntil(until)
                 };
             }
-            // Every acknowledged transaction of these accounts has voted by now. Once its outcome
-            // is applied, the shard's time has reached its stamp.
+            // Every acknowledged transaction of these accounts already has this shard's vote. Once
+            // its outcome is applied, the shard's time has reached its stamp.
             Ask::Time(query) => (query, (time.min(query.end().nanos()), false)),
             Ask::Read { query, at: Some(at) } | Ask::Resume { query, at } => (query, (at.nanos(), false)),
             Ask::Read { query, .. } if query.end().nanos() <= time.max(wall) => {
                 (query, (query.end().nanos(), false))
             }
-            // The first wait raises the time in the same way, and the second one settles that time.
+            // The first wait raises the shard's time as for `Ask::Time`, and the second wait lasts
+            // until that time is settled.
             Ask::Read { query, .. } => (query, (time, true)),
         };
         let query = query.clone();
         let (goal, waits_again) = *self.goal.get_or_insert(first_goal);
-        // No clock reaches such a time, and the stamps behind it would soon run out.
+        // No clock reaches such a time, and the stamps after it would soon run out.
         if goal > time.max(Stamp::MAX_WALL_NANOS) {
             return Step::Tell(Err(Unread::Future));
         }
         if time < goal {
             return Step::RaiseTime(goal);
         }
-        let positions = match self.positions.take().map_or_else(|| positions_of(&query, ledger), Ok) {
-            Ok(positions) => self.positions.insert(positions),
-            Err(unknown) => return Step::Tell(Err(unknown)),
+        let positions = match &mut self.positions {
+            Some(positions) => positions,
+            None => match positions_of(&query, ledger) {
+                Ok(positions) => self.positions.insert(positions),
+                Err(unknown) => return Step::Tell(Err(unknown)),
+            },
         };
         if settled(ledger, query.accounts().and(Some(positions))) < goal {
             return Step::Wait;
@@ -123,7 +135,7 @@ impl BooksQuery {
         let (at, checks_cursor) = match self.ask {
             Ask::Read { .. } if waits_again => {
                 self.goal = Some((time, false));
-                return self.advance(now, (client, request), view, journal);
+                return self.advance(now, client, request, view, journal);
             }
             Ask::Read { at, .. } => (at.unwrap_or(Stamp::last_of(goal)), false),
             Ask::Resume { at, .. } => (at, true),
@@ -159,13 +171,15 @@ impl BooksQuery {
     }
 }
 
-/// The time up to which these accounts are settled, or all if there is no list.
+/// Returns the time up to which the accounts at `positions` are settled, or all accounts if
+/// `positions` is `None`.
 fn settled(ledger: &Ledger, positions: Option<&[Option<u32>]>) -> u64 {
     let Some(positions) = positions else { return ledger.all_settled() };
     positions.iter().flatten().map(|position| ledger.settled(*position)).min().unwrap_or(ledger.time())
 }
 
-/// A shard has no part of `world` before its first account of that currency.
+/// Looks up the positions of the query's accounts. A position is `None` for an account of another
+/// shard, and for `world` while this shard has no account of that currency.
 fn positions_of(query: &Query, ledger: &Ledger) -> Result<Vec<Option<u32>>, Unread> {
     let position = |account: &Account| match account.is_world() {
         false if !ledger.owns(account.as_bytes()) => Ok(None),
@@ -180,21 +194,22 @@ fn positions_of(query: &Query, ledger: &Ledger) -> Result<Vec<Option<u32>>, Unre
 pub(crate) struct TimeRaises {
     /// The highest time that a query has waited for.
     wanted: u64,
-    /// The last time that was proposed.
+    /// The last time value that was proposed.
     proposed: u64,
-    /// When that proposal may be repeated.
+    /// The earliest time at which that proposal is retried.
     retry_at: Time,
 }
 
 impl TimeRaises {
-    /// Proposes a time that the wall clock or another shard has reached. The proposal may be lost,
-    /// for lack of space or with a leadership.
+    /// Proposes to raise the shard's time to `time`, which the wall clock or another shard has
+    /// reached. The proposal may be lost to a full disk or a change of leadership.
     pub(crate) fn propose(&mut self, now: Time, time: u64, view: &ReadView<'_>, queue: &mut ProposalQueue) {
-        // One block serves all readers who wait.
+        // One block serves all waiting queries.
         self.wanted = self.wanted.max(time);
         let time = self.wanted;
         let is_full = view.replica.lacks_space_for_work(now);
-        if (time > self.proposed && !is_full || self.retry_at <= now) && !view.is_stepping_down {
+        let is_due = (time > self.proposed && !is_full) || self.retry_at <= now;
+        if is_due && !view.is_stepping_down {
             let pause = if is_full {
                 view.settings.timeouts.read() / RAISES_PER_READ_TIMEOUT
             } else {

@@ -1,8 +1,10 @@
-//! How the leader of a child fetches its parent's journal, and proposes it to its own log (G1).
+//! Copies the journal in a split: the leader of the *child* (the added shard) fetches the journal
+//! of its *parent* (the shard that is split), and proposes the bytes to its own log (G1).
 //!
 //! Confirmed bytes are the same on all servers of the parent (J1), so any of them may answer, and a
-//! late answer is as good as a new one. The leader stays with a server until that is silent, or has
-//! nothing more and does not lead. Nothing here is stored: a new leader continues from its state.
+//! late answer is as good as a new one. The leader keeps using one server until that server times
+//! out, or has no more bytes and does not lead. The state of this module is not stored on disk: a
+//! new leader continues from the bank's state.
 
 use std::collections::BTreeSet;
 
@@ -16,19 +18,20 @@ use crate::shard::settings::Settings;
 use crate::two_phase::Input;
 use crate::two_phase::message::{Request, Response};
 
-/// The number of all its requests. Those of the recoverer, which shares the connections, begin at
-/// 1.
+/// The request number of all of the copier's requests. The recoverer shares the connections, and
+/// its request numbers begin at 1.
 const REQUEST: u64 = 0;
 
-/// The most bytes that are proposed and not applied when the leader asks for more.
+/// The leader requests more bytes only while at most this number of bytes is proposed but not
+/// applied.
 const WINDOW_BYTES: u64 = 4 * MAX_COPY_BYTES as u64;
 
-/// A block may have so many bytes, however small batches are.
+/// A block may hold this number of bytes even if the limit for batches is smaller.
 const MIN_COPY_BYTES: usize = 64;
-/// A child that has caught up asks so often in a heartbeat interval.
+/// The number of requests per heartbeat interval that a child sends once it has caught up.
 const POLLS_PER_HEARTBEAT: u32 = 4;
 
-/// The most bytes of the journal in one block.
+/// Returns the maximum number of journal bytes in one block.
 pub(crate) fn chunk_bytes(limits: &Limits) -> usize {
     limits.batch_bytes.clamp(MIN_COPY_BYTES, MAX_COPY_BYTES)
 }
@@ -36,18 +39,22 @@ pub(crate) fn chunk_bytes(limits: &Limits) -> usize {
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Copier {
     connected: BTreeSet<NodeId>,
-    /// The number of times that it has turned to the next server.
+    /// The number of times that the copier has switched to the next server.
     changes: usize,
-    /// The server whose answer it awaits.
+    /// The server whose response the copier is waiting for.
     asked: Option<NodeId>,
+    /// The bytes of the last response, with their position in the journal, until the end of the
+    /// turn.
     received: Option<(u64, Value)>,
-    /// The end of the bytes that it has queued.
+    /// The journal position up to which bytes have been queued for proposal.
     proposed: u64,
-    /// The end of the last whole event that it has received.
+    /// The end of the last complete event that has been received.
     boundary: u64,
-    /// How far its proposals have taken effect, and since when.
+    /// The journal position up to which the proposals have taken effect, and the time at which it
+    /// was reached.
     progress: (u64, Time),
-    /// When it asks next, or gives up on an answer. `None` while it has nothing to copy.
+    /// The time of the next request, or the timeout of the outstanding one. `None` while there is
+    /// nothing to copy.
     due: Option<Time>,
 }
 
@@ -56,7 +63,7 @@ impl Copier {
         self.due
     }
 
-    /// Takes an input from another cluster, or returns it if the recoverer needs it.
+    /// Consumes an input from another cluster, or returns the input if the recoverer needs it.
     pub(crate) fn receive(&mut self, now: Time, input: Input, settings: &Settings) -> Option<Input> {
         let soon = now + settings.timeouts.heartbeat() / POLLS_PER_HEARTBEAT;
         match input {
@@ -83,15 +90,15 @@ impl Copier {
         Some(input)
     }
 
-    /// Gives up on the answer of a server.
+    /// If the outstanding request went to `server`, moves its timeout to `due`.
     fn leave(&mut self, server: NodeId, due: Time) {
         if self.asked == Some(server) {
             self.due = Some(due);
         }
     }
 
-    /// Proposes what has arrived, and asks for more. `copy` is `None` unless this server leads a
-    /// child before its cut.
+    /// Proposes the bytes that have arrived, and requests more. `copy` is `None` unless this server
+    /// leads a child that has not reached its cut (the event that gives it its buckets).
     pub(crate) fn end_turn(
         &mut self,
         now: Time,
@@ -108,7 +115,7 @@ impl Copier {
             self.proposed = 0;
             return;
         };
-        // Proposals are lost if the disks are full, and the later ones are then void.
+        // Proposals are lost if the disks are full, and all later proposals then have no effect.
         let (reached, since) = self.progress;
         if self.proposed <= copy.next || reached < copy.next {
             self.progress = (copy.next, now);
@@ -129,7 +136,9 @@ impl Copier {
             return;
         }
         self.due = Some(now + settings.timeouts.heartbeat() / POLLS_PER_HEARTBEAT);
-        self.changes += usize::from(self.asked.take().is_some());
+        if self.asked.take().is_some() {
+            self.changes += 1;
+        }
         if self.proposed - copy.next > WINDOW_BYTES || !index_keeps_up {
             return;
         }

@@ -1,4 +1,4 @@
-//! Connects the journal, the wall clocks and the copier to the core of a server.
+//! Connects the journal, the wall clocks and the copier of a split to the core of a server.
 
 use super::journal::{Excerpt, IndexReport, Orders, Progress};
 use crate::bank::command::{self, MAX_COPY_BYTES, Size, SplitStep};
@@ -15,26 +15,27 @@ use crate::shard::{NamedMessage, Output, Shard};
 use crate::two_phase;
 use crate::two_phase::message::{Refusal, Request, Response};
 
-/// Why a leader steps down that cannot find old keys or statements.
+/// The reason for stepping down when a leader cannot look up old idempotency keys or statements.
 pub(crate) const STEP_DOWN_FOR_INDEX: &str =
     "its journal is incomplete, and it transfers leadership to another server";
 
-/// The end of the journal and the number of cuts.
-pub(in crate::shard) struct Before {
+/// The end of the journal and the number of cuts (splits of the shard), before a slot is applied.
+pub(in crate::shard) struct BeforeSlot {
     head: Anchor,
     cuts: usize,
 }
 
 impl Hooks for Shard {
-    type Before = Before;
+    type Before = BeforeSlot;
 
-    fn before_slot(&self) -> Before {
-        Before { head: self.bank.ledger().head(), cuts: self.bank.ledger().map().cuts().len() }
+    fn before_slot(&self) -> BeforeSlot {
+        BeforeSlot { head: self.bank.ledger().head(), cuts: self.bank.ledger().map().cuts().len() }
     }
 
-    fn after_slot(&mut self, Before { head, cuts }: Before, effects: &Effects) {
+    fn after_slot(&mut self, before: BeforeSlot, effects: &Effects) {
+        let BeforeSlot { head, cuts } = before;
         let slot = self.bank.applied();
-        // G4: the child gets the cut only after it is confirmed.
+        // G4: the child receives the cut only after a majority has confirmed it.
         if self.bank.ledger().map().cuts().len() > cuts {
             self.comparison.report(slot, self.bank.digest());
         }
@@ -59,7 +60,7 @@ impl Hooks for Shard {
         else {
             return None;
         };
-        Some(self.serve_child(now, (client, request), event, position).map_or(Ok(()), Err))
+        Some(self.serve_child(now, client, request, event, position))
     }
 
     fn take_remote(&mut self, now: Time, input: two_phase::Input) -> Option<two_phase::Input> {
@@ -118,7 +119,8 @@ impl Hooks for Shard {
 }
 
 impl Shard {
-    /// Notes the progress of the keeper, and takes out the work for it and for the reader.
+    /// Records the progress of the journal's keeper, which writes the files. Returns the pending
+    /// work for the keeper and for the journal's reader.
     pub(crate) fn journal_orders(&mut self, progress: Progress) -> Orders {
         self.services.journal.0.take_orders(progress, self.confirmed_slot(), &self.snapshot_schedule)
     }
@@ -138,7 +140,8 @@ impl Shard {
         }
     }
 
-    /// Tells the peers about this server's wall clock and index, if that is due.
+    /// Sends this server's wall time and the progress of its index to the peers, if a report is
+    /// due.
     fn report_to_peers(&mut self, now: Time, out: &mut Output) {
         let Some(clock) = self.services.wall_clocks.take_report(now, &self.bank, &self.settings) else {
             return;
@@ -149,8 +152,9 @@ impl Shard {
         }
     }
 
-    /// Asks for a confirmation while the journal is not whole (J2). The events that it needs may
-    /// wait for one, here or at a peer, and an idle bank never reaches the next agreed slot.
+    /// Requests an early confirmation of the digest while the journal is incomplete (J2). The
+    /// missing events may be waiting for a confirmation, here or at a peer, and an idle bank never
+    /// reaches the next agreed slot.
     fn confirm_for_journal(&mut self, now: Time) {
         let applied = self.bank.applied();
         if self.confirmed_slot() < applied && !self.has_whole_journal() && self.may_report_digest() {
@@ -158,18 +162,20 @@ impl Shard {
         }
     }
 
-    /// Lets the reader send confirmed bytes of the journal (G1). Only a leader can hasten their
-    /// confirmation, so a follower that has none sends the child on.
+    /// Passes a child's request for confirmed bytes of the journal to the reader (G1). Only a
+    /// leader can speed up the confirmation, so a follower that has no such bytes refuses, and the
+    /// child tries another server.
     fn serve_child(
         &mut self,
         now: Time,
-        (client, request): (ClientId, u64),
+        client: ClientId,
+        request: u64,
         event: u64,
         position: u64,
-    ) -> Option<Refusal> {
+    ) -> Result<(), Refusal> {
         let end = self.services.journal.0.confirmed_end(self.bank.ledger());
-        if self.rollback.stands_aside() || end <= position && self.leading.is_none() {
-            return Some(Refusal::NotLeader(None));
+        if self.rollback.stands_aside() || (end <= position && self.leading.is_none()) {
+            return Err(Refusal::NotLeader(None));
         }
         let is_near = end.saturating_sub(position) <= MAX_COPY_BYTES as u64;
         if is_near && end < self.bank.ledger().head().position && self.leading.is_some() {
@@ -177,11 +183,11 @@ impl Shard {
         }
         let tail = self.services.journal.0.unwritten_events().cloned().collect();
         self.services.journal.0.read_excerpt(Excerpt { client, request, event, position, end, tail });
-        None
+        Ok(())
     }
 }
 
-/// Queues a step of a split. Operators repeat it until it has taken effect.
+/// Queues a step of a split. Operators resend the step until it has taken effect.
 pub(crate) fn propose_split(step: SplitStep, bank: &Bank, roster: Roster, queue: &mut ProposalQueue) {
     let is_unknown = matches!(step, SplitStep::Count(clusters) if clusters > roster.clusters());
     if bank.rules().has(Feature::Splits) && !is_unknown {

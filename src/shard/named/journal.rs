@@ -1,9 +1,13 @@
-//! The core's side of the journal: the newest events, and what it knows about the files.
+//! The core's side of the journal (the history of named accounts): the newest events, and the
+//! progress of the files.
 //!
-//! The core never waits for a file. It keeps the events of each slot until the journal's keeper has
-//! written them, and hands them over only when a majority has confirmed the digest of their slot
-//! (P4). Otherwise a server with a wrong state would preserve its mistake for ever. Everything
-//! here follows from the log, or is a hint, so it is no part of the core's identity.
+//! The core never waits for a file. The journal's *keeper* writes the files, and its *reader*
+//! answers queries from them. The core retains the events of each slot until the keeper has written
+//! them, and hands them over only when a majority has confirmed the digest of their slot (P4).
+//! Otherwise a server with a wrong state would preserve its mistake forever.
+//!
+//! All state here follows from the log or is a hint, so it is ignored when the states of two cores
+//! are compared.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,13 +23,15 @@ use crate::shard::proposing::requests::ProposalQueue;
 use crate::shard::settings::Settings;
 use crate::shard::{NamedMessage, SnapshotSchedule};
 
-/// A report about a peer's index counts for so many election time-outs.
+/// The number of election timeouts for which a report about a peer's index stays valid.
 const REPORT_LIFETIME_IN_ELECTIONS: u32 = 3;
 
-/// A child copies while its index lags by at most so many files.
+/// A child in a split copies more of the journal only while its index lags by at most this number
+/// of files.
 const UNINDEXED_FILES: u64 = 3;
 
-/// Consecutive events. A piece without any only tells where the journal continues.
+/// Consecutive events of the journal. An empty chunk only marks the position at which the journal
+/// continues.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Piece {
     pub start: Anchor,
@@ -43,24 +49,24 @@ impl Piece {
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Progress {
     pub written: u64,
-    /// A majority of the cluster has synced its files up to here, this server included.
+    /// A majority of the cluster, including this server, has synced its files up to this position.
     pub synced: u64,
-    /// The index has every key before this position.
+    /// The index has every idempotency key before this position.
     pub indexed: u64,
     /// The number of bytes before `written` that are missing or damaged.
     pub lacking: u64,
     /// The names and sizes of some files have not been compared yet (J10).
     pub is_uncompared: bool,
-    /// Old files are in a cold directory that cannot be read. This is no gap (J9).
+    /// Old files are in a cold directory that cannot be read. They do not count as missing (J9).
     pub lacks_cold_files: bool,
 }
 
-/// Something that the keeper of a journal tells the operator.
+/// A message from the journal's keeper for the operator.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Notice {
     /// A file of the journal is damaged. The text names it.
     Damaged(String),
-    /// A peer has sent these positions of the journal.
+    /// The bytes from `start` to `end` of the journal have been fetched from the peer `from`.
     Fetched { from: NodeId, start: u64, end: u64 },
     /// Writing has to wait, usually for space. The text says why.
     Blocked(String),
@@ -79,7 +85,8 @@ pub(crate) struct Orders {
     pub excerpts: Vec<Excerpt>,
 }
 
-/// A child's request for bytes of the journal, which are confirmed up to `end` (G1).
+/// A request from the child of a split for bytes of the journal, which is confirmed up to `end`
+/// (G1).
 #[derive(Clone, Debug)]
 pub(crate) struct Excerpt {
     pub client: ClientId,
@@ -91,19 +98,21 @@ pub(crate) struct Excerpt {
     pub tail: Vec<Piece>,
 }
 
-/// The events that are not known to be in a file.
+/// The newest events of the journal, which are not known to be in a file yet.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Tail {
-    /// Each piece with its slot. The first `handed` ones are with the keeper.
+    /// The chunks of events, each with its slot.
     pieces: VecDeque<(Slot, Piece)>,
+    /// The number of chunks, from the front, that have been handed to the keeper.
     handed: usize,
-    /// The size of those.
+    /// The total size of the chunks that have been handed to the keeper.
     handed_bytes: u64,
 }
 
 impl Tail {
-    /// Continues with the state of a snapshot, which a majority has confirmed. Its digest confirms
-    /// nothing that this server computed before.
+    /// Continues at `head`, the end of the journal in a snapshot that a majority has confirmed. The
+    /// snapshot's digest confirms nothing that this server computed before, so the events after the
+    /// slot `confirmed` are dropped.
     pub(crate) fn jump(&mut self, confirmed: Slot, head: Anchor) {
         self.pieces.retain(|(slot, _)| *slot <= confirmed);
         self.pieces.push_back((Slot::ZERO, Piece::empty(head)));
@@ -116,7 +125,8 @@ impl Tail {
         }
     }
 
-    /// Like [`Tail::applied`] during a restart, for a disk that holds the journal up to `held`.
+    /// Like [`JournalTail::applied`], but during a restart, on a disk that holds the journal up to
+    /// the position `held`.
     pub(crate) fn replayed(&mut self, slot: Slot, start: Anchor, end: Anchor, bytes: &[u8], held: u64) {
         if bytes.is_empty() || start.position >= held {
             return self.applied(slot, start, end, bytes);
@@ -134,6 +144,7 @@ impl Tail {
         pieces
     }
 
+    /// Drops the chunks that the keeper has written.
     fn release(&mut self, written: u64) {
         while let Some((_, piece)) =
             self.pieces.pop_front_if(|(_, piece)| self.handed > 0 && piece.end.position <= written)
@@ -144,16 +155,16 @@ impl Tail {
     }
 }
 
-/// A peer's word that its journal is whole.
+/// A peer's report that its journal is complete.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct IndexReport {
     pub at: Time,
-    /// How far its index reaches.
+    /// The position up to which the peer's index covers the journal.
     pub indexed: u64,
     pub has_cold_files: bool,
 }
 
-/// A server's knowledge of its own journal and of those of its peers.
+/// The state of a server's own journal, and the reports about the journals of its peers.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct JournalState {
     tail: Tail,
@@ -161,12 +172,12 @@ pub(crate) struct JournalState {
     orders: Orders,
     /// The position up to which the keeper was asked to sync.
     sync_asked: u64,
-    /// The last report of each peer whose journal is whole.
+    /// The last report of each peer whose journal is complete.
     reports: BTreeMap<NodeId, IndexReport>,
-    /// Since when this leader's own journal or index is insufficient.
+    /// The time since which this server has led without being able to serve all history.
     behind_since: Option<Time>,
-    /// The last position up to which this leader proposed to forget keys, and when it may repeat
-    /// that.
+    /// The last position up to which this leader proposed to forget idempotency keys, and the time
+    /// at which it may retry that proposal.
     forgetting: (u64, Time),
 }
 
@@ -175,7 +186,7 @@ impl JournalState {
         JournalState { tail, ..JournalState::default() }
     }
 
-    /// Notes how far a peer's index reaches.
+    /// Records a peer's report about its index.
     pub(crate) fn reported(&mut self, peer: NodeId, report: IndexReport) {
         self.reports.insert(peer, report);
     }
@@ -190,7 +201,7 @@ impl JournalState {
         self.orders.tasks.push(task);
     }
 
-    /// Passes a child's request on to the reader.
+    /// Passes a child's request for bytes of the journal on to the reader.
     pub(crate) fn read_excerpt(&mut self, excerpt: Excerpt) {
         self.orders.excerpts.push(excerpt);
     }
@@ -200,36 +211,39 @@ impl JournalState {
         self.tail.pieces.get(self.tail.handed).map_or(ledger.head(), |(_, piece)| piece.start).position
     }
 
-    /// Whether a child may copy more. Its keys stay in memory until the index has them (J3).
+    /// Whether a child may copy more of the journal. The copied idempotency keys stay in memory
+    /// until the index has them (J3).
     pub(crate) fn index_keeps_up(&self, ledger: &Ledger, limits: &Limits) -> bool {
         let most = UNINDEXED_FILES * limits.journal_file_bytes + Event::MAX_BYTES as u64;
         self.confirmed_end(ledger).saturating_sub(self.progress.indexed) <= most
     }
 
-    /// See [`Tail::applied`].
+    /// See [`JournalTail::applied`].
     pub(crate) fn applied(&mut self, slot: Slot, start: Anchor, end: Anchor, bytes: &[u8]) {
         self.tail.applied(slot, start, end, bytes);
     }
 
-    /// See [`Tail::jump`].
+    /// See [`JournalTail::skip_to_snapshot`].
     pub(crate) fn jump(&mut self, confirmed: Slot, head: Anchor) {
         self.tail.jump(confirmed, head);
     }
 
-    /// The newest events, in order. The files have all earlier ones, unless they lack some.
+    /// The newest events, in order. All earlier events are in the files, unless the files have
+    /// gaps.
     pub(crate) fn unwritten_events(&self) -> impl Iterator<Item = &Piece> {
         self.tail.pieces.iter().map(|(_, piece)| piece)
     }
 
-    /// How far the journal is written and indexed.
+    /// The positions up to which the journal is written and indexed.
     pub(crate) fn progress(&self) -> Progress {
         self.progress
     }
 
-    /// Whether this server has its whole journal, and finds every key that the state has forgotten.
+    /// Whether this server has its complete journal, and its index has every idempotency key that
+    /// the bank's state has forgotten.
     pub(crate) fn is_whole(&self, ledger: &Ledger) -> bool {
         let JournalState { tail, progress, .. } = self;
-        // The keeper may not have heard of a snapshot's gap yet.
+        // Installing a snapshot leaves a gap, which the keeper may not have reported yet.
         let follows = |end: u64, (_, piece): &(Slot, Piece)| {
             (piece.start.position <= end).then_some(piece.end.position)
         };
@@ -238,12 +252,14 @@ impl JournalState {
             && progress.indexed >= ledger.forgotten()
     }
 
-    /// Whether this server can answer for all keys and all of the past, as a leader has to.
+    /// Whether this server can look up all idempotency keys and all of the history, as a leader has
+    /// to.
     fn can_serve_history(&self, ledger: &Ledger) -> bool {
         self.is_whole(ledger) && !self.progress.lacks_cold_files
     }
 
-    /// Notes the progress of the keeper, and takes out the work for it and for the reader.
+    /// Records the progress of the keeper, and returns the pending work for the keeper and the
+    /// reader.
     pub(crate) fn take_orders(
         &mut self,
         progress: Progress,
@@ -254,10 +270,11 @@ impl JournalState {
         self.tail.release(progress.written);
         let mut orders =
             Orders { pieces: self.tail.hand_over(confirmed), ..std::mem::take(&mut self.orders) };
-        // J2: a restart computes no event before its snapshot again.
-        if let Some(needed) = schedule
-            .needs_events(confirmed)
-            .filter(|end| (self.sync_asked + 1..=progress.written).contains(end))
+        // J2: a restart does not recompute the events before its snapshot, so they must be synced
+        // first.
+        if let Some(needed) = schedule.needs_events(confirmed)
+            && self.sync_asked < needed
+            && needed <= progress.written
         {
             self.sync_asked = needed;
             orders.syncs = true;
@@ -265,10 +282,10 @@ impl JournalState {
         orders
     }
 
-    /// Limits the space that the log reports while too many events wait for their files. Nothing
-    /// else would keep them from filling the memory.
-    /// The reserve still takes outcomes. It is offered anew in each turn, so at twice the limit
-    /// only the part for promises is left.
+    /// Limits the free space that the log reports while too many events wait to be written to
+    /// files. Nothing else would keep these events from filling the memory. The log's reserve still
+    /// accepts outcomes. The reserve is offered again in each turn, so at twice the limit only its
+    /// part for promises is left.
     pub(crate) fn limit_free_space(&self, free: Option<u64>, limits: &Limits) -> Option<u64> {
         let Limits { unwritten_bytes, reserve_bytes, .. } = *limits;
         let most = match self.tail.handed_bytes {
@@ -279,7 +296,7 @@ impl JournalState {
         Some(free.unwrap_or(most).min(most))
     }
 
-    /// The report about this server's index, if its peers may rely on it.
+    /// Returns the report about this server's index, if its peers may rely on the index.
     pub(crate) fn index_report(&self, bank: &Bank) -> Option<NamedMessage> {
         let Progress { indexed, is_uncompared, lacks_cold_files, .. } = self.progress;
         if bank.ledger().head().position == 0 || !self.is_whole(bank.ledger()) {
@@ -292,8 +309,9 @@ impl JournalState {
         }
     }
 
-    /// Whether a peer has lately reported a whole journal and a sufficient index. If this server
-    /// lacks only its cold files, the peer must have them, or the leadership would go in a circle.
+    /// Whether `peer` has recently reported a complete journal and a sufficient index. If this
+    /// server is missing only its cold files, the peer must have them, or leadership would be
+    /// passed around in a circle.
     pub(crate) fn has_reported_index(
         &self,
         now: Time,
@@ -308,8 +326,9 @@ impl JournalState {
         })
     }
 
-    /// Whether this leader's journal has been insufficient for a while, and another server could do
-    /// better. Without such a server it leads on, because outcomes need a leader, too.
+    /// Whether this leader's journal has been insufficient for an election timeout, and another
+    /// server could do better. Without such a server the leader stays, because the outcomes of
+    /// transactions need a leader, too.
     pub(crate) fn should_step_down(
         &self,
         now: Time,
@@ -321,7 +340,8 @@ impl JournalState {
             && replica.successor(now, |peer| self.has_reported_index(now, peer, ledger, timeouts)).is_some()
     }
 
-    /// Lets a leader drop the keys from the state that its own index has (J3).
+    /// Lets a leader propose that the bank's state forget the idempotency keys that the leader's
+    /// own index has (J3).
     pub(crate) fn follow_index(
         &mut self,
         now: Time,
@@ -333,8 +353,9 @@ impl JournalState {
         let is_behind = role.leads && !self.can_serve_history(ledger);
         let is_leading = role.leads && !role.is_stepping_down;
         self.behind_since = is_behind.then(|| self.behind_since.unwrap_or(now));
-        // A restart or a snapshot ends one server's file early. The others index the same events
-        // only when their file is full, which it never gets while they can execute no key.
+        // The position is rounded down to the end of a full file, because a restart or a snapshot
+        // ends one server's file early. The other servers index the same events only when their
+        // file is full, and it never fills up while they cannot execute requests with keys.
         let indexed = self.progress.indexed.min(ledger.head().position);
         let position = indexed - indexed % settings.limits.journal_file_bytes;
         let (proposed, due) = self.forgetting;

@@ -1,6 +1,7 @@
-//! The duties of a server that only named accounts need: the newest events of the journal,
-//! questions about the past, the wall clocks of the cluster, and the copy that a split begins with.
-//! The core reaches them through [`Hooks`](super::hooks::Hooks).
+//! The parts of a server's core that only named accounts need: the newest events of the journal
+//! (their history), queries about that history, the wall clocks of the cluster, and the copying of
+//! the journal that starts a split. The core calls these parts through
+//! [`Hooks`](super::hooks::Hooks).
 
 pub(crate) mod books;
 pub(crate) mod copying;
@@ -14,17 +15,17 @@ use copying::Copier;
 use journal::{JournalState, Tail};
 use wall_clock::WallClocks;
 
-/// The state of those duties.
+/// The state of the parts that only named accounts need.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Services {
     pub journal: Incidental<JournalState>,
     pub wall_clocks: WallClocks,
-    /// The model checker splits no shard.
+    /// Not part of the state that the model checker compares, because it splits no shard.
     pub copier: Incidental<Copier>,
 }
 
 impl Services {
-    /// Starts with the events that a restart has computed again.
+    /// Creates the state with `tail`, the events that a restart has recomputed from the log.
     pub(super) fn new(tail: Tail) -> Services {
         Services { journal: Incidental(JournalState::new(tail)), ..Services::default() }
     }

@@ -1,4 +1,4 @@
-//! The figures of named accounts that drivers, monitoring and tests can read from a server.
+//! Read-only access to the state that only named accounts need, for drivers, monitoring and tests.
 
 use std::time::Duration;
 
@@ -6,7 +6,8 @@ use crate::base::types::{NodeId, Time};
 use crate::shard::{Piece, Progress, Shard};
 
 impl Shard {
-    /// Estimates the present wall time of each server of the cluster from recent readings.
+    /// Estimates the current wall time of each server of the cluster from recent readings, in
+    /// nanoseconds since 1970.
     pub fn wall_clocks(&self, now: Time) -> impl Iterator<Item = (NodeId, u64)> + '_ {
         self.services.wall_clocks.times(now, &self.settings)
     }
@@ -16,23 +17,25 @@ impl Shard {
         self.services.wall_clocks.majority_time(now, &self.settings)
     }
 
-    /// How far the two clocks of the cluster are apart that differ most.
+    /// The largest difference between two wall clocks of the cluster.
     pub fn clock_difference(&self, now: Time) -> Duration {
         let times = || self.wall_clocks(now).map(|(_, wall)| wall);
         Duration::from_nanos(times().max().unwrap_or_default() - times().min().unwrap_or_default())
     }
 
-    /// The newest events, in order. The files have all earlier ones, unless they lack some.
+    /// The newest events of the journal, in order. All earlier events are in the files, unless the
+    /// files have gaps.
     pub fn unwritten_events(&self) -> impl Iterator<Item = &Piece> {
         self.services.journal.0.unwritten_events()
     }
 
-    /// How far the journal is written and indexed.
+    /// The positions up to which the journal is written and indexed.
     pub fn journal_progress(&self) -> Progress {
         self.services.journal.0.progress()
     }
 
-    /// Whether this server has its whole journal, and finds every key that the state has forgotten.
+    /// Whether this server has its complete journal, and its index has every idempotency key that
+    /// the bank's state has forgotten.
     pub fn has_whole_journal(&self) -> bool {
         self.services.journal.0.is_whole(self.bank.ledger())
     }

@@ -1,15 +1,16 @@
 //! The wall time that a leader writes into its log (L4).
 //!
-//! Stamps never fall, so one clock in the year 2090 would date the whole bank for good. The servers
-//! of a cluster therefore tell each other what their clocks show, and a leader uses the latest time
-//! that a majority of the clocks has reached. Nothing protects a cluster in which most clocks are
-//! wrong.
+//! Stamps (the times of transactions) never decrease, so a single clock that shows the year 2090
+//! would misdate all later transactions of the bank. The servers of a cluster therefore send each
+//! other their clock readings, and a leader uses the latest time that a majority of the clocks has
+//! reached. Nothing protects a cluster in which most clocks are wrong.
 //!
-//! A reading that has waited in a socket, as during a pause of the leader, looks like a clock that
-//! was set back. So one that is behind the peer's last reading, or without one behind this server's
-//! clock, counts only when a later one confirms it.
+//! A reading that has waited in a socket, for example while the leader was stalled, looks like a
+//! clock that was set back. A reading that lags behind the peer's previous reading, or behind this
+//! server's clock if there is no previous one, is therefore used only after a later reading
+//! confirms it.
 //!
-//! A leader without recent readings of a majority lets the requests wait that need the time. It
+//! A leader without recent readings from a majority delays the requests that need the time. It
 //! could decide nothing without that majority anyway.
 
 use std::collections::BTreeMap;
@@ -26,13 +27,15 @@ use crate::shard::leadership::Role;
 use crate::shard::proposing::requests::ProposalQueue;
 use crate::shard::settings::Settings;
 
-/// Servers send a reading once in the shortest election time-out, and it counts for so many of the
-/// receiver's.
+/// The number of the receiver's election timeouts for which a reading stays valid. Servers send a
+/// reading once per shortest election timeout.
 const READING_LIFETIME_IN_ELECTIONS: u32 = 5;
-/// Readings agree if they differ by at most this, or by two heartbeat intervals.
+/// Two readings agree if they differ by at most this duration or two heartbeat intervals, whichever
+/// is longer.
 const MIN_TOLERANCE: Duration = Duration::from_millis(100);
 
-/// The time that a clock showed, in nanoseconds since 1970, and when this server learned that.
+/// The time that a clock showed, in nanoseconds since 1970, and the monotonic time at which this
+/// server received it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Reading {
     wall: u64,
@@ -40,29 +43,31 @@ struct Reading {
 }
 
 impl Reading {
+    /// Estimates the time that the clock shows at `now`.
     fn advanced(self, now: Time) -> u64 {
         let passed = u64::try_from(now.since(self.at).as_nanos()).unwrap_or(u64::MAX);
         self.wall.saturating_add(passed).min(Stamp::MAX_WALL_NANOS)
     }
 }
 
-/// A server's knowledge of the wall clocks of its cluster.
+/// The readings that a server has of the wall clocks of its cluster.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct WallClocks {
-    /// The last reading of each clock, this server's own included.
+    /// The last reading of each clock, including this server's own.
     readings: BTreeMap<NodeId, Reading>,
     /// Readings that may be stale, and wait for a confirmation.
     unconfirmed: BTreeMap<NodeId, Reading>,
-    /// When this server tells the others next.
+    /// The time at which this server next sends its reading to its peers.
     report_due: Time,
-    /// When this leader may next propose to end reservations.
+    /// The earliest time at which this leader may next propose to end expired reservations.
     tick_due: Time,
     /// The time for the slots of this turn, if this server leads and knows it.
     agreed: Option<u64>,
 }
 
 impl WallClocks {
-    /// Lets this turn report the clock, because a candidate that has just started knows none.
+    /// Makes this turn report the clock, for example to a candidate that has just started and has
+    /// no readings.
     pub(crate) fn report_at_once(&mut self) {
         self.report_due = Time::default();
     }
@@ -72,8 +77,9 @@ impl WallClocks {
         self.agreed
     }
 
-    /// Notes what this server's clock shows. If it has leapt, the machine may have slept while its
-    /// timers stood still, so the other readings are older than they seem.
+    /// Records a reading of this server's clock. If the clock has jumped forward, the machine may
+    /// have been suspended with its timers stopped. The other readings are then older than they
+    /// seem, and are dropped.
     pub(crate) fn read_own(&mut self, now: Time, wall: u64, settings: &Settings) {
         let before = self.readings.insert(settings.me, Reading { wall, at: now });
         let leap =
@@ -84,7 +90,7 @@ impl WallClocks {
         }
     }
 
-    /// Notes what a peer's clock shows. A reading that may be stale needs a confirmation.
+    /// Records a reading of a peer's clock. A reading that may be stale needs a confirmation.
     pub(crate) fn read_peer(&mut self, now: Time, peer: NodeId, wall: u64, settings: &Settings) {
         let tolerance = MIN_TOLERANCE.max(2 * settings.timeouts.heartbeat()).as_nanos() as u64;
         let WallClocks { readings, unconfirmed, .. } = self;
@@ -103,7 +109,7 @@ impl WallClocks {
                     unconfirmed.insert(peer, reading);
                     return;
                 }
-                // Both may have waited in the socket together.
+                // Both readings may have waited in the socket together.
                 Some(first) if now.since(first.at) < settings.pace.election / 2 => return,
                 Some(_) => {}
             }
@@ -112,7 +118,7 @@ impl WallClocks {
         readings.insert(peer, reading);
     }
 
-    /// Estimates the present wall time of each server of the cluster from recent readings.
+    /// Estimates the current wall time of each server of the cluster from recent readings.
     pub(crate) fn times(&self, now: Time, settings: &Settings) -> impl Iterator<Item = (NodeId, u64)> {
         let lifetime = settings.timeouts.election() * READING_LIFETIME_IN_ELECTIONS;
         let is_recent = move |server: NodeId, at: Time| server == settings.me || now.since(at) <= lifetime;
@@ -127,28 +133,31 @@ impl WallClocks {
         times.get(settings.topology.roster().majority() - 1).copied()
     }
 
-    /// When this server tells the others what its clock shows. Servers of earlier releases would
-    /// not understand that, and a shard with this level has none.
+    /// Returns the time at which this server next sends its reading to its peers, if it sends any.
+    /// It does so only at a level with named accounts: servers of earlier releases would not
+    /// understand the message, and a shard at that level has no such servers.
     pub(crate) fn next_report(&self, bank: &Bank, settings: &Settings) -> Option<Time> {
         let is_needed =
             bank.rules().has(Feature::NamedAccounts) && settings.topology.roster().cluster_size() > 1;
         (is_needed && self.readings.contains_key(&settings.me)).then_some(self.report_due)
     }
 
-    /// The report of this server's clock for its peers, if one is due.
+    /// Returns the report of this server's clock for its peers, if one is due.
     pub(crate) fn take_report(
         &mut self,
         now: Time,
         bank: &Bank,
         settings: &Settings,
     ) -> Option<NamedMessage> {
-        self.next_report(bank, settings).filter(|due| *due <= now)?;
+        if self.next_report(bank, settings)? > now {
+            return None;
+        }
         self.report_due = now + settings.pace.election;
         Some(NamedMessage::WallTime(self.readings[&settings.me].advanced(now)))
     }
 
-    /// Fixes a leader's wall time for this turn, and proposes to end the reservations that have
-    /// expired. A leader has a turn for each heartbeat, so this needs no deadline of its own.
+    /// Determines a leader's wall time for this turn, and proposes to end the reservations that
+    /// have expired. A leader runs a turn for each heartbeat, so this needs no deadline of its own.
     pub(crate) fn end_turn(
         &mut self,
         now: Time,
@@ -158,11 +167,11 @@ impl WallClocks {
         queue: &mut ProposalQueue,
     ) {
         self.agreed = if role.leads { self.majority_time(now, settings) } else { None };
-        let is_overdue = |(deadline, wall)| deadline <= wall;
-        if bank.ledger().next_deadline().zip(self.agreed).is_some_and(is_overdue)
-            && self.tick_due <= now
-            && !role.is_stepping_down
-        {
+        let is_overdue = match (bank.ledger().next_deadline(), self.agreed) {
+            (Some(deadline), Some(wall)) => deadline <= wall,
+            _ => false,
+        };
+        if is_overdue && self.tick_due <= now && !role.is_stepping_down {
             self.tick_due = now + settings.timeouts.heartbeat();
             let mut block = Vec::new();
             command::put_wall_time(&mut block);

@@ -1,20 +1,23 @@
-//! Advances the time of a shard, so that it can forget old keys and give reserved money back.
+//! Advances the time of a shard, so that the shard can forget old idempotency keys and release
+//! expired reservations.
 //!
 //! The clocks of two leaders cannot be compared. A leader therefore continues from the time in the
-//! log, and adds what it has measured since, but never much at once: a server that was suspended,
-//! or whose clock jumped, does not know how long it led. Time may therefore pass too slowly or
-//! stand still, which only makes keys live longer (B4). A shard without keys has no need of a
-//! clock.
+//! log, and adds the time that it has measured since. It never adds much at once, because a server
+//! that was suspended, or whose clock jumped, does not know how long it led. The shard's time may
+//! therefore pass too slowly or stand still, which only makes keys live longer (B4). A shard
+//! without keys needs no clock.
 //!
-//! An entry with a later time is a *tick*. What a leader has measured since the last one is lost
-//! with that leader, and prolongs every reservation. It therefore proposes a tick
+//! A *tick* is a log entry that advances the time. The time that a leader has measured since the
+//! last tick is lost when that leader fails, which prolongs every reservation. A leader therefore
+//! proposes a tick
 //!
 //! * twice a second while money is reserved, and otherwise once a minute;
-//! * before it tells a coordinator a time that is further ahead of the log than half a second,
-//!   because a reservation may be counted from that time;
+//! * before it gives a coordinator a time that is more than half a second ahead of the log, because
+//!   a reservation's lifetime may start at that time;
 //! * before it hands over its leadership;
-//! * before a request that would spend a reservation whose time is over;
-//! * as long as the log has passed the end of a reservation, because one tick ends only some.
+//! * before a request that would spend an expired reservation;
+//! * as long as an expired reservation is left, because one tick ends only a limited number of
+//!   them.
 
 use std::time::Duration;
 
@@ -31,52 +34,55 @@ use crate::two_phase::message::Response;
 
 /// The longest time between two ticks is the time limit of an attempt divided by this number.
 const TICKS_PER_ATTEMPT: u64 = 10;
-/// While the time matters to reservations, ticks are this many times as frequent.
+/// While reservations depend on the time, ticks are more frequent by this factor.
 const SHORT_INTERVALS_PER_LONG: u32 = 120;
 
-/// What a leader knows about the time of its shard.
+/// A leader's measurement of the time of its shard.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct KeyClock {
-    /// The moment for which the time in the log stands. `None` while the time stands still.
+    /// The local time that corresponds to the shard's time in the log. `None` while the shard's
+    /// time stands still.
     logged_at: Option<Time>,
-    /// The same for the tick that is under way, if there is one.
+    /// The local time that corresponds to the tick in flight, if there is one.
     proposed_at: Option<Time>,
-    /// When the last tick was applied or refused.
+    /// The local time at which the last tick was applied or refused.
     last_tick: Time,
-    /// Whether it was refused, because the disks are full.
+    /// Whether the last tick was refused because the disks are full.
     is_stalled: bool,
-    /// A time that this leader has measured, and that somebody waits to see in the log.
+    /// A shard time that this leader has measured, and that a request or a handover needs in the
+    /// log.
     wanted: ShardTime,
 }
 
 impl KeyClock {
-    /// Handles the response to the tick that was under way.
+    /// Handles the response to the tick in flight.
     pub(crate) fn answered(&mut self, now: Time, response: &Response) {
         let proposed_at = self.proposed_at.take();
         self.last_tick = now;
         self.is_stalled = !matches!(response, Response::Done { .. });
         if !self.is_stalled {
-            // The time that the tick took counts, too.
+            // The next tick also includes the time for which this one was in flight.
             self.logged_at = proposed_at;
         }
     }
 
-    /// What this leader has measured since the time in the log.
+    /// Returns the time that this leader has measured since the time in the log, up to a limit.
     fn unlogged(&self, now: Time, limits: &Limits) -> Duration {
         self.logged_at.map_or(Duration::ZERO, |at| now.since(at).min(2 * long_interval(limits)))
     }
 
-    /// The time in the log, and what a leader has measured since.
+    /// Returns the time in the log plus the time that this leader has measured since.
     pub(crate) fn shard_time(&self, now: Time, bank: &Bank, limits: &Limits) -> ShardTime {
         logged_time(bank) + self.unlogged(now, limits).as_millis() as ShardTime
     }
 
-    /// Requests an immediate tick with the present time.
+    /// Requests an immediate tick with the current time.
     pub(crate) fn log_present_time(&mut self, now: Time, bank: &Bank, limits: &Limits) {
         self.wanted = self.wanted.max(self.shard_time(now, bank, limits));
     }
 
-    /// Prepares the answer to a question for the time. Returns the time that the log needs first.
+    /// Prepares the answer to a query for the shard's time. Returns the time that the log must
+    /// reach before the query is answered, and requests a tick for it.
     pub(crate) fn log_recent_time(&mut self, now: Time, bank: &Bank, limits: &Limits) -> ShardTime {
         let recent = self
             .shard_time(now, bank, limits)
@@ -85,13 +91,15 @@ impl KeyClock {
         recent
     }
 
-    /// Whether the log has the time that a question waits for, or will not get it soon.
+    /// Whether a query for the time may be answered: the log has reached the time `logged`, or will
+    /// not reach it soon.
     pub(crate) fn may_tell_time(&self, logged: ShardTime, bank: &Bank) -> bool {
         logged_time(bank) >= logged || self.is_stalled || self.logged_at.is_none()
     }
 
-    /// Has the reservations ended that these blocks would spend although their time is over.
-    /// Returns the last of their ends, for which the blocks have to wait.
+    /// Requests a tick that ends the expired reservations that `blocks` would spend. Returns the
+    /// latest of their expiry times, for which the blocks have to wait, or `None` if the blocks
+    /// spend no expired reservation.
     pub(crate) fn end_overdue(
         &mut self,
         now: Time,
@@ -108,9 +116,11 @@ impl KeyClock {
         Some(last)
     }
 
-    /// When the next regular tick is due.
+    /// The time at which the next regular tick is due.
     pub(crate) fn next_deadline(&self, bank: &Bank, settings: &Settings) -> Option<Time> {
-        self.logged_at.filter(|_| self.proposed_at.is_none())?;
+        if self.logged_at.is_none() || self.proposed_at.is_some() {
+            return None;
+        }
         let limits = &settings.limits;
         let is_short = self.is_stalled || !bank.reservations().table().is_empty();
         let interval = if is_short { short_interval(limits) } else { long_interval(limits) };
@@ -151,12 +161,12 @@ impl KeyClock {
             return;
         }
         let limits = &settings.limits;
-        // The log has whole milliseconds, and the rest counts for the next tick.
+        // The log stores whole milliseconds, and the remainder is carried over to the next tick.
         let rest = self.unlogged(now, limits).subsec_micros() % 1000;
         self.proposed_at = Some(Time(now.0 - u64::from(rest)));
         let later = self.shard_time(now, bank, limits).max(self.wanted);
-        // A client that asks just before its key may be forgotten has one attempt's time to learn
-        // the shard's time, and another one to reach the shard.
+        // A client that starts an attempt just before its key may be forgotten has one attempt's
+        // time limit to query the shard's time, and another one to reach the shard.
         let kept = limits.key_ms + 2 * limits.attempt_ms;
         let mut bytes = Vec::new();
         command::put_clock(&mut bytes, later, later.saturating_sub(kept));
@@ -176,9 +186,10 @@ fn logged_time(bank: &Bank) -> ShardTime {
     bank.keys().clock().now
 }
 
-/// Whether nothing new can spend a reservation that ends by this time. One that a transaction
-/// in doubt spends ends with an abort, once the log has passed its end.
+/// Whether no new transaction can spend a reservation that expires by `time`. A reservation that a
+/// transaction in doubt spends ends if that transaction aborts, once the log has passed its expiry
+/// time.
 pub(crate) fn have_reservations_ended(bank: &Bank, time: ShardTime) -> bool {
     let reservations = bank.reservations();
-    reservations.table().is_empty() || logged_time(bank) >= time && reservations.ended(time).is_none()
+    reservations.table().is_empty() || (logged_time(bank) >= time && reservations.ended(time).is_none())
 }

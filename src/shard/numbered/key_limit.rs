@@ -1,22 +1,22 @@
-//! Keeps the number of keys that a shard remembers within its limit.
+//! Keeps the number of idempotency keys that a shard remembers within its limit.
 //!
-//! The limit is a setting of each server, so `apply` does not know it. Coordinators hear that a
-//! shard is full only when they ask for its time. The leader therefore takes the right to a new key
-//! from each attempt that finds no room. Such an attempt still learns what became of earlier ones
-//! with its key, and the other blocks of its request take effect as usual.
+//! The limit is a setting of each server, so `apply` does not know it. Coordinators find out that a
+//! shard is full only when they query its time. The leader therefore rewrites each attempt for
+//! which there is no capacity, so that the attempt cannot add a new key. Such an attempt still
+//! receives the result of earlier attempts with its key, and the other blocks of its request take
+//! effect as usual.
 
 use crate::bank::Bank;
 use crate::bank::command::{self, Command, Keyed, ONLY_KNOWN};
 use crate::base::types::Value;
 
-/// The number of keys that count towards the limit, those of reservations included.
+/// The number of keys that count towards the limit, including the keys of reservations.
 pub(crate) fn keys_in_use(bank: &Bank) -> usize {
     bank.keys().table.len() + bank.reservations().table().len()
 }
 
-/// Lets at most `room` attempts in these blocks take new keys, and returns their number.
-/// `wanted`
-/// is the number of attempts that ask for one.
+/// Lets at most `capacity` attempts in `blocks` add new keys, and returns the number of attempts
+/// that may do so. `wanted` is the number of attempts that request a new key.
 pub(crate) fn admit_keys(blocks: &mut Value, wanted: usize, room: usize) -> usize {
     if wanted <= room {
         return wanted;
@@ -25,7 +25,9 @@ pub(crate) fn admit_keys(blocks: &mut Value, wanted: usize, room: usize) -> usiz
     let mut seen = 0;
     for (block, bytes) in command::blocks(&blocks.0).flatten().zip(command::encoded_blocks(&blocks.0)) {
         let attempt = block.attempt().filter(Keyed::may_take_key);
-        seen += usize::from(attempt.is_some());
+        if attempt.is_some() {
+            seen += 1;
+        }
         match (block, attempt) {
             (Command::Transaction { id, transaction, name }, Some(attempt)) if seen > room => {
                 let participants: Vec<_> = transaction.participants().collect();

@@ -1,5 +1,5 @@
-//! The duties of a leader that only numbered accounts need: the time of their keys and
-//! reservations, the limit on keys, and more accounts.
+//! The work of a leader that only numbered accounts need: keeping the time for their idempotency
+//! keys and reservations, limiting the number of keys, and adding accounts.
 
 pub(crate) mod growth;
 pub(crate) mod key_clock;

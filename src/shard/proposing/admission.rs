@@ -1,5 +1,6 @@
-//! Checks what clients ask for: their blocks must be well formed, belong to this shard, and be
-//! theirs to propose, and there must be a place for each new session.
+//! Validates the requests of clients. Their blocks (batches of commands) must be well formed,
+//! belong to this shard, and be of a kind that clients may propose. The shard must also have
+//! capacity for each new session.
 
 use std::fmt::Display;
 
@@ -16,12 +17,13 @@ use crate::shard::proposing::requests::ProposalQueue;
 use crate::shard::recovery::session_expiry::kept_for_coordinators;
 use crate::two_phase::message::Refusal;
 
-/// Refuses a request that no coordinator sends.
+/// Returns the refusal of a request that no correct coordinator sends.
 pub(crate) fn malformed<T>(what: impl Display) -> Result<T, Refusal> {
     Err(Refusal::Malformed(what.to_string()))
 }
 
-/// Describes the effect of a block, if clients may not send it.
+/// Describes the effect of `block` if only a leader may propose it. Returns `None` if clients may
+/// send it.
 fn leader_only_action(block: &Command<'_>) -> Option<&'static str> {
     Some(match block {
         Command::Rejoin { .. } => "readmit servers",
@@ -36,15 +38,16 @@ fn leader_only_action(block: &Command<'_>) -> Option<&'static str> {
     })
 }
 
-/// How many more sessions clients may open, apart from those in open slots. The remaining ones
-/// are reserved for coordinators, because no client is served without one.
+/// Returns the number of sessions that clients may still open, after those that proposed slots will
+/// open. The rest of the capacity is reserved for coordinators, because no client can be served
+/// without a coordinator.
 pub(crate) fn free_client_sessions(bank: &Bank, queue: &ProposalQueue) -> usize {
     let places = bank.sessions().places();
     let most = places - kept_for_coordinators(places);
     most.saturating_sub(bank.sessions().taken_places() + queue.opens())
 }
 
-/// The checks of one shard for the blocks of a request.
+/// Validates the blocks of a request for one shard.
 pub(crate) struct Admission<'a> {
     shard: ShardId,
     topology: &'a Topology,
@@ -58,7 +61,7 @@ impl<'a> Admission<'a> {
         Admission { shard: settings.shard, topology: &settings.topology, roster: settings.roster, level }
     }
 
-    /// Returns the size of these blocks if they are well formed and belong to this shard.
+    /// Returns the size of `blocks` if they are well formed and belong to this shard.
     pub(crate) fn check(&self, blocks: &Value) -> Result<command::Size, Refusal> {
         if blocks.len() > VALUE_BYTES {
             return malformed(format!("{} bytes of blocks, a slot holds {VALUE_BYTES}", blocks.len()));
@@ -84,7 +87,8 @@ impl<'a> Admission<'a> {
                     }
                     (records, true)
                 }
-                // The lock of a `POST` keeps no name, so no image could be read while it exists.
+                // The lock of a `POST` stores no fingerprint, so a snapshot that is taken while
+                // such a lock exists could not be read.
                 Command::Transaction { transaction, name: Some(_), .. } if transaction.key.is_some() => {
                     return malformed("a transaction has an id of its client or a key, but not both");
                 }
@@ -96,7 +100,7 @@ impl<'a> Admission<'a> {
                 _ if let Some(what) = block.lacks_at(self.level) => {
                     return malformed(format!("{} has rules without {what}", self.shard));
                 }
-                // `apply` looks at the shard of each name.
+                // `apply` checks the shard of each named account.
                 _ if let Some(participants) = block.participants_of_entries() => {
                     self.check_participants(Feature::NamedAccounts, participants)?;
                     continue;
@@ -114,7 +118,8 @@ impl<'a> Admission<'a> {
         Ok(size)
     }
 
-    /// Checks that this shard can take these transfers, as local ones or as prepares.
+    /// Checks that this shard can accept `records`, as intra-shard transfers or, if `is_prepare`,
+    /// as prepares.
     fn check_transfers(&self, records: TransferRecords<'_>, is_prepare: bool) -> Result<(), Refusal> {
         // A server of an older release could not decode this block.
         if records.is_narrow() && !Feature::NarrowBlocks.is_in(self.level) {
@@ -123,7 +128,8 @@ impl<'a> Admission<'a> {
         let own = self.topology.placement().first_accounts(self.shard);
         for transfer in records.iter() {
             // The usual case needs none of the divisions that find the shard of an account.
-            let [from, to] = [transfer.from.0, transfer.to.0];
+            let from = transfer.from.0;
+            let to = transfer.to.0;
             let is_usual = match is_prepare {
                 false => own.contains(&from) & own.contains(&to),
                 true => (own.contains(&from) ^ own.contains(&to)) & (from.max(to) <= self.topology.accounts),
@@ -131,7 +137,8 @@ impl<'a> Admission<'a> {
             if is_usual {
                 continue;
             }
-            // An invalid transfer aborts in every shard with the same reason, so it may be here.
+            // An invalid transfer aborts in every shard for the same reason, so any shard may
+            // accept it.
             let Ok((from, to)) = validate(self.topology, &transfer) else { continue };
             if (from != self.shard && to != self.shard) || (from != to) != is_prepare {
                 return malformed(format!("{transfer} came to {} as the wrong kind", self.shard));
@@ -162,8 +169,8 @@ impl<'a> Admission<'a> {
         }
     }
 
-    /// Checks that the transfers of one transaction belong to its participants, each at least
-    /// partly to this shard.
+    /// Checks that the transfers of one transaction belong to its participants, and that each has
+    /// at least one account in this shard.
     fn check_transaction(&self, transaction: &Transaction<'_>) -> Result<(), Refusal> {
         self.check_participants(transaction.feature(), transaction.participants())?;
         if transaction

@@ -55,7 +55,8 @@ impl Shard {
         }
     }
 
-    /// Takes as many requests as fit into one slot. `None` if all of them had to be refused.
+    /// Takes as many queued requests as fit into one slot. Returns `None` if all of them had to be
+    /// refused.
     fn next_batch(
         &mut self,
         now: Time,
@@ -69,7 +70,8 @@ impl Shard {
             if opens > 0 {
                 let free =
                     free_sessions.get_or_insert_with(|| free_client_sessions(&self.bank, &self.requests));
-                // `apply` decides about opens in one request with other blocks.
+                // Only a request that does nothing but open sessions is refused here. If it has
+                // other blocks too, `apply` decides whether the sessions open.
                 if opens == next.size.blocks && opens > *free {
                     self.session_expiry.crowded(now, self.settings.pace.session_idle);
                     let refused = Response::Refused { request: next.request, why: Refusal::Busy };

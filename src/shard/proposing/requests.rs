@@ -1,5 +1,5 @@
-//! The requests that a leader turns into slots: queued first, then proposed, until their slot is
-//! applied.
+//! The requests that a leader turns into slots. A request is first queued, and then tracked as
+//! proposed until its slot is applied.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,58 +12,60 @@ use crate::shard::numbered::key_clock::have_reservations_ended;
 use crate::shard::numbered::key_limit::{admit_keys, keys_in_use};
 use crate::two_phase::message::{Refusal, Response};
 
-/// Who receives the response to a request.
+/// The recipient of the response to a request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Requester {
     Client(ClientId),
-    /// The recoverer of this server, which asks its own shard.
+    /// The recoverer of this server, when it sends a request to its own shard.
     Recoverer,
-    /// The leader's clock, which has proposed a later time.
+    /// The leader's key clock, which has proposed to advance the shard's time.
     Clock,
-    /// One of the leader's [hooks](crate::shard::hooks), which needs no answer.
+    /// One of the leader's [hooks](crate::shard::hooks), which needs no response.
     Upkeep,
-    /// Nobody: the leader itself made the request, or its client is gone.
+    /// No recipient: the leader itself made the request, or its client has disconnected.
     Nobody,
 }
 
-/// A request that waits for its place in a slot.
+/// A request that waits to be proposed in a slot.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Queued {
     pub requester: Requester,
     pub request: u64,
     pub blocks: Value,
     pub size: command::Size,
-    /// It waits until all reservations have ended whose time is over by this one.
+    /// If set, the request waits until all reservations that expire by this time have ended.
     pub overdue: Option<ShardTime>,
-    /// It also waits until the index has been searched for its keys, if there is an index.
+    /// If the journal has an index, the request waits until this search for its idempotency keys is
+    /// complete.
     pub search: Option<KeySearch>,
 }
 
-/// The search for the keys of one request among those that the state has forgotten (J3). It may
-/// take several turns.
+/// The search of the journal's index for the idempotency keys of one request, which the bank's
+/// state may have forgotten (J3). The search may take several turns.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct KeySearch {
-    /// The number of entries that are done.
+    /// The number of the request's entries whose keys have been looked up.
     pub done: usize,
-    /// The position up to which the index reached for all of them.
+    /// The journal position up to which the index was complete for all of these lookups.
     pub reach: Option<u64>,
-    /// By the number of the entry.
+    /// The findings, each with the index of its entry in the request.
     pub findings: Vec<(usize, Finding)>,
 }
 
 impl Queued {
-    /// A block of the leader's own.
+    /// Wraps a block that the leader itself has created.
     fn own(requester: Requester, block: Vec<u8>) -> Queued {
         let size = command::check(&block).expect("it was just encoded");
         Queued { requester, request: 0, blocks: Value(block.into()), size, overdue: None, search: None }
     }
 
-    /// Whether a request may be in the next slot. The leader forgets unused sessions only if
-    /// every
-    /// slot before is decided (T7): another leader may replace an undecided one by the first use of
-    /// such a session.
+    /// Whether this request may be proposed in the next slot. A request without a recipient waits
+    /// until every earlier slot is decided. The leader forgets unused sessions with such requests,
+    /// and another leader may replace an undecided slot with the first use of one of these sessions
+    /// (T7).
     fn is_ready(&self, bank: &Bank, replica: &Replica, wall_time: Option<u64>) -> bool {
-        // The slots of an election may take keys, which nobody has counted.
+        // The slots that the election found may add keys, which are not counted until these slots
+        // are applied.
         let is_uncounted = self.size.new_keys > 0 && !replica.phase1_decided();
         let lacks_time = self.size.needs_wall_time && wall_time.is_none();
         if is_uncounted
@@ -86,19 +88,19 @@ impl Queued {
 pub(crate) struct Proposed {
     pub requester: Requester,
     pub request: u64,
-    /// The number of its blocks, and so of its results.
+    /// The number of the request's blocks, which is also the number of its results.
     pub blocks: usize,
 }
 
-/// A slot that this leader proposed and that is not applied yet.
+/// The requests of a slot that this leader has proposed and that is not applied yet.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Batch {
     pub proposed: Time,
-    /// In the order of their blocks.
+    /// The requests, in the order of their blocks.
     pub requests: Vec<Proposed>,
-    /// The number of sessions that it opens for clients.
+    /// The number of sessions that the slot opens for clients.
     opens: usize,
-    /// The most keys that it adds to those of the shard.
+    /// The maximum number of idempotency keys that the slot adds to the shard.
     new_keys: usize,
 }
 
@@ -107,7 +109,7 @@ pub(crate) struct Batch {
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct ProposalQueue {
     queue: VecDeque<Queued>,
-    /// The size of all blocks in `queue`.
+    /// The total size of the blocks in `queue`, in bytes.
     bytes: usize,
     batches: BTreeMap<Slot, Batch>,
 }
@@ -121,7 +123,7 @@ impl ProposalQueue {
         self.queue.is_empty()
     }
 
-    /// The size of all blocks that wait for a slot.
+    /// The total size of the blocks that wait for a slot, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -131,7 +133,7 @@ impl ProposalQueue {
         self.queue.iter().map(|queued| &queued.blocks)
     }
 
-    /// Whether a slot of this leader is proposed and not applied.
+    /// Whether this leader has an *open slot*: one that is proposed and not applied yet.
     pub(crate) fn has_open_slots(&self) -> bool {
         !self.batches.is_empty()
     }
@@ -141,7 +143,7 @@ impl ProposalQueue {
         self.batches.values().map(|batch| batch.opens).sum()
     }
 
-    /// The most keys that open slots will add to those of the shard.
+    /// The maximum number of idempotency keys that open slots will add to the shard.
     fn new_keys(&self) -> usize {
         self.batches.values().map(|batch| batch.new_keys).sum()
     }
@@ -156,8 +158,9 @@ impl ProposalQueue {
         self.queue.push_back(queued);
     }
 
-    /// Queues a block of the leader's own. Returns `false` if the same one waits already: leaders
-    /// repeat these blocks until they take effect, and all of them wait while a slot is open.
+    /// Queues a block that the leader itself has created. Returns `false` if an identical block is
+    /// already waiting. That is common: leaders queue these blocks repeatedly until they take
+    /// effect, and all of them wait while a slot is open.
     pub(crate) fn push_own(&mut self, block: Vec<u8>) -> bool {
         let own = Queued::own(Requester::Nobody, block);
         if self.blocks().any(|waiting| *waiting == own.blocks) {
@@ -167,8 +170,9 @@ impl ProposalQueue {
         true
     }
 
-    /// Queues a block that raises the shard's time or forgets keys. In contrast to the leader's
-    /// other blocks, it is right behind any open slot, so it keeps no request waiting.
+    /// Queues a block of one of the leader's hooks, such as one that raises the shard's time or
+    /// forgets keys. Unlike the blocks of [`ProposalQueue::push_own`], it may be proposed while a
+    /// slot is open, so it delays no other request.
     pub(crate) fn push_upkeep(&mut self, block: Vec<u8>) {
         let own = Queued::own(Requester::Upkeep, block);
         if self.blocks().all(|waiting| *waiting != own.blocks) {
@@ -176,7 +180,8 @@ impl ProposalQueue {
         }
     }
 
-    /// Queues a later time ahead of all requests, which may wait for it.
+    /// Queues a block that advances the shard's time. It goes ahead of all requests, because they
+    /// may be waiting for it.
     pub(crate) fn push_tick(&mut self, block: Vec<u8>) {
         self.bytes += block.len();
         self.queue.push_front(Queued::own(Requester::Clock, block));
@@ -188,7 +193,8 @@ impl ProposalQueue {
         Some(queued)
     }
 
-    /// Removes each request for which `refusal_for` returns a refusal.
+    /// Removes each queued request for which `refusal_for` returns a refusal, and returns the
+    /// responses to these requests.
     pub(crate) fn refuse(
         &mut self,
         mut refusal_for: impl FnMut(&Queued) -> Option<Refusal>,
@@ -210,11 +216,11 @@ impl ProposalQueue {
         self.batches.remove(&slot)
     }
 
-    /// Forgets a client that is gone.
+    /// Forgets a client that has disconnected.
     pub(crate) fn forget(&mut self, client: ClientId) {
         let gone = Requester::Client(client);
         for batch in self.batches.values_mut() {
-            // Its blocks remain in the slot, so their results need a place.
+            // The client's blocks remain in the slot, so their results still need an entry here.
             let requests = batch.requests.iter_mut().filter(|request| request.requester == gone);
             for request in requests {
                 request.requester = Requester::Nobody;
@@ -242,7 +248,8 @@ impl ProposalQueue {
         self.batches.insert(slot, batch);
     }
 
-    /// Gives up all requests. Returns those that were still queued, and those that were proposed.
+    /// Gives up all requests. Returns the requests that were still queued, and the requests that
+    /// were proposed.
     pub(crate) fn abandon(self) -> (impl Iterator<Item = Queued>, impl Iterator<Item = Proposed>) {
         (self.queue.into_iter(), self.batches.into_values().flat_map(|batch| batch.requests))
     }
@@ -265,8 +272,8 @@ impl BatchBuilder {
         BatchBuilder { batch, bytes: Vec::new(), last: None, sequences: 0, wall_time: None }
     }
 
-    /// Counts a request towards the slot's limits, and returns whether it fits. The first one
-    /// always does.
+    /// Counts `next` towards the slot's limits, and returns whether it fits. The first request
+    /// always fits.
     pub(crate) fn reserve(&mut self, next: &Queued, limits: &Limits) -> bool {
         self.sequences += next.size.sequences;
         let is_full = self.sequences > command::MAX_SEQUENCES
@@ -274,8 +281,8 @@ impl BatchBuilder {
         !is_full || self.batch.requests.is_empty()
     }
 
-    /// Adds a request that was taken from `queue`, whose open slots count towards the limit on
-    /// keys.
+    /// Adds a request that was taken from `queue`. The open slots of `queue` count towards the
+    /// limit on idempotency keys.
     pub(crate) fn add(
         &mut self,
         next: Queued,
@@ -292,7 +299,9 @@ impl BatchBuilder {
             let room = limits.keys.saturating_sub(keys_in_use(bank) + promised);
             batch.new_keys += admit_keys(&mut blocks, size.new_keys, room);
         }
-        self.wall_time = self.wall_time.or(wall_time.filter(|_| size.needs_wall_time));
+        if size.needs_wall_time {
+            self.wall_time = self.wall_time.or(wall_time);
+        }
         batch.requests.push(Proposed { requester, request, blocks: size.blocks });
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&blocks.0);
@@ -302,7 +311,7 @@ impl BatchBuilder {
         self.last = Some(blocks);
     }
 
-    /// The batch and the value to propose, or `None` if no request was added.
+    /// Returns the batch and the value to propose, or `None` if no request was added.
     pub(crate) fn finish(mut self, needs_outcomes: bool) -> Option<(Batch, Value)> {
         if needs_outcomes {
             command::require_outcomes(&mut self.bytes);

@@ -12,7 +12,7 @@ use crate::shard::{Input, Output, PeerMessage, Shard};
 use crate::two_phase::message::{Refusal, Request, Response};
 
 impl Input {
-    /// The most bytes that this input can make a server write.
+    /// Returns the maximum number of bytes that this input can make a server write.
     pub(crate) fn demand(&self, limits: &Limits) -> u64 {
         let all = |values: &mut dyn Iterator<Item = &Value>| values.map(record_bytes).sum();
         match self {
@@ -25,24 +25,27 @@ impl Input {
     }
 }
 
-/// The most bytes of log for so many blocks of the leader's own, whose bodies have this total size.
+/// Returns the maximum log space that the leader needs for blocks of its own. `blocks` is their
+/// number, and `bytes` is the total size of their bodies.
 pub(in crate::shard) fn own_blocks(bytes: usize, blocks: usize) -> u64 {
     (bytes + blocks * command::HEADER) as u64 + blocks as u64 * RECORD_BYTES
 }
 
-/// How urgently a request needs space. The reserve of a full log runs out for one after the other.
+/// The urgency with which a request needs space, in increasing order. The reserve of a full log
+/// runs out for one urgency after the other.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Urgency {
-    /// It starts transactions, or only lets time pass.
+    /// The request starts transactions, or only advances the time.
     NewWork,
-    /// It raises the shard's time, so that the books can be read.
+    /// The request raises the shard's time, so that the history of named accounts can be read.
     Reading,
-    /// It freezes an account or changes its limit.
+    /// The request freezes an account or changes its limit.
     Restriction,
-    /// It frees locks or space.
+    /// The request frees locks or space.
     Release,
 }
 
+/// Returns the urgency of a request, which is that of its least urgent block.
 fn urgency(blocks: &Value) -> Urgency {
     let of_block = |block: Command<'_>| match block {
         _ if block.is_restriction() => Urgency::Restriction,
@@ -64,9 +67,8 @@ fn urgency(blocks: &Value) -> Urgency {
     command::blocks(&blocks.0).flatten().map(of_block).min().unwrap_or(Urgency::Release)
 }
 
-/// Removes the requests for which there is no space, and returns their refusals. Such a request
-/// is
-/// never proposed, so the client may be told that it has no effect (T8).
+/// Removes the requests for which there is no space, and returns their refusals. Such a request is
+/// never proposed, so its refusal is definite: it has no effect (T8).
 pub(crate) fn refuse_for_space(
     now: Time,
     queue: &mut ProposalQueue,

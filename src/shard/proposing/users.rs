@@ -5,8 +5,8 @@ use crate::base::config::rules::Feature;
 use crate::base::types::records::Records;
 use crate::shard::proposing::requests::ProposalQueue;
 
-/// Proposes the records that a leader's state lacks. It does not matter if the proposal gets lost,
-/// because drivers repeat the input until the state has them.
+/// Proposes the user records that the leader's state does not have yet. It does not matter if the
+/// proposal is lost, because drivers resend the input until the state has the records.
 pub(crate) fn propose_users(records: &Records, bank: &Bank, queue: &mut ProposalQueue) {
     let newer = records.newer_than(bank.users().records());
     if bank.rules().has(Feature::StoredUsers) && !newer.is_empty() {

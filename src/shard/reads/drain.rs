@@ -1,29 +1,29 @@
-//! Lets a leader answer reads of an account on which there is always a transaction in progress
-//! (T6).
+//! Lets a leader answer reads of an account that always has a transaction in progress (T6).
 //!
-//! The client of a transaction in progress may know already that it committed, so a read has to
+//! The client of a transaction in progress may already know that it committed, so a read has to
 //! wait for its outcome. On a busy account, new transactions arrive before the earlier ones end.
-//! While reads wait, the leader therefore keeps its votes on new transactions to itself. It
-//! executes them as usual, but nobody can commit one without this vote, so the balance need not
-//! include them. The votes leave when the *drain* ends.
+//! While reads wait, the leader therefore withholds its votes on new transactions; this period is a
+//! *drain*. The leader executes these transactions as usual, but none can commit without its vote,
+//! so the balance need not include them. The votes are sent when the drain ends.
 //!
-//! * If the account is locked already, its drain begins before any input of the read's turn is
+//! * If the account is already locked, its drain begins before any input of the read's turn is
 //!   handled. The read then need not wait for transactions whose prepares are decided in that turn.
-//! * Accounts join when a drain begins, and each vote is kept back by one drain only. Reads
-//!   therefore cannot stop payments.
-//! * A new leader drains nothing before the slots of its election are decided. One of them may
-//!   hold a vote that an earlier leader has sent.
-//! * A drain soon ends, even if the reads still wait: the leaders of two shards may each keep
-//!   back the vote that the other one waits for. Then both pause for a random time. An account
-//!   whose drain timed out is not drained again before the transactions that outlived the drain
-//!   have ended. Otherwise, a participant without a majority would slow down all payments to its
-//!   partners.
-//! * A transaction that was sent ahead may commit because of a withheld vote (O2). The balance then
-//!   needs its predecessor, too, so the drain starts over, and the leader puts such transactions
-//!   off until it ends.
-//! * After a drain that timed out, the next one of that account may last twice as long.
-//!   Transactions may have become slower, and the leader cannot measure that while its drains
-//!   disturb all of them.
+//! * Accounts are added only when a drain begins, and each vote is withheld by only one drain.
+//!   Reads therefore cannot stop payments.
+//! * A new leader drains nothing until the slots that its election found are decided. One of them
+//!   may hold a vote that an earlier leader has sent.
+//! * A drain has a short time limit, even if the reads still wait, because the leaders of two
+//!   shards may each withhold the vote that the other one waits for. After the timeout both back
+//!   off for a random time. An account whose drain timed out is not drained again until the
+//!   transactions that outlived the drain have ended. Otherwise a participant without a majority
+//!   would slow down all payments of the shards that it has transactions with.
+//! * A transaction that was sent ahead, before the outcome of its predecessor was known, may commit
+//!   because of a withheld vote on that predecessor (O2). The balance must then include the
+//!   predecessor too, so the drain starts over, and the leader defers such transactions until the
+//!   drain ends.
+//! * After a drain has timed out, the next drain of that account may last twice as long.
+//!   Transactions may have become slower, and the leader cannot measure that while its drains delay
+//!   all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -38,15 +38,16 @@ use crate::shard::reads::lock_barrier::LaterLocks;
 use crate::shard::{Event, Output};
 use crate::two_phase::message::Response;
 
-/// The shortest limit of a drain, for shards that have not seen a transaction end yet.
+/// The lower bound for the time limit of a drain, before doubling. It matters for shards that have
+/// not seen a transaction end yet.
 const MIN_DRAIN_LIMIT: Duration = Duration::from_millis(2);
 
-/// The accounts that the reads of one turn ask for.
+/// The accounts that the reads of one turn request.
 #[derive(Default)]
 pub(crate) struct ReadAccounts {
-    /// Reads still wait for these.
+    /// The accounts for which reads are still waiting.
     pub waiting: BTreeSet<AccountRef>,
-    /// The balances of these were just sent.
+    /// The accounts whose balances were just sent.
     pub served: BTreeSet<AccountRef>,
 }
 
@@ -60,34 +61,36 @@ pub(crate) struct DrainConditions {
 }
 
 impl DrainConditions {
-    /// The limit of a drain: time enough for what is in progress, but less than it takes others to
-    /// suspect that a transaction or this leader is lost. `too_short` is the limit of an earlier
-    /// drain that timed out.
+    /// Returns the time limit of a drain: long enough for the transactions in progress, but too
+    /// short for other servers to suspect that a transaction or this leader has failed. `too_short`
+    /// is the limit of an earlier drain that timed out.
     fn longest_drain(&self, too_short: Option<Duration>) -> Duration {
         let most = (self.pace.in_doubt / 2).min(self.pace.unreachable / 4);
         (self.longest_in_doubt.max(too_short.unwrap_or(MIN_DRAIN_LIMIT)) * 2).min(most)
     }
 }
 
-/// The drain of a leader, if there is one, and what it remembers of earlier ones.
+/// A leader's current drain, if there is one, and the results of earlier drains.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Drain {
-    /// The accounts for which reads wait. They need the outcomes of the transactions that locked
-    /// the account when its drain began. Empty between two drains.
+    /// The accounts that are being drained. Their reads need the outcomes of the transactions that
+    /// locked the account when its drain began. Empty between two drains.
     awaited: BTreeSet<AccountRef>,
-    /// Watches these accounts, and those whose drains some transactions have outlived.
+    /// Tracks the locks of the drained accounts, and of accounts that are still locked by a
+    /// transaction that outlived their drain.
     later: LaterLocks,
-    /// Responses with votes on later transactions.
+    /// The withheld responses, which have votes on later transactions.
     kept: Vec<(Requester, Response)>,
-    /// Those that may leave, because the drain has started over.
+    /// Responses that were withheld and may be sent, because the drain has started over.
     released: Vec<(Requester, Response)>,
     has_started_over: bool,
-    /// How long the drain may last, and when that time is over.
+    /// The maximum duration of the drain.
     limit: Duration,
+    /// The time at which the drain times out.
     ends: Time,
     /// No drain begins before this time.
     pauses_until: Time,
-    /// When a drain was last active.
+    /// The last time at which a drain was active.
     last_active: Time,
     /// The accounts whose last drain timed out, with the limit of that drain.
     timed_out: BTreeMap<AccountRef, Duration>,
@@ -98,7 +101,7 @@ impl Drain {
         !self.awaited.is_empty()
     }
 
-    /// Since when no drain has prolonged any transaction.
+    /// Returns the time since which no drain has delayed any transaction.
     pub(crate) fn undisturbed_since(&self, now: Time) -> Time {
         if self.is_active() { now } else { self.last_active }
     }
@@ -107,44 +110,46 @@ impl Drain {
         self.is_active().then_some(self.ends)
     }
 
-    /// Whether nobody knows the vote of this shard on a transaction that locks a drained account.
+    /// Whether the drain withholds this shard's vote on the transaction `id`, which then locks a
+    /// drained account.
     pub(crate) fn conceals(&self, id: TxnId) -> bool {
         self.later.accounts_of(id).any(|account| self.awaited.contains(&account))
     }
 
-    /// Whether the results of these blocks contain such a vote.
+    /// Whether the results of `blocks` contain a vote that the drain withholds.
     pub(crate) fn conceals_any<'a>(&self, blocks: impl Iterator<Item = Command<'a>>) -> bool {
         let conceals = |block: Command<'a>| match block {
             Command::Transfers { .. } | Command::Outcome { .. } => false,
             _ => block.range().is_some_and(|range| range.seqs().any(|seq| self.conceals(range.id(seq)))),
         };
-        // The caller continues behind these blocks, so all of them are read.
+        // The caller continues with the same iterator after these blocks, so all of them must be
+        // consumed.
         blocks.fold(false, |found, block| found | conceals(block))
     }
 
-    /// Keeps a response back until the drain ends.
+    /// Withholds a response until the drain ends.
     pub(crate) fn keep(&mut self, requester: Requester, response: Response) {
         self.kept.push((requester, response));
     }
 
-    /// Returns all responses that were kept back.
+    /// Removes and returns all withheld responses.
     pub(crate) fn take_kept(&mut self) -> Vec<(Requester, Response)> {
         self.released.drain(..).chain(self.kept.drain(..)).collect()
     }
 
-    /// Forgets a client that is gone.
+    /// Forgets a client that has disconnected.
     pub(crate) fn forget(&mut self, client: ClientId) {
         self.kept.retain(|(requester, _)| *requester != Requester::Client(client));
         self.released.retain(|(requester, _)| *requester != Requester::Client(client));
     }
 
-    /// Whether the balance of a drained account includes every transaction that somebody may know
-    /// to be committed.
+    /// Whether `account` is being drained, and its balance includes every transaction that a client
+    /// may know to be committed.
     pub(crate) fn is_drained(&self, account: AccountRef, bank: &Bank) -> bool {
         self.awaited.contains(&account) && !self.later.has_earlier(account, bank)
     }
 
-    /// Follows the slot that the bank has just applied.
+    /// Updates the drain for the slot that the bank has just applied.
     pub(crate) fn applied(&mut self, bank: &Bank, value: &Value, effects: &Effects) {
         self.later.applied(bank, effects);
         if !self.is_active() {
@@ -158,8 +163,8 @@ impl Drain {
         }
     }
 
-    /// Whether a transaction of this slot may take effect before a predecessor whose vote is
-    /// withheld. A refused one counts too, because it lets its own successors pass.
+    /// Whether a transaction in `value` may take effect before a predecessor whose vote is
+    /// withheld. This includes a refused transaction, because it lets its own successors pass.
     fn is_overtaken(&self, bank: &Bank, value: &Value) -> bool {
         let drained = |id| self.later.accounts_of(id).filter(|account| self.awaited.contains(account));
         let overtakes = |(successor, predecessor)| {
@@ -185,7 +190,7 @@ impl Drain {
         self.timed_out.keys().copied().collect()
     }
 
-    /// Ends the drain although reads still wait for its accounts.
+    /// Ends the drain although reads are still waiting for its accounts.
     fn give_up(&mut self, waiting: &BTreeSet<AccountRef>, bank: &Bank) {
         let ended =
             |account: &AccountRef| !waiting.contains(account) && !self.later.has_earlier(*account, bank);
@@ -197,16 +202,17 @@ impl Drain {
         self.timed_out.extend(std::mem::take(&mut self.awaited).into_iter().map(|account| (account, limit)));
     }
 
-    /// Continues or ends the drain, or begins one. Returns the responses that may leave now.
+    /// Continues or ends the drain, or begins one. Returns the responses that may be sent now.
     pub(crate) fn advance(
         &mut self,
         now: Time,
-        ReadAccounts { waiting, served }: &ReadAccounts,
+        accounts: &ReadAccounts,
         bank: &Bank,
         conditions: &DrainConditions,
         jitter: &mut Jitter,
         out: &mut Output,
     ) -> Vec<(Requester, Response)> {
+        let ReadAccounts { waiting, served } = accounts;
         if self.is_active() {
             let is_over = |account: &AccountRef| !waiting.contains(account) || served.contains(account);
             for account in self.awaited.extract_if(.., is_over) {
@@ -215,14 +221,14 @@ impl Drain {
             self.last_active = now;
             if self.is_active() && (self.ends <= now || conditions.is_stepping_down) {
                 self.give_up(waiting, bank);
-                // Two leaders that each keep back what the other one waits for must not begin again
-                // at the same time.
+                // Two leaders that each withhold the vote that the other one waits for must not
+                // begin again at the same time.
                 self.pauses_until = now + self.limit.mul_f64(jitter.fraction());
             }
         }
         let mut kept = std::mem::take(&mut self.released);
         if !self.is_active() {
-            // The next drain awaits the transactions whose votes leave now.
+            // The next drain waits for the transactions whose votes are sent now.
             kept.append(&mut self.kept);
             self.has_started_over = false;
             if self.pauses_until <= now && conditions.is_phase1_decided && !conditions.is_stepping_down {

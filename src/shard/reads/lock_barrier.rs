@@ -1,14 +1,15 @@
-//! Tells whether the transactions that locked an account at some moment have all ended.
+//! Determines whether all transactions that locked an account at a given time have ended.
 //!
-//! Listing these transactions would take a look at all locks of the shard. A leader instead notes
-//! the ones that come later. The earlier ones have ended when the account has no others.
+//! Listing these *earlier* transactions would require a scan of all locks of the shard. A leader
+//! instead records the *later* transactions, which lock the account after it began to watch the
+//! account. The earlier ones have ended when the account has only later ones.
 
 use std::collections::BTreeMap;
 
 use crate::bank::{AccountRef, Bank, Effects};
 use crate::base::types::{Slot, TxnId};
 
-/// The undecided transactions that came to lock some accounts while these were watched.
+/// The undecided transactions that locked some accounts after the watch on these accounts began.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct LaterLocks {
     accounts: BTreeMap<AccountRef, Watched>,
@@ -23,15 +24,16 @@ struct Watched {
     later: u32,
 }
 
+/// An undecided transaction that was prepared in `slot`.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Prepared {
     slot: Slot,
-    /// Those of its accounts that were watched then.
+    /// The transaction's accounts that were being watched when it was prepared.
     accounts: Vec<AccountRef>,
 }
 
 impl LaterLocks {
-    /// Begins to watch an account, or begins anew: all of its present locks are earlier ones.
+    /// Starts or restarts the watch on an account. All of its current locks count as earlier ones.
     pub(crate) fn watch(&mut self, account: AccountRef, bank: &Bank) {
         self.accounts.insert(account, Watched { since: bank.applied(), later: 0 });
     }
@@ -43,7 +45,8 @@ impl LaterLocks {
         }
     }
 
-    /// Stops watching accounts, up to the first one that an earlier transaction still locks.
+    /// Stops watching accounts, in order, up to the first one that an earlier transaction still
+    /// locks.
     pub(crate) fn unwatch_ended(&mut self, bank: &Bank) {
         while let Some(account) = self.accounts.keys().next().copied()
             && !self.has_earlier(account, bank)
@@ -52,12 +55,14 @@ impl LaterLocks {
         }
     }
 
-    /// Whether an account is watched, and locked by a transaction from before that.
+    /// Whether `account` is watched, and is locked by a transaction that was prepared before the
+    /// watch began.
     pub(crate) fn has_earlier(&self, account: AccountRef, bank: &Bank) -> bool {
         self.accounts.get(&account).is_some_and(|watched| watched.later < bank.locks_on(account))
     }
 
-    /// The watched accounts for which an undecided transaction is a later one.
+    /// Returns the watched accounts that the undecided transaction `id` locked after their watch
+    /// began.
     pub(crate) fn accounts_of(&self, id: TxnId) -> impl Iterator<Item = AccountRef> + '_ {
         self.transactions.get(&id).into_iter().flat_map(|Prepared { slot, accounts }| {
             let is_later = |account: &AccountRef| self.accounts.get(account).is_some_and(|w| w.since < *slot);
@@ -65,7 +70,7 @@ impl LaterLocks {
         })
     }
 
-    /// Follows the slot that the bank has just applied.
+    /// Updates the counts for the slot that the bank has just applied.
     pub(crate) fn applied(&mut self, bank: &Bank, effects: &Effects) {
         if self.accounts.is_empty() {
             return;
@@ -81,7 +86,7 @@ impl LaterLocks {
             }
         }
         for id in effects.tally.prepared.iter().flat_map(|range| range.seqs().map(|seq| range.id(seq))) {
-            // The same slot may have ended it.
+            // The same slot may have ended the transaction.
             let Some(lock) = bank.locks().get(&id) else { continue };
             let mut accounts: Vec<_> =
                 lock.account_refs().filter(|a| self.accounts.contains_key(a)).collect();

@@ -1,6 +1,9 @@
-//! Questions that a leader answers from its state without writing anything: balances, the status of
-//! a transaction, the time of the shard, and whether it leads. Each waits for a heartbeat round
-//! that starts after its arrival (P5).
+//! Queries that a leader answers from its state without writing anything: balances, the status of a
+//! transaction, the time of the shard, and whether it leads. Each query waits for a heartbeat round
+//! that starts after its arrival, and so confirms that the server still leads (P5).
+//!
+//! A read of a locked account also waits for the outcomes of transactions (T6). A *drain* bounds
+//! that wait; see [`drain`].
 
 pub(crate) mod drain;
 pub(crate) mod lock_barrier;
@@ -26,11 +29,12 @@ use crate::shard::{Event, Input, Output, Shard};
 use crate::two_phase::Detail;
 use crate::two_phase::message::{Refusal, Request, Response};
 
+/// A query that a leader answers from its state.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Question {
     /// Whether this server leads, for a probe.
     Leading,
-    /// The time of the shard, once the log has at least this one.
+    /// The time of the shard. The query waits until the time in the log has reached `logged`.
     Time {
         logged: ShardTime,
     },
@@ -38,9 +42,9 @@ pub(super) enum Question {
         account: AccountId,
         detail: Detail,
     },
-    /// The state of a named account. With a stamp, the answer waits until the account is settled up
-    /// to there (L6). A drain does not help with that, because the votes that it conceals still
-    /// count.
+    /// The state of a named account. If `settled` has a stamp, the query waits until the account is
+    /// settled up to that stamp (L6). A drain does not shorten that wait, because the votes that it
+    /// withholds still keep the account from being settled.
     Account {
         account: Account,
         settled: Option<Stamp>,
@@ -48,7 +52,7 @@ pub(super) enum Question {
     },
     /// The status of a transaction in this shard.
     Status(TxnId),
-    /// A question about the past of named accounts.
+    /// A query about the history of named accounts.
     Books {
         query: BooksQuery,
         range_code: u16,
@@ -60,24 +64,25 @@ pub(super) enum Question {
     },
 }
 
-/// A question that waits for its heartbeat round (P5), or for the outcomes of transactions (T6).
+/// A query that waits for its heartbeat round (P5), or for the outcomes of transactions (T6).
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Pending {
     requester: Requester,
     request: u64,
     question: Question,
-    /// The round that must be confirmed. `None` until the end of the turn in which the question
-    /// arrived.
+    /// The heartbeat round that must be confirmed. `None` until the end of the turn in which the
+    /// query arrived.
     round: Option<u64>,
-    /// The decided slot at arrival, which must be applied first.
+    /// The last decided slot when the query arrived. That slot must be applied first.
     slot: Slot,
     deadline: Time,
-    /// Whether this question waits for the outcomes of transactions.
+    /// Whether [`Event::ReadWaits`] has been emitted for this query.
     waits: bool,
 }
 
 impl Question {
-    /// Whether it is about named accounts, and assumes a range that this state does not have (G7).
+    /// Whether this query is about named accounts, and assumes a range of buckets that this shard
+    /// does not have (G7).
     fn is_misrouted(&self, bank: &Bank) -> bool {
         match self {
             Question::Account { range_code, .. } | Question::Books { range_code, .. } => {
@@ -87,7 +92,7 @@ impl Question {
         }
     }
 
-    /// The account whose balance is asked for.
+    /// The account whose balance this query reads, if any.
     fn account_to_read(&self, bank: &Bank) -> Option<AccountRef> {
         match self {
             Question::Balance { account, .. } => Some((*account).into()),
@@ -100,7 +105,7 @@ impl Question {
 }
 
 impl Input {
-    /// The account whose balance this input asks a leader for.
+    /// The account whose balance this input requests from a leader, if any.
     fn account_to_read(&self, bank: &Bank) -> Option<AccountRef> {
         let Input::Request { request, .. } = self else { return None };
         match request {
@@ -113,7 +118,7 @@ impl Input {
     }
 }
 
-/// The state from which questions are answered.
+/// The state from which queries are answered.
 pub(crate) struct ReadView<'a> {
     pub bank: &'a Bank,
     pub replica: &'a Replica,
@@ -124,8 +129,8 @@ pub(crate) struct ReadView<'a> {
     pub is_stepping_down: bool,
 }
 
-/// One pass over the pending questions. It yields one response at a time, because a response to the
-/// server's own recoverer can cause new questions.
+/// One pass over the pending queries. It yields one response at a time, because a response to the
+/// server's own recoverer can cause new queries.
 pub(super) struct ReadPass {
     remaining: std::vec::IntoIter<Pending>,
     accounts: ReadAccounts,
@@ -133,7 +138,8 @@ pub(super) struct ReadPass {
     confirmed_round: u64,
     applied: Slot,
     is_phase1_decided: bool,
-    /// Whether other servers contradict this one's state (P4).
+    /// Whether this server withholds its state, because other servers report different digests
+    /// (P4).
     is_silent: bool,
 }
 
@@ -142,7 +148,8 @@ impl ReadPass {
         &self.accounts
     }
 
-    /// Whether the state has everything that was decided when this question arrived (P5).
+    /// Whether `read` may be answered: the state includes everything that was decided when the
+    /// query arrived (P5).
     fn may_answer(&self, read: &Pending) -> bool {
         let is_confirmed = read.round.is_some_and(|round| round <= self.confirmed_round);
         let is_current = self.is_phase1_decided && is_confirmed && read.slot <= self.applied;
@@ -150,7 +157,7 @@ impl ReadPass {
     }
 }
 
-/// The questions that wait at a leader, and the means by which it ends their wait.
+/// The queries that wait at a leader, and the drains and time raises that end their wait.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Reads {
     pending: Vec<Pending>,
@@ -163,13 +170,13 @@ impl Reads {
         self.pending.iter().map(|read| read.deadline).chain(self.drain.next_deadline()).min()
     }
 
-    /// Forgets a client that is gone.
+    /// Forgets a client that has disconnected.
     pub(super) fn forget(&mut self, client: ClientId) {
         self.pending.retain(|read| read.requester != Requester::Client(client));
         self.drain.forget(client);
     }
 
-    /// Removes all pending questions, and returns the requester and request number of each.
+    /// Removes all pending queries, and returns the requester and request number of each.
     pub(super) fn abandon(&mut self) -> impl Iterator<Item = (Requester, u64)> + use<> {
         std::mem::take(&mut self.pending).into_iter().map(|read| (read.requester, read.request))
     }
@@ -178,12 +185,13 @@ impl Reads {
         &self.drain
     }
 
-    /// Follows the slot that the bank has just applied.
+    /// Updates the drain for the slot that the bank has just applied.
     pub(super) fn applied(&mut self, bank: &Bank, value: &Value, effects: &Effects) {
         self.drain.applied(bank, value, effects);
     }
 
-    /// Returns the response to these blocks, unless it has a vote that the drain keeps back (T6).
+    /// Returns `response`, the response to `blocks`, if it may be sent. If it has a vote that the
+    /// drain withholds (T6), stores it and returns `None`.
     pub(super) fn pass_or_keep<'a>(
         &mut self,
         requester: Requester,
@@ -211,14 +219,14 @@ impl Reads {
         self.drain.advance(now, accounts, bank, conditions, jitter, out)
     }
 
-    /// Forgets all drains when the leadership changes. Returns the responses that were kept back.
+    /// Forgets all drains when the leadership changes. Returns the responses that were withheld.
     pub(super) fn reset_drain(&mut self) -> Vec<(Requester, Response)> {
         std::mem::take(&mut self.drain).take_kept()
     }
 
-    /// The accounts to drain for the reads among these inputs, before any of them is handled.
-    /// Another
-    /// input may decide a slot, and the reads would have to wait for each vote that leaves then.
+    /// Returns the accounts to drain for the reads among `inputs`. The drain begins before any
+    /// input is handled, because another input may decide a slot, and the reads would have to wait
+    /// for the outcome of each vote that is sent then.
     pub(super) fn accounts_to_drain(&self, inputs: &[Input], bank: &Bank) -> Option<ReadAccounts> {
         if self.drain.is_active() || bank.locks().is_empty() {
             return None;
@@ -228,12 +236,12 @@ impl Reads {
         if accounts.is_empty() {
             return None;
         }
-        // Earlier reads must not lose their turn to these.
+        // Earlier reads join the drain, so that the new reads cannot starve them.
         accounts.extend(self.pending.iter().filter_map(|read| read.question.account_to_read(bank)));
         Some(ReadAccounts { waiting: accounts, served: BTreeSet::new() })
     }
 
-    /// Accepts a question, unless too many wait.
+    /// Accepts a query, unless it is malformed or too many queries are waiting.
     pub(super) fn accept(
         &mut self,
         now: Time,
@@ -244,7 +252,8 @@ impl Reads {
         settings: &Settings,
     ) -> Result<(), Refusal> {
         match question {
-            // If the account is not there yet, the answer is for this shard to give (B5).
+            // An account that does not exist yet also has a home shard, and only that shard may
+            // report it as unknown (B5).
             Question::Balance { account, .. }
                 if settings.topology.placement().home_of(account) != Some(settings.shard) =>
             {
@@ -262,8 +271,8 @@ impl Reads {
             }
             _ => {}
         }
-        // Reads may wait long for a lock. Meanwhile the coordinator that can free it must be able
-        // to find this leader (T6).
+        // Reads may wait a long time for a lock. Meanwhile the coordinator that can free the lock
+        // must be able to find this leader (T6).
         let max_pending = match question {
             Question::Leading | Question::Time { .. } => 2 * settings.limits.waiting_reads,
             _ => settings.limits.waiting_reads,
@@ -284,18 +293,18 @@ impl Reads {
         Ok(())
     }
 
-    /// Starts one heartbeat round for all questions of this turn (P5).
+    /// Starts one heartbeat round for all queries of this turn (P5).
     pub(super) fn begin_round(&mut self, replica: &mut Replica, out: &mut Output) {
-        if replica.is_leader() && self.pending.iter().any(|r| r.round.is_none()) {
+        if replica.is_leader() && self.pending.iter().any(|read| read.round.is_none()) {
             let round = replica.begin_round(&mut out.paxos);
-            for r in &mut self.pending {
-                r.round.get_or_insert(round);
+            for read in &mut self.pending {
+                read.round.get_or_insert(round);
             }
         }
     }
 
-    /// Ends the oldest reads that wait for a transaction in doubt, so that they take no more than
-    /// half of all places (Q3).
+    /// Times out the oldest reads that wait for a transaction in doubt, so that they take at most
+    /// half of the capacity for waiting reads (Q3).
     fn limit_stuck_reads(&mut self, now: Time, replica: &Replica, settings: &Settings) {
         let excess = self.pending.len().saturating_sub(settings.limits.waiting_reads / 2);
         let confirmed = replica.confirmed_round();
@@ -308,8 +317,8 @@ impl Reads {
         }
     }
 
-    /// Starts a pass over the pending questions, unless there is nothing to do. The caller must
-    /// complete it with [`Reads::next_response`].
+    /// Starts a pass over the pending queries, unless there is nothing to do. The caller must
+    /// complete the pass with [`WaitingReads::next_response`].
     pub(super) fn begin_pass(
         &mut self,
         now: Time,
@@ -334,7 +343,7 @@ impl Reads {
         })
     }
 
-    /// Continues a pass up to the next response. Questions that have to wait stay pending.
+    /// Continues a pass up to the next response. Queries that have to wait stay pending.
     pub(super) fn next_response(
         &mut self,
         now: Time,
@@ -349,7 +358,8 @@ impl Reads {
                 let why = Refusal::NotLeader(None);
                 (read.deadline <= now).then_some(Response::Refused { request: read.request, why })
             } else if read.question.is_misrouted(view.bank) {
-                // Coordinators hear of a cut from the parent, just before the child has it.
+                // In a split, coordinators find out about the cut from the parent, just before the
+                // child has applied it.
                 let ledger = view.bank.ledger();
                 (ledger.has_buckets() || read.deadline <= now)
                     .then(|| Response::Moved { request: read.request, cuts: ledger.map().cuts().to_vec() })
@@ -357,7 +367,7 @@ impl Reads {
                 (&mut read.question, read.requester)
             {
                 let timed_out = (read.deadline <= now).then_some(Err(Unread::Unsettled(view.settings.shard)));
-                let told = match query.advance(now, (client, read.request), view, journal) {
+                let told = match query.advance(now, client, read.request, view, journal) {
                     Step::Reading => continue,
                     Step::Tell(told) => Some(told),
                     Step::Wait => timed_out,
@@ -380,7 +390,9 @@ impl Reads {
                     self.drain.keep(read.requester, response);
                 }
                 (Some(response), _) => {
-                    pass.accounts.served.extend(account.filter(|_| !has_failed(&response)));
+                    if !has_failed(&response) {
+                        pass.accounts.served.extend(account);
+                    }
                     return Some((read.requester, response));
                 }
                 (None, _) => {
@@ -392,13 +404,13 @@ impl Reads {
         None
     }
 
-    /// Whether somebody may know that a transaction committed whose outcome the balance of this
-    /// account lacks (T6).
+    /// Whether the balance of `account` may be missing a transaction that some client already knows
+    /// to be committed (T6).
     fn may_lack_outcomes(&self, account: AccountRef, bank: &Bank) -> bool {
         bank.is_locked(account) && !self.drain.is_drained(account, bank)
     }
 
-    /// The state of a named account, or `None` while outcomes are missing (T6, L6).
+    /// Returns the state of a named account, or `None` while outcomes are missing (T6, L6).
     fn account_info(
         &self,
         account: &Account,
@@ -407,15 +419,15 @@ impl Reads {
     ) -> Option<Result<AccountInfo, Reason>> {
         let ledger = bank.ledger();
         let Some(position) = ledger.position(account) else { return Some(Err(Reason::UnknownAccount)) };
-        let waits = match settled {
+        let must_wait = match settled {
             Some(stamp) => ledger.settled(position) < stamp.nanos(),
             None => self.may_lack_outcomes(AccountRef::Named(position), bank),
         };
-        (!waits).then(|| Ok(ledger.info(position)))
+        (!must_wait).then(|| Ok(ledger.info(position)))
     }
 
-    /// The answer to a question whose round is confirmed, or `None` if it has to wait for the
-    /// outcomes of transactions.
+    /// Returns the response to a query whose round is confirmed, or `None` if the query has to
+    /// wait.
     fn answer_to(
         &self,
         now: Time,
@@ -429,8 +441,8 @@ impl Reads {
             Question::Leading => {
                 let ballot = replica.promised();
                 let decided = replica.decided();
-                // Others may contradict this state (P4). To hide the level would be worse: a
-                // coordinator would take new accounts for unknown ones.
+                // Other servers may dispute this state (P4), but hiding the level would be worse: a
+                // coordinator would treat new accounts as unknown.
                 let level = bank.rules().level;
                 Some(Response::Leading {
                     request,
@@ -455,8 +467,11 @@ impl Reads {
             }
             Question::Books { .. } => unreachable!("only clients ask about the past"),
             Question::Account { ref account, settled, .. } => {
-                let info = self.account_info(account, settled, bank);
-                let info = info.or((read.deadline <= now).then_some(Err(Reason::LockContention)))?;
+                let info = match self.account_info(account, settled, bank) {
+                    Some(info) => info,
+                    None if read.deadline <= now => Err(Reason::LockContention),
+                    None => return None,
+                };
                 Some(Response::Account { request, info: info.map(Box::new) })
             }
             Question::Balance { account, detail } => match self.may_lack_outcomes(account.into(), bank) {
@@ -466,12 +481,14 @@ impl Reads {
                     let reserved = has_reserved.then(|| bank.reservations().of(account));
                     Some(Response::Balance { request, balance, reserved })
                 }
-                // T6: two readers could see two undecided transactions in different orders.
+                // T6: the read fails, because otherwise two readers could see two undecided
+                // transactions in different orders.
                 true if read.deadline <= now => {
                     Some(Response::Balance { request, balance: Err(Reason::LockContention), reserved: None })
                 }
                 true => {
-                    if !std::mem::replace(&mut read.waits, true) {
+                    if !read.waits {
+                        read.waits = true;
                         out.events.push(Event::ReadWaits { account });
                     }
                     None
@@ -481,7 +498,7 @@ impl Reads {
     }
 }
 
-/// The answer to a [`Question::Status`].
+/// Returns the response to a [`LeaderQuery::Status`].
 fn transaction_status(request: u64, id: TxnId, bank: &Bank) -> Response {
     let status = bank.sessions().lookup(id).map(Status::code);
     let name = bank.sessions().name(id);
@@ -501,7 +518,7 @@ fn has_failed(response: &Response) -> bool {
 }
 
 impl Shard {
-    /// The question that a request puts to this leader.
+    /// Converts a read request into a query for this leader.
     pub(in crate::shard) fn question_for(
         &mut self,
         now: Time,

@@ -1,5 +1,6 @@
-//! Tracks the transactions in doubt at a leader, and when it should finish them (T4). Transactions
-//! that were prepared together are tracked together until they are due.
+//! Tracks the transactions in doubt at a leader, and the times at which the leader should start to
+//! recover them (T4). Transactions that were prepared together are tracked as one group until they
+//! are due.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,28 +8,30 @@ use std::time::Duration;
 use crate::bank::command::Range;
 use crate::base::types::{Time, TxnId};
 
-/// The part of the longest time in doubt that each ended run takes away.
+/// Each group that ends reduces the longest time in doubt by that time divided by this number.
 const FADING: u32 = 64;
 
-/// Runs of transactions for which this leader holds an undecided YES. No transaction is in two
-/// runs.
+/// The transactions for which this leader holds an undecided YES vote, in groups with consecutive
+/// ids. No transaction is in two groups.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct InDoubt {
-    /// Runs by their first transaction.
+    /// The groups, by their first transaction.
     runs: BTreeMap<TxnId, Run>,
-    /// The same runs by the time to finish them, which every turn asks for.
+    /// The same groups ordered by deadline, because every turn needs the earliest one.
     deadlines: BTreeSet<(Time, TxnId)>,
-    /// How long the last transactions were in doubt: the longest time, which fades as others end.
+    /// The longest time for which a recent transaction was in doubt. It decays as other
+    /// transactions end.
     longest: Duration,
 }
 
+/// Transactions with consecutive ids that were prepared together.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Run {
     count: u32,
-    /// How many of them are still undecided.
+    /// The number of the group's transactions that are still undecided.
     left: u32,
     since: Time,
-    /// When to finish them.
+    /// The time at which to start recovering the transactions.
     at: Time,
 }
 
@@ -38,15 +41,15 @@ impl InDoubt {
         self.deadlines.clear();
     }
 
-    /// Adds transactions that are in doubt from now on, with the time to finish them.
+    /// Adds transactions that are in doubt from `now` on, and whose recovery starts at `deadline`.
     pub(crate) fn add(&mut self, now: Time, range: Range, at: Time) {
         let run = Run { count: range.count, left: range.count, since: now, at };
         self.runs.insert(range.id(range.first), run);
         self.deadlines.insert((at, range.id(range.first)));
     }
 
-    /// Removes decided transactions. Only those that were prepared since `undisturbed` show how
-    /// long a transaction usually takes, because a drain may have prolonged the others.
+    /// Removes decided transactions. Only those that were prepared since `undisturbed` are used to
+    /// measure how long a transaction usually takes, because a drain may have delayed the others.
     pub(crate) fn settle(&mut self, now: Time, range: Range, undisturbed: Time) {
         let end = range.seqs().end;
         let first = range.first;
@@ -79,7 +82,8 @@ impl InDoubt {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
-    /// Takes out the runs that are due, in order of ids. Some of their transactions may be decided.
+    /// Removes and returns the groups that are due, in order of ids. Some of their transactions may
+    /// already be decided.
     pub(crate) fn due(&mut self, now: Time) -> Vec<Range> {
         let mut due = Vec::new();
         while let Some((_, id)) = self.deadlines.first().copied().filter(|(at, _)| *at <= now) {
@@ -100,8 +104,8 @@ mod tests {
     use crate::base::types::{Session, ShardId};
 
     proptest! {
-        /// Every undecided transaction falls due at its time and not before. A run that is decided
-        /// as a whole never does.
+        /// Every undecided transaction falls due at its deadline and not before. A group that is
+        /// completely decided never does.
         #[test]
         fn what_is_not_settled_falls_due(
             sizes in prop::collection::vec((1u32..6, 1u64..9), 1..12),
@@ -115,7 +119,7 @@ mod tests {
                 for seq in range.seqs() {
                     model.insert(seq, (at, range.first));
                 }
-                // Some runs have a gap between them.
+                // Some groups have a gap between them.
                 first += u64::from(count) + at % 2;
             }
             for (first, count) in settled {
@@ -146,7 +150,7 @@ mod tests {
         for run in [range(1, 4), range(6, 2), range(8, 3)] {
             in_doubt.add(Time(0), run, Time(5));
         }
-        // This settles only the first transaction of the last run.
+        // This settles only the first transaction of the last group.
         in_doubt.settle(Time(0), range(3, 2), Time(0));
         in_doubt.settle(Time(0), range(6, 3), Time(0));
         assert_eq!(in_doubt.clone().due(Time(5)), [range(1, 4), range(8, 3)]);
@@ -159,7 +163,8 @@ mod tests {
         assert_eq!(in_doubt.next_deadline(), Some(Time(5)));
     }
 
-    /// Otherwise, each drain in vain would make the next one longer.
+    /// If transactions that a drain delayed were measured, each drain that times out would make the
+    /// next one longer.
     #[test]
     fn what_a_drain_prolonged_says_nothing_about_the_usual_time() {
         let session = Session::new(ShardId(1), 1);

@@ -1,5 +1,6 @@
-//! Recovery (T4): how a leader finishes transactions that stay in doubt. Its recoverer is the same
-//! coordinator that clients use.
+//! Recovery (T4): a leader finishes transactions that stay *in doubt*, that is, for which its shard
+//! has voted YES and received no outcome. The leader's *recoverer* is the same coordinator code
+//! that clients use.
 
 pub(crate) mod in_doubt;
 pub(crate) mod session_expiry;
@@ -14,13 +15,14 @@ use crate::shard::{Event, Output, Shard};
 use crate::two_phase;
 
 impl Shard {
-    /// While recovery is paused, a time-out only starts again. Set files use this, so that the rows
-    /// behind a dead coordinator meet its locks however slow the machine is.
+    /// Pauses or resumes recovery. While it is paused, an expired timer is only restarted. Set
+    /// files use this, so that the rows after a dead coordinator run into its locks however slow
+    /// the machine is.
     pub(crate) fn pause_recovery(&mut self, is_paused: bool) {
         self.recovery_timers.set_paused(is_paused);
     }
 
-    /// Hands the transactions whose timers have run out to the recoverer.
+    /// Passes the transactions whose timers have expired to the recoverer.
     pub(super) fn recover_in_doubt(&mut self, now: Time, out: &mut Output) {
         for range in self.recovery_timers.take_due(now) {
             let input = self.recovery_timers.on_timeout(
@@ -42,15 +44,16 @@ impl Shard {
         let after = self.settings.pace.session_idle;
         let due = self.session_expiry.poll(now, after, &self.bank, &self.replica, &self.requests);
         for (session, live) in due.retire {
-            // A list of live sessions could name one that expires without a child, which would keep
-            // it.
+            // A span is used instead of a list of live sessions if the bank has added shards. A
+            // listed session may later expire without involving an added shard, which would then
+            // keep the session.
             let uses_spans = self.bank.sessions().issues_more() || self.bank.added_clusters() > 0;
             let expired = uses_spans.then(|| self.bank.sessions().expired_around(session));
             let clusters = self.bank.counted_clusters();
             self.recovery_step(now, two_phase::Input::Retire { session, live, expired, clusters }, out);
         }
-        // No other cluster knows these sessions, so the close also holds for one that is about to
-        // count.
+        // No other cluster knows these sessions, so the close is also valid for a cluster that is
+        // about to join.
         let listed = self.settings.roster.clusters() - self.settings.topology.clusters;
         let added = if self.bank.rules().has(Feature::Splits) { listed } else { 0 };
         for blocks in blocks_to_forget(&due.forget, added, self.settings.limits.batch_bytes) {
@@ -59,19 +62,20 @@ impl Shard {
         }
     }
 
-    /// Handles news of the connections to other clusters.
+    /// Handles an input from the connections to other clusters.
     pub(super) fn remote_input(&mut self, now: Time, input: two_phase::Input, out: &mut Output) {
         if let Some(input) = self.take_remote(now, input) {
             self.recovery_step(now, input, out);
         }
     }
 
-    /// Steps the recoverer, and handles its requests to this server itself.
+    /// Steps the recoverer, and directly serves the requests that it sends to this server.
     pub(super) fn recovery_step(&mut self, now: Time, input: two_phase::Input, out: &mut Output) {
         let mut asked = two_phase::Output::default();
         self.recoverer.step(now, input, &mut asked);
         out.events.extend(asked.events.into_iter().map(Event::Recovery));
-        // Its own server speaks for this shard. Peers expect no client at their connections.
+        // The recoverer reaches its own shard only through this server. Peers do not expect a
+        // client on their connections.
         let is_peer =
             |server: &NodeId| self.settings.topology.roster().shard_of(*server) == self.settings.shard;
         out.connect.extend(asked.connect.into_iter().filter(|server| !is_peer(server)));

@@ -1,23 +1,26 @@
-//! Decides when the sessions that a shard issued expire (T7): after long idleness, or sooner if
-//! others need their place.
+//! Decides when the sessions that a shard has issued expire (T7): after a long idle time, or sooner
+//! if new sessions need their capacity. A *session* is a range of transaction ids whose outcomes
+//! the bank remembers.
 //!
-//! If a session was opened for a client and never used, only its issuer knows it, because the
-//! issuer is told of its first use before any other shard hears of it. The issuer can therefore
-//! forget such a session without asking anybody, with one entry in its log: a close and an expiry
-//! together. This works while other shards have no leader, too. It has four conditions:
+//! A session that was opened for a client and never used is *unshared*: only its issuer knows it,
+//! because its first use reaches the issuer before any other shard. The issuer can therefore
+//! *forget* such a session without contacting other shards, with one entry in its log: a close and
+//! an expiry together. This also works while other shards have no leader. It has four conditions:
 //!
-//! * This leader proposed the slot that opened the session. Otherwise, an earlier leader may have
-//!   told other shards of it.
-//! * Every first use goes to the issuer first. Without that, other shards know forever what the
-//!   issuer has forgotten.
-//! * Nothing in the log that is not applied yet names the session. Without that, the issuer forgets
-//!   a session whose client was just told to go on.
-//! * The entry stands behind decided slots only. Without that, a leader that was cut off proposes
-//!   it in slot 4. Another leader has the first use decided in slot 2, and the commit of a transfer
-//!   in slot 3. The first one leads again and has its old vote for slot 4 decided (P2). The other
-//!   shard, which still holds its half of the transfer, hears *expired* and aborts.
+//! * This leader proposed the slot that opened the session. Otherwise an earlier leader may have
+//!   passed the session to other shards.
+//! * Every first use goes to the issuer first. Otherwise other shards would remember forever a
+//!   session that the issuer has forgotten.
+//! * No unapplied entry of the log mentions the session. Otherwise the issuer could forget a
+//!   session whose first use it has just accepted.
+//! * The entry is proposed only when all earlier slots are decided. Otherwise this could happen: a
+//!   leader that was cut off proposes the entry in slot 4. Another leader gets the first use
+//!   decided in slot 2, and the commit of a transfer in slot 3. The first leader is elected again,
+//!   and gets its old vote for slot 4 decided (P2). The other shard, which still holds its half of
+//!   the transfer, receives the answer *expired* and aborts.
 //!
-//! Time only decides when an expiry begins. The logs decide whether it may continue.
+//! Any other session is *retired*: the recoverer closes and expires it together with the other
+//! shards. Time only decides when an expiry begins. The logs decide whether it may continue.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,24 +32,25 @@ use crate::paxos::Replica;
 use crate::shard::proposing::requests::ProposalQueue;
 use crate::two_phase::SIGNS_OF_LIFE;
 
-/// If places are needed, an unused session expires after the usual time divided by this number: 9 s
-/// instead of ten minutes.
+/// If capacity is needed, an unused session expires after the idle timeout divided by this number:
+/// 9 s instead of ten minutes.
 const UNUSED_TIMEOUT_DIVISOR: u32 = 64;
-/// If places are needed, a used session expires after the usual time divided by this number: 75 s.
-/// The bank then forgets the outcomes of its transfers.
+/// If capacity is needed, a used session expires after the idle timeout divided by this number: 75
+/// s. The bank then forgets the outcomes of its transfers.
 const USED_TIMEOUT_DIVISOR: u32 = 8;
-/// The shortest time between two checks is the usual time divided by this number.
+/// The shortest time between two checks is the idle timeout divided by this number.
 const CHECK_INTERVAL_DIVISOR: u32 = 256;
 /// While more sessions should expire than one check handles, the shortest time between two checks
-/// is the usual time divided by this number.
+/// is the idle timeout divided by this number.
 const BACKLOG_INTERVAL_DIVISOR: u32 = 4096;
 
-/// The most sessions that one check lets expire with the help of other shards: as many as a
-/// recoverer handles at a time.
+/// The maximum number of sessions that one check retires with the help of other shards: as many as
+/// a recoverer handles at a time.
 const MAX_RETIRED_PER_CHECK: usize = RECOVERIES;
-/// The most sessions that one check forgets. They fit into one slot.
+/// The maximum number of sessions that one check forgets. They fit into one slot.
 const MAX_FORGOTTEN_PER_CHECK: usize = 2048;
-/// The most sessions whose last use one check looks up. This takes about a millisecond.
+/// The maximum number of sessions whose last use one check looks up. These lookups take about a
+/// millisecond.
 const MAX_LOOKUPS_PER_CHECK: usize = 4096;
 /// An upper bound on the log space that forgetting one session takes.
 const BYTES_PER_FORGOTTEN_SESSION: usize = 128;
@@ -54,66 +58,66 @@ const BYTES_PER_FORGOTTEN_SESSION: usize = 128;
 /// A leader's observations of its shard's sessions. Empty while the server does not lead, and if
 /// sessions never expire.
 ///
-/// A check looks only at the sessions that were idle the longest, because there may be tens of
-/// thousands.
+/// A check examines only the sessions that have been idle the longest, because there may be tens of
+/// thousands of sessions.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct SessionExpiry {
-    /// When each session was last used.
+    /// The time of the last use of each session.
     used: BTreeMap<Session, Time>,
-    /// The sessions that other shards may know, each by some time at which it was used. It may have
-    /// been used again since.
+    /// The sessions that other shards may know, ordered by a time at which each was used. A session
+    /// may have been used again since that time.
     queue: BTreeSet<(Time, Session)>,
-    /// Sessions that no other shard knows: they were opened for clients in slots that this leader
-    /// proposed, and were never used. Later ones have higher numbers.
+    /// The sessions that no other shard knows: they were opened for clients in slots that this
+    /// leader proposed, and were never used. Newer sessions have higher numbers.
     unheard: BTreeSet<Session>,
-    /// Those of them that this leader recently proposed to forget.
+    /// The unshared sessions that this leader recently proposed to forget.
     forgetting: BTreeSet<Session>,
-    /// Sessions whose expiry this leader has begun, or found begun.
+    /// The sessions whose expiry is in progress, whether this leader or an earlier one began it.
     retiring: BTreeSet<Session>,
-    /// When to check for idle sessions next.
+    /// The time of the next check for idle sessions.
     check_at: Option<Time>,
 }
 
 /// The idle sessions that should expire now.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Expiring {
-    /// Sessions that no other shard knows.
+    /// The sessions that no other shard knows.
     pub forget: Vec<Session>,
-    /// Sessions whose expiry needs the other shards, each with the older sessions that are alive if
-    /// other shards need to know these.
+    /// The sessions whose expiry needs the other shards. Each comes with the list of older sessions
+    /// that are still live, if the other shards need that list.
     pub retire: Vec<(Session, Vec<Session>)>,
 }
 
-/// The number of places for sessions that are reserved for coordinators: a sixteenth of all.
+/// Returns the part of the `capacity` for sessions that is reserved for coordinators: a sixteenth.
 pub(crate) fn kept_for_coordinators(places: usize) -> usize {
     places.saturating_sub(1).div_ceil(16)
 }
 
-/// How many places must become free so that clients can open as many new sessions as are reserved
-/// for coordinators.
+/// Returns the capacity that must be freed so that clients can open as many new sessions as are
+/// reserved for coordinators.
 fn wanted(taken: usize, places: usize) -> usize {
     let kept = kept_for_coordinators(places);
     (taken + kept + kept.max(1)).saturating_sub(places)
 }
 
-/// What one check has found so far.
+/// The state of one check for idle sessions.
 struct Check {
     now: Time,
     after: Duration,
-    /// The number of places that are still needed.
+    /// The capacity for sessions that still has to be freed.
     wanted: usize,
-    /// When the next session will have been idle for long enough.
+    /// The time at which the next session will have been idle for long enough.
     next: Time,
     /// Whether more sessions should expire now than one check handles.
     more: bool,
 }
 
 impl Check {
-    /// Whether a session that was last used at this time should expire: after `most` in any case,
-    /// and after `least` if its place is needed.
+    /// Whether a session that was last used at `used` should expire. It does after an idle time of
+    /// `most` in any case, and after `least` if its capacity is needed.
     fn should_expire(&mut self, used: Time, least: Duration, most: Duration) -> bool {
         let idle = self.now.since(used);
-        let expires = idle >= most || self.wanted > 0 && idle >= least;
+        let expires = idle >= most || (self.wanted > 0 && idle >= least);
         if !expires && self.wanted > 0 {
             self.next = self.next.min(used + least);
         }
@@ -122,12 +126,13 @@ impl Check {
 }
 
 impl SessionExpiry {
-    /// Starts a new leader's observations. It knows neither how long a session has been idle nor
-    /// which shards know it.
+    /// Starts a new leader's observations. The leader knows neither how long a session has been
+    /// idle nor which shards know it.
     pub(crate) fn begin(now: Time, after: Option<Duration>, bank: &Bank) -> SessionExpiry {
         let Some(after) = after else { return SessionExpiry::default() };
-        // An expiry that has begun is completed, whatever its client does. The sessions of a copied
-        // bank are closed from the beginning, and remembered as long as others.
+        // An expiry that has begun is completed, whatever the session's client does. The sessions
+        // of a restored bank are closed from the start, but are remembered for as long as other
+        // sessions.
         let ends = |(session, closed): &(Session, bool)| *closed && !bank.sessions().is_restored(*session);
         let issued: Vec<(Session, bool)> = bank.sessions().issued().collect();
         let (closed, open): (Vec<_>, Vec<_>) = issued.iter().copied().partition(ends);
@@ -140,14 +145,14 @@ impl SessionExpiry {
         }
     }
 
-    /// When this leader looks for idle sessions next. It waits until every slot that phase 1 of its
-    /// election found is applied. Such a slot may forget sessions of which no other shard has heard
-    /// (T7), and an expiry would tell the other shards about them.
+    /// The time of this leader's next check for idle sessions. The leader waits until every slot
+    /// that phase 1 of its election found is applied. Such a slot may forget sessions that no other
+    /// shard knows (T7), and an expiry would make them known to the other shards.
     pub(crate) fn next_deadline(&self, replica: &Replica) -> Option<Time> {
         self.check_at.filter(|_| replica.phase1_decided())
     }
 
-    /// Returns the sessions that should expire now. `after` is the idle timeout.
+    /// Returns the sessions that should expire now.
     pub(crate) fn poll(
         &mut self,
         now: Time,
@@ -162,8 +167,8 @@ impl SessionExpiry {
         self.due(now, after, bank, |sessions| mentioned(sessions, bank, replica, queue))
     }
 
-    /// If the next check comes so late that this machine must have slept, counts all sessions as
-    /// used now, because clients could not use them meanwhile.
+    /// If the check is so overdue that this machine must have been suspended, marks all sessions as
+    /// used now, because clients could not use them in the meantime. Returns whether it did.
     fn discount_pause(&mut self, now: Time, after: Option<Duration>) -> bool {
         let Some((at, after)) = self.check_at.zip(after) else { return false };
         let has_slept = now.since(at) >= after / USED_TIMEOUT_DIVISOR;
@@ -173,22 +178,24 @@ impl SessionExpiry {
         has_slept
     }
 
-    /// Lets the idle time of every session begin now.
+    /// Restarts the idle time of every session.
     pub(crate) fn count_all_as_used(&mut self, now: Time, after: Duration) {
         for used in self.used.values_mut() {
             *used = now;
         }
-        self.check_at = self.check_at.map(|_| now + after / USED_TIMEOUT_DIVISOR);
+        if self.check_at.is_some() {
+            self.check_at = Some(now + after / USED_TIMEOUT_DIVISOR);
+        }
     }
 
-    /// The most bytes of log that forgetting sessions may take at any moment.
+    /// The maximum number of log bytes that forgetting sessions may need at any time.
     pub(crate) fn demand(&self) -> u64 {
         (self.unheard.len().min(MAX_FORGOTTEN_PER_CHECK) * BYTES_PER_FORGOTTEN_SESSION) as u64
     }
 
-    /// Notes that these sessions were opened or used in a slot. `is_own` says whether this leader
-    /// proposed the slot. Otherwise, other shards may have heard of the sessions from an earlier
-    /// leader.
+    /// Records that `sessions` were opened or used in a slot. `is_own` says whether this leader
+    /// proposed the slot. If it did not, an earlier leader may have passed the sessions to other
+    /// shards.
     pub(crate) fn used(
         &mut self,
         now: Time,
@@ -222,13 +229,13 @@ impl SessionExpiry {
         }
     }
 
-    /// Brings the next check forward, because places are needed for more sessions.
+    /// Brings the next check forward, because capacity is needed for more sessions.
     pub(crate) fn crowded(&mut self, now: Time, after: Option<Duration>) {
         self.check_at = self.check_at.min(after.map(|after| now + after / CHECK_INTERVAL_DIVISOR));
     }
 
-    /// If a check is due, returns the sessions that should expire now. `mentioned` returns which of
-    /// the given sessions are named by values that are queued or proposed and not applied.
+    /// If a check is due, returns the sessions that should expire now. `mentioned` returns those of
+    /// the given sessions that appear in values that are queued, or proposed and not applied.
     fn due(
         &mut self,
         now: Time,
@@ -236,9 +243,10 @@ impl SessionExpiry {
         bank: &Bank,
         mentioned: impl FnOnce(&BTreeSet<Session>) -> BTreeSet<Session>,
     ) -> Expiring {
-        let (Some(after), Some(_)) = (after, self.check_at.filter(|at| *at <= now)) else {
+        let Some(after) = after else { return Expiring::default() };
+        if self.check_at.is_none_or(|at| at > now) {
             return Expiring::default();
-        };
+        }
         self.follow_retirements(bank);
         let leaving: usize = self.retiring.iter().map(|session| bank.sessions().places_of(*session)).sum();
         let taken = bank.sessions().taken_places().saturating_sub(leaving);
@@ -246,13 +254,14 @@ impl SessionExpiry {
         let mut check = Check { now, after, wanted, next: now + after / USED_TIMEOUT_DIVISOR, more: false };
 
         let mut forget = self.idle_and_unheard(&mut check, bank);
-        let nothing = self.unheard.is_empty() || forget.is_empty() && self.forgetting.is_empty();
-        let mentioned = if nothing { BTreeSet::new() } else { mentioned(&self.unheard) };
+        let has_no_candidates = self.unheard.is_empty() || (forget.is_empty() && self.forgetting.is_empty());
+        let mentioned = if has_no_candidates { BTreeSet::new() } else { mentioned(&self.unheard) };
         if self.leave_out_mentioned(&mentioned, &mut forget) {
             check.next = now;
         }
-        // An expiry without a span tells other shards which older sessions are alive. Some of these
-        // may be forgotten in a moment, and the other shards would remember them for ever.
+        // An expiry without a span of expired sessions sends other shards a list of the older live
+        // sessions. Some of these may be about to be forgotten, and the other shards would remember
+        // them forever.
         let names_others = !bank.sessions().issues_more();
         let mut retire = Vec::new();
         if !names_others || self.forgetting.is_empty() {
@@ -273,12 +282,15 @@ impl SessionExpiry {
                 }
             }
         }
-        let pause = if check.more { BACKLOG_INTERVAL_DIVISOR } else { CHECK_INTERVAL_DIVISOR };
-        self.check_at = Some(if check.more { now } else { check.next }.max(now + after / pause));
+        self.check_at = Some(if check.more {
+            now + after / BACKLOG_INTERVAL_DIVISOR
+        } else {
+            check.next.max(now + after / CHECK_INTERVAL_DIVISOR)
+        });
         Expiring { forget, retire }
     }
 
-    /// Looks what became of the expiries that were begun. An attempt that ended before it closed
+    /// Checks the progress of the expiries that were begun. An attempt that ended before it closed
     /// its session has no effect.
     fn follow_retirements(&mut self, bank: &Bank) {
         for session in std::mem::take(&mut self.retiring) {
@@ -292,7 +304,8 @@ impl SessionExpiry {
         }
     }
 
-    /// The sessions that no other shard knows and that should be forgotten, the longest idle first.
+    /// Returns the sessions that no other shard knows and that should be forgotten, the longest
+    /// idle first.
     fn idle_and_unheard(&mut self, check: &mut Check, bank: &Bank) -> Vec<Session> {
         let mut forget = Vec::new();
         let mut gone = Vec::new();
@@ -319,9 +332,10 @@ impl SessionExpiry {
         forget
     }
 
-    /// Begins the expiry of other idle sessions.
+    /// Begins the expiry of idle sessions that other shards may know.
     fn retire_idle(&mut self, check: &mut Check, bank: &Bank) {
-        // The sessions of a copied bank receive no more transactions, so they make room first.
+        // The sessions of a restored bank receive no more transactions, so their capacity is freed
+        // first.
         for session in bank.sessions().restored() {
             if check.wanted == 0 || self.retiring.len() >= MAX_RETIRED_PER_CHECK {
                 break;
@@ -330,7 +344,7 @@ impl SessionExpiry {
                 check.wanted = check.wanted.saturating_sub(bank.sessions().places_of(session));
             }
         }
-        // Between two signs of life, this shard does not hear what a client does in other shards.
+        // Between two keep-alives, this shard does not see what a client does in other shards.
         let most = check.after + check.after / SIGNS_OF_LIFE;
         let mut looked_up = 0;
         while let Some((noted, session)) = self.queue.first().copied()
@@ -353,15 +367,15 @@ impl SessionExpiry {
         }
     }
 
-    /// Other shards may know a session from now on.
+    /// Records that other shards may know `session` from now on.
     fn is_heard_of(&mut self, session: Session) {
         if self.unheard.remove(&session) {
             self.queue.extend(self.used.get(&session).map(|used| (*used, session)));
         }
     }
 
-    /// Leaves out sessions that the log already mentions, because they are being used or forgotten.
-    /// Returns whether to check again soon.
+    /// Removes the sessions that the log already mentions from `forget`, because they are being
+    /// used or forgotten. Returns whether to check again soon.
     fn leave_out_mentioned(&mut self, mentioned: &BTreeSet<Session>, forget: &mut Vec<Session>) -> bool {
         let before = forget.len();
         forget.retain(|session| !mentioned.contains(session));
@@ -371,7 +385,7 @@ impl SessionExpiry {
     }
 }
 
-/// Those of the given sessions that are named by a queued request, or by a proposal that is not
+/// Returns those of `sessions` that appear in a queued request, or in a proposal that is not
 /// applied.
 fn mentioned(
     sessions: &BTreeSet<Session>,
@@ -386,7 +400,8 @@ fn mentioned(
     named.filter(|session| sessions.contains(session)).collect()
 }
 
-/// Encodes the requests that close and expire these sessions, each small enough for one slot.
+/// Encodes the requests that close and expire `sessions`. Each request is small enough for one
+/// slot.
 pub(crate) fn blocks_to_forget(
     sessions: &[Session],
     added: u16,
@@ -412,8 +427,8 @@ mod tests {
 
     const AFTER: Duration = Duration::from_secs(600);
 
-    /// A bank with places for 33 sessions. 31 were opened at the beginning, and each was last used
-    /// at the given second.
+    /// Creates a bank with capacity for 33 sessions. 31 were opened at the beginning, and session
+    /// `n` was last used at second `used(n)`.
     fn crowd(used: impl Fn(u64) -> u64) -> (SessionExpiry, Bank) {
         let limits = Limits { sessions: 33, ..Limits::default() };
         let mut bank = Bank::new(Topology::default(), ShardId(1)).with_limits(&limits);
@@ -444,7 +459,8 @@ mod tests {
             retire.into_iter().map(|(session, live)| (session.number(), live.len())).collect::<Vec<_>>()
         };
         assert_eq!(due(103), [], "none was idle for 75 s");
-        // Two places are reserved for coordinators, and two more should be free.
+        // The capacity for two sessions is reserved for coordinators, and that for two more should
+        // be free.
         assert_eq!(due(106), [(30, 29), (31, 30)]);
         assert_eq!(due(107), [], "not yet");
         assert_eq!(
@@ -455,7 +471,8 @@ mod tests {
         assert_eq!(due(720).len(), 31);
     }
 
-    /// The machine of a bank with a single server sleeps for an hour. Its clients could do nothing.
+    /// The machine of a bank with a single server is suspended for an hour, during which its
+    /// clients cannot use their sessions.
     #[test]
     fn sleep_is_no_idleness() {
         let (mut idle, bank) = crowd(|_| 0);
@@ -466,8 +483,8 @@ mod tests {
         assert_eq!(nothing, Expiring::default());
     }
 
-    /// Where many sessions are opened, some are always in their first use. The expiry of the others
-    /// does not wait for a moment without any.
+    /// If many sessions are opened, some are always in their first use. The expiry of the others
+    /// does not wait for a time without any.
     #[test]
     fn the_first_use_of_a_session_holds_up_no_expiry() {
         let (mut idle, mut bank) = crowd(|number| 60 - number);
@@ -486,15 +503,15 @@ mod tests {
         };
         let Expiring { forget, retire } = due(106, true);
         assert_eq!((forget.len(), retire.len()), (0, 2));
-        // Other shards must not hear of a session that is about to be forgotten.
+        // Other shards must not find out about a session that is about to be forgotten.
         assert_eq!(due(110, false), Expiring { forget: vec![fresh], retire: vec![] });
         assert_eq!(due(120, true), Expiring::default());
         let Expiring { forget, retire } = due(130, false);
         assert_eq!((forget, retire.len()), (vec![fresh], 0), "there was no space for it in the log");
     }
 
-    /// While a session is being forgotten, other expiries wait, even if enough places were free for
-    /// a moment.
+    /// While a session is being forgotten, other expiries wait, even if enough capacity was free in
+    /// between.
     #[test]
     fn what_is_being_forgotten_holds_up_expiries_until_it_is_gone() {
         let (mut idle, mut bank) = crowd(|number| 60 - number);
@@ -527,8 +544,9 @@ mod tests {
         assert_eq!(due(&mut idle, &bank, 210, false).forget, [fresh]);
     }
 
-    /// A session that remembers much takes several places, and all of them become free with it.
-    /// Otherwise, the next check lets more sessions expire than are needed.
+    /// A session that remembers many transactions takes several units of capacity, and its expiry
+    /// frees all of them. If they were not all counted, the next check would let more sessions
+    /// expire than necessary.
     #[test]
     fn sessions_that_are_about_to_expire_free_all_their_places() {
         let limits = Limits { more_sessions: 64, ..Limits::default() };
@@ -560,7 +578,7 @@ mod tests {
             let Expiring { retire, .. } = idle.due(at(seconds), Some(AFTER), bank, |_| BTreeSet::new());
             retire.into_iter().map(|(session, _)| session.number()).collect::<Vec<_>>()
         };
-        // Eight places should be free, and four are.
+        // Eight units of capacity should be free, and four are.
         assert_eq!(retired(&mut idle, &bank, 80), [1, 11]);
         let mut blocks = Vec::new();
         for number in &[1, 11] {
@@ -570,7 +588,7 @@ mod tests {
         assert_eq!(retired(&mut idle, &bank, 160), [1, 11], "these are enough");
     }
 
-    /// A check that looked at all sessions would stop everything else for tens of milliseconds.
+    /// A check that examined all sessions would block the server for tens of milliseconds.
     #[test]
     fn one_check_handles_a_part_of_many_sessions_and_the_next_one_follows_soon() {
         let mut bank = Bank::new(Topology::default(), ShardId(1)).with_shipped_rules();
@@ -595,8 +613,8 @@ mod tests {
         assert_eq!(idle.check_at, Some(at(700) + AFTER / BACKLOG_INTERVAL_DIVISOR));
     }
 
-    /// The sessions of a copied bank are closed, but their expiry has not begun. Without that
-    /// distinction, the outcomes of the transfers of the copied bank are forgotten after 75 s or
+    /// The sessions of a restored bank are closed, but their expiry has not begun. Without that
+    /// distinction, the outcomes of the restored bank's transfers would be forgotten after 75 s or
     /// less.
     #[test]
     fn sessions_of_a_copied_bank_are_remembered_as_long_as_others_unless_room_is_wanted() {

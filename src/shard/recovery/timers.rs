@@ -1,4 +1,5 @@
-//! Decides when a leader starts to recover a transaction that stays in doubt (T4).
+//! Decides when a leader starts to recover a transaction that stays in doubt: its shard has voted
+//! YES, and has not received the outcome (T4).
 
 use std::time::Duration;
 
@@ -15,8 +16,8 @@ use crate::two_phase;
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct RecoveryTimers {
     in_doubt: InDoubt,
-    /// While this is set, a timer that runs out only starts again. Set files use that to show the
-    /// locks of a dead coordinator.
+    /// While this is set, an expired timer is only restarted. Set files use that to show the locks
+    /// of a dead coordinator.
     is_paused: bool,
 }
 
@@ -38,8 +39,8 @@ impl RecoveryTimers {
         self.in_doubt.longest_recent()
     }
 
-    /// Starts and stops timers for a slot that was just applied. No drain has prolonged a
-    /// transaction since `undisturbed`.
+    /// Starts and stops timers for a slot that was just applied. No drain has delayed a transaction
+    /// since `undisturbed`.
     pub(crate) fn applied(
         &mut self,
         now: Time,
@@ -57,13 +58,15 @@ impl RecoveryTimers {
         }
     }
 
-    /// Removes the timers that have run out. Each is then passed to [`RecoveryTimers::on_timeout`].
+    /// Removes and returns the expired timers. The caller passes each to
+    /// [`RecoveryTimers::on_timeout`].
     pub(crate) fn take_due(&mut self, now: Time) -> Vec<Range> {
         self.in_doubt.due(now)
     }
 
-    /// Watches transactions that were prepared together. A single transaction gets a random time of
-    /// its own. A group has one time, and those that are still undecided then get their own.
+    /// Starts timers for transactions that were prepared together. A single transaction gets a
+    /// randomized deadline. A group gets one deadline, and its transactions that are still
+    /// undecided then get randomized deadlines of their own.
     pub(crate) fn watch(&mut self, now: Time, range: Range, settings: &Settings, jitter: &mut Jitter) {
         let timeout = settings.timeouts.in_doubt();
         match range.count {
@@ -73,16 +76,15 @@ impl RecoveryTimers {
     }
 
     fn arm(&mut self, now: Time, from: Time, range: Range, settings: &Settings, jitter: &mut Jitter) {
-        // Jitter keeps the leaders of the participants apart. Two recoverers at once are safe, but
-        // wasteful.
+        // Jitter keeps the leaders of the participants from starting at the same time. Two
+        // concurrent recoverers are safe, but wasteful.
         jitter.mix(range.first);
         let share = jitter.fraction();
         self.in_doubt.add(now, range, from + settings.timeouts.in_doubt().mul_f64(share));
     }
 
-    /// Restarts a timer that has run out. For a single transaction, returns the input that makes
-    /// the
-    /// recoverer finish it.
+    /// Restarts an expired timer. For a single transaction, returns the input that makes the
+    /// recoverer finish the transaction.
     pub(crate) fn on_timeout(
         &mut self,
         now: Time,

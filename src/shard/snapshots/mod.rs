@@ -1,4 +1,4 @@
-//! Snapshots of the bank: when a server takes one, and how it reaches a server that lags.
+//! Snapshots of the bank: scheduling them, and transferring them to a server that lags.
 
 pub(crate) mod schedule;
 pub(crate) mod transfer;
@@ -9,7 +9,7 @@ use crate::shard::hooks::Hooks;
 use crate::shard::{Event, Output, Shard};
 
 impl Shard {
-    /// Hands out the snapshot of this server's own state once it may be written.
+    /// Passes the snapshot of this server's own state to the driver, once it may be written.
     pub(in crate::shard) fn begin_snapshot(&mut self, out: &mut Output) {
         let Some((confirmed, _)) = self.comparison.confirmed() else { return };
         let synced = self.synced_events();
@@ -21,22 +21,22 @@ impl Shard {
         }
     }
 
-    /// Notes that the newest durable snapshot has changed. If it came from another server, this
-    /// server continues from it; P1 forbids that any earlier. `None` means that a snapshot turned
-    /// out to be damaged.
+    /// Handles a change of the newest durable snapshot. If the snapshot came from another server,
+    /// this server now continues from it; P1 forbids doing so before it is durable. `None` means
+    /// that a snapshot turned out to be damaged.
     pub(in crate::shard) fn on_snapshot(&mut self, now: Time, info: Option<SnapshotInfo>, out: &mut Output) {
         self.snapshots.set_saved(info);
         let Some(info) = info else { return };
         let Some(bank) = self.snapshots.take_received(info.slot) else {
             return;
         };
-        // Entries may have arrived since, from a server that still had them.
+        // The missing entries may have arrived in the meantime, from a server that still had them.
         if bank.applied() > self.replica.decided() && !self.replica.is_leader() {
             self.install(now, bank, out);
         }
     }
 
-    /// Replaces the bank by that of a snapshot from another server.
+    /// Replaces the bank with the one from another server's snapshot.
     pub(in crate::shard) fn install(&mut self, now: Time, bank: Bank, out: &mut Output) {
         let slot = bank.applied();
         let confirmed = self.confirmed_slot();

@@ -1,40 +1,43 @@
 //! Decides when a server takes a snapshot of its own state.
 //!
-//! All servers take snapshots after the same slots: at the first agreed slot (P4) after a certain
-//! number of bytes of decided values. Most of them therefore have the same snapshots, and a
-//! transfer that one server began can continue at any other. That number depends on the
-//! configuration and on the size of the last snapshot: see [`LOG_BYTES_PER_SNAPSHOT_BYTE`]. Narrow
-//! records count at their full width, because a restart takes as long for them.
+//! All servers take snapshots after the same slots: at the first *agreed slot* (a slot at which
+//! they compare digests, P4) after a certain number of bytes of decided values. Most servers
+//! therefore have the same snapshots, and a transfer that one server began can continue at any
+//! other. The number of bytes depends on the configuration and on the size of the last snapshot:
+//! see [`LOG_BYTES_PER_SNAPSHOT_BYTE`]. Transfers in the compact *narrow* encoding count at their
+//! full size, because a restart takes just as long to apply them.
 
 use crate::bank::{Bank, Image, command};
 use crate::base::config::Limits;
 use crate::base::types::{Slot, Value};
 use crate::paxos::disk_space::record_bytes;
 
-/// The least bytes of decided values between two snapshots, for each byte of the earlier one.
-/// Otherwise a server with ten million accounts, or with as many named transfers to remember, would
-/// write more snapshots than log.
+/// The minimum number of bytes of decided values between two snapshots, per byte of the earlier
+/// snapshot. Without this minimum, a server with ten million accounts, or with as many transfers of
+/// named accounts to remember, would write more bytes of snapshots than of log.
 ///
-/// The size of the last snapshot counts, not the present size of the state. Named transfers let the
-/// state grow as fast as the log, so by its present size no snapshot would ever be due.
+/// The size of the last snapshot is used, not the current size of the state. Transfers of named
+/// accounts make the state grow as fast as the log, so by its current size no snapshot would ever
+/// be due.
 const LOG_BYTES_PER_SNAPSHOT_BYTE: u64 = 4;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct SnapshotSchedule {
-    /// The bytes from the configuration. With `u64::MAX` there are no snapshots.
+    /// The configured number of bytes between two snapshots. `u64::MAX` disables snapshots.
     every: u64,
-    /// The bytes of decided values until the next snapshot.
+    /// The value of `bytes` at which the next snapshot is due.
     due: u64,
     digest_slots: u64,
     piece_bytes: u32,
-    /// The bytes of decided values since the last snapshot.
+    /// The number of bytes of decided values since the last snapshot.
     bytes: u64,
-    /// A snapshot that no majority has confirmed yet, and the end of its events.
+    /// A snapshot that no majority has confirmed yet, and the journal position at which its events
+    /// end.
     waiting: Option<(Image, u64)>,
 }
 
 impl SnapshotSchedule {
-    /// Starts with a new bank, or with one from a snapshot.
+    /// Creates the schedule for a new bank, or for one that was loaded from a snapshot.
     pub(crate) fn new(limits: &Limits, bank: &Bank) -> SnapshotSchedule {
         let Limits { snapshot_bytes: every, digest_slots, piece_bytes, .. } = *limits;
         let mut snapshot_schedule =
@@ -43,19 +46,19 @@ impl SnapshotSchedule {
         snapshot_schedule
     }
 
-    /// Starts counting after a snapshot of this size.
+    /// Restarts the count after a snapshot of `last_bytes` bytes.
     fn begin(&mut self, last_bytes: u64) {
         self.due = self.every.max(LOG_BYTES_PER_SNAPSHOT_BYTE * last_bytes);
         self.bytes = 0;
     }
 
-    /// Counts a slot that the bank has just applied, and takes a snapshot if one is due. A snapshot
-    /// that still waits for its confirmation is then obsolete.
+    /// Counts a slot that the bank has just applied, and takes a snapshot if one is due. The new
+    /// snapshot replaces one that still waits for its confirmation.
     pub(crate) fn applied(&mut self, bank: &Bank, value: &Value) {
         if self.every == u64::MAX {
             return;
         }
-        // A restart takes its time for each transfer, however few bytes that has.
+        // A restart needs the same time for each transfer, however few bytes its encoding has.
         self.bytes += record_bytes(value) + command::saved_bytes(&value.0) as u64;
         if self.bytes >= self.due && bank.applied().0.is_multiple_of(self.digest_slots) {
             let image = bank.image(self.piece_bytes);
@@ -64,8 +67,8 @@ impl SnapshotSchedule {
         }
     }
 
-    /// Continues with the bank from another server's snapshot. That server started counting there
-    /// as well.
+    /// Continues with the bank from another server's snapshot. That server restarted its count at
+    /// the same slot.
     pub(crate) fn jumped(&mut self, bank: &Bank) {
         self.begin(bank.image_bytes());
         self.waiting = None;
@@ -76,18 +79,19 @@ impl SnapshotSchedule {
         self.waiting.is_some()
     }
 
-    /// Hands out the snapshot once a majority has confirmed the digest of its slot or of a later
-    /// one (P4). A later digest confirms the earlier state as well. Snapshots go to other servers
-    /// and replace log, so they must hold a state that a majority had.
+    /// Returns the waiting snapshot once a majority has confirmed the digest of its slot or of a
+    /// later one (P4). A later digest confirms the earlier state as well. Snapshots are sent to
+    /// other servers and replace parts of the log, so they must hold a state that a majority had.
     ///
-    /// A majority has to have `synced` the events up to the snapshot, because a server that starts
-    /// from the snapshot computes no earlier event (J2).
+    /// A majority must also have `synced` the journal up to the snapshot, because a server that
+    /// starts from the snapshot cannot recompute earlier events (J2).
     pub(crate) fn take_confirmed(&mut self, confirmed: Slot, synced: u64) -> Option<Image> {
         self.needs_events(confirmed).filter(|needed| *needed <= synced)?;
         self.waiting.take().map(|(image, _)| image)
     }
 
-    /// The end of the events in the waiting snapshot, once that is confirmed.
+    /// Returns the journal position at which the events of the waiting snapshot end, once the
+    /// snapshot is confirmed.
     pub(crate) fn needs_events(&self, confirmed: Slot) -> Option<u64> {
         self.waiting.as_ref().filter(|(image, _)| image.info().slot <= confirmed).map(|(_, end)| *end)
     }
@@ -101,8 +105,8 @@ mod tests {
     use crate::base::config::Topology;
     use crate::base::types::{AccountId, Session, ShardId, Transfer};
 
-    /// Applies slots with these blocks until there is a snapshot. Returns the bytes of decided
-    /// values until then, and the size of the snapshot.
+    /// Applies slots with the given `blocks` until a snapshot is taken. Returns the number of bytes
+    /// of decided values until then, and the size of the snapshot.
     fn until_a_snapshot(
         bank: &mut Bank,
         snapshot_schedule: &mut SnapshotSchedule,
@@ -144,10 +148,10 @@ mod tests {
         }
     }
 
-    /// The bank remembers named transfers as long as their session lives, so they count towards the
-    /// size of a snapshot. Without that, they take more space than the log between two snapshots.
-    /// If those that no snapshot holds yet counted as well, there would be no snapshot while their
-    /// number grows.
+    /// The bank remembers transfers with a client-chosen id as long as their session lives, so they
+    /// count towards the size of a snapshot. Otherwise a snapshot would take more space than the
+    /// log between two snapshots. If the transfers that no snapshot holds yet counted as well, no
+    /// snapshot would be taken while their number grows.
     #[test]
     fn what_is_remembered_counts_like_balances() {
         let (mut bank, mut snapshot_schedule, limits) = shard(10, 5_000);

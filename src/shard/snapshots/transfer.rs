@@ -1,4 +1,5 @@
-//! Catching up by snapshot, for a server that lags behind the oldest entry of the others.
+//! Catching up by snapshot, for a server that lags behind the oldest log entry of the other
+//! servers.
 //!
 //! ```text
 //! S1 (leads, or was asked)            S3 (lags)
@@ -9,10 +10,10 @@
 //!  │◄─ position: the snapshot's slot ───┤  entries follow
 //! ```
 //!
-//! Servers take snapshots after the same slots, and equal states have equal bytes. A transfer can
-//! therefore continue at any server with the same snapshot, after a change of leader or a broken
-//! connection. The sender keeps a snapshot until its transfer ends, and the receiver does not
-//! switch to a newer one. Transfers therefore end however often servers take snapshots.
+//! Servers take snapshots after the same slots, and equal states have equal bytes. After a change
+//! of leader or a broken connection, a transfer can therefore continue at any server with the same
+//! snapshot. The sender keeps a snapshot until its transfer ends, and the receiver does not switch
+//! to a newer one. A transfer therefore finishes no matter how often servers take snapshots.
 
 use std::time::Duration;
 
@@ -22,13 +23,13 @@ use crate::paxos::{Message, Replica};
 use crate::shard::settings::Settings;
 use crate::shard::{Event, Output};
 
-/// The snapshots that a server has saved, receives and installs.
+/// The snapshots that a server has saved, is receiving, or is installing.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct SnapshotTransfer {
     /// The newest durable snapshot on this server's disk.
     saved: Option<SnapshotInfo>,
     receiving: Option<Receiving>,
-    /// Until this time the server asks for no snapshot, because it had no space for the last one.
+    /// The server requests no snapshot before this time, because it had no space for the last one.
     not_before: Time,
     /// The bank of a snapshot that has arrived completely and is not durable yet.
     installing: Option<Bank>,
@@ -40,13 +41,20 @@ pub(crate) struct SnapshotTransfer {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Receiving {
     incoming: Incoming,
-    /// The server that was asked last.
+    /// The server from which the last piece was requested.
     from: NodeId,
-    /// When this server last asked for a piece or received one.
+    /// The time at which this server last requested or received a piece.
     active: Time,
 }
 
-/// A piece that another server asks for and that the driver reads from disk.
+/// Piece number `n` of the snapshot of `slot`, as another server has sent it.
+struct ReceivedPiece<'a> {
+    slot: Slot,
+    n: u64,
+    bytes: &'a Value,
+}
+
+/// A request to the driver to read piece number `n` of the snapshot of `slot`, for the server `to`.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct ReadPiece {
     pub to: NodeId,
@@ -54,12 +62,12 @@ pub struct ReadPiece {
     pub n: u64,
 }
 
-/// After this many election time-outs without an answer, a newer snapshot replaces the one that is
-/// being received.
+/// After this number of election timeouts without an answer, a newer snapshot replaces the one that
+/// is being received.
 const GIVE_UP_AFTER_ELECTIONS: u32 = 4;
-/// A request for a piece is resent after this many heartbeat intervals without an answer.
+/// A request for a piece is resent after this number of heartbeat intervals without an answer.
 const RETRY_AFTER_HEARTBEATS: u32 = 2;
-/// How long a server that had no space for a snapshot asks for no other.
+/// The time for which a server requests no snapshot after it had no space for one.
 const NO_SPACE_BACKOFF: Duration = Duration::from_secs(5);
 
 impl SnapshotTransfer {
@@ -91,7 +99,7 @@ impl SnapshotTransfer {
         self.saved
     }
 
-    /// The server that sends this one a snapshot.
+    /// The server from which this server is receiving a snapshot, if any.
     pub(crate) fn receives_from(&self) -> Option<NodeId> {
         self.receiving.as_ref().map(|transfer| transfer.from)
     }
@@ -101,7 +109,8 @@ impl SnapshotTransfer {
         self.installing.is_some()
     }
 
-    /// Offers the newest snapshot to the servers whose entries are gone.
+    /// Offers the newest snapshot to the servers that need log entries which this server has
+    /// removed.
     pub(crate) fn offer(&self, out: &mut Output) {
         for to in std::mem::take(&mut out.paxos.gone) {
             if let Some(info) = self.saved {
@@ -124,14 +133,14 @@ impl SnapshotTransfer {
             Message::Snapshot(info) => self.on_offer(now, from, info, replica, settings, out),
             Message::GetPiece { slot, n } => out.pieces.push(ReadPiece { to: from, slot, n }),
             Message::Piece { slot, n, bytes } => {
-                self.on_piece(now, from, (slot, n, &bytes), replica, settings, out)
+                self.on_piece(now, from, ReceivedPiece { slot, n, bytes: &bytes }, replica, settings, out)
             }
             other => return Some(other),
         }
         None
     }
 
-    /// Sends the piece that a [`ReadPiece`] asked for. `None` means that the snapshot no longer
+    /// Sends the piece that a [`ReadPiece`] requested. `bytes` is `None` if the snapshot no longer
     /// exists.
     pub(crate) fn send_piece(&self, read: ReadPiece, bytes: Option<Value>, out: &mut Output) {
         let ReadPiece { to, slot, n } = read;
@@ -165,7 +174,8 @@ impl SnapshotTransfer {
             let same = transfer.incoming.info() == info;
             // The last request or its answer may be lost, or no server may have the snapshot any
             // more.
-            if same && idle < retry || !same && idle < give_up {
+            let timeout = if same { retry } else { give_up };
+            if idle < timeout {
                 return;
             }
         }
@@ -193,12 +203,13 @@ impl SnapshotTransfer {
         &mut self,
         now: Time,
         from: NodeId,
-        (slot, n, bytes): (Slot, u64, &Value),
+        piece: ReceivedPiece<'_>,
         replica: &mut Replica,
         settings: &Settings,
         out: &mut Output,
     ) {
-        // Entries may have arrived since, from a server that still had them.
+        let ReceivedPiece { slot, n, bytes } = piece;
+        // The missing entries may have arrived in the meantime, from a server that still had them.
         let decided = replica.decided();
         self.receiving.take_if(|transfer| transfer.incoming.info().slot <= decided);
         let Some(transfer) = &mut self.receiving else { return };
@@ -206,7 +217,7 @@ impl SnapshotTransfer {
         if transfer.incoming.info().slot != slot || wanted != Some(n) || !transfer.incoming.push(&bytes.0) {
             return;
         }
-        // The campaign waits for this transfer, which makes progress.
+        // Postpone any campaign while this transfer makes progress.
         replica.catching_up(now);
         if transfer.incoming.wanted().is_some() {
             return self.request_piece(now, from, out);
@@ -227,7 +238,8 @@ impl SnapshotTransfer {
         }
     }
 
-    /// Gives up a snapshot for which there was no space. Entries may still arrive.
+    /// Gives up a snapshot for which there was no space. The server may still catch up from log
+    /// entries.
     pub(crate) fn on_lost(&mut self, now: Time) {
         self.installing = None;
         self.not_before = now + NO_SPACE_BACKOFF;

@@ -1,4 +1,5 @@
-//! Reads of accounts on which transactions are in progress (T6).
+//! Tests reads of accounts on which transactions are in progress (T6). While such reads wait, the
+//! leader *drains* the account: it withholds its votes on new transactions.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use crate::two_phase::Detail;
 
 const SESSION: Session = Session(2 << 48 | 1);
 
-/// A request with a prepare for a payment from account 3, of the other shard.
+/// The blocks of a request that prepares a payment from account 3, which is in the other shard.
 fn prepare(seq: u64, to: u64) -> Value {
     let mut blocks = Vec::new();
     let transfer = Transfer { from: AccountId(3), to: AccountId(to), amount: 1 };
@@ -33,7 +34,8 @@ fn read(request: u64, account: u64) -> Input {
     Input::Request { client: ClientId(2), request }
 }
 
-/// The votes, outcomes and balances in the replies, by number of the request.
+/// Returns the replies by request number: a balance as `Ok`, and the status of a vote or an outcome
+/// as `Err`.
 fn answers(out: &Output) -> Vec<(u64, Result<u64, Status>)> {
     let answer = |(_, response): &(ClientId, Response)| match response {
         Response::Balance { request, balance, reserved: None } => (*request, Ok(balance.expect("a balance"))),
@@ -53,7 +55,7 @@ fn shared() -> (Shard, Time) {
     (shard, now)
 }
 
-/// Without a drain, a payment is always in progress on a busy account, and nobody can read it.
+/// Without a drain, a busy account always has a payment in progress, and can never be read.
 #[test]
 fn votes_wait_until_a_read_is_answered() {
     let (mut shard, now) = shared();
@@ -64,7 +66,7 @@ fn votes_wait_until_a_read_is_answered() {
     assert_eq!(shard.bank().locks().len(), 2, "only the answer is kept back");
     assert_eq!(answers(&turn(&mut shard, now, submit(4, prepare(3, 2)))), [(4, Err(Status::Yes))]);
     let out = turn(&mut shard, now, submit(5, commit(1)));
-    // The balance has the first payment and not the second one, which nobody can have committed.
+    // The balance includes the first payment but not the second one, which cannot have committed.
     assert_eq!(answers(&out), [(5, Err(Status::Done)), (2, Ok(11)), (3, Err(Status::Yes))]);
 }
 
@@ -79,8 +81,8 @@ fn what_a_read_waits_for_takes_effect_although_its_response_is_kept_back() {
     assert_eq!(answers(&out), [(2, Ok(11)), (3, Err(Status::Done))]);
 }
 
-/// The coordinators inside other shards' servers ask with fences and questions. One of them could
-/// commit a transaction that the next balance lacks.
+/// The recoverers of other shards query a vote with fences and status requests. If one received the
+/// vote, it could commit a transaction that is missing from the next balance.
 #[test]
 fn nobody_hears_of_a_vote_that_is_kept_back() {
     let (mut shard, now) = shared();
@@ -93,7 +95,7 @@ fn nobody_hears_of_a_vote_that_is_kept_back() {
     let id = TxnId { session: SESSION, seq: 2 };
     let question = Request::Status { request: 5, id };
     assert_eq!(turn(&mut shard, now, Input::Request { client: ClientId(3), request: question }).replies, []);
-    // Everybody knows the first vote, so its repetition need not wait.
+    // The first vote was already sent, so a retry of its prepare need not wait.
     assert_eq!(answers(&turn(&mut shard, now, submit(6, prepare(1, 1)))), [(6, Err(Status::Yes))]);
     let replies = turn(&mut shard, now, submit(7, commit(1))).replies;
     assert_eq!(replies.iter().map(|(_, response)| response.number()).collect::<Vec<_>>(), [7, 2, 3, 4, 5]);
@@ -109,10 +111,11 @@ fn a_drain_ends_in_vain_once() {
     let later = now + Duration::from_millis(100);
     assert!(shard.next_deadline() <= later);
     assert_eq!(answers(&turn(&mut shard, later, Input::Timer { random: 1 })), [(3, Err(Status::Yes))]);
-    // After the pause, the same transaction still holds the account.
+    // After the backoff, the same transaction still locks the account.
     let later = later + Duration::from_millis(100);
     assert_eq!(answers(&turn(&mut shard, later, submit(4, prepare(3, 1)))), [(4, Err(Status::Yes))]);
-    // The others do not count, because they were not awaited.
+    // The other transactions do not prevent a new drain, because the last one did not wait for
+    // them.
     let out = turn(&mut shard, later, submit(5, commit(1)));
     assert!(out.events.contains(&Event::Draining { accounts: 1 }), "{out:?}");
     assert_eq!(answers(&turn(&mut shard, later, submit(6, commit(2)))), [(6, Err(Status::Done))]);
@@ -120,7 +123,7 @@ fn a_drain_ends_in_vain_once() {
     assert_eq!(answers(&out), [(7, Err(Status::Done)), (2, Ok(13))]);
 }
 
-/// T8: whoever waits for a leader hears when it stops to lead.
+/// T8: all waiting requests are answered when the server stops leading.
 #[test]
 fn a_server_that_leaves_keeps_nothing_back() {
     let (mut shard, now) = shared();
@@ -134,8 +137,8 @@ fn a_server_that_leaves_keeps_nothing_back() {
     assert!(shard.has_left(now));
 }
 
-/// Without this, reads of two busy accounts could take turns, and a payment to both would wait for
-/// ever.
+/// If several drains could withhold the same vote, reads of two busy accounts could alternate, and
+/// a payment to both would wait forever.
 #[test]
 fn a_vote_is_kept_back_by_one_drain() {
     let (mut shard, now) = shared();
@@ -144,7 +147,7 @@ fn a_vote_is_kept_back_by_one_drain() {
     turn(&mut shard, now, read(3, 1));
     let both = Value([&prepare(3, 1).0[..], &prepare(4, 2).0[..]].concat().into());
     assert!(turn(&mut shard, now, submit(4, both)).replies.is_empty());
-    // A vote on account 2 is kept back, too, so this read must not prolong the drain.
+    // A vote on account 2 is withheld too, so this read must not prolong the drain.
     assert!(turn(&mut shard, now, read(5, 2)).replies.is_empty());
     let out = turn(&mut shard, now, submit(6, commit(1)));
     assert_eq!(answers(&out), [(6, Err(Status::Done)), (3, Ok(11)), (4, Err(Status::Yes))]);
@@ -177,7 +180,8 @@ fn leader_with_a_hold() -> (Shard, Time) {
     (shard, now)
 }
 
-/// The second vote has not left when the read arrives, so the read need not wait for its outcome.
+/// The second vote has not been sent when the read arrives, so the read need not wait for its
+/// outcome.
 #[test]
 fn a_drain_keeps_back_the_votes_of_the_turn_in_which_its_read_arrives() {
     for inputs in [vec![read(2, 1), accepted_by_s2(2)], vec![accepted_by_s2(2), read(2, 1)]] {
@@ -201,7 +205,7 @@ fn a_read_whose_client_is_gone_keeps_no_vote_back() {
     assert_eq!(answers(&out), [(1, Err(Status::Yes))]);
 }
 
-/// The read of account 2 arrives during the pause after a drain in vain.
+/// The read of account 2 arrives during the backoff after a drain that timed out.
 #[test]
 fn a_new_read_begins_its_drain_together_with_those_that_wait() {
     let (mut shard, now) = shared();
@@ -217,8 +221,8 @@ fn a_new_read_begins_its_drain_together_with_those_that_wait() {
     assert!(out.events.contains(&Event::Draining { accounts: 2 }), "{out:?}");
 }
 
-/// A payment arrives in each millisecond, and its outcome 20 ms after its vote has left. The leader
-/// has never seen a transaction take so long, and sees none that no drain has disturbed.
+/// A payment arrives in each millisecond, and its outcome 20 ms after its vote was sent. The leader
+/// has never seen a transaction take so long, and all that it sees now are delayed by a drain.
 #[test]
 fn drains_grow_until_slow_payments_fit_into_one() {
     let (mut shard, start) = shared();
@@ -265,7 +269,7 @@ fn two_payments(seq: u64) -> Value {
 }
 
 /// A drain counts transactions. If it counted a later one twice, or still counted it after its
-/// abort, it would overlook the one that it waits for.
+/// abort, it would overlook the transaction that it waits for.
 #[test]
 fn later_transactions_do_not_hide_an_earlier_one() {
     let (mut shard, now) = shared();
@@ -302,13 +306,13 @@ fn a_read_sees_no_transfer_without_its_predecessor() {
     turn(&mut shard, now, read(2, 1));
     assert_eq!(answers(&turn(&mut shard, now, submit(3, in_and_out(3)))), [(3, Err(Status::Yes))]);
     assert_eq!(answers(&turn(&mut shard, now, submit(4, commit(1)))), [(4, Err(Status::Done))], "O2");
-    // The pipeline cannot keep the read waiting for ever.
+    // The pipeline cannot keep the read waiting forever.
     assert_eq!(answers(&turn(&mut shard, now, submit(5, in_and_out(5)))), []);
     let out = turn(&mut shard, now, submit(6, commit(3)));
     assert_eq!(answers(&out), [(6, Err(Status::Done)), (2, Ok(10)), (5, Err(Status::Yes))]);
 }
 
-/// As above, but a refused transfer stands between the two.
+/// As above, but with a refused transfer between the two.
 #[test]
 fn a_refusal_hides_no_predecessor_from_a_read() {
     let (mut shard, now) = shared();

@@ -1,4 +1,4 @@
-//! A leader whom an operator asks to hand over to a certain peer.
+//! Tests a leader that an operator asks to hand over its leadership to a given peer.
 
 use super::slow::{accepted, echo, is_sent_away, transfer};
 use super::*;
@@ -18,7 +18,7 @@ fn a_leader_finishes_its_slots_and_then_resigns_for_the_chosen_peer() {
     assert!(!shard.replica().is_leader() && shard.is_handing_over(), "nobody leads yet");
 }
 
-/// S2 could take over, but S3 is wanted, and has never answered.
+/// S2 could take over, but the operator chose S3, which has never answered.
 #[test]
 fn a_leader_stays_if_the_chosen_peer_cannot_lead() {
     let (mut shard, now) = leader_of_three();

@@ -1,4 +1,4 @@
-//! A server whose journal is incomplete (J2, J3).
+//! Tests a server whose journal is incomplete (J2, J3).
 
 use super::rollback_detection::watched;
 use super::slow::echo;
@@ -6,7 +6,7 @@ use super::wall_clock::{TODAY, clock, open};
 use super::*;
 use crate::shard::Digests;
 
-/// Decides a slot that lets the state forget the keys before this position.
+/// Decides a slot that lets the state forget the idempotency keys before `position`.
 fn forget(shard: &mut Shard, now: Time, position: u64) {
     let mut block = Vec::new();
     command::put_forget(&mut block, position);

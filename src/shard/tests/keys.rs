@@ -1,4 +1,4 @@
-//! The time of a shard, the end of its reservations, and the limit of its keys.
+//! Tests the time of a shard, the expiry of its reservations, and its limit on idempotency keys.
 
 use super::*;
 use crate::bank::command::{Deadline, Intent, Keyed, ShardTime, hash_contents};
@@ -51,7 +51,7 @@ impl Leader {
         replies
     }
 
-    /// Lets so many milliseconds pass.
+    /// Lets `ms` milliseconds pass.
     fn wait(&mut self, ms: u64) {
         let end = self.now + Duration::from_millis(ms);
         while self.shard.next_deadline() <= end {
@@ -61,7 +61,8 @@ impl Leader {
         self.now = self.now.max(end);
     }
 
-    /// A request with an attempt for each key, each for one unit from account 1 to this one.
+    /// Returns a request with an attempt for each of the `keys`. Each attempt moves one unit from
+    /// account 1 to the account `to`.
     fn request(&mut self, keys: impl IntoIterator<Item = u32>, to: u64, intent: Intent<Deadline>) -> Input {
         let transfers = [Transfer { from: AccountId(1), to: AccountId(to), amount: 1 }];
         let shards = &[ShardId(1), ShardId(2)][..if to <= 2 || intent.is_local() { 1 } else { 2 }];
@@ -89,7 +90,7 @@ impl Leader {
         self.statuses(vec![request])[0]
     }
 
-    /// Makes 20,000 reservations that end at this time.
+    /// Makes 20,000 reservations that expire at `end`.
     fn reserve_many(&mut self, end: ShardTime) {
         for first in (1_000..21_000).step_by(1_000) {
             let request = self.request(first..first + 1_000, 2, Intent::Hold(Deadline(end)));
@@ -172,8 +173,8 @@ fn a_leader_that_stops_in_good_order_takes_no_time_with_it() {
     assert_eq!((leader.logged(), leader.shard.has_left(leader.now)), (2_345, true));
 }
 
-/// A reservation that is counted from a time which the next leader does not know lasts so much
-/// longer.
+/// If a reservation's lifetime starts at a time that is ahead of the log, a new leader prolongs it
+/// by the difference.
 #[test]
 fn a_leader_tells_no_time_that_is_far_ahead_of_its_log() {
     let mut leader = Leader::new(usize::MAX);
@@ -189,7 +190,7 @@ fn a_leader_tells_no_time_that_is_far_ahead_of_its_log() {
     assert_eq!(leader.logged(), 45_000);
 }
 
-/// Coordinators need the time to ask what became of earlier attempts.
+/// Coordinators need the time to query the results of earlier attempts.
 #[test]
 fn a_leader_without_disk_space_tells_the_time_all_the_same() {
     let mut leader = Leader::new(usize::MAX);
@@ -228,7 +229,7 @@ fn a_leader_admits_no_more_keys_than_its_limit() {
     let statuses = leader.statuses(others);
     assert_eq!(statuses, [&[Status::Committed; 4][..], &[late; 2]].concat());
     assert_eq!(leader.attempt(8, Intent::Hold(Deadline(60_000))), late);
-    // What needs no new key goes on.
+    // Attempts that need no new key still succeed.
     assert_eq!((leader.attempt(2, Intent::Pay), leader.attempt(1, Intent::Post)), (DONE, Status::Committed));
     assert_eq!(leader.shard.keys_in_use(), 5);
     assert_eq!(leader.turn(vec![ask_time()]), [Response::Clock { request: 1, now: 0, is_full: true }]);

@@ -1,4 +1,5 @@
-//! Schedules that once broke a server, and input that no coordinator of this project sends.
+//! Tests of a server's core: schedules that once broke a server, and input that no coordinator of
+//! this project sends.
 
 mod drain;
 mod handover;
@@ -101,18 +102,18 @@ fn a_server_whose_file_lacks_a_counted_cluster_stops() {
     }
 }
 
-/// S1 of a cluster of three, which leads in ballot 1.S1 with the promise of S2. The bank has one
-/// more such cluster, and the rules that ship.
+/// Returns S1 of a cluster of three, which leads in ballot 1.S1 with the promise of S2. The bank
+/// has one more such cluster, and the rules of this release.
 fn leader_of_three() -> (Shard, Time) {
     leader_with(Vec::new())
 }
 
-/// The same leader, if S2 has promised with these votes from slot 1 on.
+/// Like [`leader_of_three`], but S2's promise reports `votes`, from slot 1 on.
 fn leader_with(votes: Vec<(Ballot, Value)>) -> (Shard, Time) {
     elected(Bank::new(THREES, ShardId(1)).with_shipped_rules(), votes)
 }
 
-/// The same leader before its cluster has changed its rules.
+/// Like [`leader_of_three`], but before the cluster has changed its rules.
 fn leader_at_level_0() -> (Shard, Time) {
     elected(Bank::new(THREES, ShardId(1)), Vec::new())
 }
@@ -139,7 +140,7 @@ fn elected(bank: Bank, votes: Vec<(Ballot, Value)>) -> (Shard, Time) {
     (shard, now)
 }
 
-/// The leader proposes a block without a request, and accepts it. Returns its slot.
+/// Makes the leader propose a block without a request, and accept it. Returns the block's slot.
 fn propose(shard: &mut Shard, now: Time, block: Vec<u8>) -> u64 {
     let mut out = Output::default();
     let slot = shard.replica.propose(Value(block.into()), &mut out.paxos);
@@ -148,7 +149,7 @@ fn propose(shard: &mut Shard, now: Time, block: Vec<u8>) -> u64 {
     slot.0
 }
 
-/// S2 accepts every slot up to this one.
+/// Makes S2 accept every slot up to `slot`.
 fn decide(shard: &mut Shard, now: Time, slot: u64) -> Output {
     turn(shard, now, accepted_by_s2(slot))
 }
@@ -158,7 +159,7 @@ fn accepted_by_s2(slot: u64) -> Input {
     from_s2(Message::Accepted(accepted))
 }
 
-/// S2 confirms the heartbeat round of a read.
+/// Makes S2 confirm the heartbeat round of a read.
 fn confirm(shard: &mut Shard, now: Time, round: u64, position: u64) -> Output {
     let reply = HeartbeatReply {
         ballot: Ballot::new(1, S1),
@@ -192,7 +193,7 @@ fn reads_beyond_the_limit_are_answered_busy() {
     }
     assert_eq!(out.replies, []);
     shard.step(now, read(most), &mut out);
-    // Probes have as many places again, and no more.
+    // Probes have the same capacity again, and no more.
     for request in most + 1..most * 2 + 2 {
         let request = Request::Probe { request, campaign: false };
         shard.step(now, Input::Request { client: ClientId(1), request }, &mut out);
@@ -204,7 +205,7 @@ fn reads_beyond_the_limit_are_answered_busy() {
     let balance = |request| (ClientId(1), Response::Balance { request, balance: Ok(10), reserved: None });
     assert!(answers[1..].iter().take(most as usize).cloned().eq((0..most).map(balance)));
     assert_eq!(answers.len() as u64, 1 + most * 2);
-    // Places are free again.
+    // The capacity is free again.
     assert_eq!(turn(&mut shard, now, read(0)).replies, [balance(0)]);
 }
 
@@ -238,7 +239,7 @@ fn reads_are_answered_once_when_the_turn_ends() {
     assert_eq!(out.replies, [balance(1), balance(2)]);
 }
 
-/// Evidence of a leader counts for one election time-out. A new leader's evidence is only the
+/// Evidence of a leader is valid for one election timeout. A new leader's only evidence is the
 /// confirmation of its own ballot.
 #[test]
 fn a_cluster_is_led_as_long_as_its_leader_is_heard() {
@@ -289,7 +290,7 @@ fn what_was_applied_is_said_once_and_for_all_slots_together() {
     let aborted = vec![Some(Reason::InsufficientBalance)];
     assert_eq!(applied(&out), [Event::Applied { committed: 2, half_commits: 4, aborted }]);
     assert_eq!(shard.queue(), (0, 0));
-    // The client repeats its request.
+    // The client retries its request.
     let out = turn(&mut shard, now, transfer(3, 2, 1, 1));
     assert!(matches!(&out.replies[..], [(_, Response::Done { .. })]) && applied(&out).is_empty());
 }
@@ -328,8 +329,8 @@ fn a_leader_that_is_none_any_more_abandons_its_recoveries() {
     let accepted = Accepted { ballot: Ballot::new(1, S1), position: Slot(1), incarnation: DISK };
     turn(&mut shard, now, from_s2(Message::Accepted(accepted.clone())));
     assert!(shard.bank().is_locked(AccountId(1)) && shard.bank().locks().get(&id).is_some());
-    // The transaction is due after twice the time-out at the latest. S1 hears from S2 all the
-    // while.
+    // The transaction is due after twice the timeout at the latest. S1 keeps receiving messages
+    // from S2.
     let prepared = now;
     let mut now = now;
     let mut out = Output::default();
@@ -353,13 +354,15 @@ fn a_leader_that_is_none_any_more_abandons_its_recoveries() {
     assert_eq!(out.connect, [], "nobody is looked for any more");
 }
 
-/// The recoverer of S1 asks its own shard, and so looks for its leader. Without this, S1 may dial
-/// S2 as a client, and S2 then closes the connection because of the messages of a peer.
+/// The recoverer of S1 sends a request to its own shard, and so looks for that shard's leader. It
+/// must not connect to S2 as a client, because S2 would close the connection when peer messages
+/// arrive on it.
 #[test]
 fn a_recoverer_connects_to_no_peer() {
     let (mut shard, now) = leader_of_three();
     let id = TxnId { session: Session::new(ShardId(2), 1), seq: 1 };
-    let [one, two] = [ShardId(1), ShardId(2)];
+    let one = ShardId(1);
+    let two = ShardId(2);
     for (home, connects) in [(two, vec![]), (one, vec![NodeId(4), NodeId(5), NodeId(6)])] {
         let recover = two_phase::Input::Recover { id, fingerprint: None, participants: vec![one, two], home };
         let mut out = turn(&mut shard, now, Input::Remote(recover));
@@ -369,9 +372,9 @@ fn a_recoverer_connects_to_no_peer() {
     }
 }
 
-/// Reads that wait for a lock must not take the places of probes. Otherwise neither the coordinator
-/// that owns the lock nor the leader's own recoverer would find the leader, and the lock would
-/// remain as long as clients keep asking.
+/// Reads that wait for a lock must not use up the capacity for probes. Otherwise neither the
+/// coordinator that owns the lock nor the leader's own recoverer would find the leader, and the
+/// lock would remain as long as clients keep reading.
 #[test]
 fn a_leader_full_of_reads_can_still_be_found() {
     let (shard, now) = alone();
@@ -396,8 +399,8 @@ fn a_leader_full_of_reads_can_still_be_found() {
     assert!(matches!(&out.replies[..], [(_, Response::Leading { request: 6, .. })]), "{:?}", out.replies);
 }
 
-/// The number of sequences in a request is limited. A request of 256 KiB could otherwise name 90
-/// million of them with fences alone, and applying it would take seconds.
+/// The number of sequence numbers in a request is limited. A request of 256 KiB could otherwise
+/// cover 90 million of them with fences alone, and applying it would take seconds.
 #[test]
 fn a_request_names_no_more_sequences_than_a_window_and_its_outcomes_have() {
     let (mut shard, now) = alone();
@@ -422,8 +425,8 @@ fn a_request_names_no_more_sequences_than_a_window_and_its_outcomes_have() {
     assert_eq!(shard.bank().applied(), Slot(before.0 + 2));
 }
 
-/// Only a leader decides which disk of a server counts. A client that could do so would make votes
-/// vanish.
+/// Only a leader decides which disk of a server may vote. A client that could do so would make
+/// votes vanish.
 #[test]
 fn clients_let_nobody_in() {
     let (mut shard, now) = alone();

@@ -1,8 +1,9 @@
-//! A server among others whose time-outs differ from its own.
+//! Tests a server among others whose timeouts differ from its own.
 
 use super::*;
 
-/// When the messages that `is_wanted` picks leave for S2 within `time`. S2 confirms every round.
+/// Runs the server for `time`, and returns the times at which it sends S2 a message that
+/// `is_wanted` accepts. S2 confirms every round.
 fn sent_within(
     shard: &mut Shard,
     start: Time,

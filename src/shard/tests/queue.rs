@@ -1,4 +1,4 @@
-//! What waits for a slot of a leader, and what finds no place.
+//! Tests the queue of requests that wait for a slot at a leader, and its limit.
 
 use super::*;
 use crate::paxos::message::Learner;
@@ -12,9 +12,9 @@ fn transfers(request: u64, count: u32) -> Input {
     Input::Request { client: ClientId(1), request }
 }
 
-/// A slot stays open because S2 has no disk space, and S3 has lost its disk. The leader repeats the
-/// proposal to readmit S3, and the one for other rules, once in every time-out. Without this, they
-/// fill the queue, and clients hear *busy*.
+/// A slot stays open because S2 has no disk space, and S3 has lost its disk. Once per timeout, the
+/// leader retries the proposal to readmit S3, and the proposal of new rules. If duplicates were
+/// queued, they would fill the queue, and clients would get *busy*.
 #[test]
 fn blocks_of_the_leader_wait_only_once() {
     let (mut shard, mut now) = leader_at_level_0();

@@ -1,4 +1,4 @@
-//! A leader that hears how far its shard had got (W4).
+//! Tests a leader to which witnesses report the progress that its shard had made (W4).
 
 use super::*;
 use crate::paxos::{Membership, RejoinCodec};
@@ -23,12 +23,12 @@ fn testimony(from: NodeId, decided: u64) -> Testimony {
     }
 }
 
-/// S4 remembers this decided slot of the first shard.
+/// A testimony in which S4 remembers `decided` as the last decided slot of the first shard.
 fn mark(decided: u64) -> Input {
     Input::Testimony(Box::new(testimony(NodeId(4), decided)))
 }
 
-/// Makes a server a witness whom all others have answered.
+/// Makes a server a witness that all other witnesses have answered.
 pub(super) fn watched((shard, now): (Shard, Time)) -> (Shard, Time) {
     let start = Start { memory: Memory::default(), disk: OWN, process: PROCESS, reach: 1 };
     let mut shard = shard.with_witness(start);
@@ -91,7 +91,7 @@ fn digests_are_compared_between_agreed_slots() {
     let digest = shard.bank().digest();
     turn(&mut shard, now, report(1, digest));
     assert_eq!(shard.confirmed_digest(), Some((Slot(1), digest)));
-    // A peer that is ahead names a slot that this server has yet to reach.
+    // A peer that is ahead reports a slot that this server has yet to reach.
     turn(&mut shard, now, report(2, digest));
     turn(&mut shard, now, open());
     assert!(decide(&mut shard, now, 2).events.contains(&Event::DigestsDiffer { slot: Slot(2) }));

@@ -1,4 +1,4 @@
-//! Changes of the rules, and servers that do not support them.
+//! Tests changes of the rules, and servers that do not support the new rules.
 
 use super::*;
 use crate::bank::{Effects, NewerRules};

@@ -1,5 +1,5 @@
-//! Sessions that clients open, and places for others (T7). The other shard of this bank has no
-//! leader.
+//! Tests the sessions that clients open, and the capacity that is left for others (T7). The other
+//! shard of this bank has no leader.
 
 use super::*;
 use crate::bank::{BlockResult, Status};
@@ -13,7 +13,7 @@ fn request(number: u64, put: impl FnOnce(&mut Vec<u8>)) -> Input {
     Input::Request { client: ClientId(1), request }
 }
 
-/// The sessions that were opened, and the number of refused requests.
+/// Returns the sessions that were opened, and the number of refused requests.
 fn opened(out: &Output) -> (Vec<Session>, usize) {
     let refused = |r: &&(ClientId, Response)| matches!(r.1, Response::Refused { why: Refusal::Busy, .. });
     let session = |(_, response): &(ClientId, Response)| match response {
@@ -30,7 +30,8 @@ fn after(share: u32) -> Duration {
     Timeouts::default().session_idle().expect("they expire") / share
 }
 
-/// Nothing happens until a moment shortly before `end`. A single long turn would look like sleep.
+/// Runs idle turns from `start` until shortly before `end`. A single long step would look like a
+/// suspended machine.
 fn pass(shard: &mut Shard, start: Time, end: Time) {
     let mut now = start + after(8);
     while now < end {
@@ -61,7 +62,7 @@ fn a_burst_of_sessions_leaves_room_for_coordinators_and_soon_for_others() {
         "all are taken"
     );
 
-    // One of them is used just when it is due to expire.
+    // One of the sessions is used just when it is due to expire.
     let now = start + after(64);
     let out = turn(&mut shard, now, request(5_000, |out| command::put_touch(out, burst[0])));
     let done = BlockResult::pack(Status::Done, &[Status::Done]);
@@ -113,7 +114,7 @@ fn a_session_is_forgotten_behind_decided_slots_only() {
     assert!(!shard.bank().sessions().is_naming(sessions[0]));
 }
 
-/// The state does not show yet what is already in the log.
+/// The first use of the session is already in the log, but is not applied yet.
 #[test]
 fn a_session_that_is_about_to_be_used_is_not_forgotten() {
     let (mut shard, start) = leader_of_three();
@@ -129,7 +130,7 @@ fn a_session_that_is_about_to_be_used_is_not_forgotten() {
 
 /// S1 has just become the leader. Its election found the slot that opened a session, which other
 /// shards may have begun to close for an earlier leader. If S1 forgot the session in its own shard
-/// only, they would remember it for ever.
+/// only, the other shards would remember it forever.
 #[test]
 fn a_session_that_an_election_found_expires_in_every_shard() {
     let mut open = Vec::new();

@@ -1,4 +1,4 @@
-//! A leader that misses its deadlines.
+//! Tests a leader that misses its deadlines.
 
 use super::*;
 use crate::paxos::message::ForgottenVotes;
@@ -12,7 +12,7 @@ pub(super) fn transfer(request: u64) -> Input {
     Input::Request { client: ClientId(1), request }
 }
 
-/// An answer of S2 with this much free space.
+/// A heartbeat reply in which S2 reports `space` bytes of free space.
 pub(super) fn echo(space: Option<u64>) -> Input {
     let ballot = Ballot::new(1, S1);
     let round = 1;

@@ -1,4 +1,4 @@
-//! A leader whose disk is full.
+//! Tests a leader whose disk is full.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The wall time in a leader's slots (L4), and answers that wait for a settled account (L6).
+//! Tests the wall time in a leader's slots (L4), and answers that wait for a settled account (L6).
 
 use super::*;
 use crate::ledger::{self, Account, Amount, Limit, Query, Stamp, Unread};
@@ -11,7 +11,7 @@ pub(super) const TODAY: u64 = 1_800_000_000 * SECOND;
 const YEAR: u64 = 365 * 24 * 3600 * SECOND;
 const BOTH: [ShardId; 2] = [ShardId(1), ShardId(2)];
 
-/// A named account of this shard.
+/// Returns a named account whose home is `shard`.
 fn account_in(shard: ShardId) -> Account {
     let accounts = (0..).map(|n| format!("{n}/EUR").parse::<Account>().expect("a name"));
     accounts.into_iter().find(|account| account.home(&THREES.placement()) == Some(shard)).expect("some name")
@@ -163,8 +163,8 @@ fn a_leader_proposes_no_block_that_its_level_lacks() {
     }
 }
 
-/// The leader resumes after nine seconds, and finds readings from the start of its pause. Its
-/// timers may have stood still meanwhile.
+/// The leader resumes after a stall of nine seconds, and finds readings from the start of the
+/// stall. Its timers may have stood still in the meantime.
 #[test]
 fn readings_that_waited_during_a_pause_date_nothing() {
     for timer_seconds in [9, 0] {

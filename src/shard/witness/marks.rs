@@ -1,4 +1,5 @@
-//! What witnesses tell each other, and what they remember (W4).
+//! The messages that witnesses exchange, and the *marks* that they remember: the progress of other
+//! servers' disks and of shards (W4).
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use crate::base::types::{Incarnation, NodeId, ShardId, Slot};
 /// matter, because a copy of it may return before its successor is readmitted.
 const DISKS_KEPT: usize = 4;
 
-/// How far a disk has got.
+/// The progress of a disk.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct DiskMark {
     pub incarnation: Incarnation,
@@ -19,18 +20,19 @@ pub struct DiskMark {
     /// such disk.
     pub is_founder: bool,
     /// The end of the synced log, in bytes from its beginning. Neither a crash nor damage lowers
-    /// it, because recovery continues behind everything that may be lost (W1, W2).
+    /// it, because recovery continues after everything that may be lost (W1, W2).
     pub synced: u64,
 }
 
 impl DiskMark {
-    /// The mark of the same disk that claims nothing, so that no disk is ever behind it.
+    /// Returns a mark of the same disk that claims no progress, so that no disk is ever behind it.
     pub(super) fn blank(self) -> DiskMark {
         DiskMark { is_founder: false, synced: 0, ..self }
     }
 
-    /// Whether a disk that started with this mark is older than one of those that a witness has
-    /// seen of the same server, or poses as its first disk.
+    /// Whether a disk that started with this mark is stale, given the marks that a witness has
+    /// `seen` of the same server. It is stale if it had more progress before, or if it claims to be
+    /// the server's first disk while the witness knows a different one.
     pub(crate) fn is_behind(&self, seen: &[DiskMark]) -> bool {
         match seen.iter().find(|mark| mark.incarnation == self.incarnation) {
             Some(own) => own.synced > self.synced,
@@ -39,26 +41,28 @@ impl DiskMark {
     }
 }
 
-/// Tells two histories of a shard apart: the digest of the first state in its log.
+/// Distinguishes two histories of a shard: the digest of the first state in its log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Founding(pub u64);
 
-/// How far a shard has got, according to its leaders.
+/// The progress of a shard, according to its leaders.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct ShardMark {
-    /// `None` if the shard began under a release that kept no founding.
+    /// `None` if the shard began under a release that did not record its founding.
     pub founding: Option<Founding>,
     pub decided: Slot,
 }
 
 impl ShardMark {
-    /// Whether the mark belongs to another history. An unknown founding proves nothing.
+    /// Whether this mark belongs to a different history than `founding`. An unknown founding proves
+    /// nothing.
     pub(crate) fn contradicts(&self, founding: Option<Founding>) -> bool {
         self.founding.zip(founding).is_some_and(|(one, other)| one != other)
     }
 
-    /// Adds what another mark of the same history says. A mark without a founding may stem from a
-    /// bank of release 0.2.0 that this one was restored from, so it raises no mark that has one.
+    /// Advances this mark to `other`, if both belong to the same history. A mark without a founding
+    /// may come from a bank of release 0.2.0 from which the current bank was restored, so it never
+    /// advances a mark that has a founding.
     pub(crate) fn raise(&mut self, other: ShardMark) {
         if self.founding.is_none() || self.founding == other.founding {
             self.founding = other.founding;
@@ -67,14 +71,15 @@ impl ShardMark {
     }
 }
 
-/// What a server has found out about itself.
+/// The result of a server's checks for a rollback, as it reports it to its witnesses.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum Condition {
+    /// No problem was detected.
     #[default]
     Sound,
-    /// Its disk has no vote in a shard that has already decided something.
+    /// The server's disk has no vote, although its shard has already decided something.
     Unfit,
-    /// It leads, and its shard is behind its mark.
+    /// The server leads, and its log ends before the mark of its shard.
     LeadsBehind,
 }
 
@@ -84,15 +89,17 @@ pub struct Testimony {
     pub from: NodeId,
     pub disk: DiskMark,
     pub condition: Condition,
-    /// The sender's shard, if the sender may answer reads for it (P5).
+    /// The mark of the sender's shard, if the sender leads it and may answer reads (P5).
     pub led: Option<ShardMark>,
-    /// The number of the sender's process, until the receiver has answered it. The receiver
-    /// remembers nothing of such a message, so that its answer shows what earlier processes did.
+    /// If set, this message requests an answer. The value is the number of the sender's process,
+    /// which the sender repeats until it has an answer. The receiver stores no mark of the sender
+    /// from such a message, so that its answer shows the progress of earlier processes.
     pub asks: Option<u64>,
-    /// The number of the process whose question this message answers.
+    /// The number of the process whose request this message answers.
     pub answers: Option<u64>,
-    /// What the sender remembers of the receiver's disks, and of its shard.
+    /// The marks that the sender remembers of the receiver's disks.
     pub your_disks: Vec<DiskMark>,
+    /// The mark that the sender remembers of the receiver's shard.
     pub your_shard: ShardMark,
 }
 
@@ -101,26 +108,26 @@ pub struct Testimony {
 pub struct Memory {
     /// The founding of this server's own log, if the server saw it begin.
     pub(super) founding: Option<Founding>,
-    /// The incarnation that this disk took when it turned out to be from the past. The log
-    /// stores it apart from the rest, because every reader of the directory needs it.
+    /// The incarnation that this disk took when it turned out to be stale. The log stores it
+    /// separately from the other fields, because every reader of the directory needs it.
     #[serde(skip)]
     pub(super) reincarnation: Option<Incarnation>,
-    /// The disks of other servers, the most recent one last.
+    /// The marks of the disks of each other server, the most recent disk last.
     disks: BTreeMap<NodeId, Vec<DiskMark>>,
-    /// All watched shards, this server's own included.
+    /// The marks of all watched shards, including this server's own.
     pub(super) shards: BTreeMap<ShardId, ShardMark>,
 }
 
 impl Memory {
-    /// Notes that the log of this directory begins with a state of this digest.
+    /// Records that the log of this directory begins with a state that has the given `digest`.
     pub(crate) fn with_founding(self, digest: u64) -> Memory {
         Memory { founding: Some(Founding(digest)), ..self }
     }
 
-    /// Adds the state with which a shard of a restored bank begins. Without this mark, that shard
-    /// could begin empty on directories that the operator forgot to fill.
+    /// Adds the mark of the state with which a shard of a restored bank begins. Without this mark,
+    /// that shard could begin empty on directories that the operator forgot to fill.
     pub(crate) fn with_restored(mut self, shard: ShardId, decided: Slot, digest: u64) -> Memory {
-        // A shard without a slot gets its founding from the first one.
+        // A shard without a decided slot gets its founding from its first slot.
         if decided > Slot::ZERO {
             self.shards.insert(shard, ShardMark { founding: Some(Founding(digest)), decided });
         }
@@ -133,7 +140,8 @@ impl Memory {
         bytes
     }
 
-    /// Decodes the fields that this release knows. Anything else counts as an empty memory.
+    /// Decodes the fields that this release knows. Bytes that cannot be decoded yield an empty
+    /// memory.
     pub fn decode(reincarnation: Option<Incarnation>, bytes: &[u8]) -> Memory {
         Memory { reincarnation, ..codec::decode_prefix(bytes).map(|(memory, _)| memory).unwrap_or_default() }
     }
@@ -150,7 +158,8 @@ impl Memory {
         self.shards.get(&shard).copied().unwrap_or_default()
     }
 
-    /// Whether most of the marks that name a founding name another one than this server's log has.
+    /// Whether most of the `marks` that have a founding have a different one than this server's
+    /// log.
     pub(crate) fn is_contradicted(&self, marks: impl Iterator<Item = ShardMark> + Clone) -> bool {
         let Some(own) = self.founding else { return false };
         let named = marks.filter_map(|mark| mark.founding);

@@ -1,10 +1,11 @@
-//! W4: servers remember how far the others have got, so that a disk or a shard that returns from
-//! the past is found out.
+//! W4: servers remember each other's progress, so that a disk or a shard that was restored from an
+//! old copy is detected.
 //!
-//! A disk cannot tell that it is an older copy of itself. Each server is therefore a *witness* for
-//! the servers of its own cluster and of other ones, and sends each of them a [`Testimony`] at a
-//! steady pace. It says how far the sender has got, and what the sender remembers of the receiver.
-//! The receiver alone draws the conclusions, which [`super::rollback_detection`] carries out.
+//! A disk cannot show that it is an older copy of itself. Each server is therefore a *witness* for
+//! the servers of its own cluster and of nearby clusters, and sends each of them a [`Testimony`] at
+//! a regular interval. A testimony has the sender's progress, and the progress that the sender
+//! remembers of the receiver (its *marks*). The receiver alone draws the conclusions, and
+//! `rollback_detection` acts on them.
 //!
 //! ```text
 //! S2 (starts, log ends at byte 900)          S4 (remembers 1500)
@@ -15,12 +16,13 @@
 //! ```
 //!
 //! A server that starts takes no part in its cluster until all of its witnesses have answered, or
-//! for two election time-outs. It compares each witness's first answer with the end that
-//! its log had *at the start*. A witness that was away therefore exposes the disk later, however
-//! far the log has grown meanwhile.
+//! two election timeouts have passed. It compares each witness's first answer with the end that its
+//! log had *at the start*. A witness that was unreachable therefore still exposes a stale disk
+//! later, however far the log has grown in the meantime.
 //!
-//! An added cluster reports no progress to other clusters until it has buckets (G12). So it can be
-//! founded again before its cut, and empty disks after its cut cannot displace the real ones.
+//! An added cluster reports no progress to other clusters until it owns buckets of named accounts
+//! (G12). It can therefore be created again before its cut (the event that gives it the buckets),
+//! and empty disks after its cut cannot displace the real ones.
 //!
 //! Deliberately absent: any repair of a shard that has lost decided slots.
 
@@ -38,15 +40,18 @@ use crate::base::types::{Incarnation, NodeId, ShardId, Slot, Time};
 pub(crate) use marks::{Condition, DiskMark, Founding, ShardMark};
 pub use marks::{Memory, Testimony};
 
-/// Heartbeat intervals between two testimonies, and between two writes of the memory.
+/// The number of heartbeat intervals between two testimonies, and between two writes of the
+/// witness's memory.
 const PACE: u32 = 10;
-/// Election time-outs for which a server that starts waits for its witnesses.
+/// The number of election timeouts for which a starting server waits for its witnesses.
 const START_WAIT_ELECTIONS: u32 = 2;
-/// The condition of another server is outdated after so many testimonies have failed to arrive.
+/// The reported condition of another server is outdated after this number of its testimonies have
+/// failed to arrive.
 const MISSED: u32 = 4;
 
-/// The servers that watch `me`, and that it watches: its peers, and those of the `reach` nearest
-/// clusters on either side. Among those of the founding, the last one is next to the first.
+/// Returns the servers that are witnesses of `me`, and whose witness `me` is: its peers, and the
+/// servers of the `reach` nearest clusters on either side. The founding clusters form a ring, in
+/// which the last one is next to the first.
 pub(crate) fn witnesses(
     topology: &Topology,
     roster: Roster,
@@ -56,32 +61,34 @@ pub(crate) fn witnesses(
     let home = topology.roster().shard_of(me);
     let is_near = move |shard: &ShardId| {
         let distance = shard.0.abs_diff(home.0);
-        distance <= reach || shard.0.max(home.0) <= topology.clusters && topology.clusters - distance <= reach
+        let are_founding = shard.0.max(home.0) <= topology.clusters;
+        distance <= reach || (are_founding && topology.clusters - distance <= reach)
     };
     let servers = roster.shards().filter(is_near).flat_map(move |shard| roster.servers_of(shard));
     servers.filter(move |server| *server != me)
 }
 
-/// What a server needs to start as a witness.
+/// The inputs of [`Witness::new`].
 pub(crate) struct Start {
     pub memory: Memory,
-    /// The disk as recovery found it.
+    /// The mark of this server's disk as the log's recovery found it.
     pub disk: DiskMark,
-    /// A random number for this process.
+    /// A random number that identifies this process.
     pub process: u64,
     /// See [`witnesses`].
     pub reach: u16,
 }
 
+/// The state of the exchange with another witness.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 struct Other {
-    /// Whether it has answered this process.
+    /// Whether the other witness has answered this process.
     answered: bool,
-    /// Its last condition, and when it was reported.
+    /// The condition that the other witness last reported, and the time of that report.
     condition: Option<(Condition, Time)>,
-    /// The question that it waits to have answered.
+    /// The process number in the other witness's request, until this server has answered it.
     asks: Option<u64>,
-    /// What it last said about this server's shard.
+    /// The mark of this server's shard that the other witness last reported.
     your_shard: ShardMark,
 }
 
@@ -90,37 +97,42 @@ struct Other {
 pub(crate) struct Witness {
     me: NodeId,
     topology: Topology,
-    /// The clusters whose progress it remembers. A later one may still be founded again (G2).
+    /// The number of clusters that have joined the bank. The witness remembers the progress of
+    /// these only, because a later cluster may still be created again (G2).
     counted: u16,
     heartbeat: Duration,
     /// The time between two testimonies, once this server has stopped waiting for answers.
     pause: Duration,
     process: u64,
     others: BTreeMap<NodeId, Other>,
-    /// The disk at the start, under its present incarnation.
+    /// The mark of this server's disk at the start, with its current incarnation.
     disk: DiskMark,
-    /// The present end of the synced log.
+    /// The current end of the synced log, in bytes.
     synced: u64,
     memory: Memory,
-    /// The memory that this process has synced. What it found at its start may exist in the page
-    /// cache only.
+    /// The memory that this process has synced. The memory that the process found at its start may
+    /// exist only in the page cache.
     stored: Memory,
     /// Whether to write the memory after this turn if it has changed.
     may_store: bool,
-    /// Follows from `others`, but every turn asks for it.
+    /// The cached result of [`Witness::is_foreign`]. It follows from `others`, but every turn needs
+    /// it.
     is_foreign: bool,
-    /// The founders whose last leader had another log than this server remembers.
+    /// The founding shards whose last leader reported a different [`Founding`] than this server
+    /// remembers, so they were restored.
     restored_founders: BTreeSet<ShardId>,
-    /// The rounds of questions that are left before the server starts without some answers. A
-    /// process that is suspended uses up none of them.
+    /// The number of rounds of requests that are left before the server starts without the missing
+    /// answers. A suspended process uses up no rounds.
     rounds: u32,
+    /// The time of the next regular testimony.
     due: Time,
 }
 
 impl Witness {
     pub(crate) fn new(
         me: NodeId,
-        (topology, roster): (Topology, Roster),
+        topology: Topology,
+        roster: Roster,
         timeouts: &Timeouts,
         start: Start,
     ) -> Witness {
@@ -153,7 +165,7 @@ impl Witness {
         self.topology.roster().shard_of(self.me)
     }
 
-    /// Notes how many clusters this server's shard counts.
+    /// Sets the number of clusters that have joined the bank, according to this server's shard.
     pub(crate) fn count(&mut self, clusters: u16) {
         self.counted = clusters;
     }
@@ -163,7 +175,7 @@ impl Witness {
         shard.0 <= self.counted || shard == self.home()
     }
 
-    /// The disk as it was at the start, under its present incarnation.
+    /// The mark of this server's disk at the start, with its current incarnation.
     pub(crate) fn disk(&self) -> DiskMark {
         self.disk
     }
@@ -173,7 +185,7 @@ impl Witness {
         &self.stored
     }
 
-    /// How far this server's own shard is known to have got.
+    /// The known progress of this server's own shard.
     pub(crate) fn mark(&self) -> ShardMark {
         self.memory.shard(self.home())
     }
@@ -182,13 +194,15 @@ impl Witness {
         self.memory.reincarnation
     }
 
-    /// The last slot of this server's shard that any witness remembers, of whichever founding.
+    /// The last decided slot of this server's shard that any witness remembers, regardless of the
+    /// [`Founding`].
     pub(crate) fn remembered(&self) -> Slot {
         self.others.values().map(|other| other.your_shard.decided).fold(self.mark().decided, Slot::max)
     }
 
-    /// Whether this server's log belongs to another founding than its shard: more of its witnesses
-    /// name another one than its own, or the founders were restored without its cluster (G10).
+    /// Whether this server's log belongs to a different history than its shard: most of its
+    /// witnesses report a different [`Founding`] than the log has, or the founding shards were
+    /// restored without this server's cluster (G10).
     pub(crate) fn is_foreign(&self) -> bool {
         self.is_foreign
     }
@@ -197,26 +211,28 @@ impl Witness {
         if self.memory.founding.is_none() {
             return;
         }
-        // A cluster that does not count may be left over from before a restore.
-        let counted = self.others.iter().filter(|(server, _)| self.is_counted(**server));
-        self.is_foreign = self.memory.is_contradicted(counted.map(|(_, other)| other.your_shard));
-        // G10: founders that were restored without this added cluster own its accounts again.
+        // A cluster that has not joined may be left over from before a restore.
+        let joined = self.others.iter().filter(|(server, _)| self.is_counted(**server));
+        self.is_foreign = self.memory.is_contradicted(joined.map(|(_, other)| other.your_shard));
+        // G10: founding shards that were restored without this added cluster own its accounts
+        // again.
         let is_added = self.home().0 > self.topology.clusters;
         self.is_foreign |= is_added && !self.restored_founders.is_empty();
     }
 
-    /// The rounds for which this server still waits for answers, or 0 if it waits no more.
+    /// The number of rounds for which this server still waits for answers, or 0 if it has stopped
+    /// waiting.
     pub(crate) fn rounds_left(&self) -> u32 {
         if self.rounds > 0 && self.others.values().any(|other| !other.answered) { self.rounds } else { 0 }
     }
 
-    /// Whether this server must stay out of its cluster at present. A new incarnation counts only
-    /// once a restart would find it.
+    /// Whether this server must currently stay out of its cluster. A new incarnation may be used
+    /// only once it is stored, so that a restart would find it.
     pub(crate) fn stands_aside(&self) -> bool {
         self.rounds_left() > 0 || self.memory.reincarnation != self.stored.reincarnation || self.is_foreign()
     }
 
-    /// The peers that have reported this condition lately.
+    /// Returns the peers that have recently reported the condition `wanted`.
     pub(crate) fn peers_in(&self, now: Time, wanted: Condition) -> impl Iterator<Item = NodeId> {
         let is_so = move |(condition, at): (Condition, Time)| {
             condition == wanted && now.since(at) < self.heartbeat * PACE * MISSED
@@ -229,20 +245,23 @@ impl Witness {
         self.due
     }
 
-    /// Notes the digest after the first slot, which this server has just applied.
+    /// Records the digest after the first slot, which this server has just applied, as the
+    /// [`Founding`] of its log.
     pub(crate) fn founded(&mut self, digest: u64) {
         self.memory.founding = Some(Founding(digest));
         self.weigh_foundings();
     }
 
-    /// Handles a testimony. Returns whether it shows that this disk is from the past, which then
-    /// has a new incarnation.
+    /// Handles a testimony. Returns `true` if it shows that this server's disk is stale. The disk
+    /// then has a new incarnation.
     pub(crate) fn hear(&mut self, now: Time, m: &Testimony) -> bool {
         let Some(other) = self.others.get_mut(&m.from) else { return false };
         other.condition = Some((m.condition, now));
         other.asks = m.asks.or(other.asks);
-        let is_first_answer =
-            m.answers == Some(self.process) && !std::mem::replace(&mut other.answered, true);
+        let is_first_answer = m.answers == Some(self.process) && !other.answered;
+        if is_first_answer {
+            other.answered = true;
+        }
         other.your_shard = m.your_shard;
         let sender = self.topology.roster().shard_of(m.from);
         if let Some(led) = m.led.filter(|led| sender.0 <= self.topology.clusters && led.founding.is_some()) {
@@ -252,8 +271,8 @@ impl Witness {
             };
         }
         self.weigh_foundings();
-        // Which of two foundings is the right one is left to `is_foreign`, and is never stored. A
-        // single stale directory could otherwise stop a correct bank for good.
+        // `is_foreign` decides which of two foundings is the right one, and that decision is never
+        // stored. Otherwise a single stale directory could stop a correct bank permanently.
         if m.your_shard.contradicts(self.memory.founding) {
             return false;
         }
@@ -283,8 +302,8 @@ impl Witness {
         self.due <= now || self.others.values().any(|other| other.asks.is_some())
     }
 
-    /// Testifies often enough for a server with this heartbeat interval. The wait for answers at
-    /// the start stays as long as it is.
+    /// Adjusts the interval between testimonies to suit a server with the heartbeat interval
+    /// `heartbeat`. The duration of the wait for answers at the start does not change.
     pub(crate) fn set_pace(&mut self, now: Time, heartbeat: Duration) {
         self.pause = heartbeat * PACE;
         if self.rounds == 0 {
@@ -292,13 +311,14 @@ impl Witness {
         }
     }
 
-    /// Testifies and stores the memory after this turn, because the server is about to stop.
+    /// Makes this turn testify and store the memory, because the server is about to stop.
     pub(crate) fn hurry(&mut self, now: Time) {
         self.due = now;
     }
 
-    /// Answers questions, and testifies to everybody if that is due. `led` is the decided slot of a
-    /// leader that may answer reads, and `map` is that of this server's state.
+    /// Answers pending requests, and testifies to all other witnesses if that is due. `led` is the
+    /// decided slot if this server is a leader that may answer reads. `map` is the bucket map in
+    /// this server's state.
     pub(crate) fn testify(
         &mut self,
         now: Time,
@@ -326,14 +346,15 @@ impl Witness {
             let reports_progress = has_buckets || shard == home;
             let mut your_shard = self.memory.shard(shard);
             if has_buckets && map.cut_for(shard).is_some() {
-                // G12: a cut has the token that its child decided in a slot.
+                // G12: a cut contains a token that its child decided in a slot, so the child has at
+                // least one decided slot.
                 your_shard.decided = your_shard.decided.max(Slot(1));
             }
             let testimony = Testimony {
                 from: self.me,
                 disk: if reports_progress { disk } else { disk.blank() },
                 condition,
-                led: led.filter(|_| reports_progress),
+                led: if reports_progress { led } else { None },
                 asks: (!other.answered).then_some(self.process),
                 answers: other.asks.take(),
                 your_disks: self.memory.disks_of(*server).to_vec(),
@@ -343,8 +364,8 @@ impl Witness {
         }
     }
 
-    /// Ends a turn after which the log is synced up to here. Lets `store` write the memory if that
-    /// is due; it returns `false` if the disk is full.
+    /// Ends a turn after which the log is synced up to the byte `synced`. Calls `store` to write
+    /// the memory if that is due; `store` returns `false` if the disk is full.
     pub(crate) fn remember<E>(
         &mut self,
         synced: u64,

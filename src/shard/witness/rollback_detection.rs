@@ -1,13 +1,16 @@
-//! What a server does when its [witnesses](super::witness) show that its disk or its shard comes
-//! from the past (W4).
+//! The reaction of a server whose [witnesses](super) show that its disk or its shard was restored
+//! from an old copy (W4). A *mark* is the progress that witnesses remember of a disk or a shard.
 //!
-//! * A *disk* that is behind its mark has forgotten promises and votes, like a lost one. It takes a
-//!   new incarnation, and is a learner until the others readmit it (W3). It keeps its log.
-//! * A *log* of another founding has nothing in common with the shard. Its server stays out
-//!   while its witnesses say so.
-//! * A *leader* whose log ends before its shard's mark proposes nothing and answers nobody, so the
-//!   shard recovers if a server with the missing slots returns. Such a leader may merely have been
-//!   deposed. It reports its shard only once a majority has confirmed it (P5).
+//! * A *disk* that is behind its mark has forgotten promises and votes, like a lost disk. It takes
+//!   a new incarnation, and is a learner (which does not vote) until the other servers readmit it
+//!   (W3). It keeps its log.
+//! * A *log* with a different founding (first state) has nothing in common with the shard. Its
+//!   server is *suspended*, and takes no part in its cluster, for as long as its witnesses report
+//!   that.
+//! * A *leader* whose log ends before its shard's mark proposes nothing and serves no request, so
+//!   the shard recovers if a server with the missing slots returns. Such a leader may merely have
+//!   been deposed. It therefore reports a rollback of its shard only once a majority has confirmed
+//!   its leadership (P5).
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -20,30 +23,31 @@ use crate::shard::witness::{Condition, Testimony, Witness};
 use crate::shard::{Event, Output, PeerMessage};
 use crate::two_phase::message::Refusal;
 
-/// The most messages that wait while a server stands aside.
+/// The maximum number of messages that are deferred while a server is suspended.
 const MAX_DEFERRED_MESSAGES: usize = 32;
 
-/// A server's witness, and the state of acting on its findings.
+/// A server's witness, and the state that is needed to act on the witness's conclusions.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct RollbackDetector {
     /// Without a witness, nothing is detected and the server always takes part.
     witness: Option<Witness>,
-    /// The latest small messages while the server stays out of its cluster, and `None` while it
-    /// takes part. Without them, an election that begins while servers start would have to wait for
-    /// a time-out.
+    /// The latest small messages that arrived while the server is suspended, or `None` while it
+    /// takes part in its cluster. Without these messages, an election that begins while servers
+    /// start would have to wait for a timeout.
     deferred: Option<VecDeque<(NodeId, PeerMessage)>>,
-    /// The heartbeat round that this leader began when it found itself behind the mark.
+    /// The ballot and the heartbeat round that this leader began when it found its log to be behind
+    /// the shard's mark.
     suspicion: Option<(Ballot, u64)>,
 }
 
-/// What was rolled back to an earlier state.
+/// A rollback to an earlier state that a server has detected.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Rollback {
-    /// The disk of this server, which waits for its readmission.
+    /// The disk of this server is stale, and waits for its readmission.
     Disk(NodeId),
-    /// The log of this server belongs to another founding.
+    /// The log of this server has a different founding than its shard.
     Founding(NodeId),
-    /// The shard has lost slots, of which `decided` is the last one that anybody remembers.
+    /// The shard has lost slots. `decided` is the last slot that any witness remembers.
     Shard { shard: ShardId, decided: Slot },
 }
 
@@ -72,7 +76,7 @@ impl fmt::Display for Rollback {
 }
 
 impl RollbackDetector {
-    /// The server stands aside until its own witnesses have answered.
+    /// Creates the detector of a server that is suspended until its own witnesses have answered.
     pub(crate) fn new(witness: Witness) -> RollbackDetector {
         RollbackDetector { witness: Some(witness), deferred: Some(VecDeque::new()), suspicion: None }
     }
@@ -85,20 +89,20 @@ impl RollbackDetector {
         self.witness.as_mut()
     }
 
-    /// Whether this server neither votes nor campaigns, because its disk may be from the past.
+    /// Whether this server neither votes nor campaigns, because its disk may be stale.
     pub(crate) fn stands_aside(&self) -> bool {
         self.deferred.is_some()
     }
 
-    /// When the witness needs the next turn.
+    /// The time at which the witness needs the next turn.
     pub(crate) fn next_deadline(&self) -> Option<Time> {
         let witness = self.witness()?;
         let may_enter = self.stands_aside() && !witness.stands_aside();
         Some(if may_enter { Time::default() } else { witness.next_deadline() })
     }
 
-    /// Returns the message unless this server stands aside. A message with values is dropped then,
-    /// because it would need space in the log later.
+    /// Returns `message` unless this server is suspended. A suspended server defers the message, or
+    /// drops it if it carries values, because these would need space in the log later.
     pub(crate) fn pass_or_defer(&mut self, from: NodeId, message: PeerMessage) -> Option<PeerMessage> {
         let Some(deferred) = &mut self.deferred else { return Some(message) };
         if message.as_paxos().is_none_or(|message| message.values().next().is_none()) {
@@ -125,7 +129,7 @@ impl RollbackDetector {
         }
     }
 
-    /// Withdraws the replica from its cluster if the witness demands that. Returns whether it did.
+    /// Withdraws the replica from its cluster if the witness requires that. Returns whether it did.
     pub(crate) fn step_aside(&mut self, now: Time, replica: &mut Replica, out: &mut Output) -> bool {
         let must_withdraw = !self.stands_aside() && self.witness().is_some_and(Witness::stands_aside);
         if must_withdraw {
@@ -135,19 +139,19 @@ impl RollbackDetector {
         must_withdraw
     }
 
-    /// Whether witnesses remember a decided slot, so that the shard must not be founded again.
+    /// Whether witnesses remember a decided slot, so that the shard must not be created again.
     pub(crate) fn was_founded(&self) -> bool {
         self.witness().is_some_and(|witness| witness.mark().decided > Slot::ZERO)
     }
 
-    /// Stops standing aside if the witness allows that, and then returns the deferred messages.
+    /// Ends the suspension if the witness allows that, and then returns the deferred messages.
     pub(crate) fn enter_cluster(&mut self) -> Option<VecDeque<(NodeId, PeerMessage)>> {
         let witness = self.witness.as_ref()?;
         self.deferred.take_if(|_| !witness.stands_aside())
     }
 
-    /// Starts the heartbeat round that shows whether a leader behind the mark still leads (P5). One
-    /// round is enough for each ballot.
+    /// Starts the heartbeat round that shows whether a leader whose log is behind the mark still
+    /// leads (P5). One round per ballot is enough.
     pub(crate) fn verify_leadership(&mut self, replica: &mut Replica, out: &mut Output) {
         let ballot = replica.promised();
         if self.suspicion.is_none_or(|(earlier, _)| earlier != ballot) {
@@ -155,12 +159,13 @@ impl RollbackDetector {
         }
     }
 
-    /// Whether this server leads although its log ends before a slot that is known as decided.
+    /// Whether this server leads although its log ends before a slot that witnesses remember as
+    /// decided.
     pub(crate) fn leads_behind(&self, replica: &Replica) -> bool {
         replica.is_leader() && self.witness().is_some_and(|w| replica.position() < w.mark().decided)
     }
 
-    /// Why this server accepts no request, if the reason is rule W4.
+    /// Returns the refusal for all requests, if rule W4 keeps this server from accepting any.
     pub(crate) fn refusal(&self, now: Time, replica: &Replica) -> Option<Refusal> {
         let witness = self.witness()?;
         if witness.is_foreign() || self.leads_behind(replica) || self.follows_behind(now, replica) {
@@ -169,18 +174,19 @@ impl RollbackDetector {
         self.stands_aside().then_some(Refusal::NotLeader(None))
     }
 
-    /// Whether the leader of this server has reported that their shard is behind its mark.
+    /// Whether this server follows a leader that has reported its log to be behind the shard's
+    /// mark.
     fn follows_behind(&self, now: Time, replica: &Replica) -> bool {
         let Some(witness) = self.witness() else { return false };
         let mut behind = witness.peers_in(now, Condition::LeadsBehind);
         behind.any(|leader| replica.standing(now) == Standing::Following(leader))
     }
 
-    /// What this server reports about itself to its witnesses.
+    /// The condition that this server reports about itself to its witnesses.
     pub(crate) fn condition(&self, replica: &Replica) -> Condition {
         let Some(witness) = &self.witness else { return Condition::Sound };
         let is_proved = |(ballot, round)| ballot == replica.promised() && is_confirmed(replica, round);
-        if witness.is_foreign() || witness.mark().decided > Slot::ZERO && !replica.votes() {
+        if witness.is_foreign() || (witness.mark().decided > Slot::ZERO && !replica.votes()) {
             Condition::Unfit
         } else if self.suspicion.is_some_and(is_proved) {
             Condition::LeadsBehind
@@ -201,8 +207,8 @@ impl RollbackDetector {
         }
     }
 
-    /// What this server knows to have been rolled back, if anything. A shard comes first,
-    /// because its remedy replaces those for single servers.
+    /// Returns the rollback that this server has detected, if any. A rollback of the shard takes
+    /// precedence, because its remedy replaces those for single servers.
     pub(crate) fn detected(&self, now: Time, replica: &Replica, settings: &Settings) -> Option<Rollback> {
         let witness = self.witness()?;
         let condition = self.condition(replica);
@@ -220,7 +226,7 @@ impl RollbackDetector {
     }
 }
 
-/// Whether this server may answer reads as of this heartbeat round (P5).
+/// Whether this server may answer reads that waited for the heartbeat round `round` (P5).
 fn is_confirmed(replica: &Replica, round: u64) -> bool {
     replica.phase1_decided() && replica.confirmed_round() >= round
 }

@@ -1,4 +1,4 @@
-//! Two witnesses that talk to each other directly.
+//! Tests witnesses that exchange testimonies directly.
 
 use super::*;
 
@@ -15,15 +15,15 @@ fn founded(digest: u64) -> Memory {
 }
 
 fn start(me: NodeId, process: u64, disk: DiskMark, memory: Memory) -> Witness {
-    Witness::new(me, (PAIR, PAIR.roster()), &Timeouts::default(), Start { memory, disk, process, reach: 1 })
+    Witness::new(me, PAIR, PAIR.roster(), &Timeouts::default(), Start { memory, disk, process, reach: 1 })
 }
 
-/// The testimony that a witness sends next to the only other one.
+/// Returns the testimony that a witness sends next to the only other witness.
 fn say(witness: &mut Witness, led: Option<u64>) -> Testimony {
     say_with(witness, led, &PAIR.placement().founding_map())
 }
 
-/// The testimony of a server whose state has this map.
+/// Like [`say`], for a server whose state has the bucket map `map`.
 fn say_with(witness: &mut Witness, led: Option<u64>, map: &BucketMap) -> Testimony {
     let mut out = Vec::new();
     witness.testify(witness.next_deadline(), Condition::Sound, led.map(Slot), map, &mut out);
@@ -34,7 +34,8 @@ fn sync(witness: &mut Witness, synced: u64) {
     witness.remember(synced, |_| Ok::<_, ()>(true)).expect("a sound disk");
 }
 
-/// Lets both ask, answer and testify. Returns whether `one` turns out to be from the past.
+/// Lets both witnesses send requests, answers and testimonies. Returns whether the disk of `one`
+/// turns out to be stale.
 fn meet(one: &mut Witness, other: &mut Witness) -> bool {
     let mut is_behind = false;
     for _ in 0..2 {
@@ -44,7 +45,7 @@ fn meet(one: &mut Witness, other: &mut Witness) -> bool {
     is_behind
 }
 
-/// S2, which has seen the first disk of S1 at byte 500.
+/// Returns the witness of S2, which has seen the first disk of S1 synced up to byte 500.
 fn witness_of_500() -> Witness {
     let mut witness = start(S2, 20, disk(2, 0), Memory::default());
     assert!(!meet(&mut start(S1, 10, disk(1, 500), Memory::default()), &mut witness));
@@ -72,7 +73,8 @@ fn a_witness_that_was_away_exposes_a_disk_that_has_grown_since() {
     assert!(meet(&mut old, &mut witness_of_500()));
 }
 
-/// Otherwise the witness would answer with the progress of this very process.
+/// The witness must ignore the mark in a request, or it would answer with the progress of the very
+/// process that asks.
 #[test]
 fn a_disk_that_has_grown_since_its_start_is_sound() {
     let mut sound = start(S1, 11, disk(1, 500), Memory::default());
@@ -142,7 +144,7 @@ fn a_restored_witness_knows_the_shards_that_have_decided_something() {
 fn one_stale_witness_stops_no_correct_server() {
     let topology = Topology { clusters: 4, accounts: 4, ..PAIR };
     let start = Start { memory: founded(78), disk: disk(1, 0), process: 10, reach: 2 };
-    let mut sound = Witness::new(S1, (topology, topology.roster()), &Timeouts::default(), start);
+    let mut sound = Witness::new(S1, topology, topology.roster(), &Timeouts::default(), start);
     let says = |from, founding: Option<u64>, decided| {
         let your_shard = ShardMark { founding: founding.map(Founding), decided: Slot(decided) };
         Testimony { from, answers: Some(10), your_shard, ..say(&mut witness_of_500(), None) }
@@ -174,7 +176,7 @@ fn an_added_cluster_is_remembered_once_it_counts() {
     let founded = Topology { clusters: 1, ..PAIR };
     let start = |me, process, disk| {
         let start = Start { memory: Memory::default(), disk, process, reach: 1 };
-        Witness::new(me, (founded, PAIR.roster()), &Timeouts::default(), start)
+        Witness::new(me, founded, PAIR.roster(), &Timeouts::default(), start)
     };
     for counted in [1, 2] {
         let mut parent = start(S1, 10, disk(1, 0));
@@ -182,7 +184,7 @@ fn an_added_cluster_is_remembered_once_it_counts() {
         assert!(!meet(&mut start(S2, 20, disk(2, 500)), &mut parent));
         assert_eq!(meet(&mut start(S2, 21, disk(2, 100)), &mut parent), counted == 2);
     }
-    // A parent from before the count hears its child all the same.
+    // A parent from before its child joined still receives the child's testimony.
     let mut child = start(S2, 20, disk(2, 0));
     assert!(!meet(&mut start(S1, 10, disk(1, 500)), &mut child));
     assert!(meet(&mut start(S1, 11, disk(1, 100)), &mut child));
@@ -208,7 +210,7 @@ fn a_cluster_that_does_not_count_cannot_stop_a_restored_bank() {
 fn a_child_stands_aside_while_its_founders_run_another_bank() {
     let begun = Start { memory: Memory::default(), disk: disk(2, 0), process: 20, reach: 1 };
     let mut child =
-        Witness::new(S2, (Topology { clusters: 1, ..PAIR }, PAIR.roster()), &Timeouts::default(), begun);
+        Witness::new(S2, Topology { clusters: 1, ..PAIR }, PAIR.roster(), &Timeouts::default(), begun);
     child.founded(7);
     for founding in [1, 2, 1] {
         let mut parent = start(S1, 10, disk(1, 500), Memory::default());
@@ -221,14 +223,14 @@ fn a_child_stands_aside_while_its_founders_run_another_bank() {
     }
 }
 
-/// S1 of the only founder and S2 of an added cluster, after both have answered, and the maps before
-/// and after the cut.
+/// Returns S1 of the only founding shard and S2 of an added cluster, after both have answered, and
+/// the bucket maps before and after the cut.
 fn parent_and_child() -> (Witness, Witness, [BucketMap; 2]) {
     let one = Topology { clusters: 1, ..PAIR };
     let [mut parent, mut child] = [S1, S2].map(|me| {
         let start =
             Start { memory: founded(me.0.into()), disk: disk(me.0.into(), 500), process: 7, reach: 1 };
-        Witness::new(me, (one, PAIR.roster()), &Timeouts::default(), start)
+        Witness::new(me, one, PAIR.roster(), &Timeouts::default(), start)
     });
     parent.count(2);
     let before = one.placement().founding_map();
